@@ -8,7 +8,8 @@ from typing import Any
 
 import lockd_asyncio
 from adapter_protocol import (
-    CALLS, OWNER, TOKEN, TTL, emit, emit_failure, ends_watch, holders_of, options_of, read_commands,
+    CALLS, OWNER, TOKEN, TTL, emit, emit_failure, end_job, ends_watch, holders_of, job_options_of, options_of,
+    read_commands,
 )
 
 
@@ -39,12 +40,14 @@ class Adapter:
                 ops.put_nowait(op)
 
     async def _call(self, command: dict[str, Any], ops: asyncio.Queue[str]) -> None:
-        call, tokens = command["id"], []
+        call, outcome, tokens = command["id"], "ok", []
         try:
             if command["op"] == "acquire" and command.get("bare"):
                 await self._hold_bare(command, ops)
             elif command["op"] == "acquire":
                 await self._hold(command, ops)
+            elif command["op"] == "job":
+                outcome = "ok" if await self._run_job(command, ops) else "skipped"
             elif command["op"] == "state":
                 tokens = holders_of(await self._client.state(command["locks"][0]))
             elif command["op"] == "lead":
@@ -59,7 +62,7 @@ class Adapter:
         except (Exception, asyncio.CancelledError) as error:
             emit_failure(call, error)
         else:
-            emit(call, "done", outcome="ok", tokens=tokens)
+            emit(call, "done", outcome=outcome, tokens=tokens)
         del self._calls[call]
 
     async def _lead(self, command: dict[str, Any]) -> None:
@@ -77,7 +80,7 @@ class Adapter:
             emit(call, "checked", held=not lock.lost)
         if op == "lost":
             emit(call, "lost")
-        elif "exit_status" in command:
+        if "exit_status" in command:
             lock.report(command["exit_status"], command.get("reason"))
         await lock.release()
 
@@ -91,8 +94,29 @@ class Adapter:
             except asyncio.CancelledError:
                 emit(call, "lost")
                 raise
+            finally:
+                if "exit_status" in command:
+                    lock.report(command["exit_status"], command.get("reason"))
+
+    async def _run_job(self, command: dict[str, Any], ops: asyncio.Queue[str]) -> bool:
+        call = command["id"]
+
+        async def job(lock: lockd_asyncio.Lock) -> object:
+            emit(call, "granted", tokens=lock.tokens)
+            try:
+                while await ops.get() == "check":
+                    emit(call, "checked", held=not lock.lost)
+            except asyncio.CancelledError:
+                emit(call, "lost")
+                if command["ending"] == "stop":
+                    raise
             if "exit_status" in command:
                 lock.report(command["exit_status"], command.get("reason"))
+            if command["ending"] == "refusal":
+                await self._client.acquire(command["locks"][1], wait=0)
+            return end_job(command)
+
+        return await self._client.run_job(command["locks"][0], job, **job_options_of(command))
 
 
 if __name__ == "__main__":

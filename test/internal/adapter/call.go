@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 )
 
-// Call is one call of the client. That of an acquire lasts until its locks are released.
+// Call is one call of the client. That of an acquire or a job lasts until its locks are released.
 //
 // Methods that wait give up with an error after proc.Patience. IsHeld must not be called concurrently with itself.
 type Call struct {
@@ -142,12 +142,15 @@ func (c *Call) AwaitLoss(ctx context.Context) error {
 	return nil
 }
 
-// Cancel cancels the wait for the locks, and returns immediately.
+// Cancel cancels the wait for the locks, or a job, and returns immediately.
 func (c *Call) Cancel() { c.process.send(Command{ID: c.id, Op: OpCancel}) }
+
+// BeginRelease ends the work under the locks, and returns immediately.
+func (c *Call) BeginRelease() { c.process.send(Command{ID: c.id, Op: OpRelease}) }
 
 // Release ends the work under the locks, and waits as Wait does.
 func (c *Call) Release(ctx context.Context) error {
-	c.process.send(Command{ID: c.id, Op: OpRelease})
+	c.BeginRelease()
 	return c.Wait(ctx)
 }
 

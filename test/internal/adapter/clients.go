@@ -25,6 +25,7 @@ const (
 var Clients = []Client{Run, Hold, Go, Python, Asyncio, JavaScript}
 
 // Libraries lists the clients that programs import. Only their adapters have OpLead, OpWatch and TokenVariable.
+// They and Run have OpJob.
 var Libraries = []Client{Go, Python, Asyncio, JavaScript}
 
 // CommandLine returns the command that starts the client's adapter. Arguments that are appended to the one of Run or

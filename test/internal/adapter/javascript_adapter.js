@@ -4,16 +4,20 @@
 const { once } = require("events");
 const readline = require("readline");
 const { isDeepStrictEqual } = require("util");
-const { Client, LockHeldError, LockLostError, SupersededError } = require("../../../client/js");
+const { Client, JobBlockedError, LockHeldError, LockLostError, SupersededError } = require("../../../client/js");
 
 /** @typedef {{wait_ms?: number, limit?: number, pool?: string[], permits?: number, supersede?: boolean}} Terms */
 /** @typedef {{owner?: string, ttl_ms?: number, hold_ms?: number, metadata?: Record<string, string>}} LeaseTerms */
 /** @typedef {{id: number, op: string, locks: string[], any?: boolean, bare?: boolean, brief?: boolean}} Call */
 /** @typedef {{exit_status?: number, reason?: string}} Report */
-/** @typedef {Call & Terms & LeaseTerms & Report} Command */
+/** @typedef {{retryable?: boolean, max_outage_ms?: number, ending?: string, error_text?: string}} Job */
+/** @typedef {Call & Terms & LeaseTerms & Report & Job} Command */
+
+/** The error of a job's function. */
+class JobError extends Error {}
 
 /**
- * What check, release and cancel do, for each acquire that is not done.
+ * What check, release and cancel do, for each acquire or job that is not done.
  * @type {Map<number, Record<string, () => void>>}
  */
 const attempts = new Map();
@@ -48,26 +52,67 @@ async function hold(command) {
     signal: controller.signal, limit, slots: limit !== undefined, pool, permits, supersede, owner, metadata,
     waitMs: command.wait_ms, ttlMs: command.ttl_ms, holdMs: command.hold_ms, any: command.any,
   };
-  const work = async (/** @type {import("../../../client/js").Lock} */ lock) => {
-    emit(id, "granted", { tokens: lock.tokens, slots: lock.slots, resources: lock.resources });
-    ops.check = () => emit(id, "checked", { held: !lock.signal.aborted });
-    const isLost = await new Promise((resolve) => {
-      ops.release = () => resolve(false);
-      lock.signal.addEventListener("abort", () => resolve(true));
-    });
-    if (isLost) {
-      emit(id, "lost");
-    } else if (command.exit_status !== undefined) {
-      lock.report(command.exit_status, command.reason);
-    }
-  };
   if (command.bare) {
     const lock = await getClient().acquire(locks, options);
-    await work(lock);
+    await work(command, ops, lock);
     await lock[Symbol.asyncDispose]();
   } else {
-    await getClient().request(locks, options, work);
+    await getClient().request(locks, options, (lock) => work(command, ops, lock));
   }
+}
+
+/**
+ * Responds to checks until the release, or until the client says to stop.
+ * @param {Command} command
+ * @param {Record<string, () => void>} ops
+ * @param {import("../../../client/js").Lock} lock
+ */
+async function work(command, ops, lock) {
+  const { id } = command;
+  emit(id, "granted", { tokens: lock.tokens, slots: lock.slots, resources: lock.resources });
+  ops.check = () => emit(id, "checked", { held: !lock.signal.aborted });
+  const isLost = await new Promise((resolve) => {
+    ops.release = () => resolve(false);
+    lock.signal.addEventListener("abort", () => resolve(true));
+  });
+  if (isLost) {
+    emit(id, "lost");
+  }
+  if (command.exit_status !== undefined) {
+    lock.report(command.exit_status, command.reason);
+  }
+}
+
+/** @param {Command} command */
+async function runJob(command) {
+  const { id, locks, retryable, owner, metadata, ending } = command;
+  const controller = new AbortController();
+  /** @type {Record<string, () => void>} */
+  const ops = { cancel: () => controller.abort() };
+  attempts.set(id, ops);
+  const options = {
+    signal: controller.signal, retryable, owner, metadata,
+    ttlMs: command.ttl_ms, holdMs: command.hold_ms, maxOutageMs: command.max_outage_ms,
+  };
+  return getClient().runJob(locks[0], options, async (lock) => {
+    await work(command, ops, lock);
+    switch (ending) {
+      case "error":
+        throw new JobError(command.error_text);
+      case "panic":
+        throw command.error_text;
+      case "stop":
+        throw lock.signal.reason;
+      case "refusal":
+        return getClient().acquire(locks[1], { waitMs: 0 });
+      case "generator":
+        return (function* () { yield; })();
+      case "async-generator":
+        return (async function* () { yield; })();
+      default:
+        return undefined;
+    }
+  });
 }
 
 /** @param {Command} command */
@@ -83,9 +128,12 @@ async function watch({ locks, metadata }) {
 /** @param {Command} command */
 async function call(command) {
   try {
+    let outcome = "ok";
     let tokens;
     if (command.op === "acquire") {
       await hold(command);
+    } else if (command.op === "job") {
+      outcome = (await runJob(command)) ? "ok" : "skipped";
     } else if (command.op === "state") {
       tokens = (await getClient().state(command.locks[0])).holders.map((holder) => holder.token);
     } else if (command.op === "lead") {
@@ -96,7 +144,7 @@ async function call(command) {
     } else {
       await getClient().close();
     }
-    emit(command.id, "done", { outcome: "ok", tokens });
+    emit(command.id, "done", { outcome, tokens });
   } catch (error) {
     emit(command.id, "done", { outcome: outcomeOf(error), error: String(error) });
   }
@@ -111,12 +159,18 @@ function outcomeOf(error) {
   if (error instanceof SupersededError) {
     return "superseded";
   }
+  if (error instanceof JobBlockedError) {
+    return "blocked";
+  }
+  if (error instanceof JobError || typeof error === "string") {
+    return "raised";
+  }
   return error instanceof LockLostError ? "lost" : "failed";
 }
 
 /** @param {Command} command */
 function dispatch(command) {
-  if (["acquire", "state", "lead", "watch", "close"].includes(command.op)) {
+  if (["acquire", "job", "state", "lead", "watch", "close"].includes(command.op)) {
     call(command);
     return;
   }

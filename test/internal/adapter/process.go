@@ -181,6 +181,11 @@ func Acquire(wait time.Duration, locks ...string) Command {
 	return command
 }
 
+// Job returns the command that runs a scheduled job, whose function returns normally.
+func Job(hold time.Duration, lock string) Command {
+	return Command{Op: OpJob, Locks: []string{lock}, HoldMillis: hold.Milliseconds(), Ending: Returns}
+}
+
 // State returns the tokens of a lock's holders, as the client reads them.
 func (p *Process) State(ctx context.Context, lock string) ([]uint64, error) {
 	c := p.Begin(Command{Op: OpState, Locks: []string{lock}})

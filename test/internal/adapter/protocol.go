@@ -19,6 +19,7 @@ type Op string
 // The operations.
 const (
 	OpAcquire Op = "acquire"
+	OpJob     Op = "job"
 	OpCheck   Op = "check"
 	OpRelease Op = "release"
 	OpCancel  Op = "cancel"
@@ -28,8 +29,8 @@ const (
 	OpClose   Op = "close"
 )
 
-// Command is a line of an adapter's input. OpCheck, OpRelease and OpCancel refer to an acquire, and are ignored
-// once it is done. The other operations start a call with a new ID.
+// Command is a line of an adapter's input. OpCheck, OpRelease and OpCancel refer to an acquire or a job, and are
+// ignored once it is done. The other operations start a call with a new ID.
 type Command struct {
 	ID int `json:"id"`
 	Op Op  `json:"op"`
@@ -51,7 +52,8 @@ type Command struct {
 	// Metadata is shown with the lock of an acquire or a leader. OpWatch lasts until a holder has it.
 	Metadata   map[string]string `json:"metadata,omitempty"`
 	HoldMillis int64             `json:"hold_ms,omitempty"`
-	// ExitStatus, if set, makes the client report it with the release of an acquire. Libraries also report Reason.
+	// ExitStatus, if set, makes the client report it with the release of an acquire, even after a loss. Libraries also
+	// report Reason. The function of a job reports both before it ends, if its client lets it.
 	ExitStatus *int   `json:"exit_status,omitempty"`
 	Reason     string `json:"reason,omitempty"`
 	// IsBare holds the locks of an acquire outside a block or callback.
@@ -60,7 +62,28 @@ type Command struct {
 	IsBrief bool `json:"brief,omitempty"`
 	// Reuse makes the Python adapter enter the Lock object of the last grant again. Other adapters ignore it.
 	Reuse bool `json:"reuse,omitempty"`
+	// IsRetryable and MaxOutageMillis are options of a job.
+	IsRetryable     bool  `json:"retryable,omitempty"`
+	MaxOutageMillis int64 `json:"max_outage_ms,omitempty"`
+	// Ending is what the function of a job does after OpRelease, or when its client tells it to stop.
+	Ending Ending `json:"ending,omitempty"`
+	// ErrorText is the text of the function's error or panic.
+	ErrorText string `json:"error_text,omitempty"`
 }
+
+// Ending is how the function of a job ends.
+type Ending string
+
+// The endings.
+const (
+	Returns               Ending = "return"
+	Raises                Ending = "error"
+	Panics                Ending = "panic"     // JavaScript throws a string; Python and lockd run do as for Raises
+	PassesOnStop          Ending = "stop"      // with the error by which its client has told it to stop
+	PassesOnRefusal       Ending = "refusal"   // with the error of a try for the second of the Locks
+	ReturnsGenerator      Ending = "generator" // whose body has not run
+	ReturnsAsyncGenerator Ending = "async-generator"
+)
 
 // EventType says what an Event reports.
 type EventType string
@@ -83,6 +106,9 @@ const (
 	Refused    Outcome = "refused" // others held a lock throughout the wait
 	Lost       Outcome = "lost"
 	Superseded Outcome = "superseded" // a newer request has taken its place in the queue
+	Skipped    Outcome = "skipped"    // another run has the job's lock, or has succeeded
+	Blocked    Outcome = "blocked"    // a failed run or a silent holder keeps the job from running
+	Raised     Outcome = "raised"     // the job's own error or panic has reached the caller
 	Failed     Outcome = "failed"     // any other error
 )
 

@@ -1,7 +1,7 @@
 """The adapter of lockd.py.
 
-Its users cancel a wait with Ctrl-C, which only the main thread receives. So an acquire runs in the main thread if that
-is idle, and only then can it be cancelled. Every other call gets a thread of its own.
+Its users cancel a wait with Ctrl-C, which only the main thread receives. So an acquire or a job runs in the main
+thread if that is idle, and only then can it be cancelled. Every other call gets a thread of its own.
 """
 
 from __future__ import annotations
@@ -14,16 +14,17 @@ from typing import Any
 
 import lockd
 from adapter_protocol import (
-    CALLS, OWNER, TOKEN, TTL, emit, emit_failure, ends_watch, holders_of, options_of, read_commands,
+    CALLS, OWNER, TOKEN, TTL, emit, emit_failure, end_job, ends_watch, holders_of, job_options_of, options_of,
+    read_commands,
 )
 
 
 class Adapter:
     def __init__(self) -> None:
-        self._ops: dict[int, queue.SimpleQueue[str]] = {}  # of the acquires that are not done
+        self._ops: dict[int, queue.SimpleQueue[str]] = {}  # of the acquires and jobs that are not done
         self._last_lock: lockd.Lock | None = None
         self._main_commands: queue.SimpleQueue[dict[str, Any]] = queue.SimpleQueue()
-        self._main_call: int | None = None  # the acquire that occupies the main thread
+        self._main_call: int | None = None  # the call that occupies the main thread
         self._is_main_waiting = False
 
     @functools.cached_property
@@ -44,9 +45,9 @@ class Adapter:
     def _dispatch(self, main_thread: int) -> None:
         for command in read_commands():
             call, op = command["id"], command["op"]
-            if op == "acquire":
+            if op in ("acquire", "job"):
                 self._ops[call] = queue.SimpleQueue()
-            if op == "acquire" and self._main_call is None:
+            if op in ("acquire", "job") and self._main_call is None:
                 self._main_call = call
                 self._main_commands.put(command)
             elif op in CALLS:
@@ -58,10 +59,12 @@ class Adapter:
                 ops.put(op)
 
     def _call(self, command: dict[str, Any]) -> None:
-        call, tokens = command["id"], []
+        call, outcome, tokens = command["id"], "ok", []
         try:
             if command["op"] == "acquire":
                 self._hold(command)
+            elif command["op"] == "job":
+                outcome = "ok" if self._run_job(command) else "skipped"
             elif command["op"] == "state":
                 tokens = holders_of(self._client.state(command["locks"][0]))
             elif command["op"] == "lead":
@@ -75,7 +78,7 @@ class Adapter:
         except (Exception, KeyboardInterrupt) as error:
             emit_failure(call, error)
         else:
-            emit(call, "done", outcome="ok", tokens=tokens)
+            emit(call, "done", outcome=outcome, tokens=tokens)
 
     def _hold(self, command: dict[str, Any]) -> None:
         call = command["id"]
@@ -88,9 +91,30 @@ class Adapter:
                 with self._lock_for(command) as lock:
                     self._work(command, lock)
         finally:
-            del self._ops[call]
-            if call == self._main_call:
-                self._main_call = None
+            self._forget(call)
+
+    def _run_job(self, command: dict[str, Any]) -> bool:
+        call, options = command["id"], job_options_of(command)
+        ops = self._ops[call]
+
+        def job(lock: lockd.Lock) -> object:
+            self._work(command, lock)  # Ctrl-C passes through: a client cannot know of one that the function catches
+            if command["ending"] == "refusal":
+                self._client.lock(command["locks"][1], wait=0)
+            return end_job(command)
+
+        if call == self._main_call:
+            self._is_main_waiting = True
+        try:
+            return self._client.run_job(command["locks"][0], job, on_lost=lambda _: ops.put("lost"), **options)
+        finally:
+            self._forget(call)
+
+    def _forget(self, call: int) -> None:
+        del self._ops[call]
+        if call == self._main_call:
+            self._is_main_waiting = False
+            self._main_call = None
 
     def _work(self, command: dict[str, Any], lock: lockd.Lock) -> None:
         call = command["id"]
@@ -100,7 +124,7 @@ class Adapter:
             emit(call, "checked", held=not lock.lost)
         if op == "lost":
             emit(call, "lost")
-        elif "exit_status" in command:
+        if "exit_status" in command:
             lock.report(command["exit_status"], command.get("reason"))
 
     def _lock_for(self, command: dict[str, Any]) -> lockd.Lock:

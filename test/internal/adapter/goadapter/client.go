@@ -32,17 +32,18 @@ func (b *clientBackend) acquire(ctx context.Context, command adapter.Command, op
 	emit(adapter.Event{
 		ID: command.ID, Type: adapter.EventGranted, Tokens: l.Tokens(), Slots: l.Slots(), Resources: l.Resources(),
 	})
+	unlock := l.Unlock
+	if command.ExitStatus != nil {
+		unlock = func() error { return l.UnlockWithStatus(*command.ExitStatus, command.Reason) }
+	}
 	for {
 		select {
 		case <-l.Context().Done():
 			emit(adapter.Event{ID: command.ID, Type: adapter.EventLost})
-			return resultOf(l.Unlock())
+			return resultOf(unlock())
 		case op := <-ops:
-			if op == adapter.OpRelease && command.ExitStatus != nil {
-				return resultOf(l.UnlockWithStatus(*command.ExitStatus, command.Reason))
-			}
 			if op == adapter.OpRelease {
-				return resultOf(l.Unlock())
+				return resultOf(unlock())
 			}
 			// A timer cancels the context, and can be late on a loaded machine. Remaining reads the clock.
 			isHeld := l.Context().Err() == nil && l.Remaining() > 0
@@ -130,6 +131,8 @@ func resultOf(err error) adapter.Event {
 		return adapter.Event{Outcome: adapter.Superseded, Error: err.Error()}
 	case errors.Is(err, client.ErrHeld):
 		return adapter.Event{Outcome: adapter.Refused, Error: err.Error()}
+	case errors.Is(err, client.ErrJobBlocked):
+		return adapter.Event{Outcome: adapter.Blocked, Error: err.Error()}
 	case errors.Is(err, client.ErrLost):
 		return adapter.Event{Outcome: adapter.Lost, Error: err.Error()}
 	}

@@ -16,9 +16,10 @@ import (
 
 // The exit statuses of lockd run and lockd hold.
 const (
-	exitHeld   = 75
-	exitLost   = 124
-	exitFailed = 125
+	exitBlocked = 1 // with --quiet
+	exitHeld    = 75
+	exitLost    = 124
+	exitFailed  = 125
 )
 
 // commandBackend is what the backends of lockd run and lockd hold share.
@@ -68,6 +69,9 @@ func (b *commandBackend) arguments(name string, command adapter.Command) []strin
 	}
 	if command.Supersede {
 		terms = append(terms, "--latest")
+	}
+	if command.IsRetryable {
+		terms = append(terms, "--retryable")
 	}
 	if command.Owner != "" {
 		terms = append(terms, "--owner", command.Owner)

@@ -67,6 +67,10 @@ func (b holdBackend) acquire(ctx context.Context, command adapter.Command, ops <
 	return adapter.Event{Outcome: ending.outcome, Error: last.Reason}
 }
 
+func (holdBackend) job(context.Context, adapter.Command, <-chan adapter.Op) adapter.Event {
+	return failure(errors.New("lockd hold runs no jobs"))
+}
+
 // converse follows the rule in the help of lockd hold, and returns the last line.
 func converse(
 	ctx context.Context, command adapter.Command, ops <-chan adapter.Op, stdin io.WriteCloser, stdout io.Reader,
@@ -114,6 +118,9 @@ func converse(
 			switch {
 			case line.Event == "lost" && isGranted:
 				emit(adapter.Event{ID: id, Type: adapter.EventLost})
+				if command.ExitStatus != nil {
+					_, _ = fmt.Fprintln(stdin, "lockd:release", *command.ExitStatus)
+				}
 			case line.Event == "held" && isGranted:
 				isHeld := time.Since(askedAt) < time.Duration(line.RemainingMillis)*time.Millisecond
 				emit(adapter.Event{ID: id, Type: adapter.EventChecked, Held: isHeld})

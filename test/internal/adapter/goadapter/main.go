@@ -21,6 +21,8 @@ import (
 type backend interface {
 	// acquire lasts until the locks are released. Cancelling ctx cancels the wait.
 	acquire(ctx context.Context, command adapter.Command, ops <-chan adapter.Op) adapter.Event
+	// job runs a scheduled job. Cancelling ctx cancels it.
+	job(ctx context.Context, command adapter.Command, ops <-chan adapter.Op) adapter.Event
 	state(lock string) adapter.Event
 	lead(command adapter.Command) adapter.Event
 	watch(command adapter.Command) adapter.Event
@@ -47,7 +49,7 @@ func main() {
 	}
 }
 
-// An attempt is an acquire that is not done.
+// An attempt is an acquire or a job that is not done.
 type attempt struct {
 	cancel context.CancelFunc
 	ops    chan adapter.Op // has room for one check and the release
@@ -77,11 +79,15 @@ func serve(b backend) {
 			}
 			a, isRunning := attempts[command.ID]
 			switch {
-			case command.Op == adapter.OpAcquire:
+			case command.Op == adapter.OpAcquire || command.Op == adapter.OpJob:
+				call := b.acquire
+				if command.Op == adapter.OpJob {
+					call = b.job
+				}
 				ctx, cancel := context.WithCancel(context.Background())
 				ops := make(chan adapter.Op, 2)
 				attempts[command.ID] = attempt{cancel, ops}
-				begin(command.ID, func() adapter.Event { return b.acquire(ctx, command, ops) })
+				begin(command.ID, func() adapter.Event { return call(ctx, command, ops) })
 			case command.Op == adapter.OpState:
 				begin(command.ID, func() adapter.Event { return b.state(command.Locks[0]) })
 			case command.Op == adapter.OpLead:
