@@ -35,6 +35,7 @@ func (st stage) play(t proc.T, sc scenario, commandLine []string, flaw fault) {
 		c, stranger = stranger, c
 	}
 	s := newScene(t, c, stranger, commandLine, flaw)
+	s.startsFirst = sc.isLong
 	sc.run(s)
 	if r := s.proxy.exposure.Load(); r != nil {
 		t.Fatalf("the client has put a secret into a URL: %s %s", r.method, &r.url)
@@ -58,15 +59,17 @@ func TestConformance(t *testing.T) {
 	defer running.Wait()
 	start := func(name string, test func(*testing.T)) { running.Go(func() { t.Run(name, test) }) }
 	for name, commandLine := range clients {
-		isCommand := name == string(adapter.Run) || name == string(adapter.Hold)
 		for _, sc := range scenarios {
-			if !sc.isForLibraries || !isCommand {
+			if sc.appliesTo(adapter.Client(name)) {
 				start(name+"/"+sc.name, func(t *testing.T) { st.play(t, sc, commandLine, noFault) })
 			}
 		}
 	}
 	if goClient, ok := clients[string(adapter.Go)]; ok {
 		for _, sc := range scenarios {
+			if !sc.appliesTo(adapter.Go) {
+				continue
+			}
 			flaw := withoutBatches(noFault)
 			start("go-without-batches/"+sc.name, func(t *testing.T) { st.play(t, sc, goClient, flaw) })
 		}

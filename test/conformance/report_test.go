@@ -105,6 +105,27 @@ func reportDuringUpgrade(s *scene) {
 	}
 }
 
+// Work that has seen one of its two locks lost has not succeeded, whatever it reports. The other lock records that.
+func reportAfterLoss(s *scene) {
+	s.reportSuccessAfterLoss(adapter.Acquire(adapter.Forever, s.lock, s.other))
+}
+
+// The same holds outside a block.
+func bareReportAfterLoss(s *scene) {
+	command := adapter.Acquire(adapter.Forever, s.lock, s.other)
+	command.IsBare = true
+	s.reportSuccessAfterLoss(command)
+}
+
+func (s *scene) reportSuccessAfterLoss(command adapter.Command) {
+	command.ExitStatus = new(0)
+	call := s.startClient(shortTTL).Begin(command)
+	s.requireGrant(call, s.lock, s.other)
+	s.forceRelease(s.other)
+	s.requireOutcome(call.Wait(s.ctx), adapter.Lost)
+	s.requireFailureRecorded(s.lock)
+}
+
 // reportFieldOf returns a member or parameter of a release that v0.5.0 does not know, or "".
 func reportFieldOf(r request) string {
 	if !r.is("release") {

@@ -22,6 +22,19 @@ type scenario struct {
 	run            func(*scene)
 	isSecured      bool // it needs the secured cluster
 	isForLibraries bool // it does not apply to lockd run and lockd hold
+	isForScripts   bool // it applies only to the libraries for Python and JavaScript
+	isLong         bool // it waits for longer than all others take, so it starts first
+}
+
+// appliesTo reports whether a client has what the scenario needs. A custom client counts as a library.
+func (sc scenario) appliesTo(c adapter.Client) bool {
+	switch {
+	case sc.isForScripts:
+		return c == adapter.Python || c == adapter.Asyncio || c == adapter.JavaScript
+	case sc.isForLibraries:
+		return c != adapter.Run && c != adapter.Hold
+	}
+	return c != adapter.Hold || !strings.HasPrefix(sc.name, "job-")
 }
 
 // scenarios lists all scenarios. The comment of each function says what a correct client does.
@@ -80,6 +93,34 @@ var scenarios = []scenario{
 	{name: "report-of-library", run: reportOfLibrary, isForLibraries: true},
 	{name: "report-at-older-node", run: reportAtOlderNode},
 	{name: "report-during-upgrade", run: reportDuringUpgrade},
+	{name: "report-after-loss", run: reportAfterLoss},
+	{name: "bare-report-after-loss", run: bareReportAfterLoss, isForLibraries: true},
+	{name: "job-runs-once", run: jobRunsOnce},
+	{name: "job-needs-hold", run: jobNeedsHold, isForLibraries: true},
+	{name: "job-fails", run: jobFails},
+	{name: "job-passes-on-refusal", run: jobPassesOnRefusal, isForLibraries: true},
+	{name: "job-reports-itself", run: jobReportsItself, isForScripts: true},
+	{name: "job-returns-generator", run: jobReturnsGenerator, isForScripts: true},
+	{name: "job-retryable", run: jobRetryable},
+	{name: "job-cancelled", run: jobCancelled},
+	{name: "job-returns-when-cancelled", run: jobReturnsWhenCancelled, isForLibraries: true},
+	{name: "job-loses-lock", run: jobLosesLock},
+	{name: "job-loses-lock-unnoticed", run: jobLosesLockUnnoticed},
+	{name: "job-after-other-runs", run: jobAfterOtherRuns},
+	{name: "job-behind-silent-holder", run: jobBehindSilentHolder},
+	{name: "job-behind-waiter", run: jobBehindWaiter},
+	{name: "job-at-older-node", run: jobAtOlderNode},
+	{name: "job-without-history", run: jobWithoutHistory, isForLibraries: true},
+	{name: "job-outage-at-start", run: jobOutageAtStart},
+	{name: "job-outage-hides-grant", run: jobOutageHidesGrant},
+	{name: "job-forgotten-key", run: jobForgottenKey, isLong: true},
+	{name: "job-gives-up", run: jobGivesUp},
+	{name: "job-max-outage", run: jobMaxOutage, isForLibraries: true},
+	{name: "job-cancelled-in-outage", run: jobCancelledInOutage},
+	{name: "job-outage-at-release", run: jobOutageAtRelease},
+	{name: "job-outage-during-release", run: jobOutageDuringRelease},
+	{name: "job-freeze-at-release", run: jobFreezeAtRelease},
+	{name: "job-unconfirmed-release", run: jobUnconfirmedRelease},
 	{name: "outside-block", run: outsideBlock, isForLibraries: true},
 	{name: "leader-address", run: leaderAddress, isForLibraries: true},
 	{name: "standby-metadata", run: standbyMetadata, isForLibraries: true},

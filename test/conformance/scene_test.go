@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log"
 	"net/http"
 	"slices"
@@ -41,6 +42,8 @@ type scene struct {
 	proxy       *proxy
 	log         *log.Logger // shown after a failure
 	transcript  *syncBuffer // the log, and the standard error of the client
+	stderr      syncBuffer  // of the client alone
+	startsFirst bool        // its client does not wait for one of the startSlots
 
 	namespace   string
 	lock, other string // two locks in the namespace
@@ -79,10 +82,13 @@ func (s *scene) startClient(ttl time.Duration, env ...string) *adapter.Process {
 }
 
 func (s *scene) startClientAt(addrs []string, ttl time.Duration, env ...string) *adapter.Process {
-	startSlots <- struct{}{}
-	defer func() { <-startSlots }()
+	if !s.startsFirst {
+		startSlots <- struct{}{}
+		defer func() { <-startSlots }()
+	}
 	return adapter.Start(s.t, adapter.Options{
-		CommandLine: s.commandLine, Addrs: addrs, Owner: clientOwner, TTL: ttl, Env: env, Stderr: s.log.Writer(),
+		CommandLine: s.commandLine, Addrs: addrs, Owner: clientOwner, TTL: ttl, Env: env,
+		Stderr: io.MultiWriter(s.log.Writer(), &s.stderr),
 	})
 }
 

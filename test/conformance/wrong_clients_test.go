@@ -50,13 +50,29 @@ var wrongClients = []wrongClient{
 	{"no-report", removeFromRequests(`,"exit_status":\d+`), "report", "the history of"},
 	{"fallback-drops-hold", removeFromRequests(`,"lock_delay":"[^"]*"`), "report-at-older-node", "is closed for 0 ms"},
 	{"fallback-with-new-key", changeKeys, "report-at-older-node", "has not sent the release with the key"},
+	{"success-after-loss", alwaysReportSuccess, "report-after-loss", "want a failure"},
+	{"job-hides-error", alwaysReportSuccess, "job-fails", "want a failure"},
+	{"job-hides-cancellation", alwaysReportSuccess, "job-cancelled", "want a failure"},
+	{"job-reports-text", replaceInRequests(`"reason":"`, `"reason":"`+jobSecret), "job-fails", "the error's text"},
+	{"job-always-retryable", removeFromRequests(`,"lock_delay":"[^"]*"`), "job-fails", "cut the hold short"},
+	{"job-restarts-hold", restartHolds, "job-outage-at-release", "lengthened the hold"},
+	{"job-with-new-keys", withoutBatches(changeKeys), "job-outage-hides-grant", "does not get the lock"},
+	{"job-ignores-silence", hideMember("heard_ms"), "job-behind-silent-holder", "want the outcome blocked"},
+	{"job-ignores-status", hideMember("exit_status"), "job-fails", "want the outcome blocked"},
 	{"secret-in-url", moveSecretToPath, "hold-after-crash", "a secret into a URL"},
 }
 
-func removeFromRequests(pattern string) fault {
+var (
+	alwaysReportSuccess = replaceInRequests(`"exit_status":\d+`, `"exit_status":0`)
+	restartHolds        = replaceInRequests(`"lock_delay":"[^"]*"`, fmt.Sprintf(`"lock_delay":"%v"`, jobHold))
+)
+
+func removeFromRequests(pattern string) fault { return replaceInRequests(pattern, "") }
+
+func replaceInRequests(pattern, replacement string) fault {
 	old := regexp.MustCompile(pattern)
 	return func(r request, forward handler) (response, error) {
-		r.body = old.ReplaceAll(r.body, nil)
+		r.body = old.ReplaceAllLiteral(r.body, []byte(replacement))
 		return forward(r)
 	}
 }
