@@ -92,7 +92,7 @@ async function runJob(command) {
   attempts.set(id, ops);
   const options = {
     signal: controller.signal, retryable, owner, metadata,
-    ttlMs: command.ttl_ms, holdMs: command.hold_ms, maxOutageMs: command.max_outage_ms,
+    ttlMs: command.ttl_ms, holdMs: command.hold_ms || 0, maxOutageMs: command.max_outage_ms,
   };
   return getClient().runJob(locks[0], options, async (lock) => {
     await work(command, ops, lock);
