@@ -309,7 +309,7 @@ class Client:
                 self._engines = {other: engine for other, engine in self._engines.items() if not other.is_closed}
                 engine = self._engines[runtime] = _Engine(self, runtime)
                 if self._held or self._untold:
-                    for keeper in engine.shortener, engine.renewer, engine.alarm:
+                    for keeper in engine.shortener, engine.renewer, engine.alarm, engine.reaper:
                         keeper.step_by(0)
             return self._engines[runtime]
 
@@ -449,19 +449,14 @@ class Client:
             lock = Lock._take(self, want, on_lost, True)
         except LockHeld as refusal:
             outcomes = queue.SimpleQueue()
-            with self._running(_RefusalCheck(self, want, refusal, outcomes.put)):
-                self._await(outcomes)
+            self._run(_RefusalCheck(self, want, refusal, outcomes.put), outcomes)
             return False
-        with lock:
-            has_returned = False
-            try:
-                result = function(lock)
-                has_returned = True
-                _refuse_lazy_result(function, result)
-                _record_return(lock._grant)
-            except BaseException as error:
-                _record_failure(lock._grant, error, retryable and not has_returned)
-                raise
+        try:
+            with lock:
+                _call_job(function, lock, retryable)
+        except BaseException:
+            lock._abandon_if_unused()
+            raise
         return True
 
     def state(self, name: str) -> "dict[str, Any]":
@@ -485,8 +480,7 @@ class Client:
 
     def _read(self, name: str, index: "int | None") -> "dict[str, Any]":
         outcomes = queue.SimpleQueue()
-        with self._running(_Read(self, name, index, outcomes.put)):
-            return self._await(outcomes)
+        return self._run(_Read(self, name, index, outcomes.put), outcomes)
 
     def lead(
         self, name: str, fn: "Callable[[Lock], object]", *, on_lost: "Callable[[Lock], object] | None" = None,
@@ -585,14 +579,15 @@ class Client:
         if self._is_closed:
             raise ClientClosed("the client is closed")
 
-    @contextlib.contextmanager
-    def _running(self, job: "_CallerJob") -> "Iterator[None]":
-        """Start a job, and undo it if the block raises. That may be a KeyboardInterrupt, at any point."""
+    def _run(
+        self, job: "_CallerJob", outcomes: queue.SimpleQueue, accept: "Callable[[Any], Any]" = lambda result: result
+    ) -> Any:
+        """Run a job, and pass its result to accept. Undo it after an exception, which a signal can raise anywhere."""
         if _is_io_thread():
             raise RuntimeError("lockd cannot be called from its own threads, such as by a logging handler")
         try:
             job.submit()
-            yield
+            return accept(self._await(outcomes))
         except BaseException:
             # The process may exit next, so the cleanup must have begun.
             settled = queue.SimpleQueue()
@@ -621,9 +616,10 @@ class Client:
             self._check_open()
             engine.renewer.step_by(min(grant._renew_at, grant._valid_until))
             engine.shortener.step_by(grant._shorten_at)
+            engine.reaper.step_by(_clock() + _TICK)
             self._held.add(grant)
 
-    def _begin_cleanup(self, job: "_Job") -> None:
+    def _begin_cleanup(self, job: object) -> None:
         """Have close and the exit of the process wait for a job, until _end_cleanup."""
         with self._changed:
             self._cleanups.add(job)
@@ -632,7 +628,7 @@ class Client:
                     _Thread(target=self._delay_exit, args=(self._changed,), daemon=False).start()
                     self._is_exit_delayed = True
 
-    def _end_cleanup(self, job: "_Job") -> None:
+    def _end_cleanup(self, job: object) -> None:
         with self._changed:
             if job in self._cleanups:
                 self._cleanups.remove(job)
@@ -705,7 +701,7 @@ class _WatchedExit:
 
     An exception from a signal handler can end the statement before the first line of __exit__ has run, and no finally
     clause can prevent that. But the statement drops its reference to __exit__ in any case. So each lookup gets an
-    object of its own, and a lock whose such objects are gone is not renewed.
+    object of its own, and a lock whose such objects are gone is released.
     """
 
     last_lookup = threading.local()
@@ -758,6 +754,12 @@ class _Turn(NamedTuple):
     is_running: "Callable[[], object]"  # see _WatchedExit
 
 
+def _call_if_alive(reference: weakref.WeakMethod, argument: object) -> None:
+    method = reference()
+    if method:
+        method(argument)
+
+
 class Lock:
     """A lock, or several that are acquired together. Any thread may use it.
 
@@ -799,10 +801,21 @@ class Lock:
         # Its attribute grant is the one that a thread has last used, in a block or in on_lost.
         self._local = threading.local()
         # If a signal's exception comes before the block, this object is dropped. A bare lock is meant to outlive it.
-        self._acquire(want.wait, weakref.ref(self) if is_for_block else _always)
+        self._acquire(want.wait, weakref.ref(self) if is_for_block else _always, is_for_block)
 
     def __enter__(self) -> "Lock":
-        return self._enter(_WatchedExit.of_statement(self, sys._getframe().f_back))
+        try:
+            return self._enter(_WatchedExit.of_statement(self, sys._getframe().f_back))
+        except BaseException:
+            self._abandon_if_unused()
+            raise
+
+    def _abandon_if_unused(self) -> None:
+        """Release the first grant after its with statement has failed to begin, unless another one is beginning."""
+        with self._client._changed:
+            grant = self._grant
+            if not grant._block_thread and not grant._is_released and self not in self._client._turns:
+                grant.abandon(has_worked=False)
 
     def _enter(self, is_running: "Callable[[], object]") -> "Lock":
         end = _clock() + self._want.wait
@@ -810,17 +823,22 @@ class Lock:
         with self._client._changed:
             if any(turn.thread is thread and turn.is_running() for turn in self._client._turns.get(self, ())):
                 raise RuntimeError("lock %s: this thread is already in a with block of this Lock" % self._description)
+        grant = None
         try:
             self._wait_for_turn(_Turn(thread, is_running), end)
             if self._grant._block_thread or self._grant._is_released:
-                self._acquire(max(end - _clock(), 0), is_running)
+                self._acquire(max(end - _clock(), 0), is_running, False)
             grant = self._local.grant = self._grant
-            grant._users, grant._block_thread = [is_running], thread
+            grant._users, grant._block_thread, grant._enter_by = [is_running], thread, math.inf
+            if self._on_lost:
+                grant._on_lost = self._report_loss  # from here on it keeps this object alive
             if grant.lost:
                 grant.release()  # what is left of several locks
                 grant.check()
             _enter_block(grant)
         except BaseException:  # also KeyboardInterrupt
+            if grant and not grant._is_released:
+                grant.abandon(has_worked=False)
             self._end_turn(thread)
             raise
         return self
@@ -894,11 +912,15 @@ class Lock:
                 self._client._changed.wait(min(end - _clock(), 1))  # Windows delivers Ctrl-C only between waits
             return grant.lost
 
-    def _acquire(self, wait: float, user: "Callable[[], object]") -> None:
+    def _acquire(self, wait: float, user: "Callable[[], object]", awaits_block: bool) -> None:
         """Take the lock, and renew it from now on, while user returns something true."""
-        outcomes = queue.SimpleQueue()
-        with self._client._running(_Wait(self._client, self._want, wait, user, outcomes.put)):
-            grant = self._client._await(outcomes)
+        def accept(grant: "_Grant") -> None:
+            grant._ends_with_users = True
+            report_loss = self._report_loss
+            if awaits_block:
+                # Nothing may keep this object alive if the block never begins. A traceback can, hence the deadline.
+                report_loss = functools.partial(_call_if_alive, weakref.WeakMethod(report_loss))
+                grant._enter_by = _clock() + self._want.ttl
             # In this order, a thread that passes check() cannot read the token of an earlier grant.
             self.tokens, self.token = grant.tokens, grant.tokens[0]
             self.name = grant.name
@@ -906,7 +928,10 @@ class Lock:
             self.resources, self.resource = grant.resources, next(iter(grant.resources), None)
             self._grant = grant
             if self._on_lost:
-                grant.notify_of_loss(self._report_loss)
+                grant.notify_of_loss(report_loss)
+
+        outcomes = queue.SimpleQueue()
+        self._client._run(_Wait(self._client, self._want, wait, user, outcomes.put), outcomes, accept)
 
     def _report_loss(self, grant: "_Grant") -> None:
         self._local.grant = grant  # a release() in on_lost must not hit a later grant
@@ -932,11 +957,10 @@ class Lock:
     def _end_turn(self, thread: threading.Thread) -> None:
         with self._client._changed:
             turns = self._client._turns.get(self, [])
-            if turns:  # a fork empties the list
-                turns[:] = [turn for turn in turns if turn.thread is not thread]
-                if not turns:
-                    del self._client._turns[self]
-                self._client._changed.notify_all()
+            turns[:] = [turn for turn in turns if turn.thread is not thread]
+            if not turns:
+                self._client._turns.pop(self, None)  # a fork has removed it already
+            self._client._changed.notify_all()
 
 
 # ---- mutex.py: Mutex, which Client.mutex returns.
@@ -991,7 +1015,12 @@ class Mutex:
                 others = [user for user in lock._grant._users if user() and user is not is_running]
                 lock._grant._users = others + [is_running]
         else:
-            lock = self._acquire()._enter(is_running)
+            lock = self._acquire()
+            try:
+                lock._enter(is_running)
+            except BaseException:
+                lock._abandon_if_unused()
+                raise
         entry = _Entry(lock, _block_owner(sys._getframe()), thread, task, is_running)
         _entries_of_context.set((*(known for known in _entries_of_context.get() if known()), weakref.ref(entry)))
         with self._client._changed:
@@ -1849,6 +1878,7 @@ class _Engine:
         self.next_warning_at = -math.inf
         self.renewer = _Renewer(self, self.runtime.renewals)
         self.shortener = _Shortener(self, self.loop)
+        self.reaper = _Reaper(self, self.loop)
         self.alarm = _Alarm(self, self.runtime.alarms)
 
     def warn_of_outage(self, since: float, action: str, failures: "dict[_Node, LockdError]") -> None:
@@ -2532,7 +2562,7 @@ class _Wait(_CallerJob):
 
     def give_up(self, error: Exception) -> None:
         if self.grant:  # which could not be kept
-            self.release_unused(lambda: self.finish(error))
+            self.grant.abandon(has_worked=False, on_released=lambda: self.finish(error))
         elif self.acquisition and not self.acquisition.is_done:
             self.acquisition.give_up(error)
         else:
@@ -2540,7 +2570,7 @@ class _Wait(_CallerJob):
 
     def abandon(self, on_settled: "Callable[[], object]") -> None:
         if self.grant:
-            self.release_unused(on_settled)
+            self.grant.abandon(has_worked=False, on_released=on_settled)
         else:
             super().abandon(on_settled)
 
@@ -2548,16 +2578,6 @@ class _Wait(_CallerJob):
         """Like interrupt, but a grant that the caller may have got stays."""
         self.is_interrupted = True
         self.loop.submit(lambda: self.grant or self.abandon(lambda: None))
-
-    def release_unused(self, on_released: "Callable[[], object]") -> None:
-        def on_done(_: object) -> None:  # if the release fails, the lease expires
-            self.client._end_cleanup(self)
-            on_released()
-
-        self.client._begin_cleanup(self)
-        self.grant._hold_until = 0
-        self.grant.end_patience()
-        self.grant.begin_release(on_done)
 
     def finish(self, outcome: object) -> None:
         if self.is_done:
@@ -3037,7 +3057,7 @@ def _release_messages(
 # ---- unlock.py: Decides how long the release of a grant waits for the cluster, and how long its caller does.
 
 class _Unlock(_Job):
-    """Releases a grant. Its outcome is that of a _Release. Any thread may call submit and hurry.
+    """Releases a grant. Its outcome is that of a _Release. Any thread may call hurry.
 
     With a max_outage below the timeout, the caller gets an error early, and the release continues in the background.
 
@@ -3057,11 +3077,6 @@ class _Unlock(_Job):
         self.began_at = _clock()
         self.sent_at: "float | None" = None  # of the release itself
         self.loss: "LockLost | None" = None  # that the keepalive has revealed
-        self.has_started = False
-
-    def submit(self) -> None:
-        """Start the job, unless it has started. Raise RuntimeError if no thread can run it."""
-        self.loop.submit(self.guarded(self.start))
 
     def hurry(self) -> None:
         """Apply the end of the grant's patience."""
@@ -3070,9 +3085,7 @@ class _Unlock(_Job):
                 self.loop.submit(self.guarded(self.limit_step))
 
     def start(self) -> None:
-        if self.has_started:
-            return
-        self.has_started = True
+        self.grant._unlock = self
         max_outage = self.grant._want.max_outage
         if max_outage is not None:
             self.set_timer("caller", self.began_at + max_outage, self.continue_in_background, is_patient=True)
@@ -3089,9 +3102,8 @@ class _Unlock(_Job):
         return max(self.sent_at + self.timeout, end) - _clock()
 
     def limit_step(self) -> None:
-        if self.has_started:
-            next_step = self.release if self.sent_at is None else self.time_out
-            self.set_timer("limit", _clock() + self.time_for_step(), next_step)
+        next_step = self.release if self.sent_at is None else self.time_out
+        self.set_timer("limit", _clock() + self.time_for_step(), next_step)
 
     def await_cluster(self) -> None:
         grant = self.grant
@@ -3199,6 +3211,16 @@ class _Alarm(_Keeper):
         return min((grant._valid_until for grant in self.client._held), default=math.inf)
 
 
+class _Reaper(_Keeper):
+    """Releases the locks whose with statements have ended without doing so. See _WatchedExit."""
+
+    def step(self, now: float) -> float:
+        for grant in list(self.client._held):
+            if grant._ends_with_users and not grant._is_in_use():
+                grant.abandon(has_worked=bool(grant._block_thread))
+        return math.inf
+
+
 class _Shortener(_Keeper):
     """Gives a lease the TTL of its lock in place of the hold, which also renews it. Earlier promises stand."""
 
@@ -3219,7 +3241,9 @@ class _Shortener(_Keeper):
                 grant._shorten_at = _clock() + want.ttl / 3
                 if isinstance(answer, (dict, LockLost)):
                     result = answer if isinstance(answer, dict) else _result_of_loss(answer)
-                    grant._has_long_ttl = bool(grant._apply_renewal(_clock(), call.sent_at, result))
+                    error = grant._apply_renewal(_clock(), call.sent_at, result)
+                    if error is None:
+                        grant._has_long_ttl = False
 
         want = grant._want
         path, body = "/v1/multilock/keepalive", {"lease": grant._lease, "ttl": _format_duration(want.ttl)}
@@ -3357,6 +3381,7 @@ class _Grant:
         # For a job, this replaces it. Only a function that has returned can have succeeded.
         self._job_report = _report_members(1, "released before the job had ended") if want.is_job else None
         self._patience = want.max_outage or 0  # for how long the release waits for the cluster, if longer than usual
+        self._is_release_sent = False  # by begin_release; only the loop uses it
         self._unlock = None  # the _Unlock that is running
         self._was_lost = False  # before it was released
         self._is_being_told = False  # it is lost, and on_lost has not returned yet
@@ -3364,6 +3389,9 @@ class _Grant:
         self._block_thread = None  # that has used it for a with statement
         # Functions that report whether some code can still release the lock. Without any, it is not renewed.
         self._users = [user]
+        # It is then also released. That is not so in asyncio, where a thread can continue the work of a closed loop.
+        self._ends_with_users = False
+        self._enter_by = math.inf  # when its renewals stop, unless the with statement that it is for has begun
         self._ttl_class = math.frexp(want.ttl)[1]
         self._is_failing = False  # the last response to a keepalive had an error for this lease
         self._renewal_error = None  # of the last keepalive
@@ -3405,6 +3433,22 @@ class _Grant:
         if not _is_io_thread():  # there, the garbage collector has closed a generator
             self._client._await(outcomes)
 
+    def abandon(self, has_worked: bool, on_released: "Callable[[], object]" = lambda: None) -> None:
+        """Release the lock in the background, because its caller has left. Without any work, it needs no hold."""
+        def on_done(_: object) -> None:  # if the release fails, the lease expires
+            self._client._end_cleanup(on_done)
+            on_released()
+
+        if not has_worked:
+            self._hold_until = 0
+        self.end_patience()
+        try:
+            self._client._begin_cleanup(on_done)
+            self.begin_release(on_done)
+        except BaseException:  # a second signal must not keep the process from exiting
+            self._client._end_cleanup(on_done)
+            raise
+
     def begin_release(self, on_done: "Callable[[Exception | None], object]") -> None:
         """Release the lock without blocking. on_done gets what release would raise, or None."""
         def report(error: "Exception | None") -> None:
@@ -3420,22 +3464,41 @@ class _Grant:
             else:
                 on_done(None)
 
-        with self._client._changed:
-            was_released = self._is_released
-            if not was_released:
-                self._lose_if_expired(_clock())
-                lost_reason, self._end_reason = self._end_reason, "it was released"
-                self._is_released = True
-                self._client._releasing.add(self)
-                self._client._held.discard(self)
-                self._client._changed.notify_all()
-        if was_released:
-            on_done(None)
-        else:
-            self._send_release(_RELEASE_TIMEOUT, report, is_lost=bool(lost_reason))
+        def let_go() -> None:
+            self._client._releasing.add(self)
+            self._client._held.discard(self)
+            self._client._changed.notify_all()
+
+        def send() -> None:
+            self._send_release(_RELEASE_TIMEOUT, report, is_lost=bool(lost_reason), may_start=self._claim_release)
+
+        is_first = False
+        try:
+            with self._client._changed:
+                if not self._is_released:
+                    self._lose_if_expired(_clock())
+                    lost_reason = self._end_reason
+                    is_first, self._is_released, self._end_reason = True, True, "it was released"
+                    let_go()
+            if is_first:
+                send()
+            else:
+                on_done(None)
+        except BaseException:  # from a signal handler; no later call would send the release
+            if is_first:
+                with self._client._changed:
+                    let_go()
+                send()
+            raise
+
+    def _claim_release(self) -> bool:
+        """Return True only once. After an interruption, the release may be submitted twice."""
+        was_sent, self._is_release_sent = self._is_release_sent, True
+        return not was_sent
 
     def _send_release(
-        self, timeout: float, on_done: "Callable[[Exception | None], object]", is_lost: bool = False
+        self, timeout: float, on_done: "Callable[[Exception | None], object]", is_lost: bool = False,
+        may_start: "Callable[[], bool]" = lambda: True,
     ) -> None:
         time_left = self._valid_until - _clock()
         if self._patience >= timeout and self._valid_until:  # an outage may have kept the lease from expiring
@@ -3447,9 +3510,9 @@ class _Grant:
         report = self._job_report or self._report
         if is_lost:
             report = _report_after_loss(report)
-        unlock = self._unlock = _Unlock(self._client._current_engine(), self, report, min(time_left, timeout), on_done)
+        unlock = _Unlock(self._client._current_engine(), self, report, min(time_left, timeout), on_done)
         try:
-            unlock.submit()
+            unlock.loop.submit(unlock.guarded(lambda: may_start() and unlock.start()))
         except RuntimeError as e:  # the lock was lost a while ago, and the system allows no more threads
             on_done(e)
 
@@ -3484,7 +3547,7 @@ class _Grant:
         # A keepalive would extend a hold. So a lease with a long TTL gets one only if it could not get a shorter TTL
         # for so long that it would soon expire, as during an upgrade of the cluster.
         is_short = not self._has_long_ttl or self._valid_until - now <= self._want.ttl * 2 / 3
-        return is_short and not self._end_reason and self._is_in_use()
+        return is_short and not self._end_reason and now < self._enter_by and self._is_in_use()
 
     def _extend(self, now, sent_at, answer):
         """Apply an answer that promises the lock for some time."""
@@ -3542,6 +3605,18 @@ def _job_want(
     want = _Want(client, [name], wait=0, hold=hold, max_outage=max_outage, ttl=ttl, owner=owner, metadata=metadata)
     want.is_job = True
     return want
+
+
+def _call_job(function: "Callable[[Lock], object]", lock: Lock, is_retryable: bool) -> None:
+    has_returned = False
+    try:
+        result = function(lock)
+        has_returned = True
+        _refuse_lazy_result(function, result)
+        _record_return(lock._grant)
+    except BaseException as error:
+        _record_failure(lock._grant, error, is_retryable and not has_returned)
+        raise
 
 
 def _record_return(grant: "_Grant") -> None:

@@ -45,7 +45,9 @@ if not hasattr(lockd, "_RefusalCheck"):
 
 from lockd import ClientClosed, JobBlocked, LockdError, LockHeld, LockLost, Superseded
 
-__all__ = ["Client", "ClientClosed", "HeldLock", "JobBlocked", "Lock", "LockdError", "LockHeld", "LockLost", "Superseded"]
+__all__ = [
+    "Client", "ClientClosed", "HeldLock", "JobBlocked", "Lock", "LockdError", "LockHeld", "LockLost", "Superseded",
+]
 
 _T = TypeVar("_T")
 _WITH_ADVICE = 'use "async with" for a lock of lockd_asyncio'

@@ -4,56 +4,96 @@ package python_test
 
 import "testing"
 
-// Python runs signal handlers when a function begins. Each script raises there, at every position in turn.
-func TestInterruptedBlockIsNotRenewed(t *testing.T) {
+// Python runs signal handlers when a function begins, after a call, and when a loop repeats. Each script raises at each
+// of those points in turn, and keeps the exceptions with their frames, as a task queue may.
+func TestInterruptedBlockIsReleased(t *testing.T) {
 	t.Parallel()
-	const prelude = statePrelude + `
-import gc, itertools, sys
-def renewed():
-    gc.collect()
-    return sum(grant._is_in_use() for grant in list(client._held))
+	const prelude = statePrelude + jobPrelude + `
+import gc, itertools, math, sys
+lockd._TICK = 0.05
 
-def interrupt_everywhere(block):
-    for position in itertools.count():
-        calls = itertools.count()
-        def interrupt(frame, event, argument):
-            # A finalizer or a generator's exit cannot pass the exception on.
-            if event == "call" and frame.f_code.co_name not in ("<genexpr>", "_remove") and next(calls) == position:
-                raise KeyboardInterrupt
-        try:
-            sys.setprofile(interrupt)
-            block()
-            sys.setprofile(None)
-            say(position > 20, renewed())
-            return
-        except KeyboardInterrupt:
-            pass
-        until(lambda: not renewed())
+class TimeLimit(Exception):
+    pass
+
+def interrupt_at(position, block):
+    points, offsets = itertools.count(), {}
+    def point(frame):
+        # A finalizer or a generator's exit cannot pass the exception on.
+        if frame.f_code.co_name not in ("<genexpr>", "_remove", "cb") and next(points) == position:
+            raise TimeLimit
+    def at_call(frame, event, argument):
+        if event in ("call", "c_return"):
+            point(frame)
+    def at_loop(frame, event, argument):
+        if event == "line" and frame.f_lasti < offsets.get(id(frame), 0):
+            point(frame)
+        offsets[id(frame)] = frame.f_lasti
+        return at_loop
+    try:
+        sys.settrace(at_loop)
+        sys.setprofile(at_call)
+        block()
+        sys.setprofile(None)
+    except TimeLimit as e:
+        return e
+    finally:
+        sys.setprofile(None)
+        sys.settrace(None)
+    assert next(points) <= position, "the exception was swallowed"
+
+def interrupt_everywhere(prefix, block, prepare=lambda name: name, unguarded=0):
+    anchor = client.lock(prefix, on_lost=say)  # keeps the client's threads running, so that all rounds are alike
+    errors, names = [], []
+    while all(errors):
+        names.append("%s%d" % (prefix, len(names)))
+        errors.append(interrupt_at(len(errors), functools.partial(block, prepare(names[-1]))))
+    anchor.release()
+    until(lambda: not client._waits and len(client._held) <= unguarded)
+    until(lambda: all(grant._enter_by < math.inf for grant in list(client._held)))
+    assert not any(grant._needs_keepalive(lockd._clock() + 3600) for grant in list(client._held))
+    errors.clear()
+    gc.collect()
+    for name in names:
+        until(lambda: not held(name))
+    say(len(names) > 100)
+    return names
+
+def enter(manager):
+    with manager:
+        pass
 `
-	startNode(t).runScripts(t, prelude, []script{
+	startAsyncioNode(t).runScripts(t, prelude, []script{
 		{"a new lock", `
-def block():
-    with client.lock("orphans/new", shared=True):
+def block(name):
+    with client.lock(name, on_lost=say):
         pass
-interrupt_everywhere(block)
-`, []string{"True 0"}},
+# No handler covers the step from lock() to __enter__. There, the release follows the end of the traceback.
+interrupt_everywhere("new", block, unguarded=20)
+`, []string{"True"}},
 		{"a Lock that is used again", `
-l = client.lock("orphans/reused", shared=True)
-l.release()
-def block():
-    with l:
-        pass
-interrupt_everywhere(block)
-`, []string{"True 0"}},
+def used(name):
+    with client.lock(name) as lock:
+        return lock
+interrupt_everywhere("reused", enter, used)
+`, []string{"True"}},
 		{"a mutex", `
-mutex = client.mutex("orphans/mutex", shared=True)
-def block():
-    with mutex:
-        pass
-interrupt_everywhere(block)
-`, []string{"True 0"}},
+interrupt_everywhere("mutex", enter, client.mutex)
+`, []string{"True"}},
+		{"a job", `
+finished = {}
+def job(name):
+    def work(lock):
+        finished[name] = True
+    client.run_job(name, work, hold=7200)
+for name in interrupt_everywhere("job", job):
+    # A hold stays after the work, and otherwise only with a failure, which the other hosts report.
+    statuses = [status for status, _ in reports(name)]
+    if observer.state(name).get("closed_for_ms"):
+        assert statuses == [1] or statuses == [0] and name in finished, (name, statuses)
+    else:
+        assert name not in finished and 0 not in statuses, (name, statuses)
+`, []string{"True"}},
 		{"locks that are dropped on purpose stay", `
-import contextlib
 client.lock("orphans/a")
 client.lock("orphans/b").__enter__()
 client.mutex("orphans/c").__enter__()
@@ -62,7 +102,8 @@ l = client.lock("orphans/e")
 exit_method = l.__exit__
 l.__enter__()
 del l, exit_method
-say(renewed())
+gc.collect()
+say(sum(grant._needs_keepalive(lockd._clock() + 3600) for grant in client._held))
 `, []string{"5"}},
 	})
 }

@@ -25,7 +25,7 @@ class _WatchedExit:
 
     An exception from a signal handler can end the statement before the first line of __exit__ has run, and no finally
     clause can prevent that. But the statement drops its reference to __exit__ in any case. So each lookup gets an
-    object of its own, and a lock whose such objects are gone is not renewed.
+    object of its own, and a lock whose such objects are gone is released.
     """
 
     last_lookup = threading.local()

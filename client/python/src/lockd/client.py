@@ -21,7 +21,7 @@ from .environment import _decode, _is_switched_on, _path_setting
 from .errors import ClientClosed, LockdError, LockHeld, LockLost
 from .grant import _Grant
 from .hints import _Hints
-from .job import _CallerJob, _Job
+from .job import _CallerJob
 from .lead import _candidate_metadata, _Terms
 from .lock import Lock
 from .misuse import _ASYNC_ADVICE, _next_operation, _refuse_lazy_function, _refuse_lazy_result
@@ -29,7 +29,7 @@ from .mutex import Mutex
 from .process import _clients
 from .retry import _random
 from .runtime import _current_runtime
-from .scheduled import _RefusalCheck, _job_want, _record_failure, _record_return
+from .scheduled import _RefusalCheck, _call_job, _job_want
 from .settings import _CLEANUP_TIMEOUT, _MAX_FOREIGN_STREAK, _RELEASE_TIMEOUT, _TICK
 from .state import _Read
 from .threads import _Condition, _Thread, _is_io_thread, _process_mutex, _start_thread, _warn_of_uwsgi_without_threads
@@ -132,7 +132,7 @@ class Client:
                 self._engines = {other: engine for other, engine in self._engines.items() if not other.is_closed}
                 engine = self._engines[runtime] = _Engine(self, runtime)
                 if self._held or self._untold:
-                    for keeper in engine.shortener, engine.renewer, engine.alarm:
+                    for keeper in engine.shortener, engine.renewer, engine.alarm, engine.reaper:
                         keeper.step_by(0)
             return self._engines[runtime]
 
@@ -272,19 +272,14 @@ class Client:
             lock = Lock._take(self, want, on_lost, True)
         except LockHeld as refusal:
             outcomes = queue.SimpleQueue()
-            with self._running(_RefusalCheck(self, want, refusal, outcomes.put)):
-                self._await(outcomes)
+            self._run(_RefusalCheck(self, want, refusal, outcomes.put), outcomes)
             return False
-        with lock:
-            has_returned = False
-            try:
-                result = function(lock)
-                has_returned = True
-                _refuse_lazy_result(function, result)
-                _record_return(lock._grant)
-            except BaseException as error:
-                _record_failure(lock._grant, error, retryable and not has_returned)
-                raise
+        try:
+            with lock:
+                _call_job(function, lock, retryable)
+        except BaseException:
+            lock._abandon_if_unused()
+            raise
         return True
 
     def state(self, name: str) -> "dict[str, Any]":
@@ -308,8 +303,7 @@ class Client:
 
     def _read(self, name: str, index: "int | None") -> "dict[str, Any]":
         outcomes = queue.SimpleQueue()
-        with self._running(_Read(self, name, index, outcomes.put)):
-            return self._await(outcomes)
+        return self._run(_Read(self, name, index, outcomes.put), outcomes)
 
     def lead(
         self, name: str, fn: "Callable[[Lock], object]", *, on_lost: "Callable[[Lock], object] | None" = None,
@@ -408,14 +402,15 @@ class Client:
         if self._is_closed:
             raise ClientClosed("the client is closed")
 
-    @contextlib.contextmanager
-    def _running(self, job: "_CallerJob") -> "Iterator[None]":
-        """Start a job, and undo it if the block raises. That may be a KeyboardInterrupt, at any point."""
+    def _run(
+        self, job: "_CallerJob", outcomes: queue.SimpleQueue, accept: "Callable[[Any], Any]" = lambda result: result
+    ) -> Any:
+        """Run a job, and pass its result to accept. Undo it after an exception, which a signal can raise anywhere."""
         if _is_io_thread():
             raise RuntimeError("lockd cannot be called from its own threads, such as by a logging handler")
         try:
             job.submit()
-            yield
+            return accept(self._await(outcomes))
         except BaseException:
             # The process may exit next, so the cleanup must have begun.
             settled = queue.SimpleQueue()
@@ -444,9 +439,10 @@ class Client:
             self._check_open()
             engine.renewer.step_by(min(grant._renew_at, grant._valid_until))
             engine.shortener.step_by(grant._shorten_at)
+            engine.reaper.step_by(_clock() + _TICK)
             self._held.add(grant)
 
-    def _begin_cleanup(self, job: "_Job") -> None:
+    def _begin_cleanup(self, job: object) -> None:
         """Have close and the exit of the process wait for a job, until _end_cleanup."""
         with self._changed:
             self._cleanups.add(job)
@@ -455,7 +451,7 @@ class Client:
                     _Thread(target=self._delay_exit, args=(self._changed,), daemon=False).start()
                     self._is_exit_delayed = True
 
-    def _end_cleanup(self, job: "_Job") -> None:
+    def _end_cleanup(self, job: object) -> None:
         with self._changed:
             if job in self._cleanups:
                 self._cleanups.remove(job)

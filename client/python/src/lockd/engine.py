@@ -11,7 +11,7 @@ from .addresses import _Node
 from .clock import _clock
 from .errors import LockdError, _with_failures
 from .gates import _Gates
-from .keepers import _Alarm, _Shortener
+from .keepers import _Alarm, _Reaper, _Shortener
 from .renewer import _Renewer
 from .runtime import _Runtime
 from .settings import (
@@ -51,6 +51,7 @@ class _Engine:
         self.next_warning_at = -math.inf
         self.renewer = _Renewer(self, self.runtime.renewals)
         self.shortener = _Shortener(self, self.loop)
+        self.reaper = _Reaper(self, self.loop)
         self.alarm = _Alarm(self, self.runtime.alarms)
 
     def warn_of_outage(self, since: float, action: str, failures: "dict[_Node, LockdError]") -> None:

@@ -40,6 +40,7 @@ class _Grant:
         # For a job, this replaces it. Only a function that has returned can have succeeded.
         self._job_report = _report_members(1, "released before the job had ended") if want.is_job else None
         self._patience = want.max_outage or 0  # for how long the release waits for the cluster, if longer than usual
+        self._is_release_sent = False  # by begin_release; only the loop uses it
         self._unlock = None  # the _Unlock that is running
         self._was_lost = False  # before it was released
         self._is_being_told = False  # it is lost, and on_lost has not returned yet
@@ -47,6 +48,9 @@ class _Grant:
         self._block_thread = None  # that has used it for a with statement
         # Functions that report whether some code can still release the lock. Without any, it is not renewed.
         self._users = [user]
+        # It is then also released. That is not so in asyncio, where a thread can continue the work of a closed loop.
+        self._ends_with_users = False
+        self._enter_by = math.inf  # when its renewals stop, unless the with statement that it is for has begun
         self._ttl_class = math.frexp(want.ttl)[1]
         self._is_failing = False  # the last response to a keepalive had an error for this lease
         self._renewal_error = None  # of the last keepalive
@@ -88,6 +92,22 @@ class _Grant:
         if not _is_io_thread():  # there, the garbage collector has closed a generator
             self._client._await(outcomes)
 
+    def abandon(self, has_worked: bool, on_released: "Callable[[], object]" = lambda: None) -> None:
+        """Release the lock in the background, because its caller has left. Without any work, it needs no hold."""
+        def on_done(_: object) -> None:  # if the release fails, the lease expires
+            self._client._end_cleanup(on_done)
+            on_released()
+
+        if not has_worked:
+            self._hold_until = 0
+        self.end_patience()
+        try:
+            self._client._begin_cleanup(on_done)
+            self.begin_release(on_done)
+        except BaseException:  # a second signal must not keep the process from exiting
+            self._client._end_cleanup(on_done)
+            raise
+
     def begin_release(self, on_done: "Callable[[Exception | None], object]") -> None:
         """Release the lock without blocking. on_done gets what release would raise, or None."""
         def report(error: "Exception | None") -> None:
@@ -103,22 +123,41 @@ class _Grant:
             else:
                 on_done(None)
 
-        with self._client._changed:
-            was_released = self._is_released
-            if not was_released:
-                self._lose_if_expired(_clock())
-                lost_reason, self._end_reason = self._end_reason, "it was released"
-                self._is_released = True
-                self._client._releasing.add(self)
-                self._client._held.discard(self)
-                self._client._changed.notify_all()
-        if was_released:
-            on_done(None)
-        else:
-            self._send_release(_RELEASE_TIMEOUT, report, is_lost=bool(lost_reason))
+        def let_go() -> None:
+            self._client._releasing.add(self)
+            self._client._held.discard(self)
+            self._client._changed.notify_all()
+
+        def send() -> None:
+            self._send_release(_RELEASE_TIMEOUT, report, is_lost=bool(lost_reason), may_start=self._claim_release)
+
+        is_first = False
+        try:
+            with self._client._changed:
+                if not self._is_released:
+                    self._lose_if_expired(_clock())
+                    lost_reason = self._end_reason
+                    is_first, self._is_released, self._end_reason = True, True, "it was released"
+                    let_go()
+            if is_first:
+                send()
+            else:
+                on_done(None)
+        except BaseException:  # from a signal handler; no later call would send the release
+            if is_first:
+                with self._client._changed:
+                    let_go()
+                send()
+            raise
+
+    def _claim_release(self) -> bool:
+        """Return True only once. After an interruption, the release may be submitted twice."""
+        was_sent, self._is_release_sent = self._is_release_sent, True
+        return not was_sent
 
     def _send_release(
-        self, timeout: float, on_done: "Callable[[Exception | None], object]", is_lost: bool = False
+        self, timeout: float, on_done: "Callable[[Exception | None], object]", is_lost: bool = False,
+        may_start: "Callable[[], bool]" = lambda: True,
     ) -> None:
         time_left = self._valid_until - _clock()
         if self._patience >= timeout and self._valid_until:  # an outage may have kept the lease from expiring
@@ -130,9 +169,9 @@ class _Grant:
         report = self._job_report or self._report
         if is_lost:
             report = _report_after_loss(report)
-        unlock = self._unlock = _Unlock(self._client._current_engine(), self, report, min(time_left, timeout), on_done)
+        unlock = _Unlock(self._client._current_engine(), self, report, min(time_left, timeout), on_done)
         try:
-            unlock.submit()
+            unlock.loop.submit(unlock.guarded(lambda: may_start() and unlock.start()))
         except RuntimeError as e:  # the lock was lost a while ago, and the system allows no more threads
             on_done(e)
 
@@ -167,7 +206,7 @@ class _Grant:
         # A keepalive would extend a hold. So a lease with a long TTL gets one only if it could not get a shorter TTL
         # for so long that it would soon expire, as during an upgrade of the cluster.
         is_short = not self._has_long_ttl or self._valid_until - now <= self._want.ttl * 2 / 3
-        return is_short and not self._end_reason and self._is_in_use()
+        return is_short and not self._end_reason and now < self._enter_by and self._is_in_use()
 
     def _extend(self, now, sent_at, answer):
         """Apply an answer that promises the lock for some time."""

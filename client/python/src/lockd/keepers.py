@@ -72,6 +72,16 @@ class _Alarm(_Keeper):
         return min((grant._valid_until for grant in self.client._held), default=math.inf)
 
 
+class _Reaper(_Keeper):
+    """Releases the locks whose with statements have ended without doing so. See _WatchedExit."""
+
+    def step(self, now: float) -> float:
+        for grant in list(self.client._held):
+            if grant._ends_with_users and not grant._is_in_use():
+                grant.abandon(has_worked=bool(grant._block_thread))
+        return math.inf
+
+
 class _Shortener(_Keeper):
     """Gives a lease the TTL of its lock in place of the hold, which also renews it. Earlier promises stand."""
 
@@ -92,7 +102,9 @@ class _Shortener(_Keeper):
                 grant._shorten_at = _clock() + want.ttl / 3
                 if isinstance(answer, (dict, LockLost)):
                     result = answer if isinstance(answer, dict) else _result_of_loss(answer)
-                    grant._has_long_ttl = bool(grant._apply_renewal(_clock(), call.sent_at, result))
+                    error = grant._apply_renewal(_clock(), call.sent_at, result)
+                    if error is None:
+                        grant._has_long_ttl = False
 
         want = grant._want
         path, body = "/v1/multilock/keepalive", {"lease": grant._lease, "ttl": _format_duration(want.ttl)}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import logging
 import math
 import queue
@@ -28,6 +29,12 @@ class _Turn(NamedTuple):
 
     thread: threading.Thread
     is_running: "Callable[[], object]"  # see _WatchedExit
+
+
+def _call_if_alive(reference: weakref.WeakMethod, argument: object) -> None:
+    method = reference()
+    if method:
+        method(argument)
 
 
 class Lock:
@@ -71,10 +78,21 @@ class Lock:
         # Its attribute grant is the one that a thread has last used, in a block or in on_lost.
         self._local = threading.local()
         # If a signal's exception comes before the block, this object is dropped. A bare lock is meant to outlive it.
-        self._acquire(want.wait, weakref.ref(self) if is_for_block else _always)
+        self._acquire(want.wait, weakref.ref(self) if is_for_block else _always, is_for_block)
 
     def __enter__(self) -> "Lock":
-        return self._enter(_WatchedExit.of_statement(self, sys._getframe().f_back))
+        try:
+            return self._enter(_WatchedExit.of_statement(self, sys._getframe().f_back))
+        except BaseException:
+            self._abandon_if_unused()
+            raise
+
+    def _abandon_if_unused(self) -> None:
+        """Release the first grant after its with statement has failed to begin, unless another one is beginning."""
+        with self._client._changed:
+            grant = self._grant
+            if not grant._block_thread and not grant._is_released and self not in self._client._turns:
+                grant.abandon(has_worked=False)
 
     def _enter(self, is_running: "Callable[[], object]") -> "Lock":
         end = _clock() + self._want.wait
@@ -82,17 +100,22 @@ class Lock:
         with self._client._changed:
             if any(turn.thread is thread and turn.is_running() for turn in self._client._turns.get(self, ())):
                 raise RuntimeError("lock %s: this thread is already in a with block of this Lock" % self._description)
+        grant = None
         try:
             self._wait_for_turn(_Turn(thread, is_running), end)
             if self._grant._block_thread or self._grant._is_released:
-                self._acquire(max(end - _clock(), 0), is_running)
+                self._acquire(max(end - _clock(), 0), is_running, False)
             grant = self._local.grant = self._grant
-            grant._users, grant._block_thread = [is_running], thread
+            grant._users, grant._block_thread, grant._enter_by = [is_running], thread, math.inf
+            if self._on_lost:
+                grant._on_lost = self._report_loss  # from here on it keeps this object alive
             if grant.lost:
                 grant.release()  # what is left of several locks
                 grant.check()
             _enter_block(grant)
         except BaseException:  # also KeyboardInterrupt
+            if grant and not grant._is_released:
+                grant.abandon(has_worked=False)
             self._end_turn(thread)
             raise
         return self
@@ -166,11 +189,15 @@ class Lock:
                 self._client._changed.wait(min(end - _clock(), 1))  # Windows delivers Ctrl-C only between waits
             return grant.lost
 
-    def _acquire(self, wait: float, user: "Callable[[], object]") -> None:
+    def _acquire(self, wait: float, user: "Callable[[], object]", awaits_block: bool) -> None:
         """Take the lock, and renew it from now on, while user returns something true."""
-        outcomes = queue.SimpleQueue()
-        with self._client._running(_Wait(self._client, self._want, wait, user, outcomes.put)):
-            grant = self._client._await(outcomes)
+        def accept(grant: "_Grant") -> None:
+            grant._ends_with_users = True
+            report_loss = self._report_loss
+            if awaits_block:
+                # Nothing may keep this object alive if the block never begins. A traceback can, hence the deadline.
+                report_loss = functools.partial(_call_if_alive, weakref.WeakMethod(report_loss))
+                grant._enter_by = _clock() + self._want.ttl
             # In this order, a thread that passes check() cannot read the token of an earlier grant.
             self.tokens, self.token = grant.tokens, grant.tokens[0]
             self.name = grant.name
@@ -178,7 +205,10 @@ class Lock:
             self.resources, self.resource = grant.resources, next(iter(grant.resources), None)
             self._grant = grant
             if self._on_lost:
-                grant.notify_of_loss(self._report_loss)
+                grant.notify_of_loss(report_loss)
+
+        outcomes = queue.SimpleQueue()
+        self._client._run(_Wait(self._client, self._want, wait, user, outcomes.put), outcomes, accept)
 
     def _report_loss(self, grant: "_Grant") -> None:
         self._local.grant = grant  # a release() in on_lost must not hit a later grant
@@ -204,8 +234,7 @@ class Lock:
     def _end_turn(self, thread: threading.Thread) -> None:
         with self._client._changed:
             turns = self._client._turns.get(self, [])
-            if turns:  # a fork empties the list
-                turns[:] = [turn for turn in turns if turn.thread is not thread]
-                if not turns:
-                    del self._client._turns[self]
-                self._client._changed.notify_all()
+            turns[:] = [turn for turn in turns if turn.thread is not thread]
+            if not turns:
+                self._client._turns.pop(self, None)  # a fork has removed it already
+            self._client._changed.notify_all()

@@ -69,7 +69,12 @@ class Mutex:
                 others = [user for user in lock._grant._users if user() and user is not is_running]
                 lock._grant._users = others + [is_running]
         else:
-            lock = self._acquire()._enter(is_running)
+            lock = self._acquire()
+            try:
+                lock._enter(is_running)
+            except BaseException:
+                lock._abandon_if_unused()
+                raise
         entry = _Entry(lock, _block_owner(sys._getframe()), thread, task, is_running)
         _entries_of_context.set((*(known for known in _entries_of_context.get() if known()), weakref.ref(entry)))
         with self._client._changed:

@@ -10,6 +10,7 @@ from .clock import _clock
 from .errors import JobBlocked, LockdError, LockHeld
 from .job import _CallerJob
 from .messages import _Message, _route
+from .misuse import _refuse_lazy_result
 from .release import _report_members
 from .settings import _MAX_JOB_OUTAGE, _NO_ANSWER_TIMEOUT
 from .want import _Want, _check_seconds
@@ -17,6 +18,7 @@ from .want import _Want, _check_seconds
 if TYPE_CHECKING:
     from .client import Client
     from .grant import _Grant
+    from .lock import Lock
 
 
 def _job_want(
@@ -32,6 +34,18 @@ def _job_want(
     want = _Want(client, [name], wait=0, hold=hold, max_outage=max_outage, ttl=ttl, owner=owner, metadata=metadata)
     want.is_job = True
     return want
+
+
+def _call_job(function: "Callable[[Lock], object]", lock: Lock, is_retryable: bool) -> None:
+    has_returned = False
+    try:
+        result = function(lock)
+        has_returned = True
+        _refuse_lazy_result(function, result)
+        _record_return(lock._grant)
+    except BaseException as error:
+        _record_failure(lock._grant, error, is_retryable and not has_returned)
+        raise
 
 
 def _record_return(grant: "_Grant") -> None:

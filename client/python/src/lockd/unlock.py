@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class _Unlock(_Job):
-    """Releases a grant. Its outcome is that of a _Release. Any thread may call submit and hurry.
+    """Releases a grant. Its outcome is that of a _Release. Any thread may call hurry.
 
     With a max_outage below the timeout, the caller gets an error early, and the release continues in the background.
 
@@ -39,11 +39,6 @@ class _Unlock(_Job):
         self.began_at = _clock()
         self.sent_at: "float | None" = None  # of the release itself
         self.loss: "LockLost | None" = None  # that the keepalive has revealed
-        self.has_started = False
-
-    def submit(self) -> None:
-        """Start the job, unless it has started. Raise RuntimeError if no thread can run it."""
-        self.loop.submit(self.guarded(self.start))
 
     def hurry(self) -> None:
         """Apply the end of the grant's patience."""
@@ -52,9 +47,7 @@ class _Unlock(_Job):
                 self.loop.submit(self.guarded(self.limit_step))
 
     def start(self) -> None:
-        if self.has_started:
-            return
-        self.has_started = True
+        self.grant._unlock = self
         max_outage = self.grant._want.max_outage
         if max_outage is not None:
             self.set_timer("caller", self.began_at + max_outage, self.continue_in_background, is_patient=True)
@@ -71,9 +64,8 @@ class _Unlock(_Job):
         return max(self.sent_at + self.timeout, end) - _clock()
 
     def limit_step(self) -> None:
-        if self.has_started:
-            next_step = self.release if self.sent_at is None else self.time_out
-            self.set_timer("limit", _clock() + self.time_for_step(), next_step)
+        next_step = self.release if self.sent_at is None else self.time_out
+        self.set_timer("limit", _clock() + self.time_for_step(), next_step)
 
     def await_cluster(self) -> None:
         grant = self.grant

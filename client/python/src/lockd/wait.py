@@ -181,7 +181,7 @@ class _Wait(_CallerJob):
 
     def give_up(self, error: Exception) -> None:
         if self.grant:  # which could not be kept
-            self.release_unused(lambda: self.finish(error))
+            self.grant.abandon(has_worked=False, on_released=lambda: self.finish(error))
         elif self.acquisition and not self.acquisition.is_done:
             self.acquisition.give_up(error)
         else:
@@ -189,7 +189,7 @@ class _Wait(_CallerJob):
 
     def abandon(self, on_settled: "Callable[[], object]") -> None:
         if self.grant:
-            self.release_unused(on_settled)
+            self.grant.abandon(has_worked=False, on_released=on_settled)
         else:
             super().abandon(on_settled)
 
@@ -197,16 +197,6 @@ class _Wait(_CallerJob):
         """Like interrupt, but a grant that the caller may have got stays."""
         self.is_interrupted = True
         self.loop.submit(lambda: self.grant or self.abandon(lambda: None))
-
-    def release_unused(self, on_released: "Callable[[], object]") -> None:
-        def on_done(_: object) -> None:  # if the release fails, the lease expires
-            self.client._end_cleanup(self)
-            on_released()
-
-        self.client._begin_cleanup(self)
-        self.grant._hold_until = 0
-        self.grant.end_patience()
-        self.grant.begin_release(on_done)
 
     def finish(self, outcome: object) -> None:
         if self.is_done:
