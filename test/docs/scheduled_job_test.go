@@ -43,7 +43,7 @@ func TestAcquiresWithoutHold(t *testing.T) {
 		"`with-lock jobs/nightly ./report` has no `--hold`":        1,
 		`["lockd", "hold", "jobs/nightly"]`:                        1,
 		`client.lock("reports/daily")`:                             1,
-		`c.Lock(ctx, client.Exclusive("cron/billing"))`:           1,
+		`c.Lock(ctx, client.Exclusive("cron/billing"))`:            1,
 		"```sh\nL=$API/jobs/locks/nightly\ncurl $L/acquire\n```\n": 1,
 		"lockd run --hold 1h jobs/nightly -- true":                 0,
 		"`lockd run` and `lockd history jobs/nightly`":             0,
