@@ -3,20 +3,16 @@
 package e2e
 
 import (
-	"bytes"
+	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
-	"strings"
-	"syscall"
 	"testing"
+	"time"
 
 	"lockd/api"
 	lockclient "lockd/client"
@@ -35,7 +31,8 @@ case $(cat "$SITE/fate") in
 esac
 `
 
-// jobSite is three secured nodes, three hosts with the same job, and a Prometheus with the manual's alerts.
+// jobSite is three secured nodes, hosts with the same job, and a Prometheus with the manual's alerts. There is a host
+// for each scheduler, and a second one for the scheduler that is to win the night.
 type jobSite struct {
 	*securedCluster
 	random     *rand.Rand
@@ -48,10 +45,12 @@ func startJobSite(t *testing.T, random *rand.Rand) *jobSite {
 	nodeArgs := []string{"--groups", "1", "--metrics-locks", "jobs/nightly"}
 	s := &jobSite{securedCluster: startSecuredCluster(t, proc.Options{NodeArgs: nodeArgs}), random: random, dir: t.TempDir()}
 	token, _ := s.newToken("nightly", "lock:jobs/nightly")
-	for i := range 3 {
-		urls := s.NodeURLs()
-		s.hosts = append(s.hosts, newJobHost(t, fmt.Sprint("host", i+1), s.dir, slices.Concat(urls[i:], urls[:i]), token))
+	for i := range len(schedulers) + 1 {
+		urls, first := s.NodeURLs(), i%len(s.Nodes)
+		urls = slices.Concat(urls[first:], urls[:first])
+		s.hosts = append(s.hosts, newJobHost(t, fmt.Sprint("host", i+1), s.dir, urls, token))
 	}
+	installLibraries(t, s.dir)
 	s.startPrometheus()
 	return s
 }
@@ -70,11 +69,12 @@ scrape_configs: [{job_name: lockd, authorization: {credentials: %q}, file_sd_con
 	s.prometheus = runPrometheus(s.t, dir)
 }
 
-// read decodes a response about the job's lock. All nodes must be running.
+// read decodes a response about the job's lock. A majority of the nodes must be running.
 func (s *jobSite) read(path string, to any) {
 	s.t.Helper()
 	request := lockclient.Request{Method: "GET", Path: lockPath("jobs", "nightly") + path}
-	text, err := json.Marshal(s.askAsAdmin(s.Nodes[0], request).RequireStatus(s.t, 200).Body)
+	node := s.Nodes[slices.IndexFunc(s.Nodes, (*proc.Node).IsRunning)]
+	text, err := json.Marshal(s.askAsAdmin(node, request).RequireStatus(s.t, 200).Body)
 	if err == nil {
 		err = json.Unmarshal(text, to)
 	}
@@ -118,20 +118,9 @@ func (s *jobSite) prepareHosts(n night) {
 	if err := os.RemoveAll(filepath.Join(s.dir, "continue")); err != nil {
 		s.t.Fatal(err)
 	}
-	const limit, grace = 8, 1
-	hold := int(n.hold().Seconds())
-	script := manual.Blocks(s.t, "docs/any-language.md", "A scheduled job")[0].Text()
-	script = replaceOnce(s.t, script, regexp.MustCompile(`ttl=\d+( \w+=\d+)+`).FindString(script),
-		fmt.Sprintf("ttl=%d retry=%d limit=%d grace=%d delay=%d", limit+hold+3*grace, hold/2, limit, grace, hold))
-	line := regexp.MustCompile(`(?m)^0 3 \* \* \* (.*)`).FindStringSubmatch(manual.Read(s.t, "docs/getting-started.md"))[1]
-	line = replaceOnce(s.t, line, "--hold 1h --max-time 2h", fmt.Sprintf("--hold %ds --max-time %d --ttl 15s", hold, limit))
-	line = replaceOnce(s.t, line, "/usr/local/bin/report", "./report")
-	if n.scheduler == curlScript {
-		line = ". $HOME/lockd-client/env && sh nightly"
-	}
-	for _, h := range s.hosts {
-		writeText(s.t, filepath.Join(h.home, "nightly"), script)
-		h.line = line
+	tonight := append(slices.Clone(schedulers), cmp.Or(n.winner, cronLine))
+	for i, host := range s.random.Perm(len(s.hosts)) {
+		s.hosts[host].schedule(tonight[i], n)
 	}
 }
 
@@ -164,84 +153,30 @@ func (s *jobSite) awaitWinner(hosts []*jobHost) (winner *jobHost) {
 	return winner
 }
 
-// jobHost is a home directory as in the manual. Its processes are those of one session.
-type jobHost struct {
-	t                *testing.T
-	name, home, site string
-	line             string // of its crontab
-
-	cmd    *exec.Cmd
-	output bytes.Buffer
-	exited chan struct{}
+// awaitHolder waits until the lock has a holder that meets a condition.
+func (s *jobSite) awaitHolder(what string, condition func(api.Holder) bool) {
+	s.t.Helper()
+	s.prometheus.poll(proc.Patience, what, func() bool { return slices.ContainsFunc(s.lockState().Holders, condition) })
 }
 
-// hostExit is what cron learns of a run.
-type hostExit struct {
-	status int
-	output string
+// awaitEndOfHold returns the history once the lock has no holder, for which a lost host's lease has to expire.
+func (s *jobSite) awaitEndOfHold() api.LockHistory {
+	s.t.Helper()
+	s.prometheus.poll(2*proc.Patience, "the lock has no holder", func() bool { return !s.lockState().Held })
+	return s.history()
 }
 
-func newJobHost(t *testing.T, name, site string, urls []string, token string) *jobHost {
-	h := &jobHost{t: t, name: name, home: t.TempDir(), site: site}
-	client := filepath.Join(h.home, "lockd-client")
-	env := fmt.Sprintf("export LOCKD_ADDR=%s LOCKD_TOKEN_FILE=$HOME/lockd-client/token\n", strings.Join(urls, ","))
-	if err := errors.Join(
-		os.Mkdir(client, 0o700),
-		os.WriteFile(filepath.Join(client, "env"), []byte(env), 0o600),
-		os.WriteFile(filepath.Join(client, "token"), []byte(token+"\n"), 0o600),
-		os.WriteFile(filepath.Join(h.home, "report"), []byte(nightlyJob), 0o700),
-		os.Symlink(proc.BuildBinary(t), filepath.Join(h.home, "lockd")),
-	); err != nil {
-		t.Fatal(err)
+// skipDay opens the lock as the runbook does, to save the time in which nothing happens.
+func (s *jobSite) skipDay(n night) {
+	s.t.Helper()
+	closedFor := time.Duration(s.lockState().ClosedForMillis) * time.Millisecond
+	if closedFor > n.hold()+time.Second {
+		s.t.Errorf("the lock stays closed for %v, which is more than the hold", closedFor)
 	}
-	t.Cleanup(func() {
-		if h.cmd != nil && h.isRunning() {
-			h.loseHost()
-		}
-	})
-	return h
-}
-
-// start runs the line as cron does: with sh, in the home directory, with a bare environment.
-func (h *jobHost) start() {
-	h.t.Helper()
-	h.output.Reset()
-	cmd, exited := exec.Command("sh", "-c", h.line), make(chan struct{})
-	cmd.Dir, cmd.Stdout, cmd.Stderr = h.home, &h.output, &h.output
-	cmd.Env = []string{"HOME=" + h.home, "PATH=" + h.home + ":/usr/bin:/bin", "HOST=" + h.name, "SITE=" + h.site}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if err := cmd.Start(); err != nil {
-		h.t.Fatal(err)
+	if closedFor > 0 {
+		s.askAsAdmin(s.Nodes[0], lockclient.Request{
+			Method: "POST", Path: lockPath("jobs", "nightly") + "/force-release",
+			Body: map[string]string{"reason": "the day is over", "lock_delay": "0s"},
+		}).RequireStatus(s.t, 200)
 	}
-	h.cmd, h.exited = cmd, exited
-	go func() {
-		defer close(exited)
-		if err := cmd.Wait(); cmd.ProcessState == nil {
-			h.t.Error(err)
-		}
-	}()
-}
-
-func (h *jobHost) isRunning() bool {
-	select {
-	case <-h.exited:
-		return false
-	default:
-		return true
-	}
-}
-
-func (h *jobHost) awaitExit() hostExit {
-	h.t.Helper()
-	proc.Eventually(h.t, proc.Patience, h.name+" exits", func() bool { return !h.isRunning() })
-	return hostExit{h.cmd.ProcessState.ExitCode(), h.output.String()}
-}
-
-// loseHost kills all processes of the host. It stops them first, so that none can react to the death of another.
-func (h *jobHost) loseHost() {
-	h.t.Helper()
-	for _, signal := range []string{"-STOP", "-KILL"} {
-		command(h.t, "pkill", signal, "--session", strconv.Itoa(h.cmd.Process.Pid))
-	}
-	h.awaitExit()
 }

@@ -1,0 +1,153 @@
+//go:build slow && curl && promtool
+
+package e2e
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"lockd/internal/testing/manual"
+	"lockd/internal/testing/proc"
+)
+
+// installLibraries puts the programs of the libraries' hosts, and what they need, into the site's directory.
+func installLibraries(t *testing.T, site string) {
+	t.Helper()
+	programs := filepath.Join(manual.Root(t), "test/e2e/testdata/nights")
+	// The go command caches the binaries that it runs, but links those of go build each time.
+	command(t, "go", "run", "-exec", "cp", filepath.Join(programs, "host.go"), filepath.Join(site, "go-host"))
+	node, err := exec.LookPath("node")
+	if err := errors.Join(
+		err,
+		os.Symlink(node, filepath.Join(site, "node")),
+		os.Symlink(programs, filepath.Join(site, "programs")),
+		os.Symlink(filepath.Join(manual.Root(t), "client/python"), filepath.Join(site, "python")),
+	); err != nil {
+		t.Fatal(err)
+	}
+}
+
+var libraryCommands = map[scheduler]string{
+	goLibrary:      `"$SITE/go-host"`,
+	pythonLibrary:  `PYTHONPATH=$SITE/python python3 -B "$SITE/programs/host.py"`,
+	asyncioLibrary: `PYTHONPATH=$SITE/python python3 -B "$SITE/programs/host_asyncio.py"`,
+	jsLibrary:      `"$SITE/node" "$SITE/programs/host.js"`,
+}
+
+// jobHost is a home directory as in the manual. Its processes are those of one session.
+type jobHost struct {
+	t                *testing.T
+	name, home, site string
+	scheduler        scheduler
+	line             string // of its crontab
+
+	cmd    *exec.Cmd
+	output bytes.Buffer
+	exited chan struct{}
+}
+
+// hostExit is what cron learns of a run.
+type hostExit struct {
+	host      string
+	scheduler scheduler
+	status    int
+	output    string
+}
+
+func newJobHost(t *testing.T, name, site string, urls []string, token string) *jobHost {
+	h := &jobHost{t: t, name: name, home: t.TempDir(), site: site}
+	client := filepath.Join(h.home, "lockd-client")
+	env := fmt.Sprintf("export LOCKD_ADDR=%s LOCKD_TOKEN_FILE=$HOME/lockd-client/token\n", strings.Join(urls, ","))
+	if err := errors.Join(
+		os.Mkdir(client, 0o700),
+		os.WriteFile(filepath.Join(client, "env"), []byte(env), 0o600),
+		os.WriteFile(filepath.Join(client, "token"), []byte(token+"\n"), 0o600),
+		os.WriteFile(filepath.Join(h.home, "report"), []byte(nightlyJob), 0o700),
+		os.Symlink(proc.BuildBinary(t), filepath.Join(h.home, "lockd")),
+	); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if h.cmd != nil && h.isRunning() {
+			h.loseHost()
+		}
+	})
+	return h
+}
+
+// schedule sets the host's line for a night.
+func (h *jobHost) schedule(s scheduler, n night) {
+	h.t.Helper()
+	const prefix, grace = ". $HOME/lockd-client/env && ", 1
+	hold, ttl := int(n.hold().Seconds()), int(nightlyTTL.Seconds())
+	h.scheduler = s
+	switch s {
+	case cronLine:
+		page := manual.Read(h.t, "docs/getting-started.md")
+		line := regexp.MustCompile(`(?m)^0 3 \* \* \* (.*)`).FindStringSubmatch(page)[1]
+		flags := fmt.Sprintf("--hold %ds --max-time %ds --ttl %ds", hold, hold, ttl)
+		line = replaceOnce(h.t, line, "--hold 1h --max-time 1h", flags)
+		h.line = replaceOnce(h.t, line, "/usr/local/bin/report", "./report")
+	case curlScript:
+		script := manual.Blocks(h.t, "docs/any-language.md", "A scheduled job")[0].Text()
+		times := fmt.Sprintf("ttl=%d retry=%d limit=%d grace=%d delay=%d", 2*hold+3*grace, hold/2, hold, grace, hold)
+		script = replaceOnce(h.t, script, regexp.MustCompile(`ttl=\d+( \w+=\d+)+`).FindString(script), times)
+		writeText(h.t, filepath.Join(h.home, "nightly"), script)
+		h.line = prefix + "sh nightly"
+	default:
+		h.line = fmt.Sprintf("%s%s %d %d", prefix, libraryCommands[s], hold, ttl)
+	}
+}
+
+// start runs the line as cron does: with sh, in the home directory, with a bare environment.
+func (h *jobHost) start() {
+	h.t.Helper()
+	h.output.Reset()
+	cmd, exited := exec.Command("sh", "-c", h.line), make(chan struct{})
+	cmd.Dir, cmd.Stdout, cmd.Stderr = h.home, &h.output, &h.output
+	cmd.Env = []string{"HOME=" + h.home, "PATH=" + h.home + ":/usr/bin:/bin", "HOST=" + h.name, "SITE=" + h.site}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	if err := cmd.Start(); err != nil {
+		h.t.Fatal(err)
+	}
+	h.cmd, h.exited = cmd, exited
+	go func() {
+		defer close(exited)
+		if err := cmd.Wait(); cmd.ProcessState == nil {
+			h.t.Error(err)
+		}
+	}()
+}
+
+func (h *jobHost) isRunning() bool {
+	select {
+	case <-h.exited:
+		return false
+	default:
+		return true
+	}
+}
+
+func (h *jobHost) awaitExit() hostExit {
+	h.t.Helper()
+	proc.Eventually(h.t, proc.Patience, h.name+" exits", func() bool { return !h.isRunning() })
+	return hostExit{h.name, h.scheduler, h.cmd.ProcessState.ExitCode(), h.output.String()}
+}
+
+// loseHost kills all processes of the host. It stops them first, so that none can react to the death of another.
+func (h *jobHost) loseHost() {
+	h.t.Helper()
+	for _, signal := range []string{"-STOP", "-KILL"} {
+		command(h.t, "pkill", signal, "--session", strconv.Itoa(h.cmd.Process.Pid))
+	}
+	h.awaitExit()
+}
