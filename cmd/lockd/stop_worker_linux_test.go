@@ -19,9 +19,13 @@ func TestStopReachesTheWorkerOfAScriptOnce(t *testing.T) {
 		"the main process": {start + job + `kill $!` + end, "cleaned 143", "that the stopped command has left"},
 		"a nested run":     {start + `$b -- ` + run + job + `kill $!` + end, "cleaned 143", ""},
 		"the group":        {start + job + `kill -TERM -$!` + end, "cleaned 143", ""},
+		"under timeout": {start + `$a -- timeout 1h sh -c 'sh worker; echo next step' & read workers <started
+			kill $!` + end, "cleaned 143", ""},
+		"a script that forwards it": {start + `$a -- sh -c 'trap "kill \$(cat workers); exit 1" TERM; sh worker & wait' &
+			cat started >workers; kill $!` + end, "cleaned 1", ""},
 		// The command lives until all have their signal, and shows that the watchdog has handled its own before.
-		"one process after the other": {start + `$a -- sh -c 'trap "echo >finish; read x <started; exit 1" TERM
+		"one process after the other": {start + `$a -- sh -c 'trap "echo >finish; read x <started; exit 143" TERM
 			sh worker & wait' & read workers <started
-			kill $!; read x <finish; kill $(pgrep -P $!) $workers; echo >started` + end, "cleaned 1", ""},
+			kill $!; read x <finish; kill $(pgrep -P $!) $workers; echo >started` + end, "cleaned 143", ""},
 	})
 }

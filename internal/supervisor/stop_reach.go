@@ -40,10 +40,16 @@ func (s *stopReach) record(r *run, received forwardedSignal, now time.Duration) 
 	s.commandUntil = max(s.commandUntil, until)
 }
 
-// commandExited schedules SIGTERM for the other processes if a stop has reached the command alone.
-func (s *stopReach) commandExited(r *run, now time.Duration) {
+// commandExited schedules SIGTERM for the other processes if a stop has reached the command alone. A command that
+// has handled the signal, and chosen its own status, may have passed it on.
+func (s *stopReach) commandExited(r *run, status syscall.WaitStatus, now time.Duration) {
 	haveOthersBeenTold := now < s.allUntil || r.killAt != unlimited
-	if now < s.commandUntil && !haveOthersBeenTold {
+	fatal := syscall.Signal(status.ExitStatus() - StatusSignaled) // as a shell reports it
+	if status.Signaled() {
+		fatal = status.Signal()
+	}
+	hasDiedOfStop := slices.Contains(interrupts, fatal)
+	if hasDiedOfStop && now < s.commandUntil && !haveOthersBeenTold {
 		r.passStopAt = now + passStopDelay
 	}
 }
@@ -56,4 +62,12 @@ func (s *Supervisor) mayStopHaveReachedAll() bool {
 	}
 	sharesWatchdogsGroup := s.group != 0
 	return sharesWatchdogsGroup || len(s.ownSIGTERM) > 0
+}
+
+// isTimeoutWrapper reports whether the command is timeout(1), which is common in crontabs. It passes a signal to its
+// whole process group, and then exits with the same status as a shell that has passed on nothing.
+func isTimeoutWrapper(r *run, command int) bool {
+	return slices.ContainsFunc(r.list(), func(p process) bool {
+		return p.id == command && (p.name == "timeout" || p.name == "gtimeout")
+	})
 }

@@ -43,7 +43,7 @@ func TestStopIsPassedOnIfItReachedOnlyTheCommand(t *testing.T) {
 		record(tt.longBefore, 0)
 		record(tt.before, exitAt-time.Second)
 		r.commandExited(0, exitAt)
-		stops.commandExited(r, exitAt)
+		stops.commandExited(r, syscall.WaitStatus(syscall.SIGTERM), exitAt)
 		record(tt.after, exitAt)
 		now := exitAt
 		for pause := r.endIfDue(now, time.Hour); r.killAt == unlimited; pause = r.endIfDue(now, time.Hour) {

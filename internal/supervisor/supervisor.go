@@ -185,7 +185,7 @@ func (s *Supervisor) runUntilGone(cmd *exec.Cmd, limits Limits) (status int, out
 			return status, r.outcome(s.permission.interruptedBy()), nil
 		case status := <-r.ended:
 			r.commandExited(status, readClock())
-			s.stops.commandExited(r, readClock())
+			s.stops.commandExited(r, status, readClock())
 		case received, open := <-s.signals:
 			if !open {
 				s.signals, r.killAt, r.hasLostWatchdog = nil, now, true
@@ -221,7 +221,11 @@ func (s *Supervisor) deliver(received forwardedSignal, command *os.Process, r *r
 		}
 	}
 	r.remember()
-	s.stops.record(r, received, readClock())
+	reach := received
+	if slices.Contains(interrupts, received.Signal) && isTimeoutWrapper(r, command.Pid) {
+		reach.isForGroup = true
+	}
+	s.stops.record(r, reach, readClock())
 	switch {
 	case received.isForGroup && s.group != 0: // they are in that group, and have it already
 	case r.hasExited: // the user is waiting for the processes that it left behind
