@@ -262,7 +262,10 @@ export class Client {
   ): Promise<Awaited<T>>;
   request<T>(names: Names, options: RequestOptions, callback: (lock: Lock | null) => T): Promise<Awaited<T>>;
 
-  /** Like `request`, but the lock is held until its `release`, or until close(). */
+  /**
+   * Like `request`, but the lock is held until its `release`, or until close(). If one of several locks is lost, the
+   * others are released immediately, and record a failure.
+   */
   acquire(names: Names, options?: RequestOptions & { ifAvailable?: false }): Promise<HeldLock>;
   acquire(names: Names, options: RequestOptions): Promise<HeldLock | null>;
 

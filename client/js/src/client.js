@@ -4,6 +4,7 @@ const { LockHeldError } = require("./errors");
 const { checkJob, runJob } = require("./job");
 const { lead } = require("./lead");
 const { CLIENT_OPTIONS, LEAD_OPTIONS, REQUEST_OPTIONS, STATE_OPTIONS, checkOptions } = require("./options");
+const { LOSS_REPORT } = require("./report");
 const { runInScope } = require("./scope");
 const { Session } = require("./session");
 const { readChange, readState } = require("./state");
@@ -52,7 +53,12 @@ class Client {
       }
       const released = runWithGrant(this[SESSION], names, options, (grant) => grant ? new Promise((finish) => {
         // The client cannot know when the work has stopped, so after close() or a loss it releases what is left.
-        grant.work.addEventListener("abort", () => finish(undefined));
+        grant.work.addEventListener("abort", () => {
+          if (grant.lost) { // the caller's own report would come too late
+            grant.report = { ...LOSS_REPORT, ...grant.report };
+          }
+          finish(undefined);
+        });
         const release = async () => {
           finish(undefined);
           await released;

@@ -5,6 +5,7 @@ const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
 const { LockdError } = require("./errors");
 const { FailureLog } = require("./failure");
+const { LOSS_REPORT } = require("./report");
 const { MAX_UNCONFIRMED_MS, sendWithin } = require("./retry");
 const { link } = require("./signals");
 const { setPatientTimeout } = require("./timers");
@@ -15,8 +16,6 @@ const { setPatientTimeout } = require("./timers");
 // Between these bounds, a release is retried until the lease is about to expire anyway.
 const MIN_TIMEOUT_MS = 1000;
 const MAX_TIMEOUT_MS = 10000;
-// Replaces a success. The status is the one of lockd run after a loss.
-const LOSS_REPORT = { exit_status: 124, reason: "a lock was lost" };
 
 /**
  * Releases a grant, and marks it as lost if the cluster had already ended it. The key makes a retry succeed if the

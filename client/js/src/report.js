@@ -4,6 +4,8 @@
 
 // A node cuts a reason much shorter, but only after it has removed secrets, which it must see whole.
 const MAX_REASON_LENGTH = 1024;
+/** For the locks that are left after one was lost. The status is the one of lockd run. */
+const LOSS_REPORT = { exit_status: 124, reason: "a lock was lost" };
 
 /**
  * Returns what a report adds to a release, or null for nothing. Bad values are repaired, because an exception could
@@ -26,4 +28,4 @@ function reportMembers(exitStatus, reason) {
   return Object.keys(members).length > 0 ? members : null;
 }
 
-module.exports = { reportMembers };
+module.exports = { LOSS_REPORT, reportMembers };
