@@ -49,7 +49,7 @@ lint-scripts:
 	/usr/bin/flake8 --max-line-length 120 $(PYTHON_FILES)
 	/usr/bin/mypy --strict --python-version 3.8 --cache-dir /dev/null $(PYTHON_SOURCE)
 	NODE_PATH=/usr/share/nodejs /usr/bin/eslint --config client/js/.eslintrc.json client/js test/internal/adapter \
-		test/lifetime/testdata
+		test/lifetime/testdata test/e2e/testdata/nights
 	/usr/bin/tsc --strict --project client/js --typeRoots /opt/node-types
 	/usr/bin/tsc --strict --noEmit --allowJs --checkJs --skipLibCheck --target es2022 --lib es2022 --module commonjs \
 		--typeRoots /opt/node-types test/internal/adapter/*.js
