@@ -1,7 +1,7 @@
 # Three nodes and a Prometheus that scrapes them, on one machine:
 #
 #   docker-compose up -d --build
-#   curl -d '{"ttl":"60s"}' http://127.0.0.1:8081/v1/namespaces/jobs/locks/nightly/acquire
+#   curl -d '{"ttl":"60s"}' http://127.0.0.1:8081/v1/namespaces/jobs/locks/report/acquire
 #
 # REST of n1, n2, n3 is on 127.0.0.1:8081 to 8083, Prometheus with its alerts on 127.0.0.1:9090.
 # With "--profile grafana" before "up", Grafana shows a dashboard on 127.0.0.1:3000.

@@ -1,7 +1,7 @@
 // Package client acquires locks from a lockd cluster and keeps them.
 //
 //	c := client.New("10.0.0.1:8080", "10.0.0.2:8080", "10.0.0.3:8080")
-//	l, err := c.Lock(ctx, client.Exclusive("jobs/nightly"))
+//	l, err := c.Lock(ctx, client.Exclusive("jobs/report"))
 //	if err != nil {
 //		return err
 //	}

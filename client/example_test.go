@@ -234,31 +234,30 @@ func ExampleClient_Do() {
 	// <nil>
 }
 
-// Three replicas start a job, and one runs it.
+// A hold limits a rate: a user gets at most one login code a minute. For a scheduled job, use RunJob.
 func ExampleClient_TryLockWith() {
 	c := client.New()
 	defer c.Close()
-	sendInvoices := func(context.Context) error {
-		fmt.Println("sent")
-		return nil
-	}
-	invoice := func(ctx context.Context) error {
-		l, err := c.TryLockWith(ctx, client.Options{Hold: time.Hour}, client.Exclusive("cron/invoices"))
+	sendCode := func(ctx context.Context, user string) error {
+		l, err := c.TryLockWith(ctx, client.Options{Hold: time.Minute}, client.Exclusive("login-codes/"+user))
 		if errors.Is(err, client.ErrHeld) {
-			return nil // another replica has done it
+			return errors.New("try again in a minute")
 		}
 		if err != nil {
 			return err
 		}
 		defer l.Unlock()
-		return sendInvoices(l.Context())
+		fmt.Println("sent")
+		return nil
 	}
-	for range 3 {
-		if err := invoice(context.Background()); err != nil {
+	for range 2 {
+		if err := sendCode(context.Background(), "42"); err != nil {
 			fmt.Println(err)
 		}
 	}
-	// Output: sent
+	// Output:
+	// sent
+	// try again in a minute
 }
 
 // A leader publishes its address, and a follower watches it.

@@ -25,7 +25,7 @@ lockd run --rank "$GITHUB_RUN_NUMBER" production -- ./deploy
 lockd run accounts/alice accounts/bob -- ./transfer`,
 	"lockd hold": `
 # At a terminal, hold a lock until Ctrl-C. Enter prints a fresh line.
-lockd hold -w 30m jobs/nightly
+lockd hold -w 30m jobs/report
 # As the child of a program, get one of four slots.
 lockd hold --output json --limit 4 gpus`,
 	"lockd acquire": `
