@@ -449,6 +449,9 @@ func (a *acquisition) newLock(grant *api.Grant, sentAt, now time.Duration, isBat
 	}
 	l.isExclusive = !slices.ContainsFunc(a.wants, Want.allowsOtherHolders)
 	l.holdUntil, l.hasLongTTL = now+a.options.Hold, a.options.Hold > l.ttl
+	if l.hasLongTTL {
+		l.renewAt = min(l.renewAt, now+maxShortenDelay)
+	}
 	l.tokens = tokensOf(grant, len(l.names))
 	l.setSlots(grant)
 	if a.wantsAny() {

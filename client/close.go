@@ -17,10 +17,12 @@ type generation struct {
 	// waits is read-locked by each wait for a lock. By locking it, Close learns that every wait has either registered
 	// its Lock or begun its cleanup.
 	waits sync.RWMutex
+	// lateWithdrawals has an element for each call of keepWithdrawing that is sending.
+	lateWithdrawals chan struct{}
 }
 
 func newGeneration() *generation {
-	g := &generation{}
+	g := &generation{lateWithdrawals: make(chan struct{}, maxLateWithdrawals)}
 	g.ctx, g.cancel = context.WithCancel(context.Background())
 	return g
 }

@@ -13,8 +13,8 @@ import (
 )
 
 // ErrJobBlocked is returned by RunJob if the job did not run, and no other run can be relied on either: a failed run
-// keeps the lock closed, the end of the last run cannot be read, or the holder has been silent for longer than its TTL.
-// Errors wrap it, and say which. They do not match ErrHeld.
+// keeps the lock closed, the end of the last run cannot be read, the holder has been silent for longer than its TTL, or
+// the lock has only waiters. Errors wrap it, and say which. They do not match ErrHeld.
 var ErrJobBlocked = errors.New("lockd: the job is blocked")
 
 // JobOptions are for RunJob. Hold, TTL, Owner and Metadata replace the fields of the Client, unless they are zero.
@@ -93,7 +93,9 @@ type jobRun struct {
 func (r *jobRun) judgeRefusal(ctx context.Context, name api.LockName, refusal *Error) error {
 	readCtx, cancel := r.generation.bind(ctx)
 	defer cancel()
-	lock := scheduled.Lock{Name: name, Holders: refusal.Holders, ClosedForMillis: refusal.ClosedForMillis}
+	lock := scheduled.Lock{
+		Name: name, Holders: refusal.Holders, Reserved: refusal.Reserved, ClosedForMillis: refusal.ClosedForMillis,
+	}
 	finding := scheduled.Judge(readCtx, lock, r.client.readHolds)
 	if finding.Verdict == scheduled.Busy || finding.Verdict == scheduled.Done {
 		return nil

@@ -31,6 +31,9 @@ const (
 	retryPauses = 30
 	// connectInterval is shorter than the time after which an idle connection is closed.
 	connectInterval = 20 * time.Second
+	// maxShortenDelay bounds how long a lease keeps the hold as its TTL. A holder that dies in that time looks alive for
+	// the whole hold.
+	maxShortenDelay = 10 * time.Second
 )
 
 // leaseRenewer keeps the locks of a client: it renews them in batches, and ends

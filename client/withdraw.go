@@ -17,6 +17,12 @@ const (
 	// placeTimeout is longer than a cluster keeps the place of a client that has
 	// disconnected.
 	placeTimeout = 1500 * time.Millisecond
+	// keyLifetime is for how long a cluster remembers the key of an acquire.
+	keyLifetime = 2 * time.Minute
+	// maxLateWithdrawals leaves room for other requests, however many calls fail in an outage.
+	maxLateWithdrawals = 4
+	// lateWithdrawalPause separates the attempts of keepWithdrawing.
+	lateWithdrawalPause = time.Second
 )
 
 // giveUp closes the requests and returns err. That alone does not end the wait: a proxy
@@ -27,14 +33,39 @@ func (a *acquisition) giveUp(err error) error {
 	if !a.wasReached && len(a.open) == 0 {
 		return err // no node knows the key
 	}
+	g := a.client.generation.Load() // Close does not cancel the generation of a TryLock
 	a.withdrawal = a.client.startUndo(func() bool {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(a.callerCtx), cleanupTimeout)
-		defer cancel()
-		// ObserveCall has the failures, and the lease ends by itself. A refusal shows that the key has no grant.
-		err := a.withdraw(ctx)
-		return err == nil || !isRetryable(err)
+		isWithdrawn := a.tryToWithdraw(context.WithoutCancel(a.callerCtx))
+		if !isWithdrawn && a.options.Hold > 0 && a.generation.ctx.Err() == nil {
+			go a.keepWithdrawing(g)
+		}
+		return isWithdrawn
 	})
 	return err
+}
+
+// tryToWithdraw reports whether the key is known to have no grant any more, which a refusal shows too. ObserveCall has
+// the failures.
+func (a *acquisition) tryToWithdraw(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
+	defer cancel()
+	err := a.withdraw(ctx)
+	return err == nil || !isRetryable(err)
+}
+
+// keepWithdrawing retries a withdrawal until the cluster has forgotten the key, or until Close. A grant with a hold
+// would otherwise pass for a running job until the hold is over.
+func (a *acquisition) keepWithdrawing(g *generation) {
+	ctx, cancel := context.WithTimeout(g.ctx, keyLifetime)
+	defer cancel()
+	for ctx.Err() == nil && enter(ctx, g.lateWithdrawals) {
+		isWithdrawn := a.tryToWithdraw(ctx)
+		<-g.lateWithdrawals
+		if isWithdrawn {
+			return
+		}
+		sleep(ctx, lateWithdrawalPause)
+	}
 }
 
 // withdraw takes the key out of the queue, and gives up its grant. If the cluster refuses

@@ -76,3 +76,24 @@ func TestGrantToAWithdrawalIsReleased(t *testing.T) {
 		}
 	})
 }
+
+func TestWithdrawalOfAHoldEndsWithItsKeyOrClose(t *testing.T) {
+	for _, life := range []time.Duration{time.Minute, time.Hour} {
+		inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
+			f.answer = func(*fakeRequest) any { return problem(http.StatusGatewayTimeout, api.OutcomeUnknown) }
+			if _, err := c.TryLockWith(t.Context(), Options{Hold: time.Hour}, Exclusive("jobs/a")); err == nil {
+				t.Fatal("the lock was granted")
+			}
+			failedAt := f.elapsed()
+			time.Sleep(life)
+			if err := c.Close(); err != nil || f.elapsed() != failedAt+life {
+				t.Errorf("Close returns %v after %v", err, f.elapsed()-failedAt-life)
+			}
+			time.Sleep(time.Hour)
+			got, want := f.all()[len(f.all())-1].sentAt-failedAt, min(life, keyLifetime)
+			if (got - want).Abs() > cleanupTimeout {
+				t.Errorf("the last withdrawal was sent after %v, want about %v", got, want)
+			}
+		})
+	}
+}

@@ -34,6 +34,7 @@ type Verdict int
 const (
 	Busy    Verdict = iota // the lock is held, reserved or closed, and nothing suggests a failure
 	Done                   // the last run has released the lock, with the status 0 or with none
+	Queued                 // no run has the lock, but a waiter for several locks came first, and refuses every host alike
 	Unknown                // the lock is closed, and its history cannot be read
 	Failed                 // a run that went wrong keeps the lock closed
 	Silent                 // the exclusive holder has not renewed its lease for longer than its TTL
@@ -43,6 +44,7 @@ const (
 type Lock struct {
 	Name            api.LockName
 	Holders         []api.Holder
+	Reserved        bool
 	ClosedForMillis int64
 }
 
@@ -67,6 +69,9 @@ func Judge(ctx context.Context, l Lock, readHistory HistoryReader) Finding {
 		if h.Mode == api.Exclusive && h.IsSilent() {
 			return Finding{Verdict: Silent, name: l.Name, holder: h}
 		}
+	}
+	if len(l.Holders) == 0 && !l.Reserved && l.ClosedForMillis <= 0 {
+		return Finding{Verdict: Queued, name: l.Name}
 	}
 	if len(l.Holders) > 0 || l.ClosedForMillis <= 0 {
 		return Finding{Verdict: Busy, name: l.Name}
@@ -102,6 +107,8 @@ func (f Finding) Describe(format func(time.Duration) string) string {
 		return fmt.Sprintf("%s is held by %q, which has been silent for %s, with a TTL of %s: "+
 			"it is dead or cut off, and may still be working",
 			name, cmp.Or(h.Owner, h.LeaseID), format(millis(*h.HeardMillis)), format(millis(h.TTLMillis)))
+	case Queued:
+		return "no run has " + name + ", but others are waiting for it"
 	case Unknown:
 		return fmt.Sprintf("%s; cannot read how its last run ended: %v", opening, f.readErr)
 	case Done, Failed:

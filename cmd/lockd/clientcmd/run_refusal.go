@@ -156,7 +156,12 @@ func worstFinding(ctx context.Context, c *client.Client, locks []api.LockState) 
 	}
 	var worst scheduled.Finding
 	for _, l := range locks {
-		lock := scheduled.Lock{Name: l.LockName, Holders: l.Holders, ClosedForMillis: l.ClosedForMillis}
+		if isFreeLock(l) {
+			continue // that matters only for a scheduled job: see checkAllTaken
+		}
+		lock := scheduled.Lock{
+			Name: l.LockName, Holders: l.Holders, Reserved: l.Reserved, ClosedForMillis: l.ClosedForMillis,
+		}
 		if finding := scheduled.Judge(ctx, lock, readHolds); finding.Verdict > worst.Verdict {
 			worst = finding
 		}
