@@ -278,7 +278,8 @@ export class Client {
    * LockLostError, a JobBlockedError, or the LockdError of an outage.
    *
    * The job must return a promise of all its work. If it throws, the history gets the status 1 and the error's class,
-   * but not its message. A failure that the job has given to `lock.report` is recorded instead, also if it returns.
+   * but not its message. A failure that the job has given to `lock.report` is recorded instead. If the job then
+   * returns, the call rejects with a LockdError whose code is "job_failed", and the hold stays.
    */
   runJob(name: string, options: JobOptions, job: (lock: Lock) => unknown): Promise<boolean>;
 
@@ -310,8 +311,8 @@ export class Client {
 export class LockdError extends Error {
   constructor(message: string, details?: { code?: string; status?: number; cause?: unknown });
   /**
-   * The REST API's error code, "lock_lost", "job_blocked" or "client_closed". It is "" for a response that is not from
-   * lockd.
+   * The REST API's error code, "lock_lost", "job_blocked", "job_failed" or "client_closed". It is "" for a response
+   * that is not from lockd.
    */
   readonly code: string;
   /** The HTTP status, or 0 if there was no response. */
@@ -320,16 +321,18 @@ export class LockdError extends Error {
 
 /** Others held the lock until `waitMs` was over. */
 export class LockHeldError extends LockdError {
-  constructor(message: string, holders?: Holder[], closedForMs?: number);
+  constructor(message: string, holders?: Holder[], closedForMs?: number, reserved?: boolean);
   /** Empty during a lock-delay. */
   readonly holders: Holder[];
   /** The rest of a lock-delay, or 0. */
   readonly closedForMs: number;
+  /** Whether a request for several locks is being decided. */
+  readonly reserved: boolean;
 }
 
 /**
  * `runJob` did not run the job, and no other run is known to do the work: the last one has failed, its end cannot be
- * read, or the holder has been silent for longer than its TTL. Such a holder may still be working.
+ * read, the lock has only waiters, or the holder has been silent for longer than its TTL and may still be working.
  */
 export class JobBlockedError extends LockdError {
   constructor(message: string, cause?: unknown);

@@ -27,6 +27,7 @@ const MAX_TIMER_MS = 2 ** 31 - 1;
  * @typedef {object} Environment
  * @property {import("./transport").Transport} transport
  * @property {import("./outage").OutageWarnings} outages
+ * @property {import("./late-withdrawals").LateWithdrawals} lateWithdrawals
  * @property {(cleanup: Promise<LockdError | null>) => void} addCleanup takes work that outlives the call
  */
 
@@ -422,6 +423,9 @@ class Acquisition {
       const withdrawal = withdraw(this.environment.transport, this.want, this.request);
       this.withdrawal = withdrawal;
       this.environment.addCleanup(withdrawal);
+      if (this.want.holdMs > 0) {
+        withdrawal.then((problem) => problem && this.environment.lateWithdrawals.add(this.want, this.request));
+      }
     }
     this.caller?.reject(reason);
   }

@@ -19,12 +19,14 @@ class LockHeldError extends LockdError {
    * @param {string} message
    * @param {import("../lockd").Holder[]} [holders]
    * @param {number} [closedForMs]
+   * @param {boolean} [reserved]
    */
-  constructor(message, holders = [], closedForMs = 0) {
+  constructor(message, holders = [], closedForMs = 0, reserved = false) {
     super(message, { code: "lock_held", status: 409 });
     this.name = "LockHeldError";
     this.holders = holders;
     this.closedForMs = closedForMs;
+    this.reserved = reserved;
   }
 }
 

@@ -18,6 +18,7 @@ const { describeNode } = require("./nodes");
  * @property {import("../lockd").Holder[]} [holders]
  * @property {number} [holders_count]
  * @property {number} [closed_for_ms]
+ * @property {boolean} [reserved]
  * @property {import("../lockd").Successor} [superseded_by]
  */
 
@@ -74,8 +75,8 @@ class Failure {
    */
   toError(action) {
     if (this.code === "lock_held") {
-      const { holders, closed_for_ms: closedForMs } = this.problem;
-      return new LockHeldError(`${action}: ${describeHolders(this.problem)}`, holders, closedForMs);
+      const { holders, closed_for_ms: closedForMs, reserved } = this.problem;
+      return new LockHeldError(`${action}: ${describeHolders(this.problem)}`, holders, closedForMs, reserved);
     }
     if (this.code === "superseded") {
       const successor = this.problem.superseded_by;

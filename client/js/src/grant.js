@@ -33,6 +33,9 @@ const { reportMembers } = require("./report");
  * @property {number} maxOutageMs how long a job waits for the cluster, at its start and its release; otherwise 0
  */
 
+// A holder that dies while its lease has the hold as its TTL looks alive for the whole hold.
+const MAX_SHORTEN_DELAY_MS = 10000;
+
 /** The locks of one call, with their one-shot lease and their deadline. */
 class Grant {
   /**
@@ -56,7 +59,7 @@ class Grant {
     /** Whether the lease still has the hold as its TTL. */
     this.hasLongTTL = want.holdMs > want.ttlMs;
     /** When to ask for the shorter TTL; Infinity while that is under way. */
-    this.shortenAt = now() + want.ttlMs / 3;
+    this.shortenAt = this.nextShortening();
     /** Whether the last keepalive response had an error for this lease. */
     this.isFailing = false;
     /** Since the last renewal. */
@@ -115,6 +118,11 @@ class Grant {
     const leftMs = this.deadline - now();
     const { ttlMs } = this.want;
     return leftMs <= 0 || (leftMs < ttlMs / 6 && Number(validity.expires_in_ms) > ttlMs / 2);
+  }
+
+  /** @returns {number} the next value of shortenAt */
+  nextShortening() {
+    return now() + Math.min(this.want.ttlMs / 3, MAX_SHORTEN_DELAY_MS);
   }
 
   /**

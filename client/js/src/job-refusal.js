@@ -23,12 +23,15 @@ const HISTORY_TIMEOUT_MS = 10000;
  * @param {import("./errors").LockHeldError} refusal
  * @param {Signal} signal
  */
-async function checkRefusal(transport, name, { holders, closedForMs }, signal) {
+async function checkRefusal(transport, name, { holders, closedForMs, reserved }, signal) {
   const silent = holders.find(isSilent);
   if (silent) {
     const owner = JSON.stringify(silent.owner || silent.lease_id);
     const silence = `${name} is held by ${owner}, which has been silent for ${silent.heard_ms} ms`;
     throw new JobBlockedError(`${silence}: it is dead or cut off, and may still be working`);
+  }
+  if (holders.length === 0 && !reserved && closedForMs === 0) {
+    throw new JobBlockedError(`no run has ${name}, but others are waiting for it`);
   }
   if (holders.length > 0 || closedForMs === 0) {
     return;

@@ -6,7 +6,7 @@
 const { types } = require("node:util");
 const { NO_RESPONSE_MS } = require("./acquire");
 const { now } = require("./clock");
-const { LockHeldError } = require("./errors");
+const { LockdError, LockHeldError } = require("./errors");
 const { checkRefusal } = require("./job-refusal");
 const { JOB_OPTIONS, checkOptions, parseName } = require("./options");
 const { reportMembers } = require("./report");
@@ -90,6 +90,10 @@ async function runAndReport(grant, job, isRetryable) {
     grant.work.throwIfAborted(); // a job that is told to stop may return with half of its work done
     if (types.isGeneratorObject(result)) {
       throw new TypeError(GENERATOR_PROBLEM);
+    }
+    if (grant.report?.exit_status) {
+      const message = `job ${grant.want.names[0]} has reported the status ${grant.report.exit_status}`;
+      throw new LockdError(message, { code: "job_failed" });
     }
   } catch (error) {
     finishFailedRun(grant, error, isRetryable && !hasReturned);

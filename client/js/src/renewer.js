@@ -142,7 +142,7 @@ class Renewer {
    */
   shortenTTL(grant) {
     this.sendTTL(grant).then((outcome) => {
-      grant.shortenAt = now() + grant.want.ttlMs / 3;
+      grant.shortenAt = grant.nextShortening();
       if (!(outcome instanceof FailureLog)) {
         const { node, sentAt, failure, body } = outcome;
         grant.hasLongTTL = !applyResult(grant, node, sentAt, failure ? resultOfFailure(failure) : body);
@@ -307,7 +307,7 @@ function applyResult(grant, node, sentAt, result) {
   grant.isFailing = false;
   grant.lease = result.lease || grant.lease;
   if (result.code === "lease_not_found") {
-    grant.lose("it was taken away, or released by another process", true);
+    grant.lose("it expired while this machine was paused, was taken away, or released by another process", true);
   } else if (result.code) {
     grant.failures.add(new Failure(node, 200, { code: result.code }));
     grant.isFailing = true;

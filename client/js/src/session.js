@@ -11,6 +11,7 @@ const { ClusterCheck } = require("./cluster");
 const { tlsSource, tokenSource } = require("./credentials");
 const { Crowd } = require("./crowd");
 const { ClientClosedError, LockdError, LockLostError } = require("./errors");
+const { LateWithdrawals } = require("./late-withdrawals");
 const { NodeList } = require("./nodes");
 const { modeOf, parseName } = require("./options");
 const { OutageWarnings } = require("./outage");
@@ -51,6 +52,7 @@ class Session {
     this.environment = {
       transport: this.transport,
       outages: new OutageWarnings(this.warn),
+      lateWithdrawals: new LateWithdrawals(this.transport),
       addCleanup: (cleanup) => this.track(cleanup.then((problem) => problem && this.warn(problem))),
     };
     this.supersedeOrder = new SupersedeOrder(this.environment);
@@ -221,6 +223,7 @@ class Session {
       await Promise.all(this.tasks);
     }
     clearTimeout(timer);
+    this.environment.lateWithdrawals.close();
     this.transport.close();
   }
 }

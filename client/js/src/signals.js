@@ -27,7 +27,7 @@ function sleep(ms, signal) {
  * Runs work with a signal that aborts after a time, or with the parent.
  * @template T
  * @param {number} ms
- * @param {Signal | null} parent
+ * @param {Signal | null | undefined} parent
  * @param {(signal: Signal) => Promise<T>} work
  * @returns {Promise<T>}
  */

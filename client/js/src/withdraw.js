@@ -22,14 +22,15 @@ const PLACE_TIMEOUT_MS = 1500;
  * @param {Transport} transport
  * @param {import("./grant").Want} want
  * @param {Request} original
+ * @param {Signal} [stop]
  * @returns {Promise<import("./errors").LockdError | null>} why the outcome is unknown; a grant then expires
  */
-async function withdraw(transport, want, original) {
+async function withdraw(transport, want, original, stop) {
   const path = `${original.path}${original.path.includes("?") ? "&" : "?"}cancel=true`;
-  let outcome = await sendWithin(transport, { ...original, path }, WITHDRAW_TIMEOUT_MS);
+  let outcome = await sendWithin(transport, { ...original, path }, WITHDRAW_TIMEOUT_MS, stop);
   // Older nodes have no supersede, with which one more acquire could cancel others.
   if (!(outcome instanceof FailureLog) && outcome.failure && !want.supersede) {
-    outcome = await withTimeout(WITHDRAW_TIMEOUT_MS, null, (signal) => findLateGrant(transport, original, signal));
+    outcome = await withTimeout(WITHDRAW_TIMEOUT_MS, stop, (signal) => findLateGrant(transport, original, signal));
   }
   if (outcome instanceof FailureLog) {
     return outcome.toError(`cancel the wait for ${want.names.join(", ")}`);

@@ -98,3 +98,11 @@ test("a holder with the job's owner may be the job itself once its key can be fo
     assert.equal(await client.runJob("a/b", { holdMs }, assert.fail).catch((error) => error.code), want);
   }
 });
+
+test("a withdrawal that keeps failing lets the program exit", async (t) => {
+  const addrs = await listen(t, (request, response) => response.writeHead(502).end());
+  const source = `const client = new Client({ addrs: ${JSON.stringify(addrs)}, onWarning() {} });
+    const options = { holdMs: ${holdMs}, signal: AbortSignal.timeout(500) };
+    await client.runJob("a/b", options, () => {}).catch((error) => console.log(error.name));`;
+  assert.equal(await runProgram(source), "TimeoutError");
+});
