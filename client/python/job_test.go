@@ -67,7 +67,34 @@ say(run("outer", nested), run_async("outer2", nested), reports("outer"))
 say(run("own", lambda lock: lock.report(3, "partly")), reports("own"))
 say(run("note", lambda lock: lock.report(reason="7 mails")), reports("note"))
 say(run("early", lambda lock: (lock.report(0), lock.release())), reports("early"))
-`, []string{"True [(3, 'partly')]", "True [(0, '7 mails')]", "LockLost [(1, 'released before the job had ended')]"}},
+`, []string{
+			"LockdError [(3, 'partly')]", "True [(0, '7 mails')]", "LockLost [(1, 'released before the job had ended')]",
+		}},
+		{"returned awaitables and futures", `
+from concurrent.futures import Future
+class Query:
+    def __await__(self): yield
+pending, failed, done = Future(), Future(), Future()
+failed.set_exception(KeyError())
+done.set_result(None)
+for i, result in enumerate([Query(), pending, failed, done]):
+    say(run("future%d" % i, lambda lock: result), reports("future%d" % i)[0][0])
+async def work(): say("ran without the lock")
+async def spawns(lock): return asyncio.ensure_future(work())
+async def main(): return run("task", lambda lock: asyncio.ensure_future(work()))
+say(asyncio.run(main()), run_async("task2", spawns))
+`, []string{"TypeError 1", "TypeError 1", "KeyError 1", "True 0", "TypeError TypeError"}},
+		{"a cancellation that arrives with a refusal", `
+client.lock("taken")
+original = lockd_asyncio._run_job
+async def cancel_at_end(*args):
+    try:
+        await original(*args)
+    finally:
+        caller.cancel()
+lockd_asyncio._run_job = cancel_at_end
+say(run_async("taken", id))
+`, []string{"CancelledError"}},
 		{"a swallowed cancellation is a failure", `
 async def cancelled(lock):
     caller.cancel()

@@ -4,7 +4,7 @@
 
     import lockd
 
-    with lockd.Client().lock("jobs/nightly") as l:
+    with lockd.Client().lock("jobs/report") as l:
         for part in parts:
             l.check()                      # raises LockLost if others may have the lock
             write(part, fence=l.token)
@@ -29,6 +29,8 @@ import atexit
 import base64
 import codecs
 import collections
+import collections.abc
+import concurrent.futures
 import contextlib
 import contextvars
 import copy
@@ -80,6 +82,8 @@ _NO_ANSWER_TIMEOUT = 10  # how much longer than its wait an acquisition may take
 _RELEASE_TIMEOUT = 10
 _MAX_JOB_OUTAGE = 300  # how late an outage can make a scheduled job, unless its caller chooses
 _WITHDRAW_TIMEOUT = 4  # enough to get past one node that hangs
+_KEY_LIFETIME = 120  # for how long a cluster remembers the key of an acquire
+_MAX_SHORTEN_DELAY = 10  # a holder that dies while its lease has the hold as its TTL looks alive for the whole hold
 _CLEANUP_TIMEOUT = 60  # only guards against a loop that no longer runs
 _PLACE_TIMEOUT = 1.5  # longer than a cluster keeps the place of a client that has disconnected
 _MAX_UNCONFIRMED = 90  # well below the two minutes for which a cluster remembers that a key was superseded
@@ -143,6 +147,7 @@ class LockdError(Exception):
         self._status = status
         self._retry_after = problem.get("retry_after_ms", 0) / 1000
         self._closed_for = problem.get("closed_for_ms", 0) / 1000
+        self._is_reserved = problem.get("reserved", False)
         self._foreign_nodes = []  # that the response has shown not to serve the expected cluster
         # An answer without a code comes from a proxy, and the outcome is unknown.
         self._is_retryable = (
@@ -185,7 +190,8 @@ class Superseded(LockdError):
 class JobBlocked(LockdError):
     """Client.run_job did not run a job, and no other run is known to be alive or to have succeeded.
 
-    The last run has failed and its hold is not over, or the holder is silent, or the history cannot be read.
+    The last run has failed and its hold is not over, the holder is silent, the lock has only waiters, or the history
+    cannot be read.
     """
 
 
@@ -438,10 +444,13 @@ class Client:
         hold       is for how many seconds after its start no other run begins.
         retryable  gives up the rest of the hold if function raises an Exception, so that a retry can run.
         max_outage is how long to wait for the cluster, at the start and again at the release. The default is
-                   half the hold, from 10 seconds to 5 minutes. The call never waits for a holder.
+                   half the hold, up to 5 minutes, and the minimum is 10 seconds. The call never waits for a holder.
 
-        The history gets the status 0 if function returns while the lock is held, unless it has reported a failure
-        itself. After an exception it gets 1 and the exception's type. The other arguments are those of lock.
+        The history gets the status 0 if function returns while the lock is held. After an exception it gets 1 and the
+        exception's type. A failure that function has given to Lock.report is recorded instead. If function then
+        returns, LockdError is raised with the code "job_failed", and the hold stays.
+
+        The other arguments are those of lock.
         """
         _refuse_lazy_function(function)
         want = _job_want(self, name, hold, max_outage, ttl, owner, metadata)
@@ -2880,7 +2889,7 @@ class _Acquisition(_Job):
         is_open = any(request.has_connected for request in self.open_requests)
         if is_open or may_have_copy or self.was_reached and not is_refused:
             self.client._begin_cleanup(self)
-            withdrawal = _Withdrawal(self.engine, self.want, self.message, self.settle)
+            withdrawal = _Withdrawal(self.engine, self.want, self.message, self.want.time_saved, self.settle)
             self.loop.callbacks.append(withdrawal.guarded(withdrawal.start))
             super().finish(error)
         else:
@@ -2891,12 +2900,15 @@ class _Acquisition(_Job):
         self.settle(None)
 
     def settle(self, outcome: object) -> None:
-        """If a withdrawal has failed, a grant of the key expires."""
+        """If a withdrawal has failed, a grant of the key expires. With a hold, that would take too long."""
         self.may_have_grant = isinstance(outcome, LockdError) and outcome._is_retryable
         self.is_settled = True
         self.client._end_cleanup(self)
         while self.on_settled:
             self.on_settled.pop()()
+        if self.may_have_grant and self.want.hold:
+            with contextlib.suppress(ClientClosed):
+                _LateWithdrawal(self.client, self.want, self.message).submit()
 
     def cancel(self) -> None:
         super().cancel()
@@ -2909,18 +2921,21 @@ class _Acquisition(_Job):
 class _Withdrawal(_Job):
     """Takes a key out of the queue, and gives up its grant. A proxy may hide that the requests were closed.
 
-    If the caller has left early, its withdrawal lasts that much longer, so that it covers the same outages. Such
+    If the caller has left early, its withdrawal gets that as extra_time, so that it covers the same outages. Such
     callers can come at any rate, so only a few of their withdrawals send requests, while the others wait in memory.
     """
 
-    def __init__(self, engine: _Engine, want: _Want, message: _Message, on_done: "Callable[[Any], object]") -> None:
+    def __init__(
+        self, engine: _Engine, want: _Want, message: _Message, extra_time: float, on_done: "Callable[[Any], object]",
+    ) -> None:
         super().__init__(engine, on_done)
         self.want = want
         self.message = message
-        self.end = _clock() + want.time_saved + _WITHDRAW_TIMEOUT
+        self.extra_time = extra_time
+        self.end = _clock() + extra_time + _WITHDRAW_TIMEOUT
 
     def start(self) -> None:
-        if not self.want.time_saved:
+        if not self.extra_time:
             self.withdraw()
             return
         self.set_timer("end", self.end, lambda: self.finish(LockdError("no node has answered in time")))
@@ -2955,6 +2970,21 @@ class _Withdrawal(_Job):
             self.start_part("call", _Release(self.engine, messages, _CALL_TIMEOUT, self.finish))
         else:
             self.finish(answer)
+
+
+class _LateWithdrawal(_CallerJob):
+    """Continues the failed withdrawal of an acquire with a hold, whose grant would pass for a running job.
+
+    It ends when the cluster has forgotten the key, and delays neither close nor the exit of the program.
+    """
+
+    def __init__(self, client: Client, want: _Want, message: _Message) -> None:
+        super().__init__(client, lambda outcome: None)  # the caller already has its error
+        self.want = want
+        self.message = message
+
+    def start(self) -> None:
+        self.start_part("withdrawal", _Withdrawal(self.engine, self.want, self.message, _KEY_LIFETIME, self.finish))
 
 
 # ---- release.py: Releases a grant.
@@ -3238,7 +3268,7 @@ class _Shortener(_Keeper):
                 self.shorten(grant, is_node_older=True)
                 return
             with self.client._changed:
-                grant._shorten_at = _clock() + want.ttl / 3
+                grant._shorten_at = _clock() + min(want.ttl / 3, _MAX_SHORTEN_DELAY)
                 if isinstance(answer, (dict, LockLost)):
                     result = answer if isinstance(answer, dict) else _result_of_loss(answer)
                     error = grant._apply_renewal(_clock(), call.sent_at, result)
@@ -3398,7 +3428,7 @@ class _Grant:
         self._valid_until = 0  # when others may get the lock
         self._hold_until = _clock() + want.hold  # until when they cannot, even after the release
         self._has_long_ttl = want.hold > want.ttl  # the lease still has the hold as its TTL
-        self._shorten_at = _clock() + want.ttl / 3
+        self._shorten_at = _clock() + min(want.ttl / 3, _MAX_SHORTEN_DELAY)
         self._extend(_clock(), sent_at, grant)
         if self._valid_until - _clock() < want.ttl * 2 / 3:
             self._renew_at = _clock()  # the first keepalive is overdue
@@ -3560,7 +3590,7 @@ class _Grant:
         self._lose_if_expired(now)  # an answer that came too late does not bring the lock back
         code, lost = result.get("code"), result.get("lost")
         if code == "lease_not_found":
-            self._lose("it was taken away, or released by another process")
+            self._lose("it expired while this machine was paused, was taken away, or released by another process")
             self._valid_until = 0
         elif code:
             return LockdError("the answer to the keepalive is " + code)
@@ -3601,7 +3631,10 @@ def _job_want(
         raise ValueError("a job needs a hold of more than 0 seconds, or a host that starts later would run it again")
     if max_outage is None:
         # The other half is for hosts that start late: the end of their wait must still fall into this run's hold.
-        max_outage = min(max(hold / 2, _NO_ANSWER_TIMEOUT), _MAX_JOB_OUTAGE)
+        max_outage = min(hold / 2, _MAX_JOB_OUTAGE)
+    _check_seconds("max_outage", max_outage)
+    if max_outage > 0:  # _Want refuses the others
+        max_outage = max(max_outage, _NO_ANSWER_TIMEOUT)
     want = _Want(client, [name], wait=0, hold=hold, max_outage=max_outage, ttl=ttl, owner=owner, metadata=metadata)
     want.is_job = True
     return want
@@ -3612,22 +3645,38 @@ def _call_job(function: "Callable[[Lock], object]", lock: Lock, is_retryable: bo
     try:
         result = function(lock)
         has_returned = True
-        _refuse_lazy_result(function, result)
+        _check_job_result(function, result)
         _record_return(lock._grant)
     except BaseException as error:
         _record_failure(lock._grant, error, is_retryable and not has_returned)
         raise
 
 
+def _check_job_result(function: Callable, result: Any) -> None:
+    """Raise an exception if a job has returned work that is not done, or a future that has failed."""
+    _refuse_lazy_result(function, result)
+    # This is how asyncio.isfuture tells, without the import of asyncio.
+    if isinstance(result, concurrent.futures.Future) or hasattr(type(result), "_asyncio_future_blocking"):
+        if not result.done():
+            result.cancel()  # or it would start without the lock
+            raise TypeError("the job has returned an unfinished task or future; it must wait for its work")
+        result.result()
+    elif isinstance(result, collections.abc.Awaitable):
+        raise TypeError("the job has returned an awaitable %s, which nothing awaits" % type(result).__name__)
+
+
 def _record_return(grant: "_Grant") -> None:
-    """Report a job whose function has returned. Raise LockLost if it has not had the lock to its end."""
+    """Report a job whose function has returned. Raise an exception if it has lost the lock, or reported a failure."""
     grant.check()
+    status = grant._report.get("exit_status")
+    if status:
+        raise LockdError("job %s has reported the status %d" % (grant._description, status), {"code": "job_failed"})
     grant._job_report = {"exit_status": 0, **grant._report}
 
 
 def _record_failure(grant: "_Grant", error: BaseException, is_retryable: bool) -> None:
-    """Report the type of an error, because its text can contain secrets."""
-    grant._job_report = _report_members(1, type(error).__name__)
+    """Report the type of an error, because its text can contain secrets. The job's own report of a failure stays."""
+    grant._job_report = grant._report if grant._report.get("exit_status") else _report_members(1, type(error).__name__)
     if not isinstance(error, Exception) or grant._client._is_closed:  # the program wants to stop
         grant.end_patience()
     elif is_retryable and not grant.lost:
@@ -3650,15 +3699,16 @@ class _RefusalCheck(_CallerJob):
                        % (silent["owner"], silent["heard_ms"] / 1000))
         elif self.refusal._closed_for and not self.refusal.holders:
             self.read_history()
-        else:
+        elif self.refusal.holders or self.refusal._is_reserved:
             self.finish(None)
+        else:
+            self.block("no run has the lock, but others are waiting for it")
 
     def read_history(self) -> None:
-        timeout = min(self.want.outage_limit, _NO_ANSWER_TIMEOUT)
         silence = LockdError("no node has answered in time")
-        self.set_timer("end", _clock() + timeout, lambda: self.handle_history(silence), is_patient=True)
+        self.set_timer("end", _clock() + _NO_ANSWER_TIMEOUT, lambda: self.handle_history(silence), is_patient=True)
         message = _Message(_route(*self.want.names[0], "/history"), namespace=self.want.namespace)
-        self.start_part("call", _Call(self.engine, message, timeout, self.guarded(self.handle_history)))
+        self.start_part("call", _Call(self.engine, message, _NO_ANSWER_TIMEOUT, self.guarded(self.handle_history)))
 
     def handle_history(self, history: "dict | Exception") -> None:
         opening = time.strftime("the lock opens at %Y-%m-%dT%H:%M:%SZ", time.gmtime(self.opens_at))

@@ -329,7 +329,7 @@ def _refuse_generator_function(fn: Callable[..., object]) -> None:
     ...
 
 
-def _refuse_lazy_result(fn: Callable[..., object], result: object) -> object:
+def _check_job_result(function: Callable[..., object], result: object) -> None:
     ...
 
 

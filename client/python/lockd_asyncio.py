@@ -3,7 +3,7 @@
     import lockd_asyncio
 
     async with lockd_asyncio.Client() as client:
-        async with client.lock("jobs/nightly") as lock:
+        async with client.lock("jobs/report") as lock:
             await write(await create_report(), fence=lock.token)
 
 One client at a time is in such a block, on all machines. The lock is renewed in the background, and released at the end
@@ -182,11 +182,13 @@ class Client:
         block = _Block(self, lambda: want)
         try:
             await _run_in_task(_run_job(block, function, retryable), block.note_cancellation)
-        except LockHeld as refusal:
-            if block.was_granted:  # it comes from a lock inside the function
+        except LockdError as error:
+            if block.was_cancelled and not block.was_granted:  # the acquire has failed at the same moment
+                raise asyncio.CancelledError from None
+            if block.was_granted or not isinstance(error, LockHeld):  # a lock inside the function can be refused too
                 raise
             outcome = _Outcome()
-            await outcome.get_from(lockd._RefusalCheck(self._blocking, want, refusal, outcome.set))
+            await outcome.get_from(lockd._RefusalCheck(self._blocking, want, error, outcome.set))
             return False
         return True
 
@@ -575,7 +577,7 @@ async def _run_job(block: _Block, function: Callable[[Lock], object], retryable:
             if inspect.isawaitable(result):
                 result = await result
             has_returned = True
-            lockd._refuse_lazy_result(function, result)
+            lockd._check_job_result(function, result)
             if block.was_cancelled:  # the function has swallowed that, and may have skipped some of its work
                 raise asyncio.CancelledError
             lockd._record_return(lock._lock)

@@ -275,7 +275,8 @@ except KeyError as e:
 func TestLockIsLostWhileWorking(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
-	const reason = "jobs/nightly, jobs/other: it was taken away, or released by another process"
+	const reason = "jobs/nightly, jobs/other: " +
+		"it expired while this machine was paused, was taken away, or released by another process"
 	for last, want := range map[string]string{"pass": "exit: " + reason, "raise KeyError(7)": "exit with KeyError(7)"} {
 		p := n.start(t, fmt.Sprintf(worker, last))
 		p.want("works")

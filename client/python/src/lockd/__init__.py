@@ -2,7 +2,7 @@
 
     import lockd
 
-    with lockd.Client().lock("jobs/nightly") as l:
+    with lockd.Client().lock("jobs/report") as l:
         for part in parts:
             l.check()                      # raises LockLost if others may have the lock
             write(part, fence=l.token)

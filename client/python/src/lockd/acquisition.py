@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 import uuid
 from typing import TYPE_CHECKING, Any, Callable
 
 from .addresses import _Node
 from .clock import _clock
-from .errors import LockdError, LockHeld, LockLost, _refusal_in_doubt, _with_failures
+from .errors import ClientClosed, LockdError, LockHeld, LockLost, _refusal_in_doubt, _with_failures
 from .job import _Job
 from .request import _Request
 from .responses import _is_too_late
@@ -16,7 +17,7 @@ from .retry import _pause_after
 from .settings import _CALL_TIMEOUT, _HANDOVER_PAUSE, _MAX_UNCONFIRMED, _MIN_PAUSE, _TICK
 from .wait_plan import _WaitPlan
 from .want import _Want
-from .withdrawal import _Withdrawal
+from .withdrawal import _LateWithdrawal, _Withdrawal
 
 if TYPE_CHECKING:
     from .engine import _Engine
@@ -256,7 +257,7 @@ class _Acquisition(_Job):
         is_open = any(request.has_connected for request in self.open_requests)
         if is_open or may_have_copy or self.was_reached and not is_refused:
             self.client._begin_cleanup(self)
-            withdrawal = _Withdrawal(self.engine, self.want, self.message, self.settle)
+            withdrawal = _Withdrawal(self.engine, self.want, self.message, self.want.time_saved, self.settle)
             self.loop.callbacks.append(withdrawal.guarded(withdrawal.start))
             super().finish(error)
         else:
@@ -267,12 +268,15 @@ class _Acquisition(_Job):
         self.settle(None)
 
     def settle(self, outcome: object) -> None:
-        """If a withdrawal has failed, a grant of the key expires."""
+        """If a withdrawal has failed, a grant of the key expires. With a hold, that would take too long."""
         self.may_have_grant = isinstance(outcome, LockdError) and outcome._is_retryable
         self.is_settled = True
         self.client._end_cleanup(self)
         while self.on_settled:
             self.on_settled.pop()()
+        if self.may_have_grant and self.want.hold:
+            with contextlib.suppress(ClientClosed):
+                _LateWithdrawal(self.client, self.want, self.message).submit()
 
     def cancel(self) -> None:
         super().cancel()

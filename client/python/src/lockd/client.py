@@ -261,10 +261,13 @@ class Client:
         hold       is for how many seconds after its start no other run begins.
         retryable  gives up the rest of the hold if function raises an Exception, so that a retry can run.
         max_outage is how long to wait for the cluster, at the start and again at the release. The default is
-                   half the hold, from 10 seconds to 5 minutes. The call never waits for a holder.
+                   half the hold, up to 5 minutes, and the minimum is 10 seconds. The call never waits for a holder.
 
-        The history gets the status 0 if function returns while the lock is held, unless it has reported a failure
-        itself. After an exception it gets 1 and the exception's type. The other arguments are those of lock.
+        The history gets the status 0 if function returns while the lock is held. After an exception it gets 1 and the
+        exception's type. A failure that function has given to Lock.report is recorded instead. If function then
+        returns, LockdError is raised with the code "job_failed", and the hold stays.
+
+        The other arguments are those of lock.
         """
         _refuse_lazy_function(function)
         want = _job_want(self, name, hold, max_outage, ttl, owner, metadata)

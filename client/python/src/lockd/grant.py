@@ -11,7 +11,7 @@ from .clock import _clock
 from .errors import LockdError, LockLost
 from .release import _report_after_loss, _report_members
 from .responses import _tokens_of, _valid_until
-from .settings import _RELEASE_TIMEOUT
+from .settings import _MAX_SHORTEN_DELAY, _RELEASE_TIMEOUT
 from .threads import _is_io_thread, _start_thread
 from .unlock import _Unlock
 
@@ -57,7 +57,7 @@ class _Grant:
         self._valid_until = 0  # when others may get the lock
         self._hold_until = _clock() + want.hold  # until when they cannot, even after the release
         self._has_long_ttl = want.hold > want.ttl  # the lease still has the hold as its TTL
-        self._shorten_at = _clock() + want.ttl / 3
+        self._shorten_at = _clock() + min(want.ttl / 3, _MAX_SHORTEN_DELAY)
         self._extend(_clock(), sent_at, grant)
         if self._valid_until - _clock() < want.ttl * 2 / 3:
             self._renew_at = _clock()  # the first keepalive is overdue
@@ -219,7 +219,7 @@ class _Grant:
         self._lose_if_expired(now)  # an answer that came too late does not bring the lock back
         code, lost = result.get("code"), result.get("lost")
         if code == "lease_not_found":
-            self._lose("it was taken away, or released by another process")
+            self._lose("it expired while this machine was paused, was taken away, or released by another process")
             self._valid_until = 0
         elif code:
             return LockdError("the answer to the keepalive is " + code)

@@ -13,7 +13,7 @@ from .errors import LockdError, LockLost
 from .grant import _Grant
 from .loop import _Loop
 from .messages import _Message, _format_duration
-from .settings import _TICK
+from .settings import _MAX_SHORTEN_DELAY, _TICK
 
 if TYPE_CHECKING:
     from .engine import _Engine
@@ -99,7 +99,7 @@ class _Shortener(_Keeper):
                 self.shorten(grant, is_node_older=True)
                 return
             with self.client._changed:
-                grant._shorten_at = _clock() + want.ttl / 3
+                grant._shorten_at = _clock() + min(want.ttl / 3, _MAX_SHORTEN_DELAY)
                 if isinstance(answer, (dict, LockLost)):
                     result = answer if isinstance(answer, dict) else _result_of_loss(answer)
                     error = grant._apply_renewal(_clock(), call.sent_at, result)

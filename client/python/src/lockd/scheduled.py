@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import collections.abc
+import concurrent.futures
 import time
 from typing import TYPE_CHECKING, Any, Callable, Mapping
 
@@ -30,7 +32,10 @@ def _job_want(
         raise ValueError("a job needs a hold of more than 0 seconds, or a host that starts later would run it again")
     if max_outage is None:
         # The other half is for hosts that start late: the end of their wait must still fall into this run's hold.
-        max_outage = min(max(hold / 2, _NO_ANSWER_TIMEOUT), _MAX_JOB_OUTAGE)
+        max_outage = min(hold / 2, _MAX_JOB_OUTAGE)
+    _check_seconds("max_outage", max_outage)
+    if max_outage > 0:  # _Want refuses the others
+        max_outage = max(max_outage, _NO_ANSWER_TIMEOUT)
     want = _Want(client, [name], wait=0, hold=hold, max_outage=max_outage, ttl=ttl, owner=owner, metadata=metadata)
     want.is_job = True
     return want
@@ -41,22 +46,38 @@ def _call_job(function: "Callable[[Lock], object]", lock: Lock, is_retryable: bo
     try:
         result = function(lock)
         has_returned = True
-        _refuse_lazy_result(function, result)
+        _check_job_result(function, result)
         _record_return(lock._grant)
     except BaseException as error:
         _record_failure(lock._grant, error, is_retryable and not has_returned)
         raise
 
 
+def _check_job_result(function: Callable, result: Any) -> None:
+    """Raise an exception if a job has returned work that is not done, or a future that has failed."""
+    _refuse_lazy_result(function, result)
+    # This is how asyncio.isfuture tells, without the import of asyncio.
+    if isinstance(result, concurrent.futures.Future) or hasattr(type(result), "_asyncio_future_blocking"):
+        if not result.done():
+            result.cancel()  # or it would start without the lock
+            raise TypeError("the job has returned an unfinished task or future; it must wait for its work")
+        result.result()
+    elif isinstance(result, collections.abc.Awaitable):
+        raise TypeError("the job has returned an awaitable %s, which nothing awaits" % type(result).__name__)
+
+
 def _record_return(grant: "_Grant") -> None:
-    """Report a job whose function has returned. Raise LockLost if it has not had the lock to its end."""
+    """Report a job whose function has returned. Raise an exception if it has lost the lock, or reported a failure."""
     grant.check()
+    status = grant._report.get("exit_status")
+    if status:
+        raise LockdError("job %s has reported the status %d" % (grant._description, status), {"code": "job_failed"})
     grant._job_report = {"exit_status": 0, **grant._report}
 
 
 def _record_failure(grant: "_Grant", error: BaseException, is_retryable: bool) -> None:
-    """Report the type of an error, because its text can contain secrets."""
-    grant._job_report = _report_members(1, type(error).__name__)
+    """Report the type of an error, because its text can contain secrets. The job's own report of a failure stays."""
+    grant._job_report = grant._report if grant._report.get("exit_status") else _report_members(1, type(error).__name__)
     if not isinstance(error, Exception) or grant._client._is_closed:  # the program wants to stop
         grant.end_patience()
     elif is_retryable and not grant.lost:
@@ -79,15 +100,16 @@ class _RefusalCheck(_CallerJob):
                        % (silent["owner"], silent["heard_ms"] / 1000))
         elif self.refusal._closed_for and not self.refusal.holders:
             self.read_history()
-        else:
+        elif self.refusal.holders or self.refusal._is_reserved:
             self.finish(None)
+        else:
+            self.block("no run has the lock, but others are waiting for it")
 
     def read_history(self) -> None:
-        timeout = min(self.want.outage_limit, _NO_ANSWER_TIMEOUT)
         silence = LockdError("no node has answered in time")
-        self.set_timer("end", _clock() + timeout, lambda: self.handle_history(silence), is_patient=True)
+        self.set_timer("end", _clock() + _NO_ANSWER_TIMEOUT, lambda: self.handle_history(silence), is_patient=True)
         message = _Message(_route(*self.want.names[0], "/history"), namespace=self.want.namespace)
-        self.start_part("call", _Call(self.engine, message, timeout, self.guarded(self.handle_history)))
+        self.start_part("call", _Call(self.engine, message, _NO_ANSWER_TIMEOUT, self.guarded(self.handle_history)))
 
     def handle_history(self, history: "dict | Exception") -> None:
         opening = time.strftime("the lock opens at %Y-%m-%dT%H:%M:%SZ", time.gmtime(self.opens_at))

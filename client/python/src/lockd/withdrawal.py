@@ -7,32 +7,36 @@ from typing import TYPE_CHECKING, Any, Callable
 from .call import _Call
 from .clock import _clock
 from .errors import LockdError
-from .job import _Job
+from .job import _CallerJob, _Job
 from .messages import _Message, _with_query
 from .release import _Release, _release_messages
 from .responses import _tokens_of
-from .settings import _CALL_TIMEOUT, _PLACE_TIMEOUT, _WITHDRAW_TIMEOUT
+from .settings import _CALL_TIMEOUT, _KEY_LIFETIME, _PLACE_TIMEOUT, _WITHDRAW_TIMEOUT
 from .want import _Want
 
 if TYPE_CHECKING:
+    from .client import Client
     from .engine import _Engine
 
 
 class _Withdrawal(_Job):
     """Takes a key out of the queue, and gives up its grant. A proxy may hide that the requests were closed.
 
-    If the caller has left early, its withdrawal lasts that much longer, so that it covers the same outages. Such
+    If the caller has left early, its withdrawal gets that as extra_time, so that it covers the same outages. Such
     callers can come at any rate, so only a few of their withdrawals send requests, while the others wait in memory.
     """
 
-    def __init__(self, engine: _Engine, want: _Want, message: _Message, on_done: "Callable[[Any], object]") -> None:
+    def __init__(
+        self, engine: _Engine, want: _Want, message: _Message, extra_time: float, on_done: "Callable[[Any], object]",
+    ) -> None:
         super().__init__(engine, on_done)
         self.want = want
         self.message = message
-        self.end = _clock() + want.time_saved + _WITHDRAW_TIMEOUT
+        self.extra_time = extra_time
+        self.end = _clock() + extra_time + _WITHDRAW_TIMEOUT
 
     def start(self) -> None:
-        if not self.want.time_saved:
+        if not self.extra_time:
             self.withdraw()
             return
         self.set_timer("end", self.end, lambda: self.finish(LockdError("no node has answered in time")))
@@ -67,3 +71,18 @@ class _Withdrawal(_Job):
             self.start_part("call", _Release(self.engine, messages, _CALL_TIMEOUT, self.finish))
         else:
             self.finish(answer)
+
+
+class _LateWithdrawal(_CallerJob):
+    """Continues the failed withdrawal of an acquire with a hold, whose grant would pass for a running job.
+
+    It ends when the cluster has forgotten the key, and delays neither close nor the exit of the program.
+    """
+
+    def __init__(self, client: Client, want: _Want, message: _Message) -> None:
+        super().__init__(client, lambda outcome: None)  # the caller already has its error
+        self.want = want
+        self.message = message
+
+    def start(self) -> None:
+        self.start_part("withdrawal", _Withdrawal(self.engine, self.want, self.message, _KEY_LIFETIME, self.finish))
