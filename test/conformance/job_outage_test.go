@@ -51,6 +51,19 @@ func jobForgottenKey(s *scene) {
 	s.requireOutcome(s.requireNoGrant(other), adapter.Skipped)
 }
 
+// A job that has given up withdraws its hidden grant even after a long outage, or that would pass for a run.
+func jobWithdrawsLate(s *scene) {
+	c := s.startClient(shortTTL)
+	s.proxy.inject(withoutBatches(dropResponse))
+	call := c.Begin(adapter.Job(jobHold, s.lock))
+	s.await("the cluster has granted the lock", func() bool { return s.isHeldByClient(s.lock) })
+	s.proxy.inject(dropFor(jobOutage))
+	call.Cancel()
+	s.requireOutcome(s.requireNoGrant(call), adapter.Failed)
+	s.await("the grant is withdrawn", func() bool { return !s.isHeldByClient(s.lock) })
+	s.finishJob(s.startJob(c, adapter.Job(jobHold, s.lock)))
+}
+
 // An outage that lasts is an error after half the hold, but not before ten seconds.
 func jobGivesUp(s *scene) {
 	c := s.startClient(shortTTL)
@@ -61,7 +74,7 @@ func jobGivesUp(s *scene) {
 	s.requireGivesUp(long, began.Add(jobOutage))
 }
 
-// The caller's limit replaces half the hold, whether it is shorter or longer.
+// The caller's limit replaces half the hold, whether it is shorter or longer. It is at least ten seconds too.
 func jobMaxOutage(s *scene) {
 	c := s.startClient(shortTTL)
 	s.proxy.inject(dropRequest)
@@ -71,6 +84,9 @@ func jobMaxOutage(s *scene) {
 		command.MaxOutageMillis = jobOutage.Milliseconds()
 		calls = append(calls, c.Begin(command))
 	}
+	hasty := adapter.Job(jobHold, s.lock+"-hasty")
+	hasty.MaxOutageMillis = 1000
+	s.requireGivesUp(c.Begin(hasty), began.Add(10*time.Second))
 	for _, call := range calls {
 		s.requireGivesUp(call, began.Add(jobOutage))
 	}

@@ -57,12 +57,15 @@ func jobBehindSilentHolder(s *scene) {
 	}
 }
 
-// A job is skipped if its lock has no holder, but a call that waits for several locks came first.
+// A job is blocked if its lock has no holder, but a call that waits for several locks came first: that refuses every
+// host alike. A reservation may be that of another run.
 func jobBehindWaiter(s *scene) {
 	c := s.startClient(longTTL)
 	release := s.rivalTakes(s.other)
 	waiter := c.Begin(adapter.Acquire(adapter.Forever, s.lock, s.other))
 	s.awaitQueued(waiter, s.lock)
+	s.requireBlocked(c, s.lock, "no run has")
+	s.proxy.inject(replaceInResponses(`"queue_length":`, `"reserved":true,"queue_length":`))
 	s.requireSkipped(c, s.lock)
 	release()
 	s.requireGrant(waiter, s.lock, s.other)

@@ -25,6 +25,15 @@ func jobRunsOnce(s *scene) {
 	s.requireSkipped(c, run.lock)
 }
 
+// A job's lease gets its own TTL long before a third of that is over. Until then, others could not notice its death.
+func jobShortensLease(s *scene) {
+	run := s.startJob(s.startClient(longTTL), adapter.Job(2*longTTL, s.lock))
+	s.await("the lease has the client's TTL", func() bool {
+		return s.state(run.lock).Holders[0].TTLMillis == longTTL.Milliseconds()
+	})
+	s.release(run.Call, run.lock)
+}
+
 // Without a hold, a job would run again on each host that starts late. That is an error.
 func jobNeedsHold(s *scene) {
 	s.requireOutcome(s.requireNoGrant(s.startClient(longTTL).Begin(adapter.Job(0, s.lock))), adapter.Failed)
@@ -54,14 +63,18 @@ func jobPassesOnRefusal(s *scene) {
 	s.requireFailureRecorded(run.lock)
 }
 
-// A failure that the function reports is recorded although it returns. A success that it reports hides no later error.
+// A failure that the function reports is recorded however it ends, and is an error for the caller. A success that it
+// reports hides no later error.
 func jobReportsItself(s *scene) {
 	c, command := s.startClient(longTTL), s.jobThat(adapter.Returns)
 	command.ExitStatus = new(7)
 	run := s.startJob(c, command)
-	if err := run.Release(s.ctx); adapter.OutcomeOf(err) == adapter.Skipped {
-		s.t.Fatalf("a job that has run counts as skipped")
-	}
+	s.requireOutcome(run.Release(s.ctx), adapter.Failed, "status 7")
+	s.requireReport(run.lock, run.token, command.ExitStatus)
+
+	command.Locks, command.Ending = []string{s.other}, adapter.Raises
+	run = s.startJob(c, command)
+	s.requireOutcome(run.Release(s.ctx), adapter.Raised)
 	s.requireReport(run.lock, run.token, command.ExitStatus)
 
 	command = s.jobThat(adapter.Raises)

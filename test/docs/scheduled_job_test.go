@@ -1,6 +1,7 @@
 package docs
 
 import (
+	"os"
 	"path"
 	"regexp"
 	"strings"
@@ -19,6 +20,8 @@ var (
 		`\.(Try)?Lock(With)?\()[^\x60\n]*` + jobNames + `[^\x60\n]*`)
 	holdOption = regexp.MustCompile(`--(min-)?hold\b|\bhold=|\bholdMs:|\bHold:`)
 	jobURL     = regexp.MustCompile(`(?i)locks/nightly\b|"lock": ?"nightly"`)
+	// commentedAcquire matches a request in the comment of a configuration file.
+	commentedAcquire = regexp.MustCompile(`(?m)^#.*locks/nightly/acquire`)
 )
 
 // acquiresWithoutHold returns the examples in a text that acquire a scheduled job's lock without a hold.
@@ -34,7 +37,7 @@ func acquiresWithoutHold(text string) (examples []string) {
 			examples = append(examples, script)
 		}
 	}
-	return examples
+	return append(examples, commentedAcquire.FindAllString(text, -1)...)
 }
 
 func TestAcquiresWithoutHold(t *testing.T) {
@@ -42,6 +45,7 @@ func TestAcquiresWithoutHold(t *testing.T) {
 		"lockd run -w 10s \\\n jobs/nightly -- true":               1,
 		"`with-lock jobs/nightly ./report` has no `--hold`":        1,
 		`["lockd", "hold", "jobs/nightly"]`:                        1,
+		"# curl $API/jobs/locks/nightly/acquire":                   1,
 		`client.lock("reports/daily")`:                             1,
 		`c.Lock(ctx, client.Exclusive("cron/billing"))`:            1,
 		"```sh\nL=$API/jobs/locks/nightly\ncurl $L/acquire\n```\n": 1,
@@ -62,6 +66,16 @@ func readUsersExamples(t *testing.T) map[string]string {
 		if name == "README.md" || path.Dir(name) == "docs" {
 			texts[name] = text
 		}
+	}
+	for _, name := range []string{
+		"cmd/lockd/help_examples.go", "client/client.go", "client/js/README.md", "client/python/src/lockd/__init__.py",
+		"client/python/lockd_asyncio.py", "docker-compose.yml",
+	} {
+		text, err := os.ReadFile(path.Join("../..", name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		texts[name] = string(text)
 	}
 	return texts
 }
