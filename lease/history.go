@@ -74,7 +74,8 @@ func (s *State) recordEnd(p *lockEntry, how endCause) {
 	if report.reason != "" {
 		event.Reason = report.reason
 	}
-	if !s.isWorthRecording(event, how) {
+	monitoring := s.monitoringOf(p)
+	if !s.isWorthRecording(event, how, monitoring) {
 		return
 	}
 	h := &lockhistory.Hold{
@@ -89,16 +90,20 @@ func (s *State) recordEnd(p *lockEntry, how endCause) {
 	}
 	// The count must not depend on what the history forgets, or the history would decide where an entry stops.
 	s.scratch.recordedHolds++
-	s.history.Add(historyName(p.lock), h, event.Index, s.historyBudget())
+	if s.followsOldRule(oldNoMonitoredJobs) {
+		s.history.AddUnmarked(historyName(p.lock), h, event.Index, s.historyBudget())
+		return
+	}
+	s.history.Add(historyName(p.lock), h, monitoring, event.Index, s.historyBudget())
 }
 
-func (s *State) isWorthRecording(end *Event, how endCause) bool {
+func (s *State) isWorthRecording(end *Event, how endCause, m lockhistory.Monitoring) bool {
 	isRestore := s.scratch.command == nil
 	if isRestore || how.report.isTakenBack || s.followsOldRule(oldNoHistory) {
 		return false
 	}
 	isPlain := end.Type == leasepb.EventType_EVENT_RELEASED && how.report == endReport{} && how.lockDelayMillis == 0
-	return !isPlain || end.AtUnixMs-end.GrantedAtUnixMs >= minPlainHoldMillis
+	return !isPlain || m != lockhistory.Monitoring{} || end.AtUnixMs-end.GrantedAtUnixMs >= minPlainHoldMillis
 }
 
 func historyName(name lockName) lockhistory.Name {
@@ -197,6 +202,10 @@ func (s *State) countHolds(in []*leasepb.HashRange) (holds int) {
 
 // codeHistories writes or reads one record for each lock with a history.
 func (s *replicatedState) codeHistories(c *snapshotCodec) {
+	if c.hasRecord(recordEvictedJobs, s.history.EvictedJobs > 0) {
+		codeNumber(c, &s.history.EvictedJobs)
+		c.endRecord()
+	}
 	if !c.isReading {
 		for l := range s.historiesIn(wholeHashSpace) {
 			if !c.hasRecord(recordHistory, true) {
@@ -221,7 +230,10 @@ func (s *replicatedState) codeHistories(c *snapshotCodec) {
 func codeHistory(l *lockhistory.Lock, c *snapshotCodec) {
 	c.codeSharedText(&l.Namespace)
 	c.codeText(&l.Lock)
-	c.codeFlags(&l.IsJob, &l.HasRun, &l.LastSucceeded)
+	c.codeFlags(&l.IsJob, &l.HasRun, &l.LastSucceeded, &l.IsUsedOnce, &l.IsMonitored) // the last two since format 10
+	if l.IsMonitored {
+		c.codeText(&l.OverdueAfter)
+	}
 	codeNumber(c, &l.LastIndex)
 	codeSigned(c, &l.LastSuccessMs)
 	codeSigned(c, &l.LastDurationMs)

@@ -177,6 +177,13 @@ const (
 	oldNoHistory oldRule = 8
 )
 
+// The rules that ended with format 9.
+const (
+	// oldNoMonitoredJobs: the history ignores overdue_after, does not tell a job that recurs from a name that is used
+	// once, and lets plain holds push out a lock's last run.
+	oldNoMonitoredJobs oldRule = 9
+)
+
 // followsOldRule reports whether the group's format is old enough for the rule to apply.
 func (s *replicatedState) followsOldRule(r oldRule) bool { return s.format <= uint64(r) }
 

@@ -475,8 +475,8 @@ func drawCommand(t *rapid.T, h *history) *leasepb.Command {
 	if a := cmd.GetAcquire(); a != nil {
 		a.ForLockGroup = IsForOneNamespace(a) && rapid.Bool().Draw(t, "for the lock's group")
 		a.Owner = rapid.SampledFrom([]string{"", "", "ann", "robert"}).Draw(t, "owner")
-		if value := rapid.SampledFrom([]string{"", "", "1", "longer"}).Draw(t, "metadata"); value != "" {
-			a.Metadata = []*leasepb.MetadataPair{{Key: "k", Value: value}}
+		if value := rapid.SampledFrom([]string{"", "", "1", "never"}).Draw(t, "metadata"); value != "" {
+			a.Metadata = []*leasepb.MetadataPair{{Key: "overdue_after", Value: value}}
 		}
 	}
 	if _, isKeyed := operationOf(cmd).(keyedOperation); isKeyed && rapid.IntRange(0, 3).Draw(t, "keyed") == 0 {

@@ -248,7 +248,7 @@ func valuesText(owner string, metadata []metadataPair) string {
 
 func (c call) metadata() []*leasepb.MetadataPair {
 	if text := c.option("meta", ""); text != "" {
-		return []*leasepb.MetadataPair{{Key: "k", Value: text}}
+		return []*leasepb.MetadataPair{{Key: c.option("metakey", "k"), Value: text}}
 	}
 	return nil
 }

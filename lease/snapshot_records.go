@@ -38,6 +38,7 @@ const (
 	recordCopiedStream        // since format 7
 	recordInheritedRoom       // since format 7
 	recordHistory             // since format 9
+	recordEvictedJobs         // since format 10
 )
 
 // codeRecords writes or reads all records of a snapshot.

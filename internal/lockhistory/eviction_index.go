@@ -8,7 +8,7 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// evictionIndex finds the next lock that must give something up, among the jobs or among the others. Its result
+// evictionIndex finds the next lock that must give something up, among the locks of one kind. Its result
 // depends only on the locks in it, and not on the order in which they came. A replica that has read a snapshot
 // therefore forgets the same holds as one that has applied the log.
 type evictionIndex struct {
@@ -40,7 +40,16 @@ func newEvictionIndex() *evictionIndex {
 }
 
 func compareForEviction(a, b *Lock) int {
-	if c := cmp.Or(cmp.Compare(b.spareHolds, a.spareHolds), cmp.Compare(a.LastIndex, b.LastIndex)); c != 0 {
+	if c := cmp.Compare(b.spareHolds, a.spareHolds); c != 0 {
+		return c
+	}
+	if a.IsUsedOnce != b.IsUsedOnce {
+		if a.IsUsedOnce {
+			return -1
+		}
+		return 1
+	}
+	if c := cmp.Compare(a.LastIndex, b.LastIndex); c != 0 {
 		return c
 	}
 	return compareNames(a, b) // locks that have come from different groups can have the same index
@@ -82,4 +91,15 @@ func (x *evictionIndex) next() (l *Lock) {
 		return false
 	})
 	return l
+}
+
+// nextWithSpareHold is next among the locks that have a spare hold. It returns nil if there is none.
+func (x *evictionIndex) nextWithSpareHold() *Lock {
+	if l := x.next(); l.spareHolds > 0 {
+		return l
+	}
+	if l, _ := x.all.Min(); l.spareHolds > 0 {
+		return l
+	}
+	return nil
 }

@@ -39,8 +39,8 @@ type Hold struct {
 // HasSucceeded reports whether the holder has reported the exit status 0.
 func (h *Hold) HasSucceeded() bool { return h.HasStatus && h.ExitStatus == 0 }
 
-// isRun reports whether the hold shows how some work went. A release without a status does not.
-func (h *Hold) isRun() bool { return h.HasStatus || h.End != Released }
+// IsRun reports whether the hold shows how some work went. A release without a status does not.
+func (h *Hold) IsRun() bool { return h.HasStatus || h.End != Released }
 
 func (h *Hold) size() int64 { return holdBytes + int64(len(h.Owner)+len(h.Reason)+len(h.ForcedBy)) }
 
@@ -61,10 +61,13 @@ type Runs struct {
 	IsJob bool
 	// LastSucceeded is the outcome of the last run. It counts only with HasRun.
 	HasRun, LastSucceeded bool
+	// OverdueAfter is a short text from the job, which may be no time. It counts only with IsMonitored.
+	IsMonitored  bool
+	OverdueAfter string
 }
 
 func (r *Runs) add(h *Hold) {
-	if !h.isRun() {
+	if !h.IsRun() {
 		return
 	}
 	r.HasRun, r.LastSucceeded = true, h.HasSucceeded()
@@ -83,6 +86,9 @@ type Lock struct {
 	Runs
 	// LastIndex is the index of the event that ended the last hold. It orders locks by age, as no clock could.
 	LastIndex uint64
+	// IsUsedOnce is set from the hold that makes the lock a job, by an exit status or by monitoring, until the next
+	// such hold. A name with a date in it never loses this mark.
+	IsUsedOnce bool
 
 	spareHolds int // that may go before the lock itself does
 }
@@ -96,10 +102,35 @@ func (l *Lock) withHold(h *Hold, index uint64) *Lock {
 	return &next
 }
 
-// lastRun returns the position of the last hold that is a run, or -1.
-func (l *Lock) lastRun() int {
+// withJobHold is withHold that also keeps the last run, and tracks whether the job recurs and is monitored.
+func (l *Lock) withJobHold(h *Hold, m Monitoring, index uint64) *Lock {
+	if len(l.Holds) == MaxHolds && !h.IsRun() {
+		l = l.withoutSpareHold()
+	}
+	next := l.withHold(h, index)
+	if h.HasStatus || m.Monitors() {
+		next.IsUsedOnce = !l.IsJob && !l.IsMonitored
+	}
+	if m.Monitors() {
+		next.IsMonitored, next.OverdueAfter = true, m.text
+	} else if m.Retires() {
+		next.IsMonitored, next.OverdueAfter = false, ""
+	}
+	return next
+}
+
+// LastRun returns the last hold that is a run, or nil if none is remembered.
+func (l *Lock) LastRun() *Hold {
+	if i := l.lastRunPosition(); i >= 0 {
+		return l.Holds[i]
+	}
+	return nil
+}
+
+// lastRunPosition returns the position of the last hold that is a run, or -1.
+func (l *Lock) lastRunPosition() int {
 	for i, h := range slices.Backward(l.Holds) {
-		if h.isRun() {
+		if h.IsRun() {
 			return i
 		}
 	}
@@ -109,7 +140,7 @@ func (l *Lock) lastRun() int {
 // countSpareHolds counts all holds except the last one and the last run.
 func (l *Lock) countSpareHolds() int {
 	older := len(l.Holds) - 1
-	if run := l.lastRun(); run >= 0 && run < older {
+	if run := l.lastRunPosition(); run >= 0 && run < older {
 		return older - 1
 	}
 	return older
@@ -118,7 +149,7 @@ func (l *Lock) countSpareHolds() int {
 // withoutSpareHold returns a copy without the oldest spare hold, of which there must be one.
 func (l *Lock) withoutSpareHold() *Lock {
 	oldest := 0
-	if l.lastRun() == 0 {
+	if l.lastRunPosition() == 0 {
 		oldest = 1
 	}
 	next := *l
@@ -127,7 +158,7 @@ func (l *Lock) withoutSpareHold() *Lock {
 }
 
 func (l *Lock) size() int64 {
-	size := lockBytes + int64(len(l.Namespace)+len(l.Lock))
+	size := lockBytes + int64(len(l.Namespace)+len(l.Lock)+len(l.OverdueAfter))
 	for _, h := range l.Holds {
 		size += h.size()
 	}

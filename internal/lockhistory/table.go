@@ -8,11 +8,15 @@
 // The history that people need is that of a nightly job, which is written rarely, beside traffic that fills any budget
 // in seconds. Forgetting the oldest hold would lose exactly that. So a full table chooses in three steps:
 //
-//  1. Jobs, which are the locks that have had an exit status, and all other locks are each entitled to half of the
-//     budget. Either kind may use what the other leaves, and gives it back first.
+//  1. It chooses a kind of lock. Each kind may use what the others leave, and gives that back first.
+//     Monitored jobs are entitled to half of the budget, and to three quarters if they have only their last runs left.
+//     That limit keeps a flood of them from erasing all else. Of the rest, locks that are no jobs are entitled to half.
+//     Jobs that have reported only one exit status get an eighth, in which a new job waits for its second run. Jobs
+//     that recur get the remainder.
 //  2. If one namespace has more than a quarter of that kind's bytes, the largest namespace pays. Otherwise all do.
 //  3. The lock with the most holds loses its oldest. A lock's last hold, last run and last success go only with the
-//     lock itself, when no lock has anything else. The lock that was used longest ago goes first.
+//     lock itself, when no lock has anything else. A name that was used once goes first, and then the lock that was
+//     used longest ago.
 package lockhistory
 
 import (
@@ -32,13 +36,23 @@ const maxEvictions = 32
 
 // Table has the histories of a group's locks. It is not safe for concurrent use, but see Snapshot.
 type Table struct {
-	locks        *btree.BTreeG[*Lock] // by name
-	jobs, others *evictionIndex       // nil in a snapshot
+	// EvictedJobs counts the monitored jobs that this table has forgotten for lack of room.
+	EvictedJobs uint64
+
+	locks *btree.BTreeG[*Lock] // by name
+
+	// The other fields are derived from locks, and are nil in a snapshot.
+	monitored, jobs, usedOnce, others *evictionIndex
+	monitoredLocks                    *btree.BTreeG[*Lock] // by name
+	monitoredView                     *MonitoredJobs       // nil if it is outdated
 }
 
 // New returns an empty table.
 func New() *Table {
-	return &Table{locks: newTree(compareNames), jobs: newEvictionIndex(), others: newEvictionIndex()}
+	return &Table{
+		locks: newTree(compareNames), monitoredLocks: newTree(compareNames), monitored: newEvictionIndex(),
+		jobs: newEvictionIndex(), usedOnce: newEvictionIndex(), others: newEvictionIndex(),
+	}
 }
 
 func newTree[T any](compare func(a, b T) int) *btree.BTreeG[T] {
@@ -53,10 +67,12 @@ func compareNames(a, b *Lock) int {
 }
 
 // Snapshot returns the current contents in O(1), for another goroutine. The copy supports only Find and Between.
-func (t *Table) Snapshot() *Table { return &Table{locks: t.locks.Copy()} }
+func (t *Table) Snapshot() *Table { return &Table{locks: t.locks.Copy(), EvictedJobs: t.EvictedJobs} }
 
 // Bytes returns the size of the table, which its budget bounds.
-func (t *Table) Bytes() int64 { return t.jobs.bytes + t.others.bytes }
+func (t *Table) Bytes() int64 {
+	return t.monitored.bytes + t.jobs.bytes + t.usedOnce.bytes + t.others.bytes
+}
 
 // Find returns the history of a lock, or nil.
 func (t *Table) Find(name Name) *Lock {
@@ -72,12 +88,26 @@ func (t *Table) Between(first, last uint64) iter.Seq[*Lock] {
 }
 
 // Add records the end of a hold, which had the event with the given index. It then forgets what exceeds the budget.
-func (t *Table) Add(name Name, h *Hold, index uint64, budget int64) {
-	l := t.Find(name)
-	if l == nil {
-		l = &Lock{Name: name}
+func (t *Table) Add(name Name, h *Hold, m Monitoring, index uint64, budget int64) {
+	t.Put(*t.findOrEmpty(name).withJobHold(h, m, index))
+	t.shrink(budget)
+}
+
+// AddUnmarked is Add for the entries of format 9. It marks no lock as monitored or as used once. Without those marks,
+// the table forgets exactly what that format did.
+func (t *Table) AddUnmarked(name Name, h *Hold, index uint64, budget int64) {
+	t.Put(*t.findOrEmpty(name).withHold(h, index))
+	t.shrink(budget)
+}
+
+func (t *Table) findOrEmpty(name Name) *Lock {
+	if l := t.Find(name); l != nil {
+		return l
 	}
-	t.Put(*l.withHold(h, index))
+	return &Lock{Name: name}
+}
+
+func (t *Table) shrink(budget int64) {
 	for range maxEvictions {
 		if t.Bytes() <= budget {
 			return
@@ -90,33 +120,71 @@ func (t *Table) Add(name Name, h *Hold, index uint64, budget int64) {
 func (t *Table) Put(l Lock) {
 	l.spareHolds = l.countSpareHolds()
 	if old, isReplaced := t.locks.Set(&l); isReplaced {
-		t.indexOf(old).remove(old)
+		t.unindex(old)
 	}
 	t.indexOf(&l).add(&l)
+	if l.IsMonitored {
+		t.monitoredLocks.Set(&l)
+		t.monitoredView = nil
+	}
 }
 
 // Remove forgets a lock that Find or Between has returned.
 func (t *Table) Remove(l *Lock) {
 	t.locks.Delete(l)
+	t.unindex(l)
+}
+
+func (t *Table) unindex(l *Lock) {
 	t.indexOf(l).remove(l)
+	if l.IsMonitored {
+		t.monitoredLocks.Delete(l)
+		t.monitoredView = nil
+	}
 }
 
 func (t *Table) indexOf(l *Lock) *evictionIndex {
-	if l.IsJob {
+	switch {
+	case l.IsMonitored:
+		return t.monitored
+	case !l.IsJob:
+		return t.others
+	case l.IsUsedOnce:
+		return t.usedOnce
+	default:
 		return t.jobs
 	}
-	return t.others
 }
 
 // evict forgets one hold or one lock of a table that exceeds its budget.
 func (t *Table) evict(budget int64) {
-	kind := t.jobs
-	if t.others.bytes > budget/2 {
-		kind = t.others
-	}
-	if l := kind.next(); l.spareHolds > 0 {
+	l := t.nextToPay(budget)
+	if l.spareHolds > 0 {
 		t.Put(*l.withoutSpareHold())
-	} else {
-		t.Remove(l)
+		return
+	}
+	t.Remove(l)
+	if l.IsMonitored {
+		t.EvictedJobs++
+	}
+}
+
+// nextToPay returns a lock of a kind that has more than it is entitled to. The table must exceed its budget.
+func (t *Table) nextToPay(budget int64) *Lock {
+	if t.monitored.bytes > budget/2 {
+		if l := t.monitored.nextWithSpareHold(); l != nil {
+			return l
+		}
+	}
+	rest := budget - t.monitored.bytes
+	switch {
+	case rest < budget/4:
+		return t.monitored.next()
+	case t.others.bytes > rest/2:
+		return t.others.next()
+	case t.usedOnce.bytes > rest/8:
+		return t.usedOnce.next()
+	default:
+		return t.jobs.next()
 	}
 }

@@ -32,11 +32,13 @@ func nameOf(name string) Name {
 	return Name{Hash: uint64(len(namespace)), Namespace: namespace, Lock: lock}
 }
 
-func (r *rig) add(name string, holds ...Hold) {
+func (r *rig) add(name string, holds ...Hold) { r.addWith(name, Monitoring{}, holds...) }
+
+func (r *rig) addWith(name string, m Monitoring, holds ...Hold) {
 	for _, h := range holds {
 		r.index++
 		h.Token, h.EndedAtMs = r.index, int64(r.index)
-		r.Add(nameOf(name), &h, r.index, r.budget)
+		r.Add(nameOf(name), &h, m, r.index, r.budget)
 	}
 }
 

@@ -25,11 +25,12 @@ var layers = [][]string{
 	{"consensus/storage"},
 	{
 		"api", "client/fence", "client/python", "cmd/lockd/datadir", "internal/access", "internal/audit",
-		"internal/literal", "internal/misconfig", "internal/pki", "internal/source", "internal/supervisor", "lease",
+		"internal/misconfig", "internal/pki", "internal/source", "internal/supervisor", "lease",
 	},
 	{
 		"docs", "internal/boundedlog", "internal/formats", "internal/holding", "internal/links",
-		"internal/listener/handshake", "internal/lockhistory", "internal/overload", "internal/platform",
+		"internal/listener/handshake", "internal/literal", "internal/lockhistory",
+		"internal/overload", "internal/platform",
 		"internal/printable", "internal/redact",
 	},
 }

@@ -1,0 +1,27 @@
+package lease
+
+import "lockd/internal/lockhistory"
+
+// JobsFormat is the first format in which the history remembers when a job is overdue.
+const JobsFormat = uint64(oldNoMonitoredJobs) + 1
+
+// monitoringOf returns what a holder's metadata says about its job. If it has both spellings of the key, the one with
+// the underscore counts.
+func (s *State) monitoringOf(p *lockEntry) (m lockhistory.Monitoring) {
+	if s.followsOldRule(oldNoMonitoredJobs) {
+		return m
+	}
+	for _, pair := range p.metadata {
+		switch pair.key {
+		case "overdue_after":
+			return lockhistory.OverdueAfter(pair.value)
+		case "overdue-after":
+			m = lockhistory.OverdueAfter(pair.value)
+		}
+	}
+	return m
+}
+
+// MonitoredJobs returns the group's monitored jobs in O(1). The result never changes, so any goroutine may read it. It
+// is the same pointer for as long as none of the jobs has changed.
+func (s *State) MonitoredJobs() *lockhistory.MonitoredJobs { return s.history.MonitoredJobs() }
