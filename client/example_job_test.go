@@ -18,7 +18,8 @@ func ExampleClient_RunJob_replicas() {
 		return nil
 	}
 	for range 3 {
-		ran, err := c.RunJob(ctx, client.JobOptions{Hold: time.Hour}, "cron/billing", sendInvoices)
+		nightly := client.JobOptions{Hold: time.Hour, Metadata: map[string]string{"overdue_after": "26h"}}
+		ran, err := c.RunJob(ctx, nightly, "cron/billing", sendInvoices)
 		fmt.Println(ran, err)
 	}
 	// Output:

@@ -13,7 +13,7 @@ lockd run jobs/report -- ./report`,
 # Wait up to 10 minutes for the lock.
 lockd run -w 10m jobs/report -- ./report
 # Run once, even if several hosts start the job within an hour. Stop a run that hangs.
-lockd run --hold 1h --max-time 1h -q jobs/nightly -- ./report
+lockd run --hold 1h --max-time 1h -q --meta overdue_after=26h jobs/nightly -- ./report
 # Run at most three at a time.
 lockd run --limit 3 downloads -- ./download
 # Acquire any free GPU, or any free phone.
