@@ -117,6 +117,14 @@ try:
 except lockd.JobBlocked as e:
     say("failed with status 1: ZeroDivisionError" in str(pickle.loads(pickle.dumps(e))))
 `, []string{"True"}},
+		{"a traceback has no raw response", `
+import traceback
+with client.lock("busy"):
+    try:
+        lockd.Client().lock("busy", wait=0)
+    except lockd.LockHeld:
+        say("StopIteration" in traceback.format_exc())
+`, []string{"False"}},
 		{"bad arguments", `
 say(run("bad", hold=0), run("bad", max_outage=0), run("bad", hold="1h"), run("bad", wait=1), run("bad", None))
 say(reports("bad"))

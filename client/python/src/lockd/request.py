@@ -204,13 +204,14 @@ class _Request:
         if self.has_ended:
             return
         self.stop_waiting()
+        response = None
         try:
             event, end = self.steps.throw(error) if error else next(self.steps)
             if event:
                 self.loop.selector.register(self.connection.sock, event, self.resume)
                 self.watched = self.connection.sock
         except StopIteration as result:
-            self.handle_response(*result.value)
+            response = result.value
         except Exception as e:
             self.close_connection()
             self.handle_failure(e)
@@ -218,6 +219,9 @@ class _Request:
             if end < math.inf:
                 error = socket.timeout("timed out") if event else None
                 self.step_timer = self.loop.call_at(end, lambda: self.resume(error), is_patient=bool(event))
+        # Inside the except clause, each error would get the response as its context, and print its secrets.
+        if response is not None:
+            self.handle_response(*response)
 
     def stop_waiting(self) -> None:
         if self.watched:
