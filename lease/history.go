@@ -94,7 +94,8 @@ func (s *State) recordEnd(p *lockEntry, how endCause) {
 		s.history.AddUnmarked(historyName(p.lock), h, event.Index, s.historyBudget())
 		return
 	}
-	s.history.Add(historyName(p.lock), h, monitoring, event.Index, s.historyBudget())
+	budget := lockhistory.Budget{Share: s.historyBudget(), ForMonitored: monitoredJobsBudget}
+	s.history.Add(historyName(p.lock), h, monitoring, event.Index, budget)
 }
 
 func (s *State) isWorthRecording(end *Event, how endCause, m lockhistory.Monitoring) bool {

@@ -5,6 +5,9 @@ import "lockd/internal/lockhistory"
 // JobsFormat is the first format in which the history remembers when a job is overdue.
 const JobsFormat = uint64(oldNoMonitoredJobs) + 1
 
+// monitoredJobsBudget is the share of one of the four default groups. It is part of the data format.
+const monitoredJobsBudget = lockhistory.ClusterBudget / 4
+
 // monitoringOf returns what a holder's metadata says about its job. If it has both spellings of the key, the one with
 // the underscore counts.
 func (s *State) monitoringOf(p *lockEntry) (m lockhistory.Monitoring) {

@@ -1,6 +1,9 @@
 package lease
 
-import "testing"
+import (
+	"fmt"
+	"testing"
+)
 
 func TestEndOfAHoldMonitorsItsJob(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -15,7 +18,7 @@ func TestEndOfAHoldMonitorsItsJob(t *testing.T) {
 		"the previous format":        {uint64(oldNoMonitoredJobs), "overdue_after", "status=0", ""},
 	} {
 		s := formatScript{newScript(t), c.format}
-		s.do("own jobs")
+		s.do("own all")
 		s.command("acquire jobs/x a oneshot meta=26h metakey=" + c.key)
 		if s.state.MonitoredJobs().Len() > 0 {
 			t.Errorf("%s: the job is monitored while it runs", name)
@@ -34,7 +37,7 @@ func TestEndOfAHoldMonitorsItsJob(t *testing.T) {
 
 func TestOldFormatMonitorsNoJob(t *testing.T) {
 	s := formatScript{newScript(t), uint64(oldNoMonitoredJobs)}
-	s.do("own jobs")
+	s.do("own all")
 	s.command("acquire jobs/x a oneshot meta=26h metakey=overdue_after")
 	s.command("release jobs/x a")
 	if holds := s.state.History("jobs", "x").Holds; len(holds) > 0 {
@@ -44,11 +47,23 @@ func TestOldFormatMonitorsNoJob(t *testing.T) {
 
 func TestSnapshotHasTheCountOfEvictedJobs(t *testing.T) {
 	s := formatScript{newScript(t), Format}
-	s.do("own jobs")
+	s.do("own all")
 	s.state.history.EvictedJobs = 3
 	before := s.state
 	s.do("snapshot")
 	if got := s.state.MonitoredJobs().Evicted; got != 3 || s.state == before {
 		t.Errorf("%d jobs count as evicted", got)
+	}
+}
+
+func TestMonitoredJobsSurviveInAGroupWithLittleOfTheRing(t *testing.T) {
+	s := formatScript{newScript(t), Format}
+	s.do("own jobs", "create a")
+	for i := range 100 {
+		s.command(fmt.Sprintf("acquire jobs/%d a meta=26h metakey=overdue_after", i))
+		s.command(fmt.Sprintf("release jobs/%d a status=0", i))
+	}
+	if got := s.state.MonitoredJobs().Len(); got != 100 {
+		t.Errorf("%d of 100 jobs are left", got)
 	}
 }

@@ -30,6 +30,15 @@ import (
 // ClusterBudget is the memory for the history of a whole cluster, in bytes. Groups share it by their parts of the ring.
 const ClusterBudget = 8 << 20
 
+// Budget bounds the bytes of a table.
+type Budget struct {
+	// Share is the group's part of ClusterBudget.
+	Share int64
+	// ForMonitored is how far a table with a smaller share may grow for the sake of its monitored jobs. A group that is
+	// being added or removed owns little of the ring, but can have a namespace with all jobs.
+	ForMonitored int64
+}
+
 // maxEvictions bounds the work of one Add. It makes room for the largest hold. A table whose budget has shrunk
 // therefore needs several calls to fit again.
 const maxEvictions = 32
@@ -88,9 +97,9 @@ func (t *Table) Between(first, last uint64) iter.Seq[*Lock] {
 }
 
 // Add records the end of a hold, which had the event with the given index. It then forgets what exceeds the budget.
-func (t *Table) Add(name Name, h *Hold, m Monitoring, index uint64, budget int64) {
+func (t *Table) Add(name Name, h *Hold, m Monitoring, index uint64, budget Budget) {
 	t.Put(*t.findOrEmpty(name).withJobHold(h, m, index))
-	t.shrink(budget)
+	t.shrink(max(budget.Share, min(2*t.monitored.bytes, budget.ForMonitored)))
 }
 
 // AddUnmarked is Add for the entries of format 9. It marks no lock as monitored or as used once. Without those marks,

@@ -38,7 +38,7 @@ func (r *rig) addWith(name string, m Monitoring, holds ...Hold) {
 	for _, h := range holds {
 		r.index++
 		h.Token, h.EndedAtMs = r.index, int64(r.index)
-		r.Add(nameOf(name), &h, m, r.index, r.budget)
+		r.Add(nameOf(name), &h, m, r.index, Budget{Share: r.budget})
 	}
 }
 
