@@ -42,12 +42,12 @@ func everything(tb testing.TB) *prometheus.Registry {
 		return []TableSample{{Table: "locks", Group: 1, Ratio: 0.5}, {Table: "memory", Ratio: 0.25}}
 	})
 	m.AddOldestHolds(func() []HoldSample { return []HoldSample{{Group: 1}, {Group: 1, Namespace: "jobs", Age: time.Hour}} })
-	m.AddNamedLocks(func() []LockSample {
+	m.AddLocksAndJobs(func() []LockSample {
 		return []LockSample{{
 			Namespace: "jobs", Lock: "nightly", State: &LockState{Holders: 1, Owners: []string{"a"}},
-			Runs: &lockhistory.Runs{HasRun: true, IsJob: true},
+			Runs: &lockhistory.Runs{HasRun: true, IsJob: true, IsMonitored: true, OverdueAfter: "26h"},
 		}}
-	})
+	}, func() []JobsSample { return []JobsSample{{Group: 1, RingRatio: 1, Jobs: lockhistory.New().MonitoredJobs()}} })
 	m.AddReplicaLag(func() []ReplicaLagSample { return []ReplicaLagSample{{Group: 1, Node: "n2", Entries: 4}} })
 	m.AddShedCounts(func() map[string]uint64 { return map[string]uint64{"acquire": 1} })
 	m.AddDeadlocks(func() int { return 1 })

@@ -30,11 +30,7 @@ type LockState struct {
 // AddNamedLocks adds the metrics of single locks. source must return each lock once, and must not block for long.
 // Call AddNamedLocks once.
 func (m *Metrics) AddNamedLocks(source func() []LockSample) {
-	m.registerer.MustRegister(scrapeCollector(func(out chan<- prometheus.Metric) {
-		for _, s := range source() {
-			s.collect(out)
-		}
-	}))
+	m.AddLocksAndJobs(source, func() []JobsSample { return nil })
 }
 
 func (s *LockSample) collect(out chan<- prometheus.Metric) {
@@ -44,9 +40,6 @@ func (s *LockSample) collect(out chan<- prometheus.Metric) {
 		s.Grants)
 	w.counter("lockd_lock_expiries_total",
 		"Holders of a named lock whose lease expired. Each counts on one node.", s.Expiries)
-	if s.Runs != nil {
-		writeRuns(w, s.Runs)
-	}
 	state := s.State
 	if state == nil {
 		return
@@ -75,23 +68,5 @@ func (s *LockSample) collect(out chan<- prometheus.Metric) {
 		isWritten[owner] = true
 		info := sampleWriter{out, prometheus.Labels{"namespace": s.Namespace, "lock": s.Lock, "owner": owner}}
 		info.gauge("lockd_lock_holder_info", "1 for each owner among a named lock's 10 oldest holders. Leader only.", 1)
-	}
-}
-
-func writeRuns(w sampleWriter, runs *lockhistory.Runs) {
-	w.gauge("lockd_lock_last_success_timestamp_seconds",
-		"Unix time of a named lock's last release with the exit status 0, or 0 for never. "+
-			"Absent until all nodes have a version that records the history. Leader only.",
-		float64(runs.LastSuccessMs)/1000)
-	if runs.HasRun {
-		w.gauge("lockd_lock_last_run_succeeded",
-			"1 if a named lock's last run had the exit status 0; 0 if it had another, expired or was forced. "+
-				"A release without a status is no run. Absent before the first run. Leader only.",
-			boolToFloat(runs.LastSucceeded))
-	}
-	if runs.IsJob {
-		w.gauge("lockd_lock_last_run_duration_seconds",
-			"Length of a named lock's last hold that had an exit status. Absent before the first. Leader only.",
-			float64(runs.LastDurationMs)/1000)
 	}
 }

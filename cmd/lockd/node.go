@@ -144,7 +144,7 @@ func registerMetrics(registry *prometheus.Registry, m *metrics.Metrics, c Config
 	m.AddGroupMetrics(node.GroupSamples)
 	m.AddMemoryMetrics(node.MemorySample)
 	m.AddOldestHolds(node.HoldSamples)
-	m.AddNamedLocks(node.LockSamples)
+	m.AddLocksAndJobs(node.LockSamples, node.JobsSamples)
 	m.AddDeadlocks(node.DeadlockCount)
 	m.AddShedCounts(node.ShedCounts)
 	m.AddPeerMetrics(node.PeerSamples)

@@ -14,6 +14,7 @@ import (
 	"lockd/internal/overload"
 	"lockd/lease"
 	"lockd/lease/leasepb"
+	"lockd/metrics"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
@@ -64,6 +65,8 @@ type Shard struct {
 	// lockSummaries has an element for each of Config.NamedLocks, which is nil unless this replica leads the lock.
 	// Other goroutines read it.
 	lockSummaries []atomic.Pointer[lease.LockSummary]
+	// jobsSample is the result of JobsSample.
+	jobsSample atomic.Pointer[metrics.JobsSample]
 	// lastLedTerm is the last term that this replica has led since the process started, or 0.
 	lastLedTerm uint64
 	// hasNewFormat is the result of HasNewFormat.
@@ -170,6 +173,7 @@ func (s *Shard) Apply(now time.Duration, e consensus.Entry) any {
 		}
 		return outcome.Result
 	}
+	s.observeJobs(isFirst || outcome.ActiveRangesChanged)
 	s.countEvents(outcome.Events)
 	s.places.noteEntry(now, cmd, &outcome)
 	return s.leader.handleApplied(now, e.ProposedAt, cmd, &outcome)
@@ -180,6 +184,7 @@ func (s *Shard) StartLeading(now time.Duration, term uint64) {
 	s.leader = newShardLeader(s, now, term)
 	s.lastLedTerm = term
 	s.publishNamedLocks()
+	s.publishJobs()
 	s.Metrics.oldestIntent.Store(0)
 	s.leader.coordinator.resumeTransactions(func(uint64) bool { return true })
 	s.leader.participant.startResolvers()
@@ -191,6 +196,7 @@ func (s *Shard) StopLeading() {
 	l := s.leader
 	s.leader = nil
 	s.publishNamedLocks()
+	s.jobsSample.Store(nil)
 	l.failAllRequests()
 }
 
