@@ -16,6 +16,17 @@ func (x *requestContext) mayReadNamespace(namespace string) bool {
 	return x.caller.MaySome(access.Read, namespace)
 }
 
+// readablePatterns returns the locks that the caller may read, for the groups to skip the others. It is nil for all.
+func (x *requestContext) readablePatterns() (patterns []lease.LockPattern) {
+	if x.caller.May(access.Need{Verb: access.Read}) {
+		return nil
+	}
+	for _, rule := range x.caller.ReadRules() {
+		patterns = append(patterns, lease.LockPattern{Namespace: rule.Namespace, Lock: rule.LockName})
+	}
+	return patterns
+}
+
 func (x *requestContext) isHiddenGrant(g *leasepb.Grant) bool {
 	return !x.caller.MayRead(g.Namespace, g.Lock)
 }

@@ -139,11 +139,7 @@ func (s *Server) readLeases(
 	if !canSearch || mayReadAll {
 		return s.service.ListLeases(r.Context(), namespace, after, limit)
 	}
-	var patterns []lease.LockPattern
-	for _, rule := range x.caller.ReadRules() {
-		patterns = append(patterns, lease.LockPattern{Namespace: rule.Namespace, Lock: rule.LockName})
-	}
-	return search.ListLeasesMatching(r.Context(), patterns, namespace, after, limit)
+	return search.ListLeasesMatching(r.Context(), x.readablePatterns(), namespace, after, limit)
 }
 
 // writeLeaseView writes the members of a lease that every client may see.

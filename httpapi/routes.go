@@ -69,6 +69,8 @@ func (s *Server) allRoutes() []*route {
 		{method: http.MethodGet, path: lockPathPattern + "/history", needs: access.Read, handler: s.getHistory},
 		{method: http.MethodGet, path: lockPathPattern, needs: access.Read, handler: s.getLock, knownParams: []string{"consistency", "index", "wait", "holders_after"}},
 		{method: http.MethodGet, path: "/v1/namespaces/{namespace}/locks", needs: access.Read, handler: s.getLocks, knownParams: []string{"prefix", "contains", "held", "limit", "after"}},
+		{method: http.MethodGet, path: "/v1/jobs", needs: access.Read, handler: s.getJobs,
+			knownParams: []string{"namespace", "lock", "monitored", "contains", "limit", "after"}},
 		{method: http.MethodGet, path: "/v1/waits", needs: access.Read, handler: s.getWaits, knownParams: []string{"limit"}},
 		{method: http.MethodGet, path: "/v1/namespaces", needs: access.Read, handler: s.getNamespaces, knownParams: []string{"limit", "after"}},
 

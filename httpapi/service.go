@@ -125,6 +125,13 @@ type HistoryService interface {
 	ReadHistory(ctx context.Context, namespace, lock string) (*leasepb.LockHistory, error)
 }
 
+// JobService lists jobs. With a Service that does not implement it, their route does not exist.
+type JobService interface {
+	// ListJobs returns a page of jobs, and the After of the next page, or "". It fails unless every group that may
+	// have some of them responds.
+	ListJobs(ctx context.Context, o lease.JobListOptions) (jobs []*leasepb.JobView, next string, err error)
+}
+
 // ClusterService describes the cluster, and changes its nodes and groups.
 type ClusterService interface {
 	// DescribeCluster describes nodes and groups as this node knows them.

@@ -129,17 +129,21 @@ func (s *State) History(namespace, lock string) *leasepb.LockHistory {
 	}
 	view := &leasepb.LockHistory{LastSuccessUnixMs: l.LastSuccessMs}
 	for _, h := range slices.Backward(l.Holds) {
-		m := &leasepb.PastHold{
-			Token: h.Token, Owner: h.Owner, AcquiredAtUnixMs: h.AcquiredAtMs, EndedAtUnixMs: h.EndedAtMs,
-			End: endEventType(h.End == lockhistory.Expired, h.End == lockhistory.Forced), Reason: h.Reason,
-			ForcedBy: h.ForcedBy,
-		}
-		if h.HasStatus {
-			m.ExitStatus = new(uint32(h.ExitStatus))
-		}
-		view.Holds = append(view.Holds, m)
+		view.Holds = append(view.Holds, holdMessage(h))
 	}
 	return view
+}
+
+func holdMessage(h *lockhistory.Hold) *leasepb.PastHold {
+	m := &leasepb.PastHold{
+		Token: h.Token, Owner: h.Owner, AcquiredAtUnixMs: h.AcquiredAtMs, EndedAtUnixMs: h.EndedAtMs,
+		End: endEventType(h.End == lockhistory.Expired, h.End == lockhistory.Forced), Reason: h.Reason,
+		ForcedBy: h.ForcedBy,
+	}
+	if h.HasStatus {
+		m.ExitStatus = new(uint32(h.ExitStatus))
+	}
+	return m
 }
 
 // summarizeRuns returns nil if the group records no history yet, because "never" could then be wrong.

@@ -15,6 +15,12 @@ type LockPattern struct {
 	Namespace, Lock string
 }
 
+func matchesAnyPattern(patterns []LockPattern, namespace, lock string) bool {
+	return slices.ContainsFunc(patterns, func(p LockPattern) bool {
+		return parseNamePattern(p.Namespace).matches(namespace) && parseNamePattern(p.Lock).matches(lock)
+	})
+}
+
 // namePattern is a parsed field of a LockPattern.
 type namePattern struct {
 	start    string
@@ -128,12 +134,7 @@ func (q *leaseSearch) addRemoteNamespaces(namespaces namePattern) bool {
 // addTransactions collects the leases that wait in a transaction, which has no entries in this group yet. There is no
 // index for them, because each lasts only as long as its request.
 func (q *leaseSearch) addTransactions(patterns []LockPattern) {
-	isMatch := func(w requestedLock) bool {
-		return slices.ContainsFunc(patterns, func(p LockPattern) bool {
-			return parseNamePattern(p.Namespace).matches(w.lock.namespace) &&
-				parseNamePattern(p.Lock).matches(w.lock.lock)
-		})
-	}
+	isMatch := func(w requestedLock) bool { return matchesAnyPattern(patterns, w.lock.namespace, w.lock.lock) }
 	for t := range q.state.transactions.Scan {
 		if q.steps++; t.isPending() && slices.ContainsFunc(t.requestedLocks, isMatch) {
 			q.collected = append(q.collected, t.lease)

@@ -1,8 +1,9 @@
 package lease
 
 // CopyForScan returns the current state in O(1), for one other goroutine to read while Apply continues. The copy
-// supports the lists of locks, leases, namespaces and waits. It lacks the indexes that only other methods need, which
-// therefore panic. In particular, the counts in the records of namespaces change in place, and no list reads them.
+// supports the lists of locks, leases, namespaces, waits and jobs. It lacks the indexes that only other methods need,
+// which therefore panic. In particular, the counts in the records of namespaces change in place, and no list reads
+// them.
 func (s *State) CopyForScan() *State {
 	return &State{
 		replicatedState: s.Snapshot().replicatedState,

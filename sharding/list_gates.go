@@ -49,7 +49,7 @@ func (g *listGates) gateOf(group consensus.GroupID) *overload.Gate {
 // run one at a time and must not starve.
 func isClientList(query proto.Message) bool {
 	switch q := query.(type) {
-	case *shardpb.LocksQuery, *shardpb.NamespacesQuery, *shardpb.TransactionsQuery:
+	case *shardpb.LocksQuery, *shardpb.NamespacesQuery, *shardpb.TransactionsQuery, *shardpb.JobsQuery:
 		return true
 	case *shardpb.LeasesQuery:
 		return !q.LongestTtl

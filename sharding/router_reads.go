@@ -228,11 +228,15 @@ func (r *Router) ListLeases(ctx context.Context, namespace, after string, limit 
 func (r *Router) ListLeasesMatching(
 	ctx context.Context, patterns []lease.LockPattern, namespace, after string, limit int,
 ) (leases []*leasepb.LeaseView, next string, err error) {
-	q := &shardpb.LeasesQuery{Namespace: namespace, Limit: int64(limit)}
-	for _, p := range patterns {
-		q.Patterns = append(q.Patterns, &shardpb.LockPattern{Namespace: p.Namespace, Lock: p.Lock})
-	}
+	q := &shardpb.LeasesQuery{Namespace: namespace, Limit: int64(limit), Patterns: patternMessages(patterns)}
 	return r.queryLeases(ctx, q, after)
+}
+
+func patternMessages(patterns []lease.LockPattern) (messages []*shardpb.LockPattern) {
+	for _, p := range patterns {
+		messages = append(messages, &shardpb.LockPattern{Namespace: p.Namespace, Lock: p.Lock})
+	}
+	return messages
 }
 
 // ListLeasesOfOwner implements the LeaseSearchService of the REST API.
@@ -257,13 +261,7 @@ func (r *Router) queryLeases(
 		}
 		q.After = id[:]
 	}
-	var pages []*shardpb.Page
-	if namespace == "" {
-		pages, err = scanAllGroups[*shardpb.Page](ctx, r, q)
-	} else {
-		pages = make([]*shardpb.Page, 1)
-		pages[0], err = queryNamespace[*shardpb.Page](ctx, r, namespace, q)
-	}
+	pages, err := r.queryPages(ctx, namespace, q)
 	if err != nil {
 		return nil, "", err
 	}
@@ -273,6 +271,15 @@ func (r *Router) queryLeases(
 	}
 	leases, err = r.addRemoteLocks(ctx, topology.Ring, leases)
 	return leases, next, err
+}
+
+// queryPages returns the page of a namespace's group, or the pages of all groups if namespace is "".
+func (r *Router) queryPages(ctx context.Context, namespace string, q proto.Message) ([]*shardpb.Page, error) {
+	if namespace == "" {
+		return scanAllGroups[*shardpb.Page](ctx, r, q)
+	}
+	page, err := queryNamespace[*shardpb.Page](ctx, r, namespace, q)
+	return []*shardpb.Page{page}, err
 }
 
 // ListNamespaces implements the Service of the REST API. It merges the pages of all groups.

@@ -27,6 +27,7 @@ type nodeService interface {
 	httpapi.HomeLeaseService
 	httpapi.LockKeepaliveService
 	httpapi.HistoryService
+	httpapi.JobService
 }
 
 // meteredService counts the acquires and keepalives that pass through it, by outcome, and the

@@ -509,6 +509,58 @@ func (EventType) EnumDescriptor() ([]byte, []int) {
 	return file_lease_proto_rawDescGZIP(), []int{7}
 }
 
+type RunOutcome int32
+
+const (
+	RunOutcome_RUN_FAILED    RunOutcome = 0
+	RunOutcome_RUN_SUCCEEDED RunOutcome = 1
+	RunOutcome_RUN_EXPIRED   RunOutcome = 2
+	RunOutcome_RUN_FORCED    RunOutcome = 3
+)
+
+// Enum value maps for RunOutcome.
+var (
+	RunOutcome_name = map[int32]string{
+		0: "RUN_FAILED",
+		1: "RUN_SUCCEEDED",
+		2: "RUN_EXPIRED",
+		3: "RUN_FORCED",
+	}
+	RunOutcome_value = map[string]int32{
+		"RUN_FAILED":    0,
+		"RUN_SUCCEEDED": 1,
+		"RUN_EXPIRED":   2,
+		"RUN_FORCED":    3,
+	}
+)
+
+func (x RunOutcome) Enum() *RunOutcome {
+	p := new(RunOutcome)
+	*p = x
+	return p
+}
+
+func (x RunOutcome) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (RunOutcome) Descriptor() protoreflect.EnumDescriptor {
+	return file_lease_proto_enumTypes[8].Descriptor()
+}
+
+func (RunOutcome) Type() protoreflect.EnumType {
+	return &file_lease_proto_enumTypes[8]
+}
+
+func (x RunOutcome) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use RunOutcome.Descriptor instead.
+func (RunOutcome) EnumDescriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{8}
+}
+
 type MetadataPair struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -7569,6 +7621,107 @@ func (x *PastHold) GetForcedBy() string {
 	return ""
 }
 
+// JobView is a lock that is monitored, or whose holder has reported an exit status.
+type JobView struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Lock              *LockView              `protobuf:"bytes,1,opt,name=lock,proto3" json:"lock,omitempty"` // only the name, the oldest holders, and the count of all
+	IsMonitored       bool                   `protobuf:"varint,2,opt,name=is_monitored,json=isMonitored,proto3" json:"is_monitored,omitempty"`
+	OverdueAfter      string                 `protobuf:"bytes,3,opt,name=overdue_after,json=overdueAfter,proto3" json:"overdue_after,omitempty"` // may be no time
+	HasReportedStatus bool                   `protobuf:"varint,4,opt,name=has_reported_status,json=hasReportedStatus,proto3" json:"has_reported_status,omitempty"`
+	LastRunFailed     bool                   `protobuf:"varint,5,opt,name=last_run_failed,json=lastRunFailed,proto3" json:"last_run_failed,omitempty"` // known even if last_run is forgotten
+	LastRun           *PastHold              `protobuf:"bytes,6,opt,name=last_run,json=lastRun,proto3" json:"last_run,omitempty"`
+	LastSuccessUnixMs int64                  `protobuf:"varint,7,opt,name=last_success_unix_ms,json=lastSuccessUnixMs,proto3" json:"last_success_unix_ms,omitempty"`              // 0: none
+	RecentRuns        []RunOutcome           `protobuf:"varint,8,rep,packed,name=recent_runs,json=recentRuns,proto3,enum=lockd.lease.v1.RunOutcome" json:"recent_runs,omitempty"` // the newest first
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *JobView) Reset() {
+	*x = JobView{}
+	mi := &file_lease_proto_msgTypes[81]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobView) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobView) ProtoMessage() {}
+
+func (x *JobView) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[81]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobView.ProtoReflect.Descriptor instead.
+func (*JobView) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{81}
+}
+
+func (x *JobView) GetLock() *LockView {
+	if x != nil {
+		return x.Lock
+	}
+	return nil
+}
+
+func (x *JobView) GetIsMonitored() bool {
+	if x != nil {
+		return x.IsMonitored
+	}
+	return false
+}
+
+func (x *JobView) GetOverdueAfter() string {
+	if x != nil {
+		return x.OverdueAfter
+	}
+	return ""
+}
+
+func (x *JobView) GetHasReportedStatus() bool {
+	if x != nil {
+		return x.HasReportedStatus
+	}
+	return false
+}
+
+func (x *JobView) GetLastRunFailed() bool {
+	if x != nil {
+		return x.LastRunFailed
+	}
+	return false
+}
+
+func (x *JobView) GetLastRun() *PastHold {
+	if x != nil {
+		return x.LastRun
+	}
+	return nil
+}
+
+func (x *JobView) GetLastSuccessUnixMs() int64 {
+	if x != nil {
+		return x.LastSuccessUnixMs
+	}
+	return 0
+}
+
+func (x *JobView) GetRecentRuns() []RunOutcome {
+	if x != nil {
+		return x.RecentRuns
+	}
+	return nil
+}
+
 var File_lease_proto protoreflect.FileDescriptor
 
 const file_lease_proto_rawDesc = "" +
@@ -8186,7 +8339,17 @@ const file_lease_proto_rawDesc = "" +
 	"exitStatus\x88\x01\x01\x12\x16\n" +
 	"\x06reason\x18\a \x01(\tR\x06reason\x12\x1b\n" +
 	"\tforced_by\x18\b \x01(\tR\bforcedByB\x0e\n" +
-	"\f_exit_status*<\n" +
+	"\f_exit_status\"\xfa\x02\n" +
+	"\aJobView\x12,\n" +
+	"\x04lock\x18\x01 \x01(\v2\x18.lockd.lease.v1.LockViewR\x04lock\x12!\n" +
+	"\fis_monitored\x18\x02 \x01(\bR\visMonitored\x12#\n" +
+	"\roverdue_after\x18\x03 \x01(\tR\foverdueAfter\x12.\n" +
+	"\x13has_reported_status\x18\x04 \x01(\bR\x11hasReportedStatus\x12&\n" +
+	"\x0flast_run_failed\x18\x05 \x01(\bR\rlastRunFailed\x123\n" +
+	"\blast_run\x18\x06 \x01(\v2\x18.lockd.lease.v1.PastHoldR\alastRun\x12/\n" +
+	"\x14last_success_unix_ms\x18\a \x01(\x03R\x11lastSuccessUnixMs\x12;\n" +
+	"\vrecent_runs\x18\b \x03(\x0e2\x1a.lockd.lease.v1.RunOutcomeR\n" +
+	"recentRuns*<\n" +
 	"\x04Mode\x12\x12\n" +
 	"\x0eMODE_EXCLUSIVE\x10\x00\x12\x0f\n" +
 	"\vMODE_SHARED\x10\x01\x12\x0f\n" +
@@ -8254,7 +8417,15 @@ const file_lease_proto_rawDesc = "" +
 	"\fEVENT_QUEUED\x10\x03\x12\x13\n" +
 	"\x0fEVENT_CANCELLED\x10\x04\x12\x10\n" +
 	"\fEVENT_FORCED\x10\x05\x12\x11\n" +
-	"\rEVENT_UPDATED\x10\x06B\x15Z\x13lockd/lease/leasepbb\x06proto3"
+	"\rEVENT_UPDATED\x10\x06*P\n" +
+	"\n" +
+	"RunOutcome\x12\x0e\n" +
+	"\n" +
+	"RUN_FAILED\x10\x00\x12\x11\n" +
+	"\rRUN_SUCCEEDED\x10\x01\x12\x0f\n" +
+	"\vRUN_EXPIRED\x10\x02\x12\x0e\n" +
+	"\n" +
+	"RUN_FORCED\x10\x03B\x15Z\x13lockd/lease/leasepbb\x06proto3"
 
 var (
 	file_lease_proto_rawDescOnce sync.Once
@@ -8268,8 +8439,8 @@ func file_lease_proto_rawDescGZIP() []byte {
 	return file_lease_proto_rawDescData
 }
 
-var file_lease_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
+var file_lease_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
+var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 82)
 var file_lease_proto_goTypes = []any{
 	(Mode)(0),                     // 0: lockd.lease.v1.Mode
 	(NodeRefusal)(0),              // 1: lockd.lease.v1.NodeRefusal
@@ -8279,240 +8450,245 @@ var file_lease_proto_goTypes = []any{
 	(CancelReason)(0),             // 5: lockd.lease.v1.CancelReason
 	(Code)(0),                     // 6: lockd.lease.v1.Code
 	(EventType)(0),                // 7: lockd.lease.v1.EventType
-	(*MetadataPair)(nil),          // 8: lockd.lease.v1.MetadataPair
-	(*LockRef)(nil),               // 9: lockd.lease.v1.LockRef
-	(*Command)(nil),               // 10: lockd.lease.v1.Command
-	(*Ending)(nil),                // 11: lockd.lease.v1.Ending
-	(*IdempotencyKey)(nil),        // 12: lockd.lease.v1.IdempotencyKey
-	(*HeardRequest)(nil),          // 13: lockd.lease.v1.HeardRequest
-	(*HashRange)(nil),             // 14: lockd.lease.v1.HashRange
-	(*ClaimInitialRanges)(nil),    // 15: lockd.lease.v1.ClaimInitialRanges
-	(*EndLostLeases)(nil),         // 16: lockd.lease.v1.EndLostLeases
-	(*NewLease)(nil),              // 17: lockd.lease.v1.NewLease
-	(*CreateLease)(nil),           // 18: lockd.lease.v1.CreateLease
-	(*LockRequest)(nil),           // 19: lockd.lease.v1.LockRequest
-	(*Attempt)(nil),               // 20: lockd.lease.v1.Attempt
-	(*Acquire)(nil),               // 21: lockd.lease.v1.Acquire
-	(*EarlyRound)(nil),            // 22: lockd.lease.v1.EarlyRound
-	(*Place)(nil),                 // 23: lockd.lease.v1.Place
-	(*Successor)(nil),             // 24: lockd.lease.v1.Successor
-	(*ClearRank)(nil),             // 25: lockd.lease.v1.ClearRank
-	(*Withdrawal)(nil),            // 26: lockd.lease.v1.Withdrawal
-	(*Register)(nil),              // 27: lockd.lease.v1.Register
-	(*Registration)(nil),          // 28: lockd.lease.v1.Registration
-	(*ForgetLostLocks)(nil),       // 29: lockd.lease.v1.ForgetLostLocks
-	(*KeepGrants)(nil),            // 30: lockd.lease.v1.KeepGrants
-	(*Batch)(nil),                 // 31: lockd.lease.v1.Batch
-	(*BatchOperation)(nil),        // 32: lockd.lease.v1.BatchOperation
-	(*ForgetLanes)(nil),           // 33: lockd.lease.v1.ForgetLanes
-	(*LaneRef)(nil),               // 34: lockd.lease.v1.LaneRef
-	(*BatchOutcome)(nil),          // 35: lockd.lease.v1.BatchOutcome
-	(*ReleaseRef)(nil),            // 36: lockd.lease.v1.ReleaseRef
-	(*Release)(nil),               // 37: lockd.lease.v1.Release
-	(*TransactionID)(nil),         // 38: lockd.lease.v1.TransactionID
-	(*Prepare)(nil),               // 39: lockd.lease.v1.Prepare
-	(*PreparedLock)(nil),          // 40: lockd.lease.v1.PreparedLock
-	(*Decide)(nil),                // 41: lockd.lease.v1.Decide
-	(*Round)(nil),                 // 42: lockd.lease.v1.Round
-	(*RoundCheckpoint)(nil),       // 43: lockd.lease.v1.RoundCheckpoint
-	(*Finish)(nil),                // 44: lockd.lease.v1.Finish
-	(*Finished)(nil),              // 45: lockd.lease.v1.Finished
-	(*FinishedAck)(nil),           // 46: lockd.lease.v1.FinishedAck
-	(*DropRemoteLease)(nil),       // 47: lockd.lease.v1.DropRemoteLease
-	(*RemoteLeasesDropped)(nil),   // 48: lockd.lease.v1.RemoteLeasesDropped
-	(*RemoteLeaseDroppedAck)(nil), // 49: lockd.lease.v1.RemoteLeaseDroppedAck
-	(*RemoteLeasesEmpty)(nil),     // 50: lockd.lease.v1.RemoteLeasesEmpty
-	(*EmptyRemoteLease)(nil),      // 51: lockd.lease.v1.EmptyRemoteLease
-	(*RemoveIdleLeases)(nil),      // 52: lockd.lease.v1.RemoveIdleLeases
-	(*TrimRegistrations)(nil),     // 53: lockd.lease.v1.TrimRegistrations
-	(*Cancel)(nil),                // 54: lockd.lease.v1.Cancel
-	(*EndLease)(nil),              // 55: lockd.lease.v1.EndLease
-	(*ChangeLease)(nil),           // 56: lockd.lease.v1.ChangeLease
-	(*NoteLostLocks)(nil),         // 57: lockd.lease.v1.NoteLostLocks
-	(*LostLock)(nil),              // 58: lockd.lease.v1.LostLock
-	(*ForceRelease)(nil),          // 59: lockd.lease.v1.ForceRelease
-	(*Expire)(nil),                // 60: lockd.lease.v1.Expire
-	(*EndLockDelay)(nil),          // 61: lockd.lease.v1.EndLockDelay
-	(*LockDelayRef)(nil),          // 62: lockd.lease.v1.LockDelayRef
-	(*CheckpointTimers)(nil),      // 63: lockd.lease.v1.CheckpointTimers
-	(*KeyCheckpoint)(nil),         // 64: lockd.lease.v1.KeyCheckpoint
-	(*PromiseCheckpoint)(nil),     // 65: lockd.lease.v1.PromiseCheckpoint
-	(*LeaseCheckpoint)(nil),       // 66: lockd.lease.v1.LeaseCheckpoint
-	(*LockDelayCheckpoint)(nil),   // 67: lockd.lease.v1.LockDelayCheckpoint
-	(*ForgetKeys)(nil),            // 68: lockd.lease.v1.ForgetKeys
-	(*RememberedKeyRef)(nil),      // 69: lockd.lease.v1.RememberedKeyRef
-	(*ContinueUnfinished)(nil),    // 70: lockd.lease.v1.ContinueUnfinished
-	(*Move)(nil),                  // 71: lockd.lease.v1.Move
-	(*Freeze)(nil),                // 72: lockd.lease.v1.Freeze
-	(*AgeRecords)(nil),            // 73: lockd.lease.v1.AgeRecords
-	(*CopyRecords)(nil),           // 74: lockd.lease.v1.CopyRecords
-	(*Import)(nil),                // 75: lockd.lease.v1.Import
-	(*Activate)(nil),              // 76: lockd.lease.v1.Activate
-	(*Purge)(nil),                 // 77: lockd.lease.v1.Purge
-	(*Thaw)(nil),                  // 78: lockd.lease.v1.Thaw
-	(*Discard)(nil),               // 79: lockd.lease.v1.Discard
-	(*Result)(nil),                // 80: lockd.lease.v1.Result
-	(*Grant)(nil),                 // 81: lockd.lease.v1.Grant
-	(*Holder)(nil),                // 82: lockd.lease.v1.Holder
-	(*Waiter)(nil),                // 83: lockd.lease.v1.Waiter
-	(*LockView)(nil),              // 84: lockd.lease.v1.LockView
-	(*LeaseView)(nil),             // 85: lockd.lease.v1.LeaseView
-	(*Event)(nil),                 // 86: lockd.lease.v1.Event
-	(*LockHistory)(nil),           // 87: lockd.lease.v1.LockHistory
-	(*PastHold)(nil),              // 88: lockd.lease.v1.PastHold
+	(RunOutcome)(0),               // 8: lockd.lease.v1.RunOutcome
+	(*MetadataPair)(nil),          // 9: lockd.lease.v1.MetadataPair
+	(*LockRef)(nil),               // 10: lockd.lease.v1.LockRef
+	(*Command)(nil),               // 11: lockd.lease.v1.Command
+	(*Ending)(nil),                // 12: lockd.lease.v1.Ending
+	(*IdempotencyKey)(nil),        // 13: lockd.lease.v1.IdempotencyKey
+	(*HeardRequest)(nil),          // 14: lockd.lease.v1.HeardRequest
+	(*HashRange)(nil),             // 15: lockd.lease.v1.HashRange
+	(*ClaimInitialRanges)(nil),    // 16: lockd.lease.v1.ClaimInitialRanges
+	(*EndLostLeases)(nil),         // 17: lockd.lease.v1.EndLostLeases
+	(*NewLease)(nil),              // 18: lockd.lease.v1.NewLease
+	(*CreateLease)(nil),           // 19: lockd.lease.v1.CreateLease
+	(*LockRequest)(nil),           // 20: lockd.lease.v1.LockRequest
+	(*Attempt)(nil),               // 21: lockd.lease.v1.Attempt
+	(*Acquire)(nil),               // 22: lockd.lease.v1.Acquire
+	(*EarlyRound)(nil),            // 23: lockd.lease.v1.EarlyRound
+	(*Place)(nil),                 // 24: lockd.lease.v1.Place
+	(*Successor)(nil),             // 25: lockd.lease.v1.Successor
+	(*ClearRank)(nil),             // 26: lockd.lease.v1.ClearRank
+	(*Withdrawal)(nil),            // 27: lockd.lease.v1.Withdrawal
+	(*Register)(nil),              // 28: lockd.lease.v1.Register
+	(*Registration)(nil),          // 29: lockd.lease.v1.Registration
+	(*ForgetLostLocks)(nil),       // 30: lockd.lease.v1.ForgetLostLocks
+	(*KeepGrants)(nil),            // 31: lockd.lease.v1.KeepGrants
+	(*Batch)(nil),                 // 32: lockd.lease.v1.Batch
+	(*BatchOperation)(nil),        // 33: lockd.lease.v1.BatchOperation
+	(*ForgetLanes)(nil),           // 34: lockd.lease.v1.ForgetLanes
+	(*LaneRef)(nil),               // 35: lockd.lease.v1.LaneRef
+	(*BatchOutcome)(nil),          // 36: lockd.lease.v1.BatchOutcome
+	(*ReleaseRef)(nil),            // 37: lockd.lease.v1.ReleaseRef
+	(*Release)(nil),               // 38: lockd.lease.v1.Release
+	(*TransactionID)(nil),         // 39: lockd.lease.v1.TransactionID
+	(*Prepare)(nil),               // 40: lockd.lease.v1.Prepare
+	(*PreparedLock)(nil),          // 41: lockd.lease.v1.PreparedLock
+	(*Decide)(nil),                // 42: lockd.lease.v1.Decide
+	(*Round)(nil),                 // 43: lockd.lease.v1.Round
+	(*RoundCheckpoint)(nil),       // 44: lockd.lease.v1.RoundCheckpoint
+	(*Finish)(nil),                // 45: lockd.lease.v1.Finish
+	(*Finished)(nil),              // 46: lockd.lease.v1.Finished
+	(*FinishedAck)(nil),           // 47: lockd.lease.v1.FinishedAck
+	(*DropRemoteLease)(nil),       // 48: lockd.lease.v1.DropRemoteLease
+	(*RemoteLeasesDropped)(nil),   // 49: lockd.lease.v1.RemoteLeasesDropped
+	(*RemoteLeaseDroppedAck)(nil), // 50: lockd.lease.v1.RemoteLeaseDroppedAck
+	(*RemoteLeasesEmpty)(nil),     // 51: lockd.lease.v1.RemoteLeasesEmpty
+	(*EmptyRemoteLease)(nil),      // 52: lockd.lease.v1.EmptyRemoteLease
+	(*RemoveIdleLeases)(nil),      // 53: lockd.lease.v1.RemoveIdleLeases
+	(*TrimRegistrations)(nil),     // 54: lockd.lease.v1.TrimRegistrations
+	(*Cancel)(nil),                // 55: lockd.lease.v1.Cancel
+	(*EndLease)(nil),              // 56: lockd.lease.v1.EndLease
+	(*ChangeLease)(nil),           // 57: lockd.lease.v1.ChangeLease
+	(*NoteLostLocks)(nil),         // 58: lockd.lease.v1.NoteLostLocks
+	(*LostLock)(nil),              // 59: lockd.lease.v1.LostLock
+	(*ForceRelease)(nil),          // 60: lockd.lease.v1.ForceRelease
+	(*Expire)(nil),                // 61: lockd.lease.v1.Expire
+	(*EndLockDelay)(nil),          // 62: lockd.lease.v1.EndLockDelay
+	(*LockDelayRef)(nil),          // 63: lockd.lease.v1.LockDelayRef
+	(*CheckpointTimers)(nil),      // 64: lockd.lease.v1.CheckpointTimers
+	(*KeyCheckpoint)(nil),         // 65: lockd.lease.v1.KeyCheckpoint
+	(*PromiseCheckpoint)(nil),     // 66: lockd.lease.v1.PromiseCheckpoint
+	(*LeaseCheckpoint)(nil),       // 67: lockd.lease.v1.LeaseCheckpoint
+	(*LockDelayCheckpoint)(nil),   // 68: lockd.lease.v1.LockDelayCheckpoint
+	(*ForgetKeys)(nil),            // 69: lockd.lease.v1.ForgetKeys
+	(*RememberedKeyRef)(nil),      // 70: lockd.lease.v1.RememberedKeyRef
+	(*ContinueUnfinished)(nil),    // 71: lockd.lease.v1.ContinueUnfinished
+	(*Move)(nil),                  // 72: lockd.lease.v1.Move
+	(*Freeze)(nil),                // 73: lockd.lease.v1.Freeze
+	(*AgeRecords)(nil),            // 74: lockd.lease.v1.AgeRecords
+	(*CopyRecords)(nil),           // 75: lockd.lease.v1.CopyRecords
+	(*Import)(nil),                // 76: lockd.lease.v1.Import
+	(*Activate)(nil),              // 77: lockd.lease.v1.Activate
+	(*Purge)(nil),                 // 78: lockd.lease.v1.Purge
+	(*Thaw)(nil),                  // 79: lockd.lease.v1.Thaw
+	(*Discard)(nil),               // 80: lockd.lease.v1.Discard
+	(*Result)(nil),                // 81: lockd.lease.v1.Result
+	(*Grant)(nil),                 // 82: lockd.lease.v1.Grant
+	(*Holder)(nil),                // 83: lockd.lease.v1.Holder
+	(*Waiter)(nil),                // 84: lockd.lease.v1.Waiter
+	(*LockView)(nil),              // 85: lockd.lease.v1.LockView
+	(*LeaseView)(nil),             // 86: lockd.lease.v1.LeaseView
+	(*Event)(nil),                 // 87: lockd.lease.v1.Event
+	(*LockHistory)(nil),           // 88: lockd.lease.v1.LockHistory
+	(*PastHold)(nil),              // 89: lockd.lease.v1.PastHold
+	(*JobView)(nil),               // 90: lockd.lease.v1.JobView
 }
 var file_lease_proto_depIdxs = []int32{
-	12,  // 0: lockd.lease.v1.Command.key:type_name -> lockd.lease.v1.IdempotencyKey
-	20,  // 1: lockd.lease.v1.Command.request:type_name -> lockd.lease.v1.Attempt
-	13,  // 2: lockd.lease.v1.Command.heard:type_name -> lockd.lease.v1.HeardRequest
-	23,  // 3: lockd.lease.v1.Command.place:type_name -> lockd.lease.v1.Place
-	11,  // 4: lockd.lease.v1.Command.ending:type_name -> lockd.lease.v1.Ending
-	15,  // 5: lockd.lease.v1.Command.claim_initial_ranges:type_name -> lockd.lease.v1.ClaimInitialRanges
-	18,  // 6: lockd.lease.v1.Command.create_lease:type_name -> lockd.lease.v1.CreateLease
-	21,  // 7: lockd.lease.v1.Command.acquire:type_name -> lockd.lease.v1.Acquire
-	37,  // 8: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
-	54,  // 9: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
-	55,  // 10: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
-	59,  // 11: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
-	60,  // 12: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
-	61,  // 13: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
-	68,  // 14: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
-	39,  // 15: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
-	41,  // 16: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
-	44,  // 17: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
-	45,  // 18: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
-	47,  // 19: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
-	48,  // 20: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
-	50,  // 21: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
-	72,  // 22: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
-	75,  // 23: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
-	76,  // 24: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
-	77,  // 25: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
-	78,  // 26: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
-	79,  // 27: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
-	70,  // 28: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
-	56,  // 29: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
-	57,  // 30: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
-	16,  // 31: lockd.lease.v1.Command.end_lost_leases:type_name -> lockd.lease.v1.EndLostLeases
-	63,  // 32: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
-	52,  // 33: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
-	27,  // 34: lockd.lease.v1.Command.register:type_name -> lockd.lease.v1.Register
-	29,  // 35: lockd.lease.v1.Command.forget_lost_locks:type_name -> lockd.lease.v1.ForgetLostLocks
-	53,  // 36: lockd.lease.v1.Command.trim_registrations:type_name -> lockd.lease.v1.TrimRegistrations
-	31,  // 37: lockd.lease.v1.Command.batch:type_name -> lockd.lease.v1.Batch
-	33,  // 38: lockd.lease.v1.Command.forget_lanes:type_name -> lockd.lease.v1.ForgetLanes
-	30,  // 39: lockd.lease.v1.Command.keep_grants:type_name -> lockd.lease.v1.KeepGrants
-	73,  // 40: lockd.lease.v1.Command.age_records:type_name -> lockd.lease.v1.AgeRecords
-	74,  // 41: lockd.lease.v1.Command.copy_records:type_name -> lockd.lease.v1.CopyRecords
-	25,  // 42: lockd.lease.v1.Command.clear_rank:type_name -> lockd.lease.v1.ClearRank
-	14,  // 43: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
-	14,  // 44: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
-	8,   // 45: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
-	17,  // 46: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
+	13,  // 0: lockd.lease.v1.Command.key:type_name -> lockd.lease.v1.IdempotencyKey
+	21,  // 1: lockd.lease.v1.Command.request:type_name -> lockd.lease.v1.Attempt
+	14,  // 2: lockd.lease.v1.Command.heard:type_name -> lockd.lease.v1.HeardRequest
+	24,  // 3: lockd.lease.v1.Command.place:type_name -> lockd.lease.v1.Place
+	12,  // 4: lockd.lease.v1.Command.ending:type_name -> lockd.lease.v1.Ending
+	16,  // 5: lockd.lease.v1.Command.claim_initial_ranges:type_name -> lockd.lease.v1.ClaimInitialRanges
+	19,  // 6: lockd.lease.v1.Command.create_lease:type_name -> lockd.lease.v1.CreateLease
+	22,  // 7: lockd.lease.v1.Command.acquire:type_name -> lockd.lease.v1.Acquire
+	38,  // 8: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
+	55,  // 9: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
+	56,  // 10: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
+	60,  // 11: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
+	61,  // 12: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
+	62,  // 13: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
+	69,  // 14: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
+	40,  // 15: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
+	42,  // 16: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
+	45,  // 17: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
+	46,  // 18: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
+	48,  // 19: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
+	49,  // 20: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
+	51,  // 21: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
+	73,  // 22: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
+	76,  // 23: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
+	77,  // 24: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
+	78,  // 25: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
+	79,  // 26: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
+	80,  // 27: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
+	71,  // 28: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
+	57,  // 29: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
+	58,  // 30: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
+	17,  // 31: lockd.lease.v1.Command.end_lost_leases:type_name -> lockd.lease.v1.EndLostLeases
+	64,  // 32: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
+	53,  // 33: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
+	28,  // 34: lockd.lease.v1.Command.register:type_name -> lockd.lease.v1.Register
+	30,  // 35: lockd.lease.v1.Command.forget_lost_locks:type_name -> lockd.lease.v1.ForgetLostLocks
+	54,  // 36: lockd.lease.v1.Command.trim_registrations:type_name -> lockd.lease.v1.TrimRegistrations
+	32,  // 37: lockd.lease.v1.Command.batch:type_name -> lockd.lease.v1.Batch
+	34,  // 38: lockd.lease.v1.Command.forget_lanes:type_name -> lockd.lease.v1.ForgetLanes
+	31,  // 39: lockd.lease.v1.Command.keep_grants:type_name -> lockd.lease.v1.KeepGrants
+	74,  // 40: lockd.lease.v1.Command.age_records:type_name -> lockd.lease.v1.AgeRecords
+	75,  // 41: lockd.lease.v1.Command.copy_records:type_name -> lockd.lease.v1.CopyRecords
+	26,  // 42: lockd.lease.v1.Command.clear_rank:type_name -> lockd.lease.v1.ClearRank
+	15,  // 43: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
+	15,  // 44: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
+	9,   // 45: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
+	18,  // 46: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
 	0,   // 47: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
-	17,  // 48: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
-	19,  // 49: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
-	20,  // 50: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
-	8,   // 51: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
-	28,  // 52: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
-	26,  // 53: lockd.lease.v1.Acquire.withdrawal:type_name -> lockd.lease.v1.Withdrawal
-	22,  // 54: lockd.lease.v1.Acquire.early_round:type_name -> lockd.lease.v1.EarlyRound
-	40,  // 55: lockd.lease.v1.EarlyRound.votes:type_name -> lockd.lease.v1.PreparedLock
-	9,   // 56: lockd.lease.v1.ClearRank.lock:type_name -> lockd.lease.v1.LockRef
-	12,  // 57: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
-	81,  // 58: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
-	81,  // 59: lockd.lease.v1.KeepGrants.grants:type_name -> lockd.lease.v1.Grant
-	17,  // 60: lockd.lease.v1.Batch.new_lease:type_name -> lockd.lease.v1.NewLease
-	32,  // 61: lockd.lease.v1.Batch.operations:type_name -> lockd.lease.v1.BatchOperation
+	18,  // 48: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
+	20,  // 49: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
+	21,  // 50: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
+	9,   // 51: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
+	29,  // 52: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
+	27,  // 53: lockd.lease.v1.Acquire.withdrawal:type_name -> lockd.lease.v1.Withdrawal
+	23,  // 54: lockd.lease.v1.Acquire.early_round:type_name -> lockd.lease.v1.EarlyRound
+	41,  // 55: lockd.lease.v1.EarlyRound.votes:type_name -> lockd.lease.v1.PreparedLock
+	10,  // 56: lockd.lease.v1.ClearRank.lock:type_name -> lockd.lease.v1.LockRef
+	13,  // 57: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
+	82,  // 58: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
+	82,  // 59: lockd.lease.v1.KeepGrants.grants:type_name -> lockd.lease.v1.Grant
+	18,  // 60: lockd.lease.v1.Batch.new_lease:type_name -> lockd.lease.v1.NewLease
+	33,  // 61: lockd.lease.v1.Batch.operations:type_name -> lockd.lease.v1.BatchOperation
 	0,   // 62: lockd.lease.v1.BatchOperation.mode:type_name -> lockd.lease.v1.Mode
 	1,   // 63: lockd.lease.v1.BatchOperation.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
-	34,  // 64: lockd.lease.v1.ForgetLanes.lanes:type_name -> lockd.lease.v1.LaneRef
+	35,  // 64: lockd.lease.v1.ForgetLanes.lanes:type_name -> lockd.lease.v1.LaneRef
 	6,   // 65: lockd.lease.v1.BatchOutcome.code:type_name -> lockd.lease.v1.Code
 	1,   // 66: lockd.lease.v1.BatchOutcome.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
-	36,  // 67: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
+	37,  // 67: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
 	2,   // 68: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
-	38,  // 69: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
-	21,  // 70: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
-	38,  // 71: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
+	39,  // 69: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
+	22,  // 70: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
+	39,  // 71: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
 	3,   // 72: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
-	40,  // 73: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
+	41,  // 73: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
 	6,   // 74: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
-	9,   // 75: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
-	42,  // 76: lockd.lease.v1.Decide.next_round:type_name -> lockd.lease.v1.Round
+	10,  // 75: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
+	43,  // 76: lockd.lease.v1.Decide.next_round:type_name -> lockd.lease.v1.Round
 	4,   // 77: lockd.lease.v1.Round.kind:type_name -> lockd.lease.v1.RoundKind
-	38,  // 78: lockd.lease.v1.RoundCheckpoint.transaction:type_name -> lockd.lease.v1.TransactionID
-	38,  // 79: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
-	40,  // 80: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
-	20,  // 81: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
-	46,  // 82: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
-	11,  // 83: lockd.lease.v1.DropRemoteLease.ending:type_name -> lockd.lease.v1.Ending
-	49,  // 84: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
-	81,  // 85: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
-	51,  // 86: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	51,  // 87: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	51,  // 88: lockd.lease.v1.TrimRegistrations.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	9,   // 89: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
-	20,  // 90: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
+	39,  // 78: lockd.lease.v1.RoundCheckpoint.transaction:type_name -> lockd.lease.v1.TransactionID
+	39,  // 79: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
+	41,  // 80: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
+	21,  // 81: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
+	47,  // 82: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
+	12,  // 83: lockd.lease.v1.DropRemoteLease.ending:type_name -> lockd.lease.v1.Ending
+	50,  // 84: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
+	82,  // 85: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
+	52,  // 86: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	52,  // 87: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	52,  // 88: lockd.lease.v1.TrimRegistrations.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	10,  // 89: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
+	21,  // 90: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
 	5,   // 91: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
-	69,  // 92: lockd.lease.v1.Cancel.unclaimed_key:type_name -> lockd.lease.v1.RememberedKeyRef
-	58,  // 93: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
-	9,   // 94: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
-	9,   // 95: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
-	62,  // 96: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
-	9,   // 97: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
-	66,  // 98: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
-	67,  // 99: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
-	65,  // 100: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
-	43,  // 101: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
-	64,  // 102: lockd.lease.v1.CheckpointTimers.keys:type_name -> lockd.lease.v1.KeyCheckpoint
-	69,  // 103: lockd.lease.v1.KeyCheckpoint.key:type_name -> lockd.lease.v1.RememberedKeyRef
-	62,  // 104: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
-	69,  // 105: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
-	14,  // 106: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	71,  // 107: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
-	71,  // 108: lockd.lease.v1.CopyRecords.move:type_name -> lockd.lease.v1.Move
-	69,  // 109: lockd.lease.v1.CopyRecords.deleted_keys:type_name -> lockd.lease.v1.RememberedKeyRef
-	71,  // 110: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
-	71,  // 111: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
-	71,  // 112: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
-	71,  // 113: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
-	71,  // 114: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
+	70,  // 92: lockd.lease.v1.Cancel.unclaimed_key:type_name -> lockd.lease.v1.RememberedKeyRef
+	59,  // 93: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
+	10,  // 94: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
+	10,  // 95: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
+	63,  // 96: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
+	10,  // 97: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
+	67,  // 98: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
+	68,  // 99: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
+	66,  // 100: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
+	44,  // 101: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
+	65,  // 102: lockd.lease.v1.CheckpointTimers.keys:type_name -> lockd.lease.v1.KeyCheckpoint
+	70,  // 103: lockd.lease.v1.KeyCheckpoint.key:type_name -> lockd.lease.v1.RememberedKeyRef
+	63,  // 104: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
+	70,  // 105: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	15,  // 106: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	72,  // 107: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
+	72,  // 108: lockd.lease.v1.CopyRecords.move:type_name -> lockd.lease.v1.Move
+	70,  // 109: lockd.lease.v1.CopyRecords.deleted_keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	72,  // 110: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
+	72,  // 111: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
+	72,  // 112: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
+	72,  // 113: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
+	72,  // 114: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
 	6,   // 115: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
-	81,  // 116: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
-	81,  // 117: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
-	9,   // 118: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
-	9,   // 119: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
-	20,  // 120: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
-	38,  // 121: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
-	84,  // 122: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
-	58,  // 123: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
-	51,  // 124: lockd.lease.v1.Result.trimmed:type_name -> lockd.lease.v1.EmptyRemoteLease
-	69,  // 125: lockd.lease.v1.Result.new_key:type_name -> lockd.lease.v1.RememberedKeyRef
-	28,  // 126: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
-	35,  // 127: lockd.lease.v1.Result.outcomes:type_name -> lockd.lease.v1.BatchOutcome
-	24,  // 128: lockd.lease.v1.Result.superseded_by:type_name -> lockd.lease.v1.Successor
+	82,  // 116: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
+	82,  // 117: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
+	10,  // 118: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
+	10,  // 119: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
+	21,  // 120: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
+	39,  // 121: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
+	85,  // 122: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
+	59,  // 123: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
+	52,  // 124: lockd.lease.v1.Result.trimmed:type_name -> lockd.lease.v1.EmptyRemoteLease
+	70,  // 125: lockd.lease.v1.Result.new_key:type_name -> lockd.lease.v1.RememberedKeyRef
+	29,  // 126: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
+	36,  // 127: lockd.lease.v1.Result.outcomes:type_name -> lockd.lease.v1.BatchOutcome
+	25,  // 128: lockd.lease.v1.Result.superseded_by:type_name -> lockd.lease.v1.Successor
 	0,   // 129: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
 	0,   // 130: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
-	8,   // 131: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
+	9,   // 131: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
 	0,   // 132: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
-	8,   // 133: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
+	9,   // 133: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
 	0,   // 134: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
-	82,  // 135: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
-	83,  // 136: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
-	83,  // 137: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
-	82,  // 138: lockd.lease.v1.LockView.found_holder:type_name -> lockd.lease.v1.Holder
-	8,   // 139: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
-	81,  // 140: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
-	81,  // 141: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
+	83,  // 135: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
+	84,  // 136: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
+	84,  // 137: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
+	83,  // 138: lockd.lease.v1.LockView.found_holder:type_name -> lockd.lease.v1.Holder
+	9,   // 139: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
+	82,  // 140: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
+	82,  // 141: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
 	7,   // 142: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
 	0,   // 143: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
-	88,  // 144: lockd.lease.v1.LockHistory.holds:type_name -> lockd.lease.v1.PastHold
+	89,  // 144: lockd.lease.v1.LockHistory.holds:type_name -> lockd.lease.v1.PastHold
 	7,   // 145: lockd.lease.v1.PastHold.end:type_name -> lockd.lease.v1.EventType
-	146, // [146:146] is the sub-list for method output_type
-	146, // [146:146] is the sub-list for method input_type
-	146, // [146:146] is the sub-list for extension type_name
-	146, // [146:146] is the sub-list for extension extendee
-	0,   // [0:146] is the sub-list for field type_name
+	85,  // 146: lockd.lease.v1.JobView.lock:type_name -> lockd.lease.v1.LockView
+	89,  // 147: lockd.lease.v1.JobView.last_run:type_name -> lockd.lease.v1.PastHold
+	8,   // 148: lockd.lease.v1.JobView.recent_runs:type_name -> lockd.lease.v1.RunOutcome
+	149, // [149:149] is the sub-list for method output_type
+	149, // [149:149] is the sub-list for method input_type
+	149, // [149:149] is the sub-list for extension type_name
+	149, // [149:149] is the sub-list for extension extendee
+	0,   // [0:149] is the sub-list for field type_name
 }
 
 func init() { file_lease_proto_init() }
@@ -8573,8 +8749,8 @@ func file_lease_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_lease_proto_rawDesc), len(file_lease_proto_rawDesc)),
-			NumEnums:      8,
-			NumMessages:   81,
+			NumEnums:      9,
+			NumMessages:   82,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

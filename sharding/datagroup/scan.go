@@ -112,6 +112,10 @@ func (l *shardLeader) fillPageTimes(now time.Duration, page *shardpb.Page) {
 		l.fillLockTimes(now, v)
 		l.fillEndedTimes(v)
 	}
+	for _, v := range page.Jobs {
+		l.fillLockTimes(now, v.Lock)
+		l.fillEndedTimes(v.Lock)
+	}
 	for _, v := range page.Leases {
 		v.ExpiresInMs, v.HeardMs = l.leaseTimes(now, v.Lease)
 		if v.ExpiresInMs == unknownExpiry && l.hasLeaseEnded(v.Lease) {

@@ -281,6 +281,8 @@ func (s *Shard) answerQuery(now, received time.Duration, query any) queryReply {
 		return s.listLeases(now, q)
 	case *shardpb.NamespacesQuery:
 		return s.listNamespaces(now, q)
+	case *shardpb.JobsQuery:
+		return s.listJobs(now, q)
 	case *shardpb.WaitsQuery:
 		return s.listWaits(now, q)
 	case *shardpb.NewWorkQuery:

@@ -110,11 +110,25 @@ func findLeases(state *lease.State, q *shardpb.LeasesQuery) (leases []*leasepb.L
 	if q.Owner != "" {
 		return state.LeasesOfOwner(q.Owner, q.Namespace, after, int(q.Limit))
 	}
-	patterns := make([]lease.LockPattern, len(q.Patterns))
-	for i, p := range q.Patterns {
+	return state.LeasesMatching(lockPatterns(q.Patterns), q.Namespace, after, int(q.Limit))
+}
+
+func lockPatterns(messages []*shardpb.LockPattern) []lease.LockPattern {
+	patterns := make([]lease.LockPattern, len(messages))
+	for i, p := range messages {
 		patterns[i] = lease.LockPattern{Namespace: p.GetNamespace(), Lock: p.GetLock()}
 	}
-	return state.LeasesMatching(patterns, q.Namespace, after, int(q.Limit))
+	return patterns
+}
+
+func (s *Shard) listJobs(now time.Duration, q *shardpb.JobsQuery) queryReply {
+	return s.startScan(now, q.Namespace, func(state *lease.State) (*shardpb.Page, []lease.Intent) {
+		jobs, more, met := state.Jobs(lease.JobListOptions{
+			Namespace: q.Namespace, Lock: q.Lock, MonitoredOnly: q.MonitoredOnly, Patterns: lockPatterns(q.Patterns),
+			Contains: q.Contains, After: q.After, Limit: int(q.Limit),
+		})
+		return &shardpb.Page{Jobs: jobs, More: more}, met
+	})
 }
 
 // ttlScanLength is how many leases a group looks at in one scan for their TTL. That takes

@@ -123,6 +123,8 @@ func DecodeRequest(raw []byte) (req *shardpb.Request, query proto.Message, err e
 		q.Limit = pageLimit(q.Limit)
 	case *shardpb.NamespacesQuery:
 		q.Limit = pageLimit(q.Limit)
+	case *shardpb.JobsQuery:
+		q.Limit = pageLimit(q.Limit)
 	case *shardpb.WaitsQuery:
 		q.Limit = min(max(q.Limit, 1), maxListedWaits)
 	}

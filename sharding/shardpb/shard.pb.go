@@ -540,6 +540,7 @@ type Request struct {
 	//	*Request_NewWork
 	//	*Request_HeldLocks
 	//	*Request_History
+	//	*Request_Jobs
 	Ask isRequest_Ask `protobuf_oneof:"ask"`
 	// With renew: KeepaliveQuery.locks. Since format 9.
 	RenewedLocks  []*leasepb.ReleaseRef `protobuf:"bytes,38,rep,name=renewed_locks,json=renewedLocks,proto3" json:"renewed_locks,omitempty"`
@@ -877,6 +878,15 @@ func (x *Request) GetHistory() *HistoryQuery {
 	return nil
 }
 
+func (x *Request) GetJobs() *JobsQuery {
+	if x != nil {
+		if x, ok := x.Ask.(*Request_Jobs); ok {
+			return x.Jobs
+		}
+	}
+	return nil
+}
+
 func (x *Request) GetRenewedLocks() []*leasepb.ReleaseRef {
 	if x != nil {
 		return x.RenewedLocks
@@ -1012,6 +1022,10 @@ type Request_History struct {
 	History *HistoryQuery `protobuf:"bytes,39,opt,name=history,proto3,oneof"` // since format 9
 }
 
+type Request_Jobs struct {
+	Jobs *JobsQuery `protobuf:"bytes,40,opt,name=jobs,proto3,oneof"` // since format 10
+}
+
 func (*Request_Command) isRequest_Ask() {}
 
 func (*Request_Renew) isRequest_Ask() {}
@@ -1073,6 +1087,8 @@ func (*Request_NewWork) isRequest_Ask() {}
 func (*Request_HeldLocks) isRequest_Ask() {}
 
 func (*Request_History) isRequest_Ask() {}
+
+func (*Request_Jobs) isRequest_Ask() {}
 
 // NewWorkQuery asks whether an acquire is new work (R35), without proposing it. The answer is a Result:
 // UNAVAILABLE if it is, and otherwise OK.
@@ -2327,6 +2343,99 @@ func (x *LeasesQuery) GetOwner() string {
 	return ""
 }
 
+// JobsQuery is a lease.JobListOptions. The response is a Page.
+type JobsQuery struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Lock          string                 `protobuf:"bytes,2,opt,name=lock,proto3" json:"lock,omitempty"`
+	MonitoredOnly bool                   `protobuf:"varint,3,opt,name=monitored_only,json=monitoredOnly,proto3" json:"monitored_only,omitempty"`
+	Patterns      []*LockPattern         `protobuf:"bytes,4,rep,name=patterns,proto3" json:"patterns,omitempty"`
+	Contains      string                 `protobuf:"bytes,5,opt,name=contains,proto3" json:"contains,omitempty"`
+	After         string                 `protobuf:"bytes,6,opt,name=after,proto3" json:"after,omitempty"`
+	Limit         int64                  `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobsQuery) Reset() {
+	*x = JobsQuery{}
+	mi := &file_shard_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobsQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobsQuery) ProtoMessage() {}
+
+func (x *JobsQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobsQuery.ProtoReflect.Descriptor instead.
+func (*JobsQuery) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *JobsQuery) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *JobsQuery) GetLock() string {
+	if x != nil {
+		return x.Lock
+	}
+	return ""
+}
+
+func (x *JobsQuery) GetMonitoredOnly() bool {
+	if x != nil {
+		return x.MonitoredOnly
+	}
+	return false
+}
+
+func (x *JobsQuery) GetPatterns() []*LockPattern {
+	if x != nil {
+		return x.Patterns
+	}
+	return nil
+}
+
+func (x *JobsQuery) GetContains() string {
+	if x != nil {
+		return x.Contains
+	}
+	return ""
+}
+
+func (x *JobsQuery) GetAfter() string {
+	if x != nil {
+		return x.After
+	}
+	return ""
+}
+
+func (x *JobsQuery) GetLimit() int64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
 // LockPattern is a lease.LockPattern.
 type LockPattern struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2338,7 +2447,7 @@ type LockPattern struct {
 
 func (x *LockPattern) Reset() {
 	*x = LockPattern{}
-	mi := &file_shard_proto_msgTypes[20]
+	mi := &file_shard_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2350,7 +2459,7 @@ func (x *LockPattern) String() string {
 func (*LockPattern) ProtoMessage() {}
 
 func (x *LockPattern) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[20]
+	mi := &file_shard_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2363,7 +2472,7 @@ func (x *LockPattern) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockPattern.ProtoReflect.Descriptor instead.
 func (*LockPattern) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{20}
+	return file_shard_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *LockPattern) GetNamespace() string {
@@ -2393,7 +2502,7 @@ type TransactionQuery struct {
 
 func (x *TransactionQuery) Reset() {
 	*x = TransactionQuery{}
-	mi := &file_shard_proto_msgTypes[21]
+	mi := &file_shard_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2405,7 +2514,7 @@ func (x *TransactionQuery) String() string {
 func (*TransactionQuery) ProtoMessage() {}
 
 func (x *TransactionQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[21]
+	mi := &file_shard_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2418,7 +2527,7 @@ func (x *TransactionQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionQuery.ProtoReflect.Descriptor instead.
 func (*TransactionQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{21}
+	return file_shard_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *TransactionQuery) GetHome() uint64 {
@@ -2453,7 +2562,7 @@ type RemoteLeaseQuery struct {
 
 func (x *RemoteLeaseQuery) Reset() {
 	*x = RemoteLeaseQuery{}
-	mi := &file_shard_proto_msgTypes[22]
+	mi := &file_shard_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2465,7 +2574,7 @@ func (x *RemoteLeaseQuery) String() string {
 func (*RemoteLeaseQuery) ProtoMessage() {}
 
 func (x *RemoteLeaseQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[22]
+	mi := &file_shard_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2478,7 +2587,7 @@ func (x *RemoteLeaseQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeaseQuery.ProtoReflect.Descriptor instead.
 func (*RemoteLeaseQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{22}
+	return file_shard_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RemoteLeaseQuery) GetLease() []byte {
@@ -2504,7 +2613,7 @@ type TransactionsQuery struct {
 
 func (x *TransactionsQuery) Reset() {
 	*x = TransactionsQuery{}
-	mi := &file_shard_proto_msgTypes[23]
+	mi := &file_shard_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2516,7 +2625,7 @@ func (x *TransactionsQuery) String() string {
 func (*TransactionsQuery) ProtoMessage() {}
 
 func (x *TransactionsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[23]
+	mi := &file_shard_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2529,7 +2638,7 @@ func (x *TransactionsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionsQuery.ProtoReflect.Descriptor instead.
 func (*TransactionsQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{23}
+	return file_shard_proto_rawDescGZIP(), []int{24}
 }
 
 // WaitsQuery requests the longest waits of a group, each as a lock with one waiter.
@@ -2544,7 +2653,7 @@ type WaitsQuery struct {
 
 func (x *WaitsQuery) Reset() {
 	*x = WaitsQuery{}
-	mi := &file_shard_proto_msgTypes[24]
+	mi := &file_shard_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2556,7 +2665,7 @@ func (x *WaitsQuery) String() string {
 func (*WaitsQuery) ProtoMessage() {}
 
 func (x *WaitsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[24]
+	mi := &file_shard_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2569,7 +2678,7 @@ func (x *WaitsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitsQuery.ProtoReflect.Descriptor instead.
 func (*WaitsQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{24}
+	return file_shard_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *WaitsQuery) GetLimit() int64 {
@@ -2595,7 +2704,7 @@ type DeadlocksQuery struct {
 
 func (x *DeadlocksQuery) Reset() {
 	*x = DeadlocksQuery{}
-	mi := &file_shard_proto_msgTypes[25]
+	mi := &file_shard_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2607,7 +2716,7 @@ func (x *DeadlocksQuery) String() string {
 func (*DeadlocksQuery) ProtoMessage() {}
 
 func (x *DeadlocksQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[25]
+	mi := &file_shard_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2620,7 +2729,7 @@ func (x *DeadlocksQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadlocksQuery.ProtoReflect.Descriptor instead.
 func (*DeadlocksQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{25}
+	return file_shard_proto_rawDescGZIP(), []int{26}
 }
 
 type NamespacesQuery struct {
@@ -2633,7 +2742,7 @@ type NamespacesQuery struct {
 
 func (x *NamespacesQuery) Reset() {
 	*x = NamespacesQuery{}
-	mi := &file_shard_proto_msgTypes[26]
+	mi := &file_shard_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2645,7 +2754,7 @@ func (x *NamespacesQuery) String() string {
 func (*NamespacesQuery) ProtoMessage() {}
 
 func (x *NamespacesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[26]
+	mi := &file_shard_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2658,7 +2767,7 @@ func (x *NamespacesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespacesQuery.ProtoReflect.Descriptor instead.
 func (*NamespacesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{26}
+	return file_shard_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *NamespacesQuery) GetAfter() string {
@@ -2705,7 +2814,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_shard_proto_msgTypes[27]
+	mi := &file_shard_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2717,7 +2826,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[27]
+	mi := &file_shard_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2730,7 +2839,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{27}
+	return file_shard_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Answer) GetIs() isAnswer_Is {
@@ -3041,7 +3150,7 @@ type Events struct {
 
 func (x *Events) Reset() {
 	*x = Events{}
-	mi := &file_shard_proto_msgTypes[28]
+	mi := &file_shard_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3053,7 +3162,7 @@ func (x *Events) String() string {
 func (*Events) ProtoMessage() {}
 
 func (x *Events) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[28]
+	mi := &file_shard_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3066,7 +3175,7 @@ func (x *Events) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Events.ProtoReflect.Descriptor instead.
 func (*Events) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{28}
+	return file_shard_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Events) GetEvents() []*leasepb.Event {
@@ -3102,7 +3211,7 @@ type TransactionOutcome struct {
 
 func (x *TransactionOutcome) Reset() {
 	*x = TransactionOutcome{}
-	mi := &file_shard_proto_msgTypes[29]
+	mi := &file_shard_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3114,7 +3223,7 @@ func (x *TransactionOutcome) String() string {
 func (*TransactionOutcome) ProtoMessage() {}
 
 func (x *TransactionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[29]
+	mi := &file_shard_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3127,7 +3236,7 @@ func (x *TransactionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionOutcome.ProtoReflect.Descriptor instead.
 func (*TransactionOutcome) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{29}
+	return file_shard_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *TransactionOutcome) GetOutcome() Outcome {
@@ -3171,7 +3280,7 @@ type InFlight struct {
 
 func (x *InFlight) Reset() {
 	*x = InFlight{}
-	mi := &file_shard_proto_msgTypes[30]
+	mi := &file_shard_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3183,7 +3292,7 @@ func (x *InFlight) String() string {
 func (*InFlight) ProtoMessage() {}
 
 func (x *InFlight) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[30]
+	mi := &file_shard_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3196,7 +3305,7 @@ func (x *InFlight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InFlight.ProtoReflect.Descriptor instead.
 func (*InFlight) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{30}
+	return file_shard_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *InFlight) GetTransactions() []*InFlightTransaction {
@@ -3236,7 +3345,7 @@ type InFlightTransaction struct {
 
 func (x *InFlightTransaction) Reset() {
 	*x = InFlightTransaction{}
-	mi := &file_shard_proto_msgTypes[31]
+	mi := &file_shard_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3248,7 +3357,7 @@ func (x *InFlightTransaction) String() string {
 func (*InFlightTransaction) ProtoMessage() {}
 
 func (x *InFlightTransaction) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[31]
+	mi := &file_shard_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3261,7 +3370,7 @@ func (x *InFlightTransaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InFlightTransaction.ProtoReflect.Descriptor instead.
 func (*InFlightTransaction) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{31}
+	return file_shard_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *InFlightTransaction) GetHome() uint64 {
@@ -3334,7 +3443,7 @@ type InDoubt struct {
 
 func (x *InDoubt) Reset() {
 	*x = InDoubt{}
-	mi := &file_shard_proto_msgTypes[32]
+	mi := &file_shard_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3346,7 +3455,7 @@ func (x *InDoubt) String() string {
 func (*InDoubt) ProtoMessage() {}
 
 func (x *InDoubt) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[32]
+	mi := &file_shard_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3359,7 +3468,7 @@ func (x *InDoubt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InDoubt.ProtoReflect.Descriptor instead.
 func (*InDoubt) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{32}
+	return file_shard_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *InDoubt) GetHome() uint64 {
@@ -3416,7 +3525,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_shard_proto_msgTypes[33]
+	mi := &file_shard_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3428,7 +3537,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[33]
+	mi := &file_shard_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3441,7 +3550,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{33}
+	return file_shard_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Refusal) GetReason() RefusalReason {
@@ -3475,7 +3584,7 @@ type Renewals struct {
 
 func (x *Renewals) Reset() {
 	*x = Renewals{}
-	mi := &file_shard_proto_msgTypes[34]
+	mi := &file_shard_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3487,7 +3596,7 @@ func (x *Renewals) String() string {
 func (*Renewals) ProtoMessage() {}
 
 func (x *Renewals) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[34]
+	mi := &file_shard_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3500,7 +3609,7 @@ func (x *Renewals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewals.ProtoReflect.Descriptor instead.
 func (*Renewals) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{34}
+	return file_shard_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Renewals) GetRenewals() []*Renewal {
@@ -3526,7 +3635,7 @@ type Renewal struct {
 
 func (x *Renewal) Reset() {
 	*x = Renewal{}
-	mi := &file_shard_proto_msgTypes[35]
+	mi := &file_shard_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3538,7 +3647,7 @@ func (x *Renewal) String() string {
 func (*Renewal) ProtoMessage() {}
 
 func (x *Renewal) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[35]
+	mi := &file_shard_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3551,7 +3660,7 @@ func (x *Renewal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewal.ProtoReflect.Descriptor instead.
 func (*Renewal) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{35}
+	return file_shard_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Renewal) GetOutcome() Renewed {
@@ -3608,14 +3717,15 @@ type Page struct {
 	WaitsCount int64                `protobuf:"varint,6,opt,name=waits_count,json=waitsCount,proto3" json:"waits_count,omitempty"` // all waits of the group
 	// With holders_only: the lease and the held_leases of listed waits, and of transactions, which may wait in other
 	// groups.
-	HoldingWaiters []*leasepb.Waiter `protobuf:"bytes,90,rep,name=holding_waiters,json=holdingWaiters,proto3" json:"holding_waiters,omitempty"`
+	HoldingWaiters []*leasepb.Waiter  `protobuf:"bytes,90,rep,name=holding_waiters,json=holdingWaiters,proto3" json:"holding_waiters,omitempty"`
+	Jobs           []*leasepb.JobView `protobuf:"bytes,7,rep,name=jobs,proto3" json:"jobs,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Page) Reset() {
 	*x = Page{}
-	mi := &file_shard_proto_msgTypes[36]
+	mi := &file_shard_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3627,7 +3737,7 @@ func (x *Page) String() string {
 func (*Page) ProtoMessage() {}
 
 func (x *Page) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[36]
+	mi := &file_shard_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3640,7 +3750,7 @@ func (x *Page) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Page.ProtoReflect.Descriptor instead.
 func (*Page) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{36}
+	return file_shard_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Page) GetLocks() []*leasepb.LockView {
@@ -3692,6 +3802,13 @@ func (x *Page) GetHoldingWaiters() []*leasepb.Waiter {
 	return nil
 }
 
+func (x *Page) GetJobs() []*leasepb.JobView {
+	if x != nil {
+		return x.Jobs
+	}
+	return nil
+}
+
 type Deadlocks struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Deadlocks     []*Deadlock            `protobuf:"bytes,1,rep,name=deadlocks,proto3" json:"deadlocks,omitempty"`
@@ -3701,7 +3818,7 @@ type Deadlocks struct {
 
 func (x *Deadlocks) Reset() {
 	*x = Deadlocks{}
-	mi := &file_shard_proto_msgTypes[37]
+	mi := &file_shard_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3713,7 +3830,7 @@ func (x *Deadlocks) String() string {
 func (*Deadlocks) ProtoMessage() {}
 
 func (x *Deadlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[37]
+	mi := &file_shard_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3726,7 +3843,7 @@ func (x *Deadlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deadlocks.ProtoReflect.Descriptor instead.
 func (*Deadlocks) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{37}
+	return file_shard_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Deadlocks) GetDeadlocks() []*Deadlock {
@@ -3746,7 +3863,7 @@ type Deadlock struct {
 
 func (x *Deadlock) Reset() {
 	*x = Deadlock{}
-	mi := &file_shard_proto_msgTypes[38]
+	mi := &file_shard_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3758,7 +3875,7 @@ func (x *Deadlock) String() string {
 func (*Deadlock) ProtoMessage() {}
 
 func (x *Deadlock) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[38]
+	mi := &file_shard_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3771,7 +3888,7 @@ func (x *Deadlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deadlock.ProtoReflect.Descriptor instead.
 func (*Deadlock) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{38}
+	return file_shard_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Deadlock) GetLeases() []*DeadlockedLease {
@@ -3798,7 +3915,7 @@ type DeadlockedLease struct {
 
 func (x *DeadlockedLease) Reset() {
 	*x = DeadlockedLease{}
-	mi := &file_shard_proto_msgTypes[39]
+	mi := &file_shard_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3810,7 +3927,7 @@ func (x *DeadlockedLease) String() string {
 func (*DeadlockedLease) ProtoMessage() {}
 
 func (x *DeadlockedLease) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[39]
+	mi := &file_shard_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3823,7 +3940,7 @@ func (x *DeadlockedLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadlockedLease.ProtoReflect.Descriptor instead.
 func (*DeadlockedLease) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{39}
+	return file_shard_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *DeadlockedLease) GetLease() []byte {
@@ -3902,7 +4019,7 @@ type SystemCommand struct {
 
 func (x *SystemCommand) Reset() {
 	*x = SystemCommand{}
-	mi := &file_shard_proto_msgTypes[40]
+	mi := &file_shard_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3914,7 +4031,7 @@ func (x *SystemCommand) String() string {
 func (*SystemCommand) ProtoMessage() {}
 
 func (x *SystemCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[40]
+	mi := &file_shard_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3927,7 +4044,7 @@ func (x *SystemCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemCommand.ProtoReflect.Descriptor instead.
 func (*SystemCommand) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{40}
+	return file_shard_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SystemCommand) GetOp() isSystemCommand_Op {
@@ -4260,7 +4377,7 @@ type SystemKey struct {
 
 func (x *SystemKey) Reset() {
 	*x = SystemKey{}
-	mi := &file_shard_proto_msgTypes[41]
+	mi := &file_shard_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4272,7 +4389,7 @@ func (x *SystemKey) String() string {
 func (*SystemKey) ProtoMessage() {}
 
 func (x *SystemKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[41]
+	mi := &file_shard_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4285,7 +4402,7 @@ func (x *SystemKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemKey.ProtoReflect.Descriptor instead.
 func (*SystemKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{41}
+	return file_shard_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SystemKey) GetHash() []byte {
@@ -4332,7 +4449,7 @@ type IdempotencyRecord struct {
 
 func (x *IdempotencyRecord) Reset() {
 	*x = IdempotencyRecord{}
-	mi := &file_shard_proto_msgTypes[42]
+	mi := &file_shard_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4344,7 +4461,7 @@ func (x *IdempotencyRecord) String() string {
 func (*IdempotencyRecord) ProtoMessage() {}
 
 func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[42]
+	mi := &file_shard_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4357,7 +4474,7 @@ func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdempotencyRecord.ProtoReflect.Descriptor instead.
 func (*IdempotencyRecord) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{42}
+	return file_shard_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *IdempotencyRecord) GetHash() []byte {
@@ -4421,7 +4538,7 @@ type FirstAttempt struct {
 
 func (x *FirstAttempt) Reset() {
 	*x = FirstAttempt{}
-	mi := &file_shard_proto_msgTypes[43]
+	mi := &file_shard_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4433,7 +4550,7 @@ func (x *FirstAttempt) String() string {
 func (*FirstAttempt) ProtoMessage() {}
 
 func (x *FirstAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[43]
+	mi := &file_shard_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4446,7 +4563,7 @@ func (x *FirstAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FirstAttempt.ProtoReflect.Descriptor instead.
 func (*FirstAttempt) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{43}
+	return file_shard_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *FirstAttempt) GetSeed() []byte {
@@ -4494,7 +4611,7 @@ type Bootstrap struct {
 
 func (x *Bootstrap) Reset() {
 	*x = Bootstrap{}
-	mi := &file_shard_proto_msgTypes[44]
+	mi := &file_shard_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4506,7 +4623,7 @@ func (x *Bootstrap) String() string {
 func (*Bootstrap) ProtoMessage() {}
 
 func (x *Bootstrap) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[44]
+	mi := &file_shard_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4519,7 +4636,7 @@ func (x *Bootstrap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bootstrap.ProtoReflect.Descriptor instead.
 func (*Bootstrap) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{44}
+	return file_shard_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Bootstrap) GetCluster() string {
@@ -4628,7 +4745,7 @@ type GrantPause struct {
 
 func (x *GrantPause) Reset() {
 	*x = GrantPause{}
-	mi := &file_shard_proto_msgTypes[45]
+	mi := &file_shard_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4640,7 +4757,7 @@ func (x *GrantPause) String() string {
 func (*GrantPause) ProtoMessage() {}
 
 func (x *GrantPause) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[45]
+	mi := &file_shard_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4653,7 +4770,7 @@ func (x *GrantPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantPause.ProtoReflect.Descriptor instead.
 func (*GrantPause) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{45}
+	return file_shard_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *GrantPause) GetNumber() uint64 {
@@ -4704,7 +4821,7 @@ type ShortenGrantPause struct {
 
 func (x *ShortenGrantPause) Reset() {
 	*x = ShortenGrantPause{}
-	mi := &file_shard_proto_msgTypes[46]
+	mi := &file_shard_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4716,7 +4833,7 @@ func (x *ShortenGrantPause) String() string {
 func (*ShortenGrantPause) ProtoMessage() {}
 
 func (x *ShortenGrantPause) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[46]
+	mi := &file_shard_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4729,7 +4846,7 @@ func (x *ShortenGrantPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenGrantPause.ProtoReflect.Descriptor instead.
 func (*ShortenGrantPause) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{46}
+	return file_shard_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ShortenGrantPause) GetNumber() uint64 {
@@ -4765,7 +4882,7 @@ type RaiseLongestTTL struct {
 
 func (x *RaiseLongestTTL) Reset() {
 	*x = RaiseLongestTTL{}
-	mi := &file_shard_proto_msgTypes[47]
+	mi := &file_shard_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4777,7 +4894,7 @@ func (x *RaiseLongestTTL) String() string {
 func (*RaiseLongestTTL) ProtoMessage() {}
 
 func (x *RaiseLongestTTL) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[47]
+	mi := &file_shard_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4790,7 +4907,7 @@ func (x *RaiseLongestTTL) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseLongestTTL.ProtoReflect.Descriptor instead.
 func (*RaiseLongestTTL) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{47}
+	return file_shard_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RaiseLongestTTL) GetTtlMs() int64 {
@@ -4823,7 +4940,7 @@ type LeaseKey struct {
 
 func (x *LeaseKey) Reset() {
 	*x = LeaseKey{}
-	mi := &file_shard_proto_msgTypes[48]
+	mi := &file_shard_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4835,7 +4952,7 @@ func (x *LeaseKey) String() string {
 func (*LeaseKey) ProtoMessage() {}
 
 func (x *LeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[48]
+	mi := &file_shard_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4848,7 +4965,7 @@ func (x *LeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseKey.ProtoReflect.Descriptor instead.
 func (*LeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{48}
+	return file_shard_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *LeaseKey) GetNumber() uint64 {
@@ -4898,7 +5015,7 @@ type CheckpointCountdowns struct {
 
 func (x *CheckpointCountdowns) Reset() {
 	*x = CheckpointCountdowns{}
-	mi := &file_shard_proto_msgTypes[49]
+	mi := &file_shard_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4910,7 +5027,7 @@ func (x *CheckpointCountdowns) String() string {
 func (*CheckpointCountdowns) ProtoMessage() {}
 
 func (x *CheckpointCountdowns) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[49]
+	mi := &file_shard_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4923,7 +5040,7 @@ func (x *CheckpointCountdowns) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointCountdowns.ProtoReflect.Descriptor instead.
 func (*CheckpointCountdowns) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{49}
+	return file_shard_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *CheckpointCountdowns) GetLeaseKeys() []*LeaseKey {
@@ -4955,7 +5072,7 @@ type RotateLeaseKey struct {
 
 func (x *RotateLeaseKey) Reset() {
 	*x = RotateLeaseKey{}
-	mi := &file_shard_proto_msgTypes[50]
+	mi := &file_shard_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4967,7 +5084,7 @@ func (x *RotateLeaseKey) String() string {
 func (*RotateLeaseKey) ProtoMessage() {}
 
 func (x *RotateLeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[50]
+	mi := &file_shard_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4980,7 +5097,7 @@ func (x *RotateLeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateLeaseKey.ProtoReflect.Descriptor instead.
 func (*RotateLeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{50}
+	return file_shard_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RotateLeaseKey) GetNumber() uint64 {
@@ -5021,7 +5138,7 @@ type ForgetLeaseKey struct {
 
 func (x *ForgetLeaseKey) Reset() {
 	*x = ForgetLeaseKey{}
-	mi := &file_shard_proto_msgTypes[51]
+	mi := &file_shard_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5033,7 +5150,7 @@ func (x *ForgetLeaseKey) String() string {
 func (*ForgetLeaseKey) ProtoMessage() {}
 
 func (x *ForgetLeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[51]
+	mi := &file_shard_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5046,7 +5163,7 @@ func (x *ForgetLeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetLeaseKey.ProtoReflect.Descriptor instead.
 func (*ForgetLeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{51}
+	return file_shard_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ForgetLeaseKey) GetNumber() uint64 {
@@ -5069,7 +5186,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_shard_proto_msgTypes[52]
+	mi := &file_shard_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5081,7 +5198,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[52]
+	mi := &file_shard_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5094,7 +5211,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{52}
+	return file_shard_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Access) GetSecured() bool {
@@ -5139,7 +5256,7 @@ type AccessToken struct {
 
 func (x *AccessToken) Reset() {
 	*x = AccessToken{}
-	mi := &file_shard_proto_msgTypes[53]
+	mi := &file_shard_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5151,7 +5268,7 @@ func (x *AccessToken) String() string {
 func (*AccessToken) ProtoMessage() {}
 
 func (x *AccessToken) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[53]
+	mi := &file_shard_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5164,7 +5281,7 @@ func (x *AccessToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessToken.ProtoReflect.Descriptor instead.
 func (*AccessToken) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{53}
+	return file_shard_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *AccessToken) GetId() string {
@@ -5225,7 +5342,7 @@ type AccessIssuer struct {
 
 func (x *AccessIssuer) Reset() {
 	*x = AccessIssuer{}
-	mi := &file_shard_proto_msgTypes[54]
+	mi := &file_shard_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5237,7 +5354,7 @@ func (x *AccessIssuer) String() string {
 func (*AccessIssuer) ProtoMessage() {}
 
 func (x *AccessIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[54]
+	mi := &file_shard_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5250,7 +5367,7 @@ func (x *AccessIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessIssuer.ProtoReflect.Descriptor instead.
 func (*AccessIssuer) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{54}
+	return file_shard_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *AccessIssuer) GetName() string {
@@ -5313,7 +5430,7 @@ type AccessGrant struct {
 
 func (x *AccessGrant) Reset() {
 	*x = AccessGrant{}
-	mi := &file_shard_proto_msgTypes[55]
+	mi := &file_shard_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5325,7 +5442,7 @@ func (x *AccessGrant) String() string {
 func (*AccessGrant) ProtoMessage() {}
 
 func (x *AccessGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[55]
+	mi := &file_shard_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5338,7 +5455,7 @@ func (x *AccessGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessGrant.ProtoReflect.Descriptor instead.
 func (*AccessGrant) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{55}
+	return file_shard_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *AccessGrant) GetName() string {
@@ -5375,7 +5492,7 @@ type ChangeAccess struct {
 
 func (x *ChangeAccess) Reset() {
 	*x = ChangeAccess{}
-	mi := &file_shard_proto_msgTypes[56]
+	mi := &file_shard_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5387,7 +5504,7 @@ func (x *ChangeAccess) String() string {
 func (*ChangeAccess) ProtoMessage() {}
 
 func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[56]
+	mi := &file_shard_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5400,7 +5517,7 @@ func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeAccess.ProtoReflect.Descriptor instead.
 func (*ChangeAccess) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{56}
+	return file_shard_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ChangeAccess) GetToken() *AccessToken {
@@ -5484,7 +5601,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_shard_proto_msgTypes[57]
+	mi := &file_shard_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5496,7 +5613,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[57]
+	mi := &file_shard_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5509,7 +5626,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{57}
+	return file_shard_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Authority) GetKeyHash() []byte {
@@ -5540,7 +5657,7 @@ type Invitation struct {
 
 func (x *Invitation) Reset() {
 	*x = Invitation{}
-	mi := &file_shard_proto_msgTypes[58]
+	mi := &file_shard_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5552,7 +5669,7 @@ func (x *Invitation) String() string {
 func (*Invitation) ProtoMessage() {}
 
 func (x *Invitation) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[58]
+	mi := &file_shard_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5565,7 +5682,7 @@ func (x *Invitation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invitation.ProtoReflect.Descriptor instead.
 func (*Invitation) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{58}
+	return file_shard_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Invitation) GetHash() []byte {
@@ -5616,7 +5733,7 @@ type InvitationMaker struct {
 
 func (x *InvitationMaker) Reset() {
 	*x = InvitationMaker{}
-	mi := &file_shard_proto_msgTypes[59]
+	mi := &file_shard_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5628,7 +5745,7 @@ func (x *InvitationMaker) String() string {
 func (*InvitationMaker) ProtoMessage() {}
 
 func (x *InvitationMaker) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[59]
+	mi := &file_shard_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5641,7 +5758,7 @@ func (x *InvitationMaker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InvitationMaker.ProtoReflect.Descriptor instead.
 func (*InvitationMaker) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{59}
+	return file_shard_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *InvitationMaker) GetName() string {
@@ -5696,7 +5813,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_shard_proto_msgTypes[60]
+	mi := &file_shard_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5708,7 +5825,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[60]
+	mi := &file_shard_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5721,7 +5838,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{60}
+	return file_shard_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Group) GetGroup() uint64 {
@@ -5809,7 +5926,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_shard_proto_msgTypes[61]
+	mi := &file_shard_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5821,7 +5938,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[61]
+	mi := &file_shard_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5834,7 +5951,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{61}
+	return file_shard_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Node) GetId() uint64 {
@@ -5942,7 +6059,7 @@ type AddNode struct {
 
 func (x *AddNode) Reset() {
 	*x = AddNode{}
-	mi := &file_shard_proto_msgTypes[62]
+	mi := &file_shard_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5954,7 +6071,7 @@ func (x *AddNode) String() string {
 func (*AddNode) ProtoMessage() {}
 
 func (x *AddNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[62]
+	mi := &file_shard_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5967,7 +6084,7 @@ func (x *AddNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNode.ProtoReflect.Descriptor instead.
 func (*AddNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{62}
+	return file_shard_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *AddNode) GetNode() *Node {
@@ -6011,7 +6128,7 @@ type PlaceReplica struct {
 
 func (x *PlaceReplica) Reset() {
 	*x = PlaceReplica{}
-	mi := &file_shard_proto_msgTypes[63]
+	mi := &file_shard_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6023,7 +6140,7 @@ func (x *PlaceReplica) String() string {
 func (*PlaceReplica) ProtoMessage() {}
 
 func (x *PlaceReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[63]
+	mi := &file_shard_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6036,7 +6153,7 @@ func (x *PlaceReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceReplica.ProtoReflect.Descriptor instead.
 func (*PlaceReplica) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{63}
+	return file_shard_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *PlaceReplica) GetGroup() uint64 {
@@ -6072,7 +6189,7 @@ type PinLeader struct {
 
 func (x *PinLeader) Reset() {
 	*x = PinLeader{}
-	mi := &file_shard_proto_msgTypes[64]
+	mi := &file_shard_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6084,7 +6201,7 @@ func (x *PinLeader) String() string {
 func (*PinLeader) ProtoMessage() {}
 
 func (x *PinLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[64]
+	mi := &file_shard_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6097,7 +6214,7 @@ func (x *PinLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PinLeader.ProtoReflect.Descriptor instead.
 func (*PinLeader) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{64}
+	return file_shard_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *PinLeader) GetGroup() uint64 {
@@ -6125,7 +6242,7 @@ type LeaderPin struct {
 
 func (x *LeaderPin) Reset() {
 	*x = LeaderPin{}
-	mi := &file_shard_proto_msgTypes[65]
+	mi := &file_shard_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6137,7 +6254,7 @@ func (x *LeaderPin) String() string {
 func (*LeaderPin) ProtoMessage() {}
 
 func (x *LeaderPin) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[65]
+	mi := &file_shard_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6150,7 +6267,7 @@ func (x *LeaderPin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderPin.ProtoReflect.Descriptor instead.
 func (*LeaderPin) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{65}
+	return file_shard_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *LeaderPin) GetGroup() uint64 {
@@ -6185,7 +6302,7 @@ type RetireNode struct {
 
 func (x *RetireNode) Reset() {
 	*x = RetireNode{}
-	mi := &file_shard_proto_msgTypes[66]
+	mi := &file_shard_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6197,7 +6314,7 @@ func (x *RetireNode) String() string {
 func (*RetireNode) ProtoMessage() {}
 
 func (x *RetireNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[66]
+	mi := &file_shard_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6210,7 +6327,7 @@ func (x *RetireNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireNode.ProtoReflect.Descriptor instead.
 func (*RetireNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{66}
+	return file_shard_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *RetireNode) GetNode() uint64 {
@@ -6237,7 +6354,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_shard_proto_msgTypes[67]
+	mi := &file_shard_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6249,7 +6366,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[67]
+	mi := &file_shard_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6262,7 +6379,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{67}
+	return file_shard_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *RegisterNode) GetNode() *Node {
@@ -6309,7 +6426,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_shard_proto_msgTypes[68]
+	mi := &file_shard_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6321,7 +6438,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[68]
+	mi := &file_shard_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6334,7 +6451,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{68}
+	return file_shard_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Change) GetId() uint64 {
@@ -6515,7 +6632,7 @@ type QueueChange struct {
 
 func (x *QueueChange) Reset() {
 	*x = QueueChange{}
-	mi := &file_shard_proto_msgTypes[69]
+	mi := &file_shard_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6527,7 +6644,7 @@ func (x *QueueChange) String() string {
 func (*QueueChange) ProtoMessage() {}
 
 func (x *QueueChange) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[69]
+	mi := &file_shard_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6540,7 +6657,7 @@ func (x *QueueChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueChange.ProtoReflect.Descriptor instead.
 func (*QueueChange) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{69}
+	return file_shard_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *QueueChange) GetChange() *Change {
@@ -6563,7 +6680,7 @@ type SetChangeState struct {
 
 func (x *SetChangeState) Reset() {
 	*x = SetChangeState{}
-	mi := &file_shard_proto_msgTypes[70]
+	mi := &file_shard_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6575,7 +6692,7 @@ func (x *SetChangeState) String() string {
 func (*SetChangeState) ProtoMessage() {}
 
 func (x *SetChangeState) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[70]
+	mi := &file_shard_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6588,7 +6705,7 @@ func (x *SetChangeState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChangeState.ProtoReflect.Descriptor instead.
 func (*SetChangeState) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{70}
+	return file_shard_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *SetChangeState) GetChange() uint64 {
@@ -6629,7 +6746,7 @@ type CancelChange struct {
 
 func (x *CancelChange) Reset() {
 	*x = CancelChange{}
-	mi := &file_shard_proto_msgTypes[71]
+	mi := &file_shard_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6641,7 +6758,7 @@ func (x *CancelChange) String() string {
 func (*CancelChange) ProtoMessage() {}
 
 func (x *CancelChange) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[71]
+	mi := &file_shard_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6654,7 +6771,7 @@ func (x *CancelChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelChange.ProtoReflect.Descriptor instead.
 func (*CancelChange) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{71}
+	return file_shard_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *CancelChange) GetChange() uint64 {
@@ -6675,7 +6792,7 @@ type AddGroups struct {
 
 func (x *AddGroups) Reset() {
 	*x = AddGroups{}
-	mi := &file_shard_proto_msgTypes[72]
+	mi := &file_shard_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6687,7 +6804,7 @@ func (x *AddGroups) String() string {
 func (*AddGroups) ProtoMessage() {}
 
 func (x *AddGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[72]
+	mi := &file_shard_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6700,7 +6817,7 @@ func (x *AddGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddGroups.ProtoReflect.Descriptor instead.
 func (*AddGroups) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{72}
+	return file_shard_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *AddGroups) GetChange() uint64 {
@@ -6727,7 +6844,7 @@ type DropGroup struct {
 
 func (x *DropGroup) Reset() {
 	*x = DropGroup{}
-	mi := &file_shard_proto_msgTypes[73]
+	mi := &file_shard_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6739,7 +6856,7 @@ func (x *DropGroup) String() string {
 func (*DropGroup) ProtoMessage() {}
 
 func (x *DropGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[73]
+	mi := &file_shard_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6752,7 +6869,7 @@ func (x *DropGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropGroup.ProtoReflect.Descriptor instead.
 func (*DropGroup) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{73}
+	return file_shard_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *DropGroup) GetGroup() uint64 {
@@ -6781,7 +6898,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_shard_proto_msgTypes[74]
+	mi := &file_shard_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6793,7 +6910,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[74]
+	mi := &file_shard_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6806,7 +6923,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{74}
+	return file_shard_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Move) GetNumber() uint64 {
@@ -6888,7 +7005,7 @@ type OpenMove struct {
 
 func (x *OpenMove) Reset() {
 	*x = OpenMove{}
-	mi := &file_shard_proto_msgTypes[75]
+	mi := &file_shard_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6900,7 +7017,7 @@ func (x *OpenMove) String() string {
 func (*OpenMove) ProtoMessage() {}
 
 func (x *OpenMove) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[75]
+	mi := &file_shard_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6913,7 +7030,7 @@ func (x *OpenMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenMove.ProtoReflect.Descriptor instead.
 func (*OpenMove) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{75}
+	return file_shard_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *OpenMove) GetMove() *Move {
@@ -6938,7 +7055,7 @@ type EndMove struct {
 
 func (x *EndMove) Reset() {
 	*x = EndMove{}
-	mi := &file_shard_proto_msgTypes[76]
+	mi := &file_shard_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6950,7 +7067,7 @@ func (x *EndMove) String() string {
 func (*EndMove) ProtoMessage() {}
 
 func (x *EndMove) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[76]
+	mi := &file_shard_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6963,7 +7080,7 @@ func (x *EndMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndMove.ProtoReflect.Descriptor instead.
 func (*EndMove) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{76}
+	return file_shard_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *EndMove) GetNumber() uint64 {
@@ -7012,7 +7129,7 @@ type RingSegment struct {
 
 func (x *RingSegment) Reset() {
 	*x = RingSegment{}
-	mi := &file_shard_proto_msgTypes[77]
+	mi := &file_shard_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7024,7 +7141,7 @@ func (x *RingSegment) String() string {
 func (*RingSegment) ProtoMessage() {}
 
 func (x *RingSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[77]
+	mi := &file_shard_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7037,7 +7154,7 @@ func (x *RingSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingSegment.ProtoReflect.Descriptor instead.
 func (*RingSegment) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{77}
+	return file_shard_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *RingSegment) GetLastHash() uint64 {
@@ -7089,7 +7206,7 @@ type SystemState struct {
 
 func (x *SystemState) Reset() {
 	*x = SystemState{}
-	mi := &file_shard_proto_msgTypes[78]
+	mi := &file_shard_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7101,7 +7218,7 @@ func (x *SystemState) String() string {
 func (*SystemState) ProtoMessage() {}
 
 func (x *SystemState) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[78]
+	mi := &file_shard_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7114,7 +7231,7 @@ func (x *SystemState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemState.ProtoReflect.Descriptor instead.
 func (*SystemState) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{78}
+	return file_shard_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *SystemState) GetCluster() string {
@@ -7314,7 +7431,7 @@ type SystemApplied struct {
 
 func (x *SystemApplied) Reset() {
 	*x = SystemApplied{}
-	mi := &file_shard_proto_msgTypes[79]
+	mi := &file_shard_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7326,7 +7443,7 @@ func (x *SystemApplied) String() string {
 func (*SystemApplied) ProtoMessage() {}
 
 func (x *SystemApplied) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[79]
+	mi := &file_shard_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7339,7 +7456,7 @@ func (x *SystemApplied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemApplied.ProtoReflect.Descriptor instead.
 func (*SystemApplied) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{79}
+	return file_shard_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *SystemApplied) GetChange() uint64 {
@@ -7393,7 +7510,7 @@ type ChangesQuery struct {
 
 func (x *ChangesQuery) Reset() {
 	*x = ChangesQuery{}
-	mi := &file_shard_proto_msgTypes[80]
+	mi := &file_shard_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7405,7 +7522,7 @@ func (x *ChangesQuery) String() string {
 func (*ChangesQuery) ProtoMessage() {}
 
 func (x *ChangesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[80]
+	mi := &file_shard_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7418,7 +7535,7 @@ func (x *ChangesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesQuery.ProtoReflect.Descriptor instead.
 func (*ChangesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{80}
+	return file_shard_proto_rawDescGZIP(), []int{81}
 }
 
 type Changes struct {
@@ -7434,7 +7551,7 @@ type Changes struct {
 
 func (x *Changes) Reset() {
 	*x = Changes{}
-	mi := &file_shard_proto_msgTypes[81]
+	mi := &file_shard_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7446,7 +7563,7 @@ func (x *Changes) String() string {
 func (*Changes) ProtoMessage() {}
 
 func (x *Changes) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[81]
+	mi := &file_shard_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7459,7 +7576,7 @@ func (x *Changes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Changes.ProtoReflect.Descriptor instead.
 func (*Changes) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{81}
+	return file_shard_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Changes) GetChanges() []*Change {
@@ -7509,7 +7626,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_shard_proto_msgTypes[82]
+	mi := &file_shard_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7521,7 +7638,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[82]
+	mi := &file_shard_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7534,7 +7651,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{82}
+	return file_shard_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *JoinRequest) GetNode() *Node {
@@ -7571,7 +7688,7 @@ type JoinReply struct {
 
 func (x *JoinReply) Reset() {
 	*x = JoinReply{}
-	mi := &file_shard_proto_msgTypes[83]
+	mi := &file_shard_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7583,7 +7700,7 @@ func (x *JoinReply) String() string {
 func (*JoinReply) ProtoMessage() {}
 
 func (x *JoinReply) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[83]
+	mi := &file_shard_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7596,7 +7713,7 @@ func (x *JoinReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinReply.ProtoReflect.Descriptor instead.
 func (*JoinReply) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{83}
+	return file_shard_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *JoinReply) GetCluster() string {
@@ -7648,7 +7765,7 @@ type NodeCertificate struct {
 
 func (x *NodeCertificate) Reset() {
 	*x = NodeCertificate{}
-	mi := &file_shard_proto_msgTypes[84]
+	mi := &file_shard_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7660,7 +7777,7 @@ func (x *NodeCertificate) String() string {
 func (*NodeCertificate) ProtoMessage() {}
 
 func (x *NodeCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[84]
+	mi := &file_shard_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7673,7 +7790,7 @@ func (x *NodeCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCertificate.ProtoReflect.Descriptor instead.
 func (*NodeCertificate) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{84}
+	return file_shard_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *NodeCertificate) GetKey() []byte {
@@ -7721,7 +7838,7 @@ type MembersQuery struct {
 
 func (x *MembersQuery) Reset() {
 	*x = MembersQuery{}
-	mi := &file_shard_proto_msgTypes[85]
+	mi := &file_shard_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7733,7 +7850,7 @@ func (x *MembersQuery) String() string {
 func (*MembersQuery) ProtoMessage() {}
 
 func (x *MembersQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[85]
+	mi := &file_shard_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7746,7 +7863,7 @@ func (x *MembersQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersQuery.ProtoReflect.Descriptor instead.
 func (*MembersQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{85}
+	return file_shard_proto_rawDescGZIP(), []int{86}
 }
 
 type ChangeMember struct {
@@ -7765,7 +7882,7 @@ type ChangeMember struct {
 
 func (x *ChangeMember) Reset() {
 	*x = ChangeMember{}
-	mi := &file_shard_proto_msgTypes[86]
+	mi := &file_shard_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7777,7 +7894,7 @@ func (x *ChangeMember) String() string {
 func (*ChangeMember) ProtoMessage() {}
 
 func (x *ChangeMember) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[86]
+	mi := &file_shard_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7790,7 +7907,7 @@ func (x *ChangeMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMember.ProtoReflect.Descriptor instead.
 func (*ChangeMember) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{86}
+	return file_shard_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ChangeMember) GetKind() uint32 {
@@ -7853,7 +7970,7 @@ type Members struct {
 
 func (x *Members) Reset() {
 	*x = Members{}
-	mi := &file_shard_proto_msgTypes[87]
+	mi := &file_shard_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7865,7 +7982,7 @@ func (x *Members) String() string {
 func (*Members) ProtoMessage() {}
 
 func (x *Members) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[87]
+	mi := &file_shard_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7878,7 +7995,7 @@ func (x *Members) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Members.ProtoReflect.Descriptor instead.
 func (*Members) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{87}
+	return file_shard_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Members) GetLeader() uint64 {
@@ -7947,7 +8064,7 @@ type CheckpointQuery struct {
 
 func (x *CheckpointQuery) Reset() {
 	*x = CheckpointQuery{}
-	mi := &file_shard_proto_msgTypes[88]
+	mi := &file_shard_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7959,7 +8076,7 @@ func (x *CheckpointQuery) String() string {
 func (*CheckpointQuery) ProtoMessage() {}
 
 func (x *CheckpointQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[88]
+	mi := &file_shard_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7972,7 +8089,7 @@ func (x *CheckpointQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointQuery.ProtoReflect.Descriptor instead.
 func (*CheckpointQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{88}
+	return file_shard_proto_rawDescGZIP(), []int{89}
 }
 
 // TransferLeaderQuery asks a group's leader to transfer its leadership to another voter.
@@ -7985,7 +8102,7 @@ type TransferLeaderQuery struct {
 
 func (x *TransferLeaderQuery) Reset() {
 	*x = TransferLeaderQuery{}
-	mi := &file_shard_proto_msgTypes[89]
+	mi := &file_shard_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7997,7 +8114,7 @@ func (x *TransferLeaderQuery) String() string {
 func (*TransferLeaderQuery) ProtoMessage() {}
 
 func (x *TransferLeaderQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[89]
+	mi := &file_shard_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8010,7 +8127,7 @@ func (x *TransferLeaderQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderQuery.ProtoReflect.Descriptor instead.
 func (*TransferLeaderQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{89}
+	return file_shard_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *TransferLeaderQuery) GetNode() uint64 {
@@ -8032,7 +8149,7 @@ type CountQuery struct {
 
 func (x *CountQuery) Reset() {
 	*x = CountQuery{}
-	mi := &file_shard_proto_msgTypes[90]
+	mi := &file_shard_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8044,7 +8161,7 @@ func (x *CountQuery) String() string {
 func (*CountQuery) ProtoMessage() {}
 
 func (x *CountQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[90]
+	mi := &file_shard_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8057,7 +8174,7 @@ func (x *CountQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountQuery.ProtoReflect.Descriptor instead.
 func (*CountQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{90}
+	return file_shard_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *CountQuery) GetRanges() []*leasepb.HashRange {
@@ -8087,7 +8204,7 @@ type Count struct {
 
 func (x *Count) Reset() {
 	*x = Count{}
-	mi := &file_shard_proto_msgTypes[91]
+	mi := &file_shard_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8099,7 +8216,7 @@ func (x *Count) String() string {
 func (*Count) ProtoMessage() {}
 
 func (x *Count) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[91]
+	mi := &file_shard_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8112,7 +8229,7 @@ func (x *Count) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Count.ProtoReflect.Descriptor instead.
 func (*Count) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{91}
+	return file_shard_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Count) GetNamespaces() uint64 {
@@ -8163,7 +8280,7 @@ type ExportedChunkQuery struct {
 
 func (x *ExportedChunkQuery) Reset() {
 	*x = ExportedChunkQuery{}
-	mi := &file_shard_proto_msgTypes[92]
+	mi := &file_shard_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8175,7 +8292,7 @@ func (x *ExportedChunkQuery) String() string {
 func (*ExportedChunkQuery) ProtoMessage() {}
 
 func (x *ExportedChunkQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[92]
+	mi := &file_shard_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8188,7 +8305,7 @@ func (x *ExportedChunkQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedChunkQuery.ProtoReflect.Descriptor instead.
 func (*ExportedChunkQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{92}
+	return file_shard_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ExportedChunkQuery) GetMove() uint64 {
@@ -8225,7 +8342,7 @@ type ExportedChunk struct {
 
 func (x *ExportedChunk) Reset() {
 	*x = ExportedChunk{}
-	mi := &file_shard_proto_msgTypes[93]
+	mi := &file_shard_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8237,7 +8354,7 @@ func (x *ExportedChunk) String() string {
 func (*ExportedChunk) ProtoMessage() {}
 
 func (x *ExportedChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[93]
+	mi := &file_shard_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8250,7 +8367,7 @@ func (x *ExportedChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedChunk.ProtoReflect.Descriptor instead.
 func (*ExportedChunk) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{93}
+	return file_shard_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ExportedChunk) GetChunk() []byte {
@@ -8303,7 +8420,7 @@ type BackupQuery struct {
 
 func (x *BackupQuery) Reset() {
 	*x = BackupQuery{}
-	mi := &file_shard_proto_msgTypes[94]
+	mi := &file_shard_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8315,7 +8432,7 @@ func (x *BackupQuery) String() string {
 func (*BackupQuery) ProtoMessage() {}
 
 func (x *BackupQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[94]
+	mi := &file_shard_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8328,7 +8445,7 @@ func (x *BackupQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupQuery.ProtoReflect.Descriptor instead.
 func (*BackupQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{94}
+	return file_shard_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *BackupQuery) GetBackup() uint64 {
@@ -8369,7 +8486,7 @@ type BackupChunk struct {
 
 func (x *BackupChunk) Reset() {
 	*x = BackupChunk{}
-	mi := &file_shard_proto_msgTypes[95]
+	mi := &file_shard_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8381,7 +8498,7 @@ func (x *BackupChunk) String() string {
 func (*BackupChunk) ProtoMessage() {}
 
 func (x *BackupChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[95]
+	mi := &file_shard_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8394,7 +8511,7 @@ func (x *BackupChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupChunk.ProtoReflect.Descriptor instead.
 func (*BackupChunk) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{95}
+	return file_shard_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *BackupChunk) GetNoCommitPending() bool {
@@ -8424,7 +8541,7 @@ type KeepaliveQuery struct {
 
 func (x *KeepaliveQuery) Reset() {
 	*x = KeepaliveQuery{}
-	mi := &file_shard_proto_msgTypes[96]
+	mi := &file_shard_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8436,7 +8553,7 @@ func (x *KeepaliveQuery) String() string {
 func (*KeepaliveQuery) ProtoMessage() {}
 
 func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[96]
+	mi := &file_shard_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8449,7 +8566,7 @@ func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepaliveQuery.ProtoReflect.Descriptor instead.
 func (*KeepaliveQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{96}
+	return file_shard_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *KeepaliveQuery) GetLeases() []byte {
@@ -8477,7 +8594,7 @@ type HeldLocksQuery struct {
 
 func (x *HeldLocksQuery) Reset() {
 	*x = HeldLocksQuery{}
-	mi := &file_shard_proto_msgTypes[97]
+	mi := &file_shard_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8489,7 +8606,7 @@ func (x *HeldLocksQuery) String() string {
 func (*HeldLocksQuery) ProtoMessage() {}
 
 func (x *HeldLocksQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[97]
+	mi := &file_shard_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8502,7 +8619,7 @@ func (x *HeldLocksQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLocksQuery.ProtoReflect.Descriptor instead.
 func (*HeldLocksQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{97}
+	return file_shard_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *HeldLocksQuery) GetLease() []byte {
@@ -8528,7 +8645,7 @@ type HeldLocks struct {
 
 func (x *HeldLocks) Reset() {
 	*x = HeldLocks{}
-	mi := &file_shard_proto_msgTypes[98]
+	mi := &file_shard_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8540,7 +8657,7 @@ func (x *HeldLocks) String() string {
 func (*HeldLocks) ProtoMessage() {}
 
 func (x *HeldLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[98]
+	mi := &file_shard_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8553,7 +8670,7 @@ func (x *HeldLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLocks.ProtoReflect.Descriptor instead.
 func (*HeldLocks) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{98}
+	return file_shard_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *HeldLocks) GetHoldings() []Holding {
@@ -8567,7 +8684,7 @@ var File_shard_proto protoreflect.FileDescriptor
 
 const file_shard_proto_rawDesc = "" +
 	"\n" +
-	"\vshard.proto\x12\x11lockd.sharding.v1\x1a\vlease.proto\"\x95\x10\n" +
+	"\vshard.proto\x12\x11lockd.sharding.v1\x1a\vlease.proto\"\xc9\x10\n" +
 	"\aRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1a\n" +
@@ -8610,7 +8727,8 @@ const file_shard_proto_rawDesc = "" +
 	"\bnew_work\x18$ \x01(\v2\x1f.lockd.sharding.v1.NewWorkQueryH\x00R\anewWork\x12B\n" +
 	"\n" +
 	"held_locks\x18% \x01(\v2!.lockd.sharding.v1.HeldLocksQueryH\x00R\theldLocks\x12;\n" +
-	"\ahistory\x18' \x01(\v2\x1f.lockd.sharding.v1.HistoryQueryH\x00R\ahistory\x12?\n" +
+	"\ahistory\x18' \x01(\v2\x1f.lockd.sharding.v1.HistoryQueryH\x00R\ahistory\x122\n" +
+	"\x04jobs\x18( \x01(\v2\x1c.lockd.sharding.v1.JobsQueryH\x00R\x04jobs\x12?\n" +
 	"\rrenewed_locks\x18& \x03(\v2\x1a.lockd.lease.v1.ReleaseRefR\frenewedLocksB\x05\n" +
 	"\x03ask\"U\n" +
 	"\fNewWorkQuery\x12\x12\n" +
@@ -8715,7 +8833,15 @@ const file_shard_proto_rawDesc = "" +
 	"\vlongest_ttl\x18\x04 \x01(\bR\n" +
 	"longestTtl\x12:\n" +
 	"\bpatterns\x18\x05 \x03(\v2\x1e.lockd.sharding.v1.LockPatternR\bpatterns\x12\x14\n" +
-	"\x05owner\x18\x06 \x01(\tR\x05owner\"?\n" +
+	"\x05owner\x18\x06 \x01(\tR\x05owner\"\xe8\x01\n" +
+	"\tJobsQuery\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04lock\x18\x02 \x01(\tR\x04lock\x12%\n" +
+	"\x0emonitored_only\x18\x03 \x01(\bR\rmonitoredOnly\x12:\n" +
+	"\bpatterns\x18\x04 \x03(\v2\x1e.lockd.sharding.v1.LockPatternR\bpatterns\x12\x1a\n" +
+	"\bcontains\x18\x05 \x01(\tR\bcontains\x12\x14\n" +
+	"\x05after\x18\x06 \x01(\tR\x05after\x12\x14\n" +
+	"\x05limit\x18\a \x01(\x03R\x05limit\"?\n" +
 	"\vLockPattern\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04lock\x18\x02 \x01(\tR\x04lock\"T\n" +
@@ -8805,7 +8931,7 @@ const file_shard_proto_rawDesc = "" +
 	"\x04lost\x18\x04 \x03(\v2\x18.lockd.lease.v1.LostLockR\x04lost\x12\x1d\n" +
 	"\n" +
 	"lost_count\x18\x05 \x01(\x03R\tlostCount\x126\n" +
-	"\bholdings\x18\x06 \x03(\x0e2\x1a.lockd.sharding.v1.HoldingR\bholdings\"\xb2\x02\n" +
+	"\bholdings\x18\x06 \x03(\x0e2\x1a.lockd.sharding.v1.HoldingR\bholdings\"\xdf\x02\n" +
 	"\x04Page\x12.\n" +
 	"\x05locks\x18\x01 \x03(\v2\x18.lockd.lease.v1.LockViewR\x05locks\x121\n" +
 	"\x06leases\x18\x02 \x03(\v2\x19.lockd.lease.v1.LeaseViewR\x06leases\x12\x1e\n" +
@@ -8816,7 +8942,8 @@ const file_shard_proto_rawDesc = "" +
 	"\x06ranges\x18\x05 \x03(\v2\x19.lockd.lease.v1.HashRangeR\x06ranges\x12\x1f\n" +
 	"\vwaits_count\x18\x06 \x01(\x03R\n" +
 	"waitsCount\x12?\n" +
-	"\x0fholding_waiters\x18Z \x03(\v2\x16.lockd.lease.v1.WaiterR\x0eholdingWaiters\"F\n" +
+	"\x0fholding_waiters\x18Z \x03(\v2\x16.lockd.lease.v1.WaiterR\x0eholdingWaiters\x12+\n" +
+	"\x04jobs\x18\a \x03(\v2\x17.lockd.lease.v1.JobViewR\x04jobs\"F\n" +
 	"\tDeadlocks\x129\n" +
 	"\tdeadlocks\x18\x01 \x03(\v2\x1b.lockd.sharding.v1.DeadlockR\tdeadlocks\"F\n" +
 	"\bDeadlock\x12:\n" +
@@ -9308,7 +9435,7 @@ func file_shard_proto_rawDescGZIP() []byte {
 }
 
 var file_shard_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 100)
+var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 101)
 var file_shard_proto_goTypes = []any{
 	(Outcome)(0),                     // 0: lockd.sharding.v1.Outcome
 	(RefusalReason)(0),               // 1: lockd.sharding.v1.RefusalReason
@@ -9338,269 +9465,274 @@ var file_shard_proto_goTypes = []any{
 	(*ChangeTTL)(nil),                // 25: lockd.sharding.v1.ChangeTTL
 	(*LocksQuery)(nil),               // 26: lockd.sharding.v1.LocksQuery
 	(*LeasesQuery)(nil),              // 27: lockd.sharding.v1.LeasesQuery
-	(*LockPattern)(nil),              // 28: lockd.sharding.v1.LockPattern
-	(*TransactionQuery)(nil),         // 29: lockd.sharding.v1.TransactionQuery
-	(*RemoteLeaseQuery)(nil),         // 30: lockd.sharding.v1.RemoteLeaseQuery
-	(*TransactionsQuery)(nil),        // 31: lockd.sharding.v1.TransactionsQuery
-	(*WaitsQuery)(nil),               // 32: lockd.sharding.v1.WaitsQuery
-	(*DeadlocksQuery)(nil),           // 33: lockd.sharding.v1.DeadlocksQuery
-	(*NamespacesQuery)(nil),          // 34: lockd.sharding.v1.NamespacesQuery
-	(*Answer)(nil),                   // 35: lockd.sharding.v1.Answer
-	(*Events)(nil),                   // 36: lockd.sharding.v1.Events
-	(*TransactionOutcome)(nil),       // 37: lockd.sharding.v1.TransactionOutcome
-	(*InFlight)(nil),                 // 38: lockd.sharding.v1.InFlight
-	(*InFlightTransaction)(nil),      // 39: lockd.sharding.v1.InFlightTransaction
-	(*InDoubt)(nil),                  // 40: lockd.sharding.v1.InDoubt
-	(*Refusal)(nil),                  // 41: lockd.sharding.v1.Refusal
-	(*Renewals)(nil),                 // 42: lockd.sharding.v1.Renewals
-	(*Renewal)(nil),                  // 43: lockd.sharding.v1.Renewal
-	(*Page)(nil),                     // 44: lockd.sharding.v1.Page
-	(*Deadlocks)(nil),                // 45: lockd.sharding.v1.Deadlocks
-	(*Deadlock)(nil),                 // 46: lockd.sharding.v1.Deadlock
-	(*DeadlockedLease)(nil),          // 47: lockd.sharding.v1.DeadlockedLease
-	(*SystemCommand)(nil),            // 48: lockd.sharding.v1.SystemCommand
-	(*SystemKey)(nil),                // 49: lockd.sharding.v1.SystemKey
-	(*IdempotencyRecord)(nil),        // 50: lockd.sharding.v1.IdempotencyRecord
-	(*FirstAttempt)(nil),             // 51: lockd.sharding.v1.FirstAttempt
-	(*Bootstrap)(nil),                // 52: lockd.sharding.v1.Bootstrap
-	(*GrantPause)(nil),               // 53: lockd.sharding.v1.GrantPause
-	(*ShortenGrantPause)(nil),        // 54: lockd.sharding.v1.ShortenGrantPause
-	(*RaiseLongestTTL)(nil),          // 55: lockd.sharding.v1.RaiseLongestTTL
-	(*LeaseKey)(nil),                 // 56: lockd.sharding.v1.LeaseKey
-	(*CheckpointCountdowns)(nil),     // 57: lockd.sharding.v1.CheckpointCountdowns
-	(*RotateLeaseKey)(nil),           // 58: lockd.sharding.v1.RotateLeaseKey
-	(*ForgetLeaseKey)(nil),           // 59: lockd.sharding.v1.ForgetLeaseKey
-	(*Access)(nil),                   // 60: lockd.sharding.v1.Access
-	(*AccessToken)(nil),              // 61: lockd.sharding.v1.AccessToken
-	(*AccessIssuer)(nil),             // 62: lockd.sharding.v1.AccessIssuer
-	(*AccessGrant)(nil),              // 63: lockd.sharding.v1.AccessGrant
-	(*ChangeAccess)(nil),             // 64: lockd.sharding.v1.ChangeAccess
-	(*Authority)(nil),                // 65: lockd.sharding.v1.Authority
-	(*Invitation)(nil),               // 66: lockd.sharding.v1.Invitation
-	(*InvitationMaker)(nil),          // 67: lockd.sharding.v1.InvitationMaker
-	(*Group)(nil),                    // 68: lockd.sharding.v1.Group
-	(*Node)(nil),                     // 69: lockd.sharding.v1.Node
-	(*AddNode)(nil),                  // 70: lockd.sharding.v1.AddNode
-	(*PlaceReplica)(nil),             // 71: lockd.sharding.v1.PlaceReplica
-	(*PinLeader)(nil),                // 72: lockd.sharding.v1.PinLeader
-	(*LeaderPin)(nil),                // 73: lockd.sharding.v1.LeaderPin
-	(*RetireNode)(nil),               // 74: lockd.sharding.v1.RetireNode
-	(*RegisterNode)(nil),             // 75: lockd.sharding.v1.RegisterNode
-	(*Change)(nil),                   // 76: lockd.sharding.v1.Change
-	(*QueueChange)(nil),              // 77: lockd.sharding.v1.QueueChange
-	(*SetChangeState)(nil),           // 78: lockd.sharding.v1.SetChangeState
-	(*CancelChange)(nil),             // 79: lockd.sharding.v1.CancelChange
-	(*AddGroups)(nil),                // 80: lockd.sharding.v1.AddGroups
-	(*DropGroup)(nil),                // 81: lockd.sharding.v1.DropGroup
-	(*Move)(nil),                     // 82: lockd.sharding.v1.Move
-	(*OpenMove)(nil),                 // 83: lockd.sharding.v1.OpenMove
-	(*EndMove)(nil),                  // 84: lockd.sharding.v1.EndMove
-	(*RingSegment)(nil),              // 85: lockd.sharding.v1.RingSegment
-	(*SystemState)(nil),              // 86: lockd.sharding.v1.SystemState
-	(*SystemApplied)(nil),            // 87: lockd.sharding.v1.SystemApplied
-	(*ChangesQuery)(nil),             // 88: lockd.sharding.v1.ChangesQuery
-	(*Changes)(nil),                  // 89: lockd.sharding.v1.Changes
-	(*JoinRequest)(nil),              // 90: lockd.sharding.v1.JoinRequest
-	(*JoinReply)(nil),                // 91: lockd.sharding.v1.JoinReply
-	(*NodeCertificate)(nil),          // 92: lockd.sharding.v1.NodeCertificate
-	(*MembersQuery)(nil),             // 93: lockd.sharding.v1.MembersQuery
-	(*ChangeMember)(nil),             // 94: lockd.sharding.v1.ChangeMember
-	(*Members)(nil),                  // 95: lockd.sharding.v1.Members
-	(*CheckpointQuery)(nil),          // 96: lockd.sharding.v1.CheckpointQuery
-	(*TransferLeaderQuery)(nil),      // 97: lockd.sharding.v1.TransferLeaderQuery
-	(*CountQuery)(nil),               // 98: lockd.sharding.v1.CountQuery
-	(*Count)(nil),                    // 99: lockd.sharding.v1.Count
-	(*ExportedChunkQuery)(nil),       // 100: lockd.sharding.v1.ExportedChunkQuery
-	(*ExportedChunk)(nil),            // 101: lockd.sharding.v1.ExportedChunk
-	(*BackupQuery)(nil),              // 102: lockd.sharding.v1.BackupQuery
-	(*BackupChunk)(nil),              // 103: lockd.sharding.v1.BackupChunk
-	(*KeepaliveQuery)(nil),           // 104: lockd.sharding.v1.KeepaliveQuery
-	(*HeldLocksQuery)(nil),           // 105: lockd.sharding.v1.HeldLocksQuery
-	(*HeldLocks)(nil),                // 106: lockd.sharding.v1.HeldLocks
-	nil,                              // 107: lockd.sharding.v1.TokenUses.LastUnixMsEntry
-	(*leasepb.ReleaseRef)(nil),       // 108: lockd.lease.v1.ReleaseRef
-	(*leasepb.Command)(nil),          // 109: lockd.lease.v1.Command
-	(*leasepb.Grant)(nil),            // 110: lockd.lease.v1.Grant
-	(*leasepb.EmptyRemoteLease)(nil), // 111: lockd.lease.v1.EmptyRemoteLease
-	(*leasepb.Result)(nil),           // 112: lockd.lease.v1.Result
-	(*leasepb.LockView)(nil),         // 113: lockd.lease.v1.LockView
-	(*leasepb.LeaseView)(nil),        // 114: lockd.lease.v1.LeaseView
-	(*leasepb.LockHistory)(nil),      // 115: lockd.lease.v1.LockHistory
-	(*leasepb.Event)(nil),            // 116: lockd.lease.v1.Event
-	(*leasepb.PreparedLock)(nil),     // 117: lockd.lease.v1.PreparedLock
-	(*leasepb.Attempt)(nil),          // 118: lockd.lease.v1.Attempt
-	(*leasepb.HashRange)(nil),        // 119: lockd.lease.v1.HashRange
-	(*leasepb.LockRef)(nil),          // 120: lockd.lease.v1.LockRef
-	(*leasepb.LostLock)(nil),         // 121: lockd.lease.v1.LostLock
-	(*leasepb.Waiter)(nil),           // 122: lockd.lease.v1.Waiter
-	(*leasepb.CopyRecords)(nil),      // 123: lockd.lease.v1.CopyRecords
+	(*JobsQuery)(nil),                // 28: lockd.sharding.v1.JobsQuery
+	(*LockPattern)(nil),              // 29: lockd.sharding.v1.LockPattern
+	(*TransactionQuery)(nil),         // 30: lockd.sharding.v1.TransactionQuery
+	(*RemoteLeaseQuery)(nil),         // 31: lockd.sharding.v1.RemoteLeaseQuery
+	(*TransactionsQuery)(nil),        // 32: lockd.sharding.v1.TransactionsQuery
+	(*WaitsQuery)(nil),               // 33: lockd.sharding.v1.WaitsQuery
+	(*DeadlocksQuery)(nil),           // 34: lockd.sharding.v1.DeadlocksQuery
+	(*NamespacesQuery)(nil),          // 35: lockd.sharding.v1.NamespacesQuery
+	(*Answer)(nil),                   // 36: lockd.sharding.v1.Answer
+	(*Events)(nil),                   // 37: lockd.sharding.v1.Events
+	(*TransactionOutcome)(nil),       // 38: lockd.sharding.v1.TransactionOutcome
+	(*InFlight)(nil),                 // 39: lockd.sharding.v1.InFlight
+	(*InFlightTransaction)(nil),      // 40: lockd.sharding.v1.InFlightTransaction
+	(*InDoubt)(nil),                  // 41: lockd.sharding.v1.InDoubt
+	(*Refusal)(nil),                  // 42: lockd.sharding.v1.Refusal
+	(*Renewals)(nil),                 // 43: lockd.sharding.v1.Renewals
+	(*Renewal)(nil),                  // 44: lockd.sharding.v1.Renewal
+	(*Page)(nil),                     // 45: lockd.sharding.v1.Page
+	(*Deadlocks)(nil),                // 46: lockd.sharding.v1.Deadlocks
+	(*Deadlock)(nil),                 // 47: lockd.sharding.v1.Deadlock
+	(*DeadlockedLease)(nil),          // 48: lockd.sharding.v1.DeadlockedLease
+	(*SystemCommand)(nil),            // 49: lockd.sharding.v1.SystemCommand
+	(*SystemKey)(nil),                // 50: lockd.sharding.v1.SystemKey
+	(*IdempotencyRecord)(nil),        // 51: lockd.sharding.v1.IdempotencyRecord
+	(*FirstAttempt)(nil),             // 52: lockd.sharding.v1.FirstAttempt
+	(*Bootstrap)(nil),                // 53: lockd.sharding.v1.Bootstrap
+	(*GrantPause)(nil),               // 54: lockd.sharding.v1.GrantPause
+	(*ShortenGrantPause)(nil),        // 55: lockd.sharding.v1.ShortenGrantPause
+	(*RaiseLongestTTL)(nil),          // 56: lockd.sharding.v1.RaiseLongestTTL
+	(*LeaseKey)(nil),                 // 57: lockd.sharding.v1.LeaseKey
+	(*CheckpointCountdowns)(nil),     // 58: lockd.sharding.v1.CheckpointCountdowns
+	(*RotateLeaseKey)(nil),           // 59: lockd.sharding.v1.RotateLeaseKey
+	(*ForgetLeaseKey)(nil),           // 60: lockd.sharding.v1.ForgetLeaseKey
+	(*Access)(nil),                   // 61: lockd.sharding.v1.Access
+	(*AccessToken)(nil),              // 62: lockd.sharding.v1.AccessToken
+	(*AccessIssuer)(nil),             // 63: lockd.sharding.v1.AccessIssuer
+	(*AccessGrant)(nil),              // 64: lockd.sharding.v1.AccessGrant
+	(*ChangeAccess)(nil),             // 65: lockd.sharding.v1.ChangeAccess
+	(*Authority)(nil),                // 66: lockd.sharding.v1.Authority
+	(*Invitation)(nil),               // 67: lockd.sharding.v1.Invitation
+	(*InvitationMaker)(nil),          // 68: lockd.sharding.v1.InvitationMaker
+	(*Group)(nil),                    // 69: lockd.sharding.v1.Group
+	(*Node)(nil),                     // 70: lockd.sharding.v1.Node
+	(*AddNode)(nil),                  // 71: lockd.sharding.v1.AddNode
+	(*PlaceReplica)(nil),             // 72: lockd.sharding.v1.PlaceReplica
+	(*PinLeader)(nil),                // 73: lockd.sharding.v1.PinLeader
+	(*LeaderPin)(nil),                // 74: lockd.sharding.v1.LeaderPin
+	(*RetireNode)(nil),               // 75: lockd.sharding.v1.RetireNode
+	(*RegisterNode)(nil),             // 76: lockd.sharding.v1.RegisterNode
+	(*Change)(nil),                   // 77: lockd.sharding.v1.Change
+	(*QueueChange)(nil),              // 78: lockd.sharding.v1.QueueChange
+	(*SetChangeState)(nil),           // 79: lockd.sharding.v1.SetChangeState
+	(*CancelChange)(nil),             // 80: lockd.sharding.v1.CancelChange
+	(*AddGroups)(nil),                // 81: lockd.sharding.v1.AddGroups
+	(*DropGroup)(nil),                // 82: lockd.sharding.v1.DropGroup
+	(*Move)(nil),                     // 83: lockd.sharding.v1.Move
+	(*OpenMove)(nil),                 // 84: lockd.sharding.v1.OpenMove
+	(*EndMove)(nil),                  // 85: lockd.sharding.v1.EndMove
+	(*RingSegment)(nil),              // 86: lockd.sharding.v1.RingSegment
+	(*SystemState)(nil),              // 87: lockd.sharding.v1.SystemState
+	(*SystemApplied)(nil),            // 88: lockd.sharding.v1.SystemApplied
+	(*ChangesQuery)(nil),             // 89: lockd.sharding.v1.ChangesQuery
+	(*Changes)(nil),                  // 90: lockd.sharding.v1.Changes
+	(*JoinRequest)(nil),              // 91: lockd.sharding.v1.JoinRequest
+	(*JoinReply)(nil),                // 92: lockd.sharding.v1.JoinReply
+	(*NodeCertificate)(nil),          // 93: lockd.sharding.v1.NodeCertificate
+	(*MembersQuery)(nil),             // 94: lockd.sharding.v1.MembersQuery
+	(*ChangeMember)(nil),             // 95: lockd.sharding.v1.ChangeMember
+	(*Members)(nil),                  // 96: lockd.sharding.v1.Members
+	(*CheckpointQuery)(nil),          // 97: lockd.sharding.v1.CheckpointQuery
+	(*TransferLeaderQuery)(nil),      // 98: lockd.sharding.v1.TransferLeaderQuery
+	(*CountQuery)(nil),               // 99: lockd.sharding.v1.CountQuery
+	(*Count)(nil),                    // 100: lockd.sharding.v1.Count
+	(*ExportedChunkQuery)(nil),       // 101: lockd.sharding.v1.ExportedChunkQuery
+	(*ExportedChunk)(nil),            // 102: lockd.sharding.v1.ExportedChunk
+	(*BackupQuery)(nil),              // 103: lockd.sharding.v1.BackupQuery
+	(*BackupChunk)(nil),              // 104: lockd.sharding.v1.BackupChunk
+	(*KeepaliveQuery)(nil),           // 105: lockd.sharding.v1.KeepaliveQuery
+	(*HeldLocksQuery)(nil),           // 106: lockd.sharding.v1.HeldLocksQuery
+	(*HeldLocks)(nil),                // 107: lockd.sharding.v1.HeldLocks
+	nil,                              // 108: lockd.sharding.v1.TokenUses.LastUnixMsEntry
+	(*leasepb.ReleaseRef)(nil),       // 109: lockd.lease.v1.ReleaseRef
+	(*leasepb.Command)(nil),          // 110: lockd.lease.v1.Command
+	(*leasepb.Grant)(nil),            // 111: lockd.lease.v1.Grant
+	(*leasepb.EmptyRemoteLease)(nil), // 112: lockd.lease.v1.EmptyRemoteLease
+	(*leasepb.Result)(nil),           // 113: lockd.lease.v1.Result
+	(*leasepb.LockView)(nil),         // 114: lockd.lease.v1.LockView
+	(*leasepb.LeaseView)(nil),        // 115: lockd.lease.v1.LeaseView
+	(*leasepb.LockHistory)(nil),      // 116: lockd.lease.v1.LockHistory
+	(*leasepb.Event)(nil),            // 117: lockd.lease.v1.Event
+	(*leasepb.PreparedLock)(nil),     // 118: lockd.lease.v1.PreparedLock
+	(*leasepb.Attempt)(nil),          // 119: lockd.lease.v1.Attempt
+	(*leasepb.HashRange)(nil),        // 120: lockd.lease.v1.HashRange
+	(*leasepb.LockRef)(nil),          // 121: lockd.lease.v1.LockRef
+	(*leasepb.LostLock)(nil),         // 122: lockd.lease.v1.LostLock
+	(*leasepb.Waiter)(nil),           // 123: lockd.lease.v1.Waiter
+	(*leasepb.JobView)(nil),          // 124: lockd.lease.v1.JobView
+	(*leasepb.CopyRecords)(nil),      // 125: lockd.lease.v1.CopyRecords
 }
 var file_shard_proto_depIdxs = []int32{
 	21,  // 0: lockd.sharding.v1.Request.lock:type_name -> lockd.sharding.v1.LockQuery
 	24,  // 1: lockd.sharding.v1.Request.lease:type_name -> lockd.sharding.v1.LeaseQuery
 	26,  // 2: lockd.sharding.v1.Request.locks:type_name -> lockd.sharding.v1.LocksQuery
 	27,  // 3: lockd.sharding.v1.Request.leases:type_name -> lockd.sharding.v1.LeasesQuery
-	34,  // 4: lockd.sharding.v1.Request.namespaces:type_name -> lockd.sharding.v1.NamespacesQuery
-	29,  // 5: lockd.sharding.v1.Request.transaction:type_name -> lockd.sharding.v1.TransactionQuery
-	30,  // 6: lockd.sharding.v1.Request.remote_lease:type_name -> lockd.sharding.v1.RemoteLeaseQuery
-	31,  // 7: lockd.sharding.v1.Request.transactions:type_name -> lockd.sharding.v1.TransactionsQuery
-	88,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
-	100, // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
-	98,  // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
-	97,  // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
-	93,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
-	94,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
-	102, // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
+	35,  // 4: lockd.sharding.v1.Request.namespaces:type_name -> lockd.sharding.v1.NamespacesQuery
+	30,  // 5: lockd.sharding.v1.Request.transaction:type_name -> lockd.sharding.v1.TransactionQuery
+	31,  // 6: lockd.sharding.v1.Request.remote_lease:type_name -> lockd.sharding.v1.RemoteLeaseQuery
+	32,  // 7: lockd.sharding.v1.Request.transactions:type_name -> lockd.sharding.v1.TransactionsQuery
+	89,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
+	101, // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
+	99,  // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
+	98,  // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
+	94,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
+	95,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
+	103, // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
 	22,  // 15: lockd.sharding.v1.Request.events:type_name -> lockd.sharding.v1.EventsQuery
 	25,  // 16: lockd.sharding.v1.Request.change_ttl:type_name -> lockd.sharding.v1.ChangeTTL
 	14,  // 17: lockd.sharding.v1.Request.adopted:type_name -> lockd.sharding.v1.AdoptedQuery
-	70,  // 18: lockd.sharding.v1.Request.check_admission:type_name -> lockd.sharding.v1.AddNode
-	32,  // 19: lockd.sharding.v1.Request.waits:type_name -> lockd.sharding.v1.WaitsQuery
-	33,  // 20: lockd.sharding.v1.Request.deadlocks:type_name -> lockd.sharding.v1.DeadlocksQuery
+	71,  // 18: lockd.sharding.v1.Request.check_admission:type_name -> lockd.sharding.v1.AddNode
+	33,  // 19: lockd.sharding.v1.Request.waits:type_name -> lockd.sharding.v1.WaitsQuery
+	34,  // 20: lockd.sharding.v1.Request.deadlocks:type_name -> lockd.sharding.v1.DeadlocksQuery
 	10,  // 21: lockd.sharding.v1.Request.acquire:type_name -> lockd.sharding.v1.AcquireQuery
 	13,  // 22: lockd.sharding.v1.Request.full_notice:type_name -> lockd.sharding.v1.FullNotice
 	11,  // 23: lockd.sharding.v1.Request.confirm_lease:type_name -> lockd.sharding.v1.ConfirmLeaseQuery
 	12,  // 24: lockd.sharding.v1.Request.idle_leases:type_name -> lockd.sharding.v1.IdleLeasesQuery
-	96,  // 25: lockd.sharding.v1.Request.checkpoint:type_name -> lockd.sharding.v1.CheckpointQuery
+	97,  // 25: lockd.sharding.v1.Request.checkpoint:type_name -> lockd.sharding.v1.CheckpointQuery
 	9,   // 26: lockd.sharding.v1.Request.new_work:type_name -> lockd.sharding.v1.NewWorkQuery
-	105, // 27: lockd.sharding.v1.Request.held_locks:type_name -> lockd.sharding.v1.HeldLocksQuery
+	106, // 27: lockd.sharding.v1.Request.held_locks:type_name -> lockd.sharding.v1.HeldLocksQuery
 	23,  // 28: lockd.sharding.v1.Request.history:type_name -> lockd.sharding.v1.HistoryQuery
-	108, // 29: lockd.sharding.v1.Request.renewed_locks:type_name -> lockd.lease.v1.ReleaseRef
-	109, // 30: lockd.sharding.v1.NewWorkQuery.command:type_name -> lockd.lease.v1.Command
-	109, // 31: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
-	110, // 32: lockd.sharding.v1.ConfirmLeaseQuery.grants:type_name -> lockd.lease.v1.Grant
-	111, // 33: lockd.sharding.v1.IdleLeasesQuery.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	20,  // 34: lockd.sharding.v1.Adopted.token_uses:type_name -> lockd.sharding.v1.TokenUses
-	16,  // 35: lockd.sharding.v1.Adopted.report:type_name -> lockd.sharding.v1.NodeReport
-	18,  // 36: lockd.sharding.v1.NodeReport.led_groups:type_name -> lockd.sharding.v1.GroupTotals
-	17,  // 37: lockd.sharding.v1.NodeReport.tables:type_name -> lockd.sharding.v1.TableUsage
-	19,  // 38: lockd.sharding.v1.GroupTotals.largest_namespaces:type_name -> lockd.sharding.v1.NamespaceSummary
-	19,  // 39: lockd.sharding.v1.GroupTotals.oldest_holds:type_name -> lockd.sharding.v1.NamespaceSummary
-	107, // 40: lockd.sharding.v1.TokenUses.last_unix_ms:type_name -> lockd.sharding.v1.TokenUses.LastUnixMsEntry
-	28,  // 41: lockd.sharding.v1.LeasesQuery.patterns:type_name -> lockd.sharding.v1.LockPattern
-	41,  // 42: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
-	112, // 43: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
-	42,  // 44: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
-	113, // 45: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
-	114, // 46: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
-	44,  // 47: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
-	87,  // 48: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
-	37,  // 49: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
-	38,  // 50: lockd.sharding.v1.Answer.in_flight:type_name -> lockd.sharding.v1.InFlight
-	89,  // 51: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
-	101, // 52: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
-	99,  // 53: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
-	95,  // 54: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
-	103, // 55: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
-	36,  // 56: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
-	15,  // 57: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
-	45,  // 58: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
-	106, // 59: lockd.sharding.v1.Answer.held_locks:type_name -> lockd.sharding.v1.HeldLocks
-	115, // 60: lockd.sharding.v1.Answer.history:type_name -> lockd.lease.v1.LockHistory
-	116, // 61: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
-	0,   // 62: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
-	117, // 63: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
-	118, // 64: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
-	39,  // 65: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
-	40,  // 66: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
-	119, // 67: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
-	120, // 68: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
-	1,   // 69: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
-	43,  // 70: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
-	2,   // 71: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
-	121, // 72: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
-	7,   // 73: lockd.sharding.v1.Renewal.holdings:type_name -> lockd.sharding.v1.Holding
-	113, // 74: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
-	114, // 75: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
-	119, // 76: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
-	122, // 77: lockd.sharding.v1.Page.holding_waiters:type_name -> lockd.lease.v1.Waiter
-	46,  // 78: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
-	47,  // 79: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
-	52,  // 80: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
-	75,  // 81: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
-	77,  // 82: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
-	78,  // 83: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
-	80,  // 84: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
-	81,  // 85: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
-	83,  // 86: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
-	84,  // 87: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
-	79,  // 88: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
-	70,  // 89: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
-	71,  // 90: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
-	74,  // 91: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
-	64,  // 92: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
-	58,  // 93: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
-	59,  // 94: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
-	54,  // 95: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
-	55,  // 96: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
-	72,  // 97: lockd.sharding.v1.SystemCommand.pin_leader:type_name -> lockd.sharding.v1.PinLeader
-	57,  // 98: lockd.sharding.v1.SystemCommand.checkpoint_countdowns:type_name -> lockd.sharding.v1.CheckpointCountdowns
-	49,  // 99: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
-	61,  // 100: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
-	66,  // 101: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
-	68,  // 102: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
-	69,  // 103: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
-	82,  // 104: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
-	60,  // 105: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
-	56,  // 106: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	65,  // 107: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
-	119, // 108: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
-	56,  // 109: lockd.sharding.v1.CheckpointCountdowns.lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	73,  // 110: lockd.sharding.v1.CheckpointCountdowns.pins:type_name -> lockd.sharding.v1.LeaderPin
-	61,  // 111: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
-	63,  // 112: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
-	62,  // 113: lockd.sharding.v1.Access.issuers:type_name -> lockd.sharding.v1.AccessIssuer
-	61,  // 114: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
-	63,  // 115: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
-	65,  // 116: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
-	66,  // 117: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
-	62,  // 118: lockd.sharding.v1.ChangeAccess.issuer:type_name -> lockd.sharding.v1.AccessIssuer
-	67,  // 119: lockd.sharding.v1.Invitation.maker:type_name -> lockd.sharding.v1.InvitationMaker
-	119, // 120: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
-	69,  // 121: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
-	69,  // 122: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
-	3,   // 123: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
-	4,   // 124: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
-	76,  // 125: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
-	4,   // 126: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
-	68,  // 127: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
-	119, // 128: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	5,   // 129: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
-	82,  // 130: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
-	5,   // 131: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
-	68,  // 132: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
-	69,  // 133: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
-	85,  // 134: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
-	76,  // 135: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
-	82,  // 136: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
-	68,  // 137: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
-	69,  // 138: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
-	60,  // 139: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
-	56,  // 140: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	65,  // 141: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
-	66,  // 142: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
-	53,  // 143: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
-	50,  // 144: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
-	73,  // 145: lockd.sharding.v1.SystemState.leader_pins:type_name -> lockd.sharding.v1.LeaderPin
-	51,  // 146: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
-	76,  // 147: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
-	82,  // 148: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
-	68,  // 149: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
-	69,  // 150: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
-	69,  // 151: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
-	119, // 152: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
-	119, // 153: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
-	119, // 154: lockd.sharding.v1.ExportedChunkQuery.records_of:type_name -> lockd.lease.v1.HashRange
-	123, // 155: lockd.sharding.v1.ExportedChunk.records:type_name -> lockd.lease.v1.CopyRecords
-	6,   // 156: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
-	108, // 157: lockd.sharding.v1.KeepaliveQuery.locks:type_name -> lockd.lease.v1.ReleaseRef
-	108, // 158: lockd.sharding.v1.HeldLocksQuery.locks:type_name -> lockd.lease.v1.ReleaseRef
-	7,   // 159: lockd.sharding.v1.HeldLocks.holdings:type_name -> lockd.sharding.v1.Holding
-	160, // [160:160] is the sub-list for method output_type
-	160, // [160:160] is the sub-list for method input_type
-	160, // [160:160] is the sub-list for extension type_name
-	160, // [160:160] is the sub-list for extension extendee
-	0,   // [0:160] is the sub-list for field type_name
+	28,  // 29: lockd.sharding.v1.Request.jobs:type_name -> lockd.sharding.v1.JobsQuery
+	109, // 30: lockd.sharding.v1.Request.renewed_locks:type_name -> lockd.lease.v1.ReleaseRef
+	110, // 31: lockd.sharding.v1.NewWorkQuery.command:type_name -> lockd.lease.v1.Command
+	110, // 32: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
+	111, // 33: lockd.sharding.v1.ConfirmLeaseQuery.grants:type_name -> lockd.lease.v1.Grant
+	112, // 34: lockd.sharding.v1.IdleLeasesQuery.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	20,  // 35: lockd.sharding.v1.Adopted.token_uses:type_name -> lockd.sharding.v1.TokenUses
+	16,  // 36: lockd.sharding.v1.Adopted.report:type_name -> lockd.sharding.v1.NodeReport
+	18,  // 37: lockd.sharding.v1.NodeReport.led_groups:type_name -> lockd.sharding.v1.GroupTotals
+	17,  // 38: lockd.sharding.v1.NodeReport.tables:type_name -> lockd.sharding.v1.TableUsage
+	19,  // 39: lockd.sharding.v1.GroupTotals.largest_namespaces:type_name -> lockd.sharding.v1.NamespaceSummary
+	19,  // 40: lockd.sharding.v1.GroupTotals.oldest_holds:type_name -> lockd.sharding.v1.NamespaceSummary
+	108, // 41: lockd.sharding.v1.TokenUses.last_unix_ms:type_name -> lockd.sharding.v1.TokenUses.LastUnixMsEntry
+	29,  // 42: lockd.sharding.v1.LeasesQuery.patterns:type_name -> lockd.sharding.v1.LockPattern
+	29,  // 43: lockd.sharding.v1.JobsQuery.patterns:type_name -> lockd.sharding.v1.LockPattern
+	42,  // 44: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
+	113, // 45: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
+	43,  // 46: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
+	114, // 47: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
+	115, // 48: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
+	45,  // 49: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
+	88,  // 50: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
+	38,  // 51: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
+	39,  // 52: lockd.sharding.v1.Answer.in_flight:type_name -> lockd.sharding.v1.InFlight
+	90,  // 53: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
+	102, // 54: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
+	100, // 55: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
+	96,  // 56: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
+	104, // 57: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
+	37,  // 58: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
+	15,  // 59: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
+	46,  // 60: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
+	107, // 61: lockd.sharding.v1.Answer.held_locks:type_name -> lockd.sharding.v1.HeldLocks
+	116, // 62: lockd.sharding.v1.Answer.history:type_name -> lockd.lease.v1.LockHistory
+	117, // 63: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
+	0,   // 64: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
+	118, // 65: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
+	119, // 66: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
+	40,  // 67: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
+	41,  // 68: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
+	120, // 69: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
+	121, // 70: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
+	1,   // 71: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
+	44,  // 72: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
+	2,   // 73: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
+	122, // 74: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
+	7,   // 75: lockd.sharding.v1.Renewal.holdings:type_name -> lockd.sharding.v1.Holding
+	114, // 76: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
+	115, // 77: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
+	120, // 78: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
+	123, // 79: lockd.sharding.v1.Page.holding_waiters:type_name -> lockd.lease.v1.Waiter
+	124, // 80: lockd.sharding.v1.Page.jobs:type_name -> lockd.lease.v1.JobView
+	47,  // 81: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
+	48,  // 82: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
+	53,  // 83: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
+	76,  // 84: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
+	78,  // 85: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
+	79,  // 86: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
+	81,  // 87: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
+	82,  // 88: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
+	84,  // 89: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
+	85,  // 90: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
+	80,  // 91: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
+	71,  // 92: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
+	72,  // 93: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
+	75,  // 94: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
+	65,  // 95: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
+	59,  // 96: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
+	60,  // 97: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
+	55,  // 98: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
+	56,  // 99: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
+	73,  // 100: lockd.sharding.v1.SystemCommand.pin_leader:type_name -> lockd.sharding.v1.PinLeader
+	58,  // 101: lockd.sharding.v1.SystemCommand.checkpoint_countdowns:type_name -> lockd.sharding.v1.CheckpointCountdowns
+	50,  // 102: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
+	62,  // 103: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
+	67,  // 104: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
+	69,  // 105: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
+	70,  // 106: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
+	83,  // 107: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
+	61,  // 108: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
+	57,  // 109: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	66,  // 110: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
+	120, // 111: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
+	57,  // 112: lockd.sharding.v1.CheckpointCountdowns.lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	74,  // 113: lockd.sharding.v1.CheckpointCountdowns.pins:type_name -> lockd.sharding.v1.LeaderPin
+	62,  // 114: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
+	64,  // 115: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
+	63,  // 116: lockd.sharding.v1.Access.issuers:type_name -> lockd.sharding.v1.AccessIssuer
+	62,  // 117: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
+	64,  // 118: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
+	66,  // 119: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
+	67,  // 120: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
+	63,  // 121: lockd.sharding.v1.ChangeAccess.issuer:type_name -> lockd.sharding.v1.AccessIssuer
+	68,  // 122: lockd.sharding.v1.Invitation.maker:type_name -> lockd.sharding.v1.InvitationMaker
+	120, // 123: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
+	70,  // 124: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
+	70,  // 125: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
+	3,   // 126: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
+	4,   // 127: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
+	77,  // 128: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
+	4,   // 129: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
+	69,  // 130: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
+	120, // 131: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	5,   // 132: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
+	83,  // 133: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
+	5,   // 134: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
+	69,  // 135: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
+	70,  // 136: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
+	86,  // 137: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
+	77,  // 138: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
+	83,  // 139: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
+	69,  // 140: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
+	70,  // 141: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
+	61,  // 142: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
+	57,  // 143: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	66,  // 144: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
+	67,  // 145: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
+	54,  // 146: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
+	51,  // 147: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
+	74,  // 148: lockd.sharding.v1.SystemState.leader_pins:type_name -> lockd.sharding.v1.LeaderPin
+	52,  // 149: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
+	77,  // 150: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
+	83,  // 151: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
+	69,  // 152: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
+	70,  // 153: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
+	70,  // 154: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
+	120, // 155: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
+	120, // 156: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
+	120, // 157: lockd.sharding.v1.ExportedChunkQuery.records_of:type_name -> lockd.lease.v1.HashRange
+	125, // 158: lockd.sharding.v1.ExportedChunk.records:type_name -> lockd.lease.v1.CopyRecords
+	6,   // 159: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
+	109, // 160: lockd.sharding.v1.KeepaliveQuery.locks:type_name -> lockd.lease.v1.ReleaseRef
+	109, // 161: lockd.sharding.v1.HeldLocksQuery.locks:type_name -> lockd.lease.v1.ReleaseRef
+	7,   // 162: lockd.sharding.v1.HeldLocks.holdings:type_name -> lockd.sharding.v1.Holding
+	163, // [163:163] is the sub-list for method output_type
+	163, // [163:163] is the sub-list for method input_type
+	163, // [163:163] is the sub-list for extension type_name
+	163, // [163:163] is the sub-list for extension extendee
+	0,   // [0:163] is the sub-list for field type_name
 }
 
 func init() { file_shard_proto_init() }
@@ -9640,8 +9772,9 @@ func file_shard_proto_init() {
 		(*Request_NewWork)(nil),
 		(*Request_HeldLocks)(nil),
 		(*Request_History)(nil),
+		(*Request_Jobs)(nil),
 	}
-	file_shard_proto_msgTypes[27].OneofWrappers = []any{
+	file_shard_proto_msgTypes[28].OneofWrappers = []any{
 		(*Answer_Refusal)(nil),
 		(*Answer_Result)(nil),
 		(*Answer_Renewals)(nil),
@@ -9662,7 +9795,7 @@ func file_shard_proto_init() {
 		(*Answer_HeldLocks)(nil),
 		(*Answer_History)(nil),
 	}
-	file_shard_proto_msgTypes[40].OneofWrappers = []any{
+	file_shard_proto_msgTypes[41].OneofWrappers = []any{
 		(*SystemCommand_Bootstrap)(nil),
 		(*SystemCommand_RegisterNode)(nil),
 		(*SystemCommand_QueueChange)(nil),
@@ -9689,7 +9822,7 @@ func file_shard_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_shard_proto_rawDesc), len(file_shard_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   100,
+			NumMessages:   101,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

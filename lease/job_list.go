@@ -1,0 +1,132 @@
+package lease
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"lockd/internal/lockhistory"
+	"lockd/lease/leasepb"
+)
+
+// maxJobHolders bounds the holders that the view of a job lists.
+const maxJobHolders = 10
+
+// JobListOptions selects jobs, in order of namespace and then of name. An empty filter selects all.
+type JobListOptions struct {
+	Namespace, Lock string
+	MonitoredOnly   bool
+	// Patterns apply before Contains, so that not even the duration of a search depends on whether a hidden name
+	// has the text.
+	Patterns []LockPattern
+	Contains string // a part of "namespace/lock", in any case
+	After    string // "namespace/lock" of the last job of the page before
+	Limit    int
+}
+
+// Jobs returns a page of the locks that are monitored or have reported an exit status, and the intents on them.
+//
+// The history is in order of hash, so every page looks at all of it, or at all of one namespace. The history's budget
+// bounds that to about maxSearchedRecords in the whole cluster.
+func (s *State) Jobs(o JobListOptions) (jobs []*leasepb.JobView, more bool, met []Intent) {
+	size := 0
+	for _, l := range s.findJobs(o) {
+		if len(jobs) == o.Limit || size > maxPageBytes {
+			return jobs, true, met
+		}
+		v := s.buildJobView(l)
+		size += proto.Size(v)
+		jobs = append(jobs, v)
+		met = append(met, s.Reservation(l.Namespace, l.Lock)...)
+	}
+	return jobs, false, met
+}
+
+// findJobs returns the jobs of this and all later pages, in order.
+func (s *State) findJobs(o JobListOptions) (found []*lockhistory.Lock) {
+	ranges := s.activeRanges
+	if o.Namespace != "" {
+		hash := HashNamespace(o.Namespace)
+		ranges = hashRanges{{First: hash, Last: hash}}
+	}
+	var after lockhistory.Lock
+	after.Namespace, after.Lock, _ = strings.Cut(o.After, "/")
+	text := strings.ToLower(o.Contains)
+	for l := range s.historiesIn(ranges) {
+		isListed := l.IsMonitored || l.IsJob && !o.MonitoredOnly
+		if !isListed || compareJobs(l, &after) <= 0 || !o.covers(l.Name) {
+			continue
+		}
+		if text == "" || strings.Contains(strings.ToLower(l.Namespace+"/"+l.Lock), text) {
+			found = append(found, l)
+		}
+	}
+	slices.SortFunc(found, compareJobs)
+	return found
+}
+
+func compareJobs(a, b *lockhistory.Lock) int {
+	return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Lock, b.Lock))
+}
+
+// covers reports whether Namespace, Lock and Patterns allow a name.
+func (o *JobListOptions) covers(name lockhistory.Name) bool {
+	if o.Namespace != "" && name.Namespace != o.Namespace || o.Lock != "" && name.Lock != o.Lock {
+		return false
+	}
+	return len(o.Patterns) == 0 || matchesAnyPattern(o.Patterns, name.Namespace, name.Lock)
+}
+
+func (s *State) buildJobView(l *lockhistory.Lock) *leasepb.JobView {
+	v := &leasepb.JobView{
+		Lock:              s.buildJobHolders(lockName{namespace: l.Namespace, lock: l.Lock}),
+		IsMonitored:       l.IsMonitored,
+		OverdueAfter:      l.OverdueAfter,
+		HasReportedStatus: l.IsJob,
+		LastRunFailed:     l.HasRun && !l.LastSucceeded,
+		LastSuccessUnixMs: l.LastSuccessMs,
+	}
+	if run := l.LastRun(); run != nil {
+		v.LastRun = holdMessage(run)
+	}
+	for _, h := range slices.Backward(l.Holds) {
+		if h.IsRun() {
+			v.RecentRuns = append(v.RecentRuns, runOutcome(h))
+		}
+	}
+	return v
+}
+
+// buildJobHolders returns a view with only the name and the oldest holders.
+func (s *State) buildJobHolders(name lockName) *leasepb.LockView {
+	v := &leasepb.LockView{Namespace: name.namespace, Lock: name.lock}
+	l := s.lockRecord(name)
+	if l == nil {
+		return v
+	}
+	v.HoldersCount = int64(l.holders.len())
+	for p := range l.holders.allEntries {
+		if len(v.Holders) == maxJobHolders {
+			break
+		}
+		h := p.holderMessage()
+		h.Metadata = metadataMessages(p.metadata)
+		v.Holders = append(v.Holders, h)
+	}
+	return v
+}
+
+func runOutcome(run *lockhistory.Hold) leasepb.RunOutcome {
+	switch {
+	case run.HasSucceeded():
+		return leasepb.RunOutcome_RUN_SUCCEEDED
+	case run.End == lockhistory.Expired:
+		return leasepb.RunOutcome_RUN_EXPIRED
+	case run.End == lockhistory.Forced:
+		return leasepb.RunOutcome_RUN_FORCED
+	default:
+		return leasepb.RunOutcome_RUN_FAILED
+	}
+}
