@@ -18,6 +18,7 @@ import (
 type lockContent struct {
 	api.LockState
 	Holders []holder
+	Result  *resultPanel
 	History historyPanel
 	Events  []event // newest first; all that were found
 	Notice  *notice // the result of a request to take the lock away
@@ -98,6 +99,7 @@ func (p *pages) renderLock(w http.ResponseWriter, r *http.Request, status int, r
 		content.Holders = append(content.Holders, h)
 	}
 	content.History = rest.readHistoryPanel(name)
+	content.Result = rest.readResultPanel(&content.LockState, content.History)
 	content.Events, _ = rest.lastEvents(&content.LockState) // without them, the page still has the lock, and the notice
 	shown := &page{Title: visibleText(name.Lock), Path: lockPath(name), News: content.news(), Content: &content}
 	p.render(w, r, status, "lock.html", shown)

@@ -13,7 +13,7 @@ import (
 	"lockd/httpapi/internal/waitscan"
 )
 
-// locksContent is the result of a search for locks and owners.
+// locksContent is the result of a search for locks, jobs and owners.
 type locksContent struct {
 	Search string
 	Show   string // showHeld, showAwaited, or "" for all
@@ -32,6 +32,8 @@ type locksContent struct {
 	IsIncomplete bool
 	// Named is set if the search text is the name of a lock that Locks lacks. Its page may still have events.
 	Named *api.LockName
+	// Jobs is nil unless jobs match the search text, or could not be searched.
+	Jobs *jobsContent
 
 	Leases     []*foundLease
 	MoreLeases string // the link that continues the search for owners, "" if it is complete
@@ -68,6 +70,9 @@ func (p *pages) showLocks(w http.ResponseWriter, r *http.Request) {
 	isFirstPage := query.Get("after") == "" && !query.Has("in") && !content.OnlyLeases
 	if isFirstPage && content.Show == "" {
 		content.addNamedLock(p.callerFor(r))
+		if content.Search != "" {
+			content.addJobs(p.callerFor(r))
+		}
 	}
 	if content.IsCut() {
 		if activity, _ := p.callerFor(r).readActivity(); activity != nil { // the page is of use without the total
@@ -225,7 +230,7 @@ func (c *locksContent) IsCut() bool { return len(c.More)+len(c.NotSearched) > 0 
 // FoundNothing reports whether the search is complete and has no result.
 func (c *locksContent) FoundNothing() bool {
 	isScanCut := c.Scan != nil && c.Scan.IsCut
-	return len(c.Locks)+len(c.Leases) == 0 && c.MoreLeases == "" && !c.IsCut() && !isScanCut
+	return len(c.Locks)+len(c.Leases) == 0 && c.Jobs == nil && c.MoreLeases == "" && !c.IsCut() && !isScanCut
 }
 
 // Filters returns the links above the list.

@@ -12,10 +12,11 @@ import (
 	"lockd/internal/capacity"
 )
 
-// nowContent is the page for somebody who was just called: which lock is stuck, and who has it.
+// nowContent is the page for somebody who was just called: which job is in trouble, which lock is stuck, and who has it.
 type nowContent struct {
 	Health   health
 	Troubles []capacity.Trouble
+	Jobs     jobList // the monitored ones
 	Activity activityPanel
 	Scan     *waitscan.Result
 	Rows     []*awaitedLock
@@ -34,6 +35,7 @@ func (p *pages) showNow(w http.ResponseWriter, r *http.Request) {
 	}
 	sortNodes(cluster.Nodes)
 	content := nowContent{Health: healthOf(&cluster), Troubles: capacity.Troubles(cluster.Tables)}
+	content.Jobs = rest.readMonitoredJobs("")
 	content.addWaits(rest)
 	if activity, absence := rest.readActivity(); activity != nil {
 		content.Activity = newActivityPanel(activity, cluster.Node)
@@ -41,6 +43,10 @@ func (p *pages) showNow(w http.ResponseWriter, r *http.Request) {
 		content.Activity.Absence = absence
 	}
 	news := content.Health.Sentence + " " + content.Headline() + "."
+	if !content.Jobs.IsEmpty() {
+		news += " " + content.Jobs.Headline() + "."
+	}
+	content.Health = content.Health.withJobs(content.Jobs)
 	p.render(w, r, http.StatusOK, "now.html", &page{Title: "Now", Path: "./", News: news, Content: &content})
 }
 

@@ -1,5 +1,5 @@
 // Package webui renders the web pages under /ui/: who holds which lock, who waits for it, and the
-// state of the cluster.
+// state of the jobs and of the cluster.
 //
 // The pages have no data of their own. They call the REST API of the same process with the identity
 // of the visitor, so that the API alone decides what a visitor may see and do. Access tokens stay in
@@ -71,6 +71,7 @@ func NewWithWarning(rest http.Handler, isInsecure func() bool) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /ui/{$}", p.showNow)
 	mux.HandleFunc("GET /ui/locks", p.showLocks)
+	mux.HandleFunc("GET /ui/jobs", p.showJobs)
 	mux.HandleFunc("GET /ui/cluster", p.showCluster)
 	mux.HandleFunc("GET /ui/runbook", p.showRunbook)
 	mux.HandleFunc("GET /ui/locks/{namespace}/{lock}", p.showLock)
@@ -111,11 +112,11 @@ func parsePages() map[string]*template.Template {
 		"leaseSign": lastSignOfLease, "hostOf": hostleases.HostOf, "hostPath": hostPath,
 	}
 	layout := template.Must(template.New("layout.html").Funcs(functions).
-		ParseFS(pageFiles, "pages/layout.html", "pages/parts.html", "pages/history.html"))
+		ParseFS(pageFiles, "pages/layout.html", "pages/parts.html", "pages/history.html", "pages/job_parts.html"))
 	templates := make(map[string]*template.Template)
 	for _, name := range []string{
 		"now.html", "locks.html", "lock.html", "lease.html", "host.html",
-		"cluster.html", "problem.html", "runbook.html",
+		"jobs.html", "cluster.html", "problem.html", "runbook.html",
 	} {
 		templates[name] = template.Must(template.Must(layout.Clone()).ParseFS(pageFiles, "pages/"+name))
 	}

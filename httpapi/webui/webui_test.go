@@ -25,6 +25,8 @@ type fakeREST struct {
 	activity     api.Activity
 	history      api.LockHistory // of lock
 	historyError *api.Problem
+	jobs         []api.Job
+	jobsError    *api.Problem // the response after the last page of jobs
 	refusal      *api.Problem // the answer to all requests, nil for none
 	requests     []*http.Request
 	forced       []api.ForceReleaseRequest
@@ -49,6 +51,8 @@ func (f *fakeREST) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		f.write(w, f.activity)
 	case path == "/v1/waits":
 		*waitscan.ResultOf(r.Context()) = waitscan.Result{Waits: f.waits, IsCut: f.hasMoreWaits}
+	case path == "/v1/jobs":
+		f.writeJobs(w, r.URL.Query())
 	case path == "/v1/namespaces":
 		f.write(w, map[string][]string{"namespaces": {f.lock.Namespace}})
 	case path == "/v1/leases":

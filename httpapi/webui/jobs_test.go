@@ -1,0 +1,203 @@
+package webui
+
+import (
+	"fmt"
+	"html"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"lockd/api"
+)
+
+// writeJobs examines 70 jobs for each page, so pages can be short or empty.
+func (f *fakeREST) writeJobs(w http.ResponseWriter, query url.Values) {
+	first, _ := strconv.Atoi(query.Get("after")) // 0 on the first page
+	if f.jobsError != nil && first == len(f.jobs) {
+		w.WriteHeader(f.jobsError.Status)
+		f.write(w, f.jobsError)
+		return
+	}
+	var found api.JobPage
+	end := min(first+70, len(f.jobs))
+	for _, j := range f.jobs[first:end] {
+		isExcluded := query.Has("monitored") && !j.Monitored || query.Has("lock") && query.Get("lock") != j.Lock
+		if !isExcluded && strings.Contains(j.Namespace+"/"+j.Lock, query.Get("contains")) {
+			found.Jobs = append(found.Jobs, j)
+		}
+	}
+	if end < len(f.jobs) || f.jobsError != nil {
+		found.Next = strconv.Itoa(end)
+	}
+	f.write(w, found)
+}
+
+func (f *fakeREST) addJob(lock string, state api.JobState, overdueAfter string) *api.Job {
+	f.jobs = append(f.jobs, api.Job{
+		LockName: api.LockName{Namespace: "cron", Lock: lock},
+		State:    state, Monitored: overdueAfter != "", OverdueAfter: overdueAfter,
+	})
+	return &f.jobs[len(f.jobs)-1]
+}
+
+func linkedJobs(page string) (locks []string) {
+	for _, match := range regexp.MustCompile(`href="./locks/cron/([^"]+)"`).FindAllStringSubmatch(page, -1) {
+		locks = append(locks, match[1])
+	}
+	return locks
+}
+
+func mustLack(t *testing.T, page string, texts ...string) {
+	t.Helper()
+	for _, text := range texts {
+		if strings.Contains(page, text) {
+			t.Errorf("the page contains %q:\n%s", text, page)
+		}
+	}
+}
+
+func TestPagesNameTheSickJobsAmongMany(t *testing.T) {
+	f := newFakeREST(t)
+	for i := range 500 {
+		f.addJob(fmt.Sprint("a-task-", i), api.JobFailed, "")
+	}
+	names := map[api.JobState][]string{}
+	for i := range 600 {
+		name, state := fmt.Sprintf("job-%03d", i), api.JobSucceeded
+		if i%20 < 2 {
+			state = []api.JobState{api.JobOverdue, api.JobFailed}[i%20]
+		}
+		f.addJob(name, state, "26h")
+		names[state] = append(names[state], name)
+	}
+	sick := slices.Concat(names[api.JobFailed], names[api.JobOverdue])
+	page := pageAt(t, f, "/ui/")
+	mustContain(t, page, `"health bad"><strong>Jobs in trouble`, "60 of 600 monitored jobs in trouble")
+	if got := linkedJobs(page); !slices.Equal(got, sick) {
+		t.Errorf("the start page names %v, want %v", got, sick)
+	}
+
+	var listed []string
+	further := regexp.MustCompile(`href="./([^"]+)">See further jobs`)
+	for link := []string{"", "jobs"}; link != nil; link = further.FindStringSubmatch(page) {
+		page = pageAt(t, f, "/ui/"+html.UnescapeString(link[1]))
+		listed = append(listed, linkedJobs(page)...)
+	}
+	distinct := slices.Compact(slices.Sorted(slices.Values(listed)))
+	if len(listed) != len(f.jobs) || len(distinct) != len(f.jobs) || !slices.Equal(listed[:len(sick)], sick) {
+		t.Errorf("the pages of jobs list %v", listed)
+	}
+}
+
+func TestUnknownJobsAreNeverFine(t *testing.T) {
+	f := newFakeREST(t)
+	f.addJob("well", api.JobSucceeded, "1h")
+	f.addJob("once", api.JobFailed, "")
+	mustContain(t, pageAt(t, f, "/ui/"), "health good", "1 monitored job, none in trouble")
+
+	f.jobsError = &api.Problem{Status: http.StatusServiceUnavailable, Detail: "group 2 has no leader"}
+	for _, path := range []string{"/ui/", "/ui/jobs", "/ui/locks?search=other"} {
+		page := pageAt(t, f, path)
+		mustContain(t, page, "The list of jobs is not complete: group 2 has no leader.")
+		mustLack(t, page, "health good", "none in trouble", "No monitored job")
+	}
+	f.addJob("sick", api.JobOverdue, "1h")
+	f.cluster.Groups[1].Leader = ""
+	mustContain(t, pageAt(t, f, "/ui/"), "Cluster unhealthy", "At least 1 monitored job in trouble", "cron/sick")
+
+	for _, status := range []int{http.StatusServiceUnavailable, http.StatusUnauthorized} {
+		f.jobs, f.jobsError.Status = nil, status
+		if response, _ := visit(t, f, httptest.NewRequest("GET", "/ui/jobs", nil)); response.Code != status {
+			t.Errorf("status %d, want %d", response.Code, status)
+		}
+	}
+}
+
+func TestStartPageBoundsItsWorkOnJobs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeREST(t)
+		_, page := visit(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/v1/jobs" {
+				<-r.Context().Done()
+				return
+			}
+			f.ServeHTTP(w, r)
+		}), httptest.NewRequest("GET", "/ui/", nil))
+		mustContain(t, page, "State of jobs unknown", "not all groups have responded in time", "alice")
+
+		for range maxMonitoredJobs + 100 {
+			f.addJob("well", api.JobSucceeded, "1h")
+		}
+		mustContain(t, pageAt(t, f, "/ui/"), "State of jobs unknown", "only the first 20,020 were read")
+	})
+}
+
+func TestJobRow(t *testing.T) {
+	f := newFakeREST(t)
+	j := f.addJob("billing", api.JobFailed, "26h")
+	j.LastRun, j.LastSuccessAt = &fiveNights()[0], api.Time{Time: time.Now().Add(-25 * time.Hour)}
+	j.RecentRuns = append([]string{"failed", "forced", "expired"}, slices.Repeat([]string{"succeeded"}, 29)...)
+	j.Holders, j.HoldersCount = f.lock.Holders, 2
+	_, row, _ := strings.Cut(pageAt(t, f, "/ui/jobs"), `<tr class="trouble">`)
+	mustBeInOrder(t, row, "Newest first: failed, taken away, expired, succeeded", "run succeeded", "run expired",
+		"run forced", "run failed", "25 hours", "26h", "status 123: late", "web-2", "2 h 0 min", "alice", "(1 of 2)")
+	if got := strings.Count(row, `<i class="run`); got != stripRuns {
+		t.Errorf("the strip has %d runs", got)
+	}
+}
+
+func TestJobsShowUsersTextAsText(t *testing.T) {
+	const text = "\"><script>x</script>\u202e"
+	f := newFakeREST(t)
+	f.addJob(text, api.JobFailed, "1h")
+	j := f.addJob("nightly", api.JobOverdue, text)
+	j.Detail, j.LastRun = text, &api.Hold{Owner: text, Reason: text}
+	for _, path := range []string{"/ui/", "/ui/jobs", "/ui/locks?search=cron", lockPage} {
+		page := pageAt(t, f, path)
+		mustContain(t, page, "&lt;script&gt;x")
+		mustLack(t, page, "<script>", "\u202e")
+	}
+}
+
+func TestFreeLockLeadsWithItsLastResult(t *testing.T) {
+	f := newFakeREST(t)
+	f.lock = api.LockState{LockName: f.lock.LockName}
+	mustLack(t, pageAt(t, f, lockPage), `class="result"`)
+
+	hoursAgo := func(n time.Duration) api.Time { return api.Time{Time: time.Now().Add(-n * time.Hour)} }
+	f.history.Holds = []api.Hold{{End: api.HoldReleased, EndedAt: hoursAgo(3)}}
+	mustBeInOrder(t, pageAt(t, f, lockPage), "Last hold", "released", "3 hours</time> ago", ">Free<")
+	f.jobsError = &api.Problem{Status: http.StatusServiceUnavailable, Detail: "no leader"}
+	mustContain(t, pageAt(t, f, lockPage), "It is unknown whether this is a job in trouble: no leader.")
+
+	f.jobsError = nil
+	j := f.addJob("nightly", api.JobOverdue, "26h")
+	j.Detail = "it has never reported a status"
+	mustBeInOrder(t, pageAt(t, f, lockPage), "Last run", "Not recorded", ">overdue<", j.Detail, "26h", ">Free<")
+	j.State, j.LastRun = api.JobFailed, &api.Hold{ExitStatus: new(3), EndedAt: hoursAgo(6)}
+	mustBeInOrder(t, pageAt(t, f, lockPage), "Last run", "failed with status 3", "6 hours</time> ago", ">Free<")
+}
+
+func TestSearchFindsJobsByAPartOfTheirName(t *testing.T) {
+	f := newFakeREST(t)
+	for i := range 30 {
+		f.addJob(fmt.Sprint("export-", i), api.JobFailed, "")
+	}
+	f.addJob("backup", api.JobFailed, "1h")
+	f.addJob("report", api.JobSucceeded, "1h")
+	page := pageAt(t, f, "/ui/locks?search=port")
+	if got := linkedJobs(page); len(got) != jobsAboveLocks || got[0] != "report" {
+		t.Errorf("the search finds %v", got)
+	}
+	mustContain(t, page, `href="./jobs?search=port"`)
+	if got := linkedJobs(pageAt(t, f, "/ui/jobs?search=port")); len(got) != 31 {
+		t.Errorf("the page of jobs finds %v", got)
+	}
+}

@@ -1,0 +1,38 @@
+//go:build browser
+
+package e2e
+
+import (
+	"testing"
+
+	"lockd/internal/testing/proc"
+	"lockd/test/internal/browser"
+)
+
+func TestWebPagesShowJobsOnAPhone(t *testing.T) {
+	t.Parallel()
+	c := proc.StartCluster(t, proc.Options{NodeCount: 1})
+	startJob(t, c, "--meta overdue_after=26h jobs/backup", "working").wantLine("working").finish(0)
+	startJob(t, c, "--meta overdue_after=26h jobs/billing", "working; exit 3").wantLine("working").finish(3)
+	startJob(t, c, "--meta overdue_after=1ms jobs/cleanup", "working").wantLine("working").finish(0)
+	startJob(t, c, "tasks/4711", "working; exit 3").wantLine("working").finish(3)
+
+	tab := browser.OpenTab(t)
+	tab.SetScreen(360, 700, "light")
+	for _, page := range []struct{ path, text, jobs string }{
+		{"", "Jobs in trouble", "jobs/billing,jobs/cleanup"},
+		{"jobs", "2 of 3 monitored jobs in trouble", "jobs/billing,jobs/cleanup,jobs/backup,tasks/4711"},
+		{"locks?search=LEAN", "overdue", "jobs/cleanup"},
+		{"locks/jobs/billing", "Last run failed with status 3,", ""},
+	} {
+		tab.Open(c.Nodes[0].URL + "/ui/" + page.path)
+		tab.AwaitText(page.text)
+		jobs := tab.Eval("String([...document.querySelectorAll('.jobs .lock')].map(e => e.textContent))")
+		if jobs != page.jobs {
+			t.Errorf("/ui/%s lists %q, want %q", page.path, jobs, page.jobs)
+		}
+		if tab.Eval("String(document.documentElement.scrollWidth > innerWidth)") != "false" {
+			t.Errorf("/ui/%s is wider than the screen", page.path)
+		}
+	}
+}
