@@ -57,6 +57,9 @@ var verbCases = map[string]verbCase{
 	"take":      {verbs: "force", args: "$held --reason stuck"},
 	"bench":     {verbs: "lock", args: "--clients 1 --duration 50ms --warmup 0s", scope: "bench-*"},
 
+	"jobs":        {verbs: lockReaders},
+	"jobs retire": {verbs: "lock", args: "$job"},
+
 	"clear-rank": {verbs: "force", args: "$held --reason renamed", failure: "has no rank"},
 	"leases":     {verbs: lockReaders},
 	"leases end": {verbs: "force", args: "$lease --reason dead", scope: "jobs"},
@@ -203,6 +206,10 @@ func (w *verbWalk) expand(t *testing.T, variable string) string {
 		return lock
 	case "held":
 		t.Setenv("LOCKD_LEASE", w.asAdmin(t, "acquire", "--ttl", "1h", lock))
+		return lock
+	case "job":
+		t.Setenv("LOCKD_LEASE", w.asAdmin(t, "acquire", "--ttl", "1h", "--meta", "overdue_after=1h", lock))
+		w.asAdmin(t, "release")
 		return lock
 	case "lease":
 		id, _, _ := strings.Cut(w.asAdmin(t, "acquire", "--ttl", "1h", lock), ".")

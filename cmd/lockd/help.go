@@ -27,8 +27,8 @@ var commandGroups = []struct {
 	commands []string
 }{
 	{"Lock Commands:", []string{
-		"run", "status", "locks", "take", "history", "leases", "watch", "acquire", "keepalive", "release", "hold",
-		"clear-rank",
+		"run", "status", "locks", "take", "jobs", "history", "leases", "watch", "acquire", "keepalive", "release",
+		"hold", "clear-rank",
 	}},
 	{"Cluster Commands:", []string{"cluster", "access", "bench"}},
 	{"Server Commands:", []string{"serve", "health", "restore"}},

@@ -67,6 +67,13 @@ lockd leases end --host host-3 --reason "host-3 has died" --yes`,
 # Who has waited longest, and for whom?
 lockd status
 lockd status jobs/report`,
+	"lockd jobs": `
+# Which jobs have failed, or have not succeeded for too long?
+lockd jobs
+lockd jobs --output json reports`,
+	"lockd jobs retire": `
+# The job is no longer scheduled. Wait until the hold of its last run is over.
+lockd jobs retire -w 2h jobs/nightly`,
 	"lockd history": `
 # What happened last night?
 lockd history jobs/nightly

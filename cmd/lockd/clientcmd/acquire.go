@@ -29,7 +29,7 @@ func acquireCommand(f *pflag.FlagSet) cli.RunFunc {
 		if err := cmp.Or(checkLimits(line, line.Args), o.check(line.Args), checkOutput(line)); err != nil {
 			return err
 		}
-		warnOfSlips(line, line.Args)
+		o.warnOfSlips(line, line.Args)
 		out.Call = line
 		report := func(text string) { fmt.Fprintf(line.Stderr, "lockd acquire: %s\n", cli.SanitizeText(text)) }
 		if o.heldExit == 0 && cli.IsTerminal(line.Stderr) { // whoever writes the script sees it, and cron sends no mail

@@ -270,6 +270,7 @@ func writeLargeNamespaces(out io.Writer, large []api.LargeNamespace) {
 func (c *clusterCall) resetGroup(ctx context.Context, group uint64) error {
 	lost := strings.Join(c.lostNodes, ", ")
 	warning := fmt.Sprintf("Switch %s off for good: a majority that is only cut off goes on granting locks, and so will the new group.", lost)
+	warning += " A reset also forgets the group's jobs: each is monitored again only after its next run."
 	switch {
 	case len(c.lostNodes) == 0:
 		return cli.Usagef("--lost: name the nodes that never run again")

@@ -45,6 +45,7 @@ func Commands() []*cobra.Command {
 		cli.NewCommand("status [flags] [NAME]", "show the longest waits and deadlocks, or one lock and its queue",
 			cobra.MaximumNArgs(1), statusCommand),
 		history,
+		jobsCommand(),
 		take,
 		cli.NewCommand("clear-rank NAME --reason TEXT", "make a lock forget its greatest --rank",
 			cobra.ExactArgs(1), clearRankCommand),
@@ -64,6 +65,14 @@ func noArgsOrHelp(cmd *cobra.Command, args []string) error {
 		return pflag.ErrHelp
 	}
 	return cli.NoArgs(cmd, args)
+}
+
+// optionalArgOrHelp is noArgsOrHelp for a command that may have one argument.
+func optionalArgOrHelp(cmd *cobra.Command, args []string) error {
+	if len(args) > 0 && args[0] == "help" {
+		return pflag.ErrHelp
+	}
+	return cobra.MaximumNArgs(1)(cmd, args)
 }
 
 // noLeaseArgs refuses a lock or a lease as an argument. It does not quote it, because a lease is a secret.

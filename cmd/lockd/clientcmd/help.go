@@ -55,7 +55,7 @@ nothing that had to be killed, and lost no lock.
 
 With --quiet, a refusal prints nothing. But lockd run says why, and exits with 1, if:
 
-    - a run that failed keeps the lock closed;
+    - a run that failed keeps the lock closed, or lockd jobs retire holds it;
     - an exclusive holder has been silent for longer than its own TTL: it is dead or cut off, and
       may still be working;
     - with --hold, one of the named locks is free or cannot be read, so that the job may be running

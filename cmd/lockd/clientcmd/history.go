@@ -111,14 +111,14 @@ func (c *call) readFatalSilences(ctx context.Context, holders []api.Holder) map[
 // readHistory is ask for the history of a lock. It returns errNoHistory if the node lacks the route.
 func (c *call) readHistory(ctx context.Context, name api.LockName, to *api.LockHistory) (json.RawMessage, error) {
 	text, err := c.ask(ctx, client.Request{Lock: name, Path: "/history"}, to)
-	if lacksHistory(err) {
+	if lacksRoute(err) {
 		return nil, errNoHistory
 	}
 	return text, err
 }
 
-// lacksHistory reports whether a node does not know the route. An unknown lock has an empty history instead.
-func lacksHistory(err error) bool {
+// lacksRoute reports whether a node does not know the route. An unknown lock has an empty history instead.
+func lacksRoute(err error) bool {
 	problem, isProblem := errors.AsType[*client.Error](err)
 	return isProblem && problem.Code == "not_found"
 }

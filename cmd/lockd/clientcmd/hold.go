@@ -110,7 +110,7 @@ func (o *holdOptions) run(ctx context.Context, line *cli.Call) error {
 	messages := cli.NewLogWriter(line.Stderr, nil, nil) // many programs never read them
 	defer messages.Close()
 	line.Stderr = messages
-	warnOfSlips(line, line.Args)
+	o.warnOfSlips(line, line.Args)
 	report := func(text string) { fmt.Fprintf(messages, "lockd hold: %s\n", cli.SanitizeText(text)) }
 
 	c, _ := o.newClient(fmt.Sprintf(": hold, process %d", os.Getppid()), report)

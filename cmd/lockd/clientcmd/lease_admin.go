@@ -49,13 +49,7 @@ type leasesCall struct {
 // leasesCommand is lockd leases: it shows and ends the leases of other clients.
 func leasesCommand() *cobra.Command {
 	c := new(leasesCall)
-	args := func(cmd *cobra.Command, args []string) error {
-		if len(args) > 0 && args[0] == "help" {
-			return noArgsOrHelp(cmd, args)
-		}
-		return cobra.MaximumNArgs(1)(cmd, args)
-	}
-	cmd := c.verb("leases [flags] [ID]", "list leases and what they hold, or show one", args, c.showLeases)
+	cmd := c.verb("leases [flags] [ID]", "list leases and what they hold, or show one", optionalArgOrHelp, c.showLeases)
 	cmd.Long = leasesHelp
 	cmd.Flags().StringVar(&c.owner, "owner", "", "list only leases whose owner contains this `text`")
 	cmdline.RecordUses(cmd.Flags(), "owner")

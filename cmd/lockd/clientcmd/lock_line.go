@@ -24,7 +24,7 @@ func checkLimits(line *cli.Call, names []string) error {
 }
 
 // warnOfSlips warns of the parts of a line that were probably meant otherwise.
-func warnOfSlips(line *cli.Call, names []string) {
+func (o *lockOptions) warnOfSlips(line *cli.Call, names []string) {
 	cli.WarnOfLongDash(line.Stderr, line.Flags)
 	cmdline.WarnEmpty(line.Stderr, line.Flags)
 	cmdline.WarnRepeated(line.Stderr, line.Flags, "command")
@@ -32,6 +32,7 @@ func warnOfSlips(line *cli.Call, names []string) {
 	warnOfFlagsBetween(line, names)
 	warnOfCommandWords(line, names)
 	warnOfQuotedList(line, names)
+	o.warnOfOverdueAfter(line, names)
 }
 
 func warnOfFlagsBetween(line *cli.Call, names []string) {

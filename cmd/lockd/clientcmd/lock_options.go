@@ -55,7 +55,8 @@ func (o *lockOptions) bindFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.owner, "owner", "",
 		"`text` that identifies the holder to others (default the user and the host, and the command of lockd "+
 			"run)")
-	f.Var(&o.metadata, "meta", "`key=value` metadata to show with the lock; can be repeated")
+	f.Var(&o.metadata, "meta",
+		"`key=value` metadata to show with the lock; can be repeated; overdue_after=26h monitors a job: see lockd jobs")
 	f.IntVarP(&o.heldExit, "held-exit", "E", exitHeld,
 		"exit `status` if the lock is held, or a later --latest takes over; 0 also suppresses the message")
 	cli.RefuseZero(f, "limit", "nobody could get a permit; leave the flag out for an exclusive lock")

@@ -80,7 +80,7 @@ func (o *runOptions) run(_ context.Context, line *cli.Call) error {
 		return o.supervise(s, names, command, report)
 	}
 	line.Stderr = messages
-	warnOfSlips(line, names)                           // only here, or the supervisor would print the warnings again
+	o.warnOfSlips(line, names)                         // only here, or the supervisor would print the warnings again
 	if _, err := resolveCommand(command); err != nil { // before the lock is taken
 		return o.exitError(failedStart(err))
 	}
@@ -142,6 +142,7 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 	if err != nil {
 		end = failedAcquire(err)
 	} else {
+		o.warnOfUnsentOverdueAfter(held, report)
 		end = o.execute(s, command, held, outerRuns, o.limits(held, lastFailure, report))
 	}
 	if held != nil { // also if a signal came together with the locks

@@ -41,6 +41,10 @@ func (o *runOptions) explainRefusal(ctx context.Context, c *client.Client, names
 	if !isHeld || o.ignoresLastRun() || o.anyOne { // with --any, the holders are unrelated jobs
 		return err
 	}
+	if slices.ContainsFunc(refusal.Holders, isRetirement) {
+		text := fmt.Sprintf("%s: %v, which does not run the job", fullName(refusedName(refusal, names)), refusal)
+		return explainedRefusal{refusal: refusal, text: text, hidesFailure: true}
+	}
 	ctx, cancel := context.WithTimeout(ctx, scheduled.ReadTimeout)
 	defer cancel()
 	locks := refusedLocks(refusal, names)
@@ -149,7 +153,7 @@ func worstFinding(ctx context.Context, c *client.Client, locks []api.LockState) 
 	readHolds := func(ctx context.Context, name api.LockName) ([]api.Hold, error) {
 		var history api.LockHistory
 		err := c.Do(ctx, client.Request{Lock: name, Path: "/history"}, &history)
-		if lacksHistory(err) {
+		if lacksRoute(err) {
 			return nil, nil
 		}
 		return history.Holds, err

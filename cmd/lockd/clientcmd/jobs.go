@@ -1,0 +1,115 @@
+package clientcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"lockd/api"
+	"lockd/internal/cmdline"
+	"lockd/internal/printable"
+)
+
+const jobsHelp = `List jobs, beginning with the monitored ones in trouble. A job is a lock that is monitored, or whose
+holder has reported an exit status, as lockd run does. It is monitored once a run with metadata such
+as --meta overdue_after=26h has ended. Its state is the first of these that applies:
+
+    failed     the last run has failed, has expired or was taken away
+    overdue    it is monitored, and has no success within overdue_after, or that value is no time
+    succeeded  the last run has succeeded
+
+A run in progress changes no state, and neither does a state change this command's exit status. Of
+the jobs that are not monitored, the table has 20: failed ones first, and then the most recent.
+--output json has all. For a namespace called retire or help, add a slash.`
+
+var errNoJobList = errors.New("the cluster is too old to list or monitor jobs; upgrade all its nodes")
+
+// jobsCall is a call of lockd jobs.
+type jobsCall struct {
+	call
+	wait timeValue // of a retirement
+}
+
+// jobsCommand is lockd jobs: it shows how all jobs have fared, and retires them.
+func jobsCommand() *cobra.Command {
+	c := new(jobsCall)
+	cmd := c.verb("jobs [flags] [NAMESPACE[/PREFIX]]", "list jobs, and show which have failed or are overdue",
+		optionalArgOrHelp, c.showJobs)
+	cmd.Long = jobsHelp
+	c.nodes.bindFlags(cmd.PersistentFlags())
+	bindOutputFlag(cmd.Flags(), &c.output)
+	retire := c.verb("retire [flags] NAME", "stop monitoring a job", cobra.ExactArgs(1), c.retire)
+	retire.Long = retireHelp
+	retire.Flags().VarP(&c.wait, "wait", "w",
+		"maximum `time` to wait until the lock is free, such as 2h, or in seconds; 0: do not wait, which is the default")
+	cmd.AddCommand(retire)
+	return cmd
+}
+
+func (c *jobsCall) showJobs(ctx context.Context) error {
+	namespace, prefix, _ := strings.Cut(c.Flags.Arg(0), "/")
+	if len(c.Args) > 0 && namespace == "" && prefix == "" {
+		cmdline.Warnf(c.Stderr, "the namespace is empty, so all namespaces are listed")
+	}
+	list := func(query url.Values) ([]api.Job, error) {
+		if namespace != "" {
+			query.Set("namespace", namespace)
+		}
+		jobs, err := c.readJobs(ctx, query)
+		jobs = slices.DeleteFunc(jobs, func(j api.Job) bool { return !strings.HasPrefix(j.Lock, prefix) })
+		slices.SortFunc(jobs, compareJobs)
+		return jobs, err
+	}
+	if c.output == "json" {
+		jobs, err := list(url.Values{})
+		if err != nil {
+			return err
+		}
+		return c.print(api.JobPage{Jobs: jobs}, nil)
+	}
+	// The monitored jobs are printed before the others are read, of which there can be many pages.
+	monitored, err := list(url.Values{"monitored": {"true"}})
+	if err != nil {
+		return err
+	}
+	out := printable.Writer(c.Stdout)
+	if len(monitored) > 0 {
+		writeJobs(out, monitored, time.Now())
+	} else {
+		fmt.Fprintln(out, noMonitoredJobsText(namespace, prefix))
+	}
+	all, err := list(url.Values{})
+	if err != nil {
+		return fmt.Errorf("list the jobs that are not monitored: %w", err)
+	}
+	writeUnmonitoredJobs(out, slices.DeleteFunc(all, func(j api.Job) bool { return j.Monitored }), time.Now())
+	return nil
+}
+
+// readJobs reads all pages of a list of jobs.
+func (c *call) readJobs(ctx context.Context, query url.Values) ([]api.Job, error) {
+	query.Set("limit", strconv.Itoa(api.MaxPageItems))
+	jobs := []api.Job{}
+	for {
+		var page api.JobPage
+		err := c.read(ctx, "/v1/jobs?"+query.Encode(), &page)
+		if lacksRoute(err) {
+			return nil, errNoJobList
+		}
+		if err != nil {
+			return nil, err
+		}
+		jobs = append(jobs, page.Jobs...)
+		if page.Next == "" {
+			return jobs, nil
+		}
+		query.Set("after", page.Next)
+	}
+}

@@ -1,0 +1,103 @@
+package clientcmd
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"lockd/api"
+	"lockd/client"
+)
+
+func TestJobsTable(t *testing.T) {
+	now := time.Now()
+	ago := func(d time.Duration) api.Time { return api.Time{Time: now.Add(-d)} }
+	run := func(status int) *api.Hold {
+		return &api.Hold{
+			Owner: "ann@web-2: report, process 7", AcquiredAt: ago(5 * time.Minute), EndedAt: ago(time.Minute),
+			End: api.HoldReleased, ExitStatus: &status, Reason: "a long story",
+		}
+	}
+	jobs := []api.Job{
+		{State: api.JobSucceeded, LastRun: run(0), LastSuccessAt: ago(-time.Minute)},
+		{State: api.JobOverdue, Detail: "no\nstatus"},
+		{
+			State: api.JobOverdue, LastSuccessAt: ago(220 * time.Hour), HoldersCount: 2,
+			Holders: []api.Holder{{Owner: "ann@web-1", AcquiredAt: ago(3 * time.Hour)}},
+		},
+		{State: api.JobFailed, LastRun: run(3), LastSuccessAt: ago(25 * time.Hour)},
+	}
+	for i := range jobs {
+		j := &jobs[i]
+		j.Namespace, j.Lock, j.Monitored, j.OverdueAfter = "j", fmt.Sprint(i), true, "26h"
+	}
+	slices.SortFunc(jobs, compareJobs)
+	var out strings.Builder
+	writeJobs(&out, jobs, now)
+	const want = `JOB  STATE      LAST-SUCCESS   OVERDUE-AFTER  LAST-RUN
+j/3  failed     25h ago        26h            failed with status 3 on web-2, after 4m
+j/1  overdue    none recorded  26h            no status
+j/2  overdue    9d ago         26h            now held on web-1 for 3h, and by 1 more
+j/0  succeeded  0s ago         26h            succeeded on web-2, after 4m
+`
+	if out.String() != want {
+		t.Errorf("got\n%swant\n%s", &out, want)
+	}
+}
+
+func TestUnmonitoredJobsAreCutAfterTheFailedAndRecent(t *testing.T) {
+	var jobs []api.Job
+	for i := range int64(3000) {
+		jobs = append(jobs, api.Job{
+			LockName: api.LockName{Namespace: "tasks", Lock: fmt.Sprint(i)}, State: api.JobSucceeded,
+			LastRun: &api.Hold{EndedAt: api.Time{Time: time.Unix(i, 0)}},
+		})
+	}
+	jobs[7].State = api.JobFailed
+	slices.SortFunc(jobs, compareJobs)
+	var out strings.Builder
+	writeUnmonitoredJobs(&out, jobs, time.Now())
+	lines := strings.Split(out.String(), "\n")
+	for i, want := range map[int]string{3: "tasks/7 ", 4: "tasks/2999 ", 23: "and 2980 more"} {
+		if !strings.HasPrefix(lines[i], want) {
+			t.Errorf("line %d is %q, want %q", i, lines[i], want)
+		}
+	}
+}
+
+func TestOverdueWarnings(t *testing.T) {
+	for _, tt := range []struct{ meta, names, want string }{
+		{"a=b", "a b", ""},
+		{"overdue_after=8d", "a", ""},
+		{"overdue_after= Never", "a", ""},
+		{"overdue_after=26", "a", `"26" is not a positive time`},
+		{"overdue-after=", "a", `"" is not a positive time`},
+		{"overdue_after=0s", "a", "will count as overdue"},
+		{"overdue_after=" + strings.Repeat("1h", 20), "a", "will count as overdue"},
+		{"overdue_after=1h,overdue-after=2h", "a", "overdue-after has no effect"},
+		{"overdue_after=never", "a b", "all locks (a, b)"},
+	} {
+		var o lockOptions
+		if err := o.metadata.Set(tt.meta); err != nil {
+			t.Fatal(err)
+		}
+		got := strings.Join(o.overdueWarnings(strings.Fields(tt.names)), "\n")
+		if !strings.Contains(got, tt.want) || tt.want == "" && got != "" {
+			t.Errorf("--meta %s %s: got %q, want %q", tt.meta, tt.names, got, tt.want)
+		}
+	}
+}
+
+func TestRetirementDoesNotPassForARun(t *testing.T) {
+	o := runOptions{lockOptions: lockOptions{isQuiet: true, heldExit: exitHeld}, hold: time.Hour}
+	for owner, want := range map[string]bool{"ann@web-1" + retireActivity: true, "ann@web-1: report": false} {
+		refusal := new(client.Error)
+		refusal.Code, refusal.Holders = api.LockHeld, []api.Holder{{Owner: owner}}
+		explained, _ := o.explainRefusal(t.Context(), nil, []string{"a"}, refusal).(explainedRefusal)
+		if explained.hidesFailure != want {
+			t.Errorf("behind %q: %+v", owner, explained)
+		}
+	}
+}
