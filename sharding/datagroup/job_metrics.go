@@ -24,19 +24,24 @@ func (s *Shard) publishJobs() {
 	})
 }
 
-// ringRatio returns the part of the ring that the ranges cover. It counts evenly spaced points, few enough that
-// floating point adds the ratios without rounding. However the ring is divided, the sum is therefore exactly 1.
+// ringRatio returns the part of the ring that the ranges cover, to about 12 decimal places. The alerts need the ratios
+// of all groups to add up to exactly 1, and not to 1 while a move has frozen as little as one hash.
+//
+// So each boundary gets a position that a float64 holds exactly, and which cancels out between neighboring ranges. The
+// low bits of a hash are added to its position, because dropping them would give a narrow range no width.
 func ringRatio(ranges []lease.HashRange) float64 {
 	const (
-		spacing   = 1 << 12
-		allPoints = (math.MaxUint64 + 1) / spacing
+		scale   = 1 << 12
+		ringEnd = (math.MaxUint64 + 1) / scale
 	)
-	var points uint64
+	position := func(hash uint64) float64 { return float64(hash/scale + hash%scale) }
+	var width float64
 	for _, r := range ranges {
-		points += r.Last/spacing - r.First/spacing
-		if r.First%spacing == 0 {
-			points++
+		end := float64(ringEnd)
+		if r.Last < math.MaxUint64 {
+			end = position(r.Last + 1)
 		}
+		width += end - position(r.First)
 	}
-	return float64(points) / allPoints
+	return width / ringEnd
 }
