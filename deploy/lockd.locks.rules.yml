@@ -1,5 +1,7 @@
 # Example alerts for your own locks. List the locks in --metrics-locks on every node, put their names and your limits
 # into the alerts of a copy of this file, and load it beside lockd.rules.yml.
+#
+# A job with the metadata overdue_after needs none of this: lockd.rules.yml reports it if it fails or is overdue.
 groups:
   - name: lockd-locks
     rules:
@@ -18,21 +20,26 @@ groups:
           max by (job, cluster, namespace, lock) (lockd_lock_hold_seconds)
           or lock:lockd_lock_hold_seconds:last and lock:lockd_lock_grants_total:named
 
-      # The next two rules look back a day for their own results, so that they also outlast a stop of Prometheus.
+      # The next two rules look back a day for their own results, so that they also outlast a stop of Prometheus. That
+      # would be costly for all monitored jobs, so they take only named locks. A job that lockd's history has forgotten
+      # looks like one that has never run, so what Prometheus remembers comes first.
       - record: lock:lockd_lock_last_success_timestamp_seconds:last
         expr: |
-          max by (job, cluster, namespace, lock) (lockd_lock_last_success_timestamp_seconds)
+          max by (job, cluster, namespace, lock) (lockd_lock_last_success_timestamp_seconds) != 0
+            and lock:lockd_lock_grants_total:named
           or last_over_time(lock:lockd_lock_last_success_timestamp_seconds:last[1d])
             and lock:lockd_lock_grants_total:named
           or last_over_time(lock:lockd_lock_last_success_timestamp_seconds:last[1d])
             and on (job, cluster) cluster:up:outage
+          or max by (job, cluster, namespace, lock) (lockd_lock_last_success_timestamp_seconds)
+            and lock:lockd_lock_grants_total:named
       # 1 for a job that has never run, and so has not failed.
       - record: lock:lockd_lock_last_run_succeeded:last
         expr: |
-          min by (job, cluster, namespace, lock) (lockd_lock_last_run_succeeded)
-          or group by (job, cluster, namespace, lock) (lockd_lock_last_success_timestamp_seconds)
-          or last_over_time(lock:lockd_lock_last_run_succeeded:last[1d])
-            and lock:lockd_lock_last_success_timestamp_seconds:last
+          (min by (job, cluster, namespace, lock) (lockd_lock_last_run_succeeded)
+            or last_over_time(lock:lockd_lock_last_run_succeeded:last[1d])
+            or group by (job, cluster, namespace, lock) (lockd_lock_last_success_timestamp_seconds))
+          and lock:lockd_lock_last_success_timestamp_seconds:last
 
       # Exists for a lock that keeps changing hands. Two candidates that each restart every five minutes are enough.
       - record: lock:lockd_lock_grants_total:frequent
@@ -81,7 +88,7 @@ groups:
         labels: {severity: ticket, name: jobs/nightly}
         annotations:
           summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}{{ with $labels.lock }}The job {{ $labels.namespace }}/{{ . }} has not succeeded{{ else }}lockd does not report a job that an alert names{{ end }}"
-          description: "{{ if not $labels.lock }}Compare the name in this alert's rule with --metrics-locks.{{ else if gt $value 1e9 }}It has never succeeded.{{ else }}Its last success was {{ $value | humanizeDuration }} ago.{{ end }}"
+          description: "{{ if not $labels.lock }}Compare the name in this alert's rule with --metrics-locks.{{ else if gt $value 1e9 }}No success is recorded for it.{{ else }}Its last success was {{ $value | humanizeDuration }} ago.{{ end }}"
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdjobnotsucceeded"
 
       - alert: LockdJobFailed

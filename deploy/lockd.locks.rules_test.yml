@@ -201,11 +201,33 @@ tests:
           - {labels: '{cluster="late-then-down"}', value: 15}
           - {labels: '{cluster="down-then-late"}', value: 6}
 
+  - name: the last success of a forgotten job is remembered
+    interval: 2m
+    input_series:
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="forgotten",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "0 100 0x8"
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="forgotten",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "0x10"
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="never-run",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "0x10"
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="never-run",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "0x10"
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="not-named",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "100x10"
+    promql_expr_test:
+      - expr: sum by (cluster) (lock:lockd_lock_last_success_timestamp_seconds:last)
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{cluster="forgotten"}', value: 100}
+          - {labels: '{cluster="never-run"}', value: 0}
+
   - name: the name of a job is misspelled
     interval: 2m
     input_series:
       - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="production",instance="n1",namespace="jobs",lock="nighlty"}'
         values: "0+120x760"
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="production",instance="n1",namespace="jobs",lock="nighlty"}'
+        values: "0x760"
     alert_rule_test:
       - alertname: LockdJobNotSucceeded
         eval_time: 25h14m
@@ -225,6 +247,10 @@ tests:
         values: "1x20"
       - series: 'lockd_lock_last_run_succeeded{job="lockd",cluster="succeeds",instance="n1",namespace="jobs",lock="nightly"}'
         values: "1x20"
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="never-run",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "0x20"
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="succeeds",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "0x20"
       # It fails in minute 4, and succeeds in minute 30, after an election.
       - series: 'lockd_lock_last_run_succeeded{job="lockd",cluster="election",instance="n1",namespace="jobs",lock="nightly"}'
         values: "1 1 0 0 stale"
@@ -243,7 +269,7 @@ tests:
         values: "1x3 stale"
       - series: 'lockd_lock_grants_total{job="lockd",cluster="failed-then-down",instance="n1",namespace="jobs",lock="nightly"}'
         values: "0x3 stale"
-      # The history is lost in minute 8, and a later election does not bring the failure back.
+      # The history is lost in minute 8, which does not make up for the failure.
       - series: 'lockd_lock_last_run_succeeded{job="lockd",cluster="reset",instance="n1",namespace="jobs",lock="nightly"}'
         values: "1 1 0 0 stale"
       - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="reset",instance="n1",namespace="jobs",lock="nightly"}'
@@ -256,7 +282,7 @@ tests:
         exp_samples:
           - {labels: '{cluster="election"}', value: 12}
           - {labels: '{cluster="failed-then-down"}', value: 18}
-          - {labels: '{cluster="reset"}', value: 1}
+          - {labels: '{cluster="reset"}', value: 18}
 
   - name: leaders crash
     interval: 2m
