@@ -238,7 +238,7 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 	f.StringSliceVar(&c.MetricsNamespaces, "metrics-namespaces", c.MetricsNamespaces,
 		"`namespaces` that get their own lock metrics, with a namespace label; each adds about 40 time series")
 	f.Var(&c.MetricsLocks, "metrics-locks",
-		"up to 100 `locks` that get their own metrics, such as services/leader,jobs/nightly; no patterns; "+
+		"up to 100 `locks` that get their own metrics, such as services/leader,pools/gpus; no patterns; "+
 			`a comma in a name is \, except in a YAML list`)
 	f.BoolVar(&c.TimerSlack, "timer-slack", c.TimerSlack,
 		"let the kernel wake threads up to 5 ms late to save CPU; the process re-executes itself once to set this "+

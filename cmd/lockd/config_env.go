@@ -102,7 +102,7 @@ func isWithinTypos(a, b string, n int) bool {
 // logIgnoredVariables writes one line for all of them, because Kubernetes sets many. It leaves out their values, which
 // may be secrets. It also logs the other warnings of load.
 func (c Config) logIgnoredVariables(logger zerolog.Logger) {
-	for _, warning := range c.warnings {
+	for _, warning := range slices.Concat(c.warnings, c.MetricsLocks.patternWarnings()) {
 		logger.Warn().Msg(warning)
 	}
 	if len(c.ignoredVariables) > 0 {

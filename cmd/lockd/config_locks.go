@@ -80,3 +80,14 @@ func parseLockName(text string) (api.LockName, error) {
 	}
 	return name, nil
 }
+
+// patternWarnings has a warning for each name that looks like a pattern. It is no error: a lock can have such a name.
+func (l *lockList) patternWarnings() (warnings []string) {
+	for _, name := range *l {
+		if strings.Contains(name, "*") {
+			warnings = append(warnings, fmt.Sprintf("metrics-locks: %q is taken as the name of one lock, not as a "+
+				"pattern; jobs that run with --meta overdue_after=TIME have metrics without this setting", name))
+		}
+	}
+	return warnings
+}

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/rs/zerolog"
+
 	"lockd/api"
 )
 
@@ -44,6 +46,20 @@ func TestMetricsLocksAreChecked(t *testing.T) {
 		_, err := loadConfig(nil, []string{"LOCKD_METRICS_LOCKS=" + text})
 		if err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "LOCKD_METRICS_LOCKS") {
 			t.Errorf("%q: %v, want %q", text, err, want)
+		}
+	}
+}
+
+func TestMetricsLocksWarnOfAPattern(t *testing.T) {
+	for locks, want := range map[string]int{"jobs/a": 0, "jobs/a,jobs/*": 1, "*,jobs/a*b": 2} {
+		c, err := loadConfig([]string{"--metrics-locks", locks}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var log strings.Builder
+		c.logIgnoredVariables(zerolog.New(&log))
+		if strings.Count(log.String(), "not as a pattern") != want {
+			t.Errorf("%s: want %d warnings, got %s", locks, want, &log)
 		}
 	}
 }
