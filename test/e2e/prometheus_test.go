@@ -222,7 +222,7 @@ func TestDashboardOnRealNodes(t *testing.T) {
 	c := proc.StartCluster(t, proc.Options{NodeArgs: []string{"--metrics-locks", "jobs/gpus"}})
 	p := startPrometheus(t, c)
 	useEveryFeature(t, c.Nodes[0].URL)
-	lockd(t, "run", "--addr", c.Nodes[0].URL, "jobs/gpus", "--", "true")
+	lockd(t, "run", "--addr", c.Nodes[0].URL, "--meta", "overdue_after=1h", "jobs/gpus", "--", "true")
 	proc.PostJSON(c.Nodes[0].URL, "/v1/namespaces/jobs/locks/gpus/acquire",
 		map[string]any{"mode": "permit", "limit": 2, "owner": "trainer", "ttl": "1h"}).RequireStatus(t, 200)
 
