@@ -56,6 +56,7 @@ func healthyScrapes(now float64) scrapes {
 			}
 		}
 	}
+	s["n1"][`lockd_group_ring_ratio{group="1"}`] = 1
 	return s
 }
 
@@ -85,6 +86,7 @@ func (s scrapes) dropTargets(nodes ...string) {
 }
 
 func (s scrapes) loseLeaders() {
+	delete(s["n1"], `lockd_group_ring_ratio{group="1"}`)
 	for _, group := range []string{`{group="0"}`, `{group="1"}`} {
 		s.setAll("lockd_group_has_leader"+group, 0)
 		s.setAll("lockd_group_leading"+group, 0)
@@ -162,6 +164,18 @@ var troubles = map[string]struct{ cause, worse change }{
 		cause: func(s scrapes, _ float64) { s.setAll(`lockd_last_backup_timestamp_seconds`, -3*86400) },
 		worse: hangDisk,
 	},
+	"LockdJobOverdue": {cause: func(s scrapes, _ float64) {
+		s["n1"][`lockd_lock_overdue_after_seconds{namespace="jobs",lock="a"}`] = 3600
+		s["n1"][`lockd_lock_last_success_timestamp_seconds{namespace="jobs",lock="a"}`] = -7200
+	}},
+	"LockdJobRunFailed": {cause: func(s scrapes, _ float64) {
+		s["n1"][`lockd_lock_overdue_after_seconds{namespace="jobs",lock="a"}`] = 3600
+		s["n1"][`lockd_lock_last_run_succeeded{namespace="jobs",lock="a"}`] = 0
+	}},
+	"LockdJobsUnmonitored": {cause: func(s scrapes, _ float64) {
+		s["n1"][`lockd_jobs_left_out{group="1"}`] = 1
+		s["n1"][`lockd_jobs_evicted_total{group="1"}`] = 0
+	}},
 	"LockdTokenExpires": {
 		cause: func(s scrapes, _ float64) { s.setAll(`lockd_access_token_expires_seconds`, 86400) },
 	},

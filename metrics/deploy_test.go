@@ -115,7 +115,7 @@ func TestEveryRuleKeepsClustersApart(t *testing.T) {
 func TestEveryAlertSaysWhatToDo(t *testing.T) {
 	rules := slices.DeleteFunc(readRules(t, rulesFile, examplesFile), isRecordingRule)
 	tests := string(readFile(t, "../deploy/lockd.rules_test.yml")) +
-		string(readFile(t, "../deploy/lockd.locks.rules_test.yml"))
+		string(readFile(t, "../deploy/lockd.locks.rules_test.yml")) + string(readFile(t, "testdata/jobs.rules_test.yml"))
 	runbook := string(readFile(t, "../docs/runbook.md"))
 	if sections := strings.Count(runbook, "\n## Lockd"); sections != len(rules) {
 		t.Errorf("the runbook has sections for %d alerts, but there are %d", sections, len(rules))
@@ -153,8 +153,8 @@ func TestReplacingThePeriodChangesTheAlertsText(t *testing.T) {
 	}
 }
 
-func TestManualQuotesTheAlertOfAJob(t *testing.T) {
-	blocks := manual.Blocks(t, "docs/monitoring.md", "Watch your own locks")
+func TestManualQuotesAnExampleAlert(t *testing.T) {
+	blocks := manual.Blocks(t, "docs/monitoring.md", "Named locks")
 	var quoted []alertRule
 	if err := yaml.Unmarshal([]byte(blocks[1].Text()+"\n"), &quoted); err != nil {
 		t.Fatal(err)

@@ -47,7 +47,9 @@ func everything(tb testing.TB) *prometheus.Registry {
 			Namespace: "jobs", Lock: "nightly", State: &LockState{Holders: 1, Owners: []string{"a"}},
 			Runs: &lockhistory.Runs{HasRun: true, IsJob: true, IsMonitored: true, OverdueAfter: "26h"},
 		}}
-	}, func() []JobsSample { return []JobsSample{{Group: 1, RingRatio: 1, Jobs: lockhistory.New().MonitoredJobs()}} })
+	}, func() []JobsSample {
+		return []JobsSample{{Group: 1, RingRatio: 1, Jobs: lockhistory.New().MonitoredJobs()}}
+	})
 	m.AddReplicaLag(func() []ReplicaLagSample { return []ReplicaLagSample{{Group: 1, Node: "n2", Entries: 4}} })
 	m.AddShedCounts(func() map[string]uint64 { return map[string]uint64{"acquire": 1} })
 	m.AddDeadlocks(func() int { return 1 })

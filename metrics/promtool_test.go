@@ -51,3 +51,9 @@ func TestExampleAlertsOutlastStopsOfPrometheus(t *testing.T) {
 	t.Parallel()
 	runRuleTests(t, "testdata/restarts.rules_test.yml")
 }
+
+func TestAlertsOfMonitoredJobs(t *testing.T) {
+	t.Parallel()
+	runRuleTests(t, "testdata/jobs.rules_test.yml")
+	runRuleTests(t, "testdata/evictions.rules_test.yml")
+}

@@ -4,7 +4,7 @@
 # second copy would record the same time series. docs/install.md names the label that Prometheus may select it by.
 #
 # An AlertmanagerConfig gets only the alerts of its own namespace. So alerts take that label from their job, which
-# podmonitor.yaml names NAMESPACE/lockd. LockdHoldersDie does not, because its namespace is lockd's.
+# podmonitor.yaml names NAMESPACE/lockd. LockdHoldersDie and the alerts of single jobs keep lockd's namespace.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
@@ -524,3 +524,78 @@ spec:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}The memory budget of lockd node {{ $labels.instance }} is used up"
             description: "{{ $labels.instance }} has reached --max-node-bytes. Its larger groups refuse new locks and leases."
             runbook_url: "{{ $externalURL }}/user/runbook.html#lockdmemorybudgetfull"
+
+        # Monitored jobs: those that have run with the metadata overdue_after. A job's series vanish when it is retired,
+        # but also during an election, a move or an outage. These rules therefore keep their last results, unless the
+        # reporting leaders cover exactly the whole ring. Each checks that itself: a scrape can arrive between two rules.
+        - record: lock:lockd_lock_overdue_after_seconds:monitored
+          expr: |
+            max by (job, cluster, namespace, lock) (lockd_lock_overdue_after_seconds)
+            or lock:lockd_lock_overdue_after_seconds:monitored and on (job, cluster) cluster:up:targets
+              unless on (job, cluster) sum by (job, cluster) (max by (job, cluster, group) (lockd_group_ring_ratio)) == 1
+        - record: lock:lockd_lock_last_success_timestamp_seconds:monitored
+          expr: |
+            max by (job, cluster, namespace, lock) (
+              lockd_lock_last_success_timestamp_seconds and lockd_lock_overdue_after_seconds)
+            or lock:lockd_lock_last_success_timestamp_seconds:monitored and on (job, cluster) cluster:up:targets
+              unless on (job, cluster) sum by (job, cluster) (max by (job, cluster, group) (lockd_group_ring_ratio)) == 1
+        - record: lock:lockd_lock_last_run_succeeded:monitored
+          expr: |
+            min by (job, cluster, namespace, lock) (lockd_lock_last_run_succeeded and lockd_lock_overdue_after_seconds)
+            or lock:lockd_lock_last_run_succeeded:monitored and on (job, cluster) cluster:up:targets
+              unless on (job, cluster) sum by (job, cluster) (max by (job, cluster, group) (lockd_group_ring_ratio)) == 1
+
+        # The value is the time since the last success, or 0 if the job's limit is not a valid time.
+        - alert: LockdJobOverdue
+          expr: |
+            lock:lockd_lock_overdue_after_seconds:monitored == 0
+            or time() - (lock:lockd_lock_last_success_timestamp_seconds:monitored == 0)
+            or time() - lock:lockd_lock_last_success_timestamp_seconds:monitored
+              > lock:lockd_lock_overdue_after_seconds:monitored
+          for: 1m
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
+          annotations:
+            summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}The job {{ $labels.namespace }}/{{ $labels.lock }} is overdue"
+            description: "{{ if not $value }}Its overdue_after is not a time such as 26h or 8d.{{ else if gt $value 1e9 }}No success is recorded for it.{{ else }}Its last success was {{ $value | humanizeDuration }} ago.{{ end }}"
+            runbook_url: "{{ $externalURL }}/user/runbook.html#lockdjoboverdue"
+
+        - alert: LockdJobRunFailed
+          expr: lock:lockd_lock_last_run_succeeded:monitored == 0
+          for: 1m
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
+          annotations:
+            summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}The job {{ $labels.namespace }}/{{ $labels.lock }} has failed"
+            description: "Its last run exited with an error or lost its lock. lockd jobs {{ $labels.namespace }} shows which."
+            runbook_url: "{{ $externalURL }}/user/runbook.html#lockdjobrunfailed"
+
+        - record: group:lockd_jobs_left_out:last
+          expr: |
+            max by (job, cluster, group) (lockd_jobs_left_out)
+            or group:lockd_jobs_left_out:last and on (job, cluster) cluster:up:targets
+              unless on (job, cluster) sum by (job, cluster) (max by (job, cluster, group) (lockd_group_ring_ratio)) == 1
+        - record: group:lockd_jobs_evicted_total:last
+          expr: |
+            max by (job, cluster, group) (lockd_jobs_evicted_total)
+            or group:lockd_jobs_evicted_total:last and on (job, cluster) cluster:up:targets
+              unless on (job, cluster) sum by (job, cluster) (max by (job, cluster, group) (lockd_group_ring_ratio)) == 1
+        # Nothing shows whether an evicted job has come back, so an eviction counts for a day. A group that Prometheus
+        # did not know a day ago counts with its total, because it may have evicted jobs before its first scrape.
+        - record: group:lockd_jobs_evicted_total:increase1d
+          expr: |
+            group:lockd_jobs_evicted_total:last - min_over_time(group:lockd_jobs_evicted_total:last[1d])
+              and last_over_time(group:lockd_jobs_evicted_total:last[1d] offset 1d)
+            or group:lockd_jobs_evicted_total:last
+        - alert: LockdJobsUnmonitored
+          expr: sum by (job, cluster) (group:lockd_jobs_left_out:last + group:lockd_jobs_evicted_total:increase1d) > 0
+          for: 1m
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
+          annotations:
+            summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}lockd has too many monitored jobs"
+            description: "{{ $value }} jobs are left out of the metrics or were evicted from the history. No alert fires for them."
+            runbook_url: "{{ $externalURL }}/user/runbook.html#lockdjobsunmonitored"

@@ -16,7 +16,7 @@ const prometheusRuleHead = `# "make docs" generates this file from deploy/lockd.
 # second copy would record the same time series. docs/install.md names the label that Prometheus may select it by.
 #
 # An AlertmanagerConfig gets only the alerts of its own namespace. So alerts take that label from their job, which
-# podmonitor.yaml names NAMESPACE/lockd. LockdHoldersDie does not, because its namespace is lockd's.
+# podmonitor.yaml names NAMESPACE/lockd. LockdHoldersDie and the alerts of single jobs keep lockd's namespace.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
