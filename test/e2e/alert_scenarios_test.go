@@ -43,6 +43,8 @@ var alertScenarios = []alertScenario{
 	{name: "faulty-jobs", run: runFaultyJobs, alerts: []string{
 		"LockdDeadlock", "LockdHoldersDie", "LockdLocksExpiredTogether",
 	}},
+	{name: "sick-job", run: neglectJob, alerts: []string{"LockdJobOverdue", "LockdJobRunFailed"}},
+	{name: "too-many-jobs", run: monitorTooManyJobs, alerts: []string{"LockdJobsUnmonitored"}},
 	{name: "leak", run: leakLocks, alerts: []string{"LockdTableNearlyFull"}},
 	{name: "revoked-token", run: revokeToken, alerts: []string{"LockdCallersRefused"}},
 	{name: "neglect", run: neglectChores, alerts: []string{
