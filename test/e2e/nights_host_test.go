@@ -96,15 +96,17 @@ func (h *jobHost) schedule(s scheduler, n night) {
 		line := regexp.MustCompile(`(?m)^0 3 \* \* \* (.*)`).FindStringSubmatch(page)[1]
 		flags := fmt.Sprintf("--hold %ds --max-time %ds --ttl %ds", hold, hold, ttl)
 		line = replaceOnce(h.t, line, "--hold 1h --max-time 1h", flags)
+		line = replaceOnce(h.t, line, "26h", nightlyOverdueAfter.String())
 		h.line = replaceOnce(h.t, line, "/usr/local/bin/report", "./report")
 	case curlScript:
 		script := manual.Blocks(h.t, "docs/any-language.md", "A scheduled job")[0].Text()
 		times := fmt.Sprintf("ttl=%d retry=%d limit=%d grace=%d delay=%d", 2*hold+3*grace, hold/2, hold, grace, hold)
 		script = replaceOnce(h.t, script, regexp.MustCompile(`ttl=\d+( \w+=\d+)+`).FindString(script), times)
+		script = replaceOnce(h.t, script, "26h", nightlyOverdueAfter.String())
 		writeText(h.t, filepath.Join(h.home, "nightly"), script)
 		h.line = prefix + "sh nightly"
 	default:
-		h.line = fmt.Sprintf("%s%s %d %d", prefix, libraryCommands[s], hold, ttl)
+		h.line = fmt.Sprintf("%s%s %d %d %v", prefix, libraryCommands[s], hold, ttl, nightlyOverdueAfter)
 	}
 }
 

@@ -91,17 +91,22 @@ func judgeHistory(t *testing.T, played playedNight, before, after api.LockHistor
 func (s *jobSite) judgeAlerts(played playedNight, history api.LockHistory) {
 	s.t.Helper()
 	const firing = `ALERTS{alertstate="firing", lock="nightly", alertname=~%q}`
+	if len(history.Holds) == 0 { // a job is monitored from the end of its first hold
+		s.prometheus.await("absent(lockd_lock_overdue_after_seconds)")
+		return
+	}
+	s.prometheus.await(fmt.Sprint("lockd_lock_overdue_after_seconds == ", nightlyOverdueAfter.Seconds()))
 	lastSuccess := 0.0
 	if !history.LastSuccessAt.IsZero() {
 		lastSuccess = float64(history.LastSuccessAt.UnixMilli()) / 1000
 	}
 	s.prometheus.await(fmt.Sprintf("abs(lockd_lock_last_success_timestamp_seconds - %f) < 1", lastSuccess))
 	if len(played.completions) == 0 {
-		s.prometheus.await(fmt.Sprintf(firing, "LockdJobNotSucceeded"))
+		s.prometheus.await(fmt.Sprintf(firing, "LockdJobOverdue"))
 		if len(played.starts) > 0 {
-			s.prometheus.await(fmt.Sprintf(firing, "LockdJobFailed"))
+			s.prometheus.await(fmt.Sprintf(firing, "LockdJobRunFailed"))
 		}
 	} else if played.wasClusterInTime {
-		s.prometheus.await("absent(" + fmt.Sprintf(firing, "LockdJobNotSucceeded|LockdJobFailed") + ")")
+		s.prometheus.await("absent(" + fmt.Sprintf(firing, "LockdJobOverdue|LockdJobRunFailed") + ")")
 	}
 }

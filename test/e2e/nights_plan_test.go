@@ -66,6 +66,8 @@ const (
 	outageLength = 11 * time.Second
 	// nightlyTTL is less than outageLength, so only its hold carries a running job through an outage.
 	nightlyTTL = 6 * time.Second
+	// nightlyOverdueAfter stands for the manual's 26 hours.
+	nightlyOverdueAfter = 30 * time.Second
 )
 
 // hold returns the night's equivalent of the manual's hour. The hosts wait for the cluster for half of it. It is

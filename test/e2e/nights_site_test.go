@@ -4,7 +4,6 @@ package e2e
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -31,7 +30,7 @@ case $(cat "$SITE/fate") in
 esac
 `
 
-// jobSite is three secured nodes, hosts with the same job, and a Prometheus with the manual's alerts. There is a host
+// jobSite is three secured nodes, hosts with the same job, and a Prometheus with the shipped alerts. There is a host
 // for each scheduler, and a second one for the scheduler that is to win the night.
 type jobSite struct {
 	*securedCluster
@@ -42,7 +41,7 @@ type jobSite struct {
 }
 
 func startJobSite(t *testing.T, random *rand.Rand) *jobSite {
-	nodeArgs := []string{"--groups", "1", "--metrics-locks", "jobs/nightly"}
+	nodeArgs := []string{"--groups", "1"}
 	s := &jobSite{securedCluster: startSecuredCluster(t, proc.Options{NodeArgs: nodeArgs}), random: random, dir: t.TempDir()}
 	token, _ := s.newToken("nightly", "lock:jobs/nightly")
 	for i := range len(schedulers) + 1 {
@@ -51,36 +50,15 @@ func startJobSite(t *testing.T, random *rand.Rand) *jobSite {
 		s.hosts = append(s.hosts, newJobHost(t, fmt.Sprint("host", i+1), s.dir, urls, token))
 	}
 	installLibraries(t, s.dir)
-	s.startPrometheus()
+	rules := manual.Read(t, "deploy/lockd.rules.yml")
+	s.prometheus = s.startPrometheus(regexp.MustCompile(`for: \d+m`).ReplaceAllString(rules, "for: 1s"))
 	return s
-}
-
-// startPrometheus loads the example alerts without their delays, and with a day of 30 seconds.
-func (s *jobSite) startPrometheus() {
-	dir := s.t.TempDir()
-	rules := replaceOnce(s.t, manual.Read(s.t, "deploy/lockd.locks.rules.yml"), "> 25 * 3600", "> 30")
-	writeText(s.t, filepath.Join(dir, "jobs.yml"), regexp.MustCompile(`for: \d+m`).ReplaceAllString(rules, "for: 1s"))
-	token, _ := s.newToken("prometheus", "metrics")
-	writeText(s.t, filepath.Join(dir, "prometheus.yml"), fmt.Sprintf(`{
-global: {scrape_interval: 1s, evaluation_interval: 1s}, rule_files: [%q, jobs.yml],
-scrape_configs: [{job_name: lockd, authorization: {credentials: %q}, file_sd_configs: [{files: [targets.yml]}]}]}`,
-		filepath.Join(manual.Root(s.t), "deploy/lockd.rules.yml"), token))
-	writeTargets(s.t, dir, s.Nodes...)
-	s.prometheus = runPrometheus(s.t, dir)
 }
 
 // read decodes a response about the job's lock. A majority of the nodes must be running.
 func (s *jobSite) read(path string, to any) {
 	s.t.Helper()
-	request := lockclient.Request{Method: "GET", Path: lockPath("jobs", "nightly") + path}
-	node := s.Nodes[slices.IndexFunc(s.Nodes, (*proc.Node).IsRunning)]
-	text, err := json.Marshal(s.askAsAdmin(node, request).RequireStatus(s.t, 200).Body)
-	if err == nil {
-		err = json.Unmarshal(text, to)
-	}
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	s.readAsAdmin(lockPath("jobs", "nightly")+path, to)
 }
 
 func (s *jobSite) history() (history api.LockHistory) {

@@ -15,5 +15,6 @@ def report(lock):
         raise subprocess.CalledProcessError(job.returncode, job.args)
 
 
-hold, ttl = map(int, sys.argv[1:])
-sys.exit(0 if lockd.Client().run_job("jobs/nightly", report, hold=hold, ttl=ttl) else 75)
+hold, ttl = map(int, sys.argv[1:3])
+metadata = {"overdue_after": sys.argv[3]}
+sys.exit(0 if lockd.Client().run_job("jobs/nightly", report, hold=hold, ttl=ttl, metadata=metadata) else 75)

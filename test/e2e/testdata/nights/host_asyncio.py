@@ -17,9 +17,9 @@ async def report(lock):
         raise
 
 
-async def main(hold, ttl):
+async def main(hold, ttl, metadata):
     async with lockd_asyncio.Client() as locks:
-        return 0 if await locks.run_job("jobs/nightly", report, hold=hold, ttl=ttl) else 75
+        return 0 if await locks.run_job("jobs/nightly", report, hold=hold, ttl=ttl, metadata=metadata) else 75
 
 
-sys.exit(asyncio.run(main(*map(int, sys.argv[1:]))))
+sys.exit(asyncio.run(main(*map(int, sys.argv[1:3]), {"overdue_after": sys.argv[3]})))
