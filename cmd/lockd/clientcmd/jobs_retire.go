@@ -19,7 +19,7 @@ const retireHelp = `Stop monitoring a job, which clears its alerts. Its history 
 
 Remove the job from its schedule first, or overdue_after from the job: the next run with that
 metadata is monitored again. This command holds the job's lock for a moment, with
-overdue_after=never, so a run that starts just then is refused. lockd run -q reports that, but other
+overdue_after=never, so a run that starts just then is refused. lockd run reports that, but other
 clients take it for a run. To retire a job that stays scheduled, let it send overdue_after=never.
 
 The exit status is 0 if the job is not monitored afterwards, 75 if its lock is held or closed, and 1
