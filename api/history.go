@@ -3,7 +3,7 @@ package api
 // LockHistory is the response to GET /v1/namespaces/{ns}/locks/{lock}/history.
 type LockHistory struct {
 	// Holds are the last ones that have ended, the newest first. A release within a hold's first second is among them
-	// only if it had an exit status, a reason or a lock-delay.
+	// only if it had an exit status, a reason, a lock-delay or MetadataOverdueAfter.
 	Holds []Hold `json:"holds"`
 	// LastSuccessAt is the end of the last hold with exit status 0, even if that is no longer among Holds.
 	LastSuccessAt Time `json:"last_success_at,omitzero"`

@@ -290,7 +290,8 @@ paths:
       summary: List who has held a lock, and how that ended.
       description: |
         Linearizable. Current holders are not listed, nor are grants that were taken back before their client knew of
-        them. A release within a hold's first second is recorded only with `exit_status`, `reason` or `lock_delay`.
+        them. A release within a hold's first second is recorded only with `exit_status`, `reason` or `lock_delay`,
+        or if the holder had the metadata `overdue_after`.
         All histories share a fixed budget, so older holds, and in the end unused locks, are forgotten.
       responses:
         "200":
@@ -367,6 +368,49 @@ paths:
           description: A page.
           headers: {Lockd-Leader: {$ref: "#/components/headers/LockdLeader"}}
           content: {application/json: {schema: {$ref: "#/components/schemas/LockPage"}}}
+        "400": {$ref: "#/components/responses/InvalidRequest"}
+        "401": {$ref: "#/components/responses/Unauthenticated"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
+        "429": {$ref: "#/components/responses/CallerQuotaExceeded"}
+        "500": {$ref: "#/components/responses/Internal"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "504": {$ref: "#/components/responses/OutcomeUnknown"}
+
+  /v1/jobs:
+    get:
+      tags: [locks]
+      operationId: listJobs
+      x-lockd-needs: read
+      summary: List the jobs, and which have failed or are overdue.
+      description: |
+        A job is a lock that is monitored, or whose holder has reported an `exit_status`. It is monitored once a hold
+        with the metadata `overdue_after` (or `overdue-after`) has ended, until one with the value `never` ends. The
+        metadata of the acquire counts, not that of the lease. Jobs that the history has forgotten are not listed.
+
+        A caller sees the jobs that it may read, and gets 403 if it names any other namespace or lock. The response is
+        503 if a group that may have some of the jobs does not respond, or if a node is too old to monitor jobs.
+      parameters:
+        - name: namespace
+          in: query
+          description: Only the jobs of this namespace.
+          schema: {$ref: "#/components/schemas/NamespaceName"}
+        - name: lock
+          in: query
+          description: Only this job. Needs `namespace`.
+          schema: {$ref: "#/components/schemas/LockName"}
+        - {name: monitored, in: query, description: Only monitored jobs., schema: {type: boolean, const: true}}
+        - name: contains
+          in: query
+          description: Only jobs with this text in `NAMESPACE/LOCK`, in upper or lower case.
+          schema: {type: string, maxLength: 512}
+        - {$ref: "#/components/parameters/Limit"}
+        - {name: after, in: query, description: The `next` of the previous page., schema: {type: string, maxLength: 641}}
+      responses:
+        "200":
+          description: A page, in order of namespace and then of name.
+          headers: {Lockd-Leader: {$ref: "#/components/headers/LockdLeader"}}
+          content: {application/json: {schema: {$ref: "#/components/schemas/JobPage"}}}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
@@ -2139,19 +2183,58 @@ components:
           type: array
           maxItems: 32
           description: In the order in which they ended, the newest first.
-          items:
-            type: object
-            required: [token, owner, acquired_at, ended_at, end]
-            properties:
-              token: {$ref: "#/components/schemas/Token"}
-              owner: {$ref: "#/components/schemas/Owner"}
-              acquired_at: {$ref: "#/components/schemas/Time"}
-              ended_at: {$ref: "#/components/schemas/Time", description: "By the clock of another node, it can be before `acquired_at`."}
-              end: {type: string, enum: [released, expired, forced]}
-              exit_status: {$ref: "#/components/schemas/ExitStatus"}
-              reason: {type: string, description: "Of the holder's report, or of the forced release."}
-              forced_by: {type: string, description: "The name of the caller that forced it, for callers with `force` for this lock."}
+          items: {$ref: "#/components/schemas/PastHold"}
         last_success_at: {$ref: "#/components/schemas/Time", description: "The end of the last hold with `exit_status` 0, even if that is no longer in `holds`."}
+    PastHold:
+      type: object
+      required: [token, owner, acquired_at, ended_at, end]
+      properties:
+        token: {$ref: "#/components/schemas/Token"}
+        owner: {$ref: "#/components/schemas/Owner"}
+        acquired_at: {$ref: "#/components/schemas/Time"}
+        ended_at: {$ref: "#/components/schemas/Time", description: "By the clock of another node, it can be before `acquired_at`."}
+        end: {type: string, enum: [released, expired, forced]}
+        exit_status: {$ref: "#/components/schemas/ExitStatus"}
+        reason: {type: string, description: "Of the holder's report, or of the forced release."}
+        forced_by: {type: string, description: "The name of the caller that forced it, for callers with `force` for this lock."}
+    JobPage:
+      type: object
+      required: [jobs]
+      properties:
+        jobs: {type: array, items: {$ref: "#/components/schemas/Job"}}
+        next: {$ref: "#/components/schemas/Next"}
+    Job:
+      type: object
+      description: A run is a hold that had an `exit_status`, has expired, or was forced.
+      required: [namespace, lock, state, monitored, recent_runs, holders, holders_count]
+      properties:
+        namespace: {$ref: "#/components/schemas/NamespaceName"}
+        lock: {$ref: "#/components/schemas/LockName"}
+        state:
+          type: string
+          enum: [failed, overdue, succeeded]
+          description: |
+            `failed` if the last run did not end with status 0. Otherwise `overdue` if the job is monitored and has no
+            success within `overdue_after`, by the responding node's clock, or if that value is not a positive time.
+            A run in progress does not change the state.
+        detail:
+          type: string
+          description: Says, for people, that `overdue_after` is not a time or that no status was ever reported.
+        monitored: {type: boolean}
+        overdue_after: {type: string, description: "As the job has sent it, cut to 32 bytes.", examples: [26h, 8d]}
+        last_run: {$ref: "#/components/schemas/PastHold", description: Absent if none is remembered.}
+        last_success_at: {$ref: "#/components/schemas/Time", description: The end of the last run with status 0.}
+        recent_runs:
+          type: array
+          maxItems: 32
+          description: How each remembered run has ended, the newest first.
+          items: {type: string, enum: [succeeded, failed, expired, forced]}
+        holders:
+          type: array
+          maxItems: 10
+          description: The oldest current holders.
+          items: {$ref: "#/components/schemas/Holder"}
+        holders_count: {type: integer, format: int64, minimum: 0, description: The number of all current holders.}
     ReleaseRequest:
       type: object
       required: [lease]
