@@ -201,6 +201,7 @@ var operatorReads = []string{
 
 // filteredRoutes answer everybody who may read anything, and leave out the rest.
 var filteredRoutes = []string{
+	"GET /v1/jobs",
 	"GET /v1/waits", "GET /v1/namespaces", "GET /v1/namespaces/{namespace}/locks", "GET /v1/namespaces/{namespace}/events", "GET /v1/leases",
 	"GET /v1/cluster", "GET /v1/cluster/ring", "GET /v1/cluster/transactions", "GET " + changesPath, "GET " + changesPath + "/{change}", "GET /v1/cluster/moves",
 }

@@ -245,6 +245,15 @@ func (f *fakeService) ReadHistory(context.Context, string, string) (*leasepb.Loc
 	}}, f.err
 }
 
+func (f *fakeService) ListJobs(context.Context, lease.JobListOptions) ([]*leasepb.JobView, string, error) {
+	return []*leasepb.JobView{{
+		Lock: fakeLock("jobs", "nightly"), IsMonitored: true, OverdueAfter: "26", HasReportedStatus: true,
+		LastRunFailed: true, LastSuccessUnixMs: 2000,
+		LastRun:    &leasepb.PastHold{Token: 9, End: leasepb.EventType_EVENT_FORCED, Reason: "it hangs"},
+		RecentRuns: []leasepb.RunOutcome{leasepb.RunOutcome_RUN_FORCED, leasepb.RunOutcome_RUN_SUCCEEDED},
+	}}, "", f.err
+}
+
 func fakeLease(id lease.ID) *leasepb.LeaseView {
 	return &leasepb.LeaseView{
 		Lease: id[:], Namespace: "jobs", Owner: "worker-1", TtlMs: 1500, LockDelayMs: 5000, ExpiresInMs: -1,

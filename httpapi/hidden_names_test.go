@@ -100,6 +100,14 @@ func (s *tellingService) ListLocks(_ context.Context, page api.LocksPage) ([]*le
 	return []*leasepb.LockView{hiddenView(hiddenLocks[1]), fakeLock("jobs", "nightly")}, "", nil
 }
 
+func (s *tellingService) ListJobs(ctx context.Context, o lease.JobListOptions) ([]*leasepb.JobView, string, error) {
+	jobs, next, err := s.fakeService.ListJobs(ctx, o)
+	for _, l := range hiddenLocks {
+		jobs = append(jobs, &leasepb.JobView{Lock: hiddenView(l), IsMonitored: true})
+	}
+	return jobs, next, err
+}
+
 func (s *tellingService) ListNamespaces(context.Context, string, int) ([]string, string, error) {
 	return []string{hiddenMark, "jobs"}, "", nil
 }
@@ -137,7 +145,7 @@ func (s *tellingService) WatchEvents(context.Context, api.EventsRead) (iter.Seq2
 // routesWithOtherNames can return names that the request does not have. tellingService must make each of them do so.
 var routesWithOtherNames = []string{
 	"POST " + lockPathPattern + "/acquire", "POST " + lockPathPattern + "/release",
-	"POST " + lockPathPattern + "/clear-rank",
+	"POST " + lockPathPattern + "/clear-rank", "GET /v1/jobs",
 	"POST " + lockPathPattern + "/force-release", "POST /v1/multilock/acquire", "POST /v1/multilock/release",
 	"GET /v1/namespaces", "GET /v1/namespaces/{namespace}/locks", "GET /v1/namespaces/{namespace}/events",
 	"GET /v1/leases", "GET /v1/leases/{lease}", "DELETE /v1/leases/{lease}", "POST /v1/leases/{lease}/force-release",

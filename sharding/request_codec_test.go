@@ -108,6 +108,7 @@ func FuzzRequest(f *testing.F) {
 		{Query: &shardpb.LocksQuery{Namespace: "jobs", Prefix: "p", After: "a", Limit: -1}},
 		{Query: &shardpb.LeasesQuery{After: []byte("x"), Limit: 1 << 40}},
 		{Query: &shardpb.NamespacesQuery{}},
+		{Query: &shardpb.JobsQuery{After: "x", Limit: -1}},
 		{Query: &shardpb.LockQuery{Namespace: "jobs", Lock: "l", Wait: true, After: 1 << 40}},
 		{Query: &shardpb.EventsQuery{Namespace: "jobs", After: 1 << 40, Wait: true}},
 	} {

@@ -39,6 +39,7 @@ func TestR35ScansLeaveTheGroupsGoroutine(t *testing.T) {
 	for _, q := range []any{
 		&shardpb.LocksQuery{Namespace: "jobs", Limit: 1}, &shardpb.LeasesQuery{Limit: 1, Owner: "o"},
 		&shardpb.LeasesQuery{LongestTtl: true}, &shardpb.NamespacesQuery{Limit: 1}, &shardpb.WaitsQuery{Limit: 1},
+		&shardpb.JobsQuery{Limit: 1},
 	} {
 		promise, ok := r.s.Query(r.now, r.now, q).(*routing.Promise)
 		if !ok || promise.IsSettled {

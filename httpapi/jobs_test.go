@@ -1,0 +1,256 @@
+package httpapi
+
+import (
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/go-json-experiment/json"
+
+	"lockd/api"
+	"lockd/httpapi/guard"
+	"lockd/lease"
+	"lockd/sharding"
+)
+
+const overdueInADay = `"metadata":{"overdue_after":"1d"}`
+
+func pathOfJob(name string) string {
+	namespace, lock, _ := strings.Cut(name, "/")
+	return "/v1/namespaces/" + namespace + "/locks/" + url.PathEscape(lock)
+}
+
+// runJob acquires a lock with some members, and releases it with a query.
+func (f *rateFixture) runJob(name, members, report string, headers ...string) {
+	f.t.Helper()
+	grant := f.call("POST", pathOfJob(name)+"/acquire", "{"+members+"}", headers...).wantStatus(http.StatusOK)
+	f.call("POST", pathOfJob(name)+"/release?"+report, grant, headers...).wantStatus(http.StatusOK)
+}
+
+// jobs reads all pages.
+func (f *rateFixture) jobs(query string, headers ...string) (jobs []api.Job) {
+	f.t.Helper()
+	for after := ""; ; {
+		var page api.JobPage
+		body := f.call("GET", "/v1/jobs?after="+url.QueryEscape(after)+"&"+query, "", headers...).wantStatus(200)
+		if err := json.Unmarshal([]byte(body), &page, json.RejectUnknownMembers(true)); err != nil {
+			f.t.Fatal(err)
+		}
+		jobs, after = append(jobs, page.Jobs...), page.Next
+		if after == "" {
+			return jobs
+		}
+	}
+}
+
+func (f *rateFixture) wantJobs(query string, want []string, headers ...string) {
+	f.t.Helper()
+	var got []string
+	for _, j := range f.jobs(query, headers...) {
+		got = append(got, j.Namespace+"/"+j.Lock)
+	}
+	if !slices.Equal(got, want) {
+		f.t.Errorf("%q lists %q, want %q", query, got, want)
+	}
+}
+
+func TestStateOfAJobFollowsItsRuns(t *testing.T) {
+	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+		want := func(when string, state api.JobState, detail string) api.Job {
+			t.Helper()
+			j := f.jobs("")[0]
+			if j.State != state || !strings.Contains(j.Detail, detail) || (detail == "") != (j.Detail == "") {
+				t.Errorf("%s: got %+v, want %s and %q", when, j, state, detail)
+			}
+			return j
+		}
+		f.runJob("jobs/nightly", `"metadata":{"overdue_after":"10s"}`, "")
+		want("without a status", api.JobOverdue, "never reported")
+		f.runJob("jobs/nightly", "", "exit_status=0")
+		time.Sleep(9 * time.Second)
+		succeededAt := want("in time", api.JobSucceeded, "").LastSuccessAt
+		time.Sleep(2 * time.Second)
+		f.post(acquirePath, `{"owner":"web-1","ttl":"1s"}`)
+		if j := want("while it runs late", api.JobOverdue, ""); j.HoldersCount != 1 || j.Holders[0].TTLMillis != 1000 {
+			t.Errorf("the holders are %+v", j.Holders)
+		}
+		f.post(acquirePath, `{"wait":"1m"}`)
+		want("after an expiry", api.JobFailed, "")
+		f.post(nightlyPath+"/force-release", `{"reason":"it hangs","lock_delay":"0s"}`)
+		f.runJob("jobs/nightly", `"owner":"web-2"`, "exit_status=3")
+		f.runJob("jobs/nightly", "", "reason=no+run")
+		j := want("after a failure", api.JobFailed, "")
+		hasRuns := slices.Equal(j.RecentRuns, []string{"failed", "forced", "expired", "succeeded"})
+		if !hasRuns || j.LastRun.Owner != "web-2" || succeededAt.IsZero() || !j.LastSuccessAt.Equal(succeededAt.Time) {
+			t.Errorf("got %+v with the last run %+v", j, j.LastRun)
+		}
+		for _, bad := range []string{"26", "", "0s", "-1h"} {
+			f.runJob("jobs/nightly", `"metadata":{"overdue_after":"`+bad+`"}`, "exit_status=0")
+			want("with a bad value", api.JobOverdue, fmt.Sprintf("%q is not", bad))
+		}
+		f.runJob("jobs/nightly", `"metadata":{"overdue_after":"never"}`, "")
+		if want("after its retirement", api.JobSucceeded, "").Monitored {
+			t.Error("the job is still monitored")
+		}
+	})
+}
+
+func TestJobsAreFilteredAndPagedByName(t *testing.T) {
+	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+		f.runJob("jobs/no-job", "", "reason=no+status")
+		if body := f.call("GET", "/v1/jobs", "").text; body != `{"jobs":[]}`+"\n" {
+			t.Errorf("a cluster without jobs has %s", body)
+		}
+		longest := strings.Repeat("a", lease.MaxNamespaceBytes) + "/" + strings.Repeat("a", lease.MaxLockNameBytes)
+		all := []string{longest, "jobs/Export", "jobs/Export/eu", "jobs/z", "jobs-2/a", f.remote + "/export"}
+		for _, name := range all {
+			f.runJob(name, "", "exit_status=0")
+		}
+		f.runJob("jobs/z", overdueInADay, "")
+		for query, want := range map[string][]string{
+			"": all, "namespace=jobs": all[1:4], "namespace=jobs&lock=Export": all[1:2], "monitored=true": {"jobs/z"},
+			"contains=eXP": {all[1], all[2], all[5]}, "contains=s/z": {"jobs/z"}, "namespace=jobs&lock=Export*": nil,
+		} {
+			for _, limit := range []string{"1", "2", "100"} {
+				f.wantJobs(query+"&limit="+limit, want)
+			}
+		}
+		for query, field := range map[string]string{
+			"lock=z": "lock", "namespace=jobs&lock=": "lock", "namespace=": "namespace", "monitored=false": "monitored",
+			"after=jobs": "after", "after=jobs/%ff": "after", "contains=%ff": "contains", "limit=0": "limit",
+		} {
+			f.call("GET", "/v1/jobs?"+query, "").wantInvalid(field)
+		}
+	})
+}
+
+func TestJobsFollowTheRulesOfTheirReader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ops, opsToken := tokenFor(1, "ops", "admin")
+		reader, readerToken := tokenFor(2, "reader", "lock:jobs/b", "read:jobs/d*", "force:jobs/d1")
+		f := newRealFixture(t, guard.Quotas{}, func(n *sharding.Node) Service {
+			return clusterWithPolicy{n, policyOf(opsToken, readerToken)}
+		})
+		for _, name := range []string{"jobs/a", "jobs/b", "jobs/b1", "jobs/d1", "jobs/e", "other/b"} {
+			f.call("POST", pathOfJob(name)+"/acquire", "{"+overdueInADay+"}", bearer(ops)...).wantStatus(http.StatusOK)
+			f.call("POST", pathOfJob(name)+"/force-release", `{"reason":"r"}`, bearer(ops)...).wantStatus(http.StatusOK)
+		}
+		f.wantJobs("limit=1", []string{"jobs/b", "jobs/d1"}, bearer(reader)...)
+		f.wantJobs("contains=1", []string{"jobs/d1"}, bearer(reader)...)
+		if body := f.call("GET", "/v1/jobs?limit=2", "", bearer(reader)...).text; strings.Contains(body, `"next"`) {
+			t.Errorf("the page shows that hidden jobs follow: %s", body)
+		}
+		for lock, want := range map[string]string{"b": "", "d1": "ops"} {
+			if got := f.jobs("namespace=jobs&lock="+lock, bearer(reader)...)[0].LastRun.ForcedBy; got != want {
+				t.Errorf("%s was forced by %q, want %q", lock, got, want)
+			}
+		}
+		for _, query := range []string{"namespace=other", "namespace=unknown", "namespace=jobs&lock=a"} {
+			f.call("GET", "/v1/jobs?"+query, "", bearer(reader)...).wantStatus(http.StatusForbidden)
+		}
+	})
+}
+
+func TestEveryKindOfHoldMonitorsItsJob(t *testing.T) {
+	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+		grants, ends := f.waysToGrant(), f.waysToEnd()
+		for _, grantName := range slices.Sorted(maps.Keys(grants)) {
+			for _, endName := range slices.Sorted(maps.Keys(ends)) {
+				for _, namespace := range []string{"jobs", f.remote} {
+					l := api.LockName{Namespace: namespace, Lock: grantName + "-" + endName}
+					ends[endName](l, grants[grantName](l))
+					f.runJob(l.Namespace+"/"+l.Lock, `"wait":"1m"`, "") // waits for the end
+					jobs := f.jobs("monitored=true&namespace=" + namespace + "&lock=" + l.Lock)
+					if len(jobs) != 1 || jobs[0].OverdueAfter != "1d" {
+						t.Errorf("%v is listed as %+v", l, jobs)
+					}
+				}
+			}
+		}
+	})
+}
+
+func lockMembers(l api.LockName) string {
+	return fmt.Sprintf(`"namespace":%q,"lock":%q`, l.Namespace, l.Lock)
+}
+
+// waysToGrant acquire a lock with overdueInADay, and return the secret of a lease with a short TTL.
+func (f *rateFixture) waysToGrant() map[string]func(api.LockName) string {
+	const oneShot = `"ttl":"2s",` + overdueInADay
+	secretOf := func(body string) string {
+		_, rest, _ := strings.Cut(body, `"lease":"`)
+		secret, _, _ := strings.Cut(rest, `"`)
+		return secret
+	}
+	single := func(l api.LockName, members string) string {
+		return secretOf(f.post(pathOfJob(l.Namespace+"/"+l.Lock)+"/acquire", `{"wait":"1m",`+members+"}"))
+	}
+	multi := func(l api.LockName, members string) string {
+		first := api.LockName{Namespace: "jobs", Lock: "before-" + l.Namespace + l.Lock}
+		last := api.LockName{Namespace: f.remote, Lock: "after-" + l.Namespace + l.Lock}
+		locks := fmt.Sprintf(`"locks":[{%s},{%s},{%s}]`, lockMembers(first), lockMembers(l), lockMembers(last))
+		return secretOf(f.post(multiAcquire, `{"wait":"1m",`+locks+","+members+"}"))
+	}
+	ways := map[string]func(api.LockName) string{
+		"batch": func(l api.LockName) string {
+			return secretOf(f.post(batchPath, "{"+oneShot+`,"operations":[{"op":"acquire",`+lockMembers(l)+"}]}"))
+		},
+	}
+	for name, acquire := range map[string]func(api.LockName, string) string{"single": single, "multi": multi} {
+		withLease := func(l api.LockName, metadata ...string) string {
+			secret := secretOf(f.call("POST", "/v1/leases", `{"namespace":"jobs","ttl":"2s"}`).text)
+			for _, m := range metadata {
+				acquire(l, `"lease":"`+secret+`",`+m)
+			}
+			return secret
+		}
+		ways[name] = func(l api.LockName) string { return acquire(l, oneShot) }
+		ways[name+"-lease"] = func(l api.LockName) string { return withLease(l, overdueInADay) }
+		ways[name+"-updated"] = func(l api.LockName) string {
+			return withLease(l, `"metadata":{"overdue_after":"1h"}`, overdueInADay)
+		}
+		ways[name+"-queued"] = func(l api.LockName) string {
+			single(l, `"ttl":"1s"`)
+			return acquire(l, oneShot)
+		}
+	}
+	return ways
+}
+
+func (f *rateFixture) waysToEnd() map[string]func(l api.LockName, secret string) {
+	return map[string]func(api.LockName, string){
+		"expiry":     func(api.LockName, string) {},
+		"release":    func(_ api.LockName, secret string) { f.post(multiRelease, `{"lease":"`+secret+`"}`) },
+		"revocation": func(_ api.LockName, secret string) { f.post("/v1/leases/revoke", `{"lease":"`+secret+`"}`) },
+		"forced-lock": func(l api.LockName, _ string) {
+			f.post(pathOfJob(l.Namespace+"/"+l.Lock)+"/force-release", `{"reason":"r"}`)
+		},
+		"forced-lease": func(_ api.LockName, secret string) {
+			f.post("/v1/leases/"+secret[:leaseIDLength]+"/force-release", `{"reason":"r"}`)
+		},
+	}
+}
+
+func TestJobsAreListedThroughoutAMove(t *testing.T) {
+	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+		var all []string
+		for i := range 20 {
+			all = append(all, fmt.Sprintf("n%02d/x", i))
+			f.runJob(all[i], overdueInADay, "exit_status=0")
+		}
+		f.call("DELETE", "/v1/cluster/groups/2", "").wantStatus(http.StatusAccepted)
+		for began := time.Now(); len(f.cluster.Topology().Ring.Groups()) > 1; time.Sleep(50 * time.Millisecond) {
+			f.wantJobs("monitored=true&limit=7", all)
+			if time.Since(began) > 5*time.Minute {
+				t.Fatal("the group is not removed")
+			}
+		}
+		f.wantJobs("monitored=true", all)
+	})
+}

@@ -1,0 +1,48 @@
+package lease
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func TestPageOfJobsIsBounded(t *testing.T) {
+	const jobCount, holderCount = 120, maxJobHolders + 1
+	s := newScript(t)
+	for holder := range holderCount {
+		s.resultOf(fmt.Sprint("create h", holder))
+	}
+	for job := range jobCount {
+		s.runJob(fmt.Sprint("jobs/", job), 1)
+		for holder := range holderCount {
+			s.resultOf(fmt.Sprintf("acquire jobs/%d:shared h%d meta=%s", job, holder, strings.Repeat("x", 4000)))
+		}
+	}
+	jobs, more, _ := s.state.CopyForScan().Jobs(JobListOptions{Limit: jobCount})
+	if !more || len(jobs) == jobCount {
+		t.Errorf("the page has %d jobs, and more: %v", len(jobs), more)
+	}
+	if l := jobs[0].Lock; len(l.Holders) != maxJobHolders || l.HoldersCount != holderCount {
+		t.Errorf("a job lists %d of %d holders", len(l.Holders), l.HoldersCount)
+	}
+}
+
+func TestRestoredJobIsStillMonitored(t *testing.T) {
+	s := newScript(t)
+	s.commands("acquire jobs/x a oneshot meta=26h metakey=overdue_after\nrelease jobs/x a status=3\nsnapshot")
+	combined, err := CombineBackups([]*State{s.state}, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, restored := range []*State{combined.WithoutLeases(), combined} {
+		part, err := restored.SplitOff(ownAll().GetClaimInitialRanges().Ranges)
+		if err != nil {
+			t.Fatal(err)
+		}
+		first := &State{replicatedState: part.replicatedState}
+		jobs, _, _ := first.Jobs(JobListOptions{MonitoredOnly: true, Limit: 10})
+		if len(jobs) != 1 || jobs[0].OverdueAfter != "26h" || jobs[0].LastRun.GetExitStatus() != 3 {
+			t.Errorf("the jobs are %v", jobs)
+		}
+	}
+}
