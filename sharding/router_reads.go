@@ -76,6 +76,9 @@ func readStaleLock(ctx context.Context, g *consensus.Group, read api.LockRead) (
 
 // ReadHistory implements the HistoryService of the REST API.
 func (r *Router) ReadHistory(ctx context.Context, namespace, lock string) (*leasepb.LockHistory, error) {
+	if _, err := r.awaitTopology(ctx); err != nil {
+		return nil, err
+	}
 	q := &shardpb.HistoryQuery{Namespace: namespace, Lock: lock}
 	return queryNamespace[*leasepb.LockHistory](ctx, r, namespace, q)
 }
