@@ -109,7 +109,7 @@ func (h health) withJobs(monitored jobList) health {
 		return h
 	}
 	if isSick {
-		return health{State: "Jobs in trouble", Class: "bad", Sentence: "The cluster itself is healthy. " + h.Sentence}
+		return health{State: "Jobs in trouble", Class: "bad", Sentence: "The cluster itself is healthy."}
 	}
 	return health{State: "State of jobs unknown", Class: "warning", Sentence: h.Sentence}
 }

@@ -23,7 +23,7 @@ func TestWebPagesShowJobsOnAPhone(t *testing.T) {
 		{"", "Jobs in trouble", "jobs/billing,jobs/cleanup"},
 		{"jobs", "2 of 3 monitored jobs in trouble", "jobs/billing,jobs/cleanup,jobs/backup,tasks/4711"},
 		{"locks?search=LEAN", "overdue", "jobs/cleanup"},
-		{"locks/jobs/billing", "Last run failed with status 3,", ""},
+		{"locks/jobs/billing", "Last run failed with status 3", ""},
 	} {
 		tab.Open(c.Nodes[0].URL + "/ui/" + page.path)
 		tab.AwaitText(page.text)
