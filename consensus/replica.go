@@ -542,7 +542,7 @@ func (r *Replica) appendProposals() {
 			p.Done(refusal, nil)
 			continue
 		}
-		kept = append(kept, p)
+		kept = append(kept, r.stampProposal(p))
 	}
 	if r.proposeToRaft(kept) {
 		return

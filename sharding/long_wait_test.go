@@ -2,6 +2,7 @@ package sharding
 
 import (
 	"bytes"
+	"math"
 	"slices"
 	"sync"
 	"testing"
@@ -46,7 +47,7 @@ func testLongWaitCountsOnce(t *testing.T) {
 		requests.Wait()
 		grants = slices.DeleteFunc(grants, func(r *leasepb.Result) bool { return len(r.GetGrants()) == 0 })
 		counted := slices.DeleteFunc(slices.Clone(grants), func(r *leasepb.Result) bool { return !lease.IsNewGrant(r) })
-		if len(grants) != 2 || len(counted) != 1 || counted[0].GetQueuedMs()/1000 != 8 {
+		if len(grants) != 2 || len(counted) != 1 || math.Round(float64(counted[0].GetQueuedMs())/1000) != 8 {
 			t.Errorf("%v: of %d grants these count, want one after 8 s: %v", namespaces, len(grants), counted)
 		}
 	}

@@ -170,7 +170,7 @@ func (n *simulatedNode) enterCluster() error {
 	n.clusterCore = sharding.NewCore(sharding.CoreConfig{
 		Requests: routing.Config{
 			Self: n.id, Boot: n.bootID, Now: n.localClock, AfterFunc: n.afterFunc, RandomSource: n.sim.randomSource,
-			WallClock: func() time.Time { return time.Unix(1_800_000_000, 0).Add(n.sim.now + n.clock.wallClockOffset) },
+			WallClock: n.wallClock,
 		},
 		DataGroups: datagroup.Config{
 			Host:            n,

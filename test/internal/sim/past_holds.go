@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"lockd/consensus"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/test/internal/history"
@@ -31,6 +32,7 @@ type pastHolds struct {
 	locks       map[lockName]*pastOfLock
 	acquires    map[ownedLock]*sentAcquire
 	releases    map[lease.ID][]*sentRelease
+	lastEventMs map[consensus.GroupID]int64
 	reportCount int
 	checkCount  int
 }
@@ -45,6 +47,7 @@ type pastOfLock struct {
 	// further check.
 	acknowledged map[uint64][]*leasepb.Ending
 	lostAt       time.Duration // by a reset
+	lastEventMs  int64
 }
 
 // sentAcquire stands for all sends of an acquire, for one of its locks.
@@ -58,6 +61,8 @@ type sentAcquire struct {
 type actualGrant struct {
 	lease lease.ID
 	owner string
+	// With equal clocks, the grant was made between these Unix times.
+	earliestMs, latestMs int64
 }
 
 // sentRelease is one send of a release.
@@ -72,7 +77,7 @@ type sentRelease struct {
 func newPastHolds() pastHolds {
 	return pastHolds{
 		locks: make(map[lockName]*pastOfLock), acquires: make(map[ownedLock]*sentAcquire),
-		releases: make(map[lease.ID][]*sentRelease),
+		releases: make(map[lease.ID][]*sentRelease), lastEventMs: make(map[consensus.GroupID]int64),
 	}
 }
 
@@ -266,7 +271,7 @@ func (s *Sim) checkPastHold(name lockName, h *leasepb.PastHold) error {
 	if isReported && !slices.ContainsFunc(p.releases[g.lease], isSource) {
 		return errors.New("with a report that its holder has not sent")
 	}
-	return nil
+	return s.checkHoldTimes(g, h)
 }
 
 func (r *sentRelease) covers(name lockName, token uint64) bool {

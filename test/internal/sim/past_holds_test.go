@@ -22,7 +22,8 @@ func TestReportsUnderFaults(t *testing.T) {
 				}
 			}
 		},
-	}, "reports checked", "reports of retried releases", "past holds restored", "moved: holders", "crashes")
+	}, "reports checked", "reports of retried releases", "past holds restored", "moved: holders", "crashes",
+		"times of holds checked")
 }
 
 func TestWrongHistoriesAreReported(t *testing.T) {
@@ -32,6 +33,11 @@ func TestWrongHistoriesAreReported(t *testing.T) {
 	}
 	forced := func(token uint64, owner string) *leasepb.PastHold {
 		return &leasepb.PastHold{Token: token, Owner: owner, End: leasepb.EventType_EVENT_FORCED}
+	}
+	timed := func(from, to int64) *leasepb.PastHold {
+		h := hold(7, "a", 1)
+		h.AcquiredAtUnixMs, h.EndedAtUnixMs = from, to
+		return h
 	}
 	type holds = []*leasepb.PastHold
 	for _, c := range []struct {
@@ -53,12 +59,17 @@ func TestWrongHistoriesAreReported(t *testing.T) {
 		{"forced before its node's retry", []holds{{forced(10, "c"), hold(7, "a", 1)}}, ""},
 		{"released before its node's retry", []holds{{hold(10, "c", 1)}}, "was refused"},
 		{"another token", []holds{{hold(9, "a", 1)}}, "never granted"},
+		{"too early", []holds{{timed(-1, 5)}}, "before its grant"},
+		{"too late", []holds{{timed(1, 5)}}, "after its grant"},
+		{"backwards", []holds{{timed(0, -1)}}, "ends before"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := newSimulation(Config{})
 			s.reference = newReferenceModel(s)
 			other := lease.NewID("jobs", [12]byte{2})
-			s.pastHolds.of(name).grants = map[uint64]actualGrant{7: {id, "a"}, 8: {other, "b"}, 10: {other, "c"}}
+			s.pastHolds.of(name).grants = map[uint64]actualGrant{
+				7: {lease: id, owner: "a"}, 8: {lease: other, owner: "b"}, 10: {lease: other, owner: "c"},
+			}
 			grants := []*leasepb.Grant{{Namespace: name.namespace, Lock: name.lock, Token: 7, Owner: "a"}}
 			result := &leasepb.Result{Grants: grants, Released: grants}
 			outcomes := map[string]history.Outcome{

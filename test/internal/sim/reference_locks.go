@@ -138,7 +138,6 @@ func (w *referenceModel) checkEvent(r *groupRecord, e *lease.Event) {
 		w.checkGrantedWait(name, l, e.Lease)
 		a.heldLocks[e.Lease]++
 		a.grants = append(a.grants, grantKey{name, e.Lease, e.Token})
-		w.sim.pastHolds.of(name).grants[e.Token] = actualGrant{e.Lease, e.Owner}
 		if l.removeFromQueue(e.Lease) {
 			w.sim.eventCounts["grants to waiters"]++
 			a.queueEntryCount--
@@ -177,6 +176,7 @@ func (w *referenceModel) checkEvent(r *groupRecord, e *lease.Event) {
 			l.removeFromQueue(e.Lease)
 		}
 	}
+	w.sim.notePastEvent(r.id, name, e)
 	w.sim.checkAndRecordEvent(a, e)
 }
 

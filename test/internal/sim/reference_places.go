@@ -156,7 +156,7 @@ func (w *referenceModel) checkPlace(r *groupRecord, round waitingRound, p *vacat
 	}
 	hasOldPlace := queue[i].AtUnixMs != w.appliedCommand.AtUnixMs
 	if !hasOldPlace && p != nil && p.attempt == attemptIDOf(w.appliedCommand.GetAcquire().Attempt) {
-		// A node that has missed the end of the wait sends the round again, with the same time.
+		// A node that has missed the end of the wait sends the round again, perhaps in the same millisecond.
 		hasOldPlace = p.listedAs != listedWait{} && p.listedAs == r.findWait(queued.Lease[:], queued.Namespace)
 	}
 	switch {
