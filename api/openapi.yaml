@@ -1778,7 +1778,7 @@ paths:
 
   /ui/{page}:
     parameters:
-      - {name: page, in: path, required: true, description: "`locks`, `cluster`, `runbook`, or nothing for the longest waits. The files of the pages are here too.", schema: {type: string}}
+      - {name: page, in: path, required: true, description: "`jobs`, `locks`, `cluster`, `runbook`, or nothing for the longest waits. The files of the pages are here too.", schema: {type: string}}
     get:
       tags: [pages]
       operationId: showPage

@@ -176,7 +176,7 @@ var moreRequests = map[string][]example{
 	"GET /v1/leases/{lease}":     {{path: "/v1/leases/" + fakeID.String()}},
 	"POST /v1/cluster/groups":    {{path: "/v1/cluster/groups?dry_run=true", body: `{"add":1}`}},
 	"DELETE " + groupPathPattern: {{path: "/v1/cluster/groups/2?dry_run=true"}},
-	"GET /ui/{page}":             {{path: "/ui/locks"}, {path: "/ui/locks?search=e"}, {path: "/ui/cluster"}},
+	"GET /ui/{page}":             {{path: "/ui/locks"}, {path: "/ui/locks?search=e"}, {path: "/ui/cluster"}, {path: "/ui/jobs"}},
 }
 
 func TestNoRouteNamesWhatItsCallerMayNotRead(t *testing.T) {

@@ -669,7 +669,7 @@ func (x *LockRef) GetLock() string {
 // Command is one entry of a group's log.
 type Command struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// When the proposer created the command. Only shown to clients, never used for a
+	// When the leader appended the command. Only shown to clients, never used for a
 	// decision.
 	AtUnixMs int64 `protobuf:"varint,1,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"`
 	// For commands that only a leader may propose: the term of that leader. Apply drops the
