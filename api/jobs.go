@@ -2,6 +2,7 @@ package api
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"lockd/internal/literal"
@@ -18,6 +19,14 @@ const OverdueNever = "never"
 type JobPage struct {
 	Jobs []Job  `json:"jobs"`
 	Next string `json:"next,omitzero"` // the parameter after of the next page, "" on the last one
+	// LastEvictedAt is when a group that was read last forgot a monitored job, in any of its namespaces, for lack of
+	// room. Such a job is missing until it runs again.
+	LastEvictedAt Time `json:"last_evicted_at,omitzero"`
+}
+
+// HasRecentEviction reports whether LastEvictedAt is less than a day ago, which is how long its alert fires.
+func (p *JobPage) HasRecentEviction(now time.Time) bool {
+	return now.Sub(p.LastEvictedAt.Time) < 24*time.Hour
 }
 
 // JobState sums up the runs of a job that have ended. A run in progress does not change it.
@@ -49,8 +58,15 @@ type Job struct {
 	HoldersCount int      `json:"holders_count"`
 }
 
-// InTrouble reports whether the job is monitored, and has failed or is overdue.
-func (j *Job) InTrouble() bool { return j.Monitored && j.State != JobSucceeded }
+// InTrouble reports whether the job is monitored, and has failed, is overdue or has a silent holder.
+func (j *Job) InTrouble() bool {
+	return j.Monitored && (j.State != JobSucceeded || j.HasSilentHolder())
+}
+
+// HasSilentHolder reports whether an exclusive holder is dead or cut off. State shows that only once its hold ends.
+func (j *Job) HasSilentHolder() bool {
+	return slices.ContainsFunc(j.Holders, func(h Holder) bool { return h.Mode == Exclusive && h.IsSilent() })
+}
 
 // ParseOverdueAfter returns the time in Job.OverdueAfter. A monitored job for which it fails counts as overdue.
 func ParseOverdueAfter(text string) (time.Duration, error) {

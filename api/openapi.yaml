@@ -389,7 +389,7 @@ paths:
         metadata of the acquire counts, not that of the lease. Jobs that the history has forgotten are not listed.
 
         A caller sees the jobs that it may read, and gets 403 if it names any other namespace or lock. The response is
-        503 if a group that may have some of the jobs does not respond, or if a node is too old to monitor jobs.
+        503 if a group that may have some of the jobs does not respond, and 404 if a node is too old to monitor jobs.
       parameters:
         - name: namespace
           in: query
@@ -414,6 +414,7 @@ paths:
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
         "421": {$ref: "#/components/responses/WrongCluster"}
         "429": {$ref: "#/components/responses/CallerQuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -2202,6 +2203,11 @@ components:
       required: [jobs]
       properties:
         jobs: {type: array, items: {$ref: "#/components/schemas/Job"}}
+        last_evicted_at:
+          $ref: "#/components/schemas/Time"
+          description: |
+            When a group that was read last forgot a monitored job for lack of room, if ever. Such a job is missing
+            until it runs again. It may have been in any namespace of that group.
         next: {$ref: "#/components/schemas/Next"}
     Job:
       type: object

@@ -245,13 +245,13 @@ func (f *fakeService) ReadHistory(context.Context, string, string) (*leasepb.Loc
 	}}, f.err
 }
 
-func (f *fakeService) ListJobs(context.Context, lease.JobListOptions) ([]*leasepb.JobView, string, error) {
-	return []*leasepb.JobView{{
+func (f *fakeService) ListJobs(context.Context, lease.JobListOptions) (lease.JobPage, error) {
+	return lease.JobPage{LastEvictedMs: 1000, Jobs: []*leasepb.JobView{{
 		Lock: fakeLock("jobs", "nightly"), IsMonitored: true, OverdueAfter: "26", HasReportedStatus: true,
 		LastRunFailed: true, LastSuccessUnixMs: 2000,
 		LastRun:    &leasepb.PastHold{Token: 9, End: leasepb.EventType_EVENT_FORCED, Reason: "it hangs"},
 		RecentRuns: []leasepb.RunOutcome{leasepb.RunOutcome_RUN_FORCED, leasepb.RunOutcome_RUN_SUCCEEDED},
-	}}, "", f.err
+	}}}, f.err
 }
 
 func fakeLease(id lease.ID) *leasepb.LeaseView {

@@ -100,12 +100,12 @@ func (s *tellingService) ListLocks(_ context.Context, page api.LocksPage) ([]*le
 	return []*leasepb.LockView{hiddenView(hiddenLocks[1]), fakeLock("jobs", "nightly")}, "", nil
 }
 
-func (s *tellingService) ListJobs(ctx context.Context, o lease.JobListOptions) ([]*leasepb.JobView, string, error) {
-	jobs, next, err := s.fakeService.ListJobs(ctx, o)
+func (s *tellingService) ListJobs(ctx context.Context, o lease.JobListOptions) (lease.JobPage, error) {
+	page, err := s.fakeService.ListJobs(ctx, o)
 	for _, l := range hiddenLocks {
-		jobs = append(jobs, &leasepb.JobView{Lock: hiddenView(l), IsMonitored: true})
+		page.Jobs = append(page.Jobs, &leasepb.JobView{Lock: hiddenView(l), IsMonitored: true})
 	}
-	return jobs, next, err
+	return page, err
 }
 
 func (s *tellingService) ListNamespaces(context.Context, string, int) ([]string, string, error) {

@@ -25,9 +25,12 @@ func (s *Server) getJobs(x *requestContext, r *http.Request) error {
 	}
 	x.namespace = o.Namespace
 	o.Patterns = x.readablePatterns()
+	var lastEvictedMs int64
 	read := func(after string, limit int) ([]*leasepb.JobView, string, error) {
 		o.After, o.Limit = after, limit
-		return service.ListJobs(r.Context(), o)
+		page, err := service.ListJobs(r.Context(), o)
+		lastEvictedMs = max(lastEvictedMs, page.LastEvictedMs)
+		return page.Jobs, page.Next, err
 	}
 	jobs, next, err := readVisiblePage(x, o.After, o.Limit, read, func(v *leasepb.JobView) (string, bool) {
 		return v.Lock.Namespace + "/" + v.Lock.Lock, x.caller.MayRead(v.Lock.Namespace, v.Lock.Lock)
@@ -39,6 +42,9 @@ func (s *Server) getJobs(x *requestContext, r *http.Request) error {
 	writeObjects(a, "jobs", jobs, func(v *leasepb.JobView) {
 		a.writeJob(v, now, x.seesForcers(v.Lock.Namespace, v.Lock.Lock))
 	})
+	if lastEvictedMs != 0 {
+		a.writeTimestamp("last_evicted_at", lastEvictedMs)
+	}
 	return x.replyPage(next)
 }
 

@@ -254,3 +254,34 @@ func TestJobsAreListedThroughoutAMove(t *testing.T) {
 		f.wantJobs("monitored=true", all)
 	})
 }
+
+func TestJobListHasTheLastEviction(t *testing.T) {
+	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+		text := strings.Repeat("x", 240)
+		var page api.JobPage
+		for i := 0; i < 20_000 && page.LastEvictedAt.IsZero(); i++ {
+			f.runJob(fmt.Sprint("jobs/", text, i), overdueInADay+`,"owner":"`+text+`"`, "exit_status=0&reason="+text)
+			if i%500 != 0 {
+				continue
+			}
+			if err := json.Unmarshal([]byte(f.call("GET", "/v1/jobs?limit=1", "").wantStatus(200)), &page); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if !page.HasRecentEviction(time.Now()) || page.Next == "" {
+			t.Errorf("the last eviction was at %v, and next is %q", page.LastEvictedAt, page.Next)
+		}
+	})
+}
+
+func TestJobListShowsASilentHolder(t *testing.T) {
+	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+		f.runJob("jobs/a", overdueInADay, "exit_status=0")
+		secret := f.call("POST", pathOfJob("jobs/a")+"/acquire", `{"ttl":"1h"}`).header.Get("Lockd-Lease")
+		f.post("/v1/leases/"+secret+"/keepalive", `{"ttl":"5s"}`)
+		time.Sleep(10 * time.Second)
+		if j := f.jobs("")[0]; j.State != api.JobSucceeded || !j.InTrouble() {
+			t.Errorf("got %+v", j)
+		}
+	})
+}

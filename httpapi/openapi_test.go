@@ -222,7 +222,7 @@ var examples = map[string]example{
 	"POST " + lockPathPattern + "/force-release": {"/v1/namespaces/jobs/locks/nightly/force-release", `{"reason":"stuck"}`, []int{409, 422, 429, 500, 503, 504}},
 	"GET " + lockPathPattern:                     {"/v1/namespaces/jobs/locks/nightly", "", reads},
 	"GET /v1/namespaces/{namespace}/locks":       {"/v1/namespaces/jobs/locks", "", reads},
-	"GET /v1/jobs":                               {"/v1/jobs?monitored=true", "", reads},
+	"GET /v1/jobs":                               {"/v1/jobs?monitored=true", "", []int{404, 500, 503, 504}},
 	"GET /v1/waits":                              {"/v1/waits?limit=5", "", reads},
 	"GET /v1/namespaces":                         {"/v1/namespaces", "", reads},
 	"GET /v1/namespaces/{namespace}/events":      {"/v1/namespaces/jobs/events", "", []int{500, 503}},

@@ -127,9 +127,8 @@ type HistoryService interface {
 
 // JobService lists jobs. With a Service that does not implement it, their route does not exist.
 type JobService interface {
-	// ListJobs returns a page of jobs, and the After of the next page, or "". It fails unless every group that may
-	// have some of them responds.
-	ListJobs(ctx context.Context, o lease.JobListOptions) (jobs []*leasepb.JobView, next string, err error)
+	// ListJobs returns a page of jobs. It fails unless every group that may have some of them responds.
+	ListJobs(ctx context.Context, o lease.JobListOptions) (lease.JobPage, error)
 }
 
 // ClusterService describes the cluster, and changes its nodes and groups.

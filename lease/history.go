@@ -209,6 +209,7 @@ func (s *State) countHolds(in []*leasepb.HashRange) (holds int) {
 func (s *replicatedState) codeHistories(c *snapshotCodec) {
 	if c.hasRecord(recordEvictedJobs, s.history.EvictedJobs > 0) {
 		codeNumber(c, &s.history.EvictedJobs)
+		codeSigned(c, &s.history.LastEvictedMs)
 		c.endRecord()
 	}
 	if !c.isReading {

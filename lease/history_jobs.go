@@ -28,3 +28,6 @@ func (s *State) monitoringOf(p *lockEntry) (m lockhistory.Monitoring) {
 // MonitoredJobs returns the group's monitored jobs in O(1). The result never changes, so any goroutine may read it. It
 // is the same pointer for as long as none of the jobs has changed.
 func (s *State) MonitoredJobs() *lockhistory.MonitoredJobs { return s.history.MonitoredJobs() }
+
+// LastJobEvictionMs returns the Unix time at which the group last forgot a monitored job for lack of room, or 0.
+func (s *State) LastJobEvictionMs() int64 { return s.history.LastEvictedMs }

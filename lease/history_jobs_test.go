@@ -49,8 +49,12 @@ func TestSnapshotHasTheCountOfEvictedJobs(t *testing.T) {
 	s := formatScript{newScript(t), Format}
 	s.do("own all")
 	s.state.history.EvictedJobs = 3
+	s.state.history.LastEvictedMs = 5000
 	before := s.state
 	s.do("snapshot")
+	if got := s.state.LastJobEvictionMs(); got != 5000 {
+		t.Errorf("the last eviction was at %d", got)
+	}
 	if got := s.state.MonitoredJobs().Evicted; got != 3 || s.state == before {
 		t.Errorf("%d jobs count as evicted", got)
 	}

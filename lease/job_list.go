@@ -26,6 +26,13 @@ type JobListOptions struct {
 	Limit    int
 }
 
+// JobPage is a page of the jobs of one or more groups.
+type JobPage struct {
+	Jobs          []*leasepb.JobView
+	Next          string // the After of the next page, or ""
+	LastEvictedMs int64  // the latest State.LastJobEvictionMs of these groups
+}
+
 // Jobs returns a page of the locks that are monitored or have reported an exit status, and the intents on them.
 //
 // The history is in order of hash, so every page looks at all of it, or at all of one namespace. The history's budget

@@ -16,10 +16,10 @@ func TestUnknownJobsAreNoEmptyList(t *testing.T) {
 			topology := *l.router.Topology()
 			topology.ClusterFormat = format
 			l.core.AdoptedTopology.Publish(&topology)
-			_, _, err := l.router.ListJobs(t.Context(), lease.JobListOptions{Limit: 10})
+			_, err := l.router.ListJobs(t.Context(), lease.JobListOptions{Limit: 10})
 			return err
 		}
-		if err := listIn(lease.JobsFormat - 1); !errors.Is(err, errJobsNeedUpgrade) {
+		if err := listIn(lease.JobsFormat - 1); !errors.As(err, new(*api.NotFoundError)) {
 			t.Errorf("before the upgrade: %v", err)
 		}
 		if err := listIn(lease.JobsFormat); err != nil {

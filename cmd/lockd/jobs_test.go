@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"lockd/client"
 	"lockd/client/lockdtest"
@@ -92,4 +93,26 @@ func TestResetSaysThatItForgetsJobs(t *testing.T) {
 	const reset = "cluster groups reset 1 --lost n2"
 	wantOutput(t, node.Addr(), reset, cli.ExitUsage, "forgets the group's jobs")
 	wantOutput(t, node.Addr(), reset+" --accept-data-loss", cli.ExitFailed, "forgets the group's jobs")
+}
+
+func TestJobsWarnOfAnEvictionForADay(t *testing.T) {
+	t.Parallel()
+	for age, want := range map[time.Duration]string{
+		23 * time.Hour: `forgot monitored jobs .* 23h ago`,
+		25 * time.Hour: `^no monitored jobs, among those that you may read; .* has ended\n$`,
+	} {
+		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			fmt.Fprintf(w, `{"jobs":[],"last_evicted_at":%q}`, time.Now().Add(-age).Format(time.RFC3339))
+		}))
+		t.Cleanup(node.Close)
+		wantOutput(t, node.URL, "jobs", cli.ExitOK, want)
+		wantOutput(t, node.URL, "jobs --output json", cli.ExitOK, "last_evicted_at")
+	}
+}
+
+func TestJobsFlagPointsToMetadata(t *testing.T) {
+	_, _, stderr := lockd(t, "run", "--overdue-after", "26h", "a", "--", "true")
+	if !strings.Contains(stderr, "write --meta overdue_after=TIME") {
+		t.Errorf("got %q", stderr)
+	}
 }

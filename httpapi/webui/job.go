@@ -14,13 +14,13 @@ const stripRuns = 14
 type job struct{ *api.Job }
 
 func (j job) severity() int {
-	switch j.State {
-	case api.JobSucceeded:
-		return 0
-	case api.JobFailed:
+	switch {
+	case j.State == api.JobFailed:
 		return 2
+	case j.InTrouble():
+		return 1
 	}
-	return 1
+	return 0
 }
 
 // Last returns the last run, or nil if none is remembered.

@@ -25,6 +25,8 @@ type jobList struct {
 	Jobs []job
 	Next string // the cursor of the jobs that were not read, "" if there are none
 	Err  error  // why the list may lack jobs
+	// HasEviction says that the history has recently forgotten a monitored job.
+	HasEviction bool
 }
 
 // readJobs passes each page of jobs to wantsMore, until that returns false or the list ends.
@@ -61,6 +63,7 @@ func (c restCaller) readMonitoredJobs(search string) (list jobList) {
 	query.Set("monitored", "true")
 	list.Err = c.readJobs(query, func(found *api.JobPage) bool {
 		list.add(found.Jobs, found.Next)
+		list.HasEviction = list.HasEviction || found.HasRecentEviction(time.Now())
 		return len(list.Jobs) < maxMonitoredJobs
 	})
 	if list.Err == nil && list.Next != "" {
@@ -107,13 +110,15 @@ func compareJobs(a, b job) int {
 	return cmp.Or(b.severity()-a.severity(), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Lock, b.Lock))
 }
 
-// InTrouble returns the monitored jobs that have failed or are overdue.
+// InTrouble returns the monitored jobs that need attention.
 func (l jobList) InTrouble() []job {
 	return slices.DeleteFunc(slices.Clone(l.Jobs), func(j job) bool { return !j.InTrouble() })
 }
 
 // IsEmpty reports whether it is certain that there is no job.
-func (l jobList) IsEmpty() bool { return len(l.Jobs) == 0 && l.Next == "" && l.Err == nil }
+func (l jobList) IsEmpty() bool {
+	return len(l.Jobs) == 0 && l.Next == "" && l.Err == nil && !l.HasEviction
+}
 
 // Headline sums up a list of monitored jobs.
 func (l jobList) Headline() string {
@@ -126,6 +131,8 @@ func (l jobList) Headline() string {
 		return "The state of the monitored jobs is unknown"
 	case sick > 0:
 		return groupDigits(int64(sick)) + " of " + all + " in trouble"
+	case l.HasEviction:
+		return "Monitored jobs may be missing"
 	case len(l.Jobs) == 0:
 		return "No monitored job found"
 	}

@@ -83,6 +83,7 @@ func (c *locksContent) addJobs(rest restCaller) {
 	// The text may be a part of an owner that no name can contain.
 	refused, ok := errors.AsType[*restError](found.Err())
 	isNoName := ok && refused.Status == http.StatusBadRequest
+	found.Monitored.HasEviction = false // or every search for a lock would get a section of jobs
 	if !found.IsEmpty() && !isNoName {
 		c.Jobs = found
 	}
@@ -101,7 +102,7 @@ func (c *nowContent) OtherSickJobs() []job { return c.Jobs.InTrouble()[len(c.Sic
 // trouble keeps its place, because it is often the cause.
 func (h health) withJobs(monitored jobList) health {
 	isSick := len(monitored.InTrouble()) > 0
-	if !isSick && monitored.Err == nil {
+	if !isSick && monitored.Err == nil && !monitored.HasEviction {
 		return h
 	}
 	if h.Class != "good" {
@@ -110,6 +111,9 @@ func (h health) withJobs(monitored jobList) health {
 	}
 	if isSick {
 		return health{State: "Jobs in trouble", Class: "bad", Sentence: "The cluster itself is healthy."}
+	}
+	if monitored.Err == nil {
+		return health{State: "Jobs were forgotten", Class: "warning", Sentence: h.Sentence}
 	}
 	return health{State: "State of jobs unknown", Class: "warning", Sentence: h.Sentence}
 }

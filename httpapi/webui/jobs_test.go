@@ -201,3 +201,35 @@ func TestSearchFindsJobsByAPartOfTheirName(t *testing.T) {
 		t.Errorf("the page of jobs finds %v", got)
 	}
 }
+
+func TestPagesWarnOfEvictedJobsForADay(t *testing.T) {
+	f := newFakeREST(t)
+	pageAfter := func(age time.Duration, path string) string {
+		_, page := visit(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/v1/jobs" {
+				f.write(w, api.JobPage{LastEvictedAt: api.Time{Time: time.Now().Add(-age)}})
+				return
+			}
+			f.ServeHTTP(w, r)
+		}), httptest.NewRequest("GET", path, nil))
+		return page
+	}
+	const notice = "forgot monitored jobs"
+	mustContain(t, pageAfter(23*time.Hour, "/ui/"), "health warning", notice)
+	mustContain(t, pageAfter(23*time.Hour, "/ui/jobs"), notice)
+	mustContain(t, pageAfter(25*time.Hour, "/ui/"), "health good")
+	mustLack(t, pageAfter(25*time.Hour, "/ui/jobs"), notice)
+}
+
+func TestJobWithASilentExclusiveHolderIsInTrouble(t *testing.T) {
+	f := newFakeREST(t)
+	for name, mode := range map[string]api.Mode{"a": api.Shared, "b": api.Exclusive} {
+		f.addJob(name, api.JobSucceeded, "1h").Holders = []api.Holder{
+			{Mode: mode, TTLMillis: 1, HeardMillis: new(int64(2))},
+		}
+	}
+	mustContain(t, pageAt(t, f, "/ui/"), "health bad", "1 of 2 monitored jobs in trouble", "probably dead")
+	if got := linkedJobs(pageAt(t, f, "/ui/jobs")); !slices.Equal(got, []string{"b", "a"}) {
+		t.Errorf("the order is %v", got)
+	}
+}

@@ -63,6 +63,9 @@ func TestNamesThatAreUsedOnceGiveWay(t *testing.T) {
 					t.Errorf("%s with %+v has erased %s", pattern, says, name)
 				}
 			}
+			if at := r.Snapshot().LastEvictedMs; (at > 1000) != says.Monitors() {
+				t.Errorf("with %+v, the last monitored job was evicted at %d", says, at)
+			}
 			if jobs := r.MonitoredJobs(); says.Monitors() && jobs.Len()+int(jobs.Evicted) != 1001 {
 				t.Errorf("%d monitored jobs are left, and %d count as evicted", jobs.Len(), jobs.Evicted)
 			}

@@ -47,6 +47,8 @@ const maxEvictions = 32
 type Table struct {
 	// EvictedJobs counts the monitored jobs that this table has forgotten for lack of room.
 	EvictedJobs uint64
+	// LastEvictedMs is the time of the entry that evicted the last of them, or 0.
+	LastEvictedMs int64
 
 	locks *btree.BTreeG[*Lock] // by name
 
@@ -76,7 +78,9 @@ func compareNames(a, b *Lock) int {
 }
 
 // Snapshot returns the current contents in O(1), for another goroutine. The copy supports only Find and Between.
-func (t *Table) Snapshot() *Table { return &Table{locks: t.locks.Copy(), EvictedJobs: t.EvictedJobs} }
+func (t *Table) Snapshot() *Table {
+	return &Table{locks: t.locks.Copy(), EvictedJobs: t.EvictedJobs, LastEvictedMs: t.LastEvictedMs}
+}
 
 // Bytes returns the size of the table, which its budget bounds.
 func (t *Table) Bytes() int64 {
@@ -99,7 +103,11 @@ func (t *Table) Between(first, last uint64) iter.Seq[*Lock] {
 // Add records the end of a hold, which had the event with the given index. It then forgets what exceeds the budget.
 func (t *Table) Add(name Name, h *Hold, m Monitoring, index uint64, budget Budget) {
 	t.Put(*t.findOrEmpty(name).withJobHold(h, m, index))
+	evictedBefore := t.EvictedJobs
 	t.shrink(max(budget.Share, min(2*t.monitored.bytes, budget.ForMonitored)))
+	if t.EvictedJobs > evictedBefore {
+		t.LastEvictedMs = h.EndedAtMs
+	}
 }
 
 // AddUnmarked is Add for the entries of format 9. It marks no lock as monitored or as used once. Without those marks,

@@ -127,7 +127,7 @@ func (s *Shard) listJobs(now time.Duration, q *shardpb.JobsQuery) queryReply {
 			Namespace: q.Namespace, Lock: q.Lock, MonitoredOnly: q.MonitoredOnly, Patterns: lockPatterns(q.Patterns),
 			Contains: q.Contains, After: q.After, Limit: int(q.Limit),
 		})
-		return &shardpb.Page{Jobs: jobs, More: more}, met
+		return &shardpb.Page{Jobs: jobs, More: more, LastJobEvictionUnixMs: state.LastJobEvictionMs()}, met
 	})
 }
 

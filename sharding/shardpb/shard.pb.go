@@ -3717,10 +3717,11 @@ type Page struct {
 	WaitsCount int64                `protobuf:"varint,6,opt,name=waits_count,json=waitsCount,proto3" json:"waits_count,omitempty"` // all waits of the group
 	// With holders_only: the lease and the held_leases of listed waits, and of transactions, which may wait in other
 	// groups.
-	HoldingWaiters []*leasepb.Waiter  `protobuf:"bytes,90,rep,name=holding_waiters,json=holdingWaiters,proto3" json:"holding_waiters,omitempty"`
-	Jobs           []*leasepb.JobView `protobuf:"bytes,7,rep,name=jobs,proto3" json:"jobs,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	HoldingWaiters        []*leasepb.Waiter  `protobuf:"bytes,90,rep,name=holding_waiters,json=holdingWaiters,proto3" json:"holding_waiters,omitempty"`
+	Jobs                  []*leasepb.JobView `protobuf:"bytes,7,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	LastJobEvictionUnixMs int64              `protobuf:"varint,8,opt,name=last_job_eviction_unix_ms,json=lastJobEvictionUnixMs,proto3" json:"last_job_eviction_unix_ms,omitempty"` // 0 if the group has never evicted a monitored job
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *Page) Reset() {
@@ -3807,6 +3808,13 @@ func (x *Page) GetJobs() []*leasepb.JobView {
 		return x.Jobs
 	}
 	return nil
+}
+
+func (x *Page) GetLastJobEvictionUnixMs() int64 {
+	if x != nil {
+		return x.LastJobEvictionUnixMs
+	}
+	return 0
 }
 
 type Deadlocks struct {
@@ -8931,7 +8939,7 @@ const file_shard_proto_rawDesc = "" +
 	"\x04lost\x18\x04 \x03(\v2\x18.lockd.lease.v1.LostLockR\x04lost\x12\x1d\n" +
 	"\n" +
 	"lost_count\x18\x05 \x01(\x03R\tlostCount\x126\n" +
-	"\bholdings\x18\x06 \x03(\x0e2\x1a.lockd.sharding.v1.HoldingR\bholdings\"\xdf\x02\n" +
+	"\bholdings\x18\x06 \x03(\x0e2\x1a.lockd.sharding.v1.HoldingR\bholdings\"\x99\x03\n" +
 	"\x04Page\x12.\n" +
 	"\x05locks\x18\x01 \x03(\v2\x18.lockd.lease.v1.LockViewR\x05locks\x121\n" +
 	"\x06leases\x18\x02 \x03(\v2\x19.lockd.lease.v1.LeaseViewR\x06leases\x12\x1e\n" +
@@ -8943,7 +8951,8 @@ const file_shard_proto_rawDesc = "" +
 	"\vwaits_count\x18\x06 \x01(\x03R\n" +
 	"waitsCount\x12?\n" +
 	"\x0fholding_waiters\x18Z \x03(\v2\x16.lockd.lease.v1.WaiterR\x0eholdingWaiters\x12+\n" +
-	"\x04jobs\x18\a \x03(\v2\x17.lockd.lease.v1.JobViewR\x04jobs\"F\n" +
+	"\x04jobs\x18\a \x03(\v2\x17.lockd.lease.v1.JobViewR\x04jobs\x128\n" +
+	"\x19last_job_eviction_unix_ms\x18\b \x01(\x03R\x15lastJobEvictionUnixMs\"F\n" +
 	"\tDeadlocks\x129\n" +
 	"\tdeadlocks\x18\x01 \x03(\v2\x1b.lockd.sharding.v1.DeadlockR\tdeadlocks\"F\n" +
 	"\bDeadlock\x12:\n" +

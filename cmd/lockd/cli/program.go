@@ -141,6 +141,9 @@ func ExplainFlagError(cmd *cobra.Command, err error) error {
 	if letters, _, _ := strings.Cut(unknown.GetSpecifiedShortnames(), "="); letters != "" {
 		return Usagef("unknown flag -%s%s", name, DidYouMean(letters, "--", known))
 	}
+	if (name == "overdue-after" || name == "overdue_after") && cmd.Flags().Lookup("meta") != nil {
+		return Usagef("unknown flag --%s; write --meta overdue_after=TIME", name)
+	}
 	if name == "json" && cmd.Flags().Lookup("output") != nil {
 		return Usagef("unknown flag --json; write --output json")
 	}

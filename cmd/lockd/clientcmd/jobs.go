@@ -58,21 +58,21 @@ func (c *jobsCall) showJobs(ctx context.Context) error {
 	if len(c.Args) > 0 && namespace == "" && prefix == "" {
 		cmdline.Warnf(c.Stderr, "the namespace is empty, so all namespaces are listed")
 	}
-	list := func(query url.Values) ([]api.Job, error) {
+	list := func(query url.Values) (api.JobPage, error) {
 		if namespace != "" {
 			query.Set("namespace", namespace)
 		}
-		jobs, err := c.readJobs(ctx, query)
-		jobs = slices.DeleteFunc(jobs, func(j api.Job) bool { return !strings.HasPrefix(j.Lock, prefix) })
-		slices.SortFunc(jobs, compareJobs)
-		return jobs, err
+		found, err := c.readJobs(ctx, query)
+		found.Jobs = slices.DeleteFunc(found.Jobs, func(j api.Job) bool { return !strings.HasPrefix(j.Lock, prefix) })
+		slices.SortFunc(found.Jobs, compareJobs)
+		return found, err
 	}
 	if c.output == "json" {
 		jobs, err := list(url.Values{})
 		if err != nil {
 			return err
 		}
-		return c.print(api.JobPage{Jobs: jobs}, nil)
+		return c.print(jobs, nil)
 	}
 	// The monitored jobs are printed before the others are read, of which there can be many pages.
 	monitored, err := list(url.Values{"monitored": {"true"}})
@@ -80,35 +80,43 @@ func (c *jobsCall) showJobs(ctx context.Context) error {
 		return err
 	}
 	out := printable.Writer(c.Stdout)
-	if len(monitored) > 0 {
-		writeJobs(out, monitored, time.Now())
+	if len(monitored.Jobs) > 0 {
+		writeJobs(out, monitored.Jobs, time.Now())
 	} else {
 		fmt.Fprintln(out, noMonitoredJobsText(namespace, prefix))
+	}
+	if monitored.HasRecentEviction(time.Now()) {
+		cmdline.Warnf(c.Stderr, "the history forgot monitored jobs for lack of room, most recently %s ago; "+
+			"they are missing until they run again, so compare this list with your schedulers",
+			formatRoughly(time.Since(monitored.LastEvictedAt.Time)))
 	}
 	all, err := list(url.Values{})
 	if err != nil {
 		return fmt.Errorf("list the jobs that are not monitored: %w", err)
 	}
-	writeUnmonitoredJobs(out, slices.DeleteFunc(all, func(j api.Job) bool { return j.Monitored }), time.Now())
+	writeUnmonitoredJobs(out, slices.DeleteFunc(all.Jobs, func(j api.Job) bool { return j.Monitored }), time.Now())
 	return nil
 }
 
-// readJobs reads all pages of a list of jobs.
-func (c *call) readJobs(ctx context.Context, query url.Values) ([]api.Job, error) {
+// readJobs reads all pages of a list of jobs, and returns them as one.
+func (c *call) readJobs(ctx context.Context, query url.Values) (api.JobPage, error) {
 	query.Set("limit", strconv.Itoa(api.MaxPageItems))
-	jobs := []api.Job{}
+	all := api.JobPage{Jobs: []api.Job{}}
 	for {
 		var page api.JobPage
 		err := c.read(ctx, "/v1/jobs?"+query.Encode(), &page)
 		if lacksRoute(err) {
-			return nil, errNoJobList
+			return api.JobPage{}, errNoJobList
 		}
 		if err != nil {
-			return nil, err
+			return api.JobPage{}, err
 		}
-		jobs = append(jobs, page.Jobs...)
+		all.Jobs = append(all.Jobs, page.Jobs...)
+		if page.LastEvictedAt.After(all.LastEvictedAt.Time) {
+			all.LastEvictedAt = page.LastEvictedAt
+		}
 		if page.Next == "" {
-			return jobs, nil
+			return all, nil
 		}
 		query.Set("after", page.Next)
 	}

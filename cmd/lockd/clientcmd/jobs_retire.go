@@ -95,11 +95,11 @@ func (c *call) needsRetirement(ctx context.Context, name api.LockName) (bool, er
 
 // readJob returns nil if the cluster knows no such job.
 func (c *call) readJob(ctx context.Context, name api.LockName) (*api.Job, error) {
-	jobs, err := c.readJobs(ctx, url.Values{"namespace": {name.Namespace}, "lock": {name.Lock}})
-	if err != nil || len(jobs) == 0 {
+	found, err := c.readJobs(ctx, url.Values{"namespace": {name.Namespace}, "lock": {name.Lock}})
+	if err != nil || len(found.Jobs) == 0 {
 		return nil, err
 	}
-	return &jobs[0], nil
+	return &found.Jobs[0], nil
 }
 
 // lockForRetirement retries instead of queueing. In the queue, it would keep new runs from a shared lock or a semaphore

@@ -53,7 +53,8 @@ func noMonitoredJobsText(namespace, prefix string) string {
 	if prefix != "" {
 		text += fmt.Sprintf(" begin with %q", prefix)
 	}
-	return text + "; a job is monitored after a run with --meta overdue_after=TIME"
+	return text + ", among those that you may read; " +
+		"a job is monitored once a run with --meta overdue_after=TIME has ended"
 }
 
 func writeJobs(out io.Writer, jobs []api.Job, now time.Time) {
@@ -85,8 +86,11 @@ func runsText(j *api.Job, now time.Time) string {
 	var parts []string
 	if j.LastRun != nil {
 		run := *j.LastRun
-		run.Reason, run.ForcedBy = "", "" // too long for a list; lockd history has them
+		run.Reason, run.ForcedBy = "", "" // so that the host and the length come first
 		parts = append(parts, run.DescribeEnd()+placeOf(run.Owner)+", after "+formatRoughly(run.Duration()))
+		if !run.Succeeded() && j.LastRun.Reason != "" {
+			parts = append(parts, shortReason(j.LastRun.Reason))
+		}
 	}
 	if j.Detail != "" {
 		parts = append(parts, j.Detail)
@@ -103,6 +107,15 @@ func runsText(j *api.Job, now time.Time) string {
 		parts = append(parts, text)
 	}
 	return strings.Join(parts, "; ")
+}
+
+// shortReason cuts a reason that is too long for a list. lockd history has all of it.
+func shortReason(reason string) string {
+	const maxRunes = 60
+	if runes := []rune(reason); len(runes) > maxRunes {
+		return string(runes[:maxRunes]) + "..."
+	}
+	return reason
 }
 
 // placeOf returns " on HOST", or else as much as an owner's text says.

@@ -28,6 +28,9 @@ func TestJobsTable(t *testing.T) {
 			Holders: []api.Holder{{Owner: "ann@web-1", AcquiredAt: ago(3 * time.Hour)}},
 		},
 		{State: api.JobFailed, LastRun: run(3), LastSuccessAt: ago(25 * time.Hour)},
+		{State: api.JobSucceeded, LastSuccessAt: ago(9 * time.Hour), Holders: []api.Holder{
+			{Mode: api.Exclusive, AcquiredAt: ago(time.Hour), TTLMillis: 1, HeardMillis: new(int64(2))},
+		}},
 	}
 	for i := range jobs {
 		j := &jobs[i]
@@ -37,9 +40,10 @@ func TestJobsTable(t *testing.T) {
 	var out strings.Builder
 	writeJobs(&out, jobs, now)
 	const want = `JOB  STATE      LAST-SUCCESS   OVERDUE-AFTER  LAST-RUN
-j/3  failed     25h ago        26h            failed with status 3 on web-2, after 4m
+j/3  failed     25h ago        26h            failed with status 3 on web-2, after 4m; a long story
 j/1  overdue    none recorded  26h            no status
 j/2  overdue    9d ago         26h            now held on web-1 for 3h, and by 1 more
+j/4  succeeded  9h ago         26h            now held for 60m, but probably dead
 j/0  succeeded  0s ago         26h            succeeded on web-2, after 4m
 `
 	if out.String() != want {
