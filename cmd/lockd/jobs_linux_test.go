@@ -22,6 +22,7 @@ func TestJobsAreListedAndRetired(t *testing.T) {
 		{"jobs", 0, `^JOB.*\njobs/c +failed .*\njobs/b +overdue .*"soon".*\njobs/a +succeeded .* 8d .*\n` +
 			`\nnot monitored:\nJOB.*\ntasks/1 +failed .*\n$`},
 		{"jobs jobs/b", 0, `^JOB.*\njobs/b .*\n$`},
+		{"jobs jobs/c", 0, `failed with status 1 [^;]*$`},
 		{"jobs other", 0, `^no monitored jobs in the namespace "other".*\n$`},
 		{"jobs --output json", 0, `(?s)"lock": "c".*"lock": "b".*"lock": "a".*"lock": "1"`},
 		{"jobs retire c", 1, `^lockd.*no job "default/c"`},

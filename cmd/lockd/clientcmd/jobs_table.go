@@ -14,6 +14,9 @@ import (
 // maxUnmonitoredJobs keeps names such as tasks/4711 from scrolling the monitored jobs off the screen.
 const maxUnmonitoredJobs = 20
 
+// plainFailureReason is what lockd run reports if it knows no more than the exit status.
+const plainFailureReason = "the command failed"
+
 // compareJobs orders jobs by how much they need attention.
 func compareJobs(a, b api.Job) int {
 	order := cmp.Compare(jobSection(&a), jobSection(&b))
@@ -88,7 +91,7 @@ func runsText(j *api.Job, now time.Time) string {
 		run := *j.LastRun
 		run.Reason, run.ForcedBy = "", "" // so that the host and the length come first
 		parts = append(parts, run.DescribeEnd()+placeOf(run.Owner)+", after "+formatRoughly(run.Duration()))
-		if !run.Succeeded() && j.LastRun.Reason != "" {
+		if !run.Succeeded() && j.LastRun.Reason != "" && j.LastRun.Reason != plainFailureReason {
 			parts = append(parts, shortReason(j.LastRun.Reason))
 		}
 	}
