@@ -229,7 +229,7 @@ type Holder struct {
 // IsSilent reports whether the holder is known to have sent nothing for longer than its own TTL. Only a minimum hold,
 // or an earlier and longer TTL, then keeps its lock. Such a holder is dead or cut off, and may still be working.
 func (h Holder) IsSilent() bool {
-	return h.HeardMillis != nil && h.TTLMillis > 0 && *h.HeardMillis > h.TTLMillis
+	return h.HeardMillis != nil && h.TTLMillis > 0 && !h.HasLongLease() && *h.HeardMillis > h.TTLMillis
 }
 
 // Waiter is a lease in the queue of a lock.
@@ -280,6 +280,9 @@ func (l *LeaseState) SafeLockDelay() (time.Duration, error) {
 	ttl, err := time.ParseDuration(l.TTL)
 	if err != nil {
 		return 0, fmt.Errorf("the TTL of the lease: %w", err)
+	}
+	if IsLongTTL(ttl) {
+		return LongLeaseValidity, nil
 	}
 	return max(ttl, time.Duration(l.ExpiresInMillis)*time.Millisecond), nil
 }

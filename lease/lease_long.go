@@ -1,0 +1,21 @@
+package lease
+
+// LongLeaseFormat is the first format in which nodes accept long leases. An older node would promise their whole TTL.
+const LongLeaseFormat = 10
+
+// The limits of package api, which this package cannot import. They are part of the data format.
+const (
+	maxOrdinaryTTLMillis    = 24 * 60 * 60 * 1000
+	longLeaseValidityMillis = 60 * 60 * 1000
+)
+
+// IsLongTTL reports whether a lease with this TTL is a long lease.
+func IsLongTTL(ttlMillis int64) bool { return ttlMillis > maxOrdinaryTTLMillis }
+
+// MaxValidityMillis returns for how long one response for a lease with this TTL can permit work (R26).
+func MaxValidityMillis(ttlMillis int64) int64 {
+	if IsLongTTL(ttlMillis) {
+		return longLeaseValidityMillis
+	}
+	return ttlMillis
+}
