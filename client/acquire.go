@@ -125,7 +125,7 @@ func (c *Client) acquire(
 		}
 		a.names = append(a.names, name)
 	}
-	if err := cmp.Or(checkWants(wants), o.check(c)); err != nil {
+	if err := cmp.Or(checkWants(wants), o.check(ctx, c)); err != nil {
 		return nil, a.describe(err)
 	}
 	if rank := wants[0].Rank; rank != nil {
@@ -434,8 +434,8 @@ func (a *acquisition) explain(reason error) error {
 // newLock returns the granted Lock, or nil if the answer came too late to rely on it.
 func (a *acquisition) newLock(grant *api.Grant, sentAt, now time.Duration, isBatched bool) *Lock {
 	l := &Lock{
-		client: a.client, names: a.grantedNames(grant), lease: grant.Lease, ttl: a.options.TTL, work: a.work,
-		isBatched: isBatched,
+		client: a.client, names: a.grantedNames(grant), lease: grant.Lease, ttl: api.MaxValidity(a.options.TTL),
+		work: a.work, isBatched: isBatched,
 	}
 	l.setValidity(now, sentAt, grant.Validity)
 	left := l.validUntil - now

@@ -8,12 +8,15 @@ import (
 	"time"
 
 	"lockd/api"
+	"lockd/internal/longlease"
 )
 
 // acquireRequest returns the request of the present key.
 func (a *acquisition) acquireRequest(wait time.Duration) *Request {
 	o := &a.options
-	options := api.AcquireOptions{TTL: o.initialTTL().String(), Owner: o.Owner, Wait: wait.String(), Metadata: o.Metadata}
+	options := api.AcquireOptions{
+		TTL: longlease.FormatTTL(o.initialTTL()), Owner: o.Owner, Wait: wait.String(), Metadata: o.Metadata,
+	}
 	modes := make([]api.RequestedMode, len(a.wants))
 	for i, w := range a.wants {
 		modes[i] = api.RequestedMode{

@@ -17,9 +17,10 @@ const maxBatchedNameBytes = 128 + 512
 // isBatchable reports whether a batch can carry the acquisition. A name that is too long could get the whole batch
 // refused, and JSON would turn one that is not UTF-8 into the name of another lock. Pools could make the body too
 // large. A superseding call must not use several keys, as a call in doubt does. All leases of a batch have the client's
-// own terms. A refusal in a batch does not name the holders for OnWait.
+// own terms. A refusal in a batch does not name the holders for OnWait. A long lease needs an Idempotency-Key, because
+// a grant whose response is lost would stay for weeks.
 func (a *acquisition) isBatchable() bool {
-	if a.wantsAny() || a.reportsWait() || a.isJob() {
+	if a.wantsAny() || a.reportsWait() || a.isJob() || api.IsLongTTL(a.options.TTL) {
 		return false
 	}
 	want := &a.wants[0]

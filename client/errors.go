@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"lockd/api"
+	"lockd/internal/longlease"
 	"lockd/internal/redact"
 )
 
@@ -61,6 +62,15 @@ func newSupersededError(owner string) *Error {
 	}}
 }
 
+// newLongTTLError returns the refusal that a node would send, but with advice that a user of this package can follow.
+func newLongTTLError(ttl time.Duration) *Error {
+	return &Error{api.Problem{
+		Status: http.StatusBadRequest, Code: "invalid_request", Field: "ttl",
+		Detail: fmt.Sprintf("a TTL of %v is more than 24h: the client renews a lock for as long as it is held; "+
+			`to hold one for days without a process, use "lockd acquire"`, ttl),
+	}}
+}
+
 func (e *Error) Error() string {
 	if e.Code == api.LockHeld {
 		return e.describeHolders()
@@ -82,7 +92,7 @@ func (e *Error) describeHolders() string {
 	text := "others came first"
 	switch {
 	case len(e.Holders) > 0:
-		text = fmt.Sprintf("held by %q", cmp.Or(e.Holders[0].Owner, e.Holders[0].LeaseID))
+		text = longlease.HeldBy(time.Now(), e.Holders)
 		if others := max(e.HoldersCount, len(e.Holders)) - 1; others > 0 {
 			text += fmt.Sprintf(" and %d more", others)
 		}

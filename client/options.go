@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"maps"
 	"time"
+
+	"lockd/api"
+	"lockd/internal/longlease"
 )
 
 // Options replace fields of a Client for one call. A field with its zero value keeps the Client's.
@@ -51,11 +54,13 @@ func (c *Client) withDefaults(o Options) Options {
 }
 
 // check refuses what the cluster would accept, or blame on another field: it sees a Hold as the TTL of the lease.
-func (o *Options) check(c *Client) error {
+func (o *Options) check(ctx context.Context, c *Client) error {
 	const maxHold = 24 * time.Hour
 	switch {
 	case o.Hold > maxHold, o.Hold != c.Hold && o.Hold < time.Millisecond:
 		return fmt.Errorf("a Hold of %v is not from 1ms to %v", o.Hold, maxHold)
+	case api.IsLongTTL(o.TTL) && !longlease.IsAllowed(ctx):
+		return newLongTTLError(o.TTL)
 	case o.TTL < time.Second && o.Hold > o.TTL:
 		return fmt.Errorf("a TTL of %v is less than 1s", o.TTL)
 	}

@@ -10,18 +10,20 @@ import (
 	"os/signal"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/spf13/pflag"
 
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/longlease"
 )
 
 // acquireCommand is lockd acquire: it takes locks and prints their lease, which then has
 // to be renewed and released by other commands.
 func acquireCommand(f *pflag.FlagSet) cli.RunFunc {
-	var o lockOptions
+	o := lockOptions{allowsLongLease: true}
 	o.bindFlags(f)
 	out := new(call)
 	bindOutputFlag(f, &out.output)
@@ -38,7 +40,7 @@ func acquireCommand(f *pflag.FlagSet) cli.RunFunc {
 		}
 		c, _ := o.newClient("", report)
 		defer o.nodes.github.close()
-		l, err := o.lock(ctx, c, line.Args, report)
+		l, err := o.lock(longlease.Allow(ctx), c, line.Args, report)
 		if err != nil {
 			return o.acquireError(errors.Join(err, c.Close()))
 		}
@@ -54,6 +56,10 @@ func acquireCommand(f *pflag.FlagSet) cli.RunFunc {
 		jsonErr := out.print(grant, func(to io.Writer) { _, textErr = fmt.Fprintln(to, l.Lease()) })
 		if err := cmp.Or(textErr, jsonErr); err != nil {
 			return errors.Join(err, l.Unlock()) // else the lease is lost
+		}
+		if cli.IsTerminal(line.Stderr) {
+			report("the lease ends at " + longlease.FormatEnd(time.Now(), o.ttl) +
+				`, unless "lockd keepalive" renews it`)
 		}
 		return nil
 	}

@@ -8,11 +8,13 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/cmdline"
+	"lockd/internal/longlease"
 )
 
 // maxAnyLocks is how many locks the cluster accepts with --any.
@@ -94,7 +96,7 @@ func (e allHeldError) Error() string {
 	for _, l := range e.refusal.BlockedBy {
 		state := "closed or reserved"
 		if len(l.Holders) > 0 {
-			state = fmt.Sprintf("held by %q", cmp.Or(l.Holders[0].Owner, l.Holders[0].LeaseID))
+			state = longlease.HeldBy(time.Now(), l.Holders)
 		}
 		texts = append(texts, fmt.Sprintf("%s (%s)", l.Lock, state))
 	}

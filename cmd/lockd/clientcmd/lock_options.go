@@ -6,9 +6,11 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/cmdline"
+	"lockd/internal/longlease"
 )
 
 // lockOptions are the flags of the commands that take locks: which locks, how, and for
@@ -32,6 +34,8 @@ type lockOptions struct {
 	maxOutage time.Duration // for which a minimum hold waits for the cluster; 0 for the client's default
 	holdFlag  string        // the flag of a minimum hold, if that has set noWait
 	isQuiet   bool          // only lockd run has the flag
+
+	allowsLongLease bool // only for lockd acquire
 }
 
 func (o *lockOptions) bindFlags(f *pflag.FlagSet) {
@@ -51,7 +55,7 @@ func (o *lockOptions) bindFlags(f *pflag.FlagSet) {
 	f.Var(&o.rank, "rank",
 		"like --latest, but the greatest `number` of the last 24 hours wins; a superseded lockd run exits with 0")
 	f.DurationVar(&o.ttl, "ttl", client.DefaultTTL,
-		"lease TTL: the `time` after which the lock is released unless it is renewed")
+		"lease TTL: the `time` after which the lock is released unless it is renewed; at most "+o.maxTTLText())
 	f.StringVar(&o.owner, "owner", "",
 		"`text` that identifies the holder to others (default the user and the host, and the command of lockd "+
 			"run)")
@@ -60,7 +64,7 @@ func (o *lockOptions) bindFlags(f *pflag.FlagSet) {
 	f.IntVarP(&o.heldExit, "held-exit", "E", exitHeld,
 		"exit `status` if the lock is held, or a later --latest takes over; 0 also suppresses the message")
 	cli.RefuseZero(f, "limit", "nobody could get a permit; leave the flag out for an exclusive lock")
-	cli.RefuseZero(f, "ttl", "a lease lasts from 1s to 24h")
+	cli.RefuseZero(f, "ttl", "a lease lasts from 1s to "+o.maxTTLText())
 	cmdline.RecordUses(f, "any", "shared", "limit", "permits", "pool", "ttl", "wait", "owner", "rank")
 	o.nodes.bindFlags(f)
 }
@@ -87,7 +91,7 @@ func (o *lockOptions) check(names []string) error {
 			return cli.UsageError{Err: err}
 		}
 	}
-	if err := o.checkAny(names); err != nil {
+	if err := cmp.Or(o.checkTTL(), o.checkAny(names)); err != nil {
 		return err
 	}
 	switch {
@@ -121,6 +125,25 @@ func (o *lockOptions) check(names []string) error {
 		return cli.Usagef("--latest takes a place in the queue, so it excludes %s", o.noWaitFlag())
 	case o.latest && len(names) > 1:
 		return cli.Usagef("--latest goes with one lock")
+	}
+	return nil
+}
+
+func (o *lockOptions) maxTTLText() string {
+	if o.allowsLongLease {
+		return longlease.FormatTTL(api.MaxLongTTL)
+	}
+	return "24h"
+}
+
+func (o *lockOptions) checkTTL() error {
+	if api.IsLongTTL(o.ttl) && !o.allowsLongLease {
+		return cli.Usagef("--ttl %s is more than %s: this command renews its lock for as long as it runs; "+
+			`to hold one for days without a process, use "lockd acquire"`, longlease.FormatTTL(o.ttl), o.maxTTLText())
+	}
+	if o.ttl > api.MaxLongTTL {
+		return cli.Usagef(`--ttl %s is more than %s; "lockd keepalive" restarts the TTL if you need more time`,
+			longlease.FormatTTL(o.ttl), o.maxTTLText())
 	}
 	return nil
 }

@@ -1,0 +1,80 @@
+// Package longlease has what the commands and the Go client share about leases with a TTL of more than a day.
+//
+// Package client imports this one, so it may use only the standard library and package api.
+package longlease
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"lockd/api"
+)
+
+const day = 24 * time.Hour
+
+type allowedKey struct{}
+
+// Allow returns a context whose acquires may create a long lease. It is for lockd acquire, which hands the lease to a
+// person. A program that renews its lock gains nothing from such a TTL, and its crash would keep others out for weeks.
+func Allow(ctx context.Context) context.Context { return context.WithValue(ctx, allowedKey{}, true) }
+
+// IsAllowed reports whether ctx is derived from a result of Allow.
+func IsAllowed(ctx context.Context) bool { return ctx.Value(allowedKey{}) != nil }
+
+// FormatTTL returns any TTL exactly, as a request must spell it: a long one has the unit d.
+func FormatTTL(ttl time.Duration) string {
+	if !api.IsLongTTL(ttl) {
+		return ttl.String()
+	}
+	if ttl%day == 0 {
+		return fmt.Sprintf("%dd", ttl/day)
+	}
+	return fmt.Sprintf("%dd%v", ttl/day, ttl%day)
+}
+
+// FormatSpan rounds a time for people: to seconds, or above a day to hours, as in "13d4h".
+func FormatSpan(d time.Duration) string {
+	if d = d.Round(time.Second); d <= day {
+		return d.String()
+	}
+	if d = d.Round(time.Hour); d%day == 0 {
+		return fmt.Sprintf("%dd", d/day)
+	}
+	return fmt.Sprintf("%dd%dh", d/day, d%day/time.Hour)
+}
+
+// FormatEnd returns a text such as "2027-01-14 09:30:00 CET (in 14d)", in the time zone of now.
+func FormatEnd(now time.Time, left time.Duration) string {
+	return fmt.Sprintf("%s (in %s)", now.Add(left).Format(time.DateTime+" MST"), FormatSpan(left))
+}
+
+// Describe returns "a long lease until" its end, for the expires_in_ms of a view, in which 0 is unknown.
+func Describe(now time.Time, expiresInMillis int64) string {
+	if expiresInMillis <= 0 {
+		return "a long lease whose end is unknown"
+	}
+	return "a long lease until " + FormatEnd(now, time.Duration(expiresInMillis)*time.Millisecond)
+}
+
+// LastToEnd returns the holder whose long lease ends last, or false if none is known to have one.
+func LastToEnd(holders []api.Holder) (api.Holder, bool) {
+	long := slices.DeleteFunc(slices.Clone(holders), func(h api.Holder) bool { return !h.HasLongLease() })
+	if len(long) == 0 {
+		return api.Holder{}, false
+	}
+	return slices.MaxFunc(long, func(a, b api.Holder) int {
+		return cmp.Compare(a.ExpiresInMillis, b.ExpiresInMillis)
+	}), true
+}
+
+// HeldBy names one of the holders, of which there must be some. It prefers one with a long lease, and gives its end.
+// The end of an ordinary lease would mislead, because its holder keeps renewing it.
+func HeldBy(now time.Time, holders []api.Holder) string {
+	if h, found := LastToEnd(holders); found {
+		return fmt.Sprintf("held by %q with %s", cmp.Or(h.Owner, h.LeaseID), Describe(now, h.ExpiresInMillis))
+	}
+	return fmt.Sprintf("held by %q", cmp.Or(holders[0].Owner, holders[0].LeaseID))
+}
