@@ -141,6 +141,14 @@ func (o *lostLock) message(id ID) *leasepb.LostLock {
 	return &leasepb.LostLock{Lease: id[:], Lock: o.lock.lockRefMessage(), Token: o.token, Reason: o.reason}
 }
 
+// timeToStopMillis returns for how long the holder of a lease may continue to work without another response.
+func (l *lease) timeToStopMillis() int64 {
+	if IsLongTTL(l.ttlMillis) {
+		return longLeaseValidityMillis
+	}
+	return max(l.ttlMillis, l.promisedMillis)
+}
+
 // reasonRecordsLost is the reason in the events of leases that EndLostLeases has ended.
 const reasonRecordsLost = "the records of the lease are lost"
 
@@ -166,7 +174,10 @@ func (cmd endLostLeases) apply(s *State) *leasepb.Result {
 	}))
 	for _, k := range remoteNamespaceKeysIn(s.derived.remoteNamespaces, lost) {
 		if l := s.liveLease(k.lease); l != nil && s.remainingReleases() > 0 {
-			s.endLease(s.mutableLease(l), endCause{eventType: leasepb.EventType_EVENT_FORCED, reason: reasonRecordsLost, lockDelayMillis: max(l.ttlMillis, l.promisedMillis) + l.lockDelayMillis})
+			s.endLease(s.mutableLease(l), endCause{
+				eventType: leasepb.EventType_EVENT_FORCED, reason: reasonRecordsLost,
+				lockDelayMillis: l.timeToStopMillis() + l.lockDelayMillis,
+			})
 		}
 	}
 	for _, l := range s.leasesIn(lost) {

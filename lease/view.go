@@ -258,14 +258,14 @@ func (s *State) buildLeaseView(l *lease) *leasepb.LeaseView {
 }
 
 // LongestTTL returns the longest TTL of the next count leases after an id, and one that has
-// it. last is the last of these leases, or ID{} if none follow.
+// it. last is the last of these leases, or ID{} if none follow. A long lease counts as an hour (R26).
 func (s *State) LongestTTL(after ID, count int) (longest ID, ttlMillis int64, last ID) {
 	for l := range itemsFrom(s.leases, &lease{id: after}) {
 		if count == 0 {
 			return longest, ttlMillis, last
 		}
 		last = l.id
-		if ttl := max(l.ttlMillis, l.promisedMillis); l.id != after && !l.isRemote && l.endRecord == nil && ttl > ttlMillis {
+		if ttl := l.timeToStopMillis(); l.id != after && !l.isRemote && l.endRecord == nil && ttl > ttlMillis {
 			longest, ttlMillis = l.id, ttl
 		}
 		count--

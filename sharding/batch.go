@@ -54,5 +54,5 @@ func operationTTL(batch *leasepb.Batch, op *leasepb.BatchOperation) time.Duratio
 	case op.IsRelease:
 		return time.Duration(op.LockDelayMs) * time.Millisecond
 	}
-	return time.Duration(batch.NewLease.GetTtlMs()+batch.NewLease.GetLockDelayMs()) * time.Millisecond
+	return countedTTL(batch.NewLease.GetTtlMs(), batch.NewLease.GetLockDelayMs())
 }

@@ -233,7 +233,7 @@ func testR26BatchCountsItsTTLs(t *testing.T) {
 	executeBatch(t.Context(), t, n.Router, time.Hour, delayed)
 	expect(10 * time.Minute)
 	executeBatch(t.Context(), t, n.Router, 2*time.Hour, batchAcquires("b")...)
-	expect(24 * time.Hour)
+	expect(2 * time.Hour)
 }
 
 func TestR26UncountedTTLStopsOnlyItsOperations(t *testing.T) {

@@ -96,7 +96,7 @@ func (r *Router) ChangeTTL(ctx context.Context, id lease.ID, ttl time.Duration) 
 	if err != nil {
 		return err
 	}
-	if err := r.ensureTTLBound(ctx, ttl+time.Duration(v.LockDelayMs)*time.Millisecond); err != nil {
+	if err := r.ensureTTLBound(ctx, countedTTL(ttl.Milliseconds(), v.LockDelayMs)); err != nil {
 		return err
 	}
 	e, answer, err := r.core.NewTTLChange(id, ttl)

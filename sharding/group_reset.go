@@ -55,7 +55,7 @@ func longestPossibleTTL(t *routing.Topology) time.Duration {
 	if t.CountedAllTTLs {
 		return t.LongestTTL
 	}
-	return systemgroup.TtlSteps[len(systemgroup.TtlSteps)-1]
+	return systemgroup.MaxTTLBound
 }
 
 // checkLost returns the nodes that are up. It refuses the reset if one of them is said to be

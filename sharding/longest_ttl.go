@@ -7,17 +7,24 @@ import (
 	"time"
 
 	"lockd/api"
+	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/shardpb"
 	"lockd/sharding/systemgroup"
 )
 
-// newTTL returns for how long locks can stay taken after a command and the death of their holder:
-// the TTL of a new lease, and the lock-delay. It is 0 for most commands.
+// countedTTL returns for how long a recovery must wait for the holder of a lease: the time for which one response
+// permits work, and the lock-delay.
+func countedTTL(ttlMillis, lockDelayMillis int64) time.Duration {
+	return time.Duration(lease.MaxValidityMillis(ttlMillis)+lockDelayMillis) * time.Millisecond
+}
+
+// newTTL returns the countedTTL of the lease that a command creates, or its lock-delay. It is 0 for most commands.
 func newTTL(cmd *leasepb.Command) time.Duration {
 	created := cmp.Or(cmd.GetCreateLease().GetNew(), cmd.GetAcquire().GetOneShot())
-	ms := max(created.GetTtlMs()+created.GetLockDelayMs(), cmd.GetRelease().GetLockDelayMs(), cmd.GetForceRelease().GetLockDelayMs(), cmd.GetEndLease().GetLockDelayMs())
-	return time.Duration(ms) * time.Millisecond
+	delayMillis := max(cmd.GetRelease().GetLockDelayMs(), cmd.GetForceRelease().GetLockDelayMs(),
+		cmd.GetEndLease().GetLockDelayMs())
+	return max(countedTTL(created.GetTtlMs(), created.GetLockDelayMs()), time.Duration(delayMillis)*time.Millisecond)
 }
 
 // ensureTTLBound records in the system group that a lease may last as long as ttl. After a lost majority, the restored
@@ -30,8 +37,7 @@ func (r *Router) ensureTTLBound(ctx context.Context, ttl time.Duration) error {
 }
 
 func (r *Router) isWithinTTLBound(ttl time.Duration) bool {
-	greatest := systemgroup.TtlSteps[len(systemgroup.TtlSteps)-1] // a lock-delay may make ttl longer
-	return min(ttl, greatest) <= r.core.Topology().LongestTTL
+	return min(ttl, systemgroup.MaxTTLBound) <= r.core.Topology().LongestTTL // a lock-delay may make ttl longer
 }
 
 func (r *Router) raiseTTLBound(ctx context.Context, c *shardpb.RaiseLongestTTL) error {

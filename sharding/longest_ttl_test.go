@@ -50,10 +50,10 @@ func testLongestTTLIsKnownBeforeTheLease(t *testing.T) {
 	if after := expect(10 * time.Minute); after != raised {
 		t.Errorf("a TTL within the bound was written to the system group at %d", after)
 	}
-	if err := nodes[1].ChangeTTL(t.Context(), id, 2*time.Hour); err != nil {
+	if err := nodes[1].ChangeTTL(t.Context(), id, 61*time.Minute); err != nil {
 		t.Fatal(err)
 	}
-	expect(24 * time.Hour)
+	expect(2 * time.Hour)
 }
 
 // The lock-delay of a lease follows also after a TTL that it got later.

@@ -508,7 +508,7 @@ func (c *survivingCluster) combineGroups(
 		return err
 	}
 	c.state = all.State
-	c.summary.GrantPause = systemgroup.TtlStep(max(longestTTL(all.State), longestPossibleTTL(system)))
+	c.summary.GrantPause = systemgroup.TTLBound(max(longestTTL(all.State), longestPossibleTTL(system)))
 	for _, p := range system.GrantPauses.Open { // the cluster was restored a short time ago, or a group was reset
 		c.summary.GrantPause = max(c.summary.GrantPause, time.Duration(p.LeftMs)*time.Millisecond)
 		c.mayLackEntries = c.mayLackEntries || p.Waits // leases with locks in the lost group may still be there

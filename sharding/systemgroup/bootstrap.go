@@ -38,7 +38,7 @@ const defaultReplicas = 3
 
 // newBootstrap returns the cluster that this node would create, without its random parts.
 func (c *Config) newBootstrap() *shardpb.Bootstrap {
-	b := &shardpb.Bootstrap{LongestTtlMs: TtlSteps[0].Milliseconds()}
+	b := &shardpb.Bootstrap{LongestTtlMs: ttlBounds[0].Milliseconds()}
 	for _, m := range c.InitialMembers {
 		b.Nodes = append(b.Nodes, &shardpb.Node{Id: uint64(m.ID), Name: m.Name, PeerListen: m.PeerAddr, Format: lease.Format})
 	}

@@ -55,7 +55,7 @@ func (s *StateMachine) applyCommand(index uint64, cmd *shardpb.SystemCommand) *s
 	case *shardpb.SystemCommand_ShortenGrantPause:
 		return s.shortenGrantPause(op.ShortenGrantPause)
 	case *shardpb.SystemCommand_RaiseLongestTtl:
-		return s.raiseLongestTTL(op.RaiseLongestTtl)
+		return s.raiseLongestTTL(op.RaiseLongestTtl, s.State.Format)
 	case *shardpb.SystemCommand_PinLeader:
 		return s.pinLeader(index, op.PinLeader)
 	case *shardpb.SystemCommand_CheckpointCountdowns:

@@ -51,6 +51,18 @@ func TestOldRulesEndWithTheirFormat(t *testing.T) {
 			twin := &shardpb.AccessIssuer{Name: "b", Url: "url", Audience: "b"}
 			return s.changeIssuers(a, &shardpb.ChangeAccess{Issuer: twin}) != nil
 		}},
+		{"oldCoarseTTLSteps", 9, func(s *StateMachine) bool {
+			raise := &shardpb.SystemCommand_RaiseLongestTtl{RaiseLongestTtl: &shardpb.RaiseLongestTTL{TtlMs: 3_660_000}}
+			applyAll(s, shardpb.MustMarshal(&shardpb.SystemCommand{Op: raise}))
+			return s.State.LongestTtlMs == MaxTTLBound.Milliseconds()
+		}},
+		{"oldCoarseTTLSteps in a restore", 9, func(s *StateMachine) bool {
+			b := testFounding()
+			b.LongestTtlMs, b.Nodes = 3_660_000, []*shardpb.Node{{Id: 1, Name: "n1", Format: s.State.Format}}
+			s.State = &shardpb.SystemState{}
+			s.bootstrap(b)
+			return s.State.LongestTtlMs == MaxTTLBound.Milliseconds()
+		}},
 	} {
 		for _, format := range []uint64{c.lastFormat, c.lastFormat + 1} {
 			s, _, _ := founded(t)

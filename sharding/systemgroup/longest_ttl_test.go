@@ -16,3 +16,16 @@ func TestLongestTTLNeverFalls(t *testing.T) {
 		}
 	}
 }
+
+func TestTTLBoundIsAtMostTwiceTheTTL(t *testing.T) {
+	for ttl := 10 * time.Minute; ttl <= 24*time.Hour; ttl += time.Second {
+		if bound := TTLBound(ttl); bound < ttl || bound > 2*ttl {
+			t.Fatalf("a TTL of %v has the bound %v", ttl, bound)
+		}
+	}
+	for _, stored := range TtlSteps {
+		if bound := TTLBound(stored); bound != stored {
+			t.Errorf("a restore changes the bound %v to %v", stored, bound)
+		}
+	}
+}

@@ -243,12 +243,17 @@ func InitialVoters(g *shardpb.Group, node uint64) (begin []uint64, hosted bool) 
 // does not support the new format, because it was downgraded while the last of the others
 // was upgraded.
 func (s *StateMachine) raiseFormat() error {
-	common := slices.MinFunc(s.State.Nodes, func(a, b *shardpb.Node) int { return cmp.Compare(a.Format, b.Format) }).Format
+	common := s.commonFormat()
 	if s.State.Format < common {
 		s.hasNewFormat = s.State.Format != 0
 		s.State.Format = common
 	}
 	return lease.CheckReadable(s.State.Format)
+}
+
+// commonFormat returns the newest format that all nodes support.
+func (s *StateMachine) commonFormat() uint64 {
+	return slices.MinFunc(s.State.Nodes, func(a, b *shardpb.Node) int { return cmp.Compare(a.Format, b.Format) }).Format
 }
 
 // formatRefusal returns why a process cannot become a node of the cluster, or nil if it

@@ -37,6 +37,8 @@ const (
 	oldRetriesByHash oldRule = 5
 	// oldOneIssuerPerURL: two issuers cannot share a URL, even with different audiences.
 	oldOneIssuerPerURL oldRule = 6
+	// oldCoarseTTLSteps: the bound for TTLs grows by TtlSteps, from an hour straight to a day.
+	oldCoarseTTLSteps oldRule = 9
 )
 
 // appliesTo reports whether a format is old enough for the rule to apply.

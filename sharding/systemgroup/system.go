@@ -131,7 +131,8 @@ func (s *StateMachine) bootstrap(b *shardpb.Bootstrap) *shardpb.SystemApplied {
 	}
 	// Up to v0.2.0, only a cluster of one node began with a bound for its TTLs. Others get it from countEarlierTTLs.
 	if b.LongestTtlMs > 0 || len(b.Nodes) == 1 && !oldUncountedTTLs.appliesTo(b.Nodes[0].Format) {
-		s.raiseLongestTTL(&shardpb.RaiseLongestTTL{TtlMs: b.LongestTtlMs, CountedAll: true})
+		// The state gets its format only after this entry.
+		s.raiseLongestTTL(&shardpb.RaiseLongestTTL{TtlMs: b.LongestTtlMs, CountedAll: true}, s.commonFormat())
 	}
 	if b.GrantPauseMs > 0 {
 		s.State.GrantPauses = []*shardpb.GrantPause{{Number: firstGrantPause, LeftMs: b.GrantPauseMs, Ranges: []*leasepb.HashRange{{Last: math.MaxUint64}}}}
