@@ -179,7 +179,9 @@ type (
 )
 
 func (d *leaseTTL) UnmarshalText(text []byte) error {
-	return decodeDuration(d, text, minLeaseTTL, maxLeaseTTL)
+	ttl, err := parseLeaseTTL(string(text))
+	*d = leaseTTL(ttl)
+	return err
 }
 func (d *waitTime) UnmarshalText(text []byte) error  { return decodeDuration(d, text, 0, maxWaitTime) }
 func (d *lockDelay) UnmarshalText(text []byte) error { return decodeDuration(d, text, 0, maxLockDelay) }

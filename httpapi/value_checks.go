@@ -71,7 +71,6 @@ func checkText(field, text string, limit int) error {
 const (
 	defaultTTL   = leaseTTL(30 * time.Second)
 	minLeaseTTL  = time.Second
-	maxLeaseTTL  = 24 * time.Hour
 	maxWaitTime  = 10 * time.Minute
 	maxLockDelay = time.Minute // of a lease, for when it expires
 	// maxReleaseDelay is the maximum lock-delay that a request for a release can ask for.
@@ -89,6 +88,24 @@ func parseDuration(field, text string, least, most time.Duration) (time.Duration
 		return 0, invalidFieldf(field, "must be from %v to %v", least, most)
 	}
 	return d, nil
+}
+
+// parseLeaseTTL accepts the TTL of a long lease only with the unit d. That keeps out milliseconds that were taken for
+// seconds, and clients that would work for the whole TTL because they know no long leases (R26).
+func parseLeaseTTL(text string) (time.Duration, error) {
+	ttl, err := literal.ParseDuration(text)
+	if err != nil {
+		return 0, invalidField("", durationForm)
+	}
+	longest := api.MaxOrdinaryTTL
+	if strings.Contains(text, "d") {
+		longest = api.MaxLongTTL
+	}
+	if ttl < minLeaseTTL || ttl > longest {
+		return 0, invalidFieldf("", `must be from %v to %v, or for a long lease up to %dd with the unit d, as in "14d"`,
+			minLeaseTTL, api.MaxOrdinaryTTL, api.MaxLongTTL/(24*time.Hour))
+	}
+	return ttl, nil
 }
 
 // roundUpToMillis converts d to milliseconds. It rounds up, so that no TTL or wait is

@@ -30,7 +30,8 @@ func (cmd endLease) apply(s *State) *leasepb.Result {
 	}
 	how := endCause{eventType: leasepb.EventType_EVENT_RELEASED, reason: reasonRevoked}
 	if cmd.Forced {
-		how = endCause{eventType: leasepb.EventType_EVENT_FORCED, reason: cmd.Reason, lockDelayMillis: max(l.ttlMillis, l.promisedMillis)}
+		how = endCause{eventType: leasepb.EventType_EVENT_FORCED, reason: cmd.Reason}
+		how.lockDelayMillis = l.timeToStopMillis()
 		if cmd.LockDelayMs != nil {
 			how.lockDelayMillis = s.forcedDelay(l, *cmd.LockDelayMs)
 		}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"lockd/api"
 	"lockd/internal/overload"
 	"lockd/lease"
 	"lockd/lease/leasepb"
@@ -21,6 +22,9 @@ func (r *Router) ExecuteCommand(ctx context.Context, cmd *leasepb.Command) (*lea
 	}
 	if refusal := overload.NewWorkRefusal(ctx); refusal != nil && !r.isKnownAcquire(ctx, cmd) {
 		return nil, refusal
+	}
+	if err := topology.CheckLongLease(cmd); err != nil {
+		return nil, err // before it raises the bound
 	}
 	if err := r.ensureTTLBound(ctx, newTTL(cmd)); err != nil {
 		return nil, err
@@ -87,6 +91,11 @@ func blocksRequest(v *leasepb.LockView, l *leasepb.LockRequest) bool {
 	return l.Mode == leasepb.Mode_MODE_PERMIT && v.Permits+l.Permits > v.Limit
 }
 
+var errTTLChangesKind = &api.InvalidError{
+	Field:  "ttl",
+	Reason: "cannot change from a day or less to more than a day, or back: a lease is long from its creation, or never",
+}
+
 // ChangeTTL implements the Service of the REST API.
 func (r *Router) ChangeTTL(ctx context.Context, id lease.ID, ttl time.Duration) error {
 	if _, err := r.awaitFormat(ctx); err != nil {
@@ -95,6 +104,9 @@ func (r *Router) ChangeTTL(ctx context.Context, id lease.ID, ttl time.Duration) 
 	v, err := r.ReadHomeLease(ctx, id)
 	if err != nil {
 		return err
+	}
+	if api.IsLongTTL(ttl) != lease.IsLongTTL(v.TtlMs) {
+		return errTTLChangesKind
 	}
 	if err := r.ensureTTLBound(ctx, countedTTL(ttl.Milliseconds(), v.LockDelayMs)); err != nil {
 		return err

@@ -17,7 +17,7 @@ func (l *shardLeader) completeOutcomes(now time.Duration, outcomes []*leasepb.Ba
 		}
 		// Without a timer, a later operation of the batch has ended the lease, and no time remains.
 		if tm := timers.find(lease.IDFromBytes(o.Lease)); tm != nil {
-			o.ExpiresInMs = timers.remainingTime(now, tm).Milliseconds()
+			o.ExpiresInMs = l.validityMillis(now, tm)
 		}
 	}
 }

@@ -210,7 +210,7 @@ func (l *shardLeader) renewLease(now, received time.Duration, id lease.ID) *shar
 	case tm.heapIndex == firingIndex: // R6
 		return &shardpb.Renewal{Outcome: shardpb.Renewed_RENEWED_EXPIRING}
 	}
-	o := &shardpb.Renewal{TtlMs: tm.fullDuration.Milliseconds(), ExpiresInMs: l.timers.leaseTimers.remainingTime(now, tm).Milliseconds()}
+	o := &shardpb.Renewal{TtlMs: tm.fullDuration.Milliseconds(), ExpiresInMs: l.validityMillis(now, tm)}
 	if l.shard.State.HasLostLocks() {
 		lost, count := l.shard.State.LostLocks(id)
 		o.Lost, o.LostCount = lost, int64(count)
@@ -232,6 +232,10 @@ func (l *shardLeader) changeTTL(now, received time.Duration, q *shardpb.ChangeTT
 	if l.isFenced(id) {
 		return queryReply{err: lease.ErrLeaseNotFound}
 	}
+	v, found := l.shard.State.Lease(id)
+	if found && lease.IsLongTTL(v.TtlMs) != lease.IsLongTTL(q.TtlMs) {
+		return queryReply{err: errTTLChangesKind}
+	}
 	tm := l.timers.leaseTimers.find(id)
 	if tm != nil && (tm.isTTLChanging || l.checkpoints.renewCheckpoint(tm)) {
 		return queryReply{err: routing.ErrExpiring} // the next change must know what the answer to this one promises
@@ -245,7 +249,6 @@ func (l *shardLeader) changeTTL(now, received time.Duration, q *shardpb.ChangeTT
 	case shardpb.Renewed_RENEWED_EXPIRING:
 		return queryReply{err: routing.ErrExpiring}
 	}
-	v, found := l.shard.State.Lease(id)
 	if !found || v.TtlMs == q.TtlMs {
 		return l.shard.readLease(now, q.Lease)
 	}
@@ -300,5 +303,5 @@ func (l *shardLeader) renewWithoutTimer(id lease.ID) *shardpb.Renewal {
 	if !ok {
 		return &shardpb.Renewal{Outcome: shardpb.Renewed_RENEWED_NOT_FOUND}
 	}
-	return &shardpb.Renewal{TtlMs: v.TtlMs, ExpiresInMs: v.TtlMs}
+	return &shardpb.Renewal{TtlMs: v.TtlMs, ExpiresInMs: lease.MaxValidityMillis(v.TtlMs)}
 }

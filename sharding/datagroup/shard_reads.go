@@ -211,7 +211,10 @@ func (l *shardLeader) fillLockTimes(now time.Duration, v *leasepb.LockView) {
 // completeResult adds the remaining times and the blocking locks to a result.
 func (l *shardLeader) completeResult(now time.Duration, r *leasepb.Result) {
 	if len(r.Lease) > 0 {
-		r.ExpiresInMs, _ = l.leaseTimes(now, r.Lease)
+		r.ExpiresInMs = unknownExpiry
+		if tm := l.timers.leaseTimers.find(lease.IDFromBytes(r.Lease)); tm != nil {
+			r.ExpiresInMs = l.validityMillis(now, tm)
+		}
 	}
 	for _, ref := range r.BlockedBy {
 		if !l.shard.ownsNamespace(ref.Namespace) {
