@@ -435,7 +435,7 @@ func (a *acquisition) explain(reason error) error {
 func (a *acquisition) newLock(grant *api.Grant, sentAt, now time.Duration, isBatched bool) *Lock {
 	l := &Lock{
 		client: a.client, names: a.grantedNames(grant), lease: grant.Lease, ttl: api.MaxValidity(a.options.TTL),
-		work: a.work, isBatched: isBatched,
+		leaseTTL: a.options.TTL, work: a.work, isBatched: isBatched,
 	}
 	l.setValidity(now, sentAt, grant.Validity)
 	left := l.validUntil - now

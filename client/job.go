@@ -13,8 +13,9 @@ import (
 )
 
 // ErrJobBlocked is returned by RunJob if the job did not run, and no other run can be relied on either: a failed run
-// keeps the lock closed, the end of the last run cannot be read, the holder has been silent for longer than its TTL, or
-// the lock has only waiters. Errors wrap it, and say which. They do not match ErrHeld.
+// keeps the lock closed, the end of the last run cannot be read, the holder has been silent for longer than its TTL, a
+// long lease or "lockd jobs retire" holds the lock, or it has only waiters. Errors wrap it, and say which.
+// They do not match ErrHeld.
 var ErrJobBlocked = errors.New("lockd: the job is blocked")
 
 // JobOptions are for RunJob. Hold, TTL, Owner and Metadata replace the fields of the Client, unless they are zero.

@@ -28,7 +28,9 @@ type Lock struct {
 	// isBatched is set if the lock is to be released in a batch.
 	isBatched bool
 
-	ttl    time.Duration
+	ttl      time.Duration // for how long one response can permit work
+	leaseTTL time.Duration // more than ttl only for a long lease
+
 	scope  lockScope // the parent of ctx
 	ctx    context.Context
 	cancel context.CancelCauseFunc

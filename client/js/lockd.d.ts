@@ -332,7 +332,8 @@ export class LockHeldError extends LockdError {
 
 /**
  * `runJob` did not run the job, and no other run is known to do the work: the last one has failed, its end cannot be
- * read, the lock has only waiters, or the holder has been silent for longer than its TTL and may still be working.
+ * read, the lock has only waiters, a long lease or `lockd jobs retire` holds it, or the holder has been silent for
+ * longer than its TTL and may still be working.
  */
 export class JobBlockedError extends LockdError {
   constructor(message: string, cause?: unknown);

@@ -190,8 +190,8 @@ class Superseded(LockdError):
 class JobBlocked(LockdError):
     """Client.run_job did not run a job, and no other run is known to be alive or to have succeeded.
 
-    The last run has failed and its hold is not over, the holder is silent, the lock has only waiters, or the history
-    cannot be read.
+    The last run has failed and its hold is not over, the holder is silent, a long lease or "lockd jobs retire" holds
+    the lock, it has only waiters, or the history cannot be read.
     """
 
 
@@ -2098,6 +2098,18 @@ def _parse_answer(text):
     return answer if isinstance(answer, dict) else {}
 
 
+def _describe_long_holder(holders: "list[dict]") -> str:
+    """Name the holder whose long lease ends last, with that end. Return "" if none is known to have one."""
+    long_holders = [holder for holder in holders if holder.get("ttl_ms", 0) > _MAX_TTL * 1000]
+    if not long_holders:
+        return ""
+    last = max(long_holders, key=lambda holder: holder.get("expires_in_ms", 0))
+    end = "whose end is unknown"
+    if last.get("expires_in_ms"):
+        end = time.strftime("until %Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + last["expires_in_ms"] / 1000))
+    return '"%s" with a long lease %s' % (last["owner"] or last["lease_id"], end)
+
+
 def _error_of(status, problem):
     """Return the exception for an answer other than success."""
     code, holders = problem.get("code"), problem.get("holders")
@@ -2105,7 +2117,8 @@ def _error_of(status, problem):
         closed_for = problem.get("closed_for_ms")
         text = "closed by a lock-delay for %s ms" % closed_for if closed_for else "others came first"
         if holders:
-            text = 'held by "%s"' % (holders[0]["owner"] or holders[0]["lease_id"])
+            first = '"%s"' % (holders[0]["owner"] or holders[0]["lease_id"])
+            text = "held by " + (_describe_long_holder(holders) or first)
         return LockHeld(text, problem, status)
     if code == "superseded":
         successor = problem.get("superseded_by", {})
@@ -2299,6 +2312,11 @@ class _Want:
             _check_seconds(argument, seconds)
         if not 0 <= hold <= _MAX_TTL:
             raise ValueError("hold must be from 0 to %d seconds" % _MAX_TTL)
+        if _MAX_TTL < self.ttl < math.inf:  # the error that a node would send, with advice that a program can follow
+            raise LockdError(
+                "ttl must be at most %d seconds: the client renews a lock for as long as it is held; "
+                'to hold one for days without a process, use "lockd acquire"' % _MAX_TTL,
+                {"code": "invalid_request"}, 400)
         if self.ttl < 1 and hold > self.ttl:  # the cluster would see it only after the grant
             raise ValueError("ttl must be at least a second")
         if any and (shared or supersede or slots or (limit, permits, pool) != (None, None, None)):
@@ -3694,7 +3712,10 @@ class _RefusalCheck(_CallerJob):
 
     def start(self) -> None:
         silent = next(filter(_is_silent, self.refusal.holders), None)
-        if silent:
+        outsider = _describe_outsider(self.refusal.holders)
+        if outsider:
+            self.block("the lock is held by %s, which does not run the job" % outsider)
+        elif silent:
             self.block('its holder "%s" has been silent for %d seconds: it is dead or cut off, and may still be working'
                        % (silent["owner"], silent["heard_ms"] / 1000))
         elif self.refusal._closed_for and not self.refusal.holders:
@@ -3726,6 +3747,14 @@ class _RefusalCheck(_CallerJob):
     def block(self, why: str) -> None:
         problem = {"code": "job_blocked", "holders": self.refusal.holders}
         self.finish(JobBlocked("job %s did not run: %s" % (self.want.description, why), problem, 409))
+
+
+def _describe_outsider(holders: "list[dict[str, Any]]") -> str:
+    """Name a holder that is no run of the job: its retirement, or a long lease. Return "" if there is none."""
+    for holder in holders:
+        if holder.get("owner", "").endswith(": lockd jobs retire"):
+            return '"%s"' % holder["owner"]
+    return _describe_long_holder(holders)
 
 
 def _is_silent(holder: "dict[str, Any]") -> bool:

@@ -4,16 +4,19 @@
 // Such a job is refused on most hosts, which is normal. But a job that is started again after its failure, or after its
 // host has died, is refused in the same way, and must not pass for a success. Judge tells them apart.
 //
-// Package client imports this one, so it may use only the standard library and package api.
+// Package client imports this one, so it may use only the standard library and the packages api and longlease.
 package scheduled
 
 import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"lockd/api"
+	"lockd/internal/longlease"
 )
 
 const (
@@ -22,6 +25,13 @@ const (
 	// longestOutage bounds how late an outage can make a job.
 	longestOutage = 5 * time.Minute
 )
+
+// RetireActivity ends the owner of the brief hold that retires a job, which tells it from a real run with
+// overdue_after=never. The Python and JavaScript clients have the same text.
+const RetireActivity = ": lockd jobs retire"
+
+// IsRetirement reports whether the holder is lockd jobs retire.
+func IsRetirement(h api.Holder) bool { return strings.HasSuffix(h.Owner, RetireActivity) }
 
 // MaxOutage returns for how long a job waits for the cluster. Half the hold leaves the other half for hosts that start
 // late, so that even a grant at the end of the wait falls into the hold of a run on another host.
@@ -38,6 +48,7 @@ const (
 	Unknown                // the lock is closed, and its history cannot be read
 	Failed                 // a run that went wrong keeps the lock closed
 	Silent                 // the exclusive holder has not renewed its lease for longer than its TTL
+	NoRun                  // a long lease or lockd jobs retire holds the lock, and neither runs the job
 )
 
 // Lock is what a refusal or a read shows of a lock.
@@ -46,6 +57,7 @@ type Lock struct {
 	Holders         []api.Holder
 	Reserved        bool
 	ClosedForMillis int64
+	WantsPermit     bool // the job uses the lock as a semaphore
 }
 
 // HistoryReader returns the holds of a lock, newest first. It returns none if the cluster keeps no history.
@@ -56,7 +68,7 @@ type Finding struct {
 	Verdict Verdict
 
 	name      api.LockName
-	holder    api.Holder // for Silent
+	holder    api.Holder // for Silent and NoRun
 	closedFor time.Duration
 	opensAt   time.Time
 	last      api.Hold // for Done and Failed
@@ -65,6 +77,9 @@ type Finding struct {
 
 // Judge finds out why a job did not get a lock. It reads the history only if the lock is closed and has no holder.
 func Judge(ctx context.Context, l Lock, readHistory HistoryReader) Finding {
+	if h, found := l.holderThatIsNoRun(); found {
+		return Finding{Verdict: NoRun, name: l.Name, holder: h}
+	}
 	for _, h := range l.Holders {
 		if h.Mode == api.Exclusive && h.IsSilent() {
 			return Finding{Verdict: Silent, name: l.Name, holder: h}
@@ -93,6 +108,19 @@ func Judge(ctx context.Context, l Lock, readHistory HistoryReader) Finding {
 	return f
 }
 
+// holderThatIsNoRun returns a holder that keeps the job out on every host, without doing its work.
+func (l Lock) holderThatIsNoRun() (api.Holder, bool) {
+	if i := slices.IndexFunc(l.Holders, IsRetirement); i >= 0 {
+		return l.Holders[i], true
+	}
+	// A long lease on one device of a pool leaves the others to the job's runs.
+	mayBeRun := func(h api.Holder) bool { return h.Mode == api.Permit && !h.HasLongLease() }
+	if l.WantsPermit && slices.ContainsFunc(l.Holders, mayBeRun) {
+		return api.Holder{}, false
+	}
+	return longlease.LastToEnd(l.Holders)
+}
+
 // wentWrong reports whether a hold is known to have failed. A release without a status has not.
 func wentWrong(h *api.Hold) bool {
 	return h.End != api.HoldReleased || h.ExitStatus != nil && !h.Succeeded()
@@ -107,6 +135,8 @@ func (f Finding) Describe(format func(time.Duration) string) string {
 		return fmt.Sprintf("%s is held by %q, which has been silent for %s, with a TTL of %s: "+
 			"it is dead or cut off, and may still be working",
 			name, cmp.Or(h.Owner, h.LeaseID), format(millis(*h.HeardMillis)), format(millis(h.TTLMillis)))
+	case NoRun:
+		return fmt.Sprintf("%s is %s, which does not run the job", name, longlease.HeldBy(time.Now(), []api.Holder{*h}))
 	case Queued:
 		return "no run has " + name + ", but others are waiting for it"
 	case Unknown:

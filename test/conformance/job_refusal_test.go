@@ -9,6 +9,7 @@ import (
 
 	"lockd/api"
 	"lockd/client"
+	"lockd/internal/scheduled"
 	"lockd/test/internal/adapter"
 )
 
@@ -71,6 +72,30 @@ func jobBehindWaiter(s *scene) {
 	s.requireGrant(waiter, s.lock, s.other)
 }
 
+// A long lease is no run of the job, in any mode and beside any other holder. A run with the longest hold is one.
+func jobBehindLongLease(s *scene) {
+	c := s.startClient(longTTL)
+	daily := s.lock + "-daily"
+	s.holdAs("rival", daily, "exclusive", "1d")
+	s.requireSkipped(c, daily)
+
+	s.holdAs("ann: freeze", s.lock, "exclusive", "14d")
+	s.requireBlocked(c, s.lock, "ann: freeze", "a long lease until 2", "does not run the job")
+	s.rivalAbandons(s.other, "shared")
+	s.holdAs("bob: freeze", s.other, "shared", "2d")
+	s.holdAs("ann: freeze", s.other, "shared", "14d")
+	s.requireBlocked(c, s.other, "ann: freeze")
+
+	s.proxy.inject(hideMember("expires_in_ms"))
+	s.requireBlocked(c, s.lock, "ann: freeze", "end is unknown")
+}
+
+// The brief hold of lockd jobs retire is no run of the job.
+func jobBehindRetirement(s *scene) {
+	s.holdAs("ann@web-1"+scheduled.RetireActivity, s.lock, "exclusive", jobHold.String())
+	s.requireBlocked(s.startClient(longTTL), s.lock, "lockd jobs retire", "does not run the job")
+}
+
 // A job also runs once at a node that has no reports, no history and no keepalive that names its grants.
 func jobAtOlderNode(s *scene) {
 	s.proxy.hasOlderNode.Store(true)
@@ -124,8 +149,13 @@ func (s *scene) rivalRuns(lock string, status *int) {
 // rivalAbandons acquires a lock for jobHold, and returns its lease, which nobody renews.
 func (s *scene) rivalAbandons(lock, mode string) (lease string) {
 	s.t.Helper()
+	return s.holdAs("rival", lock, mode, jobHold.String())
+}
+
+func (s *scene) holdAs(owner, lock, mode, ttl string) (lease string) {
+	s.t.Helper()
 	var grant api.Grant
-	body := map[string]string{"owner": "rival", "mode": mode, "ttl": jobHold.String()}
+	body := map[string]string{"owner": owner, "mode": mode, "ttl": ttl}
 	s.cluster.do(s.t, post(s.path(lock)+"/acquire", body), &grant)
 	return grant.Lease
 }

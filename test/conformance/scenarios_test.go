@@ -110,6 +110,8 @@ var scenarios = []scenario{
 	{name: "job-after-other-runs", run: jobAfterOtherRuns},
 	{name: "job-behind-silent-holder", run: jobBehindSilentHolder},
 	{name: "job-behind-waiter", run: jobBehindWaiter},
+	{name: "job-behind-long-lease", run: jobBehindLongLease},
+	{name: "job-behind-retirement", run: jobBehindRetirement},
 	{name: "job-at-older-node", run: jobAtOlderNode},
 	{name: "job-without-history", run: jobWithoutHistory, isForLibraries: true},
 	{name: "job-outage-at-start", run: jobOutageAtStart},

@@ -58,6 +58,7 @@ var wrongClients = []wrongClient{
 	{"job-restarts-hold", restartHolds, "job-outage-at-release", "lengthened the hold"},
 	{"job-with-new-keys", withoutBatches(changeKeys), "job-outage-hides-grant", "does not get the lock"},
 	{"job-ignores-silence", hideMember("heard_ms"), "job-behind-silent-holder", "want the outcome blocked"},
+	{"job-ignores-long-lease", hideMember("ttl_ms"), "job-behind-long-lease", "want the outcome blocked"},
 	{"job-ignores-status", hideMember("exit_status"), "job-fails", "want the outcome blocked"},
 	{"secret-in-url", moveSecretToPath, "hold-after-crash", "a secret into a URL"},
 }

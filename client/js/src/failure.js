@@ -1,6 +1,7 @@
 "use strict";
 
 const { LockdError, LockHeldError, SupersededError } = require("./errors");
+const { describeLongHolder } = require("./long-lease");
 const { describeNode } = require("./nodes");
 
 /** @typedef {import("./nodes").Node} Node */
@@ -98,7 +99,7 @@ function describeHolders({ holders = [], holders_count: count = holders.length, 
   if (holders.length === 0) {
     return closedForMs ? `closed by a lock-delay for ${closedForMs} ms` : "others came first";
   }
-  const first = JSON.stringify(holders[0].owner || holders[0].lease_id);
+  const first = describeLongHolder(holders) || JSON.stringify(holders[0].owner || holders[0].lease_id);
   return count > 1 ? `held by ${first} and ${count - 1} more` : `held by ${first}`;
 }
 

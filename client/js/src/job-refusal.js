@@ -5,6 +5,7 @@
 
 const { JobBlockedError, LockdError } = require("./errors");
 const { FailureLog } = require("./failure");
+const { describeLongHolder } = require("./long-lease");
 const { parseName } = require("./options");
 const { sendWithin } = require("./retry");
 const { isObject } = require("./settings");
@@ -15,6 +16,8 @@ const { isObject } = require("./settings");
 
 // Bounds the time by which the history delays a refusal. It outlasts an election.
 const HISTORY_TIMEOUT_MS = 10000;
+// Ends the owner of the brief hold that retires a job.
+const RETIRE_ACTIVITY = ": lockd jobs retire";
 
 /**
  * Throws a JobBlockedError unless the refusal means that another run has the lock or has succeeded.
@@ -24,6 +27,11 @@ const HISTORY_TIMEOUT_MS = 10000;
  * @param {Signal} signal
  */
 async function checkRefusal(transport, name, { holders, closedForMs, reserved }, signal) {
+  const retirement = holders.find(({ owner }) => owner?.endsWith(RETIRE_ACTIVITY));
+  const outsider = retirement ? JSON.stringify(retirement.owner) : describeLongHolder(holders);
+  if (outsider) {
+    throw new JobBlockedError(`${name} is held by ${outsider}, which does not run the job`);
+  }
   const silent = holders.find(isSilent);
   if (silent) {
     const owner = JSON.stringify(silent.owner || silent.lease_id);

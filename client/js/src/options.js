@@ -34,7 +34,10 @@ const metadata = [
   "a plain object of strings",
 ];
 /** @type {Rule} */
-const ttlMs = [(value) => typeof value === "number" && value >= 1000 && value <= DAY_MS, `from 1000 to ${DAY_MS}`];
+const ttlMs = [
+  (value) => typeof value === "number" && value >= 1000 && value <= DAY_MS,
+  `from 1000 to ${DAY_MS} (to hold a lock for days without a process, use "lockd acquire")`,
+];
 
 /** @type {Record<keyof import("../lockd").ClientOptions, Rule>} */
 const CLIENT_OPTIONS = {

@@ -6,34 +6,30 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
-	"strings"
 	"time"
 
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/cmdline"
+	"lockd/internal/scheduled"
 )
 
 const retireHelp = `Stop monitoring a job, which clears its alerts. Its history stays, and no success is recorded.
 
 Remove the job from its schedule first, or overdue_after from the job: the next run with that
 metadata is monitored again. This command holds the job's lock for a moment, with
-overdue_after=never, so a run that starts just then is refused. lockd run reports that, but other
-clients take it for a run. To retire a job that stays scheduled, let it send overdue_after=never.
+overdue_after=never, so a run that starts just then is refused. lockd run and the libraries'
+job calls report that. To retire a job that stays scheduled, let it send overdue_after=never.
 
 The exit status is 0 if the job is not monitored afterwards, 75 if its lock is held or closed, and 1
 if there is no such job or the retirement cannot be confirmed.`
 
 const (
-	// retireActivity ends the owner of a retirement, which tells it from a real run with overdue_after=never.
-	retireActivity = ": lockd jobs retire"
 	// retireTTL bounds for how long runs are kept out if the command is killed.
 	retireTTL   = 10 * time.Second
 	retirePause = time.Second
 )
-
-func isRetirement(h api.Holder) bool { return strings.HasSuffix(h.Owner, retireActivity) }
 
 // retire is lockd jobs retire. Any name can be locked with any metadata, even in a cluster that ignores it, so only the
 // list of jobs shows whether there was a job, and whether it is retired.
@@ -106,7 +102,7 @@ func (c *call) readJob(ctx context.Context, name api.LockName) (*api.Job, error)
 // for the whole wait, and they would take the other holders for the cause.
 func (c *jobsCall) lockForRetirement(ctx context.Context, name string) (*client.Lock, error) {
 	options := client.Options{
-		TTL: retireTTL, Owner: userAndHost() + retireActivity,
+		TTL: retireTTL, Owner: userAndHost() + scheduled.RetireActivity,
 		Metadata: map[string]string{api.MetadataOverdueAfter: api.OverdueNever},
 	}
 	deadline := time.Now().Add(c.wait.Duration)

@@ -9,6 +9,7 @@ import (
 
 	"lockd/api"
 	"lockd/client"
+	"lockd/internal/scheduled"
 )
 
 func TestJobsTable(t *testing.T) {
@@ -96,7 +97,8 @@ func TestOverdueWarnings(t *testing.T) {
 
 func TestRetirementDoesNotPassForARun(t *testing.T) {
 	o := runOptions{lockOptions: lockOptions{isQuiet: true, heldExit: exitHeld}, hold: time.Hour}
-	for owner, want := range map[string]bool{"ann@web-1" + retireActivity: true, "ann@web-1: report": false} {
+	owners := map[string]bool{"ann@web-1" + scheduled.RetireActivity: true, "ann@web-1: report": false}
+	for owner, want := range owners {
 		refusal := new(client.Error)
 		refusal.Code, refusal.Holders = api.LockHeld, []api.Holder{{Owner: owner}}
 		explained, _ := o.explainRefusal(t.Context(), nil, []string{"a"}, refusal).(explainedRefusal)

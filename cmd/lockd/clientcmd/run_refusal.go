@@ -41,19 +41,15 @@ func (o *runOptions) explainRefusal(ctx context.Context, c *client.Client, names
 	if !isHeld || o.ignoresLastRun() || o.anyOne { // with --any, the holders are unrelated jobs
 		return err
 	}
-	if slices.ContainsFunc(refusal.Holders, isRetirement) {
-		text := fmt.Sprintf("%s: %v, which does not run the job", fullName(refusedName(refusal, names)), refusal)
-		return explainedRefusal{refusal: refusal, text: text, hidesFailure: true}
-	}
 	ctx, cancel := context.WithTimeout(ctx, scheduled.ReadTimeout)
 	defer cancel()
 	locks := refusedLocks(refusal, names)
 	var doubt error
-	if o.isQuiet && o.hold > 0 {
+	if o.isQuiet && o.hold > 0 && !slices.ContainsFunc(refusal.Holders, scheduled.IsRetirement) { // too brief to read
 		locks, doubt = checkAllTaken(ctx, c, names, locks)
 	}
-	finding := worstFinding(ctx, c, locks)
-	hasFailed := finding.Verdict == scheduled.Failed || finding.Verdict == scheduled.Silent
+	finding := o.worstFinding(ctx, c, locks)
+	hasFailed := finding.Verdict >= scheduled.Failed
 	if doubt != nil && !hasFailed {
 		text := fmt.Sprintf("%s: %v; the job may be running on no host, because %v",
 			fullName(refusedName(refusal, names)), refusal, doubt)
@@ -149,7 +145,7 @@ func readNamedLocks(ctx context.Context, c *client.Client, names []string) ([]ap
 }
 
 // worstFinding judges each lock, and returns the first of the most serious findings.
-func worstFinding(ctx context.Context, c *client.Client, locks []api.LockState) scheduled.Finding {
+func (o *runOptions) worstFinding(ctx context.Context, c *client.Client, locks []api.LockState) scheduled.Finding {
 	readHolds := func(ctx context.Context, name api.LockName) ([]api.Hold, error) {
 		var history api.LockHistory
 		err := c.Do(ctx, client.Request{Lock: name, Path: "/history"}, &history)
@@ -165,6 +161,7 @@ func worstFinding(ctx context.Context, c *client.Client, locks []api.LockState) 
 		}
 		lock := scheduled.Lock{
 			Name: l.LockName, Holders: l.Holders, Reserved: l.Reserved, ClosedForMillis: l.ClosedForMillis,
+			WantsPermit: o.mode() == client.ModePermit,
 		}
 		if finding := scheduled.Judge(ctx, lock, readHolds); finding.Verdict > worst.Verdict {
 			worst = finding

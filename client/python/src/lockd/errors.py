@@ -67,8 +67,8 @@ class Superseded(LockdError):
 class JobBlocked(LockdError):
     """Client.run_job did not run a job, and no other run is known to be alive or to have succeeded.
 
-    The last run has failed and its hold is not over, the holder is silent, the lock has only waiters, or the history
-    cannot be read.
+    The last run has failed and its hold is not over, the holder is silent, a long lease or "lockd jobs retire" holds
+    the lock, it has only waiters, or the history cannot be read.
     """
 
 

@@ -1,8 +1,10 @@
 """Interprets the responses of the API."""
 
 import json
+import time
 
 from .errors import LockdError, LockHeld, LockLost, Superseded
+from .settings import _MAX_TTL
 
 
 def _tokens_of(grant: dict) -> "list[int]":
@@ -18,6 +20,18 @@ def _parse_answer(text):
     return answer if isinstance(answer, dict) else {}
 
 
+def _describe_long_holder(holders: "list[dict]") -> str:
+    """Name the holder whose long lease ends last, with that end. Return "" if none is known to have one."""
+    long_holders = [holder for holder in holders if holder.get("ttl_ms", 0) > _MAX_TTL * 1000]
+    if not long_holders:
+        return ""
+    last = max(long_holders, key=lambda holder: holder.get("expires_in_ms", 0))
+    end = "whose end is unknown"
+    if last.get("expires_in_ms"):
+        end = time.strftime("until %Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + last["expires_in_ms"] / 1000))
+    return '"%s" with a long lease %s' % (last["owner"] or last["lease_id"], end)
+
+
 def _error_of(status, problem):
     """Return the exception for an answer other than success."""
     code, holders = problem.get("code"), problem.get("holders")
@@ -25,7 +39,8 @@ def _error_of(status, problem):
         closed_for = problem.get("closed_for_ms")
         text = "closed by a lock-delay for %s ms" % closed_for if closed_for else "others came first"
         if holders:
-            text = 'held by "%s"' % (holders[0]["owner"] or holders[0]["lease_id"])
+            first = '"%s"' % (holders[0]["owner"] or holders[0]["lease_id"])
+            text = "held by " + (_describe_long_holder(holders) or first)
         return LockHeld(text, problem, status)
     if code == "superseded":
         successor = problem.get("superseded_by", {})

@@ -14,6 +14,7 @@ from .job import _CallerJob
 from .messages import _Message, _route
 from .misuse import _refuse_lazy_result
 from .release import _report_members
+from .responses import _describe_long_holder
 from .settings import _MAX_JOB_OUTAGE, _NO_ANSWER_TIMEOUT
 from .want import _Want, _check_seconds
 
@@ -95,7 +96,10 @@ class _RefusalCheck(_CallerJob):
 
     def start(self) -> None:
         silent = next(filter(_is_silent, self.refusal.holders), None)
-        if silent:
+        outsider = _describe_outsider(self.refusal.holders)
+        if outsider:
+            self.block("the lock is held by %s, which does not run the job" % outsider)
+        elif silent:
             self.block('its holder "%s" has been silent for %d seconds: it is dead or cut off, and may still be working'
                        % (silent["owner"], silent["heard_ms"] / 1000))
         elif self.refusal._closed_for and not self.refusal.holders:
@@ -127,6 +131,14 @@ class _RefusalCheck(_CallerJob):
     def block(self, why: str) -> None:
         problem = {"code": "job_blocked", "holders": self.refusal.holders}
         self.finish(JobBlocked("job %s did not run: %s" % (self.want.description, why), problem, 409))
+
+
+def _describe_outsider(holders: "list[dict[str, Any]]") -> str:
+    """Name a holder that is no run of the job: its retirement, or a long lease. Return "" if there is none."""
+    for holder in holders:
+        if holder.get("owner", "").endswith(": lockd jobs retire"):
+            return '"%s"' % holder["owner"]
+    return _describe_long_holder(holders)
 
 
 def _is_silent(holder: "dict[str, Any]") -> bool:

@@ -9,6 +9,7 @@ import random
 import urllib.parse
 from typing import TYPE_CHECKING, Any, Mapping, Sequence
 
+from .errors import LockdError
 from .messages import _Message, _fits_in_path, _format_duration, _parse_name, _route
 from .settings import _MAX_TTL, _NO_ANSWER_TIMEOUT
 
@@ -53,6 +54,11 @@ class _Want:
             _check_seconds(argument, seconds)
         if not 0 <= hold <= _MAX_TTL:
             raise ValueError("hold must be from 0 to %d seconds" % _MAX_TTL)
+        if _MAX_TTL < self.ttl < math.inf:  # the error that a node would send, with advice that a program can follow
+            raise LockdError(
+                "ttl must be at most %d seconds: the client renews a lock for as long as it is held; "
+                'to hold one for days without a process, use "lockd acquire"' % _MAX_TTL,
+                {"code": "invalid_request"}, 400)
         if self.ttl < 1 and hold > self.ttl:  # the cluster would see it only after the grant
             raise ValueError("ttl must be at least a second")
         if any and (shared or supersede or slots or (limit, permits, pool) != (None, None, None)):
