@@ -40,7 +40,7 @@ func TestRunInScripts(t *testing.T) {
 			lockd run $a -- ./old 1; PATH=.:$PATH lockd run $a -- old 2; lockd run $a -- ./binary; echo $?`,
 			"1 2 126", "exec format error"},
 		"a refusal that -E 0 has hidden": {`LOCKD_LEASE=$(lockd acquire -n -E 0 held 2>&1); echo $?
-			export LOCKD_LEASE; lockd keepalive; echo $?`, "0 2", "no lock is held"},
+			export LOCKD_LEASE; lockd keepalive; echo $?`, "0 2", "got no lock"},
 	})
 }
 

@@ -61,6 +61,9 @@ func (r *Report) Remaining() int { return len(r.Results) - r.Counts[Ended] - r.C
 // ErrAlive refuses a Request with Now.
 var ErrAlive = errors.New("a lease of the host was renewed after the list was shown, so the host seems to be alive")
 
+// errLongLease is for a long lease that was still waiting when the list was shown.
+var errLongLease = errors.New("it is a long lease that holds a lock; end it by its id")
+
 // End ends the requested leases. If it returns an error, it has ended none.
 //
 // It continues after the refusal of a lease. After a failure of the cluster it starts no further request, because each
@@ -80,6 +83,10 @@ func End(cluster Cluster, request *Request) (*Report, error) {
 	delays := make([]time.Duration, len(request.LeaseIDs))
 	var targets []target
 	for i, id := range request.LeaseIDs {
+		if at := slices.IndexFunc(current.Long, func(l api.Lease) bool { return l.LeaseID == id }); at >= 0 {
+			report.Results[i] = Result{LeaseID: id, Owner: current.Long[at].Owner, Outcome: Refused, Err: errLongLease}
+			continue
+		}
 		l := unshown[id]
 		if l == nil {
 			report.Results[i] = Result{LeaseID: id, Outcome: Gone}

@@ -17,6 +17,7 @@ import (
 	"unicode/utf8"
 
 	"lockd/api"
+	"lockd/internal/longlease"
 )
 
 // Cluster is the REST API, called as the operator. Its methods must be safe for concurrent use.
@@ -85,6 +86,9 @@ type Selection struct {
 	Host   string
 	Leases []api.Lease // in order of id
 	ReadAt time.Time   // when the last page had arrived
+	// Long has the host's long leases that hold locks, which are not selected. A freeze does not depend on the host
+	// where somebody typed it, and a lease that guards a reboot must stay precisely if its host does not return.
+	Long []api.Lease
 	// Others counts the leases that a search for the name finds too, such as those of host-38 for host-3.
 	// OtherOwners has some of their owners.
 	Others      int
@@ -117,7 +121,11 @@ func Select(cluster Cluster, host string) (*Selection, error) {
 
 func (s *Selection) add(l *api.Lease) {
 	if NamesHost(l.Owner, s.Host) {
-		s.Leases = append(s.Leases, *l)
+		if longlease.IsLong(&l.LeaseState) && len(l.Locks) > 0 {
+			s.Long = append(s.Long, *l)
+		} else {
+			s.Leases = append(s.Leases, *l)
+		}
 		return
 	}
 	s.Others++

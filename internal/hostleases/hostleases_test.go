@@ -193,3 +193,20 @@ func TestEndGrantsNothingToTheHost(t *testing.T) {
 		t.Errorf("ended %v, want %v", got, want)
 	}
 }
+
+func TestLongLeasesOutlastTheirHost(t *testing.T) {
+	f := newFakeCluster("job")
+	long := api.LeaseState{LeaseID: "freeze", Owner: "ann@host-3", TTL: "336h0m0s"}
+	f.leases["freeze"] = api.Lease{LeaseState: long, Waiting: make([]api.LeaseLock, 1)}
+	if s, err := Select(f, "host-3"); err != nil || len(s.Leases) != 2 {
+		t.Fatalf("while it waits: %+v, %v", s, err)
+	}
+	f.leases["freeze"] = api.Lease{LeaseState: long, Locks: make([]api.LeaseLock, 1)}
+	if s, err := Select(f, "host-3"); err != nil || len(s.Leases) != 1 || len(s.Long) != 1 {
+		t.Fatalf("after its grant: %+v, %v", s, err)
+	}
+	report, err := End(f, &Request{Host: "host-3", LeaseIDs: []string{"freeze", "job"}, ShownAt: time.Now()})
+	if err != nil || report.Results[0].Outcome != Refused || !slices.Equal(f.order, []string{"job"}) {
+		t.Errorf("ended %v: %+v, %v", f.order, report, err)
+	}
+}

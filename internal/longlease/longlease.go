@@ -24,6 +24,12 @@ func Allow(ctx context.Context) context.Context { return context.WithValue(ctx, 
 // IsAllowed reports whether ctx is derived from a result of Allow.
 func IsAllowed(ctx context.Context) bool { return ctx.Value(allowedKey{}) != nil }
 
+// IsLong reports whether a lease is known to be long.
+func IsLong(l *api.LeaseState) bool {
+	ttl, err := time.ParseDuration(l.TTL)
+	return err == nil && api.IsLongTTL(ttl)
+}
+
 // FormatTTL returns any TTL exactly, as a request must spell it: a long one has the unit d.
 func FormatTTL(ttl time.Duration) string {
 	if !api.IsLongTTL(ttl) {

@@ -22,7 +22,7 @@ var layers = [][]string{
 	{"client", "cmd/lockd/cli", "consensus", "internal/capacity", "internal/oidc", "metrics"},
 	{"consensus/transport"},
 	{"internal/cmdline", "internal/founding", "internal/scheduled", "httpapi/internal/leasemakers"},
-	{"consensus/storage"},
+	{"consensus/storage", "internal/longlease"},
 	{
 		"api", "client/fence", "client/python", "cmd/lockd/datadir", "internal/access", "internal/audit",
 		"internal/misconfig", "internal/pki", "internal/source", "internal/supervisor", "lease",

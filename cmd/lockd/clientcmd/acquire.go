@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"os/signal"
 	"strings"
@@ -42,7 +43,7 @@ func acquireCommand(f *pflag.FlagSet) cli.RunFunc {
 		defer o.nodes.github.close()
 		l, err := o.lock(longlease.Allow(ctx), c, line.Args, report)
 		if err != nil {
-			return o.acquireError(errors.Join(err, c.Close()))
+			return o.acquireError(errors.Join(err, c.Close(), o.doubtOfLongLease(err)))
 		}
 		// If the script was killed during the wait, SIGPIPE would kill this process too, and the lock would stay held.
 		brokenPipe := make(chan os.Signal, 1)
@@ -75,6 +76,15 @@ func (o *lockOptions) acquireError(err error) error {
 		return nil
 	}
 	return cli.StatusError{Status: o.heldExit, Err: err}
+}
+
+// doubtOfLongLease returns advice for a failure that may hide a grant, which would stay for days. Otherwise it is nil.
+func (o *lockOptions) doubtOfLongLease(err error) error {
+	problem, isProblem := errors.AsType[*client.Error](err)
+	if !api.IsLongTTL(o.ttl) || isProblem && problem.Status < http.StatusInternalServerError {
+		return nil
+	}
+	return errors.New(`if a response was lost, the long lease may exist: check with "lockd status NAME"`)
 }
 
 // grantOf returns the locks as an answer of the REST API has them.

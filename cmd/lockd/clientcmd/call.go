@@ -24,6 +24,7 @@ import (
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
 	"lockd/internal/cmdline"
+	"lockd/internal/longlease"
 	"lockd/internal/printable"
 	"lockd/internal/redact"
 )
@@ -284,7 +285,7 @@ func writeMore(out io.Writer, n int) {
 func formatNumber(n uint64) string { return strconv.FormatUint(n, 10) }
 
 func formatMillis(n int64) string {
-	return (time.Duration(n) * time.Millisecond).Round(time.Second).String()
+	return longlease.FormatSpan(time.Duration(n) * time.Millisecond)
 }
 
 func countedNoun(n uint64, one, many string) string {

@@ -8,12 +8,16 @@ const acquireHelp = `Acquire locks, all or none, and print their lease. Renew th
 TTL runs out, and release it with lockd release. Both read it from LOCKD_LEASE. With --any, only one
 of the locks is acquired: standard error names it, or "grants" with --output json.
 
+A --ttl above 24h, up to 90d, makes a long lease, as for a freeze or a booking. It keeps others out
+for its whole TTL without renewals. But lockd take and a restore wait only an hour for its holder,
+so work may rely on it only for an hour after lockd acquire or lockd keepalive.
+
 Assign the variable first and export it in a separate command: export always succeeds, so it would
 hide a refusal from set -e. With --held-exit 0, a refusal prints nothing and is not an error,
 so the script must check that it got a lease.`
 
 const takeHelp = `Take a lock away from its holders. Other clients can acquire it once the former holder must have
-stopped, which is after its TTL, or immediately with --now.
+stopped, which is after its TTL (an hour for a long lease), or immediately with --now.
 
 This command stops no process. lockd run stops its job when it notices the loss, but nothing stops
 a holder that does not check, such as a script with curl.`
@@ -55,7 +59,7 @@ nothing that had to be killed, and lost no lock.
 
 With --quiet, a refusal prints nothing. But lockd run says why, and exits with 1, if:
 
-    - a run that failed keeps the lock closed, or lockd jobs retire holds it;
+    - a run that failed keeps the lock closed, or a long lease or lockd jobs retire holds it;
     - an exclusive holder has been silent for longer than its own TTL: it is dead or cut off, and
       may still be working;
     - with --hold, one of the named locks is free or cannot be read, so that the job may be running

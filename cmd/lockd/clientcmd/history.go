@@ -17,6 +17,7 @@ import (
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/cmdline"
+	"lockd/internal/longlease"
 )
 
 const historyHelp = `Show who held a lock, and how each hold ended, the newest first and in local time. NAME is
@@ -101,7 +102,7 @@ func (c *call) readFatalSilences(ctx context.Context, holders []api.Holder) map[
 			cmdline.Warnf(c.Stderr, "it is unknown whether the holders are alive: %s", cli.SanitizeText(err.Error()))
 			break
 		}
-		if lease.HeardMillis != nil && *lease.HeardMillis > ttl.Milliseconds() {
+		if !api.IsLongTTL(ttl) && lease.HeardMillis != nil && *lease.HeardMillis > ttl.Milliseconds() {
 			silences[h.LeaseID] = *lease.HeardMillis
 		}
 	}
@@ -152,6 +153,9 @@ func writeHistory(out io.Writer, l *api.LockState, silences map[string]int64, hi
 			Token: holder.Token, Owner: holder.Owner, AcquiredAt: holder.AcquiredAt, EndedAt: api.Time{Time: now},
 		}
 		end := "still held"
+		if holder.HasLongLease() {
+			end += ", with " + longlease.Describe(now, holder.ExpiresInMillis)
+		}
 		if silence, isFatal := silences[holder.LeaseID]; isFatal {
 			end += ", but probably dead: silent for " + formatMillis(silence)
 		}
@@ -205,13 +209,16 @@ func holdRow(h *api.Hold, end string) []string {
 
 func formatLocalTime(t api.Time) string { return t.Local().Format(time.DateTime) }
 
-// formatHeld returns the length of a hold in at most two units, such as 350ms, 4m12s or 2h0m.
+// formatHeld returns the length of a hold in at most two units, such as 350ms, 4m12s, 2h0m or 13d4h.
 func formatHeld(d time.Duration) string {
 	if d < time.Second {
 		return d.Round(time.Millisecond).String()
 	}
 	if d = d.Round(time.Second); d < time.Hour {
 		return d.String()
+	}
+	if d > 72*time.Hour {
+		return longlease.FormatSpan(d)
 	}
 	return strings.TrimSuffix(d.Round(time.Minute).String(), "0s")
 }

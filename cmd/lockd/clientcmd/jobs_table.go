@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
 	"lockd/api"
 	"lockd/internal/hostleases"
+	"lockd/internal/longlease"
 )
 
 // maxUnmonitoredJobs keeps names such as tasks/4711 from scrolling the monitored jobs off the screen.
@@ -101,7 +103,9 @@ func runsText(j *api.Job, now time.Time) string {
 	if len(j.Holders) > 0 {
 		h := &j.Holders[0]
 		text := "now held" + placeOf(h.Owner) + " for " + formatRoughly(now.Sub(h.AcquiredAt.Time))
-		if h.IsSilent() {
+		if slices.ContainsFunc(j.Holders, api.Holder.HasLongLease) {
+			text = "now " + longlease.HeldBy(now, j.Holders)
+		} else if h.IsSilent() {
 			text += ", but probably dead"
 		}
 		if j.HoldersCount > 1 {

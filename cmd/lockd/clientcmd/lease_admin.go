@@ -21,19 +21,23 @@ import (
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/cmdline"
+	"lockd/internal/longlease"
 )
 
 const leasesHelp = `List leases with the locks that they hold, or show one lease with all its locks and waits. ID is
 from the column LEASE of this list, or of lockd status NAME.`
 
 const endLeaseHelp = `End a lease: it loses all its locks, and its waiting requests are refused. Other clients can acquire
-the locks once the former holder must have stopped, which is after its TTL, or immediately with --now.
+the locks once the former holder must have stopped, which is after its TTL (an hour for a long
+lease), or immediately with --now.
 
 With --host instead of ID, list all leases of a host, ask for confirmation, and end exactly those.
 NAME is the host's whole name as the owners have it: host-3 selects neither host-38 nor
 host-3.example.com. Without a terminal, nothing is ended unless --yes is given. The status is 0 if no
 listed lease remains, and it is safe to repeat the command. With --output json, each lease has an
-"outcome": ended, gone (it had already ended), refused, unknown or not_tried.`
+"outcome": ended, gone (it had already ended), refused, unknown or not_tried.
+
+--host keeps long leases, which are meant to outlast their host, and names them. End them by ID.`
 
 // leasesCall is a call of lockd leases.
 type leasesCall struct {
@@ -147,9 +151,12 @@ func leaseRow(l *api.Lease) []string {
 	return []string{l.LeaseID, l.Owner, heard, expires, summarizeLocks(l.Locks), summarizeLocks(l.Waiting)}
 }
 
-// leaseTimes returns "" for a time that the leader does not know.
+// leaseTimes returns "" for a time that the leader does not know. Nobody has to renew a long lease, so its silence
+// means nothing.
 func leaseTimes(l *api.Lease) (heard, expires string) {
-	if l.HeardMillis != nil {
+	if longlease.IsLong(&l.LeaseState) {
+		heard = "(long lease)"
+	} else if l.HeardMillis != nil {
 		heard = formatMillis(*l.HeardMillis) + " ago"
 	}
 	if l.ExpiresInMillis > 0 {
@@ -174,6 +181,9 @@ func writeLease(out io.Writer, l *api.Lease) {
 	heard, expires := leaseTimes(l)
 	writeTable(out, "OWNER CALLER TTL LAST-HEARD EXPIRES-IN METADATA",
 		[][]string{{l.Owner, l.By, l.TTL, heard, expires, metadataText(l.Metadata)}})
+	if longlease.IsLong(&l.LeaseState) && len(l.Locks) > 0 {
+		fmt.Fprintf(out, "\nthis is %s\n", longlease.Describe(time.Now(), l.ExpiresInMillis))
+	}
 	var held, awaited [][]string
 	for _, g := range l.Locks {
 		held = append(held, []string{

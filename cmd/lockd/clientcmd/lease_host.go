@@ -19,6 +19,7 @@ import (
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/cmdline"
 	"lockd/internal/hostleases"
+	"lockd/internal/longlease"
 	"lockd/internal/printable"
 	"lockd/internal/redact"
 )
@@ -28,6 +29,7 @@ type hostOutput struct {
 	Host      string            `json:"host"`
 	Leases    []hostOutputLease `json:"leases"`
 	LockDelay string            `json:"lock_delay"` // after which others can have all the locks
+	Kept      []api.Lease       `json:"kept_long_leases,omitempty"`
 }
 
 // hostOutputLease is a lease as it was shown, and what has become of it.
@@ -62,6 +64,7 @@ func (c *leasesCall) endHostLeases(ctx context.Context) error {
 		summary.LockDelay = 0
 	}
 	output := hostOutput{Host: c.host, Leases: []hostOutputLease{}, LockDelay: summary.LockDelay.String()}
+	output.Kept = selection.Long
 	request := &hostleases.Request{Host: c.host, ShownAt: selection.ReadAt, Reason: c.reason, Now: c.now}
 	for _, l := range selection.Leases {
 		output.Leases = append(output.Leases, hostOutputLease{Lease: l})
@@ -130,7 +133,9 @@ func (c *leasesCall) confirmSelection(ctx context.Context, s *hostleases.Selecti
 // writeSelection has its summary last, where it stays on the screen after thousands of rows.
 func writeSelection(out io.Writer, s *hostleases.Selection, summary *hostleases.Summary) {
 	host := cli.SanitizeText(s.Host)
-	if len(s.Leases) == 0 {
+	if len(s.Leases) == 0 && len(s.Long) > 0 {
+		fmt.Fprintf(out, "%q has only long leases\n", host)
+	} else if len(s.Leases) == 0 {
 		fmt.Fprintf(out, "%q has no leases\n", host)
 	} else {
 		var rows [][]string
@@ -144,6 +149,10 @@ func writeSelection(out io.Writer, s *hostleases.Selection, summary *hostleases.
 			fmt.Fprintf(out, ", and was last heard from %s ago", formatMillis(*summary.HeardMillis))
 		}
 		fmt.Fprintln(out)
+	}
+	for _, l := range s.Long {
+		fmt.Fprintf(out, "not selected: %q holds %s with %s; its ID is %s\n", cli.SanitizeText(l.Owner),
+			cli.SanitizeText(summarizeLocks(l.Locks)), longlease.Describe(time.Now(), l.ExpiresInMillis), l.LeaseID)
 	}
 	if s.Others > 0 {
 		var owners []string

@@ -3,15 +3,20 @@ package clientcmd
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
+	"net/url"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
 
+	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/longlease"
 )
 
 // leaseVariable has the lease that lockd keepalive and lockd release are about.
@@ -23,8 +28,9 @@ func (c *call) withLease(run func(ctx context.Context, secret string) error) cli
 	return c.runnable(func(ctx context.Context) error {
 		secret := os.Getenv(leaseVariable)
 		if value, isSet := os.LookupEnv(leaseVariable); isSet && value == "" {
-			return cli.Usagef("%s is empty, so no lock is held: lockd acquire was refused, and --held-exit 0 or export "+
-				"has hidden that", leaseVariable)
+			return cli.Usagef("%s is empty, so nothing was done: the lockd acquire that set it got no lock. "+
+				`An earlier lease may still hold the lock: "lockd status NAME" shows that, and "lockd take" frees it`,
+				leaseVariable)
 		}
 		if secret == "" {
 			return cli.Usagef("%s is not set: assign the output of lockd acquire to it, then export it", leaseVariable)
@@ -49,7 +55,14 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 			c.WarnUnused(`the JSON has "lease" if the lease has changed`, "print-lease")
 		}
 		renewed, text, err := c.renewLease(ctx, secret)
+		if hasCode(err, api.LeaseNotFound) {
+			return c.explainUnrenewable(ctx, secret, err)
+		}
 		if err != nil {
+			return err
+		}
+		var terms api.LeaseState
+		if err := json.Unmarshal(text, &terms); err != nil {
 			return err
 		}
 		err = c.print(text, func(out io.Writer) {
@@ -60,7 +73,7 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 			if renewed.Lease != "" {
 				fmt.Fprintf(c.Stderr, "lockd keepalive: the cluster has a new lease key, and will refuse the lease in %s: get the new one with --print-lease\n", leaseVariable)
 			}
-			fmt.Fprintf(out, "renewed for %v\n", time.Duration(renewed.ExpiresInMillis)*time.Millisecond)
+			fmt.Fprintln(out, describeRenewal(terms.TTL, renewed.Validity))
 		})
 		if err == nil && len(renewed.Lost) > 0 {
 			lost, name := renewed.Lost[0], "a lock"
@@ -71,4 +84,31 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 		}
 		return err
 	})
+}
+
+// explainUnrenewable returns the error for a lease that a keepalive did not find. A long lease may still hold its locks
+// for weeks, so its owner must not conclude that they are free.
+func (c *call) explainUnrenewable(ctx context.Context, secret string, refusal error) error {
+	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
+	defer cancel()
+	id, _, _ := strings.Cut(secret, ".")
+	var l api.LeaseState
+	// The read fails if the lease has ended, or the caller may not see it. There is nothing to add then.
+	if err := c.read(ctx, "/v1/leases/"+url.PathEscape(id), &l); err != nil || !longlease.IsLong(&l) {
+		return refusal
+	}
+	return fmt.Errorf("the lease cannot be renewed, so start no work under it, but it still exists as %s. "+
+		`If a restore has fenced it, end it with "lockd release" and acquire again. `+
+		`If the secret is damaged or its lease key was rotated, use "lockd leases end %s"`,
+		longlease.Describe(time.Now(), l.ExpiresInMillis), id)
+}
+
+// describeRenewal tells the end of a long lease from the much shorter time for which its renewal permits work.
+func describeRenewal(ttlText string, v api.Validity) string {
+	validFor := time.Duration(v.ExpiresInMillis) * time.Millisecond
+	if ttl, err := time.ParseDuration(ttlText); err == nil && api.IsLongTTL(ttl) {
+		return fmt.Sprintf("renewed until %s; work may rely on it for %v",
+			longlease.FormatEnd(time.Now(), ttl), validFor)
+	}
+	return fmt.Sprintf("renewed for %v", validFor)
 }

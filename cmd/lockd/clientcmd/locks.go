@@ -18,6 +18,7 @@ import (
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/cmdline"
+	"lockd/internal/longlease"
 )
 
 // locksCommand is lockd locks: it shows the locks of one namespace, or of all.
@@ -122,7 +123,10 @@ func writeLocks(out io.Writer, locks []api.LockState) {
 		if l.Rank != 0 {
 			row[1] += ", rank " + strconv.FormatUint(l.Rank, 10)
 		}
-		if len(l.Holders) > 0 {
+		if h, found := longlease.LastToEnd(l.Holders); found {
+			row[1] += ", " + longlease.Describe(time.Now(), h.ExpiresInMillis)
+			row[2], row[3] = h.Owner, elapsedSince(h.AcquiredAt)
+		} else if len(l.Holders) > 0 {
 			row[2], row[3] = l.Holders[0].Owner, elapsedSince(l.Holders[0].AcquiredAt)
 		}
 		rows = append(rows, row)
@@ -162,16 +166,19 @@ func lockSummary(l *api.LockState) string {
 	return "exclusive"
 }
 
-// elapsedSince returns the time since t, by this machine's clock, in whole seconds.
+// elapsedSince returns the time since t, by this machine's clock.
 func elapsedSince(t api.Time) string {
 	if t.IsZero() {
 		return ""
 	}
-	return max(time.Since(t.Time), 0).Round(time.Second).String()
+	return longlease.FormatSpan(max(time.Since(t.Time), 0))
 }
 
 func writeLock(out io.Writer, l *api.LockState) {
 	fmt.Fprintf(out, "%s: %s, last token %d\n", cli.SanitizeText(l.Namespace+"/"+l.Lock), lockSummary(l), l.LastToken)
+	if slices.ContainsFunc(l.Holders, api.Holder.HasLongLease) {
+		fmt.Fprintln(out, cli.SanitizeText(longlease.HeldBy(time.Now(), l.Holders)))
+	}
 	if l.Rank != 0 {
 		fmt.Fprintf(out, "rank: %d\n", l.Rank)
 	}
@@ -356,12 +363,14 @@ func writeWaits(out io.Writer, v *api.Waits) {
 		}
 		switch {
 		case len(w.Behind) > 0:
-			h := w.Behind[0]
+			h := w.Behind[max(slices.IndexFunc(w.Behind, hasLongLease), 0)]
 			row[3], row[4] = h.Owner, formatMillis(h.HeldMillis)
 			if w.BehindCount > 1 {
 				row[3] += fmt.Sprintf(" and %d more", w.BehindCount-1)
 			}
-			if h.HeardMillis != nil {
+			if hasLongLease(h) {
+				row[4] += ", " + longlease.Describe(time.Now(), h.ExpiresInMillis)
+			} else if h.HeardMillis != nil {
 				row[5] = formatMillis(*h.HeardMillis) + " ago"
 			}
 		case w.ClosedForMillis > 0:
@@ -381,6 +390,10 @@ func writeWaits(out io.Writer, v *api.Waits) {
 	if v.WaitsCount != nil {
 		writeMore(out, int(*v.WaitsCount)-len(v.Waits))
 	}
+}
+
+func hasLongLease(h api.WaitHolder) bool {
+	return api.IsLongTTL(time.Duration(h.TTLMillis) * time.Millisecond)
 }
 
 // deadlockText names the leases of a deadlock with the locks for which they wait, such as
