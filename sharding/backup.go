@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"lockd/consensus"
+	"lockd/lease/leasepb"
 	"lockd/sharding/datagroup"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
@@ -25,11 +26,13 @@ import (
 // backupFormat is the version of the archive, and securedFormat that of an archive with
 // tokens and rules: an earlier version of lockd would ignore them, and let everybody in. The
 // snapshots have a version of their own. An archive with issuers has issuersFormat, because an
-// earlier version would give their grants to client certificates.
+// earlier version would give their grants to client certificates. One with a closed group has
+// closedGroupFormat, because an earlier version would open that group immediately.
 const (
-	backupFormat  = 1
-	securedFormat = 2
-	issuersFormat = 3
+	backupFormat      = 1
+	securedFormat     = 2
+	issuersFormat     = 3
+	closedGroupFormat = 4
 )
 
 const manifestName = "manifest.json"
@@ -56,6 +59,8 @@ type backupManifest struct {
 	Access []byte `json:"access,omitempty"`
 	// LongestTTLMillis bounds the TTLs of all leases up to the backup.
 	LongestTTLMillis int64 `json:"longest_ttl_ms,omitempty"`
+	// ClosedForMillis is the rest of the longest grant pause.
+	ClosedForMillis int64 `json:"closed_for_ms,omitempty"`
 }
 
 // takeSnapshotsTimeout is how long StartBackup tries to get snapshots of one moment from
@@ -69,6 +74,8 @@ type clusterBackup struct {
 	backupNumber    uint64
 	snapshotAttempt uint64
 	manifest        backupManifest
+	// closedGroups has the command with which each closed group will open. These groups are not queried.
+	closedGroups map[uint64]*leasepb.Command
 }
 
 // StartBackup implements the Service of the REST API. The groups keep their snapshots
@@ -104,6 +111,11 @@ func (b *clusterBackup) takeSnapshots() error {
 		return err
 	}
 	t := b.core.Topology()
+	if t.SystemLogIndex < before.Index { // it could show a group as closed that has opened and granted locks
+		if t, err = b.awaitNewestTopology(b.ctx); err != nil {
+			return err
+		}
+	}
 	b.snapshotAttempt++
 	b.manifest = backupManifest{ArchiveFormat: backupFormat, ClusterID: t.ClusterID, TakenAt: b.core.WallClock().UTC(), LongestTTLMillis: longestPossibleTTL(t).Milliseconds()}
 	b.manifest.Replicas = t.ReplicationFactor
@@ -113,6 +125,9 @@ func (b *clusterBackup) takeSnapshots() error {
 	}
 	if len(t.Access.GetIssuers()) > 0 {
 		b.manifest.ArchiveFormat = issuersFormat
+	}
+	if err := b.recordGrantPauses(t); err != nil {
+		return err
 	}
 	for _, g := range before.Groups {
 		b.manifest.Groups = append(b.manifest.Groups, g.Group)
@@ -137,10 +152,12 @@ func (b *clusterBackup) takeSnapshots() error {
 // askAllGroups sends a step to all groups at the same time. quiet tells whether no group
 // is committing a transaction.
 func (b *clusterBackup) askAllGroups(ctx context.Context, step shardpb.BackupStep) (quiet bool, err error) {
-	parts := make([]*shardpb.BackupChunk, len(b.manifest.Groups))
+	isClosed := func(g uint64) bool { return b.closedGroups[g] != nil }
+	groups := slices.DeleteFunc(slices.Clone(b.manifest.Groups), isClosed)
+	parts := make([]*shardpb.BackupChunk, len(groups))
 	errs := make([]error, len(parts))
 	var asked sync.WaitGroup
-	for i, g := range b.manifest.Groups {
+	for i, g := range groups {
 		asked.Go(func() { parts[i], errs[i] = b.askGroup(ctx, g, step, 0) })
 	}
 	asked.Wait()
@@ -197,18 +214,24 @@ func (b *clusterBackup) writeArchive(w *offsetWriter) error {
 		if err != nil {
 			return err
 		}
-		for seq := uint64(1); ; seq++ {
-			part, err := b.askGroup(b.ctx, g, shardpb.BackupStep_BACKUP_READ_CHUNK, seq)
-			if err != nil {
-				return fmt.Errorf("group %d: %w", g, err)
-			}
-			if len(part.Chunk) == 0 {
-				break
-			}
-			if _, err := entry.Write(part.Chunk); err != nil {
-				return err
-			}
+		if err := b.writeGroup(entry, g); err != nil {
+			return fmt.Errorf("group %d: %w", g, err)
 		}
 	}
 	return archive.Close()
+}
+
+func (b *clusterBackup) writeGroup(w io.Writer, group uint64) error {
+	if claim := b.closedGroups[group]; claim != nil {
+		return writeClosedGroup(w, claim)
+	}
+	for seq := uint64(1); ; seq++ {
+		part, err := b.askGroup(b.ctx, group, shardpb.BackupStep_BACKUP_READ_CHUNK, seq)
+		if err != nil || len(part.Chunk) == 0 {
+			return err
+		}
+		if _, err := w.Write(part.Chunk); err != nil {
+			return err
+		}
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"io"
 	"math"
 	"slices"
+	"time"
 
 	"lockd/api"
 	"lockd/lease"
@@ -123,9 +124,11 @@ func (a *backupArchive) check(ctx context.Context) (m backupManifest, err error)
 		return m, err
 	}
 	switch {
-	case m.ArchiveFormat < backupFormat || m.ArchiveFormat > issuersFormat:
+	case m.ArchiveFormat < backupFormat || m.ArchiveFormat > closedGroupFormat:
 		return m, fmt.Errorf("the backup has format %d, and this version of lockd reads formats from %d to %d",
-			m.ArchiveFormat, backupFormat, issuersFormat)
+			m.ArchiveFormat, backupFormat, closedGroupFormat)
+	case m.ClosedForMillis < 0 || m.ClosedForMillis > math.MaxInt64/int64(time.Millisecond):
+		return m, fmt.Errorf("%s: closed_for_ms is out of range: %d", manifestName, m.ClosedForMillis)
 	case len(m.Groups) > maxBackupGroups:
 		return m, fmt.Errorf("%s: %d groups exceed the limit of %d", manifestName, len(m.Groups), maxBackupGroups)
 	case len(slices.Compact(slices.Sorted(slices.Values(m.Groups)))) < len(m.Groups):

@@ -19,6 +19,7 @@ import (
 	"lockd/internal/access"
 	"lockd/internal/pki"
 	"lockd/lease"
+	"lockd/lease/leasepb"
 	"lockd/sharding/datagroup"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
@@ -38,6 +39,10 @@ type RestoreSummary struct {
 	LeaseKeyGrace time.Duration
 	// GrantPause is for how long the cluster will grant no lock.
 	GrantPause time.Duration
+	// SourceGrantPause is for how much longer the earlier cluster, or one of its groups, was closed.
+	SourceGrantPause time.Duration
+	// LongLeases are those of the Leases whose TTL is above a day.
+	LongLeases []*leasepb.LeaseView
 	// FencedLeases is how many of the Leases can neither be renewed nor acquire, because of this restore or an
 	// earlier one.
 	FencedLeases int
@@ -47,6 +52,7 @@ type RestoreSummary struct {
 	// may grant smaller ones.
 	AheadOfClockUntil time.Time
 	// LongestTTL is that of the leases in the backup or the logs, also of those that were not restored.
+	// A long lease counts as an hour.
 	LongestTTL time.Duration
 	// IsSecured reports whether callers need a token.
 	IsSecured bool
@@ -62,7 +68,7 @@ type RestoreSummary struct {
 // RestoreOptions are the choices of an operator who restores a cluster.
 type RestoreOptions struct {
 	// GrantPause is for how long the new cluster grants no lock. For data directories, 0 means the
-	// longest TTL in use.
+	// bound for the longest TTL ever used. For a backup, it means the rest of the pause during which it was taken.
 	GrantPause time.Duration
 	// LeaseKeyGrace is for how long the earlier lease keys are accepted when the node is served, or
 	// the longest TTL if that is longer. With 0, the secret of a restored lease works while that lease lives, or
@@ -152,7 +158,10 @@ func PlanRestore(ctx context.Context, from io.ReaderAt, size int64, o RestoreOpt
 	if o.GrantPause > 0 && !o.KeepBackupLeases {
 		all.FenceLeases()
 	}
+	sourcePause := time.Duration(m.ClosedForMillis) * time.Millisecond
+	o.GrantPause = cmp.Or(o.GrantPause, sourcePause)
 	plan := &RestorePlan{manifest: m, state: all, options: o, source: source}
+	plan.summary.SourceGrantPause = sourcePause
 	plan.summary.LongestTTL = longestTTL(all)
 	plan.summary.SourceGroups, plan.summary.SourceReplicas = len(m.Groups), m.Replicas
 	return plan, plan.decodeAccess()
@@ -203,6 +212,7 @@ func (p *RestorePlan) Write(
 		TakenAt: m.TakenAt, Leases: stats.Leases, Locks: stats.HeldLocks, GrantPause: o.GrantPause,
 		FencedLeases: countFencedLeases(all), Counter: all.Counter(), LongestTTL: p.summary.LongestTTL,
 		AheadOfClockUntil: p.source.aheadUntil(all.Counter()),
+		SourceGrantPause:  p.summary.SourceGrantPause, LongLeases: all.LongLeases(),
 	}
 	got.SourceGroups, got.SourceReplicas = p.summary.SourceGroups, p.summary.SourceReplicas
 	if o.LeaseKeyGrace != 0 {
@@ -323,7 +333,7 @@ type SurvivorsSummary struct {
 	// IncompleteDirs are the paths of directories that lack changes which their nodes had
 	// acknowledged. They do not count for a majority.
 	IncompleteDirs []string
-	// AreLeasesEnded: no lease was restored.
+	// AreLeasesEnded: only long leases were restored, and those are fenced.
 	AreLeasesEnded bool
 	// FinishedTransactions and AbortedTransactions are multi-locks that were in doubt.
 	FinishedTransactions, AbortedTransactions int
@@ -369,7 +379,7 @@ func PlanRestoreFromDataDirs(from []DataDir, o SurvivorsOptions) (*RestorePlan, 
 		o.GrantPause = got.GrantPause
 	}
 	if cluster.mayLackEntries && !o.KeepLeases {
-		cluster.state, got.AreLeasesEnded = cluster.state.WithoutLeases(), true
+		cluster.state, got.AreLeasesEnded = cluster.state.WithOnlyLongLeases(), true
 	}
 	if o.FenceLeases {
 		cluster.state.FenceLeases()
@@ -510,9 +520,10 @@ func (c *survivingCluster) combineGroups(
 	c.state = all.State
 	c.summary.GrantPause = systemgroup.TTLBound(max(longestTTL(all.State), longestPossibleTTL(system)))
 	for _, p := range system.GrantPauses.Open { // the cluster was restored a short time ago, or a group was reset
-		c.summary.GrantPause = max(c.summary.GrantPause, time.Duration(p.LeftMs)*time.Millisecond)
+		c.summary.SourceGrantPause = max(c.summary.SourceGrantPause, time.Duration(p.LeftMs)*time.Millisecond)
 		c.mayLackEntries = c.mayLackEntries || p.Waits // leases with locks in the lost group may still be there
 	}
+	c.summary.GrantPause = max(c.summary.GrantPause, c.summary.SourceGrantPause)
 	for _, m := range all.Moves {
 		c.summary.Moves = append(c.summary.Moves, DecidedMove{Number: m.Number, Group: groups[m.Group]})
 	}

@@ -52,8 +52,8 @@ func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 		"instead of a backup, the data `directory` of a node that survived the loss of a majority; repeat for "+
 			"each survivor")
 	f.DurationVar(&r.GrantPause, "closed-for", 0,
-		"`time` during which no lock is granted, because the latest grants may be missing (default: none with "+
-			"--from, the longest TTL in use with --from-data-dir)")
+		"`time` during which no lock is granted, because the latest grants may be missing (default: with "+
+			"--from-data-dir, the longest TTL ever used; with --from, none unless the cluster was closed)")
 	f.BoolVar(&r.KeepLeases, "keep-leases", false,
 		"keep leases renewable after --from with --closed-for, or if a --from-data-dir may lack the latest "+
 			"entries; holders then do not notice that their latest locks are gone")
@@ -77,7 +77,7 @@ func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 		}
 		if line.Flags.Changed("closed-for") && r.GrantPause == 0 && len(r.dataDirs) > 0 {
 			return cli.Usagef("--closed-for cannot be 0 with --%s: give at least 1s, or leave the flag out for the "+
-				"longest TTL in use", fromDataDirFlag)
+				"longest TTL ever used", fromDataDirFlag)
 		}
 		if err := r.checkSource(); err != nil {
 			return cli.UsageError{Err: err}
@@ -121,6 +121,7 @@ func (r *restoreOptions) restoreCluster(ctx context.Context, stdout, stderr io.W
 	}
 	printGrantPause(stdout, restored.RestoreSummary)
 	r.printLeaseRules(stdout, restored.RestoreSummary)
+	printLongLeases(stdout, restored.RestoreSummary)
 	printTokenRules(stdout, restored.RestoreSummary)
 	printLeaseKeyRules(stdout, restored.RestoreSummary)
 	fmt.Fprintln(stdout, "The cluster has a new id. Change LOCKD_CLUSTER_ID wherever it is set, or those clients "+
@@ -139,6 +140,14 @@ func printGrantPause(stdout io.Writer, restored sharding.RestoreSummary) {
 	}
 	fmt.Fprintf(stdout, "No lock is granted for the first %v, because the last ones may be missing.\n",
 		restored.GrantPause)
+	if restored.GrantPause < restored.SourceGrantPause {
+		fmt.Fprintf(stdout, "Warning: after a reset or restore, the old cluster was closed for another %v. Unless "+
+			"that time has passed, restore again with --closed-for %[1]v.\n", restored.SourceGrantPause)
+	}
+	if restored.GrantPause == restored.SourceGrantPause {
+		fmt.Fprintln(stdout, "The old cluster was still closed for that long after a reset or restore. "+
+			"--closed-for sets another time.")
+	}
 	if restored.GrantPause < restored.LongestTTL {
 		fmt.Fprintf(stdout, "Warning: --closed-for %v is shorter than the longest TTL in the data, %v. A client may "+
 			"still be using a missing lock when another one gets it. Unless the old cluster has been down for %v, "+
@@ -273,13 +282,19 @@ func printDecisions(stdout io.Writer, s *sharding.SurvivorsSummary) {
 		fmt.Fprintf(stdout, "%s lacks changes that its node had acknowledged: the disk is damaged, or went back to an earlier state.\n", dir)
 	}
 	if s.AreLeasesEnded {
-		fmt.Fprintln(stdout, "No lease is restored: the complete directories of a majority are missing, and with them perhaps the last locks. Their holders would not notice. --keep-leases restores the leases all the same.")
+		outcome := "No lease is restored"
+		if len(s.LongLeases) > 0 {
+			outcome = "Only long leases are restored"
+		}
+		fmt.Fprintf(stdout, "%s: the complete directories of a majority are missing, and with them perhaps the last "+
+			"locks. Their holders would not notice. --keep-leases restores the leases all the same.\n", outcome)
 	}
 	for _, g := range s.LostGroups {
 		fmt.Fprintf(stdout, "Group %d is in none of the directories.\n", g)
 	}
 	if s.LostShare > 0 {
 		fmt.Fprintf(stdout, "The locks and leases of %.2g %% of all namespaces are lost.\n", 100*s.LostShare)
+		fmt.Fprintln(stdout, "That includes their long leases, with the locks that those held in other namespaces.")
 	}
 	for _, m := range s.Moves {
 		fmt.Fprintf(stdout, "Move %d was under way: its namespaces are as group %d had them.\n", m.Number, m.Group)

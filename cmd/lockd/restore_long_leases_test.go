@@ -1,0 +1,68 @@
+package main
+
+import (
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"lockd/cmd/lockd/cli"
+	"lockd/internal/testing/testenv"
+)
+
+func TestLongLeaseSurvivesEveryRestore(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	path := func(name string) string { return filepath.Join(dir, name) }
+	node := start(t, io.Discard, "--data-dir", path("old"))
+	status, grant := node.acquire(t, `{"ttl":"14d","owner":"ann: freeze"}`)
+	if status != http.StatusOK {
+		t.Fatal(status, grant)
+	}
+	secret := grant["lease"].(string)
+	node.stop()
+	if err := os.CopyFS(path("incomplete"), os.DirFS(path("old"))); err != nil {
+		t.Fatal(err)
+	}
+	node = start(t, io.Discard, "--data-dir", path("old"))
+	mustRun(t, "acquire", "jobs/later", "--addr", node.url)
+	mustRun(t, "cluster", "backup", path("old.zip"), "--addr", node.url)
+	node.stop()
+	const listed = `of "ann: freeze", TTL 336h0m0s, holds jobs/nightly`
+	out := mustRun(t, "restore", "--from-data-dir", path("old"), "--data-dir", path("whole"), "--grace=1s")
+	requireTexts(t, out, listed, "for the first 1h0m0s", "accepts the earlier one for 1h0m0s", "only force ends")
+
+	if err := os.Rename(path("old/acknowledged"), path("incomplete/acknowledged")); err != nil {
+		t.Fatal(err)
+	}
+	for from, want := range map[string]string{
+		"--from=" + path("old.zip"):             "2 restored leases can neither be renewed",
+		"--from-data-dir=" + path("incomplete"): "Only long leases are restored",
+	} {
+		restored := t.TempDir()
+		requireTexts(t, mustRun(t, "restore", from, "--data-dir", restored, "--closed-for=1s"), listed, want)
+		node = start(t, io.Discard, "--data-dir", restored)
+		checkRestoredLease(t, node, secret, true)
+		mustRun(t, "release", "jobs/nightly", "--lease", secret, "--addr", node.url)
+		if status, body := node.acquire(t, `{}`); status != http.StatusOK {
+			t.Errorf("%s, after the release: %d, %v", from, status, body)
+		}
+		node.stop()
+	}
+}
+
+func TestRotationCountsALongLeaseAsAnHour(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(testenv.ShortTempDir(t), "data")
+	node := start(t, io.Discard, "--data-dir", dir)
+	defer node.stop()
+	node.acquire(t, `{"ttl":"14d"}`)
+	for grace, want := range map[string]string{"59m": "at least 1h0m0s", "1h": "after 1h0m0s only force ends"} {
+		status, _, stderr := lockd(t, "access", "rotate-lease-key", "--grace", grace, "--data-dir", dir)
+		if (status == cli.ExitOK) != (grace == "1h") {
+			t.Errorf("--grace %s: status %d", grace, status)
+		}
+		requireTexts(t, stderr, want)
+	}
+}
