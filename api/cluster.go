@@ -21,6 +21,9 @@ type Cluster struct {
 	Insecure bool `json:"insecure,omitzero"`
 	// Closures say where no lock is granted now, and until when.
 	Closures []Closure `json:"closures,omitempty"`
+	// TTLBoundMillis is for how long a reset closes a group by default: the longest TTL ever used, rounded up.
+	// It is 0 if the node does not report it.
+	TTLBoundMillis int64 `json:"ttl_bound_ms,omitzero"`
 
 	// The following lists can be some seconds old, and lack the nodes that do not report. A caller that may not read
 	// all locks gets only the tables that are full or nearly full, and only the names that it may read.

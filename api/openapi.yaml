@@ -1562,7 +1562,8 @@ paths:
       description: |
         Secrets signed with the old key are accepted for `grace`, and a keepalive with one returns the new `lease`.
         `grace` must cover the longest TTL in use. After it, the nodes forget the old key. Up to 10 old keys are
-        accepted at a time.
+        accepted at a time. A long lease counts as an hour. It outlasts the grace, but without its new `lease` only
+        force can then end it early.
 
         The grace period may begin again if the system group's leader crashes. A restored cluster has a new key, and
         accepts the backup's keys only for restored leases, until they end or the key is rotated. A key that was in its
@@ -2803,6 +2804,13 @@ components:
         id: {type: string}
         version: {type: string, description: The version of the responding node.}
         node: {type: string, description: The responding node.}
+        ttl_bound_ms:
+          type: integer
+          format: int64
+          minimum: 1
+          description: |
+            For how long a reset closes a group by default: the longest TTL ever used, with its lock-delay, rounded up.
+            A long lease counts as an hour.
         closures:
           type: array
           description: Where no lock is granted after a restore or a reset, and until about when. Omitted if empty.
@@ -2985,8 +2993,8 @@ components:
         closed_for:
           type: string
           description: |
-            A duration from `"1s"` to `"24h"` for which the namespaces are not served. By default, the longest TTL in use:
-            by then, the leases that are lost have ended.
+            A duration from `"1s"` to `"24h"` for which the namespaces are not served. By default, the cluster's
+            `ttl_bound_ms`: by then, the holders of the lost leases have stopped.
     LeaderRequest:
       type: object
       required: [node]

@@ -44,6 +44,7 @@ func (n *Node) DescribeCluster(ctx context.Context) (api.Cluster, error) {
 	c.Groups = append(c.Groups, n.remoteGroupViews(ctx, t)...)
 	slices.SortFunc(c.Groups, func(a, b api.Group) int { return cmp.Compare(a.ID, b.ID) })
 	c.Moves, c.Closures = moveViews(t.ActiveMoves), n.core.closures(t)
+	c.TTLBoundMillis = longestPossibleTTL(t).Milliseconds()
 	if monitor := n.core.activity.Load(); monitor != nil {
 		monitor.describeCapacity(&c, t)
 	}

@@ -30,7 +30,8 @@ func (r *Router) RotateLeaseKey(ctx context.Context, grace time.Duration) (nodes
 	}
 	var refusal error
 	if ttl := time.Duration(longest.GetTtlMs()) * time.Millisecond; grace < ttl {
-		const reason = "must be at least %v, the TTL of the lease %v: its holder may not hear of the new key sooner"
+		const reason = "must be at least %v, the TTL of the lease %v: its holder may not hear of the new key sooner " +
+			"(a long lease counts as an hour)"
 		refusal = &api.InvalidError{Field: "grace", Reason: fmt.Sprintf(reason, ttl, lease.IDFromBytes(longest.Lease))}
 	}
 	rotation := &shardpb.RotateLeaseKey{Number: t.LeaseKeys.Newest.Number + 1, Secret: systemgroup.NewLeaseKey(r.core.RandomSource), GraceMs: grace.Milliseconds()}
@@ -55,8 +56,8 @@ func (r *Router) RotateLeaseKey(ctx context.Context, grace time.Duration) (nodes
 	return nodes, err
 }
 
-// LongestTTL returns the id and the TTL of the lease with the longest one, or nil if there is
-// no lease.
+// longestTTL returns the id and the TTL of the lease with the longest one, or nil if there is
+// no lease. A long lease counts as an hour.
 func (r *Router) longestTTL(ctx context.Context) (longest *leasepb.LeaseView, err error) {
 	for q := (&shardpb.LeasesQuery{LongestTtl: true}); ; {
 		pages, err := scanAllGroups[*shardpb.Page](ctx, r, q)

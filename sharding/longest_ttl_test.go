@@ -110,3 +110,12 @@ func TestLockDelaysCountAsTTLs(t *testing.T) {
 		}
 	}
 }
+
+func TestLongLeaseCountsAsAnHourAndItsLockDelay(t *testing.T) {
+	long := &leasepb.NewLease{TtlMs: (14 * 24 * time.Hour).Milliseconds(), LockDelayMs: 60_000}
+	single := newTTL(&leasepb.Command{Op: &leasepb.Command_Acquire{Acquire: &leasepb.Acquire{OneShot: long}}})
+	batched := operationTTL(&leasepb.Batch{NewLease: long}, &leasepb.BatchOperation{})
+	if want := 61 * time.Minute; single != want || batched != want {
+		t.Errorf("%v, and %v in a batch, want %v", single, batched, want)
+	}
+}

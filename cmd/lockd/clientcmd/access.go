@@ -91,9 +91,21 @@ func (c *accessCall) graceBody() any { return map[string]string{"grace": c.grace
 const expiryFormat = "2006-01-02 15:04 MST"
 
 func (c *accessCall) rotateLeaseKey(ctx context.Context) error {
-	return show(ctx, &c.call, changeAccess(http.MethodPost, "rotate-lease-key", c.graceBody()), func(out io.Writer, r *api.LeaseKeyRotation) {
-		fmt.Fprintf(out, "the new lease key is known to %s; the old one is accepted for %v\n", strings.Join(r.Nodes, ", "), c.grace)
+	request := changeAccess(http.MethodPost, "rotate-lease-key", c.graceBody())
+	err := show(ctx, &c.call, request, func(out io.Writer, r *api.LeaseKeyRotation) {
+		fmt.Fprintf(out, "the new lease key is known to %s; the old one is accepted for %v\n",
+			strings.Join(r.Nodes, ", "), c.grace)
 	})
+	if err == nil && c.grace >= api.LongLeaseValidity { // a cluster with a long lease refuses a shorter grace
+		c.warnOfLongLeases()
+	}
+	return err
+}
+
+// warnOfLongLeases follows a rotation of the lease key. No process renews a long lease, so none fetches its secret.
+func (c *accessCall) warnOfLongLeases() {
+	fmt.Fprintf(c.Stderr, "Warning: any long lease keeps its locks, but after %v only force ends one that has not "+
+		"fetched its new secret with lockd keepalive --print-lease.\n", c.grace)
 }
 
 func (c *accessCall) printAuthorities(ctx context.Context) error {

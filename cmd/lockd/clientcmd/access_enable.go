@@ -119,7 +119,10 @@ func (c *accessCall) replaceFirstKeys(ctx context.Context) error {
 			return fmt.Errorf("the cluster is secured, but %w; after that, run \"lockd access rotate-authority\" and \"lockd access rotate-lease-key\"", err)
 		}
 	}
-	c.grace = maxHold // the longest TTL that a lease can have, so that no client loses its locks
+	c.grace = maxHold // the longest that a response permits work, so that no client loses its locks
 	_, err := c.ask(ctx, changeAccess(http.MethodPost, "rotate-lease-key", c.graceBody()), nil)
+	if err == nil {
+		c.warnOfLongLeases()
+	}
 	return err
 }

@@ -42,8 +42,8 @@ func clusterCommand() *cobra.Command {
 	reset.Flags().BoolVar(&c.wait, "wait", true, waitUsage)
 	reset.Flags().StringSliceVar(&c.lostNodes, "lost", nil, "`nodes` that will never run again, such as n2,n3")
 	reset.Flags().DurationVar(&c.closedFor, "closed-for", 0,
-		"`time` until the group's namespaces are served again (default: the longest TTL in use)")
-	cli.RefuseZero(reset.Flags(), "closed-for", "give at least 1s, or leave the flag out for the longest TTL in use")
+		"`time` until the group's namespaces are served again (default: the longest TTL ever used)")
+	cli.RefuseZero(reset.Flags(), "closed-for", "give at least 1s, or leave the flag out for the longest TTL ever used")
 	reset.Flags().BoolVar(&c.acceptsDataLoss, "accept-data-loss", false,
 		"confirm that all of the group's locks and leases will be lost")
 	groups := c.verb("groups", "list the raft groups", noArgsOrHelp, c.showGroups)

@@ -11,7 +11,6 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"lockd/api"
@@ -263,28 +262,4 @@ func writeLargeNamespaces(out io.Writer, large []api.LargeNamespace) {
 	}
 	writeSection(out, "LARGE-NAMESPACE GROUP LOCKS+LEASES SIZE", rows)
 	fmt.Fprintln(out, "\nThe change needs --force: holders in these namespaces can lose their locks during the move.")
-}
-
-// resetGroup replaces a group that has lost its majority. It prints the consequences before
-// and after, because lockd cannot check that a lost node never runs again.
-func (c *clusterCall) resetGroup(ctx context.Context, group uint64) error {
-	lost := strings.Join(c.lostNodes, ", ")
-	warning := fmt.Sprintf("Switch %s off for good: a majority that is only cut off goes on granting locks, and so will the new group.", lost)
-	warning += " A reset also forgets the group's jobs: each is monitored again only after its next run."
-	switch {
-	case len(c.lostNodes) == 0:
-		return cli.Usagef("--lost: name the nodes that never run again")
-	case !c.acceptsDataLoss:
-		return cli.Usagef("all locks and leases of group %d will be lost. %s Then repeat the command with --accept-data-loss", group, warning)
-	}
-	fmt.Fprintln(c.Stderr, warning)
-	body := map[string]any{"lost": c.lostNodes, "accept_data_loss": true}
-	if c.closedFor != 0 {
-		body["closed_for"] = c.closedFor.String()
-	}
-	if err := c.submitChange(ctx, http.MethodPost, "/v1/cluster/groups/"+formatNumber(group)+"/reset", body); err != nil {
-		return err
-	}
-	fmt.Fprintf(c.Stderr, "The cluster removes %s next: lockd cluster changes. They must stay switched off.\n", lost)
-	return nil
 }

@@ -113,6 +113,11 @@ func (c *leasesCall) confirmSelection(ctx context.Context, s *hostleases.Selecti
 		return errors.New("standard input is not a terminal; add --yes to end the leases without a prompt")
 	}
 	fmt.Fprintf(c.Stderr, "Type yes to end %s: ", countedLeases(len(s.Leases)))
+	return readYes(ctx, c.Stderr)
+}
+
+// readYes reads the response to a prompt, and returns an error unless it is yes.
+func readYes(ctx context.Context, stderr io.Writer) error {
 	// A read of the terminal cannot be cancelled. After Ctrl-C, the goroutine exits with the process.
 	confirmed := make(chan bool, 1)
 	go func() {
@@ -125,7 +130,7 @@ func (c *leasesCall) confirmSelection(ctx context.Context, s *hostleases.Selecti
 			return nil
 		}
 	case <-ctx.Done():
-		fmt.Fprintln(c.Stderr)
+		fmt.Fprintln(stderr)
 	}
 	return errors.New("you did not type yes")
 }
