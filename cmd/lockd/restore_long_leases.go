@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/longlease"
 	"lockd/lease"
 	"lockd/sharding"
 )
@@ -27,7 +28,7 @@ func printLongLeases(stdout io.Writer, restored sharding.RestoreSummary) {
 		if len(names) > 0 {
 			locks = cli.SanitizeText(strings.Join(names, ", "))
 		}
-		ttl := time.Duration(l.TtlMs) * time.Millisecond
+		ttl := longlease.FormatTTL(time.Duration(l.TtlMs) * time.Millisecond)
 		fmt.Fprintf(stdout, "  %v of %q, TTL %v, holds %s\n", lease.IDFromBytes(l.Lease), l.Owner, ttl, locks)
 	}
 	if restored.LeaseKeyGrace > 0 {

@@ -6,8 +6,10 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/testing/proc"
 	"lockd/internal/testing/testenv"
 )
 
@@ -29,7 +31,7 @@ func TestLongLeaseSurvivesEveryRestore(t *testing.T) {
 	mustRun(t, "acquire", "jobs/later", "--addr", node.url)
 	mustRun(t, "cluster", "backup", path("old.zip"), "--addr", node.url)
 	node.stop()
-	const listed = `of "ann: freeze", TTL 336h0m0s, holds jobs/nightly`
+	const listed = `of "ann: freeze", TTL 14d, holds jobs/nightly`
 	out := mustRun(t, "restore", "--from-data-dir", path("old"), "--data-dir", path("whole"), "--grace=1s")
 	requireTexts(t, out, listed, "for the first 1h0m0s", "accepts the earlier one for 1h0m0s", "only force ends")
 
@@ -43,8 +45,18 @@ func TestLongLeaseSurvivesEveryRestore(t *testing.T) {
 		restored := t.TempDir()
 		requireTexts(t, mustRun(t, "restore", from, "--data-dir", restored, "--closed-for=1s"), listed, want)
 		node = start(t, io.Discard, "--data-dir", restored)
-		checkRestoredLease(t, node, secret, true)
-		mustRun(t, "release", "jobs/nightly", "--lease", secret, "--addr", node.url)
+		proc.Eventually(t, time.Minute, "the end of the time without grants", func() bool {
+			status, _ = node.acquire(t, `{}`)
+			return status != http.StatusServiceUnavailable
+		})
+		if status != http.StatusConflict {
+			t.Errorf("%s: another client gets %d", from, status)
+		}
+		for _, body := range []map[string]any{{}, {"ttl": "20d"}} {
+			proc.PostJSON(node.url, "/v1/leases/"+secret+"/keepalive", body).RequireStatus(t, http.StatusNotFound)
+		}
+		release := map[string]any{"lease": secret}
+		proc.PostJSON(node.url, "/v1/namespaces/jobs/locks/nightly/release", release).RequireStatus(t, http.StatusOK)
 		if status, body := node.acquire(t, `{}`); status != http.StatusOK {
 			t.Errorf("%s, after the release: %d, %v", from, status, body)
 		}
