@@ -91,6 +91,8 @@ type lastSign struct {
 	IsSilent bool
 	// IsOverdue: the whole TTL has passed. The lease still exists if it had a longer TTL before, as for a minimum hold.
 	IsOverdue bool
+	// LongEnd is set, and nothing else, for a long lease. Nobody is expected to renew it, so its silence means nothing.
+	LongEnd *leaseEnd
 }
 
 // severity is 0 if nothing is known to be wrong, as for a nil sign, and greater the more likely the client is dead.
@@ -104,29 +106,32 @@ func (s *lastSign) severity() int {
 	return 1
 }
 
-// lastSignOfLease returns nil if the time since the last sign of life is not known.
+// lastSignOfLease returns nil if the last sign of life of an ordinary lease is not known.
 func lastSignOfLease(l api.LeaseState) (*lastSign, error) {
-	if l.HeardMillis == nil {
+	if l.TTL == "" {
 		return nil, nil
 	}
 	ttl, err := time.ParseDuration(l.TTL)
 	if err != nil {
 		return nil, fmt.Errorf("the TTL of the lease: %w", err)
 	}
-	return newLastSign(*l.HeardMillis, ttl.Milliseconds()), nil
+	return newLastSign(l.HeardMillis, ttl.Milliseconds(), l.ExpiresInMillis), nil
 }
 
 // lastSignOf is lastSignOfLease for a holder in the list of waits.
 func lastSignOf(h api.WaitHolder) *lastSign {
-	if h.HeardMillis == nil {
-		return nil
-	}
-	return newLastSign(*h.HeardMillis, h.TTLMillis)
+	return newLastSign(h.HeardMillis, h.TTLMillis, h.ExpiresInMillis)
 }
 
-func newLastSign(heardMillis, ttlMillis int64) *lastSign {
+func newLastSign(heardMillis *int64, ttlMillis, expiresInMillis int64) *lastSign {
+	if end := endOfLongLease(ttlMillis, expiresInMillis); end != nil {
+		return &lastSign{LongEnd: end}
+	}
+	if heardMillis == nil {
+		return nil
+	}
 	return &lastSign{
-		Moment: millisAgo(heardMillis), IsSilent: heardMillis > ttlMillis/2, IsOverdue: heardMillis > ttlMillis,
+		Moment: millisAgo(*heardMillis), IsSilent: *heardMillis > ttlMillis/2, IsOverdue: *heardMillis > ttlMillis,
 	}
 }
 

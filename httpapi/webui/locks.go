@@ -16,7 +16,7 @@ import (
 // locksContent is the result of a search for locks, jobs and owners.
 type locksContent struct {
 	Search string
-	Show   string // showHeld, showAwaited, or "" for all
+	Show   string // showHeld, showAwaited, showLong, or "" for all
 	Locks  []api.LockState
 	More   []link // to the next locks of namespaces that have more
 	// NotSearched are the first namespaces that may have further locks, and NotSearchedCount counts all that are known.
@@ -34,6 +34,8 @@ type locksContent struct {
 	Named *api.LockName
 	// Jobs is nil unless jobs match the search text, or could not be searched.
 	Jobs *jobsContent
+	// Long is set for showLong, which ignores the search text.
+	Long *longLeaseList
 
 	Leases     []*foundLease
 	MoreLeases string // the link that continues the search for owners, "" if it is complete
@@ -49,6 +51,7 @@ type link struct {
 const (
 	showHeld    = "held"
 	showAwaited = "awaited"
+	showLong    = "long"
 
 	locksPerPage      = 100
 	locksPerNamespace = 10 // in a search of several namespaces
@@ -85,11 +88,14 @@ func (p *pages) showLocks(w http.ResponseWriter, r *http.Request) {
 
 // search takes the text as NAMESPACE/PREFIX. If that finds nothing, the text is a part of a name or of an owner, which
 // can have slashes too. The links to later pages have the parameters in, after and leases_after.
-func (c *locksContent) search(rest restCaller, query url.Values) error {
+func (c *locksContent) search(rest restCaller, query url.Values) (err error) {
 	deadline := time.Now().Add(maxSearchTime)
 	switch {
 	case c.Show == showAwaited:
 		return c.addAwaitedLocks(rest)
+	case c.Show == showLong:
+		c.Long, err = rest.readLongLeases(query.Get("after"))
+		return err
 	case query.Has("leases_after"):
 		c.OnlyLeases = true
 		return c.addLeases(rest, query.Get("leases_after"), leasesPerPage)
@@ -238,7 +244,7 @@ func (c *locksContent) Filters() (filters []link) {
 	for _, f := range []struct{ name, show string }{{"All", ""}, {"Held", showHeld}, {"Waited for", showAwaited}} {
 		filters = append(filters, link{f.name, "./locks?" + url.Values{"search": {c.Search}, "show": {f.show}}.Encode(), c.Show == f.show})
 	}
-	return filters
+	return append(filters, link{"Long leases", "./locks?show=" + showLong, c.Show == showLong})
 }
 
 // addAwaitedLocks adds the locks that match the search, the longest wait first. No group has to look at
@@ -267,7 +273,10 @@ func (l *awaitedLock) state() api.LockState {
 		Mode: l.Mode, Limit: l.Limit,
 	}
 	for _, h := range l.Behind {
-		state.Holders = append(state.Holders, api.Holder{LeaseID: h.LeaseID, Owner: h.Owner, AcquiredAt: api.Time{Time: millisAgo(h.HeldMillis).Time}})
+		state.Holders = append(state.Holders, api.Holder{
+			LeaseID: h.LeaseID, Owner: h.Owner, AcquiredAt: api.Time{Time: millisAgo(h.HeldMillis).Time},
+			TTLMillis: h.TTLMillis, ExpiresInMillis: h.ExpiresInMillis,
+		})
 	}
 	return state
 }

@@ -21,6 +21,9 @@ type nowContent struct {
 	Scan     *waitscan.Result
 	Rows     []*awaitedLock
 	Problem  string // why the waits cannot be read, "" if they can
+
+	Long        *longLeaseList
+	LongProblem string // why Long is nil
 }
 
 // shownAwaitedLocks is the number of rows in the table. Nobody reads more in a hurry.
@@ -37,6 +40,7 @@ func (p *pages) showNow(w http.ResponseWriter, r *http.Request) {
 	content := nowContent{Health: healthOf(&cluster), Troubles: capacity.Troubles(cluster.Tables)}
 	content.Jobs = rest.readMonitoredJobs("")
 	content.addWaits(rest)
+	content.addLongLeases(rest)
 	if activity, absence := rest.readActivity(); activity != nil {
 		content.Activity = newActivityPanel(activity, cluster.Node)
 	} else {

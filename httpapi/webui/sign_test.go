@@ -40,10 +40,10 @@ func TestSilenceIsJudgedByTheTTL(t *testing.T) {
 }
 
 // A lease can have 10,000 locks, and the page shows 25 holders at each refresh.
-func TestNowReadsNoLease(t *testing.T) {
+func TestNowReadsNoOrdinaryLease(t *testing.T) {
 	f := newFakeREST(t)
 	rest := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasPrefix(r.URL.Path, "/v1/leases") {
+		if strings.HasPrefix(r.URL.Path, "/v1/leases") && !r.URL.Query().Has("long") {
 			t.Errorf("the page reads %s", r.URL)
 		}
 		f.ServeHTTP(w, r)

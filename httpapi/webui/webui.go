@@ -110,6 +110,7 @@ func parsePages() map[string]*template.Template {
 		"ago": millisAgo, "since": elapsedSince, "left": remainingTime, "short": shorten,
 		"sentence": asSentence, "group": groupName, "count": countedNoun,
 		"leaseSign": lastSignOfLease, "hostOf": hostleases.HostOf, "hostPath": hostPath,
+		"longEnd": endOfLongLease, "firstLongHolder": firstLongHolder,
 	}
 	layout := template.Must(template.New("layout.html").Funcs(functions).
 		ParseFS(pageFiles, "pages/layout.html", "pages/parts.html", "pages/history.html", "pages/job_parts.html"))

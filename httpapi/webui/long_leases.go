@@ -1,0 +1,88 @@
+package webui
+
+import (
+	"net/url"
+	"slices"
+	"strconv"
+	"time"
+
+	"lockd/api"
+)
+
+// longLeasesOnStartPage is the number of rows above the link to the whole list.
+const longLeasesOnStartPage = 10
+
+// leaseEnd is when a long lease expires, for the template "long lease".
+type leaseEnd struct {
+	Left countdown // zero if it is not known
+	At   moment
+}
+
+// endOfLongLease returns nil for an ordinary lease, whose end moves with each keepalive.
+func endOfLongLease(ttlMillis, expiresInMillis int64) *leaseEnd {
+	if !api.IsLongTTL(time.Duration(ttlMillis) * time.Millisecond) {
+		return nil
+	}
+	left := remainingTime(expiresInMillis)
+	return &leaseEnd{Left: left, At: moment{time.Now().Add(left.Duration)}}
+}
+
+// Date returns the end to the minute, with no space at which a line could break.
+func (e *leaseEnd) Date() string { return e.At.UTC().Format("2006-01-02\u00a015:04\u00a0UTC") }
+
+// firstLongHolder returns nil if no holder is known to have a long lease.
+func firstLongHolder(holders []api.Holder) *api.Holder {
+	if i := slices.IndexFunc(holders, api.Holder.HasLongLease); i >= 0 {
+		return &holders[i]
+	}
+	return nil
+}
+
+// longLeaseList is a page of long leases. No process watches over them, so people forget them.
+type longLeaseList struct {
+	Leases []*foundLease // the oldest hold first
+	More   string        // the link to further ones, "" if there are none
+}
+
+func (c restCaller) readLongLeases(after string) (*longLeaseList, error) {
+	var found api.LeasePage
+	query := url.Values{"long": {"true"}, "after": {after}, "limit": {strconv.Itoa(leasesPerPage)}}
+	if err := c.get("/v1/leases", query, &found); err != nil {
+		return nil, err
+	}
+	list := new(longLeaseList)
+	for _, l := range found.Leases {
+		list.Leases = append(list.Leases, &foundLease{l})
+	}
+	slices.SortStableFunc(list.Leases, func(a, b *foundLease) int { return a.HeldSince().Compare(b.HeldSince().Time) })
+	if found.Next != "" {
+		list.More = "./locks?" + url.Values{"show": {showLong}, "after": {found.Next}}.Encode()
+	}
+	return list, nil
+}
+
+// HeldSince returns the time of the lease's oldest grant, or zero if it holds nothing.
+func (l *foundLease) HeldSince() (oldest moment) {
+	for _, lock := range l.Locks {
+		if oldest.IsZero() || lock.AcquiredAt.Before(oldest.Time) {
+			oldest = elapsedSince(lock.AcquiredAt)
+		}
+	}
+	return oldest
+}
+
+func (c *nowContent) addLongLeases(rest restCaller) {
+	if len(c.Scan.MissingGroups) > 0 { // the list needs every group, and waiting for it would delay the page
+		c.LongProblem = c.Problem
+		return
+	}
+	list, err := rest.readLongLeases("")
+	if err != nil {
+		c.LongProblem = err.Error()
+		return
+	}
+	if len(list.Leases) > longLeasesOnStartPage {
+		list.Leases, list.More = list.Leases[:longLeasesOnStartPage], "./locks?show="+showLong
+	}
+	c.Long = list
+}
