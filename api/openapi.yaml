@@ -537,6 +537,10 @@ paths:
         namespace from other groups, and all its leases if the rule covers thousands of held locks.
       parameters:
         - {name: namespace, in: query, description: The home namespace. By default all leases are listed., schema: {$ref: "#/components/schemas/NamespaceName"}}
+        - name: long
+          in: query
+          description: Only long leases, whose TTL is above a day. Other leases add nothing to the cost of this list.
+          schema: {type: boolean, const: true}
         - name: owner
           in: query
           description: |

@@ -100,7 +100,7 @@ func (s *Server) getLease(x *requestContext, r *http.Request) error {
 func (s *Server) getLeases(x *requestContext, r *http.Request) error {
 	q := queryOf(r)
 	namespace, after, limit := q.Get("namespace"), q.text("after"), q.pageLimit()
-	owner := q.text("owner")
+	filter := leaseFilter{owner: q.text("owner"), longOnly: q.isTrue("long")}
 	if q.Has("namespace") { // else all
 		q.note(checkNamespace("namespace", namespace))
 	}
@@ -112,10 +112,10 @@ func (s *Server) getLeases(x *requestContext, r *http.Request) error {
 	}
 	x.namespace = namespace
 	leases, next, err := readMatchingPage(x, after, limit, func(after string, limit int) ([]*leasepb.LeaseView, string, error) {
-		return s.readLeases(x, r, owner, namespace, after, limit)
+		return s.readLeases(x, r, filter, namespace, after, limit)
 	}, func(v *leasepb.LeaseView) (string, bool) {
 		return lease.IDFromBytes(v.Lease).String(), x.filterLease(v)
-	}, ownerMatcher(owner))
+	}, filter.matcher())
 	if err != nil {
 		return err
 	}
@@ -124,17 +124,20 @@ func (s *Server) getLeases(x *requestContext, r *http.Request) error {
 	return x.replyPage(next)
 }
 
-// readLeases reads a page that has at least those leases of an owner, or of any if that is "", which the caller may see.
+// readLeases reads a page that has at least those leases which match the filter and which the caller may see.
 func (s *Server) readLeases(
-	x *requestContext, r *http.Request, owner, namespace, after string, limit int,
+	x *requestContext, r *http.Request, filter leaseFilter, namespace, after string, limit int,
 ) ([]*leasepb.LeaseView, string, error) {
 	if namespace != "" && !x.mayReadNamespace(namespace) {
 		return nil, "", nil // a lease that is visible through one of its locks would give its home away
 	}
+	if index, hasIndex := s.service.(LongLeaseService); hasIndex && filter.longOnly {
+		return index.ListLongLeases(r.Context(), namespace, after, limit)
+	}
 	search, canSearch := s.service.(LeaseSearchService)
 	mayReadAll := x.caller.May(access.Need{Verb: access.Read})
-	if canSearch && mayReadAll && owner != "" {
-		return search.ListLeasesOfOwner(r.Context(), owner, namespace, after, limit)
+	if canSearch && mayReadAll && filter.owner != "" {
+		return search.ListLeasesOfOwner(r.Context(), filter.owner, namespace, after, limit)
 	}
 	if !canSearch || mayReadAll {
 		return s.service.ListLeases(r.Context(), namespace, after, limit)

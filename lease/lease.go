@@ -250,6 +250,7 @@ func (s *State) createLease(id ID, home string, of *leasepb.NewLease) *lease {
 	}
 	s.derived.recordBytes += l.sizeBytes()
 	s.derived.leasesByMaker.add(l.madeBy, 1)
+	s.indexLongLease(l, indexed)
 	s.leases.SetHint(l, &s.scratch.hints.lease)
 	return l
 }
@@ -285,7 +286,9 @@ func (cmd changeLease) apply(s *State) *leasepb.Result {
 		return refuseFenced()
 	}
 	l = s.mutableLease(l)
+	s.indexLongLease(l, unindexed)
 	l.ttlMillis, l.promisedMillis, l.remainingMillis = cmd.TtlMs, cmd.PromisedMs, 0
+	s.indexLongLease(l, indexed)
 	if l.ttlStarted {
 		s.startTimer(l.expiryTimer())
 	}

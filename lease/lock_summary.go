@@ -11,7 +11,8 @@ type LockSummary struct {
 	Owners           []string // of the oldest holders
 	// PermitsUsed includes the permits that lock-delays keep. Both are 0 unless the lock is a semaphore.
 	PermitsUsed, PermitsLimit int
-	// FirstGrantedAtUnixMs and FirstQueuedAtUnixMs are 0 if there is no holder, or no waiter.
+	// FirstGrantedAtUnixMs and FirstQueuedAtUnixMs are 0 if there is no holder, or no waiter. Holders that this group
+	// knows to have a long lease do not count: an alert would take them for a job that hangs.
 	FirstGrantedAtUnixMs, FirstQueuedAtUnixMs int64
 	// Runs is nil before HistoryFormat.
 	Runs *lockhistory.Runs
@@ -37,8 +38,11 @@ func (s *State) SummarizeLock(namespace, name string) LockSummary {
 		}
 		summary.Owners = append(summary.Owners, p.owner)
 	}
-	if p := l.holders.firstEntry(); p != nil {
-		summary.FirstGrantedAtUnixMs = p.grantedAtMillis
+	for p := range l.holders.allEntries {
+		if _, isLong := s.derived.longLeaseIDs.Get(p.lease); !isLong {
+			summary.FirstGrantedAtUnixMs = p.grantedAtMillis
+			break
+		}
 	}
 	if p := l.queue.firstEntry(); p != nil {
 		summary.FirstQueuedAtUnixMs = s.mustQueuedRequest(p.arrivalNumber).queuedAtMillis

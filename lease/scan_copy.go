@@ -10,6 +10,7 @@ func (s *State) CopyForScan() *State {
 		derived: derivedState{
 			namespaces:             s.derived.namespaces.Copy(),
 			lockEntries:            s.derived.lockEntries.Copy(),
+			longLeaseIDs:           s.derived.longLeaseIDs.Copy(),
 			guestEntries:           s.derived.guestEntries.Copy(),
 			remoteNamespacesByName: s.derived.remoteNamespacesByName.Copy(),
 		},

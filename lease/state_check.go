@@ -31,6 +31,7 @@ func (s *State) checkDerivedState() error {
 	requireSameItems(&c, "unfinished work", is.unfinishedWork, want.unfinishedWork)
 	requireSameItems(&c, "dependencies on held locks", is.holdDependencies, want.holdDependencies)
 	requireSameItems(&c, "waits of jobs", is.jobWaits, want.jobWaits)
+	requireSameItems(&c, "long leases", is.longLeaseIDs, want.longLeaseIDs)
 	requireSameItems(&c, "new lanes", is.laneRetentions.unstarted, want.laneRetentions.unstarted)
 	requireSameItems(&c, "expiring lanes", is.laneRetentions.running, want.laneRetentions.running)
 	keys := s.keyRecords

@@ -21,6 +21,7 @@ type derivedState struct {
 	unfinishedWork        *btree.BTreeG[unfinishedWork]
 	holdDependencies      *btree.BTreeG[holdDependency]
 	jobWaits              *btree.BTreeG[jobWait]
+	longLeaseIDs          *btree.BTreeG[ID]
 	leasesByMaker         leaseCounts
 	// These find the leases that use a namespace other than their home (lease_index.go).
 	guestEntries           *btree.BTreeG[*lockEntry]
@@ -55,6 +56,7 @@ func newDerivedState() derivedState {
 		unfinishedWork:        newOrderedTree(lessUnfinishedWork),
 		holdDependencies:      newOrderedTree(lessHoldDependency),
 		jobWaits:              newOrderedTree(lessJobWait),
+		longLeaseIDs:          newOrderedTree(func(a, b ID) bool { return a.compare(&b) < 0 }),
 		leasesByMaker:         make(leaseCounts),
 
 		guestEntries:           newGuestIndex(),
@@ -138,6 +140,7 @@ func (s *State) indexLease(l *lease, change int) {
 		s.derived.remoteLeaseCount += change
 	} else {
 		s.derived.leasesByMaker.add(l.madeBy, change)
+		s.indexLongLease(l, change)
 	}
 	s.indexRemoteNamespaces(l, change)
 	if l.endRecord != nil {

@@ -24,6 +24,7 @@ type nodeService interface {
 	httpapi.Service
 	httpapi.BatchService
 	httpapi.LeaseSearchService
+	httpapi.LongLeaseService
 	httpapi.HomeLeaseService
 	httpapi.LockKeepaliveService
 	httpapi.HistoryService

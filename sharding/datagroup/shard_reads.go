@@ -107,6 +107,9 @@ func (s *Shard) listLeases(now time.Duration, q *shardpb.LeasesQuery) queryReply
 
 func findLeases(state *lease.State, q *shardpb.LeasesQuery) (leases []*leasepb.LeaseView, more bool) {
 	after := lease.IDFromBytes(q.After)
+	if q.LongOnly {
+		return state.LongLeasePage(q.Namespace, after, int(q.Limit))
+	}
 	if q.Owner != "" {
 		return state.LeasesOfOwner(q.Owner, q.Namespace, after, int(q.Limit))
 	}

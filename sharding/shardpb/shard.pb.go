@@ -2266,7 +2266,8 @@ type LeasesQuery struct {
 	LongestTtl bool `protobuf:"varint,4,opt,name=longest_ttl,json=longestTtl,proto3" json:"longest_ttl,omitempty"`
 	// If there are any, the group may omit leases that are unrelated to these locks.
 	Patterns      []*LockPattern `protobuf:"bytes,5,rep,name=patterns,proto3" json:"patterns,omitempty"`
-	Owner         string         `protobuf:"bytes,6,opt,name=owner,proto3" json:"owner,omitempty"` // as in lease.State.LeasesOfOwner; not with patterns.
+	Owner         string         `protobuf:"bytes,6,opt,name=owner,proto3" json:"owner,omitempty"`                        // as in lease.State.LeasesOfOwner; not with patterns.
+	LongOnly      bool           `protobuf:"varint,7,opt,name=long_only,json=longOnly,proto3" json:"long_only,omitempty"` // since format 10; not with patterns or owner.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2341,6 +2342,13 @@ func (x *LeasesQuery) GetOwner() string {
 		return x.Owner
 	}
 	return ""
+}
+
+func (x *LeasesQuery) GetLongOnly() bool {
+	if x != nil {
+		return x.LongOnly
+	}
+	return false
 }
 
 // JobsQuery is a lease.JobListOptions. The response is a Page.
@@ -8833,7 +8841,7 @@ const file_shard_proto_rawDesc = "" +
 	"\x05after\x18\x03 \x01(\tR\x05after\x12\x1b\n" +
 	"\theld_only\x18\x04 \x01(\bR\bheldOnly\x12\x14\n" +
 	"\x05limit\x18\x05 \x01(\x03R\x05limit\x12\x1a\n" +
-	"\bcontains\x18\x06 \x01(\tR\bcontains\"\xca\x01\n" +
+	"\bcontains\x18\x06 \x01(\tR\bcontains\"\xe7\x01\n" +
 	"\vLeasesQuery\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\fR\x05after\x12\x14\n" +
@@ -8841,7 +8849,8 @@ const file_shard_proto_rawDesc = "" +
 	"\vlongest_ttl\x18\x04 \x01(\bR\n" +
 	"longestTtl\x12:\n" +
 	"\bpatterns\x18\x05 \x03(\v2\x1e.lockd.sharding.v1.LockPatternR\bpatterns\x12\x14\n" +
-	"\x05owner\x18\x06 \x01(\tR\x05owner\"\xe8\x01\n" +
+	"\x05owner\x18\x06 \x01(\tR\x05owner\x12\x1b\n" +
+	"\tlong_only\x18\a \x01(\bR\blongOnly\"\xe8\x01\n" +
 	"\tJobsQuery\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04lock\x18\x02 \x01(\tR\x04lock\x12%\n" +
