@@ -17,6 +17,7 @@ func TestFreeDeviceRecipe(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.run(0, repair)
+	h.run(0, repair) // for more time
 	if output := h.run(0, job); output != "--device pixel-8\n" {
 		t.Errorf("beside a job and a repair: %q", output)
 	}

@@ -116,8 +116,10 @@ func (l *alertLab) readRecipes() (leader string, jobs []string) {
 	}
 	// The recipes run in step, so with one lock the same recipe could win every time.
 	for i, job := range jobs {
-		jobs[i] = strings.NewReplacer("nightly", fmt.Sprint("nightly-", i), "reindex", fmt.Sprint("reindex-", i)).
-			Replace(job)
+		for _, name := range []string{"nightly", "reindex", "staging", "-n production"} {
+			job = strings.ReplaceAll(job, name, fmt.Sprint(name, "-", i))
+		}
+		jobs[i] = job
 	}
 	return leader, append(jobs,
 		`export LOCKD_LEASE=$(lockd acquire -w 30m --ttl 15m steps) && lockd keepalive && lockd release`,
