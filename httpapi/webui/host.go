@@ -28,6 +28,7 @@ type hostContent struct {
 	Selection *hostleases.Selection // nil if it cannot be read
 	Listed    []*foundLease         // those that the form ends
 	Summary   hostleases.Summary    // of Listed
+	Long      longLeaseList         // those that the form spares
 	Report    *hostleases.Report    // the result of the form, nil if it has ended nothing
 	Problems  []string
 	Reason    string // stays in the form, for the remaining leases
@@ -99,6 +100,9 @@ func (c *hostContent) addLeases(rest restCaller) error {
 		return err
 	}
 	c.Selection = selection
+	for _, l := range selection.Long[:min(len(selection.Long), leasesPerPage)] {
+		c.Long.Leases = append(c.Long.Leases, &foundLease{l})
+	}
 	for _, l := range listed {
 		c.Listed = append(c.Listed, &foundLease{l})
 	}

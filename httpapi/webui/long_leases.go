@@ -27,8 +27,8 @@ func endOfLongLease(ttlMillis, expiresInMillis int64) *leaseEnd {
 	return &leaseEnd{Left: left, At: moment{time.Now().Add(left.Duration)}}
 }
 
-// Date returns the end to the minute, with no space at which a line could break.
-func (e *leaseEnd) Date() string { return e.At.UTC().Format("2006-01-02\u00a015:04\u00a0UTC") }
+// Date returns the end to the minute.
+func (e *leaseEnd) Date() string { return e.At.UTC().Format("2006-01-02 15:04 UTC") }
 
 // firstLongHolder returns nil if no holder is known to have a long lease.
 func firstLongHolder(holders []api.Holder) *api.Holder {

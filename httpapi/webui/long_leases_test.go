@@ -24,7 +24,7 @@ func newFreezeREST(t *testing.T) *leaseREST {
 
 func TestLongLeaseShowsItsEndInsteadOfSilence(t *testing.T) {
 	for _, path := range []string{
-		"/ui/", lockPage, hostPage, "/ui/leases/a1", "/ui/locks", "/ui/locks?show=awaited",
+		"/ui/", lockPage, "/ui/leases/a1", "/ui/locks", "/ui/locks?show=awaited",
 		"/ui/locks?search=host&leases_after=a0",
 	} {
 		_, html := visit(t, newFreezeREST(t), httptest.NewRequest("GET", path, nil))
@@ -37,9 +37,17 @@ func TestLongLeaseShowsItsEndInsteadOfSilence(t *testing.T) {
 	}
 }
 
+func TestHostPageShowsALongLeaseButSparesIt(t *testing.T) {
+	_, html := visit(t, newFreezeREST(t), httptest.NewRequest("GET", hostPage, nil))
+	mustContain(t, html, "./leases/a1", "3 days</span> left")
+	if strings.Contains(html, `name="leases"`) || strings.Contains(html, "has no leases") {
+		t.Errorf("the page offers to end the lease, or denies it: %s", html)
+	}
+}
+
 func TestFormsWaitAnHourForALongLease(t *testing.T) {
 	f := newFreezeREST(t)
-	for _, path := range []string{lockPage, hostPage, "/ui/leases/a1"} {
+	for _, path := range []string{lockPage, "/ui/leases/a1"} {
 		_, html := visit(t, f, httptest.NewRequest("GET", path, nil))
 		mustContain(t, html, "60 minutes later")
 	}
