@@ -281,6 +281,9 @@ func (l *shardLeader) proposeTTL(tm *leaderTimer[lease.ID], ttl, promised time.D
 	l.proposeChangeLease(tm.id, ttl, promised, func(err error) {
 		if v, found := l.shard.State.Lease(tm.id); err != nil && found {
 			tm.isTTLChanging, tm.fullDuration = false, time.Duration(v.TtlMs)*time.Millisecond
+			if timers := &l.timers.leaseTimers; timers.timersByID[tm.id] == tm {
+				timers.checkEarlier(tm, timers.nextCheck(tm)) // a checkpoint that came due meanwhile was skipped
+			}
 		}
 		done(err)
 	})

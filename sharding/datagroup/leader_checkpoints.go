@@ -15,6 +15,8 @@ import (
 // have a checkpoint: one without a keepalive for half of its TTL. From the proposal of its
 // checkpoint on, the leader answers a keepalive of that lease only when a renewal was applied.
 // Before a planned change of leader, all timers get a checkpoint (leader_handover.go).
+//
+// A long lease counts as silent after checkpointInterval, because a crash would otherwise add weeks to it.
 
 const (
 	checkpointBatch      = 1024 // leases per entry; of lock-delays lockDelayBatch
@@ -31,6 +33,9 @@ func (tm *leaderTimer[K]) checkpointDueAt() time.Duration {
 	if tm.isDistrusted {
 		return 0 // its renewal was not proposed
 	}
+	if tm.isLong() {
+		return tm.longCheckpointDueAt()
+	}
 	half := tm.fullDuration / 2
 	if !tm.hasCheckpoint {
 		return max(tm.checkpointedAt, tm.lastKeepaliveAt) + half
@@ -38,15 +43,31 @@ func (tm *leaderTimer[K]) checkpointDueAt() time.Duration {
 	if half < checkpointInterval {
 		return tm.checkpointedAt + half
 	}
-	// All long timers are due at the same multiples of the interval, so that they share entries and wake-ups. Rounding
-	// down keeps the bound: no checkpoint is due later than one interval after the last.
-	return tm.checkpointedAt.Truncate(checkpointInterval) + checkpointInterval
+	return nextSharedCheckpoint(tm.checkpointedAt)
 }
 
-// isSilent tells whether the client has sent no keepalive for half of the TTL, or none to
-// this leader.
+// longCheckpointDueAt is checkpointDueAt for a long lease. Even its first checkpoint shares an entry with the others.
+func (tm *leaderTimer[K]) longCheckpointDueAt() time.Duration {
+	if tm.lastKeepaliveAt == 0 {
+		return nextSharedCheckpoint(tm.checkpointedAt)
+	}
+	return nextSharedCheckpoint(max(tm.checkpointedAt, tm.lastKeepaliveAt+checkpointInterval))
+}
+
+// nextSharedCheckpoint returns the next multiple of the interval, at which timers share entries and wake-ups. Rounding
+// down keeps the bound: no checkpoint is due later than one interval after the last.
+func nextSharedCheckpoint(after time.Duration) time.Duration {
+	return after.Truncate(checkpointInterval) + checkpointInterval
+}
+
+// isSilent tells whether the client has sent no keepalive for so long that its lease needs checkpoints, or none to this
+// leader.
 func (tm *leaderTimer[K]) isSilent(now time.Duration) bool {
-	return tm.lastKeepaliveAt == 0 || now >= tm.lastKeepaliveAt+tm.fullDuration/2
+	silentAfter := tm.fullDuration / 2
+	if tm.isLong() {
+		silentAfter = checkpointInterval
+	}
+	return tm.lastKeepaliveAt == 0 || now >= tm.lastKeepaliveAt+silentAfter
 }
 
 // nextCheck returns when a running timer expires, or is due for a checkpoint.
@@ -221,8 +242,19 @@ func (c *leaderCheckpoints) distrustMovedTimers(changes []lease.TimerChange, isT
 			tm.hasCheckpoint = tm.hasCheckpoint || hasOlderEntries
 			if isThaw && hasOlderEntries {
 				tm.isDistrusted = true
-				c.renewCheckpoint(tm)
+				c.overwriteOlderEntries(tm)
 			}
 		}
 	}
+}
+
+// overwriteOlderEntries queues the entry after which a thawed timer is trusted again. For a long lease that is a
+// checkpoint: after a renewal, the next leader or the next move would restart its whole TTL.
+func (c *leaderCheckpoints) overwriteOlderEntries(tm *leaderTimer[lease.ID]) {
+	if !tm.isLong() {
+		c.renewCheckpoint(tm)
+		return
+	}
+	timers := &c.leader.timers.leaseTimers
+	timers.dueCheckpoints = append(timers.dueCheckpoints, tm)
 }

@@ -62,7 +62,11 @@ func (l *shardLeader) checkpointPromises() {
 func (l *shardLeader) reschedulePromises(fired []*leaderTimer[lease.ID]) {
 	for _, promise := range fired {
 		if l.shard.State.HasPromise(promise.id) {
-			l.timers.promiseTimers.rearmTimer(promise, l.now+promise.fullDuration)
+			dueAt := l.now + promise.fullDuration
+			if tm := l.timers.leaseTimers.find(promise.id); tm != nil && tm.isLong() {
+				dueAt = nextSharedCheckpoint(l.now)
+			}
+			l.timers.promiseTimers.rearmTimer(promise, dueAt)
 		} else {
 			l.timers.promiseTimers.stopTimer(promise.id)
 		}

@@ -83,7 +83,11 @@ func (t *leaderTimers) applyChange(now time.Duration, c lease.TimerChange) {
 			tm.fullDuration, tm.isTTLChanging = c.Duration, false // the lease got another TTL, but the proposed Expire ends it (R6)
 			return
 		case tm.isDistrusted:
+			thawedEnd := tm.expiresAt
 			tm.setDuration(now, c) // further entries from before the cancelled move can follow
+			if tm.isLong() && tm.isCheckpointOpen {
+				tm.expiresAt = min(tm.expiresAt, thawedEnd) // the log keeps no more until the next renewal
+			}
 			t.leaseTimers.checkEarlier(tm, t.leaseTimers.nextCheck(tm))
 			return
 		}
