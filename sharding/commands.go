@@ -33,11 +33,17 @@ func (r *Router) ExecuteCommand(ctx context.Context, cmd *leasepb.Command) (*lea
 	e, answer, err := r.core.NewCommand(cmd)
 	result, err := finishRequest(ctx, r, e, answer, err)
 	held, isHeld := errors.AsType[*lease.LockHeldError](err)
-	if waits && isHeld && needsTransaction(topology.Ring, cmd.GetAcquire()) {
+	if !isHeld {
+		return result, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.lookTime())
+	defer cancel()
+	if waits && needsTransaction(topology.Ring, cmd.GetAcquire()) {
 		if now := r.blockingLocks(ctx, cmd.GetAcquire()); len(now) > 0 {
 			held.BlockingLocks = now
 		}
 	}
+	held.BlockingLocks = r.withHolderTimes(ctx, held.BlockingLocks, maxRefusalHomeQueries, r.readLeaseEnd)
 	return result, err
 }
 
@@ -53,19 +59,19 @@ func needsTransaction(ring *ring.Ring, a *leasepb.Acquire) bool {
 	})
 }
 
-// lookWithin is how long blockingLocks may read. On a slow network it gets up to maxLookTime, which
-// still fits between routing.AnswerTimeout and the limit of R13.
+// lookWithin is how long the reads may take that only add details to a response. On a slow network they get up to
+// maxLookTime, which still fits between routing.AnswerTimeout and the limit of R13.
 const (
 	lookWithin  = 500 * time.Millisecond
 	maxLookTime = 1400 * time.Millisecond
 )
 
+func (r *Router) lookTime() time.Duration { return min(r.core.ScaleTimeout(lookWithin), maxLookTime) }
+
 // blockingLocks reads the locks that keep a transaction from being granted when its wait is
 // over. The coordinator knows them only as they were when a group last refused the
 // transaction. Locks that cannot be read in time are left out.
 func (r *Router) blockingLocks(ctx context.Context, a *leasepb.Acquire) (blocked []*leasepb.LockView) {
-	ctx, cancel := context.WithTimeout(ctx, min(r.core.ScaleTimeout(lookWithin), maxLookTime))
-	defer cancel()
 	views := mapParallel(a.Locks, func(l *leasepb.LockRequest) *leasepb.LockView {
 		q := &shardpb.LockQuery{Namespace: l.Namespace, Lock: l.Lock, Lease: a.Lease}
 		if v, err := queryNamespace[*leasepb.LockView](ctx, r, q.Namespace, q); err == nil && blocksRequest(v, l) {

@@ -37,6 +37,13 @@ func (r *Router) ListJobs(ctx context.Context, o lease.JobListOptions) (lease.Jo
 		return cmp.Or(cmp.Compare(a.Lock.Namespace, b.Lock.Namespace), cmp.Compare(a.Lock.Lock, b.Lock.Lock))
 	}
 	jobs, more := routing.MergePages(pages, (*shardpb.Page).GetJobs, byName, o.Limit)
+	locks := make([]*leasepb.LockView, len(jobs))
+	for i, job := range jobs {
+		locks[i] = job.Lock
+	}
+	for i, lock := range r.withHolderTimes(ctx, locks, maxHomeQueries, r.readLeaseEnd) {
+		jobs[i].Lock = lock
+	}
 	merged := lease.JobPage{Jobs: jobs}
 	for _, page := range pages {
 		merged.LastEvictedMs = max(merged.LastEvictedMs, page.LastJobEvictionUnixMs)

@@ -43,6 +43,11 @@ func (r *Router) ReadLock(ctx context.Context, read api.LockRead) (*leasepb.Lock
 		read.AfterIndex, read.Wait = 0, 0
 		return r.ReadLock(ctx, read)
 	}
+	// The check of one grant shows no times, and must not wait for other groups.
+	isCheck := read.Token != 0 || read.Lease != lease.ID{}
+	if err == nil && !isCheck && !read.Stale {
+		v = r.withHolderTimes(ctx, []*leasepb.LockView{v}, maxHomeQueries, r.readLeaseEnd)[0]
+	}
 	return v, -1, err
 }
 
@@ -218,7 +223,7 @@ func (r *Router) ListLocks(ctx context.Context, page api.LocksPage) (locks []*le
 	if got.More && len(got.Locks) > 0 {
 		next = got.Locks[len(got.Locks)-1].Lock
 	}
-	return got.Locks, next, nil
+	return r.withHolderTimes(ctx, got.Locks, maxHomeQueries, r.readLeaseEnd), next, nil
 }
 
 // ListLeases implements the Service of the REST API. Without a namespace, it merges the

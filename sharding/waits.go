@@ -14,14 +14,6 @@ import (
 	"lockd/sharding/shardpb"
 )
 
-const (
-	// maxHomeQueries bounds the leases whose home groups are asked for their last sign of
-	// life, because the group of their lock does not know it. All of them have homeQueryTime
-	// together: a group without a leader must not hold up the list.
-	maxHomeQueries = 200
-	homeQueryTime  = 500 * time.Millisecond
-)
-
 // ListWaits implements the Service of the REST API.
 func (r *Router) ListWaits(ctx context.Context, limit int) (v api.Waits, more bool, err error) {
 	if _, err := r.awaitTopology(ctx); err != nil {
@@ -45,7 +37,7 @@ func (r *Router) ListWaits(ctx context.Context, limit int) (v api.Waits, more bo
 	waits := sortDistinct(all.Locks, waitOrder)
 	more = all.More || len(waits) > limit
 	waits = waits[:min(len(waits), limit)]
-	r.addLastSigns(ctx, waits)
+	waits = r.withHolderTimes(ctx, waits, maxHomeQueries, r.ReadHomeLease) // with the last signs of life
 	now := r.core.WallClock().UnixMilli()
 	for _, w := range waits {
 		v.Waits = append(v.Waits, waitOf(w, now))
@@ -77,38 +69,6 @@ func (r *Router) scanWaits(ctx context.Context, q *shardpb.WaitsQuery) (all *sha
 		all.HoldingWaiters = append(all.HoldingWaiters, p.HoldingWaiters...)
 	}
 	return all, missing, nil
-}
-
-// addLastSigns adds the last signs of life of holders whose leases have their home in another
-// group than the lock. A home that does not answer leaves them unknown.
-func (r *Router) addLastSigns(ctx context.Context, waits []*leasepb.LockView) {
-	var ids []lease.ID // of which the last sign of life is not known
-	holders := make(map[lease.ID][]*leasepb.Holder)
-	for _, w := range waits {
-		for _, h := range w.Holders {
-			if h.HeardMs == nil {
-				id := lease.IDFromBytes(h.Lease)
-				if holders[id] == nil {
-					ids = append(ids, id)
-				}
-				holders[id] = append(holders[id], h)
-			}
-		}
-	}
-	ids = ids[:min(len(ids), maxHomeQueries)]
-	ctx, cancel := context.WithTimeout(ctx, r.core.ScaleTimeout(homeQueryTime))
-	defer cancel()
-	homes := mapParallel(ids, func(id lease.ID) *leasepb.LeaseView {
-		home, _ := r.ReadHomeLease(ctx, id) // nil with an error
-		return home
-	})
-	for i, home := range homes {
-		if home != nil {
-			for _, h := range holders[ids[i]] {
-				h.HeardMs, h.ExpiresInMs, h.TtlMs = home.HeardMs, home.ExpiresInMs, home.TtlMs
-			}
-		}
-	}
 }
 
 var apiModes = map[leasepb.Mode]api.Mode{
