@@ -2088,6 +2088,11 @@ components:
     NodeName: {type: string, pattern: "^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$"}
     LockName: {type: string, minLength: 1, maxLength: 512, description: "At most 512 bytes of UTF-8 without control characters, neither `.` nor `..`."}
     Duration: {type: string, pattern: "^([0-9.]+d)?([0-9.]+(ns|us|µs|ms|s|m|h))+$|^[0-9.]+d$|^0$", examples: ["30s", "1500ms", "90d"]}
+    TTL:
+      $ref: "#/components/schemas/Duration"
+      description: |
+        1s to 24h, or up to 90d for a long lease. A TTL above a day must be written with the unit `d`, as in `14d` or
+        `1d12h`. A long lease keeps others out for its whole TTL, but one response permits work for an hour at most.
     AnsweredDuration: {type: string, pattern: "^[0-9]+(ms|s)$"}
     Token: {type: integer, format: int64, minimum: 1, maximum: 9007199254740991}
     Index: {type: integer, format: int64, minimum: 0, maximum: 9007199254740991}
@@ -2121,7 +2126,20 @@ components:
     LeaseID: {type: string, pattern: "^[0-9a-v]{32}$", description: A lease's name. Knowing it gives no power over the lease.}
     LeaseSecret: {type: string, pattern: "^[0-9a-v]{32}\\.[A-Za-z0-9_-]{22,42}$", description: A lease's id and the proof that this is its holder. Not to be shown to others.}
     MillisHeard: {type: integer, format: int64, minimum: 0, description: The time since the lease's client was last seen. Absent if unknown.}
-    MillisLeft: {type: integer, format: int64, minimum: 0, description: Absent if unknown.}
+    MillisLeft:
+      type: integer
+      format: int64
+      minimum: 0
+      description: |
+        The time until the lease expires. It permits no work. Absent if unknown. Holders whose leases have their home in
+        another group than the lock are looked up there, oldest first: 200 for a read, and 8 for a refusal.
+    MillisValid:
+      type: integer
+      format: int64
+      minimum: 0
+      description: |
+        For how long this response permits work: until the lease expires, but with a long lease for an hour at most. The
+        hour of a grant covers only the locks in that grant. Absent if unknown.
     MillisWaited:
       type: integer
       format: int64
@@ -2134,7 +2152,7 @@ components:
       type: object
       properties:
         lease: {$ref: "#/components/schemas/LeaseSecret"}
-        ttl: {$ref: "#/components/schemas/Duration", description: "For a new one-shot lease: 1s to 24h, by default 30s. Not with `lease`."}
+        ttl: {$ref: "#/components/schemas/TTL", description: "For a new one-shot lease; by default 30s. Not with `lease`."}
         owner: {$ref: "#/components/schemas/Owner"}
         mode: {$ref: "#/components/schemas/Mode"}
         permits: {type: integer, format: int64, minimum: 1, maximum: 1000000, description: "With mode `permit` only: at most `limit`, and 1 if omitted."}
@@ -2173,7 +2191,7 @@ components:
         token: {$ref: "#/components/schemas/Token"}
         owner: {$ref: "#/components/schemas/Owner"}
         ttl: {$ref: "#/components/schemas/AnsweredDuration"}
-        expires_in_ms: {$ref: "#/components/schemas/MillisLeft"}
+        expires_in_ms: {$ref: "#/components/schemas/MillisValid"}
         waited_ms: {$ref: "#/components/schemas/MillisWaited"}
         acquired_at: {$ref: "#/components/schemas/Time"}
         repeated: {$ref: "#/components/schemas/Repeated"}
@@ -2284,7 +2302,7 @@ components:
       properties:
         reason: {type: string, maxLength: 1024, description: For the audit log and the watchers.}
         token: {$ref: "#/components/schemas/Token"}
-        lock_delay: {$ref: "#/components/schemas/ReleaseDelay", description: "At most 24h; `0s` also opens a closed lock. With the TTL of the holder's lease or more, the next one begins when the former holder has stopped: the delay is extended if the holder may rely on a longer TTL that it had before."}
+        lock_delay: {$ref: "#/components/schemas/ReleaseDelay", description: "At most 24h; `0s` also opens a closed lock. With the TTL of the holder's lease or more, the next one begins when the former holder has stopped: the delay is extended if the holder may rely on a longer TTL that it had before. For a long lease, 1h suffices."}
     Rank: {type: integer, format: int64, minimum: 1, maximum: 9007199254740991, description: "Orders superseding acquires, like the number of a CI run."}
     ClearRankRequest:
       type: object
@@ -2302,7 +2320,7 @@ components:
       required: [reason]
       properties:
         reason: {type: string, maxLength: 1024, description: For the audit log and the watchers.}
-        lock_delay: {$ref: "#/components/schemas/ReleaseDelay", description: "At most 24h; by default as long as the holder may rely on the lease."}
+        lock_delay: {$ref: "#/components/schemas/ReleaseDelay", description: "At most 24h; by default as long as the holder may rely on the lease, which is 1h for a long lease."}
     ForceRelease:
       type: object
       required: [released]
@@ -2502,7 +2520,7 @@ components:
       properties:
         namespace: {$ref: "#/components/schemas/NamespaceName", default: default}
         owner: {$ref: "#/components/schemas/Owner"}
-        ttl: {$ref: "#/components/schemas/Duration", description: "1s to 24h, by default 30s."}
+        ttl: {$ref: "#/components/schemas/TTL", description: "By default 30s."}
         metadata: {$ref: "#/components/schemas/Metadata"}
         lock_delay: {$ref: "#/components/schemas/Duration", description: "How long its locks stay closed after it has expired: at most 60s, by default not at all."}
     NewLease:
@@ -2514,7 +2532,7 @@ components:
         namespace: {$ref: "#/components/schemas/NamespaceName"}
         owner: {$ref: "#/components/schemas/Owner"}
         ttl: {$ref: "#/components/schemas/AnsweredDuration"}
-        expires_in_ms: {$ref: "#/components/schemas/MillisLeft"}
+        expires_in_ms: {$ref: "#/components/schemas/MillisValid"}
     Lease:
       type: object
       required: [lease_id, namespace, owner, ttl, lock_delay, metadata, locks, waiting]
@@ -2577,7 +2595,7 @@ components:
       properties:
         lease_id: {$ref: "#/components/schemas/LeaseID"}
         ttl: {$ref: "#/components/schemas/AnsweredDuration"}
-        expires_in_ms: {$ref: "#/components/schemas/MillisLeft"}
+        expires_in_ms: {$ref: "#/components/schemas/MillisValid"}
         lease:
           allOf: [{$ref: "#/components/schemas/LeaseSecret"}]
           description: Present if the secret has changed, because its key was replaced. Use this one from now on.
@@ -2613,14 +2631,14 @@ components:
       properties:
         lease: {$ref: "#/components/schemas/LeaseSecret"}
         token: {$ref: "#/components/schemas/Token"}
-        ttl: {$ref: "#/components/schemas/Duration", description: As in `ChangeTTLRequest`.}
+        ttl: {$ref: "#/components/schemas/TTL", description: As in `ChangeTTLRequest`.}
     MultilockKeepaliveRequest:
       type: object
       required: [lease]
       properties:
         lease: {$ref: "#/components/schemas/LeaseSecret"}
         locks: {type: array, minItems: 1, maxItems: 64, items: {$ref: "#/components/schemas/LockToken"}}
-        ttl: {$ref: "#/components/schemas/Duration", description: As in `ChangeTTLRequest`.}
+        ttl: {$ref: "#/components/schemas/TTL", description: As in `ChangeTTLRequest`.}
     LockToken:
       type: object
       description: A lock and, with `token`, one grant of it.
@@ -2633,10 +2651,11 @@ components:
       type: object
       properties:
         ttl:
-          $ref: "#/components/schemas/Duration"
+          $ref: "#/components/schemas/TTL"
           description: |
-            From now on: 1s to 24h. By default, the TTL stays as it is. A shorter one never ends the lease before the
-            time of an earlier response.
+            The TTL from now on. By default, the TTL stays as it is. A shorter one never ends the lease before the
+            time of an earlier response, nor a long lease before its current end. A change from a day or less to more
+            than a day, or back, is refused.
     KeepaliveRequest:
       type: object
       required: [leases]
@@ -2671,7 +2690,7 @@ components:
           minimum: 1
           maximum: 9007199254740991
           description: Needed with `lane`, and greater for each new batch of the lane.
-        ttl: {$ref: "#/components/schemas/Duration", description: "For the lease of each acquire: 1s to 24h, by default 30s."}
+        ttl: {$ref: "#/components/schemas/TTL", description: "For the lease of each acquire; by default 30s."}
         owner: {$ref: "#/components/schemas/Owner"}
         metadata: {$ref: "#/components/schemas/Metadata"}
         operations: {type: array, minItems: 1, maxItems: 256, items: {$ref: "#/components/schemas/BatchOperation"}}
@@ -2721,7 +2740,7 @@ components:
         token: {$ref: "#/components/schemas/Token"}
         slots: {$ref: "#/components/schemas/Slots"}
         resources: {$ref: "#/components/schemas/Resources"}
-        expires_in_ms: {$ref: "#/components/schemas/MillisLeft"}
+        expires_in_ms: {$ref: "#/components/schemas/MillisValid"}
         repeated: {type: boolean, const: true, description: An earlier request with this batch made the grant. Absent otherwise.}
 
     MultilockRequest:
@@ -2751,7 +2770,7 @@ components:
             it has no comma, no outer space, and not its namespace after a space. The caller needs `lock` for each. The
             request is part of a deadlock only if all its locks are.
         lease: {$ref: "#/components/schemas/LeaseSecret"}
-        ttl: {$ref: "#/components/schemas/Duration"}
+        ttl: {$ref: "#/components/schemas/TTL"}
         owner: {$ref: "#/components/schemas/Owner"}
         wait: {$ref: "#/components/schemas/Duration"}
         metadata: {$ref: "#/components/schemas/Metadata"}
@@ -2762,7 +2781,7 @@ components:
         lease: {$ref: "#/components/schemas/LeaseSecret"}
         lease_id: {$ref: "#/components/schemas/LeaseID"}
         ttl: {$ref: "#/components/schemas/AnsweredDuration"}
-        expires_in_ms: {$ref: "#/components/schemas/MillisLeft"}
+        expires_in_ms: {$ref: "#/components/schemas/MillisValid"}
         waited_ms: {$ref: "#/components/schemas/MillisWaited"}
         grants: {type: array, items: {$ref: "#/components/schemas/Hold"}, description: In request order. With `any` there is one.}
         repeated: {$ref: "#/components/schemas/Repeated"}

@@ -32,9 +32,8 @@ const (
 )
 
 const (
-	// maxLeaseTTL is the longest TTL of any lease. The pause after a lost majority relies on
-	// this bound (R26), so the lease of a session must not exceed it either.
-	maxLeaseTTL = 24 * time.Hour
+	// maxLeaseTTL keeps a session from being a long lease: its client would work for the whole TTL (R26).
+	maxLeaseTTL = api.MaxOrdinaryTTL
 	// sessionTTLMetadata is the key in a lease's metadata for the TTL that its session requested.
 	sessionTTLMetadata = "consul_ttl"
 )

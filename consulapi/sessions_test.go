@@ -111,6 +111,7 @@ func TestCreateSessionRefuses(t *testing.T) {
 		text   string
 	}{
 		`{"TTL":"5s"}`:         {http.StatusInternalServerError, "Invalid Session TTL"},
+		`{"TTL":"14d"}`:        {http.StatusInternalServerError, "Invalid Session TTL"},
 		`{"TTL":"25h"}`:        {http.StatusInternalServerError, "Invalid Session TTL"},
 		`{"TTL":"soon"}`:       {http.StatusInternalServerError, "Invalid Session TTL"},
 		`{"Behavior":"keep"}`:  {http.StatusBadRequest, "release or delete"},

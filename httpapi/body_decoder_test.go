@@ -84,7 +84,7 @@ func TestStrictBodies(t *testing.T) {
 		"ttl a number":           {`{"ttl":30}`, "ttl"},
 		"ttl empty":              {`{"ttl":""}`, "ttl"},
 		"ttl of other words":     {`{"ttl":"30 s"}`, "ttl"},
-		"ttl of too many days":   {`{"ttl":"2d"}`, "ttl"},
+		"ttl of too many days":   {`{"ttl":"91d"}`, "ttl"},
 		"ttl too short":          {`{"ttl":"999ms"}`, "ttl"},
 		"ttl too long":           {`{"ttl":"24h1ms"}`, "ttl"},
 		"ttl negative":           {`{"ttl":"-30s"}`, "ttl"},

@@ -212,7 +212,7 @@ func (x *requestContext) replyEndedLease(ended *leasepb.Result) error {
 }
 
 // forceReleaseLease ends a lease by its public id, for an operator who has no secret. Its
-// locks stay taken for its TTL, or for the given lock-delay: the holder may still work.
+// locks stay taken for as long as the holder may still work, or for the given lock-delay.
 func (s *Server) forceReleaseLease(x *requestContext, r *http.Request, req *forceReleaseRequest) error {
 	id, err := s.pathLeaseOrID(x, r)
 	if err != nil {
