@@ -26,7 +26,7 @@ func (c Counts) Add(o Counts) {
 func CheckLocks(ops []Operation, timeout time.Duration) (covered Counts, undecided error) {
 	deadline := time.Now().Add(timeout)
 	b := newIndexedHistory(ops)
-	if err := cmp.Or(b.checkLeases(), b.checkKeys(), b.checkAlternatives()); err != nil {
+	if err := cmp.Or(b.checkLeases(), b.checkLongLeases(), b.checkKeys(), b.checkAlternatives()); err != nil {
 		return b.covered, err
 	}
 	for _, name := range b.sortedLocks() {

@@ -63,6 +63,7 @@ func newIndexedHistory(ops []Operation) *indexedHistory {
 	}
 	for _, l := range b.leaseLifetimes {
 		l.findExpiryAndEnd()
+		b.extendLongLease(l)
 	}
 	return b
 }

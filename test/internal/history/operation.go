@@ -131,6 +131,9 @@ type Operation struct {
 	IsOneShot      bool          `json:"one_shot,omitempty"` // the acquire creates its lease
 	MayWait        bool          `json:"waits,omitempty"`    // the request may wait in the queue, or reserve the lock
 	IdempotencyKey string        `json:"key,omitempty"`      // unique for one client
+	// LongTTL is the TTL of a long lease that the operation starts or renews. The lease keeps others out for that long,
+	// although the response permits work only for the time in TTL.
+	LongTTL time.Duration `json:"long_ttl,omitempty"`
 	// ForgetsKey marks a revocation that stands for the reset of the lease's home group (R26). The key of the request
 	// that created the lease is lost too, so its retry counts as a new request.
 	ForgetsKey bool `json:"forgets_key,omitempty"`

@@ -66,8 +66,12 @@ func (c *simulatedClient) Send(r *users.Request) {
 		}
 	}
 	for i := range r.Operations {
-		if op := &r.Operations[i]; op.TTL > 0 {
+		op := &r.Operations[i]
+		if op.TTL > 0 {
 			op.TTL = certainDuration(op.TTL)
+		}
+		if op.LongTTL > 0 {
+			op.LongTTL = certainDuration(op.LongTTL)
 		}
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"lockd/sharding/datagroup"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
+	"lockd/test/internal/history"
 )
 
 // referenceModel applies every committed entry once, in order, and reports violations of
@@ -441,6 +442,10 @@ func (w *referenceModel) noteForcedEnd(r *groupRecord, c *leasepb.EndLease) {
 	}
 	l := w.leaseLifetime(lease.IDFromBytes(c.Lease))
 	l.endedByForce, l.forcedDelay = true, time.Duration(max(view.TtlMs, view.PromisedMs))*time.Millisecond
+	if time.Duration(view.TtlMs)*time.Millisecond > history.MaxOrdinaryTTL {
+		// The locks must stay closed for as long as the client was told that it may work, whatever that was.
+		l.forcedDelay = max(history.LongLeaseValidity, l.promisedUntil-w.sim.now)
+	}
 	if c.LockDelayMs != nil {
 		l.forcedDelay = time.Duration(*c.LockDelayMs) * time.Millisecond
 	}

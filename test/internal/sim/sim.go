@@ -38,6 +38,8 @@ type Config struct {
 	// clients.
 	startFaults  func(*Sim)
 	clientScript func(*simulatedClient)
+	// endsFaultsEarly, if set, ends the faults before FaultDuration when it returns true.
+	endsFaultsEarly func() bool
 	// changesGroups adds and removes groups and nodes, also in a run without faults.
 	changesGroups bool
 	// turnDuration is how long each turn of a replica takes, on every node; 0 is a few
@@ -137,7 +139,7 @@ func Run(cfg Config) (r *Report, err error) {
 		}
 	}()
 	s.buildCluster()
-	s.runEventsUntil(cfg.FaultDuration, nil)
+	s.runEventsUntil(cfg.FaultDuration, cfg.endsFaultsEarly)
 	s.endAllFaults()
 	s.checkProgress()
 	s.drainClients()

@@ -176,6 +176,7 @@ func (u *User) send(r *Request) {
 	r.NodeNumber, r.NotHeld = u.Uint64(), nil
 	for i := range r.Operations {
 		r.Operations[i].Client, r.Operations[i].CalledAt = u.ID, int64(u.Now())
+		r.Operations[i].LongTTL = longTTLOf(&r.Operations[i], r.Lease)
 	}
 	u.Send(r)
 	for i := range r.Operations {
@@ -193,6 +194,15 @@ func (u *User) send(r *Request) {
 			u.History.RecordOperation(*op)
 		}
 	}
+}
+
+// longTTLOf returns the TTL of a long lease if op starts or renews it, and otherwise 0.
+func longTTLOf(op *history.Operation, l Lease) time.Duration {
+	createsLease := op.Kind == history.KindCreate || op.Kind == history.KindAcquire && op.IsOneShot
+	if l.TTL > history.MaxOrdinaryTTL && (createsLease || op.Kind == history.KindKeepalive) {
+		return l.TTL
+	}
+	return 0
 }
 
 func (u *User) sendOne(op history.Operation, l Lease) *Request {
@@ -296,9 +306,18 @@ func (u *User) Revoke(l Lease) {
 func (u *User) endByForceLater(l Lease) (wait func()) {
 	return u.fork(func(operator *User) {
 		operator.Sleep(operator.Between(0, l.TTL))
-		r := &Request{Lease: l, IsForced: true}
-		operator.sendUntilCertain(r, history.Operation{Kind: history.KindRevoke, Lease: l.ID})
+		operator.EndByForce(l)
 	})
+}
+
+// EndByForce ends a lease as an operator does.
+func (u *User) EndByForce(l Lease) {
+	u.sendUntilCertain(&Request{Lease: l, IsForced: true}, history.Operation{Kind: history.KindRevoke, Lease: l.ID})
+}
+
+// Renew sends one keepalive.
+func (u *User) Renew(l Lease) history.Outcome {
+	return u.sendOne(history.Operation{Kind: history.KindKeepalive, Lease: l.ID}, l).Outcome
 }
 
 // KeepAlive renews a lease until stop is called or the lease is gone. It does not wait for an
@@ -308,7 +327,7 @@ func (u *User) KeepAlive(l Lease) (stop func()) {
 	u.fork(func(keeper *User) {
 		for !isOver.Load() {
 			keeper.fork(func(t *User) {
-				if t.sendOne(history.Operation{Kind: history.KindKeepalive, Lease: l.ID}, l).Outcome == history.OutcomeLeaseGone {
+				if t.Renew(l) == history.OutcomeLeaseGone {
 					isOver.Store(true)
 				}
 			})
