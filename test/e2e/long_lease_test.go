@@ -185,7 +185,8 @@ func checkRestoredFreezes(t *testing.T, c *proc.Cluster, backup string, tended, 
 				}
 				f.mustKeepOthersOut(t, url)
 			}
-			proc.PostJSON(url, releasePath(freezeNamespace, tended.lock), m{"lease": tended.secret}).RequireStatus(t, 200)
+			release := proc.PostJSON(url, releasePath(freezeNamespace, tended.lock), m{"lease": tended.secret})
+			release.RequireStatus(t, 200)
 			tended.mustBeOver(t, url)
 			lockd(t, "take", freezeNamespace+"/"+forgotten.lock, "--reason", "forgotten", "--now", "--addr", url)
 			forgotten.mustBeOver(t, url)

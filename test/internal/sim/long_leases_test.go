@@ -161,17 +161,18 @@ func TestR26ResetWithLongLeasesTakesAnHour(t *testing.T) {
 // Half of the clients book locks with long leases, under the usual faults and beside the usual clients.
 func TestLongLeasesUnderFaults(t *testing.T) {
 	bookings := 0
+	script := func(c *simulatedClient) {
+		if c.user.ID%2 == 0 {
+			c.runScript()
+			return
+		}
+		for !c.sim.clientsEnding {
+			c.bookLocks()
+		}
+		c.revokeLongLeases()
+	}
 	for seed := range max(2, seedCount(60)) {
-		r, err := simulate(t, Config{Seed: seed, FaultDuration: 20 * time.Second, clientScript: func(c *simulatedClient) {
-			if c.user.ID%2 == 0 {
-				c.runScript()
-				return
-			}
-			for !c.sim.clientsEnding {
-				c.bookLocks()
-			}
-			c.revokeLongLeases()
-		}})
+		r, err := simulate(t, Config{Seed: seed, FaultDuration: 20 * time.Second, clientScript: script})
 		if err != nil {
 			report(t, r, err)
 		}
