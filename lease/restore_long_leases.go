@@ -34,6 +34,7 @@ func (s *State) copyHolder(from *lockRecord, p *lockEntry) {
 	}
 	l.holders.appendEntry(p)
 	l.lastToken = from.lastToken
+	l.index = s.counter // a watcher must see that other holders are gone
 	l.usedPermits += p.permits
 	l.countPermitEntry(p.mode, from.permitLimit)
 	if p.slots != nil && l.slots == nil {

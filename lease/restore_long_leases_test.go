@@ -50,6 +50,9 @@ func TestRestoreWithoutAMajorityFencesLongLeases(t *testing.T) {
 		if stats := state.Stats(); stats.Leases != 1 || stats.HeldLocks != 5 || state.Counter() != all.Counter() {
 			t.Errorf("%+v with the counter %d, want %d", stats, state.Counter(), all.Counter())
 		}
+		if before, after := all.Lock("far", "shared").Index, state.Lock("far", "shared").Index; after < before {
+			t.Errorf("the index has fallen from %d to %d", before, after)
+		}
 		if got := state.Apply(1, 1, farAcquire(long, "z")).Result; !proto.Equal(got, refuseFenced()) {
 			t.Errorf("an acquire of the long lease: %v", got)
 		}
