@@ -49,6 +49,9 @@ func testBackupWhileAGroupIsClosed(t *testing.T) {
 		if got.Leases == 0 || got.Leases == 16 || got.Locks != 2*got.Leases {
 			t.Errorf("%d leases with %d locks, want only those that have lost none", got.Leases, got.Locks)
 		}
+		if got.FencedLeases != got.Leases {
+			t.Errorf("closed for %v: %d of %d leases are fenced", chosen, got.FencedLeases, got.Leases)
+		}
 		if first := greatestFirstCounter(n.core.Topology()); got.Counter <= first {
 			t.Errorf("S2: the counter %d is not above the closed group's, %d", got.Counter, first)
 		}

@@ -155,11 +155,11 @@ func PlanRestore(ctx context.Context, from io.ReaderAt, size int64, o RestoreOpt
 	if err != nil {
 		return nil, err
 	}
+	sourcePause := time.Duration(m.ClosedForMillis) * time.Millisecond
+	o.GrantPause = cmp.Or(o.GrantPause, sourcePause)
 	if o.GrantPause > 0 && !o.KeepBackupLeases {
 		all.FenceLeases()
 	}
-	sourcePause := time.Duration(m.ClosedForMillis) * time.Millisecond
-	o.GrantPause = cmp.Or(o.GrantPause, sourcePause)
 	plan := &RestorePlan{manifest: m, state: all, options: o, source: source}
 	plan.summary.SourceGrantPause = sourcePause
 	plan.summary.LongestTTL = longestTTL(all)
