@@ -85,7 +85,7 @@ func (c *call) readFatalSilences(ctx context.Context, holders []api.Holder) map[
 		if h.IsSilent() {
 			silences[h.LeaseID] = *h.HeardMillis
 		}
-		if h.TTLMillis > 0 {
+		if h.HasLongLease() || h.TTLMillis > 0 && h.HeardMillis != nil {
 			continue
 		}
 		// The lease has its home in another group, or the node is too old to return a holder's TTL.

@@ -20,6 +20,24 @@ func night(day int, length time.Duration, h api.Hold) api.Hold {
 	return h
 }
 
+func TestSilenceOfHolderFromAnotherGroup(t *testing.T) {
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if _, err := w.Write([]byte(`{"ttl":"30s","heard_ms":45000}`)); err != nil {
+			t.Error(err)
+		}
+	}))
+	defer node.Close()
+	c := &call{Call: &cli.Call{Stderr: t.Output()}, client: client.New(node.URL), callTimeout: time.Minute}
+	silences := c.readFatalSilences(t.Context(), []api.Holder{
+		{LeaseID: "foreign", TTLMillis: 30_000},
+		{LeaseID: "alive", TTLMillis: 30_000, HeardMillis: new(int64(5))},
+		{LeaseID: "long", TTLMillis: (48 * time.Hour).Milliseconds()},
+	})
+	if len(silences) != 1 || silences["foreign"] != 45_000 {
+		t.Errorf("silences: %v", silences)
+	}
+}
+
 func TestHistoryForPeople(t *testing.T) {
 	failed := night(29, 2*time.Hour, api.Hold{Owner: "web-2", End: api.HoldReleased, ExitStatus: new(123), Reason: "late"})
 	succeeded := night(28, 252*time.Second, api.Hold{Owner: "web-1", End: api.HoldReleased, ExitStatus: new(0)})
