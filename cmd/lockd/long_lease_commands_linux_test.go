@@ -38,6 +38,11 @@ func TestCommandsWithLongLeases(t *testing.T) {
 		"part of pool": {repair + `l=$(lockd acquire --ttl 1h --pool x,y $a); ` + useOne, "75", ""},
 		"whole pool":   {repair + repair + useOne, "1", "a long lease"},
 
+		"in weeks":    {`lockd acquire --ttl 2w $a; echo $?`, "2", "the largest unit is d"},
+		"no job":      {freeze + `lockd run -n $a -- true 2>&1 | grep -c '(in 14d)$'`, "1", ""},
+		"own lease":   {freeze + `LOCKD_LEASE=$l lockd run $a -- echo ran; echo $?`, "75", "a second lock"},
+		"after take":  {freeze + `lockd take --reason x $a >&2` + try, "75", "held the lock from"},
+		"its locks":   {freeze + `LOCKD_LEASE=$l lockd keepalive | grep -c "it holds default/$a"`, "1", ""},
 		"keepalive":   {freeze + `LOCKD_LEASE=$l lockd keepalive >&2`, "", "(in 14d); work may rely on it for 1h0m0s"},
 		"release":     {freeze + `LOCKD_LEASE=$l lockd release` + try, "0", ""},
 		"empty lease": {freeze + `LOCKD_LEASE= lockd release; echo $?` + try, "2 75", "may still hold the lock"},
@@ -96,7 +101,7 @@ func TestCommandsWithFencedLongLeases(t *testing.T) {
 		if status != cli.ExitFailed {
 			t.Errorf("keepalive exits with %d", status)
 		}
-		requireTexts(t, stderr, "cannot be renewed", "(in 14d)", "lockd release")
+		requireTexts(t, stderr, "cannot be renewed", "(in 14d)", `only then end it with "lockd release"`)
 		mustRun(t, append([]string{"release"}, flags...)...)
 		mustRun(t, "acquire", "--wait=1m", lock)
 		if _, _, stderr := lockd(t, "keepalive"); strings.Contains(stderr, "lockd release") {

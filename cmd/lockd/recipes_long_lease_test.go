@@ -48,6 +48,18 @@ func TestFreezeRecipe(t *testing.T) {
 	}
 }
 
+func TestFreezeRecipeWithAnotherLock(t *testing.T) {
+	h := newRecipeHost(t)
+	freeze := blockTexts(t, 3, manual.Blocks(t, "docs/recipes.md", "Freeze deployments"))[0]
+	h.run(0, freeze)
+	other := strings.Replace(freeze, "production", "shop/eu", 1)
+	h.run(0, other)
+	h.run(75, "lockd run -n shop/eu -- true")
+	if output := h.run(0, other); !strings.Contains(output, "it holds shop/eu") {
+		t.Errorf("the renewal: %q", output)
+	}
+}
+
 func TestBookingRecipe(t *testing.T) {
 	h := newRecipeHost(t)
 	h.writeFile("deploy", "#!/bin/sh\necho deployed\n")

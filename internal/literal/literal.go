@@ -16,7 +16,7 @@ var (
 	daysPattern   = regexp.MustCompile(`^([+-]?)([0-9.]+)d([0-9.].*)?$`)
 	numberPattern = regexp.MustCompile(`^[0-9]{1,32}(\.[0-9]{1,32})?([eE][+-]?[0-9]{1,2})?$`)
 
-	errDuration = errors.New("write a time with its unit, such as 30s, 10m, 12h or 90d")
+	errDuration = errors.New("write a time with its unit, such as 30s, 10m, 12h or 90d; the largest unit is d")
 )
 
 // ParseDuration is time.ParseDuration that also accepts days of 24 hours as the first unit: "90d", "1d12h".

@@ -136,17 +136,26 @@ func (f Finding) Describe(format func(time.Duration) string) string {
 			"it is dead or cut off, and may still be working",
 			name, cmp.Or(h.Owner, h.LeaseID), format(millis(*h.HeardMillis)), format(millis(h.TTLMillis)))
 	case NoRun:
-		return fmt.Sprintf("%s is %s, which does not run the job", name, longlease.HeldBy(time.Now(), []api.Holder{*h}))
+		return f.DescribeHolder() + ", which does not run the job"
 	case Queued:
 		return "no run has " + name + ", but others are waiting for it"
 	case Unknown:
 		return fmt.Sprintf("%s; cannot read how its last run ended: %v", opening, f.readErr)
 	case Done, Failed:
-		return fmt.Sprintf("%q ran at %s for %s (%s); %s",
-			f.last.Owner, localTime(f.last.AcquiredAt.Time), format(f.last.Duration()), f.last.DescribeEnd(), opening)
+		verb := "ran at"
+		if f.last.End == api.HoldForced { // it may have been a freeze, which the history does not tell from a run
+			verb = "held the lock from"
+		}
+		return fmt.Sprintf("%q %s %s for %s (%s); %s", f.last.Owner, verb,
+			localTime(f.last.AcquiredAt.Time), format(f.last.Duration()), f.last.DescribeEnd(), opening)
 	default:
 		return name + " is not free"
 	}
+}
+
+// DescribeHolder explains the verdict NoRun to a caller that may not be a scheduled job. It contains users' text.
+func (f Finding) DescribeHolder() string {
+	return fmt.Sprintf("%s/%s is %s", f.name.Namespace, f.name.Lock, longlease.HeldBy(time.Now(), []api.Holder{f.holder}))
 }
 
 func millis(n int64) time.Duration { return time.Duration(n) * time.Millisecond }

@@ -131,7 +131,7 @@ func (o *runOptions) takeAny(
 			held.resources = []string{l.name.Lock}
 			return held, nil
 		}
-		refusal = cmp.Or(refusal, newNotBorrowableError(l.name, err))
+		refusal = cmp.Or(refusal, newNotBorrowableError(l, err))
 	}
 	if len(others) == 0 {
 		return nil, refusal

@@ -74,6 +74,9 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 				fmt.Fprintf(c.Stderr, "lockd keepalive: the cluster has a new lease key, and will refuse the lease in %s: get the new one with --print-lease\n", leaseVariable)
 			}
 			fmt.Fprintln(out, describeRenewal(terms.TTL, renewed.Validity))
+			if longlease.IsLong(&terms) {
+				c.writeHeldLocks(ctx, out, secret)
+			}
 		})
 		if err == nil && len(renewed.Lost) > 0 {
 			lost, name := renewed.Lost[0], "a lock"
@@ -84,6 +87,22 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 		}
 		return err
 	})
+}
+
+// writeHeldLocks names the locks of a lease, so that a person notices the renewal of the wrong one.
+func (c *call) writeHeldLocks(ctx context.Context, out io.Writer, secret string) {
+	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
+	defer cancel()
+	var l api.Lease
+	if err := c.read(ctx, "/v1/leases/"+url.PathEscape(leaseID(secret)), &l); err != nil {
+		fmt.Fprintln(out, "its locks cannot be read:", cli.SanitizeText(err.Error()))
+		return
+	}
+	for _, held := range l.Locks {
+		if held.Lock != "" { // else the caller may not read it
+			fmt.Fprintln(out, "it holds", cli.SanitizeText(fullName(held.LockName)))
+		}
+	}
 }
 
 // explainUnrenewable returns the error for a lease that a keepalive did not find. A long lease may still hold its locks
@@ -98,7 +117,8 @@ func (c *call) explainUnrenewable(ctx context.Context, secret string, refusal er
 		return refusal
 	}
 	return fmt.Errorf("the lease cannot be renewed, so start no work under it, but it still exists as %s. "+
-		`If a restore has fenced it, end it with "lockd release" and acquire again. `+
+		`If a restore has fenced it, let a new "lockd acquire" wait for its locks, `+
+		`and only then end it with "lockd release" from a second terminal. `+
 		`If the secret is damaged or its lease key was rotated, use "lockd leases end %s"`,
 		longlease.Describe(time.Now(), l.ExpiresInMillis), id)
 }

@@ -31,7 +31,7 @@ func (v *timeValue) Set(text string) (err error) {
 		text += "s"
 	}
 	if v.Duration, err = literal.ParseDuration(text); err != nil {
-		return errors.New("write a time such as 30s or 10m, or a number of seconds")
+		return errors.New("write a time such as 30s or 10m, or a number of seconds; the largest unit is d")
 	}
 	v.isSet = true
 	return nil

@@ -184,11 +184,15 @@ func (o *runOptions) borrowLocks(ctx context.Context, c *client.Client, runs []o
 	if blocking < 0 {
 		return nil, nil
 	}
-	return nil, newNotBorrowableError(inherited[blocking].name, refusal)
+	return nil, newNotBorrowableError(inherited[blocking], refusal)
 }
 
-func newNotBorrowableError(name api.LockName, refusal error) error {
-	err := fmt.Errorf("%w: %s/%s, %w: %w", client.ErrHeld, name.Namespace, name.Lock, errNotBorrowable, refusal)
+func newNotBorrowableError(l *inheritedLock, refusal error) error {
+	err := fmt.Errorf("%w: %s/%s, %w: %w", client.ErrHeld, l.name.Namespace, l.name.Lock, errNotBorrowable, refusal)
+	if l.holder.HasLongLease() { // a run that queued behind it would wait for days
+		return fmt.Errorf("%w\nto work under your long lease, check it with lockd keepalive, "+
+			"and give lockd run a second lock instead of this one", err)
+	}
 	if !errors.Is(refusal, supervisor.ErrBorrowed) {
 		err = fmt.Errorf("%w\nif the holder does not wait for this run, unset %s to queue behind it", err, leaseVariable)
 	}

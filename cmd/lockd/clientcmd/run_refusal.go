@@ -58,8 +58,12 @@ func (o *runOptions) explainRefusal(ctx context.Context, c *client.Client, names
 	if finding.Verdict == scheduled.Busy {
 		return err
 	}
+	text := finding.Describe(formatHeld)
+	if finding.Verdict == scheduled.NoRun && o.hold == 0 {
+		text = finding.DescribeHolder()
+	}
 	return explainedRefusal{
-		refusal: refusal, text: finding.Describe(formatHeld),
+		refusal: refusal, text: text,
 		hidesFailure: hasFailed, isUncertain: finding.Verdict == scheduled.Unknown,
 	}
 }
