@@ -30,6 +30,7 @@ const healthTimeout = 2 * time.Second
 // healthCommand is lockd health.
 func healthCommand(f *pflag.FlagSet) cli.RunFunc {
 	run := withConfig(checkHealth)(f)
+	hideOtherSettings(f, healthSettings)
 	return func(ctx context.Context, line *cli.Call) error {
 		warnOfOtherSettings(line, healthSettings)
 		usesPackage, err := usePackageConfig(line.Flags, os.Environ(), packageConfig)

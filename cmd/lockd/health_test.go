@@ -2,12 +2,29 @@ package main
 
 import (
 	"os"
+	"strings"
 	"testing"
 
 	"github.com/spf13/pflag"
 
 	"lockd/cmd/lockd/datadir"
 )
+
+func TestHealthAcceptsSettingsThatItsHelpOmits(t *testing.T) {
+	health, _, err := program().Find([]string{"health"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	help := helpOf(t, health)
+	for flag, want := range map[string]bool{"--listen": true, "--tls-key": true, "--groups": false, "--name": false} {
+		if strings.Contains(help, "  "+flag+" ") != want {
+			t.Errorf("the help should list %s: %v\n%s", flag, want, help)
+		}
+		if err := health.ParseFlags([]string{flag, "1"}); err != nil {
+			t.Error(err)
+		}
+	}
+}
 
 func TestHealthFindsThePackagesConfiguration(t *testing.T) {
 	for name, tt := range map[string]struct {

@@ -18,12 +18,24 @@ var (
 	}, healthSettings...)
 )
 
-// warnOfOtherSettings warns of the node settings on a command line that are not among used.
-func warnOfOtherSettings(line *cli.Call, used []string) {
+// otherSettings returns the names of the node settings that are not among used.
+func otherSettings(used []string) []string {
 	settings := pflag.NewFlagSet("", pflag.ContinueOnError)
 	new(Config).bindFlags(settings)
 	isUsed := func(name string) bool { return slices.Contains(used, name) }
-	line.WarnUnused("only lockd serve uses it", slices.DeleteFunc(cli.FlagNames(settings), isUsed)...)
+	return slices.DeleteFunc(cli.FlagNames(settings), isUsed)
+}
+
+// hideOtherSettings leaves the node settings that are not among used out of a command's help. It still accepts them.
+func hideOtherSettings(flags *pflag.FlagSet, used []string) {
+	for _, name := range otherSettings(used) {
+		flags.Lookup(name).Hidden = true
+	}
+}
+
+// warnOfOtherSettings warns of the node settings on a command line that are not among used.
+func warnOfOtherSettings(line *cli.Call, used []string) {
+	line.WarnUnused("only lockd serve uses it", otherSettings(used)...)
 }
 
 // noteUnusedSettings adds warnings about the flags that depend on how the node gets its cluster.
