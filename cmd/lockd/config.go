@@ -175,7 +175,8 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 		"initial `nodes` of a new cluster, as n1=host:port,n2=… with peer addresses; default: this node alone")
 	f.BoolVar(&c.Cluster.AwaitAllNodes, "await-all-nodes", c.Cluster.AwaitAllNodes,
 		"create a cluster only when all nodes of --cluster are connected, so that a majority with lost disks cannot "+
-			"create a second one; set it on every node; restarts need only a majority")
+			"create a second one; set it wherever --cluster is set, and add nodes that join later to that list; "+
+			"restarts need only a majority")
 	f.StringSliceVar(&c.Cluster.JoinAddrs, "join", c.Cluster.JoinAddrs,
 		"peer `addresses` of a running cluster to join, as host:port,…; one reachable node is enough")
 	f.StringVar(&c.confirmedCluster, "confirm-new-cluster", c.confirmedCluster,
@@ -234,7 +235,7 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 		"PEM `file` with the CAs for client certificates, which an open cluster then requires")
 	f.StringVar(&c.AuditLog, "audit-log", c.AuditLog,
 		"`file` that records forced releases, cluster changes, backups and denied requests; default: the node's "+
-			"log, without denied requests")
+			"log, with at most 10 denied requests a minute")
 	f.StringSliceVar(&c.MetricsNamespaces, "metrics-namespaces", c.MetricsNamespaces,
 		"`namespaces` that get their own lock metrics, with a namespace label; each adds about 40 time series")
 	f.Var(&c.MetricsLocks, "metrics-locks",

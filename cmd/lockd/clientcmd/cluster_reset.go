@@ -23,7 +23,8 @@ func (c *clusterCall) resetGroup(ctx context.Context, group uint64) error {
 	warning := fmt.Sprintf("Switch %s off for good: a majority that is only cut off goes on granting locks, "+
 		"and so will the new group.", lost)
 	warning += " A reset also forgets the group's jobs: each is monitored again only after its next run."
-	warning += " It loses the long leases that have their home or a lock in the group: acquire those locks again."
+	warning += " It loses the long leases whose home is the group, and those that have, or recently had, " +
+		"a lock in the group: acquire those locks again."
 	switch {
 	case len(c.lostNodes) == 0:
 		return cli.Usagef("--lost: name the nodes that never run again")

@@ -46,24 +46,28 @@ func runHelp() string {
 while the command runs, and stops the command if they are lost. NAME is NAMESPACE/LOCK, or LOCK in
 the namespace "default".
 
-The command gets lockd's addresses and credentials, and these variables. Lists have commas.
+The command gets lockd's addresses and credentials, and these variables. Commas separate values.
 
     LOCKD_LOCK           the full names of the locks
     LOCKD_FENCING_TOKEN  their fencing tokens; also in LOCKD_TOKEN, unless that is an access token
     LOCKD_LEASE          the lease, a secret; it is also in _LOCKD_OUTER_RUNS, for nested runs
-    LOCKD_SLOT           with --limit or --pool: a number from 0 for each permit; unset above 64
+    LOCKD_SLOT           with --limit or --pool: a number from 0 for each permit; unset if this
+                         run has more than 64 permits
     LOCKD_RESOURCE       with --any: the lock's name without the namespace; with --pool: the resource
 
 The lock's history shows a success only if the command exited with 0, was not told to stop, left
 nothing that had to be killed, and lost no lock.
+
+With --no-wait, --wait or --hold, a run is refused if it cannot get a lock that is held or closed.
+A closed lock has no holder, but is not available yet, as during the rest of an earlier --hold.
 
 With --quiet, a refusal prints nothing. But lockd run says why, and exits with 1, if:
 
     - a run that failed keeps the lock closed, or a long lease or lockd jobs retire holds it;
     - an exclusive holder has been silent for longer than its own TTL: it is dead or cut off, and
       may still be working;
-    - with --hold, one of the named locks is free or cannot be read, so that the job may be running
-      on no host. Take locks that other jobs use too in a nested lockd run.
+    - with --hold, one of the named locks is taken, but another is free or cannot be read. A host
+      that ran the job would have both. Take locks that other jobs use too in a nested lockd run.
 
 lockd run exits with the command's status, or with one of these:
 `

@@ -82,7 +82,7 @@ func holdCommand(f *pflag.FlagSet) cli.RunFunc {
 	o := new(holdOptions)
 	o.bindFlags(f)
 	f.DurationVar(&o.minHold, "min-hold", 0,
-		"keep the lock for at least this `time` after the grant, even if it is released sooner; "+holdWaitHelp)
+		"keep the lock for at least this `time` after the grant, even if it is released sooner. "+holdWaitHelp)
 	bindOutputFlag(f, &o.output)
 	return o.run
 }

@@ -13,8 +13,8 @@ const (
 	// maxHold is the greatest TTL of a lease.
 	maxHold = 24 * time.Hour
 
-	holdWaitHelp = "waits for no holder, but without -n it waits for the cluster, also to release: for half this time, " +
-		"from 10s to 5m"
+	holdWaitHelp = "Exit immediately if the lock is taken. If the cluster is down, retry the acquire or the release " +
+		"for half this time (10s to 5m), unless -n is given"
 )
 
 // checkMinHold checks the flag for client.Client.Hold, and completes the options.

@@ -40,8 +40,8 @@ func runCommand(f *pflag.FlagSet) cli.RunFunc {
 		"`time` between SIGTERM and SIGKILL, and for processes that the command leaves behind to finish before "+
 			"SIGTERM; the default is capped at a quarter of --ttl")
 	f.DurationVar(&o.hold, "hold", 0,
-		"keep the lock for at least this `time` after the start, even if the command exits sooner; "+holdWaitHelp+
-			"; also spelled --min-hold")
+		"keep the lock for at least this `time` after the start, even if the command exits sooner. "+holdWaitHelp+
+			". Also spelled --min-hold")
 	f.BoolVar(&o.retryable, "retryable", false,
 		"give up the rest of --hold if the command exits with an error by itself, so that any host may repeat it")
 	f.BoolVarP(&o.isQuiet, "quiet", "q", false,
