@@ -117,6 +117,9 @@ func TestRunbook(t *testing.T) {
 	if err := os.WriteFile(host.dir+"/journalctl", []byte("#!/bin/sh\ncat journal\n"), 0o700); err != nil {
 		t.Fatal(err)
 	}
+	if err := os.WriteFile(host.dir+"/report", []byte("#!/bin/sh\n"), 0o700); err != nil {
+		t.Fatal(err)
+	}
 	var headings []string
 	sections := make(map[string][]*manual.Block)
 	for _, b := range manual.Blocks(t, "docs/runbook.md", "") {
