@@ -42,7 +42,7 @@ func (o *lockOptions) bindFlags(f *pflag.FlagSet) {
 	f.BoolVarP(&o.noWait, "no-wait", "n", false, "fail immediately if the lock is held")
 	f.VarP(&o.maxWait, "wait", "w",
 		"maximum `time` to wait for the lock, such as 10m, or in seconds; if the cluster is down, giving up can "+
-			"take 15s longer; 0: do not wait; default: no limit")
+			"take about 15s longer; 0: do not wait; default: no limit")
 	f.BoolVarP(&o.shared, "shared", "s", false, "hold the lock in shared mode, together with other --shared holders")
 	f.BoolVar(&o.anyOne, "any", false,
 		"acquire any free one of the named locks, which are in one namespace, instead of all")
