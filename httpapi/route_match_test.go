@@ -18,13 +18,17 @@ func FuzzLockActionRoutes(f *testing.F) {
 	}
 	s := &Server{}
 	s.prepareRoutes()
+	for path := range s.fixedPostRoutes {
+		f.Add(path)
+	}
+	f.Add("/v1/leases%2Fkeepalive")
 	f.Fuzz(func(t *testing.T, path string) {
 		u, err := url.ParseRequestURI(path)
 		if err != nil {
 			return
 		}
 		r := &http.Request{Method: http.MethodPost, URL: u}
-		rt, names := s.matchLockAction(r)
+		rt, names := s.matchCommonPost(r)
 		if rt == nil {
 			return
 		}

@@ -168,6 +168,7 @@ var pathVariable = regexp.MustCompile(`\{(\w+)\}`)
 // being resolved.
 func (s *Server) prepareRoutes() {
 	s.router, s.routes, s.lockActionRoutes = mux.NewRouter().UseEncodedPath(), make(map[*mux.Route]*route), make(map[string]*route)
+	s.fixedPostRoutes = make(map[string]*route)
 	for _, rt := range s.allRoutes() {
 		if rt.needs == "" {
 			panic("the route " + rt.method + " " + rt.path + " does not say what it needs")
@@ -184,6 +185,9 @@ func (s *Server) prepareRoutes() {
 		if action, ok := strings.CutPrefix(rt.path, lockPathPattern+"/"); ok && rt.method == http.MethodPost {
 			s.lockActionRoutes[action] = rt
 		}
+		if rt.method == http.MethodPost && !pathVariable.MatchString(rt.path) {
+			s.fixedPostRoutes[rt.path] = rt
+		}
 		methods := []string{rt.method}
 		if rt.method == http.MethodGet {
 			methods = append(methods, http.MethodHead)
@@ -196,7 +200,7 @@ func (s *Server) prepareRoutes() {
 
 // findRoute returns the route of a request, which is a pseudo-route for all requests without one.
 func (s *Server) findRoute(r *http.Request) (*route, pathVars) {
-	if rt, vars := s.matchLockAction(r); rt != nil {
+	if rt, vars := s.matchCommonPost(r); rt != nil {
 		return rt, vars
 	}
 	var vars pathVars
@@ -211,14 +215,20 @@ func (s *Server) findRoute(r *http.Request) (*route, pathVars) {
 	return rt, vars
 }
 
-// matchLockAction finds the route of a POST to one lock as the router would, or returns nil. These are
-// most requests, and the router's regular expressions would take 3 % of a busy node's time.
-func (s *Server) matchLockAction(r *http.Request) (*route, pathVars) {
+// matchCommonPost finds the route of a POST to one lock or to a path without variables as the router would, or returns
+// nil. These are most requests, and the router's regular expressions would take 3 % of a busy node's time.
+func (s *Server) matchCommonPost(r *http.Request) (*route, pathVars) {
+	if r.Method != http.MethodPost || r.URL.RawPath != "" { // it may have an encoded slash
+		return nil, pathVars{}
+	}
+	if rt := s.fixedPostRoutes[r.URL.Path]; rt != nil {
+		return rt, pathVars{}
+	}
 	rest, hasPrefix := strings.CutPrefix(r.URL.Path, "/v1/namespaces/")
 	namespace, rest, _ := strings.Cut(rest, "/")
 	rest, isLock := strings.CutPrefix(rest, "locks/")
 	lock, action, _ := strings.Cut(rest, "/")
-	if !hasPrefix || !isLock || r.Method != http.MethodPost || r.URL.RawPath != "" { // it may have an encoded slash
+	if !hasPrefix || !isLock {
 		return nil, pathVars{}
 	}
 	return s.lockActionRoutes[action], pathVars{namespace, lock}

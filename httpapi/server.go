@@ -90,6 +90,7 @@ type Server struct {
 	router           *mux.Router
 	routes           map[*mux.Route]*route
 	lockActionRoutes map[string]*route // by the last segment of the path
+	fixedPostRoutes  map[string]*route // by path, if it has no variables
 	unmatchedRoute   *route
 	webPages         http.Handler // nil: none
 	cachedProofs     atomic.Pointer[leaseProofs]
