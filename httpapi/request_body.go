@@ -45,13 +45,21 @@ func withBody[T any](limit int, handle func(*requestContext, *http.Request, *T) 
 // JSON, invalid UTF-8, unknown names, names that are given twice and values of a wrong type. The
 // types below check the values. A member that is null counts as absent.
 func (x *requestContext) decodeBody(r *http.Request, limit int, req any) error {
+	if err := x.receiveBody(r, limit); err != nil {
+		return err
+	}
+	return decodeRequest(x.body.Bytes(), req)
+}
+
+// receiveBody reads the body of r into x.body. That can take long, so it then checks the caller's rights again.
+func (x *requestContext) receiveBody(r *http.Request, limit int) error {
 	if err := x.readBody(r, limit); err != nil {
 		return err
 	}
-	if err := x.checkCallerAgain(r); err != nil {
-		return err
-	}
-	body := jsontext.Value(x.body.Bytes())
+	return x.checkCallerAgain(r)
+}
+
+func decodeRequest(body jsontext.Value, req any) error {
 	switch {
 	case body.Kind() == '{':
 		return invalidBody(unmarshalBody(body, req, bodyOptions), req)

@@ -1,17 +1,15 @@
 package httpapi
 
 import (
-	"errors"
-	"maps"
+	"bytes"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
-	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
-	"lockd/api"
 	"lockd/httpapi/guard"
 )
 
@@ -33,7 +31,19 @@ type returnedGrant struct {
 	LeaseID plainText   `json:"lease_id"`
 	Grants  []lockToken `json:"grants"`
 	lockToken
+	grantDetails
 	Others map[string]ignoredMember `json:",embed"`
+}
+
+// grantDetails are the ignored members that most grants have. They are listed only to save the allocations of Others.
+type grantDetails struct {
+	Mode       ignoredMember `json:"mode"`
+	Permits    ignoredMember `json:"permits"`
+	Owner      ignoredMember `json:"owner"`
+	TTL        ignoredMember `json:"ttl"`
+	ExpiresIn  ignoredMember `json:"expires_in_ms"`
+	Waited     ignoredMember `json:"waited_ms"`
+	AcquiredAt ignoredMember `json:"acquired_at"`
 }
 
 // grantToRelease is a grant to which its holder may have added the options of a release.
@@ -47,17 +57,10 @@ func withBodyOrGrant[T, G any](
 	limit int, translate func(*requestContext, *G) (*T, error), handle func(*requestContext, *http.Request, *T) error,
 ) handler {
 	return func(x *requestContext, r *http.Request) error {
-		req := new(T)
-		err := x.decodeBody(r, limit, req)
-		// No request has the member lease_id, so a grant is always refused at first, and other bodies are read only once.
-		invalid, isInvalid := errors.AsType[*api.InvalidError](err)
-		if isInvalid && invalid.Field != "body" && hasLeaseID(x.body.Bytes()) {
-			grant := new(G)
-			err = invalidBody(unmarshalBody(x.body.Bytes(), grant, nil), grant)
-			if err == nil {
-				req, err = translate(x, grant)
-			}
+		if err := x.receiveBody(r, limit); err != nil {
+			return err
 		}
+		req, err := decodeRequestOrGrant(x, translate)
 		if err != nil {
 			return err
 		}
@@ -68,12 +71,49 @@ func withBodyOrGrant[T, G any](
 	}
 }
 
-// hasLeaseID reports whether a body is a JSON object with the member lease_id.
-func hasLeaseID(body []byte) bool {
-	var object struct {
-		LeaseID *ignoredMember `json:"lease_id"`
+func decodeRequestOrGrant[T, G any](x *requestContext, translate func(*requestContext, *G) (*T, error)) (*T, error) {
+	body := x.body.Bytes()
+	if !hasLeaseID(body) {
+		req := new(T)
+		return req, decodeRequest(body, req)
 	}
-	return json.Unmarshal(body, &object, jsontext.AllowInvalidUTF8(true)) == nil && object.LeaseID != nil
+	grant := new(G)
+	if err := unmarshalBody(body, grant, nil); err != nil {
+		return nil, invalidBody(err, new(T)) // an example in the error must be one that this route accepts
+	}
+	return translate(x, grant)
+}
+
+// bodyScanner reads the tokens of a body in place.
+type bodyScanner struct {
+	jsontext.Decoder
+	input bytes.Buffer
+}
+
+var bodyScanners = sync.Pool{New: func() any { return new(bodyScanner) }}
+
+// hasLeaseID reports whether a body is a JSON object whose member lease_id is present and not null. It stops at that
+// member, which is near the start of a grant. Invalid JSON is left for the decoding that follows to report.
+func hasLeaseID(body []byte) bool {
+	s := bodyScanners.Get().(*bodyScanner)
+	defer bodyScanners.Put(s)
+	s.input = *bytes.NewBuffer(body)
+	s.Reset(&s.input, jsontext.AllowInvalidUTF8(true), jsontext.AllowDuplicateNames(true))
+	if first, err := s.ReadToken(); err != nil || first.Kind() != '{' {
+		return false
+	}
+	for {
+		name, err := s.ReadToken()
+		if err != nil || name.Kind() == '}' {
+			return false
+		}
+		if name.String() == "lease_id" {
+			return s.PeekKind() != 'n'
+		}
+		if err := s.SkipValue(); err != nil {
+			return false
+		}
+	}
 }
 
 // locks returns the granted locks, at least one, each with its token. An incomplete grant is refused, because it would
@@ -104,10 +144,15 @@ func (g *returnedGrant) locks() ([]lockToken, error) {
 
 // check refuses a grant without its lease, or with an option that the route would ignore.
 func (g *returnedGrant) check() error {
-	for _, name := range slices.Sorted(maps.Keys(g.Others)) {
+	var options []string
+	for name := range g.Others {
 		if looksLikeOption(name) {
-			return invalidField(guard.ShortenForError(name), "cannot be added to a grant; only a release may add lock_delay")
+			options = append(options, name)
 		}
+	}
+	if len(options) > 0 {
+		first := guard.ShortenForError(slices.Min(options))
+		return invalidField(first, "cannot be added to a grant; only a release may add lock_delay")
 	}
 	if g.Lease == nil {
 		return invalidField("lease", "is needed")

@@ -131,3 +131,39 @@ func TestWrongGrantHasNoEffect(t *testing.T) {
 		t.Errorf("a refused request was carried out: %v", svc.last())
 	}
 }
+
+func TestGrantIsRecognizedByItsLeaseID(t *testing.T) {
+	for body, want := range map[string]bool{
+		`{"lease":"a.b","lease_id":"a"}`:              true,
+		` { "grants": [{"a": 1}], "lease_id" : "a" }`: true,
+		`{"lease\u005fid":"a"}`:                       true,
+		"{\"reason\":\"\xff\",\"lease_id\":\"a\"}":    true,
+		`{"lease_id":null}`:                           false,
+		`{"reason":"lease_id"}`:                       false,
+		`{"locks":[{"lease_id":"a"}]}`:                false,
+		`["lease_id","a"]`:                            false,
+		`{} "lease_id" "a"`:                           false,
+		`{"lease":`:                                   false,
+		``:                                            false,
+	} {
+		scanned := []byte(body)
+		if got := hasLeaseID(scanned); got != want || string(scanned) != body {
+			t.Errorf("%q: got %v, want %v; the body is now %q", body, got, want, scanned)
+		}
+	}
+}
+
+func TestDamagedGrantIsRefused(t *testing.T) {
+	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+		grant := strings.TrimSpace(f.post(acquirePath, "{}"))
+		unclosed := strings.TrimSuffix(grant, "}")
+		for _, body := range []string{unclosed, grant + grant, unclosed + `,"token":9}`, unclosed + `,"ttl":"1s"}`} {
+			refusal := f.call("POST", nightlyPath+"/release", body)
+			problem := refusal.wantProblem(http.StatusBadRequest, "invalid_request")
+			if strings.Contains(problem["detail"].(string), `{"ttl"`) {
+				t.Errorf("the example is not a body for a release: %s", problem["detail"])
+			}
+		}
+		f.post(nightlyPath+"/keepalive", grant)
+	})
+}
