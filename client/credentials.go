@@ -98,6 +98,10 @@ func (c Credentials) readCAs() (*x509.CertPool, error) {
 	if err != nil {
 		return nil, err
 	}
+	return c.parseCAs(text)
+}
+
+func (c Credentials) parseCAs(text []byte) (*x509.CertPool, error) {
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(text) {
 		return nil, fmt.Errorf("%s has no certificate in PEM", c.CACertFile)

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"net"
@@ -33,6 +34,7 @@ type transports struct {
 	mu        sync.Mutex
 	config    *tls.Config // nil until the credentials could be read
 	checkedAt time.Time   // when the CA file was last read
+	caText    []byte      // what reloadCAs last parsed
 	// pools has a pool for each configured node, so that a silent node costs no connection to another. An
 	// http.Transport pools its connections by host name, so each IP address of a name needs its own anyway.
 	pools    map[string]*connectionPool
@@ -82,7 +84,12 @@ func (t *transports) reloadCAs(credentials *Credentials) {
 	if info, err := os.Stat(credentials.CACertFile); err != nil || !info.Mode().IsRegular() {
 		return // a pipe can be read only once
 	}
-	if pool, err := credentials.readCAs(); err == nil && !pool.Equal(t.config.RootCAs) {
+	text, err := readTextFile(credentials.CACertFile)
+	if err != nil || bytes.Equal(text, t.caText) {
+		return // parsing a system's bundle takes milliseconds, during which all requests wait
+	}
+	t.caText = text
+	if pool, err := credentials.parseCAs(text); err == nil && !pool.Equal(t.config.RootCAs) {
 		t.config.RootCAs = pool
 		t.dropPools(true)
 	}

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"strings"
 	"testing"
 )
 
@@ -43,5 +44,24 @@ func TestCAFileIsReadAgain(t *testing.T) {
 		if err := c.Do(t.Context(), Request{Path: "/"}, nil); (err == nil) != step.isTrusted {
 			t.Errorf("step %d: %v", i, err)
 		}
+	}
+}
+
+func TestUnchangedCAFileIsNotParsedAgain(t *testing.T) {
+	server := httptest.NewTLSServer(nil)
+	server.Close()
+	const certificates = 200
+	bundle := strings.Repeat(pemText("CERTIFICATE", server.Certificate().Raw), certificates)
+	credentials := &Credentials{CACertFile: writeTestFile(t, "ca.pem", bundle)}
+	var pools transports
+	get := func() {
+		pools.expireCAs()
+		if _, err := pools.get(credentials, hintPool); err != nil {
+			t.Fatal(err)
+		}
+	}
+	get()
+	if allocations := testing.AllocsPerRun(10, get); allocations >= certificates {
+		t.Errorf("%.0f allocations to check an unchanged file of %d certificates", allocations, certificates)
 	}
 }
