@@ -26,10 +26,28 @@ func measureCosts(ctx context.Context, h *harness, o options, m measurement, s m
 	if m.workload == quietWorkload {
 		return measureIdleCosts(ctx, h, o, m, s)
 	}
+	if m.workload == curlWorkload {
+		return measureCurlCosts(ctx, h, o, m, s)
+	}
 	if s.name == etcdName {
 		s.addrs = etcdLeaderFirst(h, s)
 	}
 	return measureRestart(ctx, h, o, m, s)
+}
+
+// measureCurlCosts reports CPU time instead of a rate, because the start of each process limits the rate of real curl.
+func measureCurlCosts(ctx context.Context, h *harness, o options, m measurement, s measuredServer) []cost {
+	if s.name == etcdName {
+		defer compactEtcd(ctx, h, s)
+	} else {
+		balanceLeaders(ctx, h, s)
+	}
+	report, _ := measureWorkers(ctx, h, o, m, s, o.loadConfig(m, s))
+	h.check(checkReport(m, report))
+	requests := float64(requestsOfCurl * report.Operations[0].Count)
+	return []cost{
+		{"servers' CPU time for a request on a new TLS connection", "µs", 1e6 * report.ServerCPUSeconds() / requests},
+	}
 }
 
 // idleDurations is the length of an idle measurement in units of --duration. The kernel counts CPU time in steps of
@@ -42,11 +60,12 @@ func measureIdleCosts(ctx context.Context, h *harness, o options, m measurement,
 	config.Duration *= idleDurations
 	report, err := load.MeasurePairs(ctx, config, nil)
 	h.check(err)
-	resident, _, err := readMemory(s.processIDs)
+	memory, err := readMemory(s.processIDs)
 	h.check(err)
 	return []cost{
 		{"CPU time of an idle cluster", "ms a second", 1000 * report.ServerCPUSeconds() / report.Seconds},
-		{"memory of an idle node", "MB", slices.Max(resident)},
+		{"resident memory of an idle node", "MB", slices.Max(memory.resident)},
+		{"private memory of an idle node", "MB", slices.Max(memory.private)},
 	}
 }
 
@@ -112,11 +131,10 @@ func writeCosts(out io.Writer, results []measurementResult) error {
 			continue
 		}
 		for i, c := range r.costs[lockdName][0] {
-			own, ratio := medianCost(r.costs[lockdName], i), ""
-			if rounds := r.costs[etcdName]; len(rounds) > 0 {
-				ratio = fmt.Sprintf("%.2f ", own/medianCost(rounds, i))
+			rows.WriteString(r.costRow(c.subject, lockdName, i))
+			if len(r.costs[baselineName]) > 0 {
+				rows.WriteString(r.costRow(baselineName, baselineName, i))
 			}
-			fmt.Fprintf(&rows, "| %s | %.0f %s | %s|\n", c.subject, own, c.unit, ratio)
 		}
 	}
 	if rows.Len() == 0 {
@@ -124,6 +142,15 @@ func writeCosts(out io.Writer, results []measurementResult) error {
 	}
 	_, err := io.WriteString(out, "| less is better | lockd | × etcd |\n| --- | ---: | ---: |\n"+rows.String()+"\n")
 	return err
+}
+
+// costRow returns the row for the i-th cost of a server. The ratio is empty if etcd was not measured.
+func (r measurementResult) costRow(title, server string, i int) string {
+	own, ratio := medianCost(r.costs[server], i), ""
+	if rounds := r.costs[etcdName]; len(rounds) > 0 {
+		ratio = fmt.Sprintf("%.2f ", own/medianCost(rounds, i))
+	}
+	return fmt.Sprintf("| %s | %.0f %s | %s|\n", title, own, r.costs[server][0][i].unit, ratio)
 }
 
 func medianCost(rounds [][]cost, i int) float64 {

@@ -121,7 +121,10 @@ func namespacesAcrossGroups(h *harness, s measuredServer, count int) (namespaces
 }
 
 // goClient is the serviceClient of lockd.
-type goClient struct{ *client.Client }
+type goClient struct {
+	*client.Client
+	reportsStatus bool
+}
 
 func (c goClient) newLocker(context.Context) (locker, error) { return c.lock, nil }
 
@@ -134,5 +137,9 @@ func (c goClient) lock(ctx context.Context, names []string) (grant, error) {
 	if err != nil {
 		return grant{}, err
 	}
-	return grant{tokens: lock.Tokens(), release: lock.Unlock}, nil
+	release := lock.Unlock
+	if c.reportsStatus {
+		release = func() error { return lock.UnlockWithStatus(0, "") }
+	}
+	return grant{tokens: lock.Tokens(), release: release}, nil
 }

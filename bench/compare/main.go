@@ -32,6 +32,7 @@ type options struct {
 	duration, warmup, memoryDuration time.Duration
 	onlyMeasurements                 string
 	minimalClient, isOpen, showGoals bool
+	updatesPages                     bool
 	workDir, profileDir              string
 	lockd, baseline, etcd, redis     string // paths of binaries
 	python                           string
@@ -67,6 +68,7 @@ func parseFlags() (o options) {
 		"measure the servers alone: a minimal HTTP client, a no-op server, multi-locks and cluster sizes")
 	flag.BoolVar(&o.isOpen, "open", false, "measure all servers without TLS, tokens and passwords")
 	flag.BoolVar(&o.showGoals, "goals", false, "also compare the results with the developers' goals")
+	flag.BoolVar(&o.updatesPages, "update", false, "also replace the tables in docs/performance.md and bench/README.md")
 	flag.StringVar(&o.workDir, "dir", "", "`directory` for data; default: a temporary one, removed at the end")
 	flag.StringVar(&o.profileDir, "profiles", "", "`directory` for CPU profiles of lockd's nodes and client")
 	flag.StringVar(&o.lockd, "lockd", "", "`path` of the binary of the measured nodes; default: built from this tree")
@@ -108,6 +110,10 @@ func (o options) validate() error {
 		return errors.New("--scale-share of --scale-period must be at least 1ms, the kernel's smallest quota")
 	case o.profileDir != "" && o.lockd != "":
 		return errors.New("--profiles builds its own nodes, so it cannot be combined with --lockd")
+	case o.updatesPages && (o.onlyMeasurements != "" || o.baseline != "" || o.minimalClient || o.isOpen):
+		return errors.New("--update cannot be combined with --only, --baseline, --minimal-client or --open")
+	case o.updatesPages && (o.etcd == "" || o.redis == "" || o.python == ""):
+		return errors.New("--update needs --etcd, --redis and --python, or the pages would lose rows")
 	}
 	return nil
 }
@@ -159,7 +165,13 @@ func compareServers(ctx context.Context, h *harness, o options) {
 			todo, results = append(todo, inStage...), append(results, measureRounds(ctx, h, o, inStage)...)
 		}
 	}
-	h.check(writeReport(os.Stdout, o, todo, results))
+	var report strings.Builder
+	h.check(writeReport(io.MultiWriter(os.Stdout, &report), o, todo, results))
+	if o.updatesPages {
+		root, err := proc.RepositoryRoot()
+		h.check(err)
+		h.check(updatePages(root, report.String()))
+	}
 }
 
 // measureRounds starts the servers of one stage, measures all of todo in each round, and stops the servers.

@@ -41,7 +41,8 @@ const (
 type stage int
 
 const (
-	commonStage stage = iota
+	commonStage   stage = iota
+	recordedStage       // a full history would add to the snapshots and the heap of other measurements
 	failoverStage
 	quietStage
 	restartStage
@@ -64,11 +65,21 @@ type measurement struct {
 	servers  []string // those whose binary is not given are left out of the results
 }
 
-func (m measurement) stage() stage { return stageOfWorkload[m.workload] }
+func (m measurement) stage() stage {
+	if w, _ := findLockWorkload(m.workload); w.isRecorded {
+		return recordedStage
+	}
+	return stageOfWorkload[m.workload]
+}
+
+// runsOwnWorkload is false if the name stands for a situation, such as a failover, in which the workers run pairs.
+func (m measurement) runsOwnWorkload() bool {
+	return m.stage() == commonStage || m.stage() == recordedStage
+}
 
 // hasCosts reports whether the results are costs instead of rates.
 func (m measurement) hasCosts() bool {
-	return m.workload == quietWorkload || m.workload == restartWorkload
+	return m.workload == quietWorkload || m.workload == restartWorkload || m.workload == curlWorkload
 }
 
 func (m measurement) isPython() bool {
@@ -97,7 +108,8 @@ func defaultMeasurements(minimalClient bool) []measurement {
 		of("hot", 256), of("hot-separate", 256), of("contend-separate", 16),
 		of("multi-same", 1), of("multi-same-separate", 64),
 		of("multi", 1), of("multi-separate", 64), of("transfer-separate", 64), of("hold-separate", 64),
-		of("grant-keepalive", 256), of("keepalive", 256), of(failoverWorkload, 16), of(freezeWorkload, 16),
+		of("grant-keepalive", 256), of("json-keepalive", 256), of("keepalive", 256), of(curlWorkload, 2),
+		of("recorded-separate", 256), of(failoverWorkload, 16), of(freezeWorkload, 16),
 		of(quietWorkload, 0), of(restartWorkload, 256),
 	}
 }
@@ -107,7 +119,7 @@ func newMeasurement(workload string, clients int, minimalClient bool) measuremen
 	// The minimal client runs the workloads of lockd bench, of which only pair is the same as here.
 	if w, found := findLockWorkload(workload); found && !w.isLockdOnly && (!minimalClient || workload == "pair") {
 		m.servers = append(m.servers, etcdName)
-		if !w.isHandOff && !w.isPython && !w.isRenewal {
+		if !w.isHandOff && !w.isPython && !w.isRenewal && !w.usesGateway {
 			m.servers = append(m.servers, redisName)
 		}
 	}
@@ -115,7 +127,7 @@ func newMeasurement(workload string, clients int, minimalClient bool) measuremen
 	case memoryWorkload:
 		m.servers = []string{lockdName}
 	case quietWorkload, restartWorkload:
-		m.servers = []string{lockdName, etcdName}
+		m.servers = append(m.servers, etcdName)
 	case scaleWorkload:
 		m.servers = []string{threeNodes, nineNodes}
 	case idleWorkload:
@@ -276,7 +288,7 @@ func (o options) loadConfig(m measurement, s measuredServer) load.Config {
 		// With few goroutines, it matters whether they share a group, so all clusters get the same namespaces.
 		RunID: fmt.Sprint("round", o.round),
 	}
-	if m.stage() != commonStage {
+	if !m.runsOwnWorkload() {
 		c.Workload = "pair"
 	}
 	if m.workload == scaleWorkload {

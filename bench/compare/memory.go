@@ -54,29 +54,38 @@ func (t *memoryTrace) record(ctx context.Context, processIDs []int) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		resident, peaks, err := readMemory(processIDs)
+		memory, err := readMemory(processIDs)
 		if err != nil {
 			return err
 		}
-		t.resident, t.peaks = append(t.resident, resident), peaks
+		t.resident, t.peaks = append(t.resident, memory.resident), memory.peaks
 	}
 	return nil
 }
 
-// readMemory returns the resident memory of each process and its peak, in MB.
-func readMemory(processIDs []int) (resident, peaks []float64, err error) {
+// memoryUsage has a value for each process, in MB.
+type memoryUsage struct {
+	resident []float64
+	private  []float64 // the part of resident that no file backs, unlike the program's code
+	peaks    []float64 // of resident
+}
+
+func readMemory(processIDs []int) (memoryUsage, error) {
+	var usage memoryUsage
 	for _, id := range processIDs {
 		process, err := procfs.NewProc(id)
 		if err != nil {
-			return nil, nil, err
+			return memoryUsage{}, err
 		}
 		status, err := process.NewStatus()
 		if err != nil {
-			return nil, nil, err
+			return memoryUsage{}, err
 		}
-		resident, peaks = append(resident, float64(status.VmRSS)/1e6), append(peaks, float64(status.VmHWM)/1e6)
+		usage.resident = append(usage.resident, float64(status.VmRSS)/1e6)
+		usage.private = append(usage.private, float64(status.RssAnon)/1e6)
+		usage.peaks = append(usage.peaks, float64(status.VmHWM)/1e6)
 	}
-	return resident, peaks, nil
+	return usage, nil
 }
 
 // measureHeldLocks takes --memory-locks through the Go client, and returns how many bytes each adds to the resident
@@ -84,7 +93,7 @@ func readMemory(processIDs []int) (resident, peaks []float64, err error) {
 func measureHeldLocks(ctx context.Context, h *harness, o options, m measurement) (bytesPerLock []float64) {
 	defer h.cleanUp(len(h.cleanups))
 	s := startCluster(h, o, lockdName, o.lockd)
-	before, _, err := readMemory(s.processIDs)
+	before, err := readMemory(s.processIDs)
 	h.check(err)
 	c := s.newGoClient(s.secret)
 	c.TTL = time.Hour // so that no renewals are measured
@@ -101,11 +110,11 @@ func measureHeldLocks(ctx context.Context, h *harness, o options, m measurement)
 		})
 	}
 	h.check(workers.Wait())
-	after, _, err := readMemory(s.processIDs)
+	after, err := readMemory(s.processIDs)
 	h.check(err)
 	h.check(c.Close())
-	for node := range after {
-		bytesPerLock = append(bytesPerLock, 1e6*(after[node]-before[node])/float64(o.memoryLocks))
+	for node, resident := range after.resident {
+		bytesPerLock = append(bytesPerLock, 1e6*(resident-before.resident[node])/float64(o.memoryLocks))
 	}
 	return bytesPerLock
 }

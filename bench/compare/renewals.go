@@ -2,15 +2,9 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"io"
-	"net/http"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
-
-	"lockd/api"
-	"lockd/client"
 )
 
 // renewalFunc returns the function that a worker calls for each renewal. Its first call acquires the worker's lock.
@@ -39,48 +33,16 @@ func (r *pairRunner) releaseRenewedLocks() (err error) {
 	return err
 }
 
-// restClient is a caller without a library: it sends its grant back, to the leader that the acquire has named.
-type restClient struct {
-	*client.Client
-	server measuredServer
-}
+// requestsOfCurl is the number of requests that lockRenewAndRelease sends.
+const requestsOfCurl = 3
 
-func (c restClient) newLocker(context.Context) (locker, error) { return c.lock, nil }
-
-func (c restClient) lock(ctx context.Context, names []string) (grant, error) {
-	name, err := client.ParseName(names[0])
+// lockRenewAndRelease does what the script around a short job does.
+func lockRenewAndRelease(ctx context.Context, lock locker, names []string) error {
+	g, err := lock(ctx, names)
 	if err != nil {
-		return grant{}, err
-	}
-	granted, leader, err := c.post(ctx, c.server.addrs[0], name, "/acquire", json.RawMessage(`{"ttl":"10m"}`))
-	if err != nil {
-		return grant{}, err
-	}
-	sendBack := func(path string) error {
-		// The context of the workers has ended when their locks are released.
-		_, _, err := c.post(context.WithoutCancel(ctx), leader, name, path, granted)
 		return err
 	}
-	return grant{
-		renew:   func() error { return sendBack("/keepalive") },
-		release: func() error { return sendBack("/release") },
-	}, nil
-}
-
-func (c restClient) post(ctx context.Context, node string, name api.LockName, path string, body json.RawMessage) (
-	response json.RawMessage, leader string, err error,
-) {
-	r, err := c.SendTo(ctx, node, client.Request{Method: http.MethodPost, Lock: name, Path: path, Body: body})
-	if err != nil {
-		return nil, "", err
-	}
-	defer r.Body.Close()
-	leader = node
-	if addr := r.Header.Get("Lockd-Leader"); addr != "" {
-		leader = c.server.ca.url(addr)
-	}
-	response, err = io.ReadAll(r.Body)
-	return response, leader, err
+	return errors.Join(g.renew(), g.release())
 }
 
 // createRenewableKeys is createKeys with a gRPC stream for the renewals, which is etcd's cheapest way. KeepAliveOnce

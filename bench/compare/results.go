@@ -65,8 +65,10 @@ var descriptions = map[string]string{
 	"multi/1":                "one client, 3 locks in 3 groups",
 	"multi-separate/64":      "64 clients, 3 locks in 3 groups",
 	"transfer-separate/64":   "64 clients, 2 of 1,000 common locks",
-	"grant-keepalive/256":    "256 clients renew by grant",
+	"grant-keepalive/256":    "256 clients renew by grant; etcd by gRPC stream",
+	"json-keepalive/256":     "256 clients renew by grant; etcd by JSON gateway",
 	"keepalive/256":          "256 clients renew by lease",
+	"recorded-separate/256":  "256 clients, own locks, recorded in the history",
 }
 
 // The names of the markers around the parts of the output that belong in docs/performance.md and bench/README.md.

@@ -13,10 +13,8 @@ import (
 // splitAtMarkers returns the text between the markers of a part, and the text after them.
 func splitAtMarkers(t *testing.T, text, part string) (forPage, after string) {
 	t.Helper()
-	begin, end := markersOf(part)
-	_, rest, _ := strings.Cut(text, begin)
-	forPage, after, found := strings.Cut(rest, end)
-	if header := map[string]string{summaryPart: ratesHeader, detailsPart: detailsHeader}[part]; !found ||
+	_, forPage, after, err := cutPart(text, part)
+	if header := map[string]string{summaryPart: ratesHeader, detailsPart: detailsHeader}[part]; err != nil ||
 		!strings.HasPrefix(forPage, header) {
 		t.Fatalf("no table between the markers of %s:\n%s", part, text)
 	}
@@ -46,7 +44,9 @@ func TestGoalsFollowThePartForThePage(t *testing.T) {
 func TestPagesHaveAllMeasurements(t *testing.T) {
 	summary, _ := splitAtMarkers(t, manual.Read(t, "docs/performance.md"), summaryPart)
 	details, _ := splitAtMarkers(t, manual.Read(t, "bench/README.md"), detailsPart)
-	rows := []string{"| CPU time of an idle cluster |", "| restart of a node"}
+	rows := []string{
+		"| CPU time of an idle cluster |", "| restart of a node", "| private memory", "on a new TLS connection |",
+	}
 	for name, words := range descriptions {
 		rows = append(rows, fmt.Sprintf("| %s | `%s` |", words, name))
 	}
@@ -74,10 +74,11 @@ func TestCostsAreMedians(t *testing.T) {
 	var out strings.Builder
 	err := writeCosts(&out, []measurementResult{
 		{costs: map[string][][]cost{lockdName: rounds(900, 100, 200), etcdName: rounds(800, 1, 9000)}},
-		{costs: map[string][][]cost{lockdName: rounds(7)}},
+		{costs: map[string][][]cost{lockdName: rounds(7), baselineName: rounds(8)}},
 		{},
 	})
-	if want := "| restart | 200 ms | 0.25 |\n| restart | 7 ms | |\n\n"; err != nil || !strings.HasSuffix(out.String(), want) {
+	want := "| restart | 200 ms | 0.25 |\n| restart | 7 ms | |\n| baseline | 8 ms | |\n\n"
+	if err != nil || !strings.HasSuffix(out.String(), want) {
 		t.Errorf("got %q and %v, want %q at the end", &out, err, want)
 	}
 }

@@ -53,7 +53,7 @@ func measureWorkers(
 	check(err)
 	check(r.warmUp(ctx, lockers))
 	runtime.GC() // the garbage of the previous round is not this server's
-	countsEntries := s.cluster != nil && m.stage() == commonStage
+	countsEntries := s.cluster != nil && m.runsOwnWorkload()
 	var entriesBefore uint64
 	if countsEntries {
 		entriesBefore = settledEntries(h, s)
@@ -102,14 +102,16 @@ func (r *workerRound) newClient(ctx context.Context) (serviceClient, error) {
 	switch s := r.server; {
 	case r.runner.isPython:
 		return startPythonClient(ctx, r.python, s)
+	case s.name == etcdName && r.runner.usesGateway:
+		return newGatewayClient(s, r.runner.lockWorkload), nil
 	case s.name == etcdName:
 		return newEtcdClient(s, r.runner.lockWorkload)
 	case s.name == redisName:
 		return newRedisClient(s)
-	case r.runner.isRenewal:
-		return restClient{s.newGoClient(s.secret), s}, nil
+	case r.runner.isRenewal, r.runner.isLikeCurl:
+		return newRESTClient(s, r.runner.lockWorkload), nil
 	default:
-		return goClient{s.newGoClient(s.secret)}, nil
+		return goClient{Client: s.newGoClient(s.secret), reportsStatus: r.runner.isRecorded}, nil
 	}
 }
 

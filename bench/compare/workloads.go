@@ -18,7 +18,7 @@ type locker func(ctx context.Context, names []string) (grant, error)
 type grant struct {
 	tokens  []uint64 // one for each lock; nil if the service has no fencing tokens
 	release func() error
-	renew   func() error // only for a workload with isRenewal
+	renew   func() error // only for a workload with isRenewal or isLikeCurl
 }
 
 // lockWorkload describes the pairs that each worker repeats. It is the same for all services.
@@ -36,7 +36,16 @@ type lockWorkload struct {
 	isOneNamespace bool
 	// isRenewal replaces the pairs with the renewals of one lock. It excludes Redis.
 	isRenewal bool
+	// usesGateway sends the requests for etcd to its JSON gateway. It excludes Redis.
+	usesGateway bool
+	// isLikeCurl adds one renewal to each pair, and opens a new connection for each request.
+	isLikeCurl bool
+	// isRecorded adds an exit status to lockd's releases, so that each pair becomes an entry in the history.
+	isRecorded bool
 }
+
+// curlWorkload is the only one of lockWorkloads whose result is a cost.
+const curlWorkload = "curl"
 
 var lockWorkloads = map[string]lockWorkload{
 	"pair":     {locksPerPair: 1},
@@ -49,6 +58,9 @@ var lockWorkloads = map[string]lockWorkload{
 
 	"multi-same":      {locksPerPair: 3, isOneNamespace: true},
 	"grant-keepalive": {locksPerPair: 1, isSeparate: true, isRenewal: true},
+	"json-keepalive":  {locksPerPair: 1, isSeparate: true, isRenewal: true, usesGateway: true},
+	"recorded":        {locksPerPair: 1, isRecorded: true},
+	curlWorkload:      {locksPerPair: 1, isSeparate: true, isLikeCurl: true, usesGateway: true},
 }
 
 // separateSuffix in the name of a workload gives each worker its own client.
@@ -117,6 +129,9 @@ func (r *pairRunner) pairFunc(worker int, lock locker) func(context.Context) err
 		for i, namespace := range namespaces {
 			turn++
 			names[i] = namespace + prefix + strconv.Itoa(turn%ownNames)
+		}
+		if r.isLikeCurl {
+			return lockRenewAndRelease(ctx, lock, names)
 		}
 		return lockAndRelease(ctx, lock, names, r.holdTime)
 	}
