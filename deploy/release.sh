@@ -34,7 +34,7 @@ package() { # binary, architecture
   install -Dm644 "$work/fish" "$root/usr/share/fish/vendor_completions.d/lockd.fish"
   install -Dm644 "$work/changelog.gz" "$root/usr/share/doc/lockd/changelog.gz"
   install -Dm644 -t "$root/usr/share/lockd" deploy/{lockd.rules.yml,lockd.locks.rules.yml,grafana/lockd.json}
-  install -Dm755 -t "$root/usr/share/lockd" deploy/with-lock
+  install -Dm755 -t "$root/usr/share/lockd" deploy/{with-lock,run-job}
   install -Dm644 -t "$root/usr/share/lockd/proxies" deploy/proxies/*
   # Prometheus serves the runbook and the pages to which it links. Minimal systems discard /usr/share/doc.
   install -Dm644 -t "$root/usr/share/lockd/docs" docs/runbook.html docs/*.md

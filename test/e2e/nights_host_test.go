@@ -99,12 +99,10 @@ func (h *jobHost) schedule(s scheduler, n night) {
 		line = replaceOnce(h.t, line, "26h", nightlyOverdueAfter.String())
 		h.line = replaceOnce(h.t, line, "/usr/local/bin/report", "./report")
 	case curlScript:
-		script := manual.Blocks(h.t, "docs/any-language.md", "A scheduled job")[0].Text()
-		times := fmt.Sprintf("ttl=%d retry=%d limit=%d grace=%d delay=%d", 2*hold+3*grace, hold/2, hold, grace, hold)
-		script = replaceOnce(h.t, script, regexp.MustCompile(`ttl=\d+( \w+=\d+)+`).FindString(script), times)
-		script = replaceOnce(h.t, script, "26h", nightlyOverdueAfter.String())
-		writeText(h.t, filepath.Join(h.home, "nightly"), script)
-		h.line = prefix + "sh nightly"
+		flags := fmt.Sprintf("--hold %ds --max-time %ds --ttl %ds --grace %ds", hold, hold, ttl, grace)
+		line := replaceOnce(h.t, runJobLine(h.t), "--hold 1h --max-time 1h", flags)
+		writeText(h.t, filepath.Join(h.home, "run-job"), manual.Read(h.t, "deploy/run-job"))
+		h.line = prefix + "sh " + replaceOnce(h.t, line, "26h", nightlyOverdueAfter.String())
 	default:
 		h.line = fmt.Sprintf("%s%s %d %d %v", prefix, libraryCommands[s], hold, ttl, nightlyOverdueAfter)
 	}

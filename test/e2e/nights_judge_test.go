@@ -40,8 +40,7 @@ func judgeRuns(t *testing.T, n night, played playedNight) {
 	}
 }
 
-// judgeLateHosts checks that no host takes a failed run or a silent holder for a run that stands for its own. Only the
-// curl script cannot tell them apart.
+// judgeLateHosts checks that no host takes a failed run or a silent holder for a run that stands for its own.
 func judgeLateHosts(t *testing.T, n night, played playedNight) {
 	t.Helper()
 	var want string
@@ -54,7 +53,7 @@ func judgeLateHosts(t *testing.T, n night, played playedNight) {
 		return
 	}
 	for _, exit := range played.lateExits {
-		if exit.scheduler != curlScript && (exit.status != 1 || !strings.Contains(exit.output, want)) {
+		if exit.status != 1 || !strings.Contains(exit.output, want) {
 			t.Errorf("a late host reports %+v, want the status 1 and %q", exit, want)
 		}
 	}

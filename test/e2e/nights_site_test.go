@@ -140,7 +140,7 @@ func (s *jobSite) awaitHolder(what string, condition func(api.Holder) bool) {
 // awaitEndOfHold returns the history once the lock has no holder, for which a lost host's lease has to expire.
 func (s *jobSite) awaitEndOfHold() api.LockHistory {
 	s.t.Helper()
-	s.prometheus.poll(2*proc.Patience, "the lock has no holder", func() bool { return !s.lockState().Held })
+	s.prometheus.poll(3*proc.Patience, "the lock has no holder", func() bool { return !s.lockState().Held })
 	return s.history()
 }
 

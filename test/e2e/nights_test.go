@@ -93,8 +93,7 @@ func (s *jobSite) playRun(n night, winner *jobHost, played *playedNight) {
 	proc.Eventually(s.t, proc.Patience, "the other hosts exit, or run the job too", func() bool {
 		return !slices.ContainsFunc(losers, (*jobHost).isRunning) || len(s.readRecord("start")) > 1
 	})
-	isRenewed := winner.scheduler != curlScript
-	if isRenewed && (n.fault == midOutage || n.fate == losesHost) {
+	if n.fault == midOutage || n.fate == losesHost {
 		// In a job's first seconds, the TTL is still the hold.
 		s.awaitHolder("the job has its own TTL", func(h api.Holder) bool {
 			return h.TTLMillis == nightlyTTL.Milliseconds()
@@ -105,10 +104,10 @@ func (s *jobSite) playRun(n night, winner *jobHost, played *playedNight) {
 	}
 	played.exits = awaitExits(s.hosts)
 
-	if n.fate == hangs && winner.scheduler == cronLine {
+	if n.fate == hangs {
 		return // its time limit was the end of its hold, so a host that starts now may run the job
 	}
-	if n.fate == losesHost && isRenewed && !n.hasOutageAfterStart() { // a new leader does not know of the silence
+	if n.fate == losesHost && !n.hasOutageAfterStart() { // a new leader does not know of the silence
 		s.awaitHolder("the lost host is silent", func(h api.Holder) bool {
 			return h.HeardMillis != nil && *h.HeardMillis > nightlyTTL.Milliseconds()
 		})

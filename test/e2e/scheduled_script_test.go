@@ -11,6 +11,7 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -22,14 +23,29 @@ import (
 	"lockd/internal/testing/proc"
 )
 
-// scheduledExample is the scheduled job of the page. Its job logs a token, and then runs $JOB.
+// runJobLine returns the command of the page's crontab, without the script's directory.
+func runJobLine(t *testing.T) string {
+	t.Helper()
+	crontabLine := regexp.MustCompile(`(?m)^0 3 \* \* \* +/usr/share/lockd/(.*)`)
+	match := crontabLine.FindStringSubmatch(manual.Read(t, "docs/any-language.md"))
+	if match == nil {
+		t.Fatal("the page has no crontab with a packaged script")
+	}
+	return match[1]
+}
+
+// scheduledExample is the scheduled job of the page, with further $OPTIONS. Its job logs its token, and then runs $JOB.
 func scheduledExample(t *testing.T) example {
-	script := manual.Blocks(t, "docs/any-language.md", "A scheduled job")[0].Text()
-	script = replaceOnce(t, replaceOnce(t, script, "locks/nightly", "locks/@NAME@"), "grace=10", "grace=1")
-	return example{name: "scheduled", command: "dash nightly", lock: "jobs/$NAME", files: map[string]string{
-		"nightly": script,
-		"report":  "#!/bin/sh\necho 1 >>log\neval \"$JOB\"\n",
+	line := replaceOnce(t, runJobLine(t), "jobs/nightly", `--grace 1s $OPTIONS "jobs/$NAME"`)
+	return example{name: "scheduled", command: "dash " + line, lock: "jobs/$NAME", files: map[string]string{
+		"run-job": manual.Read(t, "deploy/run-job"),
+		"report":  "#!/bin/sh\necho $LOCKD_FENCING_TOKEN >>log\neval \"$JOB\"\n",
 	}}
+}
+
+// startJobAt starts the scheduled job with its own list of nodes.
+func (s *exampleSite) startJobAt(nodes string, env ...string) *exampleRun {
+	return s.start("env LOCKD_ADDR="+nodes+" "+scheduledExample(s.t).command, env...)
 }
 
 // untilDone is a $JOB that lasts until the test finishes the run.
@@ -82,21 +98,27 @@ func TestScheduledJobExample(t *testing.T) {
 			test(c.newSite(t, job, name))
 		})
 	}
-	startAt := func(s *exampleSite, nodes string) *exampleRun {
-		return s.start("env LOCKD_ADDR=" + nodes + " " + job.command)
-	}
+	testJobRefusals(job, run)
+	testJobCancellations(run)
+	testJobArguments(job, run)
 
 	for _, shell := range []string{"dash", "bash"} {
 		run("once-"+shell, func(s *exampleSite) {
-			winner := s.start(shell+" nightly", untilDone)
+			command := replaceOnce(s.t, job.command, "dash", shell)
+			winner := s.start(command, untilDone)
 			s.awaitWork()
-			s.start(shell + " nightly").wantSilentExit(75)
+			s.start(command).wantSilentExit(75)
 			winner.finish()
 			winner.wantSilentExit(0)
-			s.start(shell + " nightly").wantSilentExit(75)
+			s.start(command).wantSilentExit(75)
 			s.wantRuns(1)
 			s.wantHistory("released 0")
 			s.wantClosed()
+			list := lockclient.Request{Method: "GET", Path: "/v1/jobs?contains=" + s.name}
+			jobs := c.ask(s.t, list).RequireStatus(s.t, 200).Body["jobs"].([]any)
+			if len(jobs) != 1 || jobs[0].(map[string]any)["overdue_after"] != "26h" {
+				s.t.Errorf("the job is not monitored: %v", jobs)
+			}
 		})
 	}
 	for name, tt := range map[string]struct {
@@ -107,15 +129,16 @@ func TestScheduledJobExample(t *testing.T) {
 		"hangs":              {"exec sleep 600", "2", 124},
 		"exits-with-0-late":  {"trap 'exit 0' TERM; mkfifo never; read -r _ <>never", "2", 124},
 		"ignores-sigterm":    {"trap '' TERM; sleep 600", "2", 137},
-		"child-ignores-term": {"(trap '' TERM; sleep 600) & wait", "2", 137},
+		"child-ignores-term": {"(trap '' TERM; sleep 600) & wait", "2", 124},
 		"leaves-a-child":     {"sleep 600 &", "7200", 137},
 	} {
 		run(name, func(s *exampleSite) {
-			s.edit("nightly", "limit=7200", "limit="+tt.limit)
-			s.start(job.command, "JOB="+tt.job).wantExit(tt.status)
+			s.start(job.command, "JOB="+tt.job, "OPTIONS=--max-time "+tt.limit+"s").wantExit(tt.status)
 			s.wantNoWork()
 			s.wantHistory(fmt.Sprint("released ", tt.status))
 			s.wantClosed()
+			s.start(job.command).wantFailure(1, fmt.Sprint("failed with status ", tt.status))
+			s.wantRuns(1)
 		})
 	}
 	run("fails-with-75", func(s *exampleSite) {
@@ -123,8 +146,7 @@ func TestScheduledJobExample(t *testing.T) {
 		s.wantHistory("released 75")
 	})
 	run("crash", func(s *exampleSite) {
-		s.edit("nightly", "limit=7200", "limit=2")
-		crashed := s.start(job.command, "JOB=sleep 600")
+		crashed := s.start(job.command, "JOB=sleep 600", "OPTIONS=--max-time 2s --ttl 10m")
 		s.awaitWork()
 		crashed.signalGroup(syscall.SIGKILL)
 		s.wantNoWork()
@@ -132,46 +154,56 @@ func TestScheduledJobExample(t *testing.T) {
 		s.wantRuns(1)
 		s.wantHistory()
 	})
-	run("taken-away", func(s *exampleSite) {
-		r := s.start(job.command, untilDone)
+	run("terminated", func(s *exampleSite) {
+		r := s.start(job.command, "JOB=trap 'exit 0' TERM; mkfifo never; read -r _ <>never")
 		s.awaitWork()
-		force := lockclient.Request{Method: "POST", Path: s.path() + "/force-release", Body: m{"reason": "test"}}
-		c.ask(s.t, force).RequireStatus(s.t, 200)
-		r.finish()
-		r.wantFailure(125, "release?exit_status=0")
+		r.signalGroup(syscall.SIGTERM)
+		r.wantFailure(143, "stopped by SIGTERM")
+		s.wantNoWork()
+		s.wantHistory("released 143")
+		s.wantClosed()
+	})
+	run("taken-away", func(s *exampleSite) {
+		r := s.start(job.command, untilDone, "OPTIONS=--ttl 3s")
+		s.awaitWork()
+		s.post("force-release", m{"reason": "test", "lock_delay": "1h"})
+		r.wantFailure(124, "lost the lock")
+		s.wantNoWork()
 		s.wantHistory("forced")
+		s.start(job.command).wantFailure(1, "taken away")
 	})
 	run("refused", func(s *exampleSite) {
 		s.write("token", "wrong")
 		s.start(job.command).wantFailure(125, "unauthenticated")
 		redirect := http.RedirectHandler("/elsewhere", http.StatusPermanentRedirect)
-		startAt(s, s.serve(redirect.ServeHTTP)).wantFailure(125, "308")
+		s.startJobAt(s.serve(redirect.ServeHTTP)).wantFailure(125, "308")
 		for _, status := range []int{http.StatusOK, http.StatusConflict} { // from another service
 			other := s.serve(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })
-			startAt(s, other).wantFailure(125, fmt.Sprint(status))
+			s.startJobAt(other).wantFailure(125, fmt.Sprint(status))
 		}
 		s.wantRuns(0)
 	})
 	run("gives-up", func(s *exampleSite) {
-		s.edit("nightly", "retry=300", "retry=1")
+		s.edit("run-job", "election_time=10", "election_time=1")
 		truncating := s.serve(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Length", "100")
 			_, err := io.WriteString(w, `{"token":1,`)
 			s.require(err)
 		})
-		startAt(s, truncating).wantFailure(125, "curl: (18)")
+		r := s.startJobAt(truncating, "OPTIONS=--max-outage 1s")
+		r.wantFailure(125, "curl: (18)")
+		r.wantFailure(125, "could not cancel")
 		s.wantRuns(0)
 	})
 	run("release-fails", func(s *exampleSite) {
-		s.edit("nightly", "retry=300", "retry=2")
 		proxy := s.newProxy()
-		startAt(s, s.serve(func(w http.ResponseWriter, r *http.Request) {
+		s.startJobAt(s.serve(func(w http.ResponseWriter, r *http.Request) {
 			if strings.HasSuffix(r.URL.Path, "/release") {
 				http.Error(w, "no backend", http.StatusBadGateway)
 				return
 			}
 			proxy.ServeHTTP(w, r)
-		})).wantFailure(125, "no backend")
+		}), "OPTIONS=--max-outage 2s").wantFailure(0, "no backend")
 		s.wantRuns(1)
 		s.wantHistory()
 	})
@@ -185,18 +217,18 @@ func TestScheduledJobExample(t *testing.T) {
 	run("key-forgotten", func(s *exampleSite) {
 		proxy := s.newProxy()
 		var requests atomic.Int64
-		startAt(s, s.serve(func(w http.ResponseWriter, r *http.Request) {
+		s.startJobAt(s.serve(func(w http.ResponseWriter, r *http.Request) {
 			r.Header.Del("Idempotency-Key")
 			if requests.Add(1) == 1 {
 				proxy.ServeHTTP(httptest.NewRecorder(), r)
 				panic(http.ErrAbortHandler)
 			}
 			proxy.ServeHTTP(w, r)
-		})).wantFailure(125, "lock_held")
+		})).wantFailure(1, "which is this run")
 		s.wantRuns(0)
 	})
 	run("bad-nodes", func(s *exampleSite) {
-		s.edit("nightly", "-m 10", "-m 2")
+		s.edit("run-job", "request_timeout=5", "request_timeout=2")
 		hung, err := net.Listen("tcp", "127.0.0.1:0")
 		s.require(err)
 		defer hung.Close()
@@ -204,16 +236,21 @@ func TestScheduledJobExample(t *testing.T) {
 		for _, status := range []int{http.StatusRequestTimeout, http.StatusTooManyRequests} {
 			nodes += "/, " + s.serve(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })
 		}
-		startAt(s, `"`+nodes+`,$LOCKD_ADDR/"`).wantSilentExit(0)
+		s.startJobAt(`"` + nodes + `,$LOCKD_ADDR/"`).wantSilentExit(0)
 		s.wantHistory("released 0")
 	})
 	run("tls", func(s *exampleSite) {
 		server := httptest.NewTLSServer(s.newProxy())
 		defer server.Close()
 		s.write("the ca", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
-		startAt(s, server.URL+" LOCKD_CACERT='the ca'").wantSilentExit(0)
+		s.startJobAt(server.URL + " LOCKD_CACERT='the ca'").wantSilentExit(0)
 		s.wantHistory("released 0")
 	})
+}
+
+func TestScheduledJobRequests(t *testing.T) {
+	t.Parallel()
+	runAgainstNewNode(t, manual.Blocks(t, "docs/any-language.md", "The job's requests"))
 }
 
 // One run must acquire its lock without a majority, and another must release. The first node never returns.
@@ -231,7 +268,7 @@ func TestScheduledJobExampleOutlastsAnOutage(t *testing.T) {
 	early.finish()
 	late := acquiring.start(job.command)
 	proc.Eventually(t, proc.Patience, "both have tried each node", func() bool {
-		return early.gateway.requests.Load() > 3 && late.gateway.requests.Load() > 2
+		return early.gateway.requests.Load()-early.gateway.keepalives.Load() > 3 && late.gateway.requests.Load() > 2
 	})
 	acquiring.wantRuns(0)
 	second.Start()

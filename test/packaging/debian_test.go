@@ -261,12 +261,13 @@ func TestDebianPackage(t *testing.T) {
 	}
 	for _, file := range []string{
 		"deploy/lockd.rules.yml", "deploy/lockd.locks.rules.yml", "deploy/grafana/lockd.json", "docs/runbook.html",
-		"deploy/with-lock",
+		"deploy/with-lock", "deploy/run-job",
 	} {
 		c.run("sh", "-c", `tar --list --wildcards --file /src/dist/*_deploy.tar.gz "*/$0"`, file)
 		c.run("test", "-s", "/usr/share/lockd/"+strings.NewReplacer("deploy/", "", "grafana/", "").Replace(file))
 	}
 	c.run("test", "-x", "/usr/share/lockd/with-lock")
+	c.run("test", "-x", "/usr/share/lockd/run-job")
 	if problems := c.run("systemd-analyze", "verify", "--man=no", "lockd.service"); problems != "" {
 		t.Error("the unit:", problems)
 	}

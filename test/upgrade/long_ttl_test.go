@@ -58,6 +58,8 @@ func TestOnlyAcquireGetsALongLease(t *testing.T) {
 		for _, p := range ttlPrograms {
 			check(t, current, inRepository(t, "."), p.script, "lockd acquire")
 		}
+		const job = `sh "$source/deploy/run-job" --hold $time --max-time 1h --overdue-after 8d long/job true`
+		check(t, current, inRepository(t, "."), job, "lockd acquire")
 	})
 	for _, v := range []version{v020, v030, v040, v050, v060} { // all that have clients, and know no long leases
 		t.Run(v.name, func(t *testing.T) {

@@ -84,7 +84,7 @@ func TestReportsAtAnOlderNode(t *testing.T) {
 	}
 }
 
-// with-lock releases without its report. The scheduled job must not release without its delay, so it fails, and its
+// with-lock releases without its report. run-job must not release without its delay, so it fails, and its
 // TTL keeps others out.
 func TestScriptsAtAnOlderNode(t *testing.T) {
 	t.Parallel()
@@ -93,7 +93,10 @@ func TestScriptsAtAnOlderNode(t *testing.T) {
 	c.awaitFormat(v050.format)
 	current := client.New(c.Nodes[0].URL)
 	defer current.Close()
-	job := strings.Replace(manual.Blocks(t, "docs/any-language.md", "A scheduled job")[0].Text(), "./report", "true", 1)
+	job := []string{
+		filepath.Join(manual.Root(t), "deploy/run-job"),
+		"--hold", "1h", "--max-time", "1h", "--overdue-after", "26h", "jobs/nightly", "true",
+	}
 
 	for _, tt := range []struct {
 		lock    string
@@ -103,7 +106,7 @@ func TestScriptsAtAnOlderNode(t *testing.T) {
 		isHeld  bool
 	}{
 		{"wrapped", []string{filepath.Join(manual.Root(t), "deploy/with-lock"), "jobs/wrapped", "false"}, 1, "", false},
-		{"nightly", []string{"-c", job}, 125, "is not a query parameter", true},
+		{"nightly", job, 125, "is not a query parameter", true},
 	} {
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
 		defer cancel()

@@ -1,0 +1,200 @@
+//go:build curl && slow
+
+package e2e
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"path"
+	"strings"
+	"syscall"
+
+	lockclient "lockd/client"
+	"lockd/internal/scheduled"
+	"lockd/internal/testing/proc"
+)
+
+// siteRunner runs a subtest at a site of its own, in a cluster that all share.
+type siteRunner func(name string, test func(*exampleSite))
+
+// post sends a request for the site's lock as the admin.
+func (s *exampleSite) post(route string, body any) proc.Response {
+	s.t.Helper()
+	request := lockclient.Request{Method: "POST", Path: s.path() + "/" + route, Body: body}
+	return s.cluster.ask(s.t, request).RequireStatus(s.t, 200)
+}
+
+// serveExcept returns the URL of a proxy that has a fixed response on one route.
+func (s *exampleSite) serveExcept(route string, status int, body string) string {
+	proxy := s.newProxy()
+	return s.serve(func(w http.ResponseWriter, r *http.Request) {
+		if path.Base(r.URL.Path) != route {
+			proxy.ServeHTTP(w, r)
+			return
+		}
+		w.WriteHeader(status)
+		_, err := io.WriteString(w, body)
+		s.require(err)
+	})
+}
+
+// wantKeptOut checks that the job has not run. Without a message, the refusal must be an ordinary one.
+func (r *exampleRun) wantKeptOut(message string) {
+	r.site.t.Helper()
+	if message == "" {
+		r.wantSilentExit(75)
+	} else {
+		r.wantFailure(1, message)
+	}
+	r.site.wantRuns(0)
+}
+
+// testJobRefusals checks that run-job is silent only if another run stands for its own.
+func testJobRefusals(job example, run siteRunner) {
+	const retirer, oddText = "ann" + scheduled.RetireActivity, `é %s $(false) "}],"ttl_ms":1,{[\`
+	for name, tt := range map[string]struct {
+		holders []m
+		message string
+	}{
+		"long-lease":     {[]m{{"ttl": "2d", "owner": oddText}}, "long lease"},
+		"second-is-long": {[]m{{"ttl": "1h", "mode": "shared"}, {"ttl": "2d", "mode": "shared"}}, "long lease"},
+		"lease-of-a-day": {[]m{{"ttl": "24h"}}, ""},
+		"retirement":     {[]m{{"ttl": "1h", "owner": retirer}}, "does not run the job"},
+		"odd-text":       {[]m{{"ttl": "1h", "owner": oddText, "metadata": m{"owner": retirer, "ttl_ms": "1"}}}, ""},
+	} {
+		run(name, func(s *exampleSite) {
+			for _, request := range tt.holders {
+				s.post("acquire", request)
+			}
+			s.start(job.command).wantKeptOut(tt.message)
+		})
+	}
+	run("cut-off", func(s *exampleSite) {
+		awaitHolder := func(what string, matches func(ttl, heard float64) bool) {
+			proc.Eventually(s.t, proc.Patience, what, func() bool {
+				holder := s.state().Body["holders"].([]any)[0].(map[string]any)
+				ttl, _ := holder["ttl_ms"].(float64)
+				heard, _ := holder["heard_ms"].(float64)
+				return matches(ttl, heard)
+			})
+		}
+		winner := s.start(job.command, untilDone, "OPTIONS=--ttl 3s")
+		s.awaitWork()
+		awaitHolder("the job has its own TTL", func(ttl, _ float64) bool { return ttl == 3000 })
+		winner.gateway.isCut.Store(true)
+		awaitHolder("the job is silent", func(ttl, heard float64) bool { return heard > ttl })
+		s.start(job.command).wantFailure(1, "may still be working")
+		winner.gateway.isCut.Store(false)
+		winner.finish()
+		winner.wantSilentExit(0)
+		s.wantRuns(1)
+		s.wantHistory("released 0")
+	})
+	run("closed", func(s *exampleSite) {
+		s.edit("run-job", "election_time=10", "election_time=1")
+		s.post("release?exit_status=3", s.post("acquire", m{"ttl": "1h"}).Body)
+		s.post("release?lock_delay=1h", s.post("acquire", m{"ttl": "1h"}).Body)
+		s.start(job.command).wantKeptOut("") // only the newest entry counts
+		for _, tt := range []struct {
+			status        int
+			body, message string
+		}{
+			{200, `{"holds":[]}`, ""},
+			{404, `{"code":"not_found"}`, ""},
+			{200, `{"holds":[{"end":"expired"}]}`, "(expired)"},
+			{200, "a proxy's page", "cannot read"},
+			{404, "a proxy's page", "cannot read"},
+			{503, `{"code":"unavailable"}`, "cannot read"},
+		} {
+			s.startJobAt(s.serveExcept("history", tt.status, tt.body)).wantKeptOut(tt.message)
+		}
+	})
+	run("rare-refusals", func(s *exampleSite) {
+		for members, message := range map[string]string{
+			`"holders":[],"queue_length":1`:                                   "others are waiting",
+			`"holders":[],"reserved":true`:                                    "",
+			`"holders":[{"token":1,"mode":"exclusive","heard_ms":9}]`:         "",
+			`"holders":[{"token":1,"mode":"shared","heard_ms":9,"ttl_ms":1}]`: "",
+		} {
+			s.startJobAt(s.serveExcept("acquire", 409, `{"code":"lock_held",`+members+"}")).wantKeptOut(message)
+		}
+	})
+}
+
+// testJobCancellations checks that run-job leaves no grant behind that it does not use.
+func testJobCancellations(run siteRunner) {
+	loseGrants := func(s *exampleSite) string {
+		proxy := s.newProxy()
+		return s.serve(func(w http.ResponseWriter, r *http.Request) {
+			if !r.URL.Query().Has("cancel") {
+				proxy.ServeHTTP(httptest.NewRecorder(), r)
+				panic(http.ErrAbortHandler)
+			}
+			proxy.ServeHTTP(w, r)
+		})
+	}
+	run("cancels", func(s *exampleSite) {
+		s.startJobAt(loseGrants(s), "OPTIONS=--max-outage 1s").wantFailure(125, "no response")
+		s.wantRuns(0)
+		s.wantFree()
+		s.startJobAt("$LOCKD_ADDR").wantSilentExit(0)
+	})
+	run("cancels-on-a-signal", func(s *exampleSite) {
+		r := s.startJobAt(loseGrants(s))
+		proc.Eventually(s.t, proc.Patience, "the lock is granted", func() bool { return s.state().Body["held"] == true })
+		r.signalGroup(syscall.SIGTERM)
+		r.wantFailure(143, "stopped by SIGTERM")
+		s.wantRuns(0)
+		s.wantFree()
+	})
+	run("late-grant", func(s *exampleSite) {
+		grant := s.post("acquire", m{"ttl": "1h"})
+		body := fmt.Sprintf(`{"lease":%q,"token":%d,"expires_in_ms":3600000}`,
+			grant.Body["lease"], grant.NumberField("token"))
+		s.startJobAt(s.serveExcept("acquire", 200, body)).wantFailure(125, "too late")
+		s.wantRuns(0)
+		s.wantHistory("released 125")
+		s.startJobAt("$LOCKD_ADDR").wantSilentExit(0)
+	})
+}
+
+func testJobArguments(job example, run siteRunner) {
+	run("bad-arguments", func(s *exampleSite) {
+		for options, message := range map[string]string{
+			"--hold 2d":                    "more than a day",
+			"--max-time 24h":               "more than a day",
+			"--ttl 2d":                     "more than a day",
+			"--hold 60":                    "with a unit",
+			"--max-time 0s":                "positive",
+			"--grace 1m30s":                "one unit",
+			"--hold 99999999999999999999h": "too long",
+			`--overdue-after "h`:           "--overdue-after needs",
+			"--wait 1s":                    "unknown option",
+			"nightly":                      "NAMESPACE/NAME",
+			"jobs/a --ttl 1m":              "options must come before",
+			"jobs/a nice sudo":             "in front of run-job",
+		} {
+			r := s.start(job.command, "OPTIONS="+options)
+			r.wantFailure(125, message)
+			if r.gateway.requests.Load() > 0 {
+				s.t.Errorf("%s: a request was sent", options)
+			}
+		}
+		for _, option := range []string{"--hold 1h", "--max-time 1h", "--overdue-after 26h"} {
+			s.start(replaceOnce(s.t, job.command, option, "")).wantFailure(125, strings.Fields(option)[0]+" is required")
+		}
+		s.startJobAt("").wantFailure(125, "LOCKD_ADDR")
+		s.start("dash run-job --help").wantFailure(0, "--max-outage")
+	})
+	run("name with ?&%", func(s *exampleSite) {
+		s.start(job.command).wantSilentExit(0)
+		s.wantHistory("released 0")
+	})
+	run("environment", func(s *exampleSite) {
+		s.write("input", "c\n")
+		const check = `JOB=read -r line; [ "$lease$grace$line" = abc ]`
+		s.start(job.command+" <input", check, "lease=a", "grace=b").wantSilentExit(0)
+	})
+}
