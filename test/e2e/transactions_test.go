@@ -204,11 +204,11 @@ func TestOneLeaseInEveryGroup(t *testing.T) {
 	if len(listed) != 1 || len(listed[0].(m)["locks"].([]any)) != len(namespaces) {
 		t.Errorf("the list of leases shows %v, the lease has locks in %v", listed, namespaces)
 	}
-	for i, namespace := range namespaces { // only the home group knows when the lease expires
-		holder := proc.GetJSON(c.Nodes[1].URL, lockPath(namespace, "kept")).RequireStatus(t, 200).Body["holders"].([]any)[0].(m)
-		if _, known := holder["expires_in_ms"]; known != (i == 0) {
-			t.Errorf("%s shows the holder %v", namespace, holder)
-		}
+	for _, namespace := range namespaces { // a read omits the time if the home group is slow to respond
+		proc.Eventually(t, proc.Patience, namespace+" shows when the lease expires", func() bool {
+			lock := proc.GetJSON(c.Nodes[1].URL, lockPath(namespace, "kept")).RequireStatus(t, 200)
+			return lock.Body["holders"].([]any)[0].(m)["expires_in_ms"] != nil
+		})
 	}
 	for _, n := range c.Nodes {
 		shown := proc.GetJSON(n.URL, path).RequireStatus(t, 200)
