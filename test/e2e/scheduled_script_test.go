@@ -101,6 +101,7 @@ func TestScheduledJobExample(t *testing.T) {
 	testJobRefusals(job, run)
 	testJobCancellations(run)
 	testJobArguments(job, run)
+	testJobSurroundings(job, run)
 
 	for _, shell := range []string{"dash", "bash"} {
 		run("once-"+shell, func(s *exampleSite) {

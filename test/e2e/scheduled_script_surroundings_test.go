@@ -1,0 +1,54 @@
+//go:build curl && slow
+
+package e2e
+
+import (
+	"strings"
+	"syscall"
+)
+
+// testJobSurroundings covers what a host can do to run-job: signals, broken descriptors, shell options and token files.
+func testJobSurroundings(job example, run func(string, func(*exampleSite))) {
+	run("host-kills-script-of-stubborn-child", func(s *exampleSite) {
+		s.edit("run-job", "\nsupervise_job\n", "\nuntil [ -e log ]; do sleep 0.1; done; kill -KILL $$\n")
+		s.start(job.command, "JOB=(trap '' TERM; sleep 600) & wait", "OPTIONS=--max-time 2s")
+		s.awaitWork()
+		s.wantNoWork()
+	})
+	run("host-sends-sigquit", func(s *exampleSite) {
+		r := s.start("env --default-signal=QUIT "+job.command, untilDone)
+		s.awaitWork()
+		r.signalGroup(syscall.SIGQUIT)
+		r.wantFailure(131, "stopped by SIGQUIT")
+		s.wantNoWork()
+		s.wantHistory("released 131")
+	})
+	run("host-reads-no-messages", func(s *exampleSite) {
+		s.write("unread", `mkfifo pipe; exec "$@" 4<>pipe 2>pipe 4<&-`)
+		r := s.start("sh unread "+job.command, untilDone, "OPTIONS=--ttl 3s")
+		s.awaitWork()
+		s.post("force-release", m{"reason": "test"})
+		r.wantExit(124)
+		s.wantNoWork()
+	})
+	run("host-closes-input", func(s *exampleSite) {
+		s.start(job.command + " <&-").wantSilentExit(0)
+		s.wantRuns(1)
+	})
+	run("host-exports-shell-options", func(s *exampleSite) {
+		command := replaceOnce(s.t, job.command, "dash", "env SHELLOPTS=errexit:nounset bash")
+		s.start(command, "JOB=bash -c '(exit 3); exit 0'").wantExit(3)
+		s.wantHistory("released 3")
+	})
+	for name, encode := range map[string]func(string) string{
+		"utf8":   func(token string) string { return "\ufeff" + token + "\r\n" },
+		"utf16":  func(token string) string { return "\xfe\xff\x00" + strings.Join(strings.Split(token, ""), "\x00") },
+		"quoted": func(token string) string { return `"Bearer ` + token + "\" \r\n" },
+	} {
+		run("host-saves-token-"+name, func(s *exampleSite) {
+			s.write("token", encode(strings.TrimSpace(s.read("token"))))
+			s.start(job.command).wantSilentExit(0)
+			s.wantRuns(1)
+		})
+	}
+}
