@@ -104,7 +104,7 @@ func TestAnyLockNameIsSafeInTheQueries(t *testing.T) {
 		sum += value
 		for _, cluster := range []string{"production", "staging"} {
 			for gauge := range strings.FieldsSeq(`holders waiters holder_info hold_seconds wait_seconds permits_used
-				permits_limit last_run_succeeded last_run_duration_seconds`) {
+				permits_limit last_run_succeeded last_run_duration_seconds overdue_after_seconds`) {
 				p.add(fmt.Sprint(value, "+0x60"), "lockd_lock_%s"+labels, gauge, cluster, lock)
 			}
 			seconds := float64(value) / 1000 // Grafana needs times in milliseconds
@@ -117,13 +117,20 @@ func TestAnyLockNameIsSafeInTheQueries(t *testing.T) {
 
 	d := loadDashboard(t)
 	_, series := variable(t, d, "lock")
-	p.wantSum(interpolate(series, "lockd", "production", ""), sum-1<<len(offered))
+	p.wantSum(interpolate(series, "lockd", "production", ""), 2*(sum-1<<len(offered))) // it reads two metrics
 	row := d.Panels[len(d.Panels)-1].RowPanel
 	if row == nil || len(row.Panels) == 0 {
 		t.Fatal("the dashboard does not end with the row of named locks")
 	}
 	for _, panel := range row.Panels {
 		for _, query := range queriesOf(panel) {
+			if strings.Contains(query, "> bool") { // 1 for each overdue job, and only the last limit is above an hour
+				p.wantSum(interpolate(query, "lockd", "production", ""), len(offered))
+				for _, lock := range offered {
+					p.wantSum(interpolate(query, "lockd", "production", lock), 1)
+				}
+				continue
+			}
 			p.wantSum(interpolate(query, "lockd", "production", ""), sum)
 			for i, lock := range offered {
 				p.wantSum(interpolate(query, "lockd", "production", lock), 1<<i)
