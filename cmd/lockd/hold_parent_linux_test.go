@@ -67,7 +67,8 @@ func TestHoldEndsAtTheReleaseLine(t *testing.T) {
 
 func TestHoldAndTheDeathOfItsProgram(t *testing.T) {
 	t.Parallel()
-	const ttl, died = 4 * time.Second, "255 the program exited without a release"
+	// The node shares this process with all parallel tests, and the TTL must outlast its stalls on a busy machine.
+	const ttl, died = 10 * time.Second, "255 the program exited without a release"
 	requireHistory := func(t *testing.T, node *lockdtest.Node, want string) {
 		t.Helper()
 		if got := describeHistory(t, node, "a"); got != want {
@@ -117,7 +118,7 @@ func TestHoldAndTheDeathOfItsProgram(t *testing.T) {
 			promised := h.ask()
 			signalTo(t, h.cmd.Process.Pid, syscall.SIGKILL)
 			requireFreeOnlyAfter(t, node, "a", promised)
-			h.requireLastLine("lost the program has exited, and nobody has asked for 4s")
+			h.requireLastLine("lost the program has exited, and nobody has asked for " + ttl.String())
 			requireHistory(t, node, died)
 		})
 		run("a daemon continues to ask", short, func(t *testing.T, node *lockdtest.Node, h *holdChild) {
