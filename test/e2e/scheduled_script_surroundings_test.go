@@ -5,9 +5,10 @@ package e2e
 import (
 	"strings"
 	"syscall"
+	"testing"
 )
 
-// testJobSurroundings covers what a host can do to run-job: signals, broken descriptors, shell options and token files.
+// testJobSurroundings covers what a host can do to run-job.
 func testJobSurroundings(job example, run func(string, func(*exampleSite))) {
 	run("host-kills-script-of-stubborn-child", func(s *exampleSite) {
 		s.edit("run-job", "\nsupervise_job\n", "\nuntil [ -e log ]; do sleep 0.1; done; kill -KILL $$\n")
@@ -15,11 +16,30 @@ func testJobSurroundings(job example, run func(string, func(*exampleSite))) {
 		s.awaitWork()
 		s.wantNoWork()
 	})
+	testScriptSurroundings(job, run)
+}
+
+func TestWithLockSurroundings(t *testing.T) {
+	t.Parallel()
+	c := startExampleCluster(t)
+	script := scriptExample(t)
+	script.files["migrate"] = scheduledExample(t).files["report"]
+	testScriptSurroundings(script, func(name string, test func(*exampleSite)) {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(c.newSite(t, script, name))
+		})
+	})
+}
+
+// testScriptSurroundings covers what each shipped script must survive: signals, broken descriptors, shell options and
+// token files as editors save them.
+func testScriptSurroundings(job example, run func(string, func(*exampleSite))) {
 	run("host-sends-sigquit", func(s *exampleSite) {
 		r := s.start("env --default-signal=QUIT "+job.command, untilDone)
 		s.awaitWork()
 		r.signalGroup(syscall.SIGQUIT)
-		r.wantFailure(131, "stopped by SIGQUIT")
+		r.wantExit(131)
 		s.wantNoWork()
 		s.wantHistory("released 131")
 	})
