@@ -85,7 +85,7 @@ var (
 		"1 if a monitored job's or named lock's last run had the exit status 0; 0 if it had another, expired or was "+
 			"forced. A release without a status is no run. Absent before the first run. Leader only.")
 	lastRunDurationDesc = newLockDesc("lockd_lock_last_run_duration_seconds",
-		"Length of a monitored job's or named lock's last hold that had an exit status. Absent before the first. "+
+		"Length of a monitored job's or named lock's last run that had an exit status. Absent before the first. "+
 			"Leader only.")
 	overdueAfterDesc = newLockDesc("lockd_lock_overdue_after_seconds",
 		"Longest acceptable time since a monitored job's last success, or 0 if its overdue_after is not a valid time. "+

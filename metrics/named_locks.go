@@ -54,7 +54,8 @@ func (s *LockSample) collect(out chan<- prometheus.Metric) {
 		"Limit of a named semaphore; 0 while it is unused, and for other locks. Leader only.",
 		float64(state.PermitsLimit))
 	w.gauge("lockd_lock_hold_seconds",
-		"Age of the oldest hold of a named lock, or 0. Omits long leases whose home is the lock's group. Leader only.",
+		"Time since a named lock's oldest holder acquired it, or 0. "+
+			"Omits long leases whose home is the lock's group. Leader only.",
 		state.OldestHold.Seconds())
 	w.gauge("lockd_lock_wait_seconds",
 		"Age of the oldest wait for a named lock, or 0. Leader only.", state.OldestWait.Seconds())

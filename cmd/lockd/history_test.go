@@ -40,7 +40,7 @@ func TestHistoryExplainsEachHold(t *testing.T) {
 		post("acquire", map[string]string{"ttl": "1h", "owner": owner}, &grant)
 		return grant
 	}
-	wantText(t, "an unknown lock", run("history jobs/nightly"), "jobs/nightly has no recorded holds", "first second")
+	wantText(t, "an unknown lock", run("history jobs/nightly"), "jobs/nightly has no recorded history", "first second")
 
 	post("release", map[string]any{"lease": acquire("ann").Lease, "exit_status": 3, "reason": "no disk"}, nil)
 	unnamed := acquire("")
@@ -51,7 +51,7 @@ func TestHistoryExplainsEachHold(t *testing.T) {
 	for command, want := range map[string]string{
 		"history jobs/nightly": `^STARTED .*\n.* bob .* still held\n.* - .* taken away: hangs\n` +
 			`.* ann .* failed with status 3: no disk\n$`,
-		"status jobs/nightly": `\nbob .*\n\nlast hold .*first second.*\nSTARTED .*\n.* taken away: hangs\n$`,
+		"status jobs/nightly": `\nbob .*\n\nlast holder .*first second.*\nSTARTED .*\n.* taken away: hangs\n$`,
 	} {
 		if got := run(command); !regexp.MustCompile(want).MatchString(got) {
 			t.Errorf("lockd %s prints\n%s", command, got)

@@ -26,7 +26,7 @@ func TestJobsAreListedAndRetired(t *testing.T) {
 		{"jobs other", 0, `^no monitored jobs in the namespace "other".*\n$`},
 		{"jobs --output json", 0, `(?s)"lock": "c".*"lock": "b".*"lock": "a".*"lock": "1"`},
 		{"jobs retire c", 1, `^lockd.*no job "default/c"`},
-		{"history c", 0, "no recorded holds"},
+		{"history c", 0, "no recorded history"},
 		{"jobs retire jobs/a", 75, `is not retired: closed .*try again after \d`},
 		{"jobs retire jobs/c", 0, `^jobs/c is retired.*\n$`},
 		{"jobs retire jobs/c", 0, "nothing has changed"},

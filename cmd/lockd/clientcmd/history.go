@@ -20,9 +20,9 @@ import (
 	"lockd/internal/longlease"
 )
 
-const historyHelp = `Show who held a lock, and how each hold ended, the newest first and in local time. NAME is
+const historyHelp = `Show who held a lock, and how their work ended, the newest first and in local time. NAME is
 NAMESPACE/LOCK, or LOCK in the namespace "default". The table begins with the current holders;
---output json has only the holds that have ended.
+--output json has only the former ones.
 
     probably dead      it has not renewed for a TTL, and only its minimum hold keeps the lock
     succeeded, failed  the holder reported an exit status with its release, as lockd run does
@@ -30,8 +30,8 @@ NAMESPACE/LOCK, or LOCK in the namespace "default". The table begins with the cu
     expired            no renewal arrived in time
     taken away         by lockd take or lockd leases end; you see by whom if you may force the lock
 
-A lock keeps up to 32 holds, and the time of its last success. A plain release, which has no exit
-status, reason or lock-delay, is not recorded within a hold's first second.`
+A lock keeps up to 32 entries, and the time of its last success. A plain release, which has no exit
+status, reason or lock-delay, is not recorded if it comes within a second of the grant.`
 
 const (
 	holdHeadings   = "STARTED HELD OWNER TOKEN END"
@@ -166,7 +166,7 @@ func writeHistory(out io.Writer, l *api.LockState, silences map[string]int64, hi
 	}
 	notes := historyNotes(l, history)
 	if len(rows) == 0 {
-		fmt.Fprintf(out, "%s has no recorded holds\n", cli.SanitizeText(l.Namespace+"/"+l.Lock))
+		fmt.Fprintf(out, "%s has no recorded history\n", cli.SanitizeText(l.Namespace+"/"+l.Lock))
 	} else {
 		writeTable(out, holdHeadings, rows)
 		if len(notes) > 0 {
@@ -195,7 +195,7 @@ func historyNotes(l *api.LockState, history *api.LockHistory) (notes []string) {
 }
 
 func writeLastHold(out io.Writer, h *api.Hold) {
-	heading := "last hold"
+	heading := "last holder"
 	if h.ExitStatus == nil {
 		heading += " (" + unrecordedNote + ")"
 	}

@@ -51,7 +51,7 @@ func TestHistoryForPeople(t *testing.T) {
 		want    string
 	}{
 		"none": {lock: api.LockState{LockName: api.LockName{Namespace: "jobs", Lock: "x"}}, want: `
-jobs/x has no recorded holds
+jobs/x has no recorded history
 a plain release within its first second is not recorded
 `},
 		"a listed success": {
@@ -110,7 +110,7 @@ func TestStatusAndTheHistoryRoute(t *testing.T) {
 		"holds":       {http.StatusOK, `{"holds":[{"token":7,"unknown":2},{"token":6}]}`, `{"token":7,"unknown":2}`, ""},
 		"no holds":    {http.StatusOK, `{"holds":[]}`, "", ""},
 		"an old node": {http.StatusNotFound, `{"status":404,"code":"not_found"}`, "", ""},
-		"a failure":   {http.StatusForbidden, `{"status":403,"code":"forbidden"}`, "", "the last hold cannot be read"},
+		"a failure":   {http.StatusForbidden, `{"status":403,"code":"forbidden"}`, "", "the history cannot be read"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -291,7 +291,7 @@ func (c *call) showLock(ctx context.Context, name api.LockName) error {
 	}
 	lastHold, lastHoldText, err := c.readLastHold(ctx, name)
 	if err != nil {
-		cmdline.Warnf(c.Stderr, "the last hold cannot be read: %v", err)
+		cmdline.Warnf(c.Stderr, "the history cannot be read: %v", err)
 	}
 	table := func(out io.Writer) {
 		writeLock(out, &l)
