@@ -94,7 +94,10 @@ func FuzzBody(f *testing.F) {
 		}
 		if req, ok := req.(*acquireRequest); ok {
 			owner, _ := members["owner"].(string)
-			if string(req.Owner) != owner || len(owner) > maxOwnerBytes || req.TTL != 0 && (time.Duration(req.TTL) < minLeaseTTL || time.Duration(req.TTL) > api.MaxLongTTL) || len(req.Metadata) != len(asObject(members["metadata"])) {
+			ttl := time.Duration(req.TTL)
+			hasBadOwner := string(req.Owner) != owner || len(owner) > maxOwnerBytes
+			hasBadTTL := ttl != 0 && (ttl < minLeaseTTL || ttl > api.MaxLongTTL)
+			if hasBadOwner || hasBadTTL || len(req.Metadata) != len(asObject(members["metadata"])) {
 				t.Errorf("%q was read as %+v", body, req)
 			}
 		}
