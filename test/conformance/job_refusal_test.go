@@ -27,7 +27,7 @@ func jobAfterOtherRuns(s *scene) {
 	s.requireBlocked(c, failed, "rival")
 	s.rivalAbandons(forced, "exclusive")
 	s.closeByForce(forced)
-	s.requireBlocked(c, forced, "rival")
+	s.requireBlocked(c, forced, "rival", "held the lock from")
 
 	s.injectInTurn("history", dropRequest, dropResponse)
 	s.requireSkipped(c, succeeded)

@@ -51,7 +51,9 @@ async function checkRefusal(transport, name, { holders, closedForMs, reserved },
     throw new JobBlockedError(`${opening}; ${last.message}`, last);
   }
   if (last && (last.end !== "released" || last.exit_status)) {
-    const run = `${JSON.stringify(last.owner)} ran at ${last.acquired_at} (${describeFailure(last)})`;
+    // A holder that was forced out may have been a freeze, which the history does not tell from a run.
+    const verb = last.end === "forced" ? "held the lock from" : "ran at";
+    const run = `${JSON.stringify(last.owner)} ${verb} ${last.acquired_at} (${describeFailure(last)})`;
     throw new JobBlockedError(`${run}; ${opening}`);
   }
 }

@@ -154,4 +154,6 @@ def _describe_failure(hold: "dict[str, Any]") -> str:
     end = "failed with status %d" % hold["exit_status"] if hold.get("exit_status") else hold["end"]
     if hold.get("reason"):
         end += ": " + hold["reason"]
-    return '"%s" ran at %s (%s)' % (hold["owner"], hold["acquired_at"], end)
+    # A holder that was forced out may have been a freeze, which the history does not tell from a run.
+    verb = "held the lock from" if hold["end"] == "forced" else "ran at"
+    return '"%s" %s %s (%s)' % (hold["owner"], verb, hold["acquired_at"], end)
