@@ -835,6 +835,9 @@ paths:
         result. An error for the whole request means that this request did nothing, unless it is `internal`. It says
         nothing about earlier ones.
 
+        Keep the key secret, because a retry returns the same leases. Give up retrying after a minute. A batch cannot be
+        withdrawn, so release the grants that you no longer want.
+
         A retry gets `not_holder` for a grant that has ended. A release that moves from a batch to the single route may
         be refused although it has succeeded. Without a lane or key, undelivered grants are released.
 
