@@ -161,6 +161,18 @@ func testJobCancellations(run siteRunner) {
 }
 
 func testJobArguments(job example, run siteRunner) {
+	run("host-lacks-the-job", func(s *exampleSite) {
+		s.write("unexecutable", "")
+		s.start("chmod -x unexecutable").wantExit(0)
+		for _, shell := range []string{"dash", "bash"} {
+			line := replaceOnce(s.t, job.command, "dash", shell)
+			for command, status := range map[string]int{"./missing": 127, "missing": 127, "./unexecutable": 126, "./": 126} {
+				s.start(replaceOnce(s.t, line, "./report", command)).wantFailure(status, command)
+			}
+		}
+		s.start(job.command).wantSilentExit(0)
+		s.wantHistory("released 0")
+	})
 	run("bad-arguments", func(s *exampleSite) {
 		for options, message := range map[string]string{
 			"--hold 2d":                    "more than a day",
