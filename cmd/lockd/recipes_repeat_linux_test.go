@@ -11,7 +11,7 @@ import (
 )
 
 func TestCatchUpRecipe(t *testing.T) {
-	recipe := blockTexts(t, 1, manual.Blocks(t, "docs/recipes.md", "Catch up on a missed night"))[0]
+	blocks := blockTexts(t, 2, manual.Blocks(t, "docs/recipes.md", "Catch up on a missed night"))
 	h := newRecipeHost(t)
 	date, err := exec.LookPath("date")
 	if err != nil {
@@ -19,7 +19,9 @@ func TestCatchUpRecipe(t *testing.T) {
 	}
 	// The real date computes the recipe's relative time, but from NOW.
 	h.writeFile("date", "#!/bin/sh\nexec "+date+` "$1" "$2" "$NOW UTC $3" "$4"`+"\n")
-	h.writeFile("job", h.withOwnPrograms(recipe))
+	h.writeFile("nightly", h.withOwnPrograms(blocks[0]))
+	h.writeFile("repeat-job", "#!/bin/sh\n"+h.withOwnPrograms(blocks[1]))
+	h.run(127, "NOW='2027-03-01 03:00' ./nightly") // a host without the job must not use up the night
 	h.writeFile("report", "#!/bin/sh\necho ran\nexit $STATUS\n")
 	for _, start := range []struct {
 		name, now       string
@@ -34,7 +36,7 @@ func TestCatchUpRecipe(t *testing.T) {
 		{"a failure", "2027-03-04 03:00", 3, 3, true},
 		{"a boot after a failure", "2027-03-04 12:00", 0, 1, false},
 	} {
-		output := h.run(start.want, fmt.Sprintf("TZ=JST-9 NOW=%q STATUS=%d ./job", start.now, start.jobStatus))
+		output := h.run(start.want, fmt.Sprintf("TZ=JST-9 NOW=%q STATUS=%d ./nightly", start.now, start.jobStatus))
 		if hasRun := output == "ran\n"; hasRun != start.shouldRun {
 			t.Errorf("%s prints %q", start.name, output)
 		}
@@ -44,6 +46,12 @@ func TestCatchUpRecipe(t *testing.T) {
 		t.Errorf("the monitored jobs are %q", monitored)
 	}
 	h.wantFree("jobs/nightly")
+
+	// After a repeat, a late host neither runs the job nor reports the old failure.
+	if output := h.run(cli.ExitOK, "NOW='2027-03-04 13:00' STATUS=0 ./repeat-job"); !strings.HasSuffix(output, "ran\n") {
+		t.Errorf("the repeat prints %q", output)
+	}
+	h.run(75, "NOW='2027-03-04 14:00' STATUS=0 ./nightly")
 }
 
 func TestRunbookRepeatKeepsAColleagueOut(t *testing.T) {
