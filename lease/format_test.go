@@ -189,6 +189,10 @@ func writeFormat(t *testing.T) {
 		"acquire jobs/o1,far/o1 o1 oneshot early=e1 locks=far/o1:7 attempt=1/112 key=k89",
 		"acquire jobs/o2,far/o2,near/o2 o2 oneshot early=e2 locks=far/o2:8 attempt=1/113",
 		"acquire jobs/o3,far/o3 o3 oneshot early=e3 locks=far/o3:9 attempt=1/114 term=2",
+		// A long lease with a checkpoint and a promise.
+		"acquire jobs/long1 long1 oneshot ttl=2160h",
+		"ttl long1 ttl=336h promised=2000h",
+		"checkpoint long1 left=1900h",
 		"activate 101 coming chunks=2",
 		"purge 100 leaving",
 		// A complete staged range, and a frozen one.
@@ -214,6 +218,9 @@ func writeFormat(t *testing.T) {
 	}
 	if s.state.queuedRequest(place) == nil {
 		t.Fatal("want a request that has returned to its place")
+	}
+	if len(s.state.LongLeases()) != 1 {
+		t.Fatal("want a long lease")
 	}
 	withJWT := s.build(parseCall(t, "create j1"))
 	withJWT.GetCreateLease().New.MadeWithJwt = true
@@ -273,8 +280,20 @@ func writeHistoryFormat(t *testing.T) {
 		"release jobs/x a",
 		"acquire jobs/x e oneshot",
 		"end e takenback",
+		// Monitored jobs: used once, recurring, retired, and with a value that is cut.
+		"acquire jobs/once,jobs/recurs,jobs/retired a meta=26h metakey=overdue_after",
+		"release-all a",
+		"acquire jobs/recurs f oneshot meta=8d metakey=overdue-after",
+		"expire f",
+		"acquire jobs/retired a meta=Never metakey=overdue_after",
+		"release jobs/retired a",
+		"acquire jobs/cut a metakey=overdue_after meta=" + strings.Repeat("é", 20),
+		"release jobs/cut a status=0",
 	} {
 		s.command(line)
+	}
+	if got := s.state.MonitoredJobs().Len(); got != 3 {
+		t.Fatalf("%d jobs are monitored, want 3", got)
 	}
 	if history := s.state.History("jobs", "x"); len(history.Holds) != 5 || history.LastSuccessUnixMs == 0 {
 		t.Fatalf("want five holds and a success: %v", history)

@@ -29,3 +29,23 @@ func TestTTLBoundIsAtMostTwiceTheTTL(t *testing.T) {
 		}
 	}
 }
+
+// A replay rounds each TTL again, so other steps need a new format and an old rule.
+func TestTTLBoundsOfFormat10(t *testing.T) {
+	s, topology, _ := founded(t)
+	for _, n := range s.State.Nodes {
+		applyAll(s, registering(&shardpb.Node{Id: n.Id, Name: n.Name, Format: 10}))
+	}
+	var previous time.Duration
+	for _, minutes := range []time.Duration{1, 10, 20, 30, 60, 120, 240, 480, 720, 1440} {
+		ttl, want := previous+time.Millisecond, minutes*time.Minute
+		raise := &shardpb.RaiseLongestTTL{TtlMs: ttl.Milliseconds()}
+		applyAll(s, shardpb.MustMarshal(&shardpb.SystemCommand{
+			Op: &shardpb.SystemCommand_RaiseLongestTtl{RaiseLongestTtl: raise},
+		}))
+		if got := topology.Current().LongestTTL; got != want {
+			t.Errorf("a TTL of %v has the bound %v, want %v", ttl, got, want)
+		}
+		previous = want
+	}
+}

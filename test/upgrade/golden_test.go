@@ -76,6 +76,9 @@ var goldenChecksums = map[string]string{
 	"sharding/systemgroup/testdata/formats/9.log":           "6a6e8e15498864d24502d70aa93eed45",
 	"sharding/systemgroup/testdata/formats/9.snapshot":      "26c60c8ae69b5cfae11b9d829ac0827d",
 	"sharding/systemgroup/testdata/formats/9.tests.json.gz": "b42d1c4026cec5b8e5dbd591aa64b43d",
+
+	"lease/testdata/formats/9.monitored_jobs.json.gz":            "467749987cd1fade15b5ea726acd2a0a",
+	"sharding/systemgroup/testdata/formats/9.ttl_bounds.json.gz": "b26a913e34900d5fcd83b57eead4c29e",
 }
 
 func TestGoldenFilesAreUnchanged(t *testing.T) {
