@@ -79,6 +79,14 @@ var goldenChecksums = map[string]string{
 
 	"lease/testdata/formats/9.monitored_jobs.json.gz":            "467749987cd1fade15b5ea726acd2a0a",
 	"sharding/systemgroup/testdata/formats/9.ttl_bounds.json.gz": "b26a913e34900d5fcd83b57eead4c29e",
+	"lease/testdata/formats/10.history.log":                      "b387ff46f52b76c05f18e6d4e3926736",
+	"lease/testdata/formats/10.history.snapshot":                 "800be214187a79d6d8b3a66b3cd48b5a",
+	"lease/testdata/formats/10.log":                              "1745b6ecdb86baff5d3e1d002a83da65",
+	"lease/testdata/formats/10.snapshot":                         "1eebac51cb32583c685c7c71f04c18e7",
+	"lease/testdata/formats/10.tests.json.gz":                    "a6f08394b9886391950eab7a334d9d41",
+	"sharding/systemgroup/testdata/formats/10.log":               "279d1c7422fa85b25976236c319b70f5",
+	"sharding/systemgroup/testdata/formats/10.snapshot":          "0df99a0697a1e6eb078f42f795f8ebc9",
+	"sharding/systemgroup/testdata/formats/10.tests.json.gz":     "e2834c288d36320bcf55af1563e2526f",
 }
 
 func TestGoldenFilesAreUnchanged(t *testing.T) {
