@@ -263,6 +263,11 @@ func (r *PeerRegistry) acceptMember(h transport.Hello) (newcomer bool, err error
 		return true, nil
 	case mine:
 		return false, fmt.Errorf("node %q (raft id %d) is not a member that node %q knows: %w", h.Name, h.Node, r.identity.Name, transport.ErrNotKnownYet)
+	case h.ClusterID != "" && r.identity.ClusterID == "":
+		// A node exits if most peers refuse it for good. Nodes that have lost their disks must not do that to a survivor.
+		return false, fmt.Errorf("node %q belongs to cluster %s, but node %q has no cluster's data; if it has lost its "+
+			"data, stop it, and replace it or restore from the survivors: %w",
+			h.Name, h.ClusterID, r.identity.Name, transport.ErrNotKnownYet)
 	}
 	return false, fmt.Errorf("node %q (raft id %d) is no member of the cluster of %d whose data node %q has; the "+
 		"data of a node counts, not its --cluster. Give node %q another --data-dir if it is to be part of a new "+

@@ -127,6 +127,18 @@ func TestAddressOfAConnectedProcessIsKept(t *testing.T) {
 	setOld("old")
 }
 
+// A founder that has lost its disk does not know the nodes that joined later, which may have the only data.
+func TestEmptyFounderDoesNotExpelASurvivor(t *testing.T) {
+	r, err := OpenPeerRegistry(memstore.New(), "n1", 1, 1, "", peers("n1", "n2", "n3"), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	h := transport.Hello{ClusterID: "c", Name: "n5", Node: 5, StoreID: "n5", Boot: 5, PeerListen: "a"}
+	if _, err := r.AcceptPeer(0, h); !errors.Is(err, transport.ErrNotKnownYet) {
+		t.Errorf("the survivor gets %v", err)
+	}
+}
+
 // A certificate proves the name of a node, but not its raft id. A removed node or a member
 // must not become another node by a new raft id.
 func TestProvenNameIsOneNode(t *testing.T) {
