@@ -43,7 +43,7 @@ func (r *Router) ExecuteCommand(ctx context.Context, cmd *leasepb.Command) (*lea
 			held.BlockingLocks = now
 		}
 	}
-	held.BlockingLocks = r.withHolderTimes(ctx, held.BlockingLocks, maxRefusalHomeQueries, r.readLeaseEnd)
+	held.BlockingLocks = r.withBlockerTimes(ctx, held.BlockingLocks)
 	return result, err
 }
 

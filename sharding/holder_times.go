@@ -3,10 +3,14 @@ package sharding
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
+	"sync"
 
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/protobuf/proto"
 
+	"lockd/consensus"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/routing"
@@ -19,29 +23,91 @@ import (
 const (
 	// maxHomeQueries bounds the leases that are looked up for one read.
 	maxHomeQueries = 200
+	// maxOpenHomeQueries bounds the leases that all reads of a node are looking up at one group.
+	maxOpenHomeQueries = 2 * maxHomeQueries
 	// maxRefusalHomeQueries is the bound for a refused acquire, which programs may retry at a high rate.
 	maxRefusalHomeQueries = 8
 )
 
-// withHolderTimes returns the locks with the missing times of up to limit leases. A home that does not respond in time
-// leaves them unknown. Several requests can share a view, so those that change are copied.
-func (r *Router) withHolderTimes(
-	ctx context.Context, locks []*leasepb.LockView, limit int,
-	read func(context.Context, lease.ID) (*leasepb.LeaseView, error),
-) []*leasepb.LockView {
-	ids := leasesWithoutTimes(locks, limit)
+// A leaseReader queries the home group of a lease.
+type leaseReader func(context.Context, lease.ID) (*leasepb.LeaseView, error)
+
+// homeViews has the leases whose homes have responded.
+type homeViews map[lease.ID]*leasepb.LeaseView
+
+// withHolderTimes returns the locks of a read with the missing times of their holders. A home that does not respond in
+// time, or is busy with other reads, leaves them unknown.
+func (r *Router) withHolderTimes(ctx context.Context, locks []*leasepb.LockView, read leaseReader) []*leasepb.LockView {
+	ids := leasesWithoutTimes(locks, maxHomeQueries)
 	if len(ids) == 0 {
 		return locks
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.lookTime())
 	defer cancel()
-	homes := mapParallel(ids, func(id lease.ID) *leasepb.LeaseView {
-		home, _ := read(ctx, id) // nil with an error
-		return home
+	ring := r.Topology().Ring
+	idsByGroup := make(map[consensus.GroupID][]lease.ID)
+	for _, id := range ids {
+		group := ring.GroupForHash(id.HomeHash())
+		idsByGroup[group] = append(idsByGroup[group], id)
+	}
+	parts := mapParallel(slices.Collect(maps.Keys(idsByGroup)), func(group consensus.GroupID) homeViews {
+		return r.homeQueries.read(ctx, group, idsByGroup[group], read)
 	})
-	homeByID := make(map[lease.ID]*leasepb.LeaseView, len(ids))
-	for i, id := range ids {
-		homeByID[id] = homes[i]
+	homes := make(homeViews, len(ids))
+	for _, part := range parts {
+		maps.Copy(homes, part)
+	}
+	return homes.complete(locks)
+}
+
+// withBlockerTimes is withHolderTimes for a refused acquire, within the deadline of ctx. It does not queue behind reads,
+// which could then hide a long lease from a scheduled job. The admission of acquires bounds its rate instead.
+func (r *Router) withBlockerTimes(ctx context.Context, locks []*leasepb.LockView) []*leasepb.LockView {
+	ids := leasesWithoutTimes(locks, maxRefusalHomeQueries)
+	if len(ids) == 0 {
+		return locks
+	}
+	return readHomes(ctx, ids, r.readLeaseEnd).complete(locks)
+}
+
+// homeQueryLimits keep many readers of a lock with many holders from delaying keepalives and heartbeats (R35). Each
+// group has its own limit, so that one without a leader delays no other.
+type homeQueryLimits struct {
+	byGroup sync.Map // from consensus.GroupID to *semaphore.Weighted
+}
+
+// read waits until the group has room for all these queries. It returns nothing if ctx is done first.
+func (l *homeQueryLimits) read(ctx context.Context, group consensus.GroupID, ids []lease.ID, read leaseReader) homeViews {
+	stored, _ := l.byGroup.LoadOrStore(group, semaphore.NewWeighted(maxOpenHomeQueries))
+	limit := stored.(*semaphore.Weighted)
+	if limit.Acquire(ctx, int64(len(ids))) != nil {
+		return nil
+	}
+	defer limit.Release(int64(len(ids)))
+	return readHomes(ctx, ids, read)
+}
+
+func readHomes(ctx context.Context, ids []lease.ID, read leaseReader) homeViews {
+	views := mapParallel(ids, func(id lease.ID) *leasepb.LeaseView {
+		if ctx.Err() != nil {
+			return nil
+		}
+		view, _ := read(ctx, id) // nil with an error
+		return view
+	})
+	homes := make(homeViews, len(ids))
+	for i, view := range views {
+		if view != nil {
+			homes[ids[i]] = view
+		}
+	}
+	return homes
+}
+
+// complete returns the locks with their holders' times. Several requests can share a view, so it changes only copies.
+func (homes homeViews) complete(locks []*leasepb.LockView) []*leasepb.LockView {
+	if len(homes) == 0 {
+		return locks
 	}
 	completed := slices.Clone(locks)
 	for i, v := range locks {
@@ -50,7 +116,7 @@ func (r *Router) withHolderTimes(
 		}
 		completed[i] = proto.CloneOf(v)
 		for _, h := range completed[i].Holders {
-			if home := homeByID[lease.IDFromBytes(h.Lease)]; home != nil && lacksTimes(h) {
+			if home := homes[lease.IDFromBytes(h.Lease)]; home != nil && lacksTimes(h) {
 				h.HeardMs, h.ExpiresInMs, h.TtlMs = home.HeardMs, home.ExpiresInMs, home.TtlMs
 			}
 		}

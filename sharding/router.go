@@ -27,6 +27,8 @@ type Router struct {
 	stopping chan struct{} // closed when waiting requests must end
 	lists    listGates
 	load     *overload.Process
+	// homeQueries bounds the queries for the times of holders.
+	homeQueries homeQueryLimits
 	// mayFound is set if the node neither had a cluster at its start, nor has joined one.
 	mayFound bool
 }
