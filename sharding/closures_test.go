@@ -65,3 +65,24 @@ func TestR26ResetAnnouncesTheEndOfItsClosure(t *testing.T) {
 		}
 	})
 }
+
+// Several groups are lost, so the first one's pause waits while leases in the others can still raise their TTLs.
+func TestR26ResetCoversATTLThatGrowsWhileItWaits(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		nodes := startConfigured(t, 3, func(c *Config) { c.Cluster.ReplicationFactor, c.Cluster.GroupCount = 1, 6 })
+		lost := nodes[0].Topology().Group(1).Replicas[0]
+		n := nodes[lost%3] // another one
+		stopNode(t, nodes[lost-1])
+		within(t, time.Minute, "the reset", func() bool {
+			_, err := n.ResetGroup(t.Context(), api.GroupReset{Group: 1, Lost: []string{nodes[lost-1].cfg.Name}}, nil)
+			return err == nil
+		})
+		if err := n.ensureTTLBound(t.Context(), time.Hour); err != nil {
+			t.Fatal(err)
+		}
+		within(t, time.Minute, "the closure lasts an hour", func() bool {
+			closures := closuresOf(t, n)
+			return len(closures) == 1 && closures[0].ClosedForMillis == time.Hour.Milliseconds()
+		})
+	})
+}

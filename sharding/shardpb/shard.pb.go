@@ -4749,14 +4749,16 @@ func (x *Bootstrap) GetLongestTtlMs() int64 {
 // GrantPause is a time without new locks in some namespaces, because locks that a lost majority
 // has granted may be missing there. Leases with such locks end meanwhile.
 type GrantPause struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
-	Ranges        []*leasepb.HashRange   `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`
-	LeftMs        int64                  `protobuf:"varint,3,opt,name=left_ms,json=leftMs,proto3" json:"left_ms,omitempty"` // at the last election or entry
-	Group         uint64                 `protobuf:"varint,4,opt,name=group,proto3" json:"group,omitempty"`                 // a new group that does not serve the ranges before the end of the pause, or 0
-	Waits         bool                   `protobuf:"varint,5,opt,name=waits,proto3" json:"waits,omitempty"`                 // the time has not begun, because leases with a part in a lost group may still live
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Number uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	Ranges []*leasepb.HashRange   `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	LeftMs int64                  `protobuf:"varint,3,opt,name=left_ms,json=leftMs,proto3" json:"left_ms,omitempty"` // at the last election or entry
+	Group  uint64                 `protobuf:"varint,4,opt,name=group,proto3" json:"group,omitempty"`                 // a new group that does not serve the ranges before the end of the pause, or 0
+	Waits  bool                   `protobuf:"varint,5,opt,name=waits,proto3" json:"waits,omitempty"`                 // the time has not begun, because leases with a part in a lost group may still live
+	// Since format 10: while the pause waits, left_ms grows with the bound for TTLs.
+	FollowsTtlBound bool `protobuf:"varint,6,opt,name=follows_ttl_bound,json=followsTtlBound,proto3" json:"follows_ttl_bound,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *GrantPause) Reset() {
@@ -4820,6 +4822,13 @@ func (x *GrantPause) GetGroup() uint64 {
 func (x *GrantPause) GetWaits() bool {
 	if x != nil {
 		return x.Waits
+	}
+	return false
+}
+
+func (x *GrantPause) GetFollowsTtlBound() bool {
+	if x != nil {
+		return x.FollowsTtlBound
 	}
 	return false
 }
@@ -6432,12 +6441,13 @@ type Change struct {
 	Replaced  uint32 `protobuf:"varint,20,opt,name=replaced,proto3" json:"replaced,omitempty"` // the value before the change has begun; 1 for a drain that changes nothing
 	// RESET_GROUP: the lost nodes, the time for which the new group is closed, its first voters
 	// and its first counter.
-	Lost          []string `protobuf:"bytes,30,rep,name=lost,proto3" json:"lost,omitempty"`
-	ClosedMs      int64    `protobuf:"varint,31,opt,name=closed_ms,json=closedMs,proto3" json:"closed_ms,omitempty"`
-	Founders      []uint64 `protobuf:"varint,32,rep,packed,name=founders,proto3" json:"founders,omitempty"`
-	FirstCounter  uint64   `protobuf:"varint,33,opt,name=first_counter,json=firstCounter,proto3" json:"first_counter,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Lost            []string `protobuf:"bytes,30,rep,name=lost,proto3" json:"lost,omitempty"`
+	ClosedMs        int64    `protobuf:"varint,31,opt,name=closed_ms,json=closedMs,proto3" json:"closed_ms,omitempty"`
+	Founders        []uint64 `protobuf:"varint,32,rep,packed,name=founders,proto3" json:"founders,omitempty"`
+	FirstCounter    uint64   `protobuf:"varint,33,opt,name=first_counter,json=firstCounter,proto3" json:"first_counter,omitempty"`
+	FollowsTtlBound bool     `protobuf:"varint,34,opt,name=follows_ttl_bound,json=followsTtlBound,proto3" json:"follows_ttl_bound,omitempty"` // since format 10: closed_ms is the default, see GrantPause
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Change) Reset() {
@@ -6636,6 +6646,13 @@ func (x *Change) GetFirstCounter() uint64 {
 		return x.FirstCounter
 	}
 	return 0
+}
+
+func (x *Change) GetFollowsTtlBound() bool {
+	if x != nil {
+		return x.FollowsTtlBound
+	}
+	return false
 }
 
 // QueueChange queues a change, unless one with the same nonce exists.
@@ -9039,14 +9056,15 @@ const file_shard_proto_rawDesc = "" +
 	"\tauthority\x18\f \x01(\v2\x1c.lockd.sharding.v1.AuthorityR\tauthority\x12\x1a\n" +
 	"\bfounders\x18\r \x03(\x04R\bfounders\x12$\n" +
 	"\x0egrant_pause_ms\x18\x1e \x01(\x03R\fgrantPauseMs\x12$\n" +
-	"\x0elongest_ttl_ms\x18\x1f \x01(\x03R\flongestTtlMs\"\x9c\x01\n" +
+	"\x0elongest_ttl_ms\x18\x1f \x01(\x03R\flongestTtlMs\"\xc8\x01\n" +
 	"\n" +
 	"GrantPause\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x121\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x19.lockd.lease.v1.HashRangeR\x06ranges\x12\x17\n" +
 	"\aleft_ms\x18\x03 \x01(\x03R\x06leftMs\x12\x14\n" +
 	"\x05group\x18\x04 \x01(\x04R\x05group\x12\x14\n" +
-	"\x05waits\x18\x05 \x01(\bR\x05waits\"\\\n" +
+	"\x05waits\x18\x05 \x01(\bR\x05waits\x12*\n" +
+	"\x11follows_ttl_bound\x18\x06 \x01(\bR\x0ffollowsTtlBound\"\\\n" +
 	"\x11ShortenGrantPause\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x17\n" +
 	"\aleft_ms\x18\x02 \x01(\x03R\x06leftMs\x12\x16\n" +
@@ -9177,7 +9195,7 @@ const file_shard_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12\x16\n" +
 	"\x06forget\x18\x02 \x01(\bR\x06forget\";\n" +
 	"\fRegisterNode\x12+\n" +
-	"\x04node\x18\x01 \x01(\v2\x17.lockd.sharding.v1.NodeR\x04node\"\x8a\x05\n" +
+	"\x04node\x18\x01 \x01(\v2\x17.lockd.sharding.v1.NodeR\x04node\"\xb6\x05\n" +
 	"\x06Change\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x121\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1d.lockd.sharding.v1.ChangeKindR\x04kind\x12\x10\n" +
@@ -9205,7 +9223,8 @@ const file_shard_proto_rawDesc = "" +
 	"\x04lost\x18\x1e \x03(\tR\x04lost\x12\x1b\n" +
 	"\tclosed_ms\x18\x1f \x01(\x03R\bclosedMs\x12\x1a\n" +
 	"\bfounders\x18  \x03(\x04R\bfounders\x12#\n" +
-	"\rfirst_counter\x18! \x01(\x04R\ffirstCounter\"@\n" +
+	"\rfirst_counter\x18! \x01(\x04R\ffirstCounter\x12*\n" +
+	"\x11follows_ttl_bound\x18\" \x01(\bR\x0ffollowsTtlBound\"@\n" +
 	"\vQueueChange\x121\n" +
 	"\x06change\x18\x01 \x01(\v2\x19.lockd.sharding.v1.ChangeR\x06change\"\x8c\x01\n" +
 	"\x0eSetChangeState\x12\x16\n" +

@@ -92,6 +92,7 @@ func (s *StateMachine) queueChange(index uint64, c *shardpb.Change, at int64) *s
 	}
 	if made.Kind == shardpb.ChangeKind_CHANGE_RESET_GROUP {
 		made.Lost, made.ClosedMs, made.Founders, made.FirstCounter = c.Lost, c.ClosedMs, c.Founders, c.FirstCounter
+		made.FollowsTtlBound = c.FollowsTtlBound
 		made.StartedAt, made.FinishedAt = at, at
 		s.resetGroup(index, made)
 	}

@@ -58,6 +58,10 @@ func (s *StateMachine) shortenGrantPause(c *shardpb.ShortenGrantPause) *shardpb.
 		return &shardpb.SystemApplied{}
 	}
 	p := edited(&s.State.GrantPauses, s.State.GrantPauses[i])
+	if c.Begins && p.FollowsTtlBound { // the pause may have grown since the leader read c.LeftMs
+		p.Waits = false
+		return &shardpb.SystemApplied{}
+	}
 	p.LeftMs, p.Waits = min(p.LeftMs, c.LeftMs), p.Waits && !c.Begins
 	return &shardpb.SystemApplied{}
 }

@@ -69,7 +69,12 @@ func (s *StateMachine) resetGroup(index uint64, c *shardpb.Change) {
 			removeFromMove(edited(&s.State.Moves, m), lost.Group)
 		}
 	}
-	s.State.GrantPauses = append(slices.Clone(s.State.GrantPauses), &shardpb.GrantPause{Number: index, LeftMs: c.ClosedMs, Ranges: ranges, Group: id, Waits: true})
+	if c.FollowsTtlBound { // it may have grown since the request read it
+		c.ClosedMs = max(c.ClosedMs, s.State.LongestTtlMs)
+	}
+	s.State.GrantPauses = append(slices.Clone(s.State.GrantPauses), &shardpb.GrantPause{
+		Number: index, LeftMs: c.ClosedMs, Ranges: ranges, Group: id, Waits: true, FollowsTtlBound: c.FollowsTtlBound,
+	})
 	c.Groups, c.State = []uint64{id}, shardpb.ChangeState_CHANGE_DONE
 	c.Detail = fmt.Sprintf("its namespaces are in group %d, which is closed for %v; lost: %s", id, time.Duration(c.ClosedMs)*time.Millisecond, strings.Join(c.Lost, ", "))
 }
@@ -91,6 +96,16 @@ func removeFromMove(m *shardpb.Move, lost uint64) {
 // group may still live, or nil. A move could hide such leases.
 func (s *StateMachine) waitingPause() *shardpb.GrantPause {
 	return find(s.State.GrantPauses, func(p *shardpb.GrantPause) bool { return p.Waits })
+}
+
+// extendWaitingPauses follows a rise of the bound for TTLs. Until a pause begins, a lease with a lock in the lost group
+// can still get a longer TTL from its home, and its holder then relies on that lock for as long (S1).
+func (s *StateMachine) extendWaitingPauses() {
+	for _, p := range s.State.GrantPauses {
+		if p.Waits && p.FollowsTtlBound && p.LeftMs < s.State.LongestTtlMs {
+			edited(&s.State.GrantPauses, p).LeftMs = s.State.LongestTtlMs
+		}
+	}
 }
 
 // lostLeasesRetryPause is the pause before a group is asked again to end lost leases.

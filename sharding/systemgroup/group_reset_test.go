@@ -103,6 +103,43 @@ func TestClosedTimeBeginsWhenLostLeasesHaveEnded(t *testing.T) {
 	}
 }
 
+// A lease with a lock in the lost group can raise its TTL until its home has ended it (S1).
+func TestR26DefaultPauseCoversEveryTTLBeforeItBegins(t *testing.T) {
+	for _, tt := range []struct {
+		order     string
+		isDefault bool
+		want      time.Duration
+	}{
+		{"raise reset begin", true, time.Hour},
+		{"reset raise begin", true, time.Hour},
+		{"reset raise begin begin", true, time.Hour},
+		{"reset begin raise", true, time.Minute},
+		{"raise reset begin", false, time.Minute},
+		{"reset raise begin", false, time.Minute},
+	} {
+		c := newRealm(t, 3, "n1", "n2", "n3")
+		change := resetChange(1, "n2")
+		change.ClosedMs, change.FollowsTtlBound = time.Minute.Milliseconds(), tt.isDefault
+		for step := range strings.FieldsSeq(tt.order) {
+			switch step {
+			case "raise":
+				raise := &shardpb.RaiseLongestTTL{TtlMs: time.Hour.Milliseconds()}
+				op := &shardpb.SystemCommand_RaiseLongestTtl{RaiseLongestTtl: raise}
+				c.entry(shardpb.MustMarshal(&shardpb.SystemCommand{Op: op}))
+			case "reset":
+				c.entry(queueing(change))
+			case "begin":
+				number := c.sys.State.GrantPauses[0].Number
+				begin := &shardpb.ShortenGrantPause{Number: number, LeftMs: change.ClosedMs, Begins: true}
+				c.entry(shardpb.MustMarshal(newPauseCommand(begin)))
+			}
+		}
+		if p := c.sys.State.GrantPauses[0]; p.Waits || p.LeftMs != tt.want.Milliseconds() {
+			t.Errorf("%+v: the pause has %d ms, and waits: %t", tt, p.LeftMs, p.Waits)
+		}
+	}
+}
+
 // A group is reset at each step of moves between the others. When its successor opens, no lease that had a lock in it
 // is alive, not even one that was on its way to another group (S1).
 // Covers R26.

@@ -48,5 +48,6 @@ func (s *StateMachine) raiseLongestTTL(c *shardpb.RaiseLongestTTL, format uint64
 	}
 	s.State.LongestTtlMs = max(s.State.LongestTtlMs, bound)
 	s.State.CountedAllTtls = s.State.CountedAllTtls || c.CountedAll
+	s.extendWaitingPauses()
 	return &shardpb.SystemApplied{}
 }
