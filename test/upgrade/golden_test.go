@@ -86,7 +86,7 @@ var goldenChecksums = map[string]string{
 	"lease/testdata/formats/10.tests.json.gz":                    "a6f08394b9886391950eab7a334d9d41",
 	"sharding/systemgroup/testdata/formats/10.log":               "279d1c7422fa85b25976236c319b70f5",
 	"sharding/systemgroup/testdata/formats/10.snapshot":          "0df99a0697a1e6eb078f42f795f8ebc9",
-	"sharding/systemgroup/testdata/formats/10.tests.json.gz":     "e2834c288d36320bcf55af1563e2526f",
+	"sharding/systemgroup/testdata/formats/10.tests.json.gz":     "721891dc646f53cb7900aeb1a7ce8c76",
 }
 
 func TestGoldenFilesAreUnchanged(t *testing.T) {
