@@ -68,11 +68,27 @@ func holderPrograms(binary, source, prefix string) (programs []holderProgram) {
 // The clients of the last release, today's clients and callers that send their grants back keep their locks while the
 // nodes are upgraded under load, and none of their releases fails. They have deadlines, so this test needs a quiet
 // machine, and does not run beside the others.
+//
+// The lock history is full and evicts throughout. It must keep the runs of jobs, and all replicas must end up equal.
 func TestHoldersKeepTheirLocksThroughAnUpgrade(t *testing.T) {
-	old, current, source := previous.binary(t), proc.BuildBinary(t), proc.CommitSource(t, previous.commit)
-	c := newCluster(t, 3, "--groups", "4")
-	c.start(old, c.Nodes...)
+	c := newCluster(t, 3, append([]string{"--groups", "4"}, snapshotArgs...)...)
+	c.start(previous.binary(t), c.Nodes...)
 	c.awaitFormat(previous.format)
+	stopFlood := floodHistory(c)
+	c.awaitEvictions()
+	c.runJobs()
+	upgradeWithHolders(t, c)
+	stopFlood()
+	for _, lock := range jobClients {
+		c.requireMonitored(lock, len(c.Nodes)+2) // before the upgrade, after each node, and in the new format
+	}
+	c.requireMonitored("throughout", 1)
+	c.stopAndCompareReplicas(lease.Format)
+}
+
+// upgradeWithHolders upgrades the nodes one by one under load, and returns when all holders have released their locks.
+func upgradeWithHolders(t *testing.T, c *cluster) {
+	old, current, source := previous.binary(t), proc.BuildBinary(t), proc.CommitSource(t, previous.commit)
 	ofBothVersions := func(prefix string) []holderProgram {
 		lock := prefix + "script/with-lock"
 		withLock := []string{"sh", manual.Root(t) + "/deploy/with-lock", "--ttl", "12", lock, "sh", "-c", "echo held; cat"}
@@ -80,8 +96,12 @@ func TestHoldersKeepTheirLocksThroughAnUpgrade(t *testing.T) {
 			holderPrograms(current, manual.Root(t), prefix+"new-"), []holderProgram{{withLock, []string{lock}}})
 	}
 
+	longJob := holderProgram{[]string{
+		current, "run", "--ttl", holderTTL.String(), "--meta", "overdue_after=26h", "jobs/throughout",
+		"--", "sh", "-c", "echo held; exec cat",
+	}, []string{"jobs/throughout"}}
 	var held []string
-	for _, program := range ofBothVersions("") {
+	for _, program := range append(ofBothVersions(""), longJob) {
 		defer startHolder(t, c, program)()
 		held = append(held, program.locks...)
 	}
@@ -97,6 +117,8 @@ func TestHoldersKeepTheirLocksThroughAnUpgrade(t *testing.T) {
 	awaitAllHolders := func() { // each mix of versions must renew the leases, and serve every program's release
 		goal := shortHolds.Load() + 2 // the current round may have begun before
 		c.awaitRenewals(held)
+		c.runJobs()
+		c.awaitEvictions()
 		proc.Eventually(t, 2*patience, "a round of short holds", func() bool { return shortHolds.Load() >= goal })
 	}
 	for _, n := range c.Nodes {
