@@ -17,7 +17,7 @@ func TestLargeHistoryKeepsItsFormat(t *testing.T) {
 	const holds, holdsPerSnapshot = 12_000, 2000
 	for format, want := range map[uint64]string{
 		9:  "91173a93",
-		10: "f41f588a",
+		10: "d62223b6",
 	} {
 		for _, restarts := range []bool{false, true} {
 			s, claim, id := New(), ownAll(), numberedLease(1)

@@ -83,6 +83,8 @@ type lease struct {
 	// promisedMillis is how long the lease must live after an election, because of answers
 	// that its holder got before the TTL became shorter. 0 if ttlMillis is enough.
 	promisedMillis int64
+	// raisedFromMillis is the shortest TTL from which the lease was given a longer one, or 0 if it never was.
+	raisedFromMillis int64
 	// remainingMillis is the last checkpoint of the TTL, 0 if there is none or a keepalive
 	// has arrived since (R25).
 	remainingMillis int64
@@ -180,14 +182,23 @@ func (l *lease) lowerPromise(remainingMillis int64) {
 
 // forcedDelay returns the lock-delay after a lock is taken from l by force with a delay of requestedMillis.
 //
-// An operator who requests the TTL or more wants the lock closed until the holder must have stopped. After its TTL
-// was shortened, the holder may rely on the lock for longer than the TTL that the operator sees, so the delay is
-// extended (R14). A delay below the TTL is a deliberate choice not to wait for the holder.
+// An operator who requests the TTL or more wants the lock closed until the holder must have stopped. The holder may rely
+// on the lock for longer than the TTL that the operator has read: if that TTL replaced a longer one, or if it was raised
+// after the read. In both cases the delay is extended (R14). A shorter delay is a deliberate choice not to wait for the
+// holder.
 func (s *State) forcedDelay(l *lease, requestedMillis int64) int64 {
-	if s.followsOldRule(oldShortForcedDelay) || requestedMillis < l.ttlMillis {
+	if s.followsOldRule(oldShortForcedDelay) || requestedMillis < l.shortestTTLMillis() {
 		return requestedMillis
 	}
-	return max(requestedMillis, l.promisedMillis)
+	return max(requestedMillis, l.ttlMillis, l.promisedMillis)
+}
+
+// shortestTTLMillis returns the shortest TTL that the lease has had.
+func (l *lease) shortestTTLMillis() int64 {
+	if l.raisedFromMillis == 0 {
+		return l.ttlMillis
+	}
+	return min(l.ttlMillis, l.raisedFromMillis)
 }
 
 func (l *lease) transactionID(number uint64) TransactionID {
@@ -287,6 +298,9 @@ func (cmd changeLease) apply(s *State) *leasepb.Result {
 	}
 	l = s.mutableLease(l)
 	s.indexLongLease(l, unindexed)
+	if cmd.TtlMs > l.ttlMillis && !s.followsOldRule(oldNoRaisedTTLs) {
+		l.raisedFromMillis = l.shortestTTLMillis()
+	}
 	l.ttlMillis, l.promisedMillis, l.remainingMillis = cmd.TtlMs, cmd.PromisedMs, 0
 	s.indexLongLease(l, indexed)
 	if l.ttlStarted {

@@ -182,6 +182,8 @@ const (
 	// oldNoMonitoredJobs: the history ignores overdue_after, does not tell a job that recurs from a name that is used
 	// once, and lets plain holds push out a lock's last run.
 	oldNoMonitoredJobs oldRule = 9
+	// oldNoRaisedTTLs: a lease forgets that its TTL was raised, so a forced release with the earlier TTL is not extended.
+	oldNoRaisedTTLs oldRule = 9
 )
 
 // followsOldRule reports whether the group's format is old enough for the rule to apply.

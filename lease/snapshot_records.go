@@ -171,6 +171,9 @@ func (l *lease) code(c *snapshotCodec) {
 		c.codeSharedText(&l.madeBy)
 		codeNumber(c, &l.remainingMillis)
 	}
+	if !c.followsOldRule(oldNoRaisedTTLs) {
+		codeNumber(c, &l.raisedFromMillis)
+	}
 	c.endRecord()
 	codeSlice(c, recordLostLock, &l.lostLocks, (*lostLock).code)
 	if c.hasRecord(recordPartlyReleasedLease, l.endRecord != nil) {
