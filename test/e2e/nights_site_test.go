@@ -71,6 +71,21 @@ func (s *jobSite) lockState() (state api.LockState) {
 	return state
 }
 
+// term returns the raft term of the job's group.
+func (s *jobSite) term() uint64 {
+	var location api.NamespaceLocation
+	s.readAsAdmin("/v1/cluster/ring?namespace=jobs", &location)
+	var cluster api.Cluster
+	s.readAsAdmin("/v1/cluster", &cluster)
+	for _, g := range cluster.Groups {
+		if g.ID == location.Group {
+			return g.Term
+		}
+	}
+	s.t.Fatalf("the cluster has no group %d", location.Group)
+	return 0
+}
+
 func (s *jobSite) killMajority() {
 	for _, i := range s.random.Perm(len(s.Nodes))[:2] {
 		s.Nodes[i].Kill()

@@ -42,7 +42,7 @@ type playedNight struct {
 	exits               []hostExit
 	lateExits           []hostExit // of hosts that were started again after the run
 	wasClusterInTime    bool
-	wasHolderSilent     bool // for longer than its TTL, before the late hosts started
+	wasHolderSilent     bool // for longer than its TTL, at the leader that served the late hosts
 }
 
 // play returns when all hosts have exited, and all nodes are running again.
@@ -107,14 +107,19 @@ func (s *jobSite) playRun(n night, winner *jobHost, played *playedNight) {
 	if n.fate == hangs {
 		return // its time limit was the end of its hold, so a host that starts now may run the job
 	}
-	if n.fate == losesHost && !n.hasOutageAfterStart() { // a new leader does not know of the silence
+	awaitsSilence := n.fate == losesHost && !n.hasOutageAfterStart()
+	var term uint64
+	if awaitsSilence {
+		term = s.term()
 		s.awaitHolder("the lost host is silent", func(h api.Holder) bool {
 			return h.HeardMillis != nil && *h.HeardMillis > nightlyTTL.Milliseconds()
 		})
-		played.wasHolderSilent = true
 	}
 	startHosts(losers)
 	played.lateExits = awaitExits(losers)
+	// Keepalives are not logged, so a new leader does not know of the silence. Leaders also change without a fault, when
+	// the cluster spreads them over nodes that have returned.
+	played.wasHolderSilent = awaitsSilence && s.term() == term
 }
 
 // playEnd lets the job end, after or during the night's outage. It reports whether the cluster was back in time.
