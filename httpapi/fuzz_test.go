@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
 
 	"lockd/api"
 )
@@ -54,6 +55,7 @@ func FuzzBody(f *testing.F) {
 			`{"leases":["a","b"]}`, `{"locks":[{"namespace":"jobs","lock":"a/b","token":1},{"namespace":"jobs","lock":"b","mode":"shared"}],"lease":"x"}`,
 			`{"namespace":"jobs","lock_delay":"5s"}`, `{"reason":"stuck","token":9007199254740991}`, `{"mode":"permit","limit":3,"resize":true}`, `{"add":4}`, `{"node":"n2"}`, `{"ttl":30}`, `{"a":`, "\xff",
 			`[]`, `null`, `{"token":"42"}`, `{"mode":"permit","limit":"3","slots":"True","pool":[],"metadata":[]}`,
+			"{\"reason\":\"\x93\",\"token\":9}",
 		} {
 			f.Add(uint8(i), []byte(seed))
 		}
@@ -78,11 +80,23 @@ func FuzzBody(f *testing.F) {
 			return
 		}
 		var members map[string]any
-		if err := json.Unmarshal(body, &members); err != nil {
+		err = json.Unmarshal(body, &members)
+		// A holder's reason is repaired, because a refusal would leave its lock held.
+		r, hasReport := req.(reporter)
+		syntax, isSyntax := errors.AsType[*jsontext.SyntacticError](err)
+		if hasReport && isSyntax && syntax.JSONPointer == "/reason" {
+			members = nil
+			err = json.Unmarshal(body, &members, jsontext.AllowInvalidUTF8(true))
+		}
+		if err != nil {
 			t.Errorf("%s: accepted %q: %v", b.name, body, err)
 		}
-		if r, hasReport := req.(reporter); hasReport && members["reason"] != nil {
-			members["reason"] = r.ending().GetReason() // it is repaired, and not refused
+		if hasReport && members["reason"] != nil {
+			reason := r.ending().GetReason()
+			if !utf8.ValidString(reason) {
+				t.Errorf("%s: %q has the reason %q", b.name, body, reason)
+			}
+			members["reason"] = reason
 		}
 		for name, value := range members {
 			_, isBool := value.(bool)
