@@ -102,6 +102,9 @@ func (s *Sim) checkAbandonedRequest(n *simulatedNode, owner string, cmd *leasepb
 	}
 	n.scheduleAfter(soon, func() {
 		a := s.trackedAcquire(owner)
+		if cmd.Key != nil && a.calls.lastSentAt > began {
+			return // a retry keeps the place, and its own end is checked
+		}
 		if a.ownerIsShared || s.reference.leaseLifetime(id).lastJoinedAt >= began {
 			return
 		}

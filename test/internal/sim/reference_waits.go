@@ -20,6 +20,7 @@ const maxOrphanedWait = 4 * time.Second
 // openCalls counts the requests of an acquire or a lease that have no response yet, and whose client still waits.
 type openCalls struct {
 	count       int
+	lastSentAt  time.Duration
 	lastEndedAt time.Duration
 }
 
@@ -37,6 +38,7 @@ func (s *Sim) noteOpenCall(cmd *leasepb.Command) (end func()) {
 	}
 	for _, calls := range counters {
 		calls.count++
+		calls.lastSentAt = s.now
 	}
 	return sync.OnceFunc(func() {
 		for _, calls := range counters {
