@@ -291,7 +291,8 @@ func unquote(quoted jsontext.Value) []byte {
 	}
 	text, err := jsontext.AppendUnquote(nil, quoted)
 	if err != nil {
-		panic("a valid JSON string cannot be unquoted: " + err.Error())
+		// After a bad reason, unmarshalBody allows invalid UTF-8. In its quotes, this text is no valid number.
+		return quoted
 	}
 	return text
 }

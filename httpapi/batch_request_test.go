@@ -135,6 +135,8 @@ func TestLargestBatchFitsTheBodyLimit(t *testing.T) {
 // referenceOperation lets package json decode an operation, with the types of the other routes.
 type referenceOperation struct {
 	Kind batchKind `json:"op"`
+	// GivenLock may be empty in a locate.
+	GivenLock string `json:"lock"`
 	lockName
 	requestedMode
 	releaseRequest
@@ -147,6 +149,8 @@ func FuzzBatch(f *testing.F) {
 	f.Add([]byte(batchBody("", acquireWith+`"mode":"permit","limit":3}`, releaseWith+`"token":1,"lock_delay":"1s"}`)))
 	f.Add([]byte(batchBody("", acquireWith+`"pool":["a","b"],"slots":true}`)))
 	f.Add([]byte(`{"operations":[{"l\u006fck":"\ud83d\ude00",`))
+	f.Add([]byte(byteOrderMark + batchBody("", acquireWith+`"slots":"false"}`)))
+	f.Add([]byte(`{"operations":[{"op":"locate","namespace":"jobs","lock":""}]}`))
 	for _, tt := range malformedOperations {
 		f.Add([]byte(batchBody("", tt.operation)))
 	}
@@ -160,6 +164,7 @@ func FuzzBatch(f *testing.F) {
 			return
 		}
 		results := a.batchResults()
+		body = bytes.TrimLeft(body, byteOrderMark)
 		var raw struct {
 			Operations []jsontext.Value `json:"operations"`
 		}
@@ -175,7 +180,10 @@ func FuzzBatch(f *testing.F) {
 				continue
 			}
 			var want referenceOperation
-			err := json.Unmarshal(raw.Operations[i], &want)
+			err := json.Unmarshal(raw.Operations[i], &want, bodyOptions, json.RejectUnknownMembers(false))
+			if err == nil && (want.GivenLock != "" || want.Kind != batchLocate) {
+				err = want.Lock.UnmarshalText([]byte(want.GivenLock))
+			}
 			if err == nil && want.Kind == batchAcquire {
 				err = want.checkAndFillDefaults("")
 			}

@@ -20,7 +20,7 @@ import (
 	"lockd/api"
 )
 
-// bodies has every type of request body with the names of its members.
+// bodies has types of request bodies with the names of its members.
 var bodies = []struct {
 	name    string
 	make    func() any
@@ -29,23 +29,26 @@ var bodies = []struct {
 }{
 	{"acquire", func() any { return new(acquireRequest) }, maxBodyBytes, []string{
 		"lease", "ttl", "owner", "wait", "metadata", "mode", "permits", "limit", "resize", "supersede", "slots", "pool",
+		"rank",
 	}},
 	{"release", func() any { return new(releaseRequest) }, maxBodyBytes, []string{
 		"lease", "token", "lock_delay", "exit_status", "reason",
 	}},
-	{"verify", func() any { return new(verifyRequest) }, maxBodyBytes, []string{"token"}},
+	{"verify", func() any { return new(verifyRequest) }, maxBodyBytes, []string{"token", "holders_after"}},
 	{"force-release", func() any { return new(forceReleaseRequest) }, maxBodyBytes, []string{"reason", "token", "lock_delay"}},
 	{"lease", func() any { return new(createLeaseRequest) }, maxBodyBytes, []string{"namespace", "owner", "ttl", "lock_delay", "metadata"}},
 	{"keepalive", func() any { return new(changeTTLRequest) }, maxBodyBytes, []string{"ttl"}},
 	{"batch keepalive", func() any { return new(keepaliveRequest) }, maxLongBodyBytes, []string{"leases"}},
-	{"multi-lock acquire", func() any { return new(multilockAcquireRequest) }, maxLongBodyBytes, []string{"locks", "lease", "ttl", "owner", "wait", "metadata"}},
+	{"multi-lock acquire", func() any { return new(multilockAcquireRequest) }, maxLongBodyBytes, []string{
+		"locks", "lease", "ttl", "owner", "wait", "metadata", "any",
+	}},
 	{"multi-lock release", func() any { return new(multilockReleaseRequest) }, maxLongBodyBytes, []string{
 		"locks", "lease", "lock_delay", "exit_status", "reason",
 	}},
 	{"none", func() any { return new(noBody) }, maxBodyBytes, nil},
 }
 
-// FuzzBody decodes arbitrary bytes as every type of body. Accepted bytes must be one
+// FuzzBody decodes arbitrary bytes as each of these types. Accepted bytes must be one
 // strict JSON object according to another decoder, with known members only and no control
 // characters. Each refusal must have a reason.
 func FuzzBody(f *testing.F) {
@@ -55,7 +58,9 @@ func FuzzBody(f *testing.F) {
 			`{"leases":["a","b"]}`, `{"locks":[{"namespace":"jobs","lock":"a/b","token":1},{"namespace":"jobs","lock":"b","mode":"shared"}],"lease":"x"}`,
 			`{"namespace":"jobs","lock_delay":"5s"}`, `{"reason":"stuck","token":9007199254740991}`, `{"mode":"permit","limit":3,"resize":true}`, `{"add":4}`, `{"node":"n2"}`, `{"ttl":30}`, `{"a":`, "\xff",
 			`[]`, `null`, `{"token":"42"}`, `{"mode":"permit","limit":"3","slots":"True","pool":[],"metadata":[]}`,
-			"{\"reason\":\"\x93\",\"token\":9}",
+			"{\"reason\":\"\x93\",\"token\":9}", `{"reason":"\ud800","exit_status":"\ud800"}`,
+			`{"rank":1}`, `{"holders_after":1}`, `{"any":true}`, `{"locks":[{"slots":true}]}`,
+			`{"exit_status":[true]}`, `{"exit_status":"0\n"}`, `{"exit_status":1e999}`, `{"pool":["a\n"]}`,
 		} {
 			f.Add(uint8(i), []byte(seed))
 		}
@@ -79,32 +84,33 @@ func FuzzBody(f *testing.F) {
 		if len(body) == 0 || json.Unmarshal(body, &list) == nil && len(list) == 0 {
 			return
 		}
-		var members map[string]any
-		err = json.Unmarshal(body, &members)
-		// A holder's reason is repaired, because a refusal would leave its lock held.
+		var raw map[string]jsontext.Value
+		err = json.Unmarshal(body, &raw)
+		// A holder's report is repaired, because a refusal would leave its lock held.
 		r, hasReport := req.(reporter)
 		syntax, isSyntax := errors.AsType[*jsontext.SyntacticError](err)
 		if hasReport && isSyntax && syntax.JSONPointer == "/reason" {
-			members = nil
-			err = json.Unmarshal(body, &members, jsontext.AllowInvalidUTF8(true))
+			raw = nil
+			err = json.Unmarshal(body, &raw, jsontext.AllowInvalidUTF8(true))
 		}
 		if err != nil {
 			t.Errorf("%s: accepted %q: %v", b.name, body, err)
 		}
-		if hasReport && members["reason"] != nil {
-			reason := r.ending().GetReason()
-			if !utf8.ValidString(reason) {
+		if hasReport {
+			if reason := r.ending().GetReason(); !utf8.ValidString(reason) || !isTame(reason) {
 				t.Errorf("%s: %q has the reason %q", b.name, body, reason)
 			}
-			members["reason"] = reason
+			delete(raw, "reason")
+			delete(raw, "exit_status")
 		}
-		for name, value := range members {
-			_, isBool := value.(bool)
-			_, isList := value.([]any)
-			isFlag := isBool && slices.Contains([]string{"resize", "supersede", "slots"}, name)
-			if !slices.Contains(b.members, name) || !isTame(value) && !isFlag && !(name == "pool" && isList) {
+		members := make(map[string]any)
+		for name, text := range raw {
+			var value any
+			err := json.Unmarshal(text, &value, jsontext.AllowInvalidUTF8(true))
+			if err != nil || !slices.Contains(b.members, name) || !isTameMember(name, value) {
 				t.Errorf("%s: accepted %q", b.name, body)
 			}
+			members[name] = value
 		}
 		if req, ok := req.(*acquireRequest); ok {
 			owner, _ := members["owner"].(string)
@@ -125,8 +131,14 @@ func asObject(value any) map[string]any {
 	return object
 }
 
-// isTame reports whether a value has no booleans and no control characters at any depth.
-// Only resize may be a boolean.
+func isTameMember(name string, value any) bool {
+	if _, isBool := value.(bool); isBool {
+		return slices.Contains([]string{"resize", "supersede", "slots", "any"}, name)
+	}
+	return isTame(name) && isTame(value)
+}
+
+// isTame reports whether a value has no control characters at any depth, and booleans only where the API has them.
 func isTame(value any) bool {
 	switch value := value.(type) {
 	case nil:
@@ -139,13 +151,41 @@ func isTame(value any) bool {
 		return !slices.ContainsFunc(value, func(v any) bool { return !isTame(v) })
 	case map[string]any:
 		for name, v := range value {
-			if !isTame(name) || !isTame(v) {
+			if !isTameMember(name, v) {
 				return false
 			}
 		}
 		return true
 	}
 	return false
+}
+
+// FuzzReturnedGrant sends arbitrary bytes to the release of a lock. Whatever is accepted as a grant must keep its lease
+// and its token: without the token, an old grant would release a later one.
+func FuzzReturnedGrant(f *testing.F) {
+	const start = `{"lease":"a.b","lease_id":"a",`
+	f.Add([]byte(start + `"namespace":"jobs","lock":"nightly","token":1,"ttl":"30s","later":[]}`))
+	f.Add([]byte(start + `"grants":[{"namespace":"jobs","lock":"nightly","token":"1"}],"lock_delay":"1s"}`))
+	f.Add([]byte(start + `"reason":"\ud800","exit_status":"\ud800","token":1}`))
+	f.Fuzz(func(t *testing.T, body []byte) {
+		x := new(requestContext)
+		x.namespace, x.pathVars[1] = "jobs", "nightly"
+		x.body.Write(body)
+		req, err := decodeRequestOrGrant(x, releaseOfGrant)
+		if err != nil {
+			if !matchesType[*api.InvalidError](err) && !matchesType[*tooLargeError](err) {
+				t.Errorf("%q was refused with %#v", body, err)
+			}
+			return
+		}
+		var members struct {
+			LeaseID *string `json:"lease_id"`
+		}
+		isGrant := json.Unmarshal(body, &members, jsontext.AllowInvalidUTF8(true)) == nil && members.LeaseID != nil
+		if isGrant && (req.Token == 0 || req.Lease == nil || !strings.HasPrefix(string(*req.Lease), *members.LeaseID)) {
+			t.Errorf("%q was read as %+v", body, req)
+		}
+	})
 }
 
 // FuzzLockName puts arbitrary bytes into the place of the lock name in a path. An

@@ -169,6 +169,9 @@ func TestBadReasonCostsNoRelease(t *testing.T) {
 		f.wantLastReport(nightlyPath, 1, "caf\ufffd again")
 		f.post(nightlyPath+"/release", "{\"exit_status\":2,\"reason\":\"caf\xe9\","+f.post(acquirePath, "")[1:])
 		f.wantLastReport(nightlyPath, 2, "caf\ufffd")
+		f.post(nightlyPath+"/release", `{"reason":"\ud800","exit_status":"\ud800",`+f.post(acquirePath, "")[1:])
+		f.wantLastReport(nightlyPath, 255, "\ufffd")
+		f.call("POST", nightlyPath+"/release", `{"reason":"\ud800","token":"\ud800"}`).wantInvalid("token")
 
 		secret := f.call("POST", acquirePath, "").header.Get("Lockd-Lease")
 		reason := `\ud800 ` + secret + " " + strings.Repeat("é", 10_000)
