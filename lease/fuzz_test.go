@@ -3,7 +3,9 @@ package lease
 import (
 	"bytes"
 	"encoding/binary"
+	"fmt"
 	"math"
+	"os"
 	"testing"
 
 	"github.com/cespare/xxhash/v2"
@@ -37,6 +39,17 @@ func FuzzDecodeCommand(f *testing.F) {
 // its rules. The input contains only records; seal adds a valid checksum, so that the
 // fuzzer reaches the decoder.
 func FuzzDecodeSnapshot(f *testing.F) {
+	// Stored inputs stop decoding when a new format changes their records, so one seed follows the format.
+	const trailerBytes = 1 + 8 + 8 // the end mark, the count and the checksum
+	snapshot, err := os.ReadFile(fmt.Sprintf("testdata/formats/%d.snapshot", Format))
+	if err != nil {
+		f.Fatal(err)
+	}
+	records := snapshot[len(snapshotMagic)+1 : len(snapshot)-trailerBytes]
+	if _, err := DecodeSnapshot(bytes.NewReader(seal(records))); err != nil {
+		f.Fatal(err)
+	}
+	f.Add(records)
 	f.Fuzz(func(t *testing.T, data []byte) {
 		if _, err := DecodeSnapshot(bytes.NewReader(data)); err == nil {
 			t.Error("records alone are no snapshot")
