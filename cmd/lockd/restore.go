@@ -288,6 +288,8 @@ func printDecisions(stdout io.Writer, s *sharding.SurvivorsSummary) {
 		}
 		fmt.Fprintf(stdout, "%s: the complete directories of a majority are missing, and with them perhaps the last "+
 			"locks. Their holders would not notice. --keep-leases restores the leases all the same.\n", outcome)
+		fmt.Fprintln(stdout, "The directories may also lack the longest TTL. If a client may have had a TTL or minimum "+
+			"hold above the time for which no lock is granted, restore again with that as --closed-for.")
 	}
 	for _, g := range s.LostGroups {
 		fmt.Fprintf(stdout, "Group %d is in none of the directories.\n", g)

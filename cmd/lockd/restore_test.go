@@ -313,9 +313,7 @@ func TestRestoreFromADamagedDirectory(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(damaged, "acknowledged"), acknowledged, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if out := restore(damaged); !strings.Contains(out, "No lease is restored") {
-		t.Errorf("S1: %s", out)
-	}
+	requireTexts(t, restore(damaged), "No lease is restored", "may also lack the longest TTL") // S1
 }
 
 // Of the data directories of a cluster without a majority, only those are read that can be of
