@@ -2305,7 +2305,7 @@ components:
       properties:
         reason: {type: string, maxLength: 1024, description: For the audit log and the watchers.}
         token: {$ref: "#/components/schemas/Token"}
-        lock_delay: {$ref: "#/components/schemas/ReleaseDelay", description: "At most 24h; `0s` also opens a closed lock. With the TTL of the holder's lease or more, the next one begins when the former holder has stopped: the delay is extended if the holder may rely on a longer TTL that it had before, or has set since. So only a delay below every TTL that the lease has had stays as it is. For a long lease, 1h suffices."}
+        lock_delay: {$ref: "#/components/schemas/ReleaseDelay", description: "At most 24h; `0s` also opens a closed lock. With the TTL of the holder's lease or more, the next one begins when the former holder has stopped: the delay is extended if the holder may rely on a longer TTL that it had before, or has set since. So only a delay below every TTL that the lease has had stays as it is. Without `token`, the longest delay can apply to all holders. For a long lease, 1h suffices."}
     Rank: {type: integer, format: int64, minimum: 1, maximum: 9007199254740991, description: "Orders superseding acquires, like the number of a CI run."}
     ClearRankRequest:
       type: object
