@@ -38,18 +38,33 @@ func TestChaosDeadClientsThroughRollingRestart(t *testing.T) {
 	blocked.report()
 }
 
-// Leaders are killed with a pause of more than half a TTL.
+// Each crash adds the time since the last checkpoint, up to half a TTL. The first leader is killed just before its
+// checkpoint and the others just after theirs, so that all crashes together add little more than that.
 func TestChaosDeadClientsThroughKilledLeaders(t *testing.T) {
 	parallelUnlessTimed(t)
 	c := proc.StartCluster(t, proc.Options{})
 	blocked := leaveLocks(t, c)
-	for blocked.waitFor(deadClientTTL/2 - time.Second); !blocked.areFree(); blocked.waitFor(deadClientTTL/2 + 200*time.Millisecond) {
+	blocked.waitFor(deadClientTTL/2 - time.Second)
+	for !blocked.areFree() {
 		n := c.AwaitLeader(c.Nodes[0].URL, "dead-0")
 		n.Kill()
 		n.Start()
 		n.AwaitReady(proc.Patience)
+		blocked.awaitCheckpoint(c, "dead-0")
 	}
 	blocked.report()
+}
+
+// awaitCheckpoint returns when one node has led a namespace for over half a TTL, or all locks are free. A fixed pause
+// is not enough: a restarted node can get its groups back, and counts that time from then.
+func (b *blockedLocks) awaitCheckpoint(c *proc.Cluster, namespace string) {
+	leader, since := c.AwaitLeader(c.Nodes[0].URL, namespace), time.Now()
+	for !b.areFree() && time.Since(since) < deadClientTTL/2+200*time.Millisecond {
+		b.waitFor(50 * time.Millisecond)
+		if current := c.AwaitLeader(c.Nodes[0].URL, namespace); current != leader {
+			leader, since = current, time.Now()
+		}
+	}
 }
 
 // blockedLocks are locks of dead clients for which others wait.
