@@ -24,6 +24,7 @@ var releases = []release{
 	{"v0.4.0", "4bf36ca8"},
 	{"v0.5.0", "c00b39e9"},
 	{"v0.6.0", "59df49d5"},
+	{"v0.7.0", "8c900efe"},
 }
 
 // releasesSince returns the release with a name and all later ones.

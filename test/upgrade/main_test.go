@@ -37,9 +37,10 @@ var (
 	v040    = version{"v0.4.0", "4bf36ca8", 7}
 	v050    = version{"v0.5.0", "c00b39e9", 8}
 	v060    = version{"v0.6.0", "59df49d5", 9}
+	v070    = version{"v0.7.0", "8c900efe", 10}
 
 	// versions has one version for each released format. A new release adds one; none is ever removed.
-	versions = []version{v010, format2, format3, v020, format5, v030, v040, v050, v060}
+	versions = []version{v010, format2, format3, v020, format5, v030, v040, v050, v060, v070}
 	// previous is the only version that can be upgraded node by node.
 	previous = versions[len(versions)-1]
 	// beforePrevious is the newest version that is too old for that.
