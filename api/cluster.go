@@ -91,6 +91,13 @@ type Node struct {
 	Version    string    `json:"version"` // "" until the node has reported it
 	// DiskStalled: the node is up, but waits for its disk. It counts as failed.
 	DiskStalled bool `json:"disk_stalled,omitzero"`
+	// Zone names the nodes that can fail together. It is empty if the node has reported none.
+	Zone string `json:"zone,omitzero"`
+	// SilentSince is the latest time since which the node has not responded to the leader of the system group. A new
+	// leader counts from its election. It is zero if the node responds, or if that leader could not be queried.
+	SilentSince Time `json:"silent_since,omitzero"`
+	// NextStep says in a sentence what the cluster will do about a silent node. It is set together with SilentSince.
+	NextStep string `json:"next_step,omitzero"`
 }
 
 // NodeState is the state that the cluster wants a node to be in, whether the
