@@ -29,6 +29,8 @@ const (
 	// spareOpenMoves is how many open moves all groups may have together, besides one each. A group takes part in one
 	// move at a time (R23).
 	spareOpenMoves = 256
+	// maxManifestMillis is the longest time that fits into a time.Duration.
+	maxManifestMillis = math.MaxInt64 / int64(time.Millisecond)
 )
 
 // backupArchive is an archive whose list of files has been read.
@@ -123,18 +125,33 @@ func (a *backupArchive) check(ctx context.Context) (m backupManifest, err error)
 	}); err != nil {
 		return m, err
 	}
-	switch {
-	case m.ArchiveFormat < backupFormat || m.ArchiveFormat > closedGroupFormat:
+	if m.ArchiveFormat < backupFormat || m.ArchiveFormat > closedGroupFormat {
 		return m, fmt.Errorf("the backup has format %d, and this version of lockd reads formats from %d to %d",
 			m.ArchiveFormat, backupFormat, closedGroupFormat)
-	case m.ClosedForMillis < 0 || m.ClosedForMillis > math.MaxInt64/int64(time.Millisecond):
-		return m, fmt.Errorf("%s: closed_for_ms is out of range: %d", manifestName, m.ClosedForMillis)
-	case len(m.Groups) > maxBackupGroups:
-		return m, fmt.Errorf("%s: %d groups exceed the limit of %d", manifestName, len(m.Groups), maxBackupGroups)
-	case len(slices.Compact(slices.Sorted(slices.Values(m.Groups)))) < len(m.Groups):
-		return m, errors.New(manifestName + ": a group is listed twice")
+	}
+	if err := m.checkNumbers(); err != nil {
+		return m, fmt.Errorf("%s: %w", manifestName, err)
 	}
 	return m, a.checkSnapshots(ctx, m.Groups)
+}
+
+// checkNumbers refuses numbers that no cluster writes, because the restored cluster would inherit them.
+func (m *backupManifest) checkNumbers() error {
+	switch {
+	case m.ClosedForMillis < 0 || m.ClosedForMillis > maxManifestMillis:
+		return fmt.Errorf("closed_for_ms is out of range: %d", m.ClosedForMillis)
+	case m.LongestTTLMillis < 0 || m.LongestTTLMillis > maxManifestMillis:
+		return fmt.Errorf("longest_ttl_ms is out of range: %d", m.LongestTTLMillis)
+	case m.Replicas < 0 || m.Replicas > api.MaxReplicas: // 0 if it is not recorded
+		return fmt.Errorf("replicas is out of range: %d is not from 1 to %d", m.Replicas, api.MaxReplicas)
+	case len(m.Groups) == 0:
+		return errors.New("no group is listed")
+	case len(m.Groups) > maxBackupGroups:
+		return fmt.Errorf("%d groups exceed the limit of %d", len(m.Groups), maxBackupGroups)
+	case len(slices.Compact(slices.Sorted(slices.Values(m.Groups)))) < len(m.Groups):
+		return errors.New("a group is listed twice")
+	}
+	return nil
 }
 
 func (a *backupArchive) checkSnapshots(ctx context.Context, groups []uint64) error {

@@ -143,6 +143,26 @@ func TestFullestManifestPassesTheCheck(t *testing.T) {
 	}
 }
 
+func TestBackupWithImpossibleNumbersIsRefused(t *testing.T) {
+	for fields, want := range map[string]string{
+		`"groups":[]`:                        "no group is listed",
+		`"replicas":3`:                       "no group is listed",
+		`"groups":[-1]`:                      "groups",
+		`"groups":[1],"replicas":-1`:         "replicas is out of range: -1 is not from 1 to 9",
+		`"groups":[1],"replicas":10`:         "replicas is out of range: 10 is not from 1 to 9",
+		`"groups":[1],"replicas":2.5`:        "replicas",
+		`"groups":[1],"closed_for_ms":-1`:    "closed_for_ms is out of range",
+		`"groups":[1],"longest_ttl_ms":-1`:   "longest_ttl_ms is out of range",
+		`"longest_ttl_ms":10000000000000000`: "longest_ttl_ms is out of range",
+	} {
+		archive := bytes.NewReader(zipOf(t, manifestName, `{"format":1,`+fields+`}`))
+		_, err := PlanRestore(t.Context(), archive, archive.Size(), RestoreOptions{})
+		if err == nil || !strings.HasPrefix(err.Error(), manifestName) || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %q", fields, err, want)
+		}
+	}
+}
+
 func TestInterruptedRestoreDoesNotBlameTheBackup(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
