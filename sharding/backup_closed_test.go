@@ -29,6 +29,7 @@ func testBackupWhileAGroupIsClosed(t *testing.T) {
 	if err := nodes[lost-1].Close(); err != nil {
 		t.Fatal(err)
 	}
+	groups := len(n.core.Topology().DataGroups)
 	reset := api.GroupReset{Group: 1, Lost: []string{nodes[lost-1].cfg.Name}, ClosedFor: time.Hour}
 	within(t, time.Minute, "the reset", func() bool {
 		_, err := n.ResetGroup(t.Context(), reset, nil)
@@ -45,6 +46,9 @@ func testBackupWhileAGroupIsClosed(t *testing.T) {
 			int64(archive.Len()), RestoreOptions{GrantPause: chosen})
 		if err != nil || got.GrantPause != want || got.SourceGrantPause != time.Hour {
 			t.Fatalf("closed for %v: %+v, %v", chosen, got, err)
+		}
+		if got.SourceGroups != groups || got.SourceReplicas != 1 {
+			t.Errorf("%d groups with %d replicas, want %d with 1", got.SourceGroups, got.SourceReplicas, groups)
 		}
 		if got.Leases == 0 || got.Leases == 16 || got.Locks != 2*got.Leases {
 			t.Errorf("%d leases with %d locks, want only those that have lost none", got.Leases, got.Locks)

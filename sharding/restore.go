@@ -54,6 +54,12 @@ type RestoreSummary struct {
 	// LongestTTL is that of the leases in the backup or the logs, also of those that were not restored.
 	// A long lease counts as an hour.
 	LongestTTL time.Duration
+	// TTLBound is the earlier cluster's bound for every TTL that it had used, with lock-delays and minimum holds, and
+	// also of leases that have expired. It is rounded up, and 0 if the backup does not record it.
+	TTLBound time.Duration
+	// MayLackLongestTTL reports whether a client may have had a TTL above TTLBound. Only the current logs of a
+	// majority of the system group rule that out, because the bound commits there before a lease gets the TTL (R26).
+	MayLackLongestTTL bool
 	// IsSecured reports whether callers need a token.
 	IsSecured bool
 	// CACertificate is that of the new cluster's CA, as PEM, or nil if it has none.
@@ -119,6 +125,12 @@ type RestorePlan struct {
 // IsSecured reports whether callers of the restored cluster will need a token.
 func (p *RestorePlan) IsSecured() bool { return p.access.GetSecured() }
 
+// SourceLayout returns the SourceGroups and SourceReplicas of the summary, so that a caller can pass them to Write.
+// A backup may list more than api.MaxGroups groups, and replicas is 0 if it is unknown.
+func (p *RestorePlan) SourceLayout() (groups, replicas int) {
+	return p.summary.SourceGroups, p.summary.SourceReplicas
+}
+
 // restoringKey is the key under which a store records that a restore has not finished.
 const restoringKey = "sharding/restoring"
 
@@ -163,6 +175,7 @@ func PlanRestore(ctx context.Context, from io.ReaderAt, size int64, o RestoreOpt
 	plan := &RestorePlan{manifest: m, state: all, options: o, source: source}
 	plan.summary.SourceGrantPause = sourcePause
 	plan.summary.LongestTTL = longestTTL(all)
+	plan.summary.TTLBound, plan.summary.MayLackLongestTTL = time.Duration(m.LongestTTLMillis)*time.Millisecond, true
 	plan.summary.SourceGroups, plan.summary.SourceReplicas = len(m.Groups), m.Replicas
 	return plan, plan.decodeAccess()
 }
@@ -214,7 +227,8 @@ func (p *RestorePlan) Write(
 		AheadOfClockUntil: p.source.aheadUntil(all.Counter()),
 		SourceGrantPause:  p.summary.SourceGrantPause, LongLeases: all.LongLeases(),
 	}
-	got.SourceGroups, got.SourceReplicas = p.summary.SourceGroups, p.summary.SourceReplicas
+	got.TTLBound, got.MayLackLongestTTL = p.summary.TTLBound, p.summary.MayLackLongestTTL
+	got.SourceGroups, got.SourceReplicas = p.SourceLayout()
 	if o.LeaseKeyGrace != 0 {
 		got.LeaseKeyGrace = max(o.LeaseKeyGrace, ttl)
 	}
@@ -333,6 +347,8 @@ type SurvivorsSummary struct {
 	// IncompleteDirs are the paths of directories that lack changes which their nodes had
 	// acknowledged. They do not count for a majority.
 	IncompleteDirs []string
+	// MayLackEntries reports whether the logs may lack entries that were acknowledged, also if the leases are kept.
+	MayLackEntries bool
 	// AreLeasesEnded: only long leases were restored, and those are fenced.
 	AreLeasesEnded bool
 	// FinishedTransactions and AbortedTransactions are multi-locks that were in doubt.
@@ -374,7 +390,7 @@ func PlanRestoreFromDataDirs(from []DataDir, o SurvivorsOptions) (*RestorePlan, 
 		return nil, err
 	}
 	got := cluster.summary
-	got.LongestTTL = longestTTL(cluster.state)
+	got.LongestTTL, got.MayLackEntries = longestTTL(cluster.state), cluster.mayLackEntries
 	if o.GrantPause == 0 {
 		o.GrantPause = got.GrantPause
 	}
@@ -383,6 +399,7 @@ func PlanRestoreFromDataDirs(from []DataDir, o SurvivorsOptions) (*RestorePlan, 
 	}
 	if o.FenceLeases {
 		cluster.state.FenceLeases()
+		got.MayLackLongestTTL = true // the directories may be copies
 	}
 	plan := &RestorePlan{
 		manifest: cluster.manifest, state: cluster.state, authority: cluster.authority,
@@ -450,7 +467,8 @@ func readSurvivors(from []DataDir, source counterSource) (*survivingCluster, err
 	if err != nil {
 		return nil, err
 	}
-	c.mayLackEntries = !newest[routing.SystemGroup].HasMajority(nodes[routing.SystemGroup])
+	lacksSystemMajority := !newest[routing.SystemGroup].HasMajority(nodes[routing.SystemGroup])
+	c.mayLackEntries, c.summary.MayLackLongestTTL = lacksSystemMajority, lacksSystemMajority
 	delete(newest, routing.SystemGroup)
 	c.summary.SourceGroups, c.summary.SourceReplicas = len(system.DataGroups), system.ReplicationFactor
 	c.manifest.setLeaseKeys(system.LeaseKeys)
@@ -518,12 +536,12 @@ func (c *survivingCluster) combineGroups(
 		return err
 	}
 	c.state = all.State
-	c.summary.GrantPause = systemgroup.TTLBound(max(longestTTL(all.State), longestPossibleTTL(system)))
+	c.summary.TTLBound = systemgroup.TTLBound(max(longestTTL(all.State), longestPossibleTTL(system)))
 	for _, p := range system.GrantPauses.Open { // the cluster was restored a short time ago, or a group was reset
 		c.summary.SourceGrantPause = max(c.summary.SourceGrantPause, time.Duration(p.LeftMs)*time.Millisecond)
 		c.mayLackEntries = c.mayLackEntries || p.Waits // leases with locks in the lost group may still be there
 	}
-	c.summary.GrantPause = max(c.summary.GrantPause, c.summary.SourceGrantPause)
+	c.summary.GrantPause = max(c.summary.TTLBound, c.summary.SourceGrantPause)
 	for _, m := range all.Moves {
 		c.summary.Moves = append(c.summary.Moves, DecidedMove{Number: m.Number, Group: groups[m.Group]})
 	}

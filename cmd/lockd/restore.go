@@ -53,7 +53,8 @@ func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 			"each survivor")
 	f.DurationVar(&r.GrantPause, "closed-for", 0,
 		"`time` during which no lock is granted, because the latest grants may be missing (default: with "+
-			"--from-data-dir, the longest TTL ever used; with --from, none unless the cluster was closed)")
+			"--from-data-dir, the longest TTL ever used; with --from, none, or the rest of the time for which the "+
+			"cluster was closed, which may not cover later grants)")
 	f.BoolVar(&r.KeepLeases, "keep-leases", false,
 		"keep leases renewable after --from with --closed-for, or if a --from-data-dir may lack the latest "+
 			"entries; holders then do not notice that their latest locks are gone")
@@ -65,8 +66,7 @@ func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 		"highest fencing `token` that any client has seen; needed only if the clock is wrong, or was wrong during "+
 			"an earlier restore or reset", r.setLastToken)
 	r.config.bindFlags(f) // so that restore and serve can use the same configuration file
-	noteWhenSet(f.Lookup("groups"), &r.hasGroups)
-	noteWhenSet(f.Lookup("replicas"), &r.hasReplicas)
+	r.adaptLayoutFlags(f)
 	f.Lookup("join").Hidden = true
 	cmdline.RecordUses(f, fromFlag, configFlag)
 	return func(ctx context.Context, line *cli.Call) error {
@@ -119,41 +119,17 @@ func (r *restoreOptions) restoreCluster(ctx context.Context, stdout, stderr io.W
 		fmt.Fprintf(stdout, "%s has the cluster as it was at %s: %d leases with %d locks.\n",
 			r.config.DataDir, restored.TakenAt.Format(time.RFC3339), restored.Leases, restored.Locks)
 	}
-	printGrantPause(stdout, restored.RestoreSummary)
+	r.printGrantPause(stdout, restored.RestoreSummary)
 	r.printLeaseRules(stdout, restored.RestoreSummary)
 	printLongLeases(stdout, restored.RestoreSummary)
 	printTokenRules(stdout, restored.RestoreSummary)
 	printLeaseKeyRules(stdout, restored.RestoreSummary)
 	fmt.Fprintln(stdout, "The cluster has a new id. Change LOCKD_CLUSTER_ID wherever it is set, or those clients "+
 		"refuse the cluster. Once it is served, this shows the id: LOCKD_CLUSTER_ID= lockd cluster status")
-	r.warnOfChangedLayout(stdout, restored.RestoreSummary)
+	r.printLayout(stdout, restored.RestoreSummary)
 	err = r.reportAccess(stdout, restored.RestoreSummary)
 	r.printNextSteps(stdout, restored.RestoreSummary)
 	return err
-}
-
-func printGrantPause(stdout io.Writer, restored sharding.RestoreSummary) {
-	if restored.GrantPause == 0 {
-		fmt.Fprintln(stdout, "Locks that were granted after the backup are free. If their holders may still work, "+
-			"restore again with --closed-for and their TTL.")
-		return
-	}
-	fmt.Fprintf(stdout, "No lock is granted for the first %v, because the last ones may be missing.\n",
-		restored.GrantPause)
-	if restored.GrantPause < restored.SourceGrantPause {
-		fmt.Fprintf(stdout, "Warning: after a reset or restore, the old cluster was closed for another %v. Unless "+
-			"that time has passed, restore again with --closed-for %[1]v.\n", restored.SourceGrantPause)
-	}
-	if restored.GrantPause == restored.SourceGrantPause {
-		fmt.Fprintln(stdout, "The old cluster was still closed for that long after a reset or restore. "+
-			"--closed-for sets another time.")
-	}
-	if restored.GrantPause < restored.LongestTTL {
-		fmt.Fprintf(stdout, "Warning: --closed-for %v is shorter than the longest TTL in the data, %v. A client may "+
-			"still be using a missing lock when another one gets it. Unless the old cluster has been down for %v, "+
-			"restore again with --closed-for %[2]v.\n",
-			restored.GrantPause, restored.LongestTTL, restored.LongestTTL-restored.GrantPause)
-	}
 }
 
 // printLeaseRules says what clients can do with the restored leases, and what that risks.
@@ -232,6 +208,7 @@ func (r *restoreOptions) restore(
 		return restored, cli.Usagef("--secure would have no effect: the data is from an open cluster; " +
 			`restore it without the flag, serve it on loopback, and run "lockd access enable"`)
 	}
+	r.inheritLayout(plan.SourceLayout())
 	err = r.withStore(logger, func(store storage.Store, c systemgroup.Config) (err error) {
 		restored, err = plan.Write(ctx, store, c)
 		if err != nil || len(r.config.Cluster.Nodes) <= 1 {
@@ -288,8 +265,10 @@ func printDecisions(stdout io.Writer, s *sharding.SurvivorsSummary) {
 		}
 		fmt.Fprintf(stdout, "%s: the complete directories of a majority are missing, and with them perhaps the last "+
 			"locks. Their holders would not notice. --keep-leases restores the leases all the same.\n", outcome)
-		fmt.Fprintln(stdout, "The directories may also lack the longest TTL. If a client may have had a TTL or minimum "+
-			"hold above the time for which no lock is granted, restore again with that as --closed-for.")
+	} else if s.MayLackEntries && s.Leases > 0 {
+		fmt.Fprintln(stdout, "Warning: the complete directories of a majority are missing, and with them perhaps the "+
+			"last locks of the restored leases. Their holders will not notice, so a lock can have two holders. To "+
+			"prevent that, restore again without --keep-leases.")
 	}
 	for _, g := range s.LostGroups {
 		fmt.Fprintf(stdout, "Group %d is in none of the directories.\n", g)

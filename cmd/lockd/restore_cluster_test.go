@@ -23,7 +23,7 @@ func TestRestoreKeepsTheClusterFlag(t *testing.T) {
 		var output bytes.Buffer
 		return cli.Run(t.Context(), program(), withCommand(args), io.Discard, &output), output.String()
 	}
-	old := start(t, io.Discard, "--data-dir", filepath.Join(dir, "old"))
+	old := start(t, io.Discard, "--data-dir", filepath.Join(dir, "old"), "--groups=2", "--replicas=5")
 	old.acquire(t, `{"ttl":"5m"}`)
 	if status, output := command("cluster", "backup", backup, "--addr", old.url); status != cli.ExitOK {
 		t.Fatalf("backup: %d, %s", status, output)

@@ -6,8 +6,20 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"lockd/api"
 	"lockd/sharding"
 )
+
+// adaptLayoutFlags gives --groups and --replicas the defaults of a restore, which are known only from the source.
+func (r *restoreOptions) adaptLayoutFlags(f *pflag.FlagSet) {
+	groups, replicas := f.Lookup("groups"), f.Lookup("replicas")
+	groups.Usage = "`number` of data groups in the restored cluster (default: as in the old cluster)"
+	replicas.Usage = fmt.Sprintf("`number` of replicas per group in the restored cluster, at most one per node "+
+		"(default: as in the old cluster, or %s if the backup does not record it)", replicas.DefValue)
+	groups.DefValue, replicas.DefValue = "0", "0" // the help omits a default of 0
+	noteWhenSet(groups, &r.hasGroups)
+	noteWhenSet(replicas, &r.hasReplicas)
+}
 
 // noteWhenSet sets isSet when the flag gets a value. Flag.Changed misses those from the environment and the file.
 func noteWhenSet(flag *pflag.Flag, isSet *bool) {
@@ -24,20 +36,43 @@ func (v notedValue) Set(text string) error {
 	return v.Value.Set(text)
 }
 
-// warnOfChangedLayout warns if a default has replaced the earlier cluster's number of groups or replicas. With fewer
-// replicas, a cluster that spans regions works until it loses one, so nothing else would show the difference in time.
-func (r *restoreOptions) warnOfChangedLayout(stdout io.Writer, restored sharding.RestoreSummary) {
-	if had, has := restored.SourceGroups, r.config.Cluster.GroupCount; !r.hasGroups && had != has {
-		later := ""
-		if had > has {
-			later = fmt.Sprintf(", or run this later: lockd cluster groups add %d", had-has)
-		}
-		fmt.Fprintf(stdout, "Warning: the number of data groups changes from %d to the default, %d. "+
-			"To keep it, restore again with --groups %[1]d%[3]s\n", had, has, later)
+// inheritLayout takes the earlier cluster's numbers of groups and replicas, unless the operator has set others.
+// replicas is 0 if it is unknown.
+func (r *restoreOptions) inheritLayout(groups, replicas int) {
+	if !r.hasGroups {
+		r.config.Cluster.GroupCount = min(groups, api.MaxGroups) // a backup may list more
 	}
-	if had, has := restored.SourceReplicas, r.config.Cluster.ReplicationFactor; !r.hasReplicas && had > 0 && had != has {
-		fmt.Fprintf(stdout, "Warning: the number of replicas per group changes from %d to the default, %d. "+
-			"To keep it, restore again with --replicas %[1]d, or run this when the other nodes have joined: "+
-			"lockd cluster replicas %[1]d\n", had, has)
+	if !r.hasReplicas && replicas > 0 {
+		r.config.Cluster.ReplicationFactor = replicas
 	}
+}
+
+// printLayout prints the numbers of groups and replicas, and warns if there may be fewer replicas than before. With
+// fewer, a cluster that spans regions works until it loses one, so nothing else would show the difference in time. A
+// setting can cause that by mistake, because lockd cluster replicas does not update configuration files.
+func (r *restoreOptions) printLayout(stdout io.Writer, restored sharding.RestoreSummary) {
+	groups, replicas := r.config.Cluster.GroupCount, r.config.Cluster.ReplicationFactor
+	fmt.Fprintf(stdout, "Data groups: %s. Replicas per group: %s.\n",
+		compareWithSource(groups, restored.SourceGroups), compareWithSource(replicas, restored.SourceReplicas))
+	if restored.SourceReplicas == 0 && !r.hasReplicas {
+		fmt.Fprintf(stdout, "Warning: the old number of replicas is not recorded, so the cluster gets the default, "+
+			"%d. For another number, restore again with --replicas N, or run this when the other nodes have joined: "+
+			"lockd cluster replicas N\n", replicas)
+	}
+	if replicas < restored.SourceReplicas {
+		fmt.Fprintf(stdout, "Warning: --replicas, LOCKD_REPLICAS or the configuration file lowers the number of "+
+			"replicas. To keep it, restore again with --replicas %d, or run this when the other nodes have joined: "+
+			"lockd cluster replicas %[1]d\n", restored.SourceReplicas)
+	}
+}
+
+// compareWithSource describes a number of the restored cluster. source is 0 if the earlier number is unknown.
+func compareWithSource(restored, source int) string {
+	switch source {
+	case 0:
+		return fmt.Sprint(restored)
+	case restored:
+		return fmt.Sprintf("%d, as before", restored)
+	}
+	return fmt.Sprintf("%d instead of %d", restored, source)
 }
