@@ -1,6 +1,8 @@
 package lease
 
-// LongLeaseFormat is the first format in which nodes accept long leases. An older node would promise their whole TTL.
+// LongLeaseFormat is the first format in which nodes accept long leases.
+//
+// Deprecated: Every cluster that accepts commands has this format, so there is nothing to check.
 const LongLeaseFormat = 10
 
 // The limits of package api, which this package cannot import. They are part of the data format.

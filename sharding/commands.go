@@ -23,9 +23,6 @@ func (r *Router) ExecuteCommand(ctx context.Context, cmd *leasepb.Command) (*lea
 	if refusal := overload.NewWorkRefusal(ctx); refusal != nil && !r.isKnownAcquire(ctx, cmd) {
 		return nil, refusal
 	}
-	if err := topology.CheckLongLease(cmd); err != nil {
-		return nil, err // before it raises the bound
-	}
 	if err := r.ensureTTLBound(ctx, newTTL(cmd)); err != nil {
 		return nil, err
 	}

@@ -18,9 +18,6 @@ import (
 	"lockd/sharding/systemgroup"
 )
 
-// followsTTLBoundFormat is the first format in which every replica knows Change.FollowsTtlBound.
-const followsTTLBoundFormat = 10
-
 // ResetGroup implements the Service of the REST API.
 func (r *Router) ResetGroup(ctx context.Context, req api.GroupReset, key *leasepb.IdempotencyKey) (string, error) {
 	if _, err := r.awaitFormat(ctx); err != nil {
@@ -33,7 +30,7 @@ func (r *Router) ResetGroup(ctx context.Context, req api.GroupReset, key *leasep
 	change := &shardpb.Change{Kind: shardpb.ChangeKind_CHANGE_RESET_GROUP, Group: req.Group, Lost: req.Lost, ClosedMs: req.ClosedFor.Milliseconds()}
 	if change.ClosedMs == 0 {
 		change.ClosedMs = longestPossibleTTL(t).Milliseconds()
-		change.FollowsTtlBound = t.ClusterFormat >= followsTTLBoundFormat
+		change.FollowsTtlBound = true
 	}
 	up, err := r.checkLost(ctx, t, req)
 	if err != nil {

@@ -4,28 +4,14 @@ import (
 	"cmp"
 	"context"
 
-	"lockd/api"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
 
-// errJobsNeedUpgrade replaces a list in which no job could ever be overdue. It has the code that an older node
-// returns for this route, which clients do not retry.
-var errJobsNeedUpgrade = &api.NotFoundError{
-	Reason: "the cluster monitors no jobs while it has nodes of an earlier version: upgrade all nodes",
-}
-
 // ListJobs implements the JobService of the REST API. Without a namespace, it merges the pages of all groups.
 func (r *Router) ListJobs(ctx context.Context, o lease.JobListOptions) (lease.JobPage, error) {
-	topology, err := r.awaitTopology(ctx)
-	if err != nil {
-		return lease.JobPage{}, err
-	}
-	if topology.ClusterFormat < lease.JobsFormat {
-		return lease.JobPage{}, errJobsNeedUpgrade
-	}
 	pages, err := r.queryPages(ctx, o.Namespace, &shardpb.JobsQuery{
 		Namespace: o.Namespace, Lock: o.Lock, MonitoredOnly: o.MonitoredOnly, Patterns: patternMessages(o.Patterns),
 		Contains: o.Contains, After: o.After, Limit: int64(o.Limit),

@@ -4,34 +4,12 @@ import (
 	"errors"
 	"strconv"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"lockd/api"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )
-
-func TestR26LongLeasesNeedTheirFormat(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		l := newListed(t)
-		topology := *l.router.Topology()
-		topology.ClusterFormat = lease.LongLeaseFormat - 1
-		l.core.AdoptedTopology.Publish(&topology)
-		long := &leasepb.NewLease{TtlMs: api.MaxOrdinaryTTL.Milliseconds() + 1}
-		_, created := l.router.ExecuteCommand(t.Context(),
-			&leasepb.Command{Op: &leasepb.Command_CreateLease{CreateLease: &leasepb.CreateLease{New: long}}})
-		_, acquired := l.router.ExecuteCommand(t.Context(),
-			&leasepb.Command{Op: &leasepb.Command_Acquire{Acquire: &leasepb.Acquire{OneShot: long}}})
-		_, batched := l.router.ExecuteBatch(t.Context(),
-			&leasepb.Command{Op: &leasepb.Command_Batch{Batch: &leasepb.Batch{NewLease: long}}})
-		for i, err := range []error{created, acquired, batched} {
-			if invalid, ok := errors.AsType[*api.InvalidError](err); !ok || invalid.Field != "ttl" {
-				t.Errorf("request %d: %v", i, err)
-			}
-		}
-	})
-}
 
 func TestHolderOutsideItsHomeGroup(t *testing.T) {
 	for ttl, validity := range map[time.Duration]time.Duration{api.MaxLongTTL: time.Hour, 2 * time.Hour: 2 * time.Hour} {

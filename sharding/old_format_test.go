@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"lockd/api"
 	"lockd/consensus"
 	"lockd/internal/access"
 	"lockd/internal/formats"
@@ -47,6 +48,12 @@ func TestCommandsWaitUntilAnOldFormatIsRaised(t *testing.T) {
 			cmd := withLease(0)
 			cmd.GetAcquire().Supersede, cmd.GetAcquire().Rank = true, 1
 			_, err := r.ExecuteCommand(ctx, cmd)
+			return err
+		},
+		"a long lease (R26)": func(ctx context.Context, r *Router) error {
+			id, long := leaseID(1), &leasepb.NewLease{TtlMs: api.MaxLongTTL.Milliseconds()}
+			create := &leasepb.CreateLease{Lease: id[:], Namespace: "jobs", New: long}
+			_, err := r.ExecuteCommand(ctx, &leasepb.Command{Op: &leasepb.Command_CreateLease{CreateLease: create}})
 			return err
 		},
 		"a batch": func(ctx context.Context, r *Router) error {

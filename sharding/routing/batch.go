@@ -36,9 +36,6 @@ func (c *Requests) NewBatch(cmd *leasepb.Command) (*Batch, error) {
 	if !t.AcceptsCommands() {
 		return nil, ErrNoCluster
 	}
-	if err := t.CheckLongLease(cmd); err != nil {
-		return nil, err
-	}
 	operations := cmd.GetBatch().GetOperations()
 	if n := len(operations); n == 0 || n > lease.MaxBatchOperations {
 		return nil, fmt.Errorf("%w: a batch has 1 to %d operations, not %d",

@@ -142,9 +142,6 @@ func (c *Requests) NewCommand(cmd *leasepb.Command) (e *LeaderRequest, answer fu
 	if !t.AcceptsCommands() {
 		return nil, nil, ErrNoCluster
 	}
-	if err := t.CheckLongLease(cmd); err != nil {
-		return nil, nil, err
-	}
 	if err := t.CheckGrantPauses(began, cmd.GetAcquire()); err != nil {
 		return nil, nil, err
 	}
