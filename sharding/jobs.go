@@ -12,6 +12,9 @@ import (
 
 // ListJobs implements the JobService of the REST API. Without a namespace, it merges the pages of all groups.
 func (r *Router) ListJobs(ctx context.Context, o lease.JobListOptions) (lease.JobPage, error) {
+	if _, err := r.awaitTopology(ctx); err != nil {
+		return lease.JobPage{}, err
+	}
 	pages, err := r.queryPages(ctx, o.Namespace, &shardpb.JobsQuery{
 		Namespace: o.Namespace, Lock: o.Lock, MonitoredOnly: o.MonitoredOnly, Patterns: patternMessages(o.Patterns),
 		Contains: o.Contains, After: o.After, Limit: int64(o.Limit),
