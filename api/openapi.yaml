@@ -2904,6 +2904,21 @@ components:
               disk_stalled:
                 type: boolean
                 description: The node is up, but has waited for its disk for 10 s or longer. Omitted if false.
+              zone:
+                type: string
+                description: The node's `--zone`. Nodes of one zone can fail together. Omitted if it has reported none.
+              silent_since:
+                type: string
+                format: date-time
+                description: >-
+                  The node has not responded to the leader of the system group since this time or earlier: a new leader
+                  counts from its election. Omitted if the node responds, but also if that leader has not noticed the
+                  silence yet or could not be queried.
+              next_step:
+                type: string
+                description: >-
+                  What the cluster will do about the silent node, as text for people. Present together with
+                  `silent_since`.
               role: {type: string, enum: [voter, learner], description: In the system's group.}
               state:
                 type: string
