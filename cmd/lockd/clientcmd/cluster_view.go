@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -43,29 +44,36 @@ func yesNo(b bool) string {
 }
 
 func (c *clusterCall) showStatus(ctx context.Context) error {
-	return show(ctx, &c.call, client.Request{Path: "/v1/cluster"}, func(out io.Writer, v *api.Cluster) {
-		fmt.Fprintf(out, "cluster %s, data format %d, as seen by %s\n%s\n\n", v.ID, v.Format, v.Node, toleranceText(v))
-		writeClosures(out, v.Closures)
-		if v.Insecure {
-			fmt.Fprintf(out, "INSECURE: %s serves clients without encryption, or lets anyone acquire every lock\n"+
-				"  without --secure: see that flag in lockd serve --help\n"+
-				"  with it: once all clients have credentials, run: lockd access allow anyone\n\n", v.Node)
+	return show(ctx, &c.call, client.Request{Path: "/v1/cluster"}, writeStatus)
+}
+
+func writeStatus(out io.Writer, v *api.Cluster) {
+	fmt.Fprintf(out, "cluster %s, data format %d, as seen by %s\n%s\n", v.ID, v.Format, v.Node, toleranceText(v))
+	if text := zoneToleranceText(v); text != "" {
+		fmt.Fprintln(out, cli.SanitizeText(text))
+	}
+	fmt.Fprintln(out)
+	writeClosures(out, v.Closures)
+	if v.Insecure {
+		fmt.Fprintf(out, "INSECURE: %s serves clients without encryption, or lets anyone acquire every lock\n"+
+			"  without --secure: see that flag in lockd serve --help\n"+
+			"  with it: once all clients have credentials, run: lockd access allow anyone\n\n", v.Node)
+	}
+	for _, n := range v.Nodes {
+		if n.DiskStalled {
+			fmt.Fprintf(out, "DISK STALLED: %s waits for its disk, and counts as down\n\n", n.Name)
 		}
-		for _, n := range v.Nodes {
-			if n.DiskStalled {
-				fmt.Fprintf(out, "DISK STALLED: %s waits for its disk, and counts as down\n\n", n.Name)
-			}
-		}
-		writeTroubles(out, v.Tables)
-		writeNodes(out, v)
+	}
+	writeTroubles(out, v.Tables)
+	writeNodes(out, v)
+	fmt.Fprintln(out)
+	writeSilentNodes(out, v.Nodes)
+	writeGroups(out, v.Groups)
+	if len(v.Moves) > 0 {
 		fmt.Fprintln(out)
-		writeGroups(out, v.Groups)
-		if len(v.Moves) > 0 {
-			fmt.Fprintln(out)
-			writeMoves(out, v.Moves)
-		}
-		writeCapacity(out, v)
-	})
+		writeMoves(out, v.Moves)
+	}
+	writeCapacity(out, v)
 }
 
 func writeClosures(out io.Writer, closures []api.Closure) {
@@ -88,6 +96,47 @@ func toleranceText(v *api.Cluster) string {
 	}
 }
 
+// zoneToleranceText says whether any one zone may fail, or names those that must not. It returns "" without zones, and
+// if a group has stopped already. Scripts wait for a line that begins as toleranceText does, so this one must not.
+func zoneToleranceText(v *api.Cluster) string {
+	t := v.ZoneTolerance()
+	if len(t.Zones) == 0 || v.ToleratedFailures() < 0 {
+		return ""
+	}
+	text, conjunction := "any one zone may fail", "but"
+	if len(t.Critical) > 0 {
+		text, conjunction = criticalZonesText(t), "and"
+	}
+	if len(t.NodesWithoutZone) > 0 {
+		text += ", " + conjunction + " no zone is known for " + strings.Join(t.NodesWithoutZone, ", ")
+	}
+	return text
+}
+
+func criticalZonesText(t api.ZoneTolerance) string {
+	noun := "zones "
+	if len(t.Critical) == 1 {
+		noun = "zone "
+	}
+	text := noun + strings.Join(t.Critical, ", ") + " must not fail"
+	if t.HasEnoughZones() {
+		return "ZONE AT RISK: " + text
+	}
+	return text + ": it takes three zones to survive the loss of any one"
+}
+
+// writeSilentNodes says what becomes of failed nodes, and of those that only the system group's leader cannot reach.
+func writeSilentNodes(out io.Writer, nodes []api.Node) {
+	for _, n := range nodes {
+		if !n.SilentSince.IsZero() {
+			fmt.Fprintf(out, "SILENT: %s, since %s UTC or earlier\n  next: %s\n\n",
+				n.Name, n.SilentSince.UTC().Format(time.DateTime), cli.SanitizeText(cmp.Or(n.NextStep, "not known")))
+		} else if !n.Up || n.DiskStalled {
+			fmt.Fprintf(out, "SILENT: %s; since when, and what comes next, is not known\n\n", n.Name)
+		}
+	}
+}
+
 func writeNodes(out io.Writer, v *api.Cluster) {
 	leads, has := map[string]uint64{}, map[string]uint64{}
 	for _, g := range v.Groups {
@@ -96,18 +145,27 @@ func writeNodes(out io.Writer, v *api.Cluster) {
 			has[node]++
 		}
 	}
+	headings := "NODE UP STATE ROLE REPLICAS LEADS VERSION REST PEER"
+	hasZones := slices.ContainsFunc(v.Nodes, func(n api.Node) bool { return n.Zone != "" })
+	if hasZones {
+		headings += " ZONE" // last, because scripts count the columns
+	}
 	var rows [][]string
 	for _, n := range v.Nodes {
 		up := yesNo(n.Up)
 		if n.DiskStalled {
 			up = "STALLED"
 		}
-		rows = append(rows, []string{
+		row := []string{
 			n.Name, up, string(n.State), n.Role, formatNumber(has[n.Name]), formatNumber(leads[n.Name]),
 			n.Version, n.Listen, n.PeerListen,
-		})
+		}
+		if hasZones {
+			row = append(row, n.Zone)
+		}
+		rows = append(rows, row)
 	}
-	writeTable(out, "NODE UP STATE ROLE REPLICAS LEADS VERSION REST PEER", rows)
+	writeTable(out, headings, rows)
 }
 
 func writeGroups(out io.Writer, groups []api.Group) {
