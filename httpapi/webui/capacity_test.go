@@ -49,11 +49,13 @@ func TestNodesAreSortedByName(t *testing.T) {
 	want := []string{"1", "a", "n", "n01", "n1", "n1-2", "n1-10", "n1a", "n2", "n10", "n99999999999999999999", "na"}
 	f := newFakeREST(t)
 	f.cluster.Nodes = nil
-	var rows, columns []string
+	var boxes, rows, parts []string
 	for _, name := range want {
 		f.cluster.Nodes = slices.Insert(f.cluster.Nodes, 0, api.Node{Name: name})
-		rows, columns = append(rows, `<th scope="row">`+name), append(columns, `<th scope="col">`+name+"<")
+		f.cluster.Groups[0].Learners = slices.Insert(f.cluster.Groups[0].Learners, 0, name)
+		boxes = append(boxes, "<strong>"+name+"<")
+		rows, parts = append(rows, `<th scope="row">`+name), append(parts, ">"+name+":<")
 	}
-	mustBeInOrder(t, pageAt(t, f, "/ui/cluster"), append(rows, columns...)...)
+	mustBeInOrder(t, pageAt(t, f, "/ui/cluster"), slices.Concat(boxes, rows, parts)...)
 	mustContain(t, pageAt(t, f, "/ui/"), "1, a, n, n01, n1 and 7 more do not answer")
 }

@@ -71,8 +71,14 @@ func (c *clusterContent) Part(g api.Group, node api.Node) string {
 	case isVoter:
 		return "follows"
 	}
-	return "joins"
+	return "learns" // perhaps for good, because the number of voters is odd
 }
+
+// maxNodeColumns is the number of nodes that fit side by side in the table of groups.
+const maxNodeColumns = 6
+
+// HasNodeColumns reports whether the table of groups has a column for each node, or lists a group's nodes in one.
+func (c *clusterContent) HasNodeColumns() bool { return len(c.Nodes) <= maxNodeColumns }
 
 // NamespaceCount returns the number of namespaces in all groups. It returns 0 unless the visitor may read all locks,
 // as Storage proves: the lists of other visitors are not the first of that number.

@@ -107,7 +107,7 @@ type health struct {
 }
 
 func healthOf(c *api.Cluster) health {
-	return healthOfNodes(c).withTables(c.Tables).withClosures(c.Closures)
+	return healthOfNodes(c).withZones(c.ZoneTolerance()).withTables(c.Tables).withClosures(c.Closures)
 }
 
 // withClosures adds until when no lock is granted after a restore or a reset.
