@@ -3,7 +3,6 @@ package ring
 import (
 	"cmp"
 	"encoding/binary"
-	"fmt"
 	"maps"
 	"slices"
 
@@ -18,6 +17,8 @@ type Host struct {
 	Node   uint64
 	Weight uint32 // a node with twice the weight gets twice as many replicas
 	State  HostState
+	// Zone names the hosts that can fail together. A host without one shares its zone with no other.
+	Zone string
 }
 
 // HostState tells what a placement may do with a node.
@@ -39,11 +40,11 @@ const (
 )
 
 // Place distributes the replicas of groups over hosts. Each group gets the wanted number
-// of replicas, or fewer if there are too few hosts. A replica on a host that is up moves only to
-// make the numbers of replicas even, and only if all other replicas of its group are on hosts
-// that are up. The result depends only on the arguments.
+// of replicas, or fewer if there are too few hosts. They spread over the zones first, and then by
+// load. A replica on a host that is up moves only for these two reasons, and only if all other
+// replicas of its group are on hosts that are up. The result depends only on the arguments.
 func Place(present Placement, hosts []Host, replicas int) Placement {
-	p := &placer{hosts: hosts, wanted: make(Placement), load: make(map[uint64]int)}
+	p := &placer{hosts: hosts, wanted: make(Placement), load: make(map[uint64]int), zones: zonesOf(hosts)}
 	p.groups, p.states = slices.Sorted(maps.Keys(present)), make(map[uint64]HostState)
 	for _, h := range hosts {
 		p.states[h.Node] = h.State
@@ -55,6 +56,7 @@ func Place(present Placement, hosts []Host, replicas int) Placement {
 	p.keepReplicas(present, HostDraining, replicas)
 	p.keepReplicas(present, HostReplaceable, replicas)
 	p.fillGroups(HostDraining, replicas)
+	p.spreadOverZones()
 	p.listMovableReplicas()
 	for p.rebalanceOneReplica() {
 	}
@@ -71,6 +73,7 @@ type placer struct {
 	wanted Placement
 	load   map[uint64]int // replicas of each node
 	states map[uint64]HostState
+	zones  zoneMap
 	// movable has, for each node, the healthy groups that have a replica there.
 	movable map[uint64][]uint64
 }
@@ -80,13 +83,15 @@ func (p *placer) addReplica(group, node uint64) {
 	p.load[node]++
 }
 
-// keepReplicas leaves replicas on the hosts in a state, up to the wanted number.
+// keepReplicas leaves replicas on the hosts in a state, up to the wanted number. Of too many, it keeps those in the
+// emptiest zones, and then the first.
 func (p *placer) keepReplicas(present Placement, state HostState, replicas int) {
 	for _, g := range p.groups {
-		for _, n := range present[g] {
-			if len(p.wanted[g]) < replicas && p.hasState(n, state) {
-				p.addReplica(g, n)
-			}
+		able := slices.DeleteFunc(slices.Clone(present[g]), func(n uint64) bool { return !p.hasState(n, state) })
+		for len(p.wanted[g]) < replicas && len(able) > 0 {
+			kept := slices.MinFunc(able, func(a, b uint64) int { return p.zones.compare(a, b, p.wanted[g]) })
+			p.addReplica(g, kept)
+			able = slices.DeleteFunc(able, func(n uint64) bool { return n == kept })
 		}
 	}
 }
@@ -132,7 +137,7 @@ func (p *placer) rebalanceOneReplica() bool {
 			best, bestScore := -1, uint64(0)
 			for at, g := range p.movable[from.Node] {
 				score := rendezvousScore(g, to.Node)
-				if (best < 0 || score > bestScore) && !slices.Contains(p.wanted[g], to.Node) {
+				if (best < 0 || score > bestScore) && p.mayMove(g, from.Node, to.Node) {
 					best, bestScore = at, score
 				}
 			}
@@ -142,13 +147,39 @@ func (p *placer) rebalanceOneReplica() bool {
 			g := p.movable[from.Node][best]
 			p.movable[from.Node] = slices.Delete(p.movable[from.Node], best, best+1)
 			p.movable[to.Node] = append(p.movable[to.Node], g)
-			p.wanted[g][slices.Index(p.wanted[g], from.Node)] = to.Node
-			p.load[from.Node]--
-			p.load[to.Node]++
+			p.moveReplica(g, from.Node, to.Node)
 			return true
 		}
 	}
 	return false
+}
+
+// mayMove reports whether a node can take a group's replica without crowding its zone.
+func (p *placer) mayMove(group, from, to uint64) bool {
+	return !slices.Contains(p.wanted[group], to) && p.zones.gainOfMove(p.wanted[group], from, to) >= 0
+}
+
+func (p *placer) moveReplica(group, from, to uint64) {
+	p.wanted[group][slices.Index(p.wanted[group], from)] = to
+	p.load[from]--
+	p.load[to]++
+}
+
+// spreadOverZones moves replicas of healthy groups from crowded zones to emptier ones.
+func (p *placer) spreadOverZones() {
+	for _, g := range p.groups {
+		on := p.wanted[g]
+		for p.zones.crowding(on) > 0 && p.isHealthy(g) {
+			to := p.leastLoadedHost(g, HostUp)
+			from := slices.MaxFunc(on, func(a, b uint64) int {
+				return cmp.Or(p.zones.compare(a, b, on), cmp.Compare(p.load[a], p.load[b]))
+			})
+			if to == 0 || p.zones.gainOfMove(on, from, to) <= 0 {
+				break
+			}
+			p.moveReplica(g, from, to)
+		}
+	}
 }
 
 // isHealthy tells whether all replicas of a group are on hosts that are up.
@@ -162,7 +193,8 @@ func (p *placer) compareLoads(a Host, moreA int, b Host, moreB int) int {
 }
 
 // leastLoadedHost returns the host in a state for another replica of a group, or 0 if there is
-// none. If several have the fewest replicas, rendezvous hashing selects one.
+// none. It is in the zone with the fewest replicas of the group. If several hosts there have the
+// fewest replicas, rendezvous hashing selects one.
 func (p *placer) leastLoadedHost(group uint64, state HostState) uint64 {
 	var able []Host
 	for _, h := range p.hosts {
@@ -174,7 +206,11 @@ func (p *placer) leastLoadedHost(group uint64, state HostState) uint64 {
 		return 0
 	}
 	return slices.MinFunc(able, func(a, b Host) int {
-		return cmp.Or(p.compareLoads(a, 1, b, 1), cmp.Compare(rendezvousScore(group, b.Node), rendezvousScore(group, a.Node)))
+		return cmp.Or(
+			p.zones.compare(a.Node, b.Node, p.wanted[group]),
+			p.compareLoads(a, 1, b, 1),
+			cmp.Compare(rendezvousScore(group, b.Node), rendezvousScore(group, a.Node)),
+		)
 	}).Node
 }
 
@@ -185,59 +221,4 @@ func rendezvousScore(group, node uint64) uint64 {
 	binary.BigEndian.PutUint64(b[:8], group)
 	binary.BigEndian.PutUint64(b[8:], node)
 	return xxhash.Sum64(b[:])
-}
-
-// maxVoters is the maximum number of voters of a group. With more, each entry would wait for
-// more nodes, and no cluster loses three of them at once.
-const maxVoters = 5
-
-// VoterCount returns the number of voters of a group with n replicas. It is odd: one voter more
-// would tolerate no further failure, and be one more that can fail. The other replicas are learners.
-func VoterCount(n int) int { return max(1, min(n-1+n%2, maxVoters)) }
-
-// DescribeTolerance says how many nodes may fail in a cluster with some nodes for the replicas of a group.
-func DescribeTolerance(nodes, replicas int) string {
-	switch tolerated := VoterCount(min(nodes, replicas)) / 2; tolerated {
-	case 0:
-		return "the cluster tolerates no failure of a node"
-	case 1:
-		return "the cluster tolerates the failure of one node"
-	default:
-		return fmt.Sprintf("the cluster tolerates the failure of %d nodes", tolerated)
-	}
-}
-
-// ChooseVoters returns the nodes that should vote in a group with replicas on some hosts. It
-// prefers voters, and then learners that are up; a learner that is down gets no vote.
-func ChooseVoters(voters []uint64, replicas []Host) []uint64 {
-	const never = 4
-	rank := func(h Host) int {
-		switch votes := slices.Contains(voters, h.Node); {
-		case h.State == HostLeaving:
-			return never
-		case votes && h.State <= HostDown:
-			return 0
-		case h.State == HostUp:
-			return 1
-		case votes:
-			return 2
-		case h.State == HostDraining:
-			return 3
-		}
-		return never
-	}
-	able := slices.DeleteFunc(slices.Clone(replicas), func(h Host) bool { return rank(h) == never })
-	slices.SortStableFunc(able, func(a, b Host) int { return cmp.Compare(rank(a), rank(b)) })
-	// Fewer voters are better if too many of the others are down: three that are up tolerate a
-	// failure, and three of five do not.
-	up := slices.DeleteFunc(slices.Clone(able), func(h Host) bool { return h.State == HostReplaceable })
-	if tolerated := len(up) - VoterCount(len(able))/2 - 1; VoterCount(len(up))/2 > max(0, tolerated) {
-		able = up
-	}
-	var chosen []uint64
-	for _, h := range able[:min(len(able), VoterCount(len(able)))] {
-		chosen = append(chosen, h.Node)
-	}
-	slices.Sort(chosen)
-	return chosen
 }
