@@ -25,8 +25,12 @@ func (o *Observation) reaches(node uint64) bool {
 	return isLinked || node == o.Self
 }
 
-func (o *Observation) lacksMostPeers() bool {
-	return isMajority(o.NeededPeers, func(peer uint64) bool { return !o.reaches(peer) })
+// isCutOff reports whether this node has no link to most of the peers that it needs. That is harmless if the others
+// include the majority of every group, as when two of four nodes have failed together with their zone.
+func (o *Observation) isCutOff() bool {
+	isMissing := func(node uint64) bool { return !o.reaches(node) }
+	lacksMajority := func(g Group) bool { return isMajority(g.Voters, isMissing) }
+	return isMajority(o.NeededPeers, isMissing) && (len(o.Groups) == 0 || slices.ContainsFunc(o.Groups, lacksMajority))
 }
 
 // mayWorkElsewhere reports whether the majority of a group may be running beyond a partition.

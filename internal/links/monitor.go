@@ -76,7 +76,7 @@ func (m *Monitor) Observe(o Observation) {
 	m.last, m.sweptServers = o, nil
 	m.observations++
 	m.cutOffFor++
-	if !o.lacksMostPeers() {
+	if !o.isCutOff() {
 		m.cutOffFor = 0
 	}
 	m.findSeparatedGroups()
@@ -118,6 +118,13 @@ func (m *Monitor) IsLinked(peer uint64) bool {
 	defer m.mu.Unlock()
 	_, isLinked := m.last.View[peer]
 	return isLinked
+}
+
+// HasLostLink reports whether the last observation, if there was one, found no link to a peer.
+func (m *Monitor) HasLostLink(peer uint64) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.observations > 0 && !m.last.reaches(peer)
 }
 
 // LacksLinks reports whether a node has fewer links than another one, or recently had. Such a node would give a
