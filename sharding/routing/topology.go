@@ -35,7 +35,8 @@ type Topology struct {
 	RemovedNodes []*shardpb.Node // nodes that were removed from the cluster
 	// ReplicationFactor is the wanted number of replicas of a data group.
 	ReplicationFactor int
-	ActiveMoves       []*shardpb.Move // not yet finished
+	ActiveMoves       []*shardpb.Move   // not yet finished
+	PendingChanges    []*shardpb.Change // queued or running, in their order
 	// ClusterFormat is the newest format that every node supports, in the log and in
 	// messages. A node must not send fields of a later format.
 	ClusterFormat uint64
@@ -71,6 +72,16 @@ func (t *Topology) Node(id consensus.NodeID) *shardpb.Node {
 	for _, n := range t.Nodes {
 		if n.Id == uint64(id) {
 			return n
+		}
+	}
+	return nil
+}
+
+// PendingChange returns a change of a node that is queued or running, or nil.
+func (t *Topology) PendingChange(kind shardpb.ChangeKind, node uint64) *shardpb.Change {
+	for _, c := range t.PendingChanges {
+		if c.Kind == kind && c.Node == node {
+			return c
 		}
 	}
 	return nil

@@ -541,6 +541,7 @@ type Request struct {
 	//	*Request_HeldLocks
 	//	*Request_History
 	//	*Request_Jobs
+	//	*Request_Vacate
 	Ask isRequest_Ask `protobuf_oneof:"ask"`
 	// With renew: KeepaliveQuery.locks. Since format 9.
 	RenewedLocks  []*leasepb.ReleaseRef `protobuf:"bytes,38,rep,name=renewed_locks,json=renewedLocks,proto3" json:"renewed_locks,omitempty"`
@@ -887,6 +888,15 @@ func (x *Request) GetJobs() *JobsQuery {
 	return nil
 }
 
+func (x *Request) GetVacate() *VacateQuery {
+	if x != nil {
+		if x, ok := x.Ask.(*Request_Vacate); ok {
+			return x.Vacate
+		}
+	}
+	return nil
+}
+
 func (x *Request) GetRenewedLocks() []*leasepb.ReleaseRef {
 	if x != nil {
 		return x.RenewedLocks
@@ -1026,6 +1036,10 @@ type Request_Jobs struct {
 	Jobs *JobsQuery `protobuf:"bytes,40,opt,name=jobs,proto3,oneof"` // since format 10
 }
 
+type Request_Vacate struct {
+	Vacate *VacateQuery `protobuf:"bytes,41,opt,name=vacate,proto3,oneof"` // since format 11
+}
+
 func (*Request_Command) isRequest_Ask() {}
 
 func (*Request_Renew) isRequest_Ask() {}
@@ -1089,6 +1103,8 @@ func (*Request_HeldLocks) isRequest_Ask() {}
 func (*Request_History) isRequest_Ask() {}
 
 func (*Request_Jobs) isRequest_Ask() {}
+
+func (*Request_Vacate) isRequest_Ask() {}
 
 // NewWorkQuery asks whether an acquire is new work (R35), without proposing it. The answer is a Result:
 // UNAVAILABLE if it is, and otherwise OK.
@@ -2815,6 +2831,7 @@ type Answer struct {
 	//	*Answer_Deadlocks
 	//	*Answer_HeldLocks
 	//	*Answer_History
+	//	*Answer_Vacancy
 	Is            isAnswer_Is `protobuf_oneof:"is"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3028,6 +3045,15 @@ func (x *Answer) GetHistory() *leasepb.LockHistory {
 	return nil
 }
 
+func (x *Answer) GetVacancy() *Vacancy {
+	if x != nil {
+		if x, ok := x.Is.(*Answer_Vacancy); ok {
+			return x.Vacancy
+		}
+	}
+	return nil
+}
+
 type isAnswer_Is interface {
 	isAnswer_Is()
 }
@@ -3108,6 +3134,10 @@ type Answer_History struct {
 	History *leasepb.LockHistory `protobuf:"bytes,19,opt,name=history,proto3,oneof"`
 }
 
+type Answer_Vacancy struct {
+	Vacancy *Vacancy `protobuf:"bytes,20,opt,name=vacancy,proto3,oneof"`
+}
+
 func (*Answer_Refusal) isAnswer_Is() {}
 
 func (*Answer_Result) isAnswer_Is() {}
@@ -3145,6 +3175,8 @@ func (*Answer_Deadlocks) isAnswer_Is() {}
 func (*Answer_HeldLocks) isAnswer_Is() {}
 
 func (*Answer_History) isAnswer_Is() {}
+
+func (*Answer_Vacancy) isAnswer_Is() {}
 
 // Events are the next events of a namespace.
 type Events struct {
@@ -5931,22 +5963,26 @@ func (x *Group) GetFirstCounter() uint64 {
 
 // Node is a member of the cluster. Its raft id is never used again.
 type Node struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Listen        string                 `protobuf:"bytes,3,opt,name=listen,proto3" json:"listen,omitempty"` // REST
-	PeerListen    string                 `protobuf:"bytes,4,opt,name=peer_listen,json=peerListen,proto3" json:"peer_listen,omitempty"`
-	Store         string                 `protobuf:"bytes,5,opt,name=store,proto3" json:"store,omitempty"`          // random id of its data directory
-	Draining      bool                   `protobuf:"varint,6,opt,name=draining,proto3" json:"draining,omitempty"`   // leads no group, and gives its replicas to other nodes if possible
-	Leaving       bool                   `protobuf:"varint,7,opt,name=leaving,proto3" json:"leaving,omitempty"`     // is being removed
-	Retired       bool                   `protobuf:"varint,8,opt,name=retired,proto3" json:"retired,omitempty"`     // was told to stop, and is deleted next
-	Nonce         []byte                 `protobuf:"bytes,9,opt,name=nonce,proto3" json:"nonce,omitempty"`          // of the process that joined: the public key of its first certificate if it got one
-	Version       string                 `protobuf:"bytes,10,opt,name=version,proto3" json:"version,omitempty"`     // of the program; shown to people only
-	Format        uint64                 `protobuf:"varint,11,opt,name=format,proto3" json:"format,omitempty"`      // the newest that it supports, as far as it has reported
-	Weight        uint32                 `protobuf:"varint,13,opt,name=weight,proto3" json:"weight,omitempty"`      // relative number of its replicas; 0 means 1
-	Authority     []byte                 `protobuf:"bytes,12,opt,name=authority,proto3" json:"authority,omitempty"` // key hash of the authority of its certificate, as far as it has reported
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Id         uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name       string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Listen     string                 `protobuf:"bytes,3,opt,name=listen,proto3" json:"listen,omitempty"` // REST
+	PeerListen string                 `protobuf:"bytes,4,opt,name=peer_listen,json=peerListen,proto3" json:"peer_listen,omitempty"`
+	Store      string                 `protobuf:"bytes,5,opt,name=store,proto3" json:"store,omitempty"`          // random id of its data directory
+	Draining   bool                   `protobuf:"varint,6,opt,name=draining,proto3" json:"draining,omitempty"`   // leads no group, and gives its replicas to other nodes if possible
+	Leaving    bool                   `protobuf:"varint,7,opt,name=leaving,proto3" json:"leaving,omitempty"`     // is being removed
+	Retired    bool                   `protobuf:"varint,8,opt,name=retired,proto3" json:"retired,omitempty"`     // was told to stop, and is deleted next
+	Nonce      []byte                 `protobuf:"bytes,9,opt,name=nonce,proto3" json:"nonce,omitempty"`          // of the process that joined: the public key of its first certificate if it got one
+	Version    string                 `protobuf:"bytes,10,opt,name=version,proto3" json:"version,omitempty"`     // of the program; shown to people only
+	Format     uint64                 `protobuf:"varint,11,opt,name=format,proto3" json:"format,omitempty"`      // the newest that it supports, as far as it has reported
+	Weight     uint32                 `protobuf:"varint,13,opt,name=weight,proto3" json:"weight,omitempty"`      // relative number of its replicas; 0 means 1
+	Authority  []byte                 `protobuf:"bytes,12,opt,name=authority,proto3" json:"authority,omitempty"` // key hash of the authority of its certificate, as far as it has reported
+	Zone       string                 `protobuf:"bytes,14,opt,name=zone,proto3" json:"zone,omitempty"`           // since format 11; the nodes of a zone can fail together
+	// Since format 11: an operator has cancelled its removal, so the cluster does not remove it by itself. The node
+	// clears this by its next registration, which shows that it has returned.
+	RemovalCancelled bool `protobuf:"varint,15,opt,name=removal_cancelled,json=removalCancelled,proto3" json:"removal_cancelled,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Node) Reset() {
@@ -6068,6 +6104,20 @@ func (x *Node) GetAuthority() []byte {
 		return x.Authority
 	}
 	return nil
+}
+
+func (x *Node) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
+func (x *Node) GetRemovalCancelled() bool {
+	if x != nil {
+		return x.RemovalCancelled
+	}
+	return false
 }
 
 // AddNode adds a process that wants to join. If its nonce is known, the process is that
@@ -7537,6 +7587,7 @@ func (x *SystemApplied) GetFirst() *FirstAttempt {
 // ChangesQuery requests the changes and moves from the system group's leader.
 type ChangesQuery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	WithSilences  bool                   `protobuf:"varint,1,opt,name=with_silences,json=withSilences,proto3" json:"with_silences,omitempty"` // they cost the leader a placement; v0.7.0 ignores this
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7571,6 +7622,13 @@ func (*ChangesQuery) Descriptor() ([]byte, []int) {
 	return file_shard_proto_rawDescGZIP(), []int{81}
 }
 
+func (x *ChangesQuery) GetWithSilences() bool {
+	if x != nil {
+		return x.WithSilences
+	}
+	return false
+}
+
 type Changes struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Changes       []*Change              `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"` // by id
@@ -7578,6 +7636,7 @@ type Changes struct {
 	Epoch         uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Groups        []*Group               `protobuf:"bytes,4,rep,name=groups,proto3" json:"groups,omitempty"` // only number, weight and replicas
 	Index         uint64                 `protobuf:"varint,5,opt,name=index,proto3" json:"index,omitempty"`  // of the last entry that changed the state
+	Silences      []*Silence             `protobuf:"bytes,6,rep,name=silences,proto3" json:"silences,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7647,19 +7706,88 @@ func (x *Changes) GetIndex() uint64 {
 	return 0
 }
 
+func (x *Changes) GetSilences() []*Silence {
+	if x != nil {
+		return x.Silences
+	}
+	return nil
+}
+
+// Silence describes a node that does not respond to the leader of the system group.
+type Silence struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          uint64                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
+	SilentMs      int64                  `protobuf:"varint,2,opt,name=silent_ms,json=silentMs,proto3" json:"silent_ms,omitempty"` // under this leader
+	NextStep      string                 `protobuf:"bytes,3,opt,name=next_step,json=nextStep,proto3" json:"next_step,omitempty"`  // for people
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Silence) Reset() {
+	*x = Silence{}
+	mi := &file_shard_proto_msgTypes[83]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Silence) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Silence) ProtoMessage() {}
+
+func (x *Silence) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[83]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Silence.ProtoReflect.Descriptor instead.
+func (*Silence) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{83}
+}
+
+func (x *Silence) GetNode() uint64 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *Silence) GetSilentMs() int64 {
+	if x != nil {
+		return x.SilentMs
+	}
+	return 0
+}
+
+func (x *Silence) GetNextStep() string {
+	if x != nil {
+		return x.NextStep
+	}
+	return ""
+}
+
 // JoinRequest is sent by a process that wants to join the cluster.
 type JoinRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          *Node                  `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	OldestFormat  uint64                 `protobuf:"varint,2,opt,name=oldest_format,json=oldestFormat,proto3" json:"oldest_format,omitempty"` // as in AddNode
 	Invitation    string                 `protobuf:"bytes,3,opt,name=invitation,proto3" json:"invitation,omitempty"`
+	Rejoin        *Rejoin                `protobuf:"bytes,4,opt,name=rejoin,proto3" json:"rejoin,omitempty"` // v0.7.0 ignores it, and refuses the name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_shard_proto_msgTypes[83]
+	mi := &file_shard_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7671,7 +7799,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[83]
+	mi := &file_shard_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7684,7 +7812,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{83}
+	return file_shard_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *JoinRequest) GetNode() *Node {
@@ -7708,6 +7836,182 @@ func (x *JoinRequest) GetInvitation() string {
 	return ""
 }
 
+func (x *JoinRequest) GetRejoin() *Rejoin {
+	if x != nil {
+		return x.Rejoin
+	}
+	return nil
+}
+
+// Rejoin lets a process take the name of a member that has lost its data.
+type Rejoin struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	WaitedMs      int64                  `protobuf:"varint,1,opt,name=waited_ms,json=waitedMs,proto3" json:"waited_ms,omitempty"` // since the first request of this process
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Rejoin) Reset() {
+	*x = Rejoin{}
+	mi := &file_shard_proto_msgTypes[85]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Rejoin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Rejoin) ProtoMessage() {}
+
+func (x *Rejoin) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[85]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Rejoin.ProtoReflect.Descriptor instead.
+func (*Rejoin) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{85}
+}
+
+func (x *Rejoin) GetWaitedMs() int64 {
+	if x != nil {
+		return x.WaitedMs
+	}
+	return 0
+}
+
+// VacateQuery requests that the system group's leader frees a name for a process that rejoins. The response is a
+// Vacancy.
+type VacateQuery struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Add    *AddNode               `protobuf:"bytes,1,opt,name=add,proto3" json:"add,omitempty"`
+	Rejoin *Rejoin                `protobuf:"bytes,2,opt,name=rejoin,proto3" json:"rejoin,omitempty"`
+	// With 0, the query changes nothing. Otherwise it queues the removal of this member, and of no other.
+	Member        uint64 `protobuf:"varint,3,opt,name=member,proto3" json:"member,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VacateQuery) Reset() {
+	*x = VacateQuery{}
+	mi := &file_shard_proto_msgTypes[86]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VacateQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VacateQuery) ProtoMessage() {}
+
+func (x *VacateQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[86]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VacateQuery.ProtoReflect.Descriptor instead.
+func (*VacateQuery) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{86}
+}
+
+func (x *VacateQuery) GetAdd() *AddNode {
+	if x != nil {
+		return x.Add
+	}
+	return nil
+}
+
+func (x *VacateQuery) GetRejoin() *Rejoin {
+	if x != nil {
+		return x.Rejoin
+	}
+	return nil
+}
+
+func (x *VacateQuery) GetMember() uint64 {
+	if x != nil {
+		return x.Member
+	}
+	return 0
+}
+
+// Vacancy has at most one field set. With none, no other member has the name, or the process may not learn that.
+type Vacancy struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Member        uint64                 `protobuf:"varint,1,opt,name=member,proto3" json:"member,omitempty"`    // has the name, and may be removed; or is being removed, if the query has named it
+	Obstacle      string                 `protobuf:"bytes,2,opt,name=obstacle,proto3" json:"obstacle,omitempty"` // why the process must wait
+	Refused       string                 `protobuf:"bytes,3,opt,name=refused,proto3" json:"refused,omitempty"`   // why it must give up
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Vacancy) Reset() {
+	*x = Vacancy{}
+	mi := &file_shard_proto_msgTypes[87]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Vacancy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Vacancy) ProtoMessage() {}
+
+func (x *Vacancy) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[87]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Vacancy.ProtoReflect.Descriptor instead.
+func (*Vacancy) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{87}
+}
+
+func (x *Vacancy) GetMember() uint64 {
+	if x != nil {
+		return x.Member
+	}
+	return 0
+}
+
+func (x *Vacancy) GetObstacle() string {
+	if x != nil {
+		return x.Obstacle
+	}
+	return ""
+}
+
+func (x *Vacancy) GetRefused() string {
+	if x != nil {
+		return x.Refused
+	}
+	return ""
+}
+
 type JoinReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
@@ -7721,7 +8025,7 @@ type JoinReply struct {
 
 func (x *JoinReply) Reset() {
 	*x = JoinReply{}
-	mi := &file_shard_proto_msgTypes[84]
+	mi := &file_shard_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7733,7 +8037,7 @@ func (x *JoinReply) String() string {
 func (*JoinReply) ProtoMessage() {}
 
 func (x *JoinReply) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[84]
+	mi := &file_shard_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7746,7 +8050,7 @@ func (x *JoinReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinReply.ProtoReflect.Descriptor instead.
 func (*JoinReply) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{84}
+	return file_shard_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *JoinReply) GetCluster() string {
@@ -7798,7 +8102,7 @@ type NodeCertificate struct {
 
 func (x *NodeCertificate) Reset() {
 	*x = NodeCertificate{}
-	mi := &file_shard_proto_msgTypes[85]
+	mi := &file_shard_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7810,7 +8114,7 @@ func (x *NodeCertificate) String() string {
 func (*NodeCertificate) ProtoMessage() {}
 
 func (x *NodeCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[85]
+	mi := &file_shard_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7823,7 +8127,7 @@ func (x *NodeCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCertificate.ProtoReflect.Descriptor instead.
 func (*NodeCertificate) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{85}
+	return file_shard_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *NodeCertificate) GetKey() []byte {
@@ -7871,7 +8175,7 @@ type MembersQuery struct {
 
 func (x *MembersQuery) Reset() {
 	*x = MembersQuery{}
-	mi := &file_shard_proto_msgTypes[86]
+	mi := &file_shard_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7883,7 +8187,7 @@ func (x *MembersQuery) String() string {
 func (*MembersQuery) ProtoMessage() {}
 
 func (x *MembersQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[86]
+	mi := &file_shard_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7896,7 +8200,7 @@ func (x *MembersQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersQuery.ProtoReflect.Descriptor instead.
 func (*MembersQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{86}
+	return file_shard_proto_rawDescGZIP(), []int{90}
 }
 
 type ChangeMember struct {
@@ -7915,7 +8219,7 @@ type ChangeMember struct {
 
 func (x *ChangeMember) Reset() {
 	*x = ChangeMember{}
-	mi := &file_shard_proto_msgTypes[87]
+	mi := &file_shard_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7927,7 +8231,7 @@ func (x *ChangeMember) String() string {
 func (*ChangeMember) ProtoMessage() {}
 
 func (x *ChangeMember) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[87]
+	mi := &file_shard_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7940,7 +8244,7 @@ func (x *ChangeMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMember.ProtoReflect.Descriptor instead.
 func (*ChangeMember) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{87}
+	return file_shard_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ChangeMember) GetKind() uint32 {
@@ -8003,7 +8307,7 @@ type Members struct {
 
 func (x *Members) Reset() {
 	*x = Members{}
-	mi := &file_shard_proto_msgTypes[88]
+	mi := &file_shard_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8015,7 +8319,7 @@ func (x *Members) String() string {
 func (*Members) ProtoMessage() {}
 
 func (x *Members) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[88]
+	mi := &file_shard_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8028,7 +8332,7 @@ func (x *Members) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Members.ProtoReflect.Descriptor instead.
 func (*Members) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{88}
+	return file_shard_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Members) GetLeader() uint64 {
@@ -8097,7 +8401,7 @@ type CheckpointQuery struct {
 
 func (x *CheckpointQuery) Reset() {
 	*x = CheckpointQuery{}
-	mi := &file_shard_proto_msgTypes[89]
+	mi := &file_shard_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8109,7 +8413,7 @@ func (x *CheckpointQuery) String() string {
 func (*CheckpointQuery) ProtoMessage() {}
 
 func (x *CheckpointQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[89]
+	mi := &file_shard_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8122,7 +8426,7 @@ func (x *CheckpointQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointQuery.ProtoReflect.Descriptor instead.
 func (*CheckpointQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{89}
+	return file_shard_proto_rawDescGZIP(), []int{93}
 }
 
 // TransferLeaderQuery asks a group's leader to transfer its leadership to another voter.
@@ -8135,7 +8439,7 @@ type TransferLeaderQuery struct {
 
 func (x *TransferLeaderQuery) Reset() {
 	*x = TransferLeaderQuery{}
-	mi := &file_shard_proto_msgTypes[90]
+	mi := &file_shard_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8147,7 +8451,7 @@ func (x *TransferLeaderQuery) String() string {
 func (*TransferLeaderQuery) ProtoMessage() {}
 
 func (x *TransferLeaderQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[90]
+	mi := &file_shard_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8160,7 +8464,7 @@ func (x *TransferLeaderQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderQuery.ProtoReflect.Descriptor instead.
 func (*TransferLeaderQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{90}
+	return file_shard_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *TransferLeaderQuery) GetNode() uint64 {
@@ -8182,7 +8486,7 @@ type CountQuery struct {
 
 func (x *CountQuery) Reset() {
 	*x = CountQuery{}
-	mi := &file_shard_proto_msgTypes[91]
+	mi := &file_shard_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8194,7 +8498,7 @@ func (x *CountQuery) String() string {
 func (*CountQuery) ProtoMessage() {}
 
 func (x *CountQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[91]
+	mi := &file_shard_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8207,7 +8511,7 @@ func (x *CountQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountQuery.ProtoReflect.Descriptor instead.
 func (*CountQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{91}
+	return file_shard_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *CountQuery) GetRanges() []*leasepb.HashRange {
@@ -8237,7 +8541,7 @@ type Count struct {
 
 func (x *Count) Reset() {
 	*x = Count{}
-	mi := &file_shard_proto_msgTypes[92]
+	mi := &file_shard_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8249,7 +8553,7 @@ func (x *Count) String() string {
 func (*Count) ProtoMessage() {}
 
 func (x *Count) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[92]
+	mi := &file_shard_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8262,7 +8566,7 @@ func (x *Count) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Count.ProtoReflect.Descriptor instead.
 func (*Count) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{92}
+	return file_shard_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Count) GetNamespaces() uint64 {
@@ -8313,7 +8617,7 @@ type ExportedChunkQuery struct {
 
 func (x *ExportedChunkQuery) Reset() {
 	*x = ExportedChunkQuery{}
-	mi := &file_shard_proto_msgTypes[93]
+	mi := &file_shard_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8325,7 +8629,7 @@ func (x *ExportedChunkQuery) String() string {
 func (*ExportedChunkQuery) ProtoMessage() {}
 
 func (x *ExportedChunkQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[93]
+	mi := &file_shard_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8338,7 +8642,7 @@ func (x *ExportedChunkQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedChunkQuery.ProtoReflect.Descriptor instead.
 func (*ExportedChunkQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{93}
+	return file_shard_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ExportedChunkQuery) GetMove() uint64 {
@@ -8375,7 +8679,7 @@ type ExportedChunk struct {
 
 func (x *ExportedChunk) Reset() {
 	*x = ExportedChunk{}
-	mi := &file_shard_proto_msgTypes[94]
+	mi := &file_shard_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8387,7 +8691,7 @@ func (x *ExportedChunk) String() string {
 func (*ExportedChunk) ProtoMessage() {}
 
 func (x *ExportedChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[94]
+	mi := &file_shard_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8400,7 +8704,7 @@ func (x *ExportedChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedChunk.ProtoReflect.Descriptor instead.
 func (*ExportedChunk) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{94}
+	return file_shard_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ExportedChunk) GetChunk() []byte {
@@ -8453,7 +8757,7 @@ type BackupQuery struct {
 
 func (x *BackupQuery) Reset() {
 	*x = BackupQuery{}
-	mi := &file_shard_proto_msgTypes[95]
+	mi := &file_shard_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8465,7 +8769,7 @@ func (x *BackupQuery) String() string {
 func (*BackupQuery) ProtoMessage() {}
 
 func (x *BackupQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[95]
+	mi := &file_shard_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8478,7 +8782,7 @@ func (x *BackupQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupQuery.ProtoReflect.Descriptor instead.
 func (*BackupQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{95}
+	return file_shard_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *BackupQuery) GetBackup() uint64 {
@@ -8519,7 +8823,7 @@ type BackupChunk struct {
 
 func (x *BackupChunk) Reset() {
 	*x = BackupChunk{}
-	mi := &file_shard_proto_msgTypes[96]
+	mi := &file_shard_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8531,7 +8835,7 @@ func (x *BackupChunk) String() string {
 func (*BackupChunk) ProtoMessage() {}
 
 func (x *BackupChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[96]
+	mi := &file_shard_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8544,7 +8848,7 @@ func (x *BackupChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupChunk.ProtoReflect.Descriptor instead.
 func (*BackupChunk) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{96}
+	return file_shard_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *BackupChunk) GetNoCommitPending() bool {
@@ -8574,7 +8878,7 @@ type KeepaliveQuery struct {
 
 func (x *KeepaliveQuery) Reset() {
 	*x = KeepaliveQuery{}
-	mi := &file_shard_proto_msgTypes[97]
+	mi := &file_shard_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8586,7 +8890,7 @@ func (x *KeepaliveQuery) String() string {
 func (*KeepaliveQuery) ProtoMessage() {}
 
 func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[97]
+	mi := &file_shard_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8599,7 +8903,7 @@ func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepaliveQuery.ProtoReflect.Descriptor instead.
 func (*KeepaliveQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{97}
+	return file_shard_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *KeepaliveQuery) GetLeases() []byte {
@@ -8627,7 +8931,7 @@ type HeldLocksQuery struct {
 
 func (x *HeldLocksQuery) Reset() {
 	*x = HeldLocksQuery{}
-	mi := &file_shard_proto_msgTypes[98]
+	mi := &file_shard_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8639,7 +8943,7 @@ func (x *HeldLocksQuery) String() string {
 func (*HeldLocksQuery) ProtoMessage() {}
 
 func (x *HeldLocksQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[98]
+	mi := &file_shard_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8652,7 +8956,7 @@ func (x *HeldLocksQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLocksQuery.ProtoReflect.Descriptor instead.
 func (*HeldLocksQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{98}
+	return file_shard_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *HeldLocksQuery) GetLease() []byte {
@@ -8678,7 +8982,7 @@ type HeldLocks struct {
 
 func (x *HeldLocks) Reset() {
 	*x = HeldLocks{}
-	mi := &file_shard_proto_msgTypes[99]
+	mi := &file_shard_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8690,7 +8994,7 @@ func (x *HeldLocks) String() string {
 func (*HeldLocks) ProtoMessage() {}
 
 func (x *HeldLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[99]
+	mi := &file_shard_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8703,7 +9007,7 @@ func (x *HeldLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLocks.ProtoReflect.Descriptor instead.
 func (*HeldLocks) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{99}
+	return file_shard_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *HeldLocks) GetHoldings() []Holding {
@@ -8717,7 +9021,7 @@ var File_shard_proto protoreflect.FileDescriptor
 
 const file_shard_proto_rawDesc = "" +
 	"\n" +
-	"\vshard.proto\x12\x11lockd.sharding.v1\x1a\vlease.proto\"\xc9\x10\n" +
+	"\vshard.proto\x12\x11lockd.sharding.v1\x1a\vlease.proto\"\x83\x11\n" +
 	"\aRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1a\n" +
@@ -8761,7 +9065,8 @@ const file_shard_proto_rawDesc = "" +
 	"\n" +
 	"held_locks\x18% \x01(\v2!.lockd.sharding.v1.HeldLocksQueryH\x00R\theldLocks\x12;\n" +
 	"\ahistory\x18' \x01(\v2\x1f.lockd.sharding.v1.HistoryQueryH\x00R\ahistory\x122\n" +
-	"\x04jobs\x18( \x01(\v2\x1c.lockd.sharding.v1.JobsQueryH\x00R\x04jobs\x12?\n" +
+	"\x04jobs\x18( \x01(\v2\x1c.lockd.sharding.v1.JobsQueryH\x00R\x04jobs\x128\n" +
+	"\x06vacate\x18) \x01(\v2\x1e.lockd.sharding.v1.VacateQueryH\x00R\x06vacate\x12?\n" +
 	"\rrenewed_locks\x18& \x03(\v2\x1a.lockd.lease.v1.ReleaseRefR\frenewedLocksB\x05\n" +
 	"\x03ask\"U\n" +
 	"\fNewWorkQuery\x12\x12\n" +
@@ -8896,7 +9201,7 @@ const file_shard_proto_rawDesc = "" +
 	"\x0eDeadlocksQuery\"=\n" +
 	"\x0fNamespacesQuery\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\tR\x05after\x12\x14\n" +
-	"\x05limit\x18\x02 \x01(\x03R\x05limit\"\xcc\b\n" +
+	"\x05limit\x18\x02 \x01(\x03R\x05limit\"\x84\t\n" +
 	"\x06Answer\x126\n" +
 	"\arefusal\x18\x01 \x01(\v2\x1a.lockd.sharding.v1.RefusalH\x00R\arefusal\x120\n" +
 	"\x06result\x18\x02 \x01(\v2\x16.lockd.lease.v1.ResultH\x00R\x06result\x129\n" +
@@ -8918,7 +9223,8 @@ const file_shard_proto_rawDesc = "" +
 	"\tdeadlocks\x18\x11 \x01(\v2\x1c.lockd.sharding.v1.DeadlocksH\x00R\tdeadlocks\x12=\n" +
 	"\n" +
 	"held_locks\x18\x12 \x01(\v2\x1c.lockd.sharding.v1.HeldLocksH\x00R\theldLocks\x127\n" +
-	"\ahistory\x18\x13 \x01(\v2\x1b.lockd.lease.v1.LockHistoryH\x00R\ahistoryB\x04\n" +
+	"\ahistory\x18\x13 \x01(\v2\x1b.lockd.lease.v1.LockHistoryH\x00R\ahistory\x126\n" +
+	"\avacancy\x18\x14 \x01(\v2\x1a.lockd.sharding.v1.VacancyH\x00R\avacancyB\x04\n" +
 	"\x02is\"_\n" +
 	"\x06Events\x12-\n" +
 	"\x06events\x18\x01 \x03(\v2\x15.lockd.lease.v1.EventR\x06events\x12\x12\n" +
@@ -9155,7 +9461,7 @@ const file_shard_proto_rawDesc = "" +
 	"\vreplica_ids\x18\a \x03(\x04R\n" +
 	"replicaIds\x12.\n" +
 	"\x13last_replica_number\x18\b \x01(\rR\x11lastReplicaNumber\x12#\n" +
-	"\rfirst_counter\x18\x1e \x01(\x04R\ffirstCounter\"\xc7\x02\n" +
+	"\rfirst_counter\x18\x1e \x01(\x04R\ffirstCounter\"\x88\x03\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -9171,7 +9477,9 @@ const file_shard_proto_rawDesc = "" +
 	" \x01(\tR\aversion\x12\x16\n" +
 	"\x06format\x18\v \x01(\x04R\x06format\x12\x16\n" +
 	"\x06weight\x18\r \x01(\rR\x06weight\x12\x1c\n" +
-	"\tauthority\x18\f \x01(\fR\tauthority\"\xab\x01\n" +
+	"\tauthority\x18\f \x01(\fR\tauthority\x12\x12\n" +
+	"\x04zone\x18\x0e \x01(\tR\x04zone\x12+\n" +
+	"\x11removal_cancelled\x18\x0f \x01(\bR\x10removalCancelled\"\xab\x01\n" +
 	"\aAddNode\x12+\n" +
 	"\x04node\x18\x01 \x01(\v2\x17.lockd.sharding.v1.NodeR\x04node\x12#\n" +
 	"\roldest_format\x18\x02 \x01(\x04R\foldestFormat\x12\x1e\n" +
@@ -9302,20 +9610,37 @@ const file_shard_proto_rawDesc = "" +
 	"\frefusal_code\x18\x03 \x01(\tR\vrefusalCode\x12\x12\n" +
 	"\x04node\x18\x04 \x01(\x04R\x04node\x12\x14\n" +
 	"\x05index\x18\x05 \x01(\x04R\x05index\x125\n" +
-	"\x05first\x18\x06 \x01(\v2\x1f.lockd.sharding.v1.FirstAttemptR\x05first\"\x0e\n" +
-	"\fChangesQuery\"\xcb\x01\n" +
+	"\x05first\x18\x06 \x01(\v2\x1f.lockd.sharding.v1.FirstAttemptR\x05first\"3\n" +
+	"\fChangesQuery\x12#\n" +
+	"\rwith_silences\x18\x01 \x01(\bR\fwithSilences\"\x83\x02\n" +
 	"\aChanges\x123\n" +
 	"\achanges\x18\x01 \x03(\v2\x19.lockd.sharding.v1.ChangeR\achanges\x12-\n" +
 	"\x05moves\x18\x02 \x03(\v2\x17.lockd.sharding.v1.MoveR\x05moves\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x120\n" +
 	"\x06groups\x18\x04 \x03(\v2\x18.lockd.sharding.v1.GroupR\x06groups\x12\x14\n" +
-	"\x05index\x18\x05 \x01(\x04R\x05index\"\x7f\n" +
+	"\x05index\x18\x05 \x01(\x04R\x05index\x126\n" +
+	"\bsilences\x18\x06 \x03(\v2\x1a.lockd.sharding.v1.SilenceR\bsilences\"W\n" +
+	"\aSilence\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\x04R\x04node\x12\x1b\n" +
+	"\tsilent_ms\x18\x02 \x01(\x03R\bsilentMs\x12\x1b\n" +
+	"\tnext_step\x18\x03 \x01(\tR\bnextStep\"\xb2\x01\n" +
 	"\vJoinRequest\x12+\n" +
 	"\x04node\x18\x01 \x01(\v2\x17.lockd.sharding.v1.NodeR\x04node\x12#\n" +
 	"\roldest_format\x18\x02 \x01(\x04R\foldestFormat\x12\x1e\n" +
 	"\n" +
 	"invitation\x18\x03 \x01(\tR\n" +
-	"invitation\"\xa8\x01\n" +
+	"invitation\x121\n" +
+	"\x06rejoin\x18\x04 \x01(\v2\x19.lockd.sharding.v1.RejoinR\x06rejoin\"%\n" +
+	"\x06Rejoin\x12\x1b\n" +
+	"\twaited_ms\x18\x01 \x01(\x03R\bwaitedMs\"\x86\x01\n" +
+	"\vVacateQuery\x12,\n" +
+	"\x03add\x18\x01 \x01(\v2\x1a.lockd.sharding.v1.AddNodeR\x03add\x121\n" +
+	"\x06rejoin\x18\x02 \x01(\v2\x19.lockd.sharding.v1.RejoinR\x06rejoin\x12\x16\n" +
+	"\x06member\x18\x03 \x01(\x04R\x06member\"W\n" +
+	"\aVacancy\x12\x16\n" +
+	"\x06member\x18\x01 \x01(\x04R\x06member\x12\x1a\n" +
+	"\bobstacle\x18\x02 \x01(\tR\bobstacle\x12\x18\n" +
+	"\arefused\x18\x03 \x01(\tR\arefused\"\xa8\x01\n" +
 	"\tJoinReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12-\n" +
@@ -9472,7 +9797,7 @@ func file_shard_proto_rawDescGZIP() []byte {
 }
 
 var file_shard_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 101)
+var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 105)
 var file_shard_proto_goTypes = []any{
 	(Outcome)(0),                     // 0: lockd.sharding.v1.Outcome
 	(RefusalReason)(0),               // 1: lockd.sharding.v1.RefusalReason
@@ -9565,41 +9890,45 @@ var file_shard_proto_goTypes = []any{
 	(*SystemApplied)(nil),            // 88: lockd.sharding.v1.SystemApplied
 	(*ChangesQuery)(nil),             // 89: lockd.sharding.v1.ChangesQuery
 	(*Changes)(nil),                  // 90: lockd.sharding.v1.Changes
-	(*JoinRequest)(nil),              // 91: lockd.sharding.v1.JoinRequest
-	(*JoinReply)(nil),                // 92: lockd.sharding.v1.JoinReply
-	(*NodeCertificate)(nil),          // 93: lockd.sharding.v1.NodeCertificate
-	(*MembersQuery)(nil),             // 94: lockd.sharding.v1.MembersQuery
-	(*ChangeMember)(nil),             // 95: lockd.sharding.v1.ChangeMember
-	(*Members)(nil),                  // 96: lockd.sharding.v1.Members
-	(*CheckpointQuery)(nil),          // 97: lockd.sharding.v1.CheckpointQuery
-	(*TransferLeaderQuery)(nil),      // 98: lockd.sharding.v1.TransferLeaderQuery
-	(*CountQuery)(nil),               // 99: lockd.sharding.v1.CountQuery
-	(*Count)(nil),                    // 100: lockd.sharding.v1.Count
-	(*ExportedChunkQuery)(nil),       // 101: lockd.sharding.v1.ExportedChunkQuery
-	(*ExportedChunk)(nil),            // 102: lockd.sharding.v1.ExportedChunk
-	(*BackupQuery)(nil),              // 103: lockd.sharding.v1.BackupQuery
-	(*BackupChunk)(nil),              // 104: lockd.sharding.v1.BackupChunk
-	(*KeepaliveQuery)(nil),           // 105: lockd.sharding.v1.KeepaliveQuery
-	(*HeldLocksQuery)(nil),           // 106: lockd.sharding.v1.HeldLocksQuery
-	(*HeldLocks)(nil),                // 107: lockd.sharding.v1.HeldLocks
-	nil,                              // 108: lockd.sharding.v1.TokenUses.LastUnixMsEntry
-	(*leasepb.ReleaseRef)(nil),       // 109: lockd.lease.v1.ReleaseRef
-	(*leasepb.Command)(nil),          // 110: lockd.lease.v1.Command
-	(*leasepb.Grant)(nil),            // 111: lockd.lease.v1.Grant
-	(*leasepb.EmptyRemoteLease)(nil), // 112: lockd.lease.v1.EmptyRemoteLease
-	(*leasepb.Result)(nil),           // 113: lockd.lease.v1.Result
-	(*leasepb.LockView)(nil),         // 114: lockd.lease.v1.LockView
-	(*leasepb.LeaseView)(nil),        // 115: lockd.lease.v1.LeaseView
-	(*leasepb.LockHistory)(nil),      // 116: lockd.lease.v1.LockHistory
-	(*leasepb.Event)(nil),            // 117: lockd.lease.v1.Event
-	(*leasepb.PreparedLock)(nil),     // 118: lockd.lease.v1.PreparedLock
-	(*leasepb.Attempt)(nil),          // 119: lockd.lease.v1.Attempt
-	(*leasepb.HashRange)(nil),        // 120: lockd.lease.v1.HashRange
-	(*leasepb.LockRef)(nil),          // 121: lockd.lease.v1.LockRef
-	(*leasepb.LostLock)(nil),         // 122: lockd.lease.v1.LostLock
-	(*leasepb.Waiter)(nil),           // 123: lockd.lease.v1.Waiter
-	(*leasepb.JobView)(nil),          // 124: lockd.lease.v1.JobView
-	(*leasepb.CopyRecords)(nil),      // 125: lockd.lease.v1.CopyRecords
+	(*Silence)(nil),                  // 91: lockd.sharding.v1.Silence
+	(*JoinRequest)(nil),              // 92: lockd.sharding.v1.JoinRequest
+	(*Rejoin)(nil),                   // 93: lockd.sharding.v1.Rejoin
+	(*VacateQuery)(nil),              // 94: lockd.sharding.v1.VacateQuery
+	(*Vacancy)(nil),                  // 95: lockd.sharding.v1.Vacancy
+	(*JoinReply)(nil),                // 96: lockd.sharding.v1.JoinReply
+	(*NodeCertificate)(nil),          // 97: lockd.sharding.v1.NodeCertificate
+	(*MembersQuery)(nil),             // 98: lockd.sharding.v1.MembersQuery
+	(*ChangeMember)(nil),             // 99: lockd.sharding.v1.ChangeMember
+	(*Members)(nil),                  // 100: lockd.sharding.v1.Members
+	(*CheckpointQuery)(nil),          // 101: lockd.sharding.v1.CheckpointQuery
+	(*TransferLeaderQuery)(nil),      // 102: lockd.sharding.v1.TransferLeaderQuery
+	(*CountQuery)(nil),               // 103: lockd.sharding.v1.CountQuery
+	(*Count)(nil),                    // 104: lockd.sharding.v1.Count
+	(*ExportedChunkQuery)(nil),       // 105: lockd.sharding.v1.ExportedChunkQuery
+	(*ExportedChunk)(nil),            // 106: lockd.sharding.v1.ExportedChunk
+	(*BackupQuery)(nil),              // 107: lockd.sharding.v1.BackupQuery
+	(*BackupChunk)(nil),              // 108: lockd.sharding.v1.BackupChunk
+	(*KeepaliveQuery)(nil),           // 109: lockd.sharding.v1.KeepaliveQuery
+	(*HeldLocksQuery)(nil),           // 110: lockd.sharding.v1.HeldLocksQuery
+	(*HeldLocks)(nil),                // 111: lockd.sharding.v1.HeldLocks
+	nil,                              // 112: lockd.sharding.v1.TokenUses.LastUnixMsEntry
+	(*leasepb.ReleaseRef)(nil),       // 113: lockd.lease.v1.ReleaseRef
+	(*leasepb.Command)(nil),          // 114: lockd.lease.v1.Command
+	(*leasepb.Grant)(nil),            // 115: lockd.lease.v1.Grant
+	(*leasepb.EmptyRemoteLease)(nil), // 116: lockd.lease.v1.EmptyRemoteLease
+	(*leasepb.Result)(nil),           // 117: lockd.lease.v1.Result
+	(*leasepb.LockView)(nil),         // 118: lockd.lease.v1.LockView
+	(*leasepb.LeaseView)(nil),        // 119: lockd.lease.v1.LeaseView
+	(*leasepb.LockHistory)(nil),      // 120: lockd.lease.v1.LockHistory
+	(*leasepb.Event)(nil),            // 121: lockd.lease.v1.Event
+	(*leasepb.PreparedLock)(nil),     // 122: lockd.lease.v1.PreparedLock
+	(*leasepb.Attempt)(nil),          // 123: lockd.lease.v1.Attempt
+	(*leasepb.HashRange)(nil),        // 124: lockd.lease.v1.HashRange
+	(*leasepb.LockRef)(nil),          // 125: lockd.lease.v1.LockRef
+	(*leasepb.LostLock)(nil),         // 126: lockd.lease.v1.LostLock
+	(*leasepb.Waiter)(nil),           // 127: lockd.lease.v1.Waiter
+	(*leasepb.JobView)(nil),          // 128: lockd.lease.v1.JobView
+	(*leasepb.CopyRecords)(nil),      // 129: lockd.lease.v1.CopyRecords
 }
 var file_shard_proto_depIdxs = []int32{
 	21,  // 0: lockd.sharding.v1.Request.lock:type_name -> lockd.sharding.v1.LockQuery
@@ -9611,12 +9940,12 @@ var file_shard_proto_depIdxs = []int32{
 	31,  // 6: lockd.sharding.v1.Request.remote_lease:type_name -> lockd.sharding.v1.RemoteLeaseQuery
 	32,  // 7: lockd.sharding.v1.Request.transactions:type_name -> lockd.sharding.v1.TransactionsQuery
 	89,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
-	101, // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
-	99,  // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
-	98,  // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
-	94,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
-	95,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
-	103, // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
+	105, // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
+	103, // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
+	102, // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
+	98,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
+	99,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
+	107, // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
 	22,  // 15: lockd.sharding.v1.Request.events:type_name -> lockd.sharding.v1.EventsQuery
 	25,  // 16: lockd.sharding.v1.Request.change_ttl:type_name -> lockd.sharding.v1.ChangeTTL
 	14,  // 17: lockd.sharding.v1.Request.adopted:type_name -> lockd.sharding.v1.AdoptedQuery
@@ -9627,149 +9956,155 @@ var file_shard_proto_depIdxs = []int32{
 	13,  // 22: lockd.sharding.v1.Request.full_notice:type_name -> lockd.sharding.v1.FullNotice
 	11,  // 23: lockd.sharding.v1.Request.confirm_lease:type_name -> lockd.sharding.v1.ConfirmLeaseQuery
 	12,  // 24: lockd.sharding.v1.Request.idle_leases:type_name -> lockd.sharding.v1.IdleLeasesQuery
-	97,  // 25: lockd.sharding.v1.Request.checkpoint:type_name -> lockd.sharding.v1.CheckpointQuery
+	101, // 25: lockd.sharding.v1.Request.checkpoint:type_name -> lockd.sharding.v1.CheckpointQuery
 	9,   // 26: lockd.sharding.v1.Request.new_work:type_name -> lockd.sharding.v1.NewWorkQuery
-	106, // 27: lockd.sharding.v1.Request.held_locks:type_name -> lockd.sharding.v1.HeldLocksQuery
+	110, // 27: lockd.sharding.v1.Request.held_locks:type_name -> lockd.sharding.v1.HeldLocksQuery
 	23,  // 28: lockd.sharding.v1.Request.history:type_name -> lockd.sharding.v1.HistoryQuery
 	28,  // 29: lockd.sharding.v1.Request.jobs:type_name -> lockd.sharding.v1.JobsQuery
-	109, // 30: lockd.sharding.v1.Request.renewed_locks:type_name -> lockd.lease.v1.ReleaseRef
-	110, // 31: lockd.sharding.v1.NewWorkQuery.command:type_name -> lockd.lease.v1.Command
-	110, // 32: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
-	111, // 33: lockd.sharding.v1.ConfirmLeaseQuery.grants:type_name -> lockd.lease.v1.Grant
-	112, // 34: lockd.sharding.v1.IdleLeasesQuery.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	20,  // 35: lockd.sharding.v1.Adopted.token_uses:type_name -> lockd.sharding.v1.TokenUses
-	16,  // 36: lockd.sharding.v1.Adopted.report:type_name -> lockd.sharding.v1.NodeReport
-	18,  // 37: lockd.sharding.v1.NodeReport.led_groups:type_name -> lockd.sharding.v1.GroupTotals
-	17,  // 38: lockd.sharding.v1.NodeReport.tables:type_name -> lockd.sharding.v1.TableUsage
-	19,  // 39: lockd.sharding.v1.GroupTotals.largest_namespaces:type_name -> lockd.sharding.v1.NamespaceSummary
-	19,  // 40: lockd.sharding.v1.GroupTotals.oldest_holds:type_name -> lockd.sharding.v1.NamespaceSummary
-	108, // 41: lockd.sharding.v1.TokenUses.last_unix_ms:type_name -> lockd.sharding.v1.TokenUses.LastUnixMsEntry
-	29,  // 42: lockd.sharding.v1.LeasesQuery.patterns:type_name -> lockd.sharding.v1.LockPattern
-	29,  // 43: lockd.sharding.v1.JobsQuery.patterns:type_name -> lockd.sharding.v1.LockPattern
-	42,  // 44: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
-	113, // 45: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
-	43,  // 46: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
-	114, // 47: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
-	115, // 48: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
-	45,  // 49: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
-	88,  // 50: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
-	38,  // 51: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
-	39,  // 52: lockd.sharding.v1.Answer.in_flight:type_name -> lockd.sharding.v1.InFlight
-	90,  // 53: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
-	102, // 54: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
-	100, // 55: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
-	96,  // 56: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
-	104, // 57: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
-	37,  // 58: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
-	15,  // 59: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
-	46,  // 60: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
-	107, // 61: lockd.sharding.v1.Answer.held_locks:type_name -> lockd.sharding.v1.HeldLocks
-	116, // 62: lockd.sharding.v1.Answer.history:type_name -> lockd.lease.v1.LockHistory
-	117, // 63: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
-	0,   // 64: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
-	118, // 65: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
-	119, // 66: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
-	40,  // 67: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
-	41,  // 68: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
-	120, // 69: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
-	121, // 70: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
-	1,   // 71: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
-	44,  // 72: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
-	2,   // 73: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
-	122, // 74: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
-	7,   // 75: lockd.sharding.v1.Renewal.holdings:type_name -> lockd.sharding.v1.Holding
-	114, // 76: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
-	115, // 77: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
-	120, // 78: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
-	123, // 79: lockd.sharding.v1.Page.holding_waiters:type_name -> lockd.lease.v1.Waiter
-	124, // 80: lockd.sharding.v1.Page.jobs:type_name -> lockd.lease.v1.JobView
-	47,  // 81: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
-	48,  // 82: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
-	53,  // 83: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
-	76,  // 84: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
-	78,  // 85: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
-	79,  // 86: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
-	81,  // 87: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
-	82,  // 88: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
-	84,  // 89: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
-	85,  // 90: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
-	80,  // 91: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
-	71,  // 92: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
-	72,  // 93: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
-	75,  // 94: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
-	65,  // 95: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
-	59,  // 96: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
-	60,  // 97: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
-	55,  // 98: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
-	56,  // 99: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
-	73,  // 100: lockd.sharding.v1.SystemCommand.pin_leader:type_name -> lockd.sharding.v1.PinLeader
-	58,  // 101: lockd.sharding.v1.SystemCommand.checkpoint_countdowns:type_name -> lockd.sharding.v1.CheckpointCountdowns
-	50,  // 102: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
-	62,  // 103: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
-	67,  // 104: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
-	69,  // 105: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
-	70,  // 106: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
-	83,  // 107: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
-	61,  // 108: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
-	57,  // 109: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	66,  // 110: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
-	120, // 111: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
-	57,  // 112: lockd.sharding.v1.CheckpointCountdowns.lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	74,  // 113: lockd.sharding.v1.CheckpointCountdowns.pins:type_name -> lockd.sharding.v1.LeaderPin
-	62,  // 114: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
-	64,  // 115: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
-	63,  // 116: lockd.sharding.v1.Access.issuers:type_name -> lockd.sharding.v1.AccessIssuer
-	62,  // 117: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
-	64,  // 118: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
-	66,  // 119: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
-	67,  // 120: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
-	63,  // 121: lockd.sharding.v1.ChangeAccess.issuer:type_name -> lockd.sharding.v1.AccessIssuer
-	68,  // 122: lockd.sharding.v1.Invitation.maker:type_name -> lockd.sharding.v1.InvitationMaker
-	120, // 123: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
-	70,  // 124: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
-	70,  // 125: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
-	3,   // 126: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
-	4,   // 127: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
-	77,  // 128: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
-	4,   // 129: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
-	69,  // 130: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
-	120, // 131: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	5,   // 132: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
-	83,  // 133: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
-	5,   // 134: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
-	69,  // 135: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
-	70,  // 136: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
-	86,  // 137: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
-	77,  // 138: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
-	83,  // 139: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
-	69,  // 140: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
-	70,  // 141: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
-	61,  // 142: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
-	57,  // 143: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	66,  // 144: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
-	67,  // 145: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
-	54,  // 146: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
-	51,  // 147: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
-	74,  // 148: lockd.sharding.v1.SystemState.leader_pins:type_name -> lockd.sharding.v1.LeaderPin
-	52,  // 149: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
-	77,  // 150: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
-	83,  // 151: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
-	69,  // 152: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
-	70,  // 153: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
-	70,  // 154: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
-	120, // 155: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
-	120, // 156: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
-	120, // 157: lockd.sharding.v1.ExportedChunkQuery.records_of:type_name -> lockd.lease.v1.HashRange
-	125, // 158: lockd.sharding.v1.ExportedChunk.records:type_name -> lockd.lease.v1.CopyRecords
-	6,   // 159: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
-	109, // 160: lockd.sharding.v1.KeepaliveQuery.locks:type_name -> lockd.lease.v1.ReleaseRef
-	109, // 161: lockd.sharding.v1.HeldLocksQuery.locks:type_name -> lockd.lease.v1.ReleaseRef
-	7,   // 162: lockd.sharding.v1.HeldLocks.holdings:type_name -> lockd.sharding.v1.Holding
-	163, // [163:163] is the sub-list for method output_type
-	163, // [163:163] is the sub-list for method input_type
-	163, // [163:163] is the sub-list for extension type_name
-	163, // [163:163] is the sub-list for extension extendee
-	0,   // [0:163] is the sub-list for field type_name
+	94,  // 30: lockd.sharding.v1.Request.vacate:type_name -> lockd.sharding.v1.VacateQuery
+	113, // 31: lockd.sharding.v1.Request.renewed_locks:type_name -> lockd.lease.v1.ReleaseRef
+	114, // 32: lockd.sharding.v1.NewWorkQuery.command:type_name -> lockd.lease.v1.Command
+	114, // 33: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
+	115, // 34: lockd.sharding.v1.ConfirmLeaseQuery.grants:type_name -> lockd.lease.v1.Grant
+	116, // 35: lockd.sharding.v1.IdleLeasesQuery.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	20,  // 36: lockd.sharding.v1.Adopted.token_uses:type_name -> lockd.sharding.v1.TokenUses
+	16,  // 37: lockd.sharding.v1.Adopted.report:type_name -> lockd.sharding.v1.NodeReport
+	18,  // 38: lockd.sharding.v1.NodeReport.led_groups:type_name -> lockd.sharding.v1.GroupTotals
+	17,  // 39: lockd.sharding.v1.NodeReport.tables:type_name -> lockd.sharding.v1.TableUsage
+	19,  // 40: lockd.sharding.v1.GroupTotals.largest_namespaces:type_name -> lockd.sharding.v1.NamespaceSummary
+	19,  // 41: lockd.sharding.v1.GroupTotals.oldest_holds:type_name -> lockd.sharding.v1.NamespaceSummary
+	112, // 42: lockd.sharding.v1.TokenUses.last_unix_ms:type_name -> lockd.sharding.v1.TokenUses.LastUnixMsEntry
+	29,  // 43: lockd.sharding.v1.LeasesQuery.patterns:type_name -> lockd.sharding.v1.LockPattern
+	29,  // 44: lockd.sharding.v1.JobsQuery.patterns:type_name -> lockd.sharding.v1.LockPattern
+	42,  // 45: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
+	117, // 46: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
+	43,  // 47: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
+	118, // 48: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
+	119, // 49: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
+	45,  // 50: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
+	88,  // 51: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
+	38,  // 52: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
+	39,  // 53: lockd.sharding.v1.Answer.in_flight:type_name -> lockd.sharding.v1.InFlight
+	90,  // 54: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
+	106, // 55: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
+	104, // 56: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
+	100, // 57: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
+	108, // 58: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
+	37,  // 59: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
+	15,  // 60: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
+	46,  // 61: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
+	111, // 62: lockd.sharding.v1.Answer.held_locks:type_name -> lockd.sharding.v1.HeldLocks
+	120, // 63: lockd.sharding.v1.Answer.history:type_name -> lockd.lease.v1.LockHistory
+	95,  // 64: lockd.sharding.v1.Answer.vacancy:type_name -> lockd.sharding.v1.Vacancy
+	121, // 65: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
+	0,   // 66: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
+	122, // 67: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
+	123, // 68: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
+	40,  // 69: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
+	41,  // 70: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
+	124, // 71: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
+	125, // 72: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
+	1,   // 73: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
+	44,  // 74: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
+	2,   // 75: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
+	126, // 76: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
+	7,   // 77: lockd.sharding.v1.Renewal.holdings:type_name -> lockd.sharding.v1.Holding
+	118, // 78: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
+	119, // 79: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
+	124, // 80: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
+	127, // 81: lockd.sharding.v1.Page.holding_waiters:type_name -> lockd.lease.v1.Waiter
+	128, // 82: lockd.sharding.v1.Page.jobs:type_name -> lockd.lease.v1.JobView
+	47,  // 83: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
+	48,  // 84: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
+	53,  // 85: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
+	76,  // 86: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
+	78,  // 87: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
+	79,  // 88: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
+	81,  // 89: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
+	82,  // 90: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
+	84,  // 91: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
+	85,  // 92: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
+	80,  // 93: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
+	71,  // 94: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
+	72,  // 95: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
+	75,  // 96: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
+	65,  // 97: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
+	59,  // 98: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
+	60,  // 99: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
+	55,  // 100: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
+	56,  // 101: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
+	73,  // 102: lockd.sharding.v1.SystemCommand.pin_leader:type_name -> lockd.sharding.v1.PinLeader
+	58,  // 103: lockd.sharding.v1.SystemCommand.checkpoint_countdowns:type_name -> lockd.sharding.v1.CheckpointCountdowns
+	50,  // 104: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
+	62,  // 105: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
+	67,  // 106: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
+	69,  // 107: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
+	70,  // 108: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
+	83,  // 109: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
+	61,  // 110: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
+	57,  // 111: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	66,  // 112: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
+	124, // 113: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
+	57,  // 114: lockd.sharding.v1.CheckpointCountdowns.lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	74,  // 115: lockd.sharding.v1.CheckpointCountdowns.pins:type_name -> lockd.sharding.v1.LeaderPin
+	62,  // 116: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
+	64,  // 117: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
+	63,  // 118: lockd.sharding.v1.Access.issuers:type_name -> lockd.sharding.v1.AccessIssuer
+	62,  // 119: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
+	64,  // 120: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
+	66,  // 121: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
+	67,  // 122: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
+	63,  // 123: lockd.sharding.v1.ChangeAccess.issuer:type_name -> lockd.sharding.v1.AccessIssuer
+	68,  // 124: lockd.sharding.v1.Invitation.maker:type_name -> lockd.sharding.v1.InvitationMaker
+	124, // 125: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
+	70,  // 126: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
+	70,  // 127: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
+	3,   // 128: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
+	4,   // 129: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
+	77,  // 130: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
+	4,   // 131: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
+	69,  // 132: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
+	124, // 133: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	5,   // 134: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
+	83,  // 135: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
+	5,   // 136: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
+	69,  // 137: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
+	70,  // 138: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
+	86,  // 139: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
+	77,  // 140: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
+	83,  // 141: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
+	69,  // 142: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
+	70,  // 143: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
+	61,  // 144: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
+	57,  // 145: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	66,  // 146: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
+	67,  // 147: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
+	54,  // 148: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
+	51,  // 149: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
+	74,  // 150: lockd.sharding.v1.SystemState.leader_pins:type_name -> lockd.sharding.v1.LeaderPin
+	52,  // 151: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
+	77,  // 152: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
+	83,  // 153: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
+	69,  // 154: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
+	91,  // 155: lockd.sharding.v1.Changes.silences:type_name -> lockd.sharding.v1.Silence
+	70,  // 156: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
+	93,  // 157: lockd.sharding.v1.JoinRequest.rejoin:type_name -> lockd.sharding.v1.Rejoin
+	71,  // 158: lockd.sharding.v1.VacateQuery.add:type_name -> lockd.sharding.v1.AddNode
+	93,  // 159: lockd.sharding.v1.VacateQuery.rejoin:type_name -> lockd.sharding.v1.Rejoin
+	70,  // 160: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
+	124, // 161: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
+	124, // 162: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
+	124, // 163: lockd.sharding.v1.ExportedChunkQuery.records_of:type_name -> lockd.lease.v1.HashRange
+	129, // 164: lockd.sharding.v1.ExportedChunk.records:type_name -> lockd.lease.v1.CopyRecords
+	6,   // 165: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
+	113, // 166: lockd.sharding.v1.KeepaliveQuery.locks:type_name -> lockd.lease.v1.ReleaseRef
+	113, // 167: lockd.sharding.v1.HeldLocksQuery.locks:type_name -> lockd.lease.v1.ReleaseRef
+	7,   // 168: lockd.sharding.v1.HeldLocks.holdings:type_name -> lockd.sharding.v1.Holding
+	169, // [169:169] is the sub-list for method output_type
+	169, // [169:169] is the sub-list for method input_type
+	169, // [169:169] is the sub-list for extension type_name
+	169, // [169:169] is the sub-list for extension extendee
+	0,   // [0:169] is the sub-list for field type_name
 }
 
 func init() { file_shard_proto_init() }
@@ -9810,6 +10145,7 @@ func file_shard_proto_init() {
 		(*Request_HeldLocks)(nil),
 		(*Request_History)(nil),
 		(*Request_Jobs)(nil),
+		(*Request_Vacate)(nil),
 	}
 	file_shard_proto_msgTypes[28].OneofWrappers = []any{
 		(*Answer_Refusal)(nil),
@@ -9831,6 +10167,7 @@ func file_shard_proto_init() {
 		(*Answer_Deadlocks)(nil),
 		(*Answer_HeldLocks)(nil),
 		(*Answer_History)(nil),
+		(*Answer_Vacancy)(nil),
 	}
 	file_shard_proto_msgTypes[41].OneofWrappers = []any{
 		(*SystemCommand_Bootstrap)(nil),
@@ -9859,7 +10196,7 @@ func file_shard_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_shard_proto_rawDesc), len(file_shard_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   101,
+			NumMessages:   105,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -32,6 +32,8 @@ type Config struct {
 	// ReplaceAfter is the time after which the replicas of a silent node go to others; 0 means
 	// never. The leaders of the groups are balanced when the cluster has been calm for BalanceAfter; 0 means never.
 	ReplaceAfter, BalanceAfter time.Duration
+	// RemoveAfter is the time after which a silent node is removed if the cluster does not need it; 0 means never.
+	RemoveAfter time.Duration
 }
 
 const defaultReplicas = 3

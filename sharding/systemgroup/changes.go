@@ -225,6 +225,10 @@ func (s *StateMachine) cancelChange(id uint64, at int64) *shardpb.SystemApplied 
 		c.State, c.FinishedAt, c.Detail = shardpb.ChangeState_CHANGE_CANCELLED, at, "before it began"
 	}
 	c.Cancelled = true
+	isRemoval := c.Kind == shardpb.ChangeKind_CHANGE_REMOVE_NODE
+	if n := s.findNode(c.Node); n != nil && isRemoval && !s.followsOldRule(oldUnmarkedCancels) {
+		edited(&s.State.Nodes, n).RemovalCancelled = true
+	}
 	return &shardpb.SystemApplied{Change: id}
 }
 

@@ -39,6 +39,7 @@ type realm struct {
 	each  func()
 	down  []uint64          // nodes that are dead
 	late  []uint64          // nodes that answer, and lack much of the logs
+	mute  []uint64          // nodes that have just stopped, and still count as active
 	seen  []string          // requests to groups
 	log   []consensus.Entry // of the system group
 	taken uint64            // number of acquired locks
@@ -76,7 +77,11 @@ func (l loop) Progress() (members []consensus.PeerProgress) {
 	for _, n := range slices.Concat(l.c.nodes[routing.SystemGroup].GetVoters(), l.c.nodes[routing.SystemGroup].GetLearners()) {
 		// The controller stays on its node when another one becomes the leader, and must still see that one.
 		if n != l.c.nodes[routing.SystemGroup].Leader || consensus.NodeID(n) != l.c.sys.requests.Self {
-			members = append(members, consensus.PeerProgress{Node: consensus.NodeID(n), RecentlyActive: !l.c.isDown(n)})
+			p := consensus.PeerProgress{Node: consensus.NodeID(n), RecentlyActive: !l.c.isDown(n)}
+			if p.RecentlyActive && !slices.Contains(l.c.mute, n) {
+				p.MatchIndex = l.c.index
+			}
+			members = append(members, p)
 		}
 	}
 	return members

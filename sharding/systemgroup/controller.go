@@ -48,6 +48,8 @@ type clusterController struct {
 	inspectAt time.Duration // when the groups are inspected next
 	balancer  leaderBalancer
 	pinEndsAt map[uint64]time.Duration // by the number of the pin
+	// vacancies has the open VacateQuery for each member.
+	vacancies map[uint64]*routing.Promise
 }
 
 // groupProgress tells since when a change of the groups has left the ring at one epoch.
@@ -61,6 +63,7 @@ func newClusterController(s *StateMachine, now time.Duration) *clusterController
 		system: s, openRequests: make(map[uint64]func()),
 		liveness: newLiveness(now, s.requests.Self, s.requests.ScaleTimeout), inspectAt: now + inspectionPause,
 		balancer: leaderBalancer{calmSince: now}, pinEndsAt: make(map[uint64]time.Duration),
+		vacancies: make(map[uint64]*routing.Promise),
 	}
 	for _, w := range []*worker{&o.groupChanger, &o.replicaChanger, &o.inspector, &o.lostLeasesEnder, &o.pinEnder} {
 		w.clusterController = o
@@ -76,6 +79,9 @@ func (o *clusterController) stop() {
 	for _, number := range slices.Sorted(maps.Keys(o.openRequests)) {
 		o.openRequests[number]()
 	}
+	for _, member := range slices.Sorted(maps.Keys(o.vacancies)) {
+		o.vacancies[member].Settle(nil, routing.ErrLeaderChanged)
+	}
 }
 
 // isDue reports whether a time has come, and schedules a wakeup if it has not.
@@ -90,11 +96,7 @@ func (o *clusterController) isDue(at time.Duration) bool {
 func (o *clusterController) collectProposals(now time.Duration) (proposals []consensus.Proposal, wake time.Duration) {
 	o.now, o.wakeAt = now, 0
 	if now >= o.liveness.observeAt {
-		var members []consensus.PeerProgress
-		if g := o.system.requests.LocalReplica(routing.SystemGroup); g != nil { // nil: the node is stopping
-			members = g.Progress()
-		}
-		members = o.liveness.withAbsentNodes(members, o.system.State.System.GetReplicas())
+		members := o.liveness.withAbsentNodes(o.systemProgress(), o.system.State.System.GetReplicas())
 		o.liveness.observe(now, o.system.State.Index, members)
 	}
 	o.advanceMoves()

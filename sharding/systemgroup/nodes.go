@@ -126,7 +126,7 @@ func (s *StateMachine) isCancellable(c *shardpb.Change) bool {
 // already is, or nil if it would become a new node.
 func (s *StateMachine) checkAdmission(a *shardpb.AddNode, atUnixMs int64) *shardpb.SystemApplied {
 	n := a.GetNode()
-	if slices.ContainsFunc(s.State.Removed, func(r *shardpb.Node) bool { return string(r.Nonce) == string(n.Nonce) }) {
+	if s.wasRemoved(n) {
 		return refusedResult(api.ChangeConflict, "this process was removed from the cluster: join with an empty data directory")
 	}
 	known := s.findNodeByName(n.GetName())
@@ -139,7 +139,12 @@ func (s *StateMachine) checkAdmission(a *shardpb.AddNode, atUnixMs int64) *shard
 	if known != nil {
 		return refusedResult(api.ChangeConflict, "the cluster has a node %q already: give this one another name, or remove that one first", n.GetName())
 	}
-	return s.formatRefusal(a)
+	return formatRefusal(a, s.State.Format)
+}
+
+// wasRemoved reports whether a process that wants to join has been a member with its current data.
+func (s *StateMachine) wasRemoved(n *shardpb.Node) bool {
+	return slices.ContainsFunc(s.State.Removed, func(r *shardpb.Node) bool { return string(r.Nonce) == string(n.Nonce) })
 }
 
 // admitNode adds a node to the cluster, and queues the change that gives it replicas.
@@ -152,12 +157,25 @@ func (s *StateMachine) admitNode(index uint64, a *shardpb.AddNode, at int64) *sh
 	s.State.LastNode++
 	s.State.Nodes = append(slices.Clone(s.State.Nodes), &shardpb.Node{
 		Id: s.State.LastNode, Name: n.GetName(), Listen: n.GetListen(), PeerListen: n.GetPeerListen(), Nonce: n.GetNonce(), Version: n.GetVersion(), Format: n.GetFormat(),
+		Zone: s.storedZone(n),
 	})
 	s.State.Changes = append(slices.Clone(s.State.Changes), &shardpb.Change{
 		Id: index, Kind: shardpb.ChangeKind_CHANGE_ADD_NODE, Node: s.State.LastNode, Name: n.GetName(), AskedAt: at, Nonce: n.GetNonce(),
 	})
 	s.forgetChanges()
 	return &shardpb.SystemApplied{Node: s.State.LastNode, Change: index}
+}
+
+// ZonesFormat is the first format that stores the zones of nodes.
+const ZonesFormat = 11
+
+// storedZone returns the zone to store for a node that joins or registers. It is empty while the replicas of an
+// earlier release would drop it. The node registers again when the format is raised.
+func (s *StateMachine) storedZone(n *shardpb.Node) string {
+	if s.followsOldRule(oldNoZones) {
+		return ""
+	}
+	return n.GetZone()
 }
 
 // NumberedReplicasFormat is the format since which each new replica of a data group gets a number
@@ -252,15 +270,17 @@ func (s *StateMachine) raiseFormat() error {
 }
 
 // commonFormat returns the newest format that all nodes support.
-func (s *StateMachine) commonFormat() uint64 {
-	return slices.MinFunc(s.State.Nodes, func(a, b *shardpb.Node) int { return cmp.Compare(a.Format, b.Format) }).Format
+func (s *StateMachine) commonFormat() uint64 { return leastFormat(s.State.Nodes) }
+
+func leastFormat(nodes []*shardpb.Node) uint64 {
+	return slices.MinFunc(nodes, func(a, b *shardpb.Node) int { return cmp.Compare(a.Format, b.Format) }).Format
 }
 
-// formatRefusal returns why a process cannot become a node of the cluster, or nil if it
+// formatRefusal returns why a process cannot become a node of a cluster with a format, or nil if it
 // can.
-func (s *StateMachine) formatRefusal(a *shardpb.AddNode) *shardpb.SystemApplied {
+func formatRefusal(a *shardpb.AddNode, format uint64) *shardpb.SystemApplied {
 	const wrong = "the cluster has format %d, and node %q (lockd %s) speaks formats from %d to %d: "
-	n, format := a.Node, s.State.Format
+	n := a.Node
 	switch {
 	case n.Format < format:
 		return refusedResult(api.ChangeConflict, wrong+"it needs a newer version", format, n.Name, n.Version, a.OldestFormat, n.Format)

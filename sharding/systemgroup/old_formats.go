@@ -39,6 +39,10 @@ const (
 	oldOneIssuerPerURL oldRule = 6
 	// oldCoarseTTLSteps: the bound for TTLs grows by TtlSteps, from an hour straight to a day.
 	oldCoarseTTLSteps oldRule = 9
+	// oldNoZones: the zone of a node is not stored.
+	oldNoZones oldRule = ZonesFormat - 1
+	// oldUnmarkedCancels: a cancelled removal leaves no mark on its node.
+	oldUnmarkedCancels oldRule = 10
 )
 
 // appliesTo reports whether a format is old enough for the rule to apply.

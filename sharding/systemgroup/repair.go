@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"lockd/consensus"
 	"lockd/sharding/ring"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
@@ -15,8 +14,9 @@ import (
 
 // While no replicas are being changed, the controller queues changes itself: a node that has
 // been silent for ReplaceAfter loses its replicas to others, and gets new ones when it has
-// returned. Replicas that a cancelled change has left over are removed. Otherwise the controller
-// spreads the leaders evenly over the nodes (leader_balance.go).
+// returned. After RemoveAfter it leaves the cluster (dead_nodes.go). Replicas that a cancelled
+// change has left over are removed, and replicas and votes spread over the zones. Otherwise the
+// controller spreads the leaders evenly over the nodes (leader_balance.go).
 
 // queueRepair queues the change that a node needs, if there is one.
 func (w *worker) queueRepair() {
@@ -24,25 +24,41 @@ func (w *worker) queueRepair() {
 	present := currentPlacement(s)
 	hosted := countReplicas(present, ring.Place(present, dataHosts(s, w.idleHostState()), int(s.Replication)))
 	for _, n := range s.Nodes {
-		kind := shardpb.ChangeKind_CHANGE_REPAIR
-		hasChange := slices.ContainsFunc(s.Changes, func(c *shardpb.Change) bool { return c.Node == n.Id && !IsFinished(c) })
-		switch {
-		case n.Leaving || hasChange || w.isRepairDeclined(n.Id):
-			continue
-		case !slices.Contains(s.System.Replicas, n.Id): // a founder that did not vote in the first term
-			kind = shardpb.ChangeKind_CHANGE_ADD_NODE
-		case !w.isReplaceDue(n, hosted[n.Id]) && !w.isReturnDue(n, hosted[n.Id]):
+		if n.Leaving || w.system.pendingChange(n.Id) != nil || w.isRepairDeclined(n.Id) {
 			continue
 		}
-		w.proposeRepair(kind, n.Name)
-		return
+		if !slices.Contains(s.System.Replicas, n.Id) { // a founder that did not vote in the first term
+			w.proposeRepair(shardpb.ChangeKind_CHANGE_ADD_NODE, n.Name)
+			return
+		}
+		if w.isReplaceDue(n, hosted[n.Id]) || w.isReturnDue(n, hosted[n.Id]) {
+			w.proposeRepair(shardpb.ChangeKind_CHANGE_REPAIR, n.Name)
+			return
+		}
+	}
+	if n := find(s.Nodes, func(n *shardpb.Node) bool { return w.isRemovalDue(n, hosted[n.Id]) }); n != nil {
+		w.proposeRepair(shardpb.ChangeKind_CHANGE_REMOVE_NODE, n.Name)
 	}
 }
 
 func (w *worker) proposeRepair(kind shardpb.ChangeKind, node string) {
-	w.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_QueueChange{QueueChange: &shardpb.QueueChange{
-		Change: &shardpb.Change{Kind: kind, Name: node, Nonce: fmt.Appendf(nil, "%s-%d", node, w.system.State.Index)},
-	}}})
+	w.proposeCommand(w.newChangeCommand(&shardpb.Change{Kind: kind, Name: node}))
+}
+
+// newChangeCommand returns the command that queues a change of a node on the controller's own initiative.
+func (o *clusterController) newChangeCommand(c *shardpb.Change) *shardpb.SystemCommand {
+	c.Nonce = fmt.Appendf(nil, "%s-%d", c.Name, o.system.State.Index)
+	return &shardpb.SystemCommand{Op: &shardpb.SystemCommand_QueueChange{QueueChange: &shardpb.QueueChange{Change: c}}}
+}
+
+// pendingChange returns the first change of a node that is queued or running, or nil.
+func (s *StateMachine) pendingChange(node uint64) *shardpb.Change {
+	return find(s.State.Changes, func(c *shardpb.Change) bool { return c.Node == node && !IsFinished(c) })
+}
+
+// changeHostState is the hostState during a change, which takes the replicas of every node that is down.
+func (o *clusterController) changeHostState() func(node uint64) ring.HostState {
+	return o.liveness.hostState(o.now, o.scaled(downAfter))
 }
 
 // idleHostState is the hostState while no change is under way.
@@ -56,11 +72,14 @@ func (o *clusterController) isReplaceDue(n *shardpb.Node, replicas hostedReplica
 	if after == 0 || o.liveness.silence(o.now, n.Id) < after {
 		return false
 	}
+	return replicas.wanted < replicas.present || o.losesSystemVote(n, o.idleHostState())
+}
+
+// losesSystemVote reports whether a node votes in the system group, and would not after a change.
+func (o *clusterController) losesSystemVote(n *shardpb.Node, state func(node uint64) ring.HostState) bool {
 	voters := o.systemVoters()
-	if slices.Contains(voters, n.Id) && !slices.Contains(ring.ChooseVoters(voters, o.systemHosts(o.idleHostState())), n.Id) {
-		return true
-	}
-	return replicas.wanted < replicas.present
+	return slices.Contains(voters, n.Id) &&
+		!slices.Contains(o.votersAmong(o.systemHosts(state), uint64(routing.SystemGroup), voters), n.Id)
 }
 
 // isReturnDue tells whether a node that has been up for a while should get replicas, since it has
@@ -118,16 +137,13 @@ func (o *clusterController) isInspectionDue() bool {
 
 // inspectGroups asks all groups for their members. It queues a repair if a group has fewer voters
 // than it could have, because nodes were down when it was changed last, or if it has too many
-// replicas. Otherwise it transfers leaderships if the cluster has been calm for long enough.
+// replicas. If the cluster has been calm for long enough, it spreads the groups over the zones, or
+// else transfers leaderships.
 func (w *worker) inspectGroups() {
 	w.inspectAt, w.balancer.hasInspected = w.now+inspectionPause, w.mayBalance()
 	calmSince := w.balancer.calmSince
 	groups := append(slices.Clone(w.system.State.Groups), w.system.State.System)
-	var queries []groupQuery
-	for _, g := range groups {
-		queries = append(queries, groupQuery{consensus.GroupID(g.Group), &shardpb.MembersQuery{}})
-	}
-	queryGroups(w, queries, func(members []*shardpb.Members) {
+	queryGroups(w, membersQueries(groups), func(members []*shardpb.Members) {
 		if !w.isCalm() || w.balancer.calmSince != calmSince {
 			return // the responses are outdated
 		}
@@ -137,7 +153,10 @@ func (w *worker) inspectGroups() {
 				led = append(led, ledGroup{groups[i], m})
 			}
 		}
-		if !w.addVoter(led) && !w.removeSurplus(led) && w.mayBalance() {
+		if w.addVoter(led) || w.removeSurplus(led) || !w.mayBalance() {
+			return
+		}
+		if !w.spreadOverZones(led) {
 			w.balanceLeaders(led)
 		}
 	})
@@ -145,15 +164,9 @@ func (w *worker) inspectGroups() {
 
 // addVoter queues a repair for a learner that should vote.
 func (o *clusterController) addVoter(groups []ledGroup) bool {
-	state := o.idleHostState()
-	all := dataHosts(o.system.State, state)
+	hosts := dataHosts(o.system.State, o.idleHostState())
 	for _, g := range groups {
-		hosts := slices.Clone(all)
-		if g.Group.Group == uint64(routing.SystemGroup) {
-			hosts = o.systemHosts(state)
-		}
-		hosts = slices.DeleteFunc(hosts, func(h ring.Host) bool { return !slices.Contains(g.Replicas, h.Node) })
-		voters := ring.ChooseVoters(g.Voters, hosts)
+		voters := o.idleVoters(g, hosts)
 		i := slices.IndexFunc(voters, func(n uint64) bool { return !slices.Contains(g.Voters, n) })
 		if len(voters) > len(g.Voters) && i >= 0 && !o.isRepairDeclined(voters[i]) {
 			o.replicaChanger.proposeRepair(shardpb.ChangeKind_CHANGE_REPAIR, o.system.findNode(voters[i]).GetName())
@@ -163,12 +176,21 @@ func (o *clusterController) addVoter(groups []ledGroup) bool {
 	return false
 }
 
+// idleVoters returns the replicas of a group that should vote. hosts are the dataHosts by idleHostState.
+func (o *clusterController) idleVoters(g ledGroup, hosts []ring.Host) []uint64 {
+	if g.Group.Group == uint64(routing.SystemGroup) {
+		hosts = o.systemHosts(o.idleHostState())
+	}
+	own := slices.DeleteFunc(slices.Clone(hosts), func(h ring.Host) bool { return !slices.Contains(g.Replicas, h.Node) })
+	return o.votersAmong(own, g.Group.Group, g.Voters)
+}
+
 // removeSurplus queues a repair for a node that has a replica too many of a group. A cancelled change
 // leaves it there if the group had no leader at that time. The replicas that a cancelled repair has
 // left stay: an operator wants them where they are.
 func (o *clusterController) removeSurplus(groups []ledGroup) bool {
 	s := o.system.State
-	if c := o.system.lastChange(ChangesReplicas); c != nil && isRepair(c) && c.State == shardpb.ChangeState_CHANGE_CANCELLED {
+	if o.system.wasLastRepairCancelled() {
 		return false
 	}
 	wanted := ring.Place(currentPlacement(s), dataHosts(s, o.idleHostState()), int(s.Replication))
@@ -183,11 +205,22 @@ func (o *clusterController) removeSurplus(groups []ledGroup) bool {
 	return false
 }
 
+// wasLastRepairCancelled reports whether the last change of replicas is a repair that an operator has cancelled.
+func (s *StateMachine) wasLastRepairCancelled() bool {
+	c := s.lastChange(ChangesReplicas)
+	return c != nil && isRepair(c) && c.State == shardpb.ChangeState_CHANGE_CANCELLED
+}
+
 // isRepairDeclined tells whether an operator has cancelled the last repair of a node, and the node
 // has neither fallen silent nor returned since.
 func (o *clusterController) isRepairDeclined(node uint64) bool {
-	c := o.system.lastChange(func(c *shardpb.Change) bool { return c.Node == node && isRepair(c) })
-	return c != nil && c.State == shardpb.ChangeState_CHANGE_CANCELLED && c.Id > o.liveness.changedAt[node]
+	return o.isDeclined(o.system.lastChange(func(c *shardpb.Change) bool { return c.Node == node && isRepair(c) }))
+}
+
+// isDeclined reports whether a change was cancelled, and its node has neither fallen silent nor returned since it was
+// requested. c may be nil.
+func (o *clusterController) isDeclined(c *shardpb.Change) bool {
+	return c != nil && c.State == shardpb.ChangeState_CHANGE_CANCELLED && c.Id > o.liveness.changedAt[c.Node]
 }
 
 // lastChange returns the newest change that matches, or nil.

@@ -60,6 +60,8 @@ type replicaPlan struct {
 // snapshotRoute is the group's leader and the node of a new replica. The zero value means none.
 type snapshotRoute struct{ from, to uint64 }
 
+func (p *replicaPlan) allJobs() []*replicaJob { return append([]*replicaJob{p.systemJob}, p.jobs...) }
+
 func (p *replicaPlan) hasRoomFor(r snapshotRoute) bool {
 	busiest := max(p.snapshotsOfNode[r.from], p.snapshotsOfNode[r.to])
 	return p.snapshots < maxSnapshots && busiest < maxSnapshotsPerNode
@@ -82,7 +84,7 @@ func (w *worker) scheduleReplicas(c *shardpb.Change) {
 		}
 		return
 	}
-	states := w.liveness.hostState(w.now, w.scaled(downAfter))
+	states := w.changeHostState()
 	if !w.scheduleSystemGroup(c, states) {
 		return
 	}
@@ -259,23 +261,23 @@ func (o *clusterController) startJobs(c *shardpb.Change) {
 // concludeJobs ends the change if all jobs have finished, or reports what the remaining ones wait for.
 func (w *worker) concludeJobs(c *shardpb.Change) {
 	p := &w.replicaPlan
-	all := append([]*replicaJob{p.systemJob}, p.jobs...)
+	all := p.allJobs()
 	isAtWork := func(j *replicaJob) bool { return !j.isSettled && j.waitingDetail == "" }
 	if slices.ContainsFunc(all, isAtWork) {
 		return
 	}
 	waiting := find(all, func(j *replicaJob) bool { return !j.isFinished(c) })
 	switch {
-	case waiting != nil && waiting.waitingDetail != c.Detail:
-		w.proposeChangeState(&shardpb.SetChangeState{Change: c.Id, State: c.State, Detail: waiting.waitingDetail})
-	case waiting != nil || slices.ContainsFunc(all, (*replicaJob).isPending):
+	case waiting != nil:
+		w.reportWaiting(c, waiting.waitingDetail)
+	case slices.ContainsFunc(all, (*replicaJob).isPending):
 	case p.hasActed:
 		p.hasActed = false
 		for _, j := range all {
 			j.isSettled = false
 		}
 		w.retryLater()
-	case w.liveness.isDecided(w.now):
-		w.finishNodeChange(c)
+	default:
+		w.concludeNodeChange(c)
 	}
 }

@@ -60,7 +60,7 @@ func (o *clusterController) countReplicaSteps(c *shardpb.Change) (n uint64) {
 		}
 	}
 	present := currentPlacement(s.State)
-	hosts := dataHosts(s.State, o.liveness.hostState(o.now, o.scaled(downAfter)))
+	hosts := dataHosts(s.State, o.changeHostState())
 	for g, on := range ring.Place(present, hosts, int(s.State.Replication)) {
 		n += countMissing(present[g], on) + countMissing(on, present[g])
 	}
@@ -85,7 +85,7 @@ func dataHosts(s *shardpb.SystemState, state func(node uint64) ring.HostState) (
 		if n.Leaving || !slices.Contains(s.System.Replicas, n.Id) {
 			continue
 		}
-		h := ring.Host{Node: n.Id, Weight: max(1, n.Weight), State: state(n.Id)}
+		h := ring.Host{Node: n.Id, Weight: max(1, n.Weight), State: state(n.Id), Zone: n.Zone}
 		hosts = append(hosts, withIntent(h, s, n))
 	}
 	return hosts
@@ -109,7 +109,7 @@ func (o *clusterController) systemHosts(state func(node uint64) ring.HostState) 
 		if n.Retired && o.retireDeadline == 0 {
 			o.retireDeadline = o.now + o.scaled(retireTimeout) // an earlier leader has told the node
 		}
-		h := ring.Host{Node: n.Id, Weight: 1, State: state(n.Id)}
+		h := ring.Host{Node: n.Id, Weight: 1, State: state(n.Id), Zone: n.Zone}
 		switch {
 		case n.Leaving && n.Retired && o.now >= o.retireDeadline:
 			continue
@@ -130,10 +130,10 @@ type replicaJob struct {
 	want    []ring.Host
 	urgency urgency
 
-	isSettled     bool   // the group has the wanted members
-	isSilent      bool   // it did not respond to the last query
-	waitingDetail string // why the last step failed, for operators
-	leader        uint64 // according to the last response
+	isSettled     bool             // the group has the wanted members
+	isSilent      bool             // it did not respond to the last query
+	waitingDetail string           // why the last step failed, for operators
+	members       *shardpb.Members // according to the last response; nil if there was none
 
 	snapshot        snapshotRoute // counts towards the limits, until snapshotEndsAt at the latest
 	snapshotEndsAt  time.Duration
@@ -238,7 +238,7 @@ func (j *replicaJob) beginStep() {
 	}
 	query := &routing.Message{Query: &shardpb.MembersQuery{}}
 	askGroupLeader(&j.worker, consensus.GroupID(j.group), query, j.stepTimeout(), func(m *shardpb.Members, err error) {
-		j.isSilent, j.leader = err != nil, m.GetLeader()
+		j.isSilent, j.members = err != nil, m
 		switch g := j.record(); {
 		case g == nil || len(j.want) == 0 && j.replicaPlan.goal == (replicaGoal{}):
 			j.setSnapshot(snapshotRoute{}) // the group or the plan is gone
@@ -310,7 +310,15 @@ func (j *replicaJob) chooseVoters(m *shardpb.Members) []uint64 {
 	}
 	hosts := slices.Clone(j.want)
 	slices.SortStableFunc(hosts, func(a, b ring.Host) int { return cmp.Compare(rank(a), rank(b)) })
-	return ring.ChooseVoters(m.Voters, hosts)
+	return j.votersAmong(hosts, j.group, m.Voters)
+}
+
+// votersAmong returns the hosts that should vote in a group that has some voters now.
+func (o *clusterController) votersAmong(hosts []ring.Host, group uint64, voters []uint64) []uint64 {
+	if group == uint64(routing.SystemGroup) {
+		return ring.ChooseSystemVoters(voters, hosts, int(o.system.State.Replication))
+	}
+	return ring.ChooseVoters(voters, hosts)
 }
 
 // addReplica does the next step towards a learner on each wanted host, one snapshot after the other. It returns
@@ -442,42 +450,4 @@ func (j *replicaJob) transferLeadership(to uint64) {
 	j.replicaPlan.hasActed = true
 	id, query := consensus.GroupID(j.group), &routing.Message{Query: &shardpb.TransferLeaderQuery{Node: to}}
 	askGroupLeader(&j.worker, id, query, j.stepTimeout(), func(*shardpb.SystemApplied, error) { j.retryLater() })
-}
-
-// describeDrain says what a drained node still has, or returns "".
-func (o *clusterController) describeDrain(n *shardpb.Node) string {
-	kept := count(o.system.State.Groups, func(g *shardpb.Group) bool { return slices.Contains(g.Replicas, n.Id) })
-	if kept == 0 {
-		return ""
-	}
-	detail := fmt.Sprintf("%d of its data groups could not move, because no other node can take them", kept)
-	if led := count(o.replicaPlan.jobs, func(j *replicaJob) bool { return j.leader == n.Id }); led > 0 {
-		detail += fmt.Sprintf(", and it still leads %d of those groups", led)
-	}
-	return detail
-}
-
-// finishNodeChange ends a change when all replicas are in their places. For a removal it
-// first retires the node.
-func (w *worker) finishNodeChange(c *shardpb.Change) {
-	switch n := w.system.findNode(c.Node); {
-	case c.Kind == shardpb.ChangeKind_CHANGE_DRAIN_NODE && !c.Cancelled && n != nil:
-		w.endChange(c, w.describeDrain(n))
-	case c.Kind != shardpb.ChangeKind_CHANGE_REMOVE_NODE || c.Cancelled:
-		w.endChange(c, "")
-	case n == nil:
-		w.endChange(c, ring.DescribeTolerance(w.system.countActiveNodes(c.Node), int(w.system.State.Replication))+" now")
-	case !n.Retired:
-		w.retireDeadline = w.now + w.scaled(retireTimeout)
-		w.proposeRetirement(n.Id, false)
-	case slices.Contains(w.system.State.System.Replicas, n.Id):
-		w.retryLater() // it leaves the system group at retireDeadline
-	default:
-		w.proposeRetirement(n.Id, true)
-	}
-}
-
-func (w *worker) proposeRetirement(node uint64, gone bool) {
-	retire := &shardpb.RetireNode{Node: node, Forget: gone}
-	w.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_RetireNode{RetireNode: retire}})
 }

@@ -185,6 +185,7 @@ func (s *StateMachine) registerNode(n *shardpb.Node) *shardpb.SystemApplied {
 	}
 	own := edited(&s.State.Nodes, known)
 	own.Listen, own.PeerListen, own.Store, own.Version, own.Format, own.Authority = n.Listen, n.PeerListen, n.Store, n.Version, n.Format, n.Authority
+	own.Zone, own.RemovalCancelled = s.storedZone(n), false
 	if proto.Equal(known, own) {
 		return refusedResult("", "node %q is registered with the same data", n.Name)
 	}
@@ -208,7 +209,8 @@ func (s *StateMachine) publishTopology() {
 		SystemLogIndex: s.State.Index, ClusterID: s.State.Cluster, LeaseKeys: leaseKeys(s.State), RingEpoch: s.State.Epoch, Ring: s.ring, LastGroupID: s.State.LastGroup,
 		Nodes: slices.Clone(s.State.Nodes), DataGroups: slices.Clone(s.State.Groups), ActiveMoves: slices.Clone(s.State.Moves),
 		SystemGroup: s.State.System, RemovedNodes: slices.Clone(s.State.Removed), ReplicationFactor: int(s.State.Replication), ClusterFormat: s.State.Format,
-		AccessPolicy: s.policy, Access: s.State.Access, Authorities: s.authorities, IsEncrypted: s.State.Encrypted,
+		PendingChanges: slices.DeleteFunc(slices.Clone(s.State.Changes), IsFinished),
+		AccessPolicy:   s.policy, Access: s.State.Access, Authorities: s.authorities, IsEncrypted: s.State.Encrypted,
 		LongestTTL: time.Duration(s.State.LongestTtlMs) * time.Millisecond, CountedAllTTLs: s.State.CountedAllTtls, GrantPauses: s.learnedGrantPauses(),
 	})
 }
@@ -224,6 +226,9 @@ func (s *StateMachine) Query(now, _ time.Duration, q any) any {
 		for _, g := range s.State.Groups {
 			c.Groups = append(c.Groups, &shardpb.Group{Group: g.Group, Weight: g.Weight, Replicas: g.Replicas})
 		}
+		if q.WithSilences && s.controller != nil {
+			c.Silences = s.controller.describeSilences(now)
+		}
 		return proto.CloneOf(c)
 	case *shardpb.DeadlocksQuery:
 		known := &shardpb.Deadlocks{}
@@ -238,6 +243,14 @@ func (s *StateMachine) Query(now, _ time.Duration, q any) any {
 			return fmt.Errorf("%w: %w", routing.ErrMalformed, err)
 		}
 		return cmp.Or(s.checkAdmission(q, s.requests.WallClock().UnixMilli()), &shardpb.SystemApplied{})
+	case *shardpb.VacateQuery:
+		if err := ValidateAddNode(q.Add); err != nil {
+			return fmt.Errorf("%w: %w", routing.ErrMalformed, err)
+		}
+		if s.controller == nil {
+			return routing.ErrLeaderChanged
+		}
+		return s.controller.vacateName(now, q)
 	}
 	return fmt.Errorf("the system group does not implement the query %T", q)
 }

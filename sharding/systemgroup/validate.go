@@ -1,6 +1,7 @@
 package systemgroup
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 
@@ -25,7 +26,7 @@ func validateSystem(cmd *shardpb.SystemCommand) error {
 	case *shardpb.SystemCommand_RegisterNode:
 		return validateNode(op.RegisterNode.GetNode())
 	case *shardpb.SystemCommand_AddNode:
-		return ValidateAddNode(op.AddNode)
+		return validateAdmission(op.AddNode)
 	case *shardpb.SystemCommand_QueueChange:
 		if c := op.QueueChange.GetChange(); c == nil || len(c.Nonce) == 0 || c.Id != 0 {
 			return errors.New("the change has no nonce, or has an id already")
@@ -89,6 +90,10 @@ func validateBootstrap(b *shardpb.Bootstrap) error {
 
 // ValidateAddNode returns an error for a request to join that no correct process sends.
 func ValidateAddNode(a *shardpb.AddNode) error {
+	return cmp.Or(validateAdmission(a), validateZone(a.GetNode()))
+}
+
+func validateAdmission(a *shardpb.AddNode) error {
 	if len(a.GetNode().GetNonce()) == 0 {
 		return errors.New("the joining node has no nonce")
 	}
@@ -98,6 +103,14 @@ func ValidateAddNode(a *shardpb.AddNode) error {
 func validateNode(n *shardpb.Node) error {
 	if n == nil || n.Name == "" || len(n.Name) > api.MaxNodeNameBytes {
 		return errors.New("the node's name is empty or too long")
+	}
+	return nil
+}
+
+// validateZone is no part of validateSystem, because the replicas of an earlier release would accept the entry.
+func validateZone(n *shardpb.Node) error {
+	if zone := n.GetZone(); zone != "" && !api.IsName(zone, api.MaxNodeNameBytes) {
+		return errors.New("the node's zone is not a name")
 	}
 	return nil
 }
@@ -142,5 +155,5 @@ func CheckForwarded(from consensus.NodeID, command []byte) error {
 	default:
 		return errors.New("only the leader of the system group proposes this command")
 	}
-	return validateSystem(cmd)
+	return cmp.Or(validateSystem(cmd), validateZone(cmp.Or(cmd.GetAddNode().GetNode(), cmd.GetRegisterNode().GetNode())))
 }

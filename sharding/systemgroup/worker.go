@@ -53,18 +53,22 @@ func (w *worker) retryLater() {
 
 // proposeCommand proposes a command to the system group. The next step reads its effect from the state.
 func (w *worker) proposeCommand(cmd *shardpb.SystemCommand) {
-	cmd.AtUnixMs = w.system.requests.WallClock().UnixMilli()
 	w.pending++
-	done := func(applied any, err error) {
+	w.propose(cmd, func(applied any, err error) {
 		w.pending--
 		if a, ok := applied.(*shardpb.SystemApplied); err != nil || !ok || a.Refused != "" {
 			w.retryLater()
 			return
 		}
 		w.failures = 0
-	}
-	proposal := consensus.Proposal{Data: shardpb.MustMarshal(cmd), RequiredTerm: w.system.term, Done: done}
-	w.proposals = append(w.proposals, proposal)
+	})
+}
+
+// propose appends a command to the log in this term, or not at all.
+func (o *clusterController) propose(cmd *shardpb.SystemCommand, done func(applied any, err error)) {
+	cmd.AtUnixMs = o.system.requests.WallClock().UnixMilli()
+	proposal := consensus.Proposal{Data: shardpb.MustMarshal(cmd), RequiredTerm: o.system.term, Done: done}
+	o.proposals = append(o.proposals, proposal)
 }
 
 func (w *worker) stepTimeout() time.Duration { return w.scaled(controllerStepTimeout) }

@@ -1,0 +1,105 @@
+package systemgroup
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"lockd/sharding/ring"
+	"lockd/sharding/shardpb"
+)
+
+// A node that has been silent for RemoveAfter leaves the cluster, but only if that costs nothing: a removal is for
+// good, and a node that is merely cut off must find its place when it returns. This file decides that, and tells
+// operators what will happen to each silent node.
+
+// isRemovalDue reports whether the controller should remove a node.
+func (o *clusterController) isRemovalDue(n *shardpb.Node, replicas hostedReplicas) bool {
+	after := o.system.config.RemoveAfter
+	if after == 0 || o.liveness.hostState(o.now, after)(n.Id) != ring.HostReplaceable {
+		return false
+	}
+	return replicas.present == 0 && o.system.pendingChange(n.Id) == nil && o.reasonToKeep(n) == ""
+}
+
+// reasonToKeep returns why a silent node without replicas of data groups stays a member, or "".
+func (o *clusterController) reasonToKeep(n *shardpb.Node) string {
+	s := o.system.State
+	up := slices.DeleteFunc(dataHosts(s, o.changeHostState()), func(h ring.Host) bool { return h.State != ring.HostUp })
+	needed := max(int(s.Replication), defaultReplicas)
+	switch {
+	case o.isRemovalDeclined(n):
+		return "its removal was cancelled"
+	case len(up) < needed:
+		return fmt.Sprintf("fewer than %d active nodes are up", needed)
+	case n.Zone != "" && !slices.ContainsFunc(up, func(h ring.Host) bool { return h.Zone == n.Zone }):
+		return "no other node of its zone is up"
+	}
+	return ""
+}
+
+// isRemovalDeclined reports whether an operator has cancelled the last removal of a node, which has not returned since.
+func (o *clusterController) isRemovalDeclined(n *shardpb.Node) bool {
+	if !o.system.followsOldRule(oldUnmarkedCancels) {
+		return n.RemovalCancelled
+	}
+	// A dead node of v0.7.0 holds the format back, and only the last changes are known.
+	return o.isDeclined(o.system.lastChange(func(c *shardpb.Change) bool {
+		return c.Node == n.Id && c.Kind == shardpb.ChangeKind_CHANGE_REMOVE_NODE
+	}))
+}
+
+// describeSilences lists the nodes that did not respond when the controller last looked.
+func (o *clusterController) describeSilences(now time.Duration) (silences []*shardpb.Silence) {
+	o.now = now
+	s, state := o.system.State, o.liveness.hostState(now, time.Nanosecond)
+	present := currentPlacement(s)
+	hosted := countReplicas(present, ring.Place(present, dataHosts(s, state), int(s.Replication)))
+	for _, n := range s.Nodes {
+		if state(n.Id) != ring.HostReplaceable {
+			continue
+		}
+		replicas := hosted[n.Id]
+		isReplaceable := replicas.wanted < replicas.present || o.losesSystemVote(n, state)
+		silences = append(silences, &shardpb.Silence{
+			Node: n.Id, SilentMs: o.liveness.silence(now, n.Id).Milliseconds(),
+			NextStep: o.describeNextStep(n, replicas.present > 0, isReplaceable),
+		})
+	}
+	return silences
+}
+
+// describeNextStep says what will happen to a silent node. isReplaceable is set if another node can take one of its
+// replicas or votes.
+func (o *clusterController) describeNextStep(n *shardpb.Node, hasData, isReplaceable bool) string {
+	config := &o.system.config
+	willBeReplaced := isReplaceable && config.ReplaceAfter != 0 && !o.isRepairDeclined(n.Id)
+	switch removal := pendingRemoval(o.system.State, n); {
+	case removal != nil:
+		return fmt.Sprintf("change c%d removes it", removal.Id)
+	case isReplaceable && o.system.runningReplicaChange() != nil:
+		return fmt.Sprintf("change c%d moves its replicas to other nodes", o.system.runningReplicaChange().Id)
+	case willBeReplaced:
+		return "its replicas move to other nodes " + o.describeDelay(n, config.ReplaceAfter)
+	case hasData && !isReplaceable:
+		return "it keeps its replicas, because no other node can take them: start it, or add a node"
+	case hasData && config.ReplaceAfter == 0:
+		return "it keeps its replicas, because --replace-after is 0"
+	case hasData:
+		return "it keeps its replicas, because its repair was cancelled"
+	case config.RemoveAfter == 0:
+		return "it has no data left, and stays a member until it returns or you remove it"
+	}
+	if reason := o.reasonToKeep(n); reason != "" {
+		return "it has no data left, and stays a member because " + reason
+	}
+	return "it leaves the cluster " + o.describeDelay(n, config.RemoveAfter)
+}
+
+// describeDelay says when a node will have been silent for some time.
+func (o *clusterController) describeDelay(n *shardpb.Node, silence time.Duration) string {
+	if left := (silence - o.liveness.silence(o.now, n.Id)).Round(time.Second); left > 0 {
+		return "in " + left.String()
+	}
+	return "as soon as no other change or returning node holds that up"
+}
