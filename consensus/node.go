@@ -570,6 +570,9 @@ func (h *transportHandler) PeerUnreachable(to uint64) {
 	}
 }
 
+// ErrRefusedByPeer is wrapped in the error for Config.Fatal when other nodes do not accept this one as a member.
+var ErrRefusedByPeer = errors.New("refuses this node")
+
 // RefusedByPeer ends this node if the fault is its own.
 func (h *transportHandler) RefusedByPeer(by uint64, reason string) {
 	n := (*Node)(h)
@@ -579,7 +582,7 @@ func (h *transportHandler) RefusedByPeer(by uint64, reason string) {
 	n.mu.Unlock()
 	switch {
 	case wrong:
-		n.reportFatal(fmt.Errorf("node %d refuses this node: %s", by, reason))
+		n.reportFatal(fmt.Errorf("node %d %w: %s", by, ErrRefusedByPeer, reason))
 	case isNew:
 		n.log.Error().Uint64("by", by).Str("reason", reason).Msg("a peer refuses this node")
 	}

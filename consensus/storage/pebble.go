@@ -335,6 +335,42 @@ func (s *PebbleStore) DropGroup(id uint64) error {
 	return nil
 }
 
+// Clear deletes all groups and node records in one commit, and forgets the commits of peers. Unlike a deletion of the
+// files, it is atomic, works on a mount point, and spares whatever else is in the directory. No node may be using the
+// store.
+func (s *PebbleStore) Clear() error {
+	s.writeMutex.Lock()
+	defer s.writeMutex.Unlock()
+	if err := s.checkUsable(); err != nil {
+		return err
+	}
+	// These go first. A peer that is greeted with the commit of another store under its id would exit.
+	s.peerCommits = make(map[uint64]StoreCommitID)
+	if err := errors.Join(s.SetPeerCommits(s.peerCommits), s.peerCommitsFile.Sync()); err != nil {
+		return s.failPermanently(err)
+	}
+	s.mu.Lock()
+	groups := slices.Collect(maps.Keys(s.groups))
+	clear(s.groups)
+	s.removals++
+	s.mu.Unlock()
+	if err := s.beginCommit(); err != nil {
+		return s.failPermanently(err)
+	}
+	for _, space := range []byte{spaceGroup, spaceNode} {
+		if err := s.batch.DeleteRange([]byte{space}, []byte{space + 1}, nil); err != nil {
+			return s.failPermanently(err)
+		}
+	}
+	if err := s.commitBatch(true); err != nil {
+		return err
+	}
+	for _, id := range groups {
+		s.snapshotDir.removeReplaced(id, math.MaxUint64, "")
+	}
+	return nil
+}
+
 func (s *PebbleStore) NodeRecord(key string) ([]byte, error) {
 	value, err := s.readValue(nodeRecordKey(key))
 	if err != nil {

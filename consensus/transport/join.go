@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -27,6 +28,19 @@ const (
 type RefusedError struct{ Reason string }
 
 func (e *RefusedError) Error() string { return "refused by the peer: " + e.Reason }
+
+// ErrJoinPostponed means that a node has responded to a request to join, and cannot admit the process yet. An error that
+// matches it also matches ErrUnreachable.
+var ErrJoinPostponed = errors.New("the node cannot admit this process yet")
+
+// postponedError is the reason that the node has given.
+type postponedError string
+
+func (e postponedError) Error() string { return string(e) }
+
+func (postponedError) Is(target error) bool {
+	return target == ErrJoinPostponed || target == ErrUnreachable
+}
 
 // SendJoinRequest asks the process at addr to add this process, which has no raft id yet,
 // to its cluster (Config.AnswerJoinRequest). It returns a *RefusedError after a refusal.
@@ -75,7 +89,7 @@ func askToJoin(ctx context.Context, cc *clientConn, payload []byte) ([]byte, err
 	case codes.Unimplemented:
 		return nil, &RefusedError{Reason: "the node's version cannot accept join requests: " + status.Convert(err).Message()}
 	case codes.Aborted:
-		return nil, fmt.Errorf("%w: %w", ErrUnreachable, plainError(err))
+		return nil, postponedError(strings.TrimPrefix(status.Convert(err).Message(), ErrUnreachable.Error()+": "))
 	default:
 		return nil, fmt.Errorf("%w: %w", ErrLinkLost, plainError(err))
 	}
