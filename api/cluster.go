@@ -106,7 +106,7 @@ type NodeState string
 
 // The states of a node.
 const (
-	NodeJoining  NodeState = "joining" // not yet a voter of the system group
+	NodeJoining  NodeState = "joining" // has not received its replicas and votes yet
 	NodeActive   NodeState = "active"
 	NodeDraining NodeState = "draining" // gives its replicas away, or has done so
 	NodeLeaving  NodeState = "leaving"  // is removed once it is drained

@@ -216,7 +216,7 @@ func (n *Node) planChange(ctx context.Context, req api.ChangeRequest, check move
 	if err != nil {
 		return api.Plan{}, err
 	}
-	if err := n.checkRemovalQuorum(req); err != nil {
+	if err := n.checkRemoval(req); err != nil {
 		return api.Plan{}, err
 	}
 	up := n.connectedNodes()
@@ -344,8 +344,8 @@ func (r *Router) resolveTransfer(
 	return g, to, nil
 }
 
-// QueueChange implements the Service of the REST API. It refuses to remove a node if a
-// group would be left without a majority of connected replicas, as seen from this node.
+// QueueChange implements the Service of the REST API. It refuses to remove a node if too
+// few of the others are connected, as seen from this node.
 // It also refuses to move a namespace whose holders could lose their locks.
 func (n *Node) QueueChange(ctx context.Context, req api.ChangeRequest, key *leasepb.IdempotencyKey) (string, error) {
 	return n.queueChange(ctx, req, key, newMoveCheck(n.Router))
@@ -357,7 +357,7 @@ func (n *Node) queueChange(
 	if _, err := n.awaitFormat(ctx); err != nil {
 		return "", err
 	}
-	if err := n.checkRemovalQuorum(req); err != nil {
+	if err := n.checkRemoval(req); err != nil {
 		return "", err
 	}
 	key, err := n.changeKey(ctx, key)
@@ -369,56 +369,4 @@ func (n *Node) queueChange(
 	}
 	e, answer, err := n.core.NewChange(req, key)
 	return finishRequest(ctx, n.Router, e, answer, err)
-}
-
-func (n *Node) checkRemovalQuorum(req api.ChangeRequest) error {
-	if req.Kind != api.RemoveNode || req.Force {
-		return nil
-	}
-	t := n.Topology()
-	up := n.connectedNodes()
-	return quorumLossError(t, req.Node, n.knownVoters, func(id uint64) bool { return up[consensus.NodeID(id)] })
-}
-
-// knownVoters returns the voters of a group. Of a group without a replica here, only the replicas
-// are known.
-func (n *Node) knownVoters(g *shardpb.Group) []uint64 {
-	own := n.raftNode.Group(consensus.GroupID(g.Group))
-	if own == nil {
-		return g.Replicas
-	}
-	return routing.NodeNumbers(own.Status().Voters)
-}
-
-// quorumLossError returns an error, with the numbers, if removing a node would leave a group
-// without a majority of voters that are up. If there is another node that is up and does not vote,
-// it counts as the replacement.
-func quorumLossError(t *routing.Topology, name string, votersOf func(*shardpb.Group) []uint64, up func(uint64) bool) error {
-	i := slices.IndexFunc(t.Nodes, func(n *shardpb.Node) bool { return n.Name == name })
-	if i < 0 {
-		return nil // there is no such node: the system group says so
-	}
-	leaving := t.Nodes[i].Id
-	for _, g := range append([]*shardpb.Group{t.SystemGroup}, t.DataGroups...) {
-		voters := votersOf(g)
-		if !slices.Contains(voters, leaving) {
-			continue
-		}
-		now := len(voters) - len(slices.DeleteFunc(slices.Clone(voters), up))
-		left, alive := len(voters)-1, now
-		if up(leaving) {
-			alive--
-		}
-		if slices.ContainsFunc(t.Nodes, func(n *shardpb.Node) bool {
-			return up(n.Id) && systemgroup.IsLeaderEligible(n) && !slices.Contains(voters, n.Id)
-		}) {
-			left, alive = left+1, alive+1
-		}
-		all := len(voters)
-		if needed := left/2 + 1; alive < needed || now < all/2+1 {
-			return &api.RefusedError{Code: api.WouldLoseQuorum, Detail: fmt.Sprintf(
-				"group %d has %d of %d voters up; removing %s leaves %d of %d, and %d are needed", g.Group, now, all, name, alive, left, max(needed, 1))}
-		}
-	}
-	return nil
 }

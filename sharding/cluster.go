@@ -27,9 +27,11 @@ func (n *Node) DescribeCluster(ctx context.Context) (api.Cluster, error) {
 		id := consensus.NodeID(m.Id)
 		c.Nodes = append(c.Nodes, api.Node{
 			Name: m.Name, Listen: m.Listen, PeerListen: m.PeerListen, Up: id == n.core.Self || up[id], Role: n.systemGroupRole(id), State: nodeState(t, m), Version: m.Version,
-			DiskStalled: stalled[id],
+			DiskStalled: stalled[id], Zone: m.Zone,
 		})
 	}
+	var silences sync.WaitGroup // beside the queries to other groups, which may also last until their timeout
+	silences.Go(func() { n.addSilences(ctx, t, c.Nodes) })
 	for _, g := range n.sortedGroups() {
 		st := g.Status()
 		v := api.Group{
@@ -42,6 +44,7 @@ func (n *Node) DescribeCluster(ctx context.Context) (api.Cluster, error) {
 		c.Groups = append(c.Groups, v)
 	}
 	c.Groups = append(c.Groups, n.remoteGroupViews(ctx, t)...)
+	silences.Wait()
 	slices.SortFunc(c.Groups, func(a, b api.Group) int { return cmp.Compare(a.ID, b.ID) })
 	c.Moves, c.Closures = moveViews(t.ActiveMoves), n.core.closures(t)
 	c.TTLBoundMillis = longestPossibleTTL(t).Milliseconds()
@@ -49,6 +52,28 @@ func (n *Node) DescribeCluster(ctx context.Context) (api.Cluster, error) {
 		monitor.describeCapacity(&c, t)
 	}
 	return c, nil
+}
+
+// addSilences adds what the leader of the system group knows about the nodes that are down. views has one item for
+// each node of t. If that leader does not respond, the fields stay empty, which means unknown.
+func (n *Node) addSilences(ctx context.Context, t *routing.Topology, views []api.Node) {
+	if !slices.ContainsFunc(views, func(v api.Node) bool { return !v.Up || v.DiskStalled }) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, n.core.ScaleTimeout(remoteViewTimeout))
+	defer cancel()
+	query := &shardpb.ChangesQuery{WithSilences: true}
+	known, err := queryGroup[*shardpb.Changes](ctx, n.Router, routing.SystemGroup, query)
+	if err != nil {
+		n.cfg.Logger.Debug().Err(err).Msg("cannot query the system group for silent nodes")
+		return
+	}
+	for _, s := range known.Silences {
+		if i := slices.IndexFunc(t.Nodes, func(m *shardpb.Node) bool { return m.Id == s.Node }); i >= 0 {
+			since := n.core.WallClock().Add(-time.Duration(s.SilentMs) * time.Millisecond)
+			views[i].SilentSince, views[i].NextStep = api.Time{Time: since}, s.NextStep
+		}
+	}
 }
 
 // stalledNodes returns the nodes that report a stalled disk, including this one.
@@ -83,6 +108,7 @@ func (n *Node) remoteGroupView(ctx context.Context, t *routing.Topology, g *shar
 	v := api.Group{ID: g.Group, Weight: uint64(g.Weight), Replicas: nodeNames(t, routing.NodeIDs(g.Replicas))}
 	if m, err := queryGroup[*shardpb.Members](ctx, n.Router, id, &shardpb.MembersQuery{}); err == nil {
 		v.Leader, v.Applied, v.Namespaces = t.NodeName(consensus.NodeID(m.Leader)), m.Applied, int(m.Namespaces)
+		v.Replicas, v.Learners = nodeNames(t, routing.NodeIDs(m.Voters)), nodeNames(t, routing.NodeIDs(m.Learners))
 	}
 	if g := n.core.FindGroup(id); g != nil && g.Status().Term > routing.GuessTerm {
 		v.Term = g.Status().Term
@@ -112,7 +138,7 @@ func nodeState(t *routing.Topology, n *shardpb.Node) api.NodeState {
 		return api.NodeLeaving
 	case n.Draining:
 		return api.NodeDraining
-	case !slices.Contains(t.SystemGroup.GetReplicas(), n.Id):
+	case !slices.Contains(t.SystemGroup.GetReplicas(), n.Id) || pendingJoin(t, n) != nil:
 		return api.NodeJoining
 	}
 	return api.NodeActive

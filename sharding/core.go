@@ -270,8 +270,8 @@ func (c *Core) ServeRequest(from consensus.NodeID, replica func(consensus.GroupI
 // FindShard returns the state machine of this node's replica of a data group, or nil.
 func (c *Core) FindShard(id consensus.GroupID) *datagroup.Shard { return (*c.shards.Load())[id] }
 
-// NewIntroduction makes the leader request that registers this node's addresses, version
-// and format, or returns nil if they are registered. Its outcome shows in
+// NewIntroduction makes the leader request that registers this node's addresses, version,
+// format and zone, or returns nil if they are registered. Its outcome shows in
 // the topology.
 func (c *Core) NewIntroduction(me *shardpb.Node) *routing.LeaderRequest {
 	t := c.Topology()
@@ -279,8 +279,14 @@ func (c *Core) NewIntroduction(me *shardpb.Node) *routing.LeaderRequest {
 		return nil
 	}
 	known := t.Node(c.Self)
-	if known == nil || known.Listen == me.Listen && known.PeerListen == me.PeerListen && known.Store == me.Store &&
-		known.Version == me.Version && known.Format == me.Format && string(known.Authority) == string(me.Authority) {
+	if known == nil {
+		return nil
+	}
+	hasAddresses := known.Listen == me.Listen && known.PeerListen == me.PeerListen
+	hasVersion := known.Version == me.Version && known.Format == me.Format
+	hasIdentity := known.Store == me.Store && string(known.Authority) == string(me.Authority)
+	hasZone := known.Zone == me.Zone || t.ClusterFormat < systemgroup.ZonesFormat
+	if hasAddresses && hasVersion && hasIdentity && hasZone && !known.RemovalCancelled {
 		return nil
 	}
 	return c.NewLeaderRequest(routing.SystemGroup, &routing.QueryRequest{Command: shardpb.MustMarshal(&shardpb.SystemCommand{

@@ -53,6 +53,9 @@ func (n *Node) watchForEarlierCluster(ctx context.Context) {
 	}
 }
 
+// IsFounding reports whether this node is one of the first nodes of a cluster that it does not know to exist yet.
+func (n *Node) IsFounding() bool { return n.mayFound && n.core.AdoptedTopology.Current() == nil }
+
 // awaitedMembers returns the members for which this node waits before it creates a cluster (R34).
 func (r *Router) awaitedMembers() []routing.Member {
 	if !r.mayFound || r.core.AdoptedTopology.Current() != nil {

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -60,10 +59,13 @@ func CheckPeerReleases(ctx context.Context, cfg Config) error {
 	return cmp.Or(err, ctx.Err()) // if ctx has ended, the peers had no chance to respond
 }
 
-// FindRunningCluster lets a node that has lost its disk return with the settings of its first start (R34). If the
-// store is empty, it queries the other initial members, and returns the addresses for cfg.Join if their cluster has
-// room for this node's name. It returns an error if the name belongs to another data directory. It stores nothing,
-// so the store is still empty when the operator has removed that node.
+// FindRunningCluster lets a node without data join with the settings of a founder (R34). If the store is empty, it
+// queries the other initial members, and returns the addresses for cfg.Join if they have a cluster. It returns an error
+// if this node's name belongs to another data directory, unless cfg.Join.RejoinIfEmpty is set. It stores nothing, so
+// the store is still empty when the operator has removed that node.
+//
+// With RejoinIfEmpty, a store for which HasUnfinishedFounding holds counts as empty too. The caller must clear it
+// before it joins.
 //
 // Call it before Open. The initial members may all be in this call together, so cfg.Listener should refuse
 // connections meanwhile, or each waits for the others until its time limit.
@@ -72,7 +74,11 @@ func FindRunningCluster(ctx context.Context, cfg Config) (joinAddrs []string, er
 	if len(cfg.Join.Addrs) > 0 || lacksCertificate {
 		return nil, nil
 	}
-	if members, err := cfg.Store.NodeRecord(membersKey); err != nil || members != nil {
+	isVacant, err := IsEmpty(cfg.Store)
+	if err == nil && !isVacant && cfg.Join.RejoinIfEmpty {
+		isVacant, err = HasUnfinishedFounding(cfg.Store)
+	}
+	if err != nil || !isVacant {
 		return nil, err
 	}
 	if err := checkData(&cfg); err != nil {
@@ -103,7 +109,34 @@ func FindRunningCluster(ctx context.Context, cfg Config) (joinAddrs []string, er
 	if err := ctx.Err(); err != nil {
 		return nil, err // the peers had no chance to object
 	}
+	if cfg.Join.RejoinIfEmpty {
+		return founding.DecideRejoin(cfg.Name, addrs, standings)
+	}
 	return founding.Decide(cfg.Name, addrs, standings)
+}
+
+// IsEmpty reports whether a node has neither joined a cluster with a store, nor begun to found or restore one.
+func IsEmpty(store storage.Reader) (bool, error) {
+	members, err := store.NodeRecord(membersKey)
+	return members == nil && err == nil, err
+}
+
+// HasUnfinishedFounding reports whether a node has begun to found a cluster together with peers, and has never learned
+// of one. Such a store has no lease, and nothing that a running cluster needs. It is false for a store that was
+// restored, or whose node has ever been a member.
+func HasUnfinishedFounding(store storage.Reader) (bool, error) {
+	var members []routing.Member
+	if _, err := storage.LoadRecord(store, membersKey, &members); err != nil || len(members) < 2 {
+		return false, err
+	}
+	for _, key := range []string{adoptedKey, joinedClusterKey, retiredKey, restoringKey} {
+		if record, err := store.NodeRecord(key); err != nil || record != nil {
+			return false, err
+		}
+	}
+	groups, err := store.GroupStates()
+	isDataGroup := func(g storage.GroupState) bool { return g.Group != uint64(routing.SystemGroup) }
+	return err == nil && !slices.ContainsFunc(groups, isDataGroup), err
 }
 
 func inquire(ctx context.Context, cfg *Config, addr string, q founding.Inquiry) (founding.Standing, error) {
@@ -153,23 +186,14 @@ func (n *Node) respondToInquiry(
 	if len(t.Authorities) > 0 && !n.core.system.OwnCertificates {
 		return founding.Unknown, nil // the sender has proven nothing, and strangers learn no names
 	}
-	founders, err := n.cfg.Store.NodeRecord(foundersKey)
-	if err != nil {
-		return "", err
-	}
-	return standingOf(q, t, strings.Split(string(founders), nameSeparator)), nil
+	return standingOf(q, t), nil
 }
 
-// standingOf looks up the sender of an inquiry. founders are the names with which this node was first started or
-// restored.
-func standingOf(q founding.Inquiry, t *routing.Topology, founders []string) founding.Standing {
-	hasName := func(n *shardpb.Node) bool { return n.Name == q.From }
-	i := slices.IndexFunc(t.Nodes, hasName)
+// standingOf looks up the sender of an inquiry.
+func standingOf(q founding.Inquiry, t *routing.Topology) founding.Standing {
+	i := slices.IndexFunc(t.Nodes, func(n *shardpb.Node) bool { return n.Name == q.From })
 	if i < 0 {
-		if slices.ContainsFunc(t.RemovedNodes, hasName) || slices.Contains(founders, q.From) {
-			return founding.Vacant
-		}
-		return founding.Unknown
+		return founding.Vacant // the sender cannot found a cluster together with this node
 	}
 	member := t.Nodes[i]
 	hasJoined := len(member.Nonce) > 0

@@ -39,11 +39,10 @@ func TestStandingOf(t *testing.T) {
 		{"joining", "one", founding.Vacant},
 		{"replaced", "one", founding.Taken},
 		{"removed", "", founding.Vacant},
-		{"expected", "", founding.Vacant},
-		{"stranger", "", founding.Unknown},
+		{"stranger", "", founding.Vacant},
 	} {
 		q := founding.Inquiry{From: tt.name, Nonce: []byte(tt.nonce)}
-		if got := standingOf(q, topology, []string{"founder", "late", "expected"}); got != tt.want {
+		if got := standingOf(q, topology); got != tt.want {
 			t.Errorf("%s with nonce %q: %s, want %s", tt.name, tt.nonce, got, tt.want)
 		}
 	}

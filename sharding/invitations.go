@@ -32,11 +32,9 @@ func checkInvitedAuthority(t *routing.Topology, payload []byte) error {
 	return err
 }
 
-// auditJoin calls admit between two lines of the audit log. If the first one cannot be written, the process is not
-// admitted, and retries.
-func (n *Node) auditJoin(
-	from transport.PeerIdentity, add *shardpb.AddNode, admit func() ([]byte, error),
-) ([]byte, error) {
+// auditProcess does an action for a process that wants to join, between two lines of the audit log. If the first one
+// cannot be written, nothing is done, and the process retries.
+func (n *Node) auditProcess(action string, from transport.PeerIdentity, add *shardpb.AddNode, do func() error) error {
 	details := struct {
 		PeerListen  string              `json:"peer_listen"`
 		Invitation  access.InvitationID `json:"invitation_id,omitzero"`
@@ -51,13 +49,13 @@ func (n *Node) auditJoin(
 	}
 	request, err := json.Marshal(details)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	e := audit.Entry{Address: from.Address, Action: "join", Target: redact.Secrets(add.Node.Name), Request: request}
+	e := audit.Entry{Address: from.Address, Action: action, Target: redact.Secrets(add.Node.Name), Request: request}
 	if err := n.cfg.AuditLog.Begin(&e); err != nil {
-		return nil, fmt.Errorf("%w: this node cannot record the join: %w", consensus.ErrUnreachable, err)
+		return fmt.Errorf("%w: this node cannot record the join: %w", consensus.ErrUnreachable, err)
 	}
-	reply, err := admit()
+	err = do()
 	switch {
 	case err == nil:
 		e.Outcome = "done"
@@ -67,5 +65,5 @@ func (n *Node) auditJoin(
 		e.Outcome, e.Reason = "refused", err.Error()
 	}
 	n.cfg.AuditLog.End(&e)
-	return reply, err
+	return err
 }

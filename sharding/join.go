@@ -1,31 +1,27 @@
 package sharding
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"net"
 	"slices"
 	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
-	"lockd/api"
-	"lockd/consensus"
 	"lockd/consensus/storage"
 	"lockd/consensus/transport"
 	"lockd/internal/access"
 	"lockd/internal/formats"
-	"lockd/internal/founding"
 	"lockd/internal/misconfig"
-	"lockd/internal/pki"
 	"lockd/lease"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
-	"lockd/sharding/systemgroup"
 )
 
 // JoinConfig says how a process joins a running cluster.
@@ -34,6 +30,9 @@ type JoinConfig struct {
 	Addrs []string
 	// Invitation lets the node join a cluster that has an authority.
 	Invitation string
+	// RejoinIfEmpty lets a node without data take the name of a member that is down (R46). Such a node waits for its
+	// cluster without a time limit.
+	RejoinIfEmpty bool
 }
 
 // joinTimeout is how long a process tries to join a cluster, and joinRetryPause is the
@@ -42,7 +41,7 @@ const (
 	joinTimeout    = time.Minute
 	joinRetryPause = 500 * time.Millisecond
 	// firstJoinAttempt limits each request of the first round, so that a silent address delays the others little.
-	// The limit doubles with each round, until it suffices for a slow network.
+	// The limit doubles with each round in which no node responds, until it suffices for a slow network.
 	firstJoinAttempt = 2 * time.Second
 )
 
@@ -104,53 +103,149 @@ func PersistJoinReply(store storage.Store, answer []byte) error {
 // joinCluster asks the nodes at cfg.Join.Addrs, in turn, to add this process to their
 // cluster.
 func joinCluster(ctx context.Context, cfg *Config) (answer []byte, err error) {
+	j, err := newJoiner(cfg)
+	if err != nil {
+		return nil, err
+	}
+	// This node and others that start with it may be behind the same DNS name, and must not wait for each other.
+	if l, ok := cfg.Listener.(interface{ RefuseConns() (resume func() error) }); ok {
+		resume := l.RefuseConns()
+		defer func() { err = errors.Join(err, resume()) }()
+	}
+	timeouts := routing.Config{ElectionTimeout: cfg.ElectionTimeout}
+	totalLimit := timeouts.ScaleTimeout(joinTimeout)
+	j.attemptLimit = timeouts.ScaleTimeout(firstJoinAttempt)
+	if !cfg.Join.RejoinIfEmpty {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, totalLimit)
+		defer cancel()
+	}
+	for {
+		j.hasResponse = false
+		if answer, err := j.tryAll(ctx); answer != nil || err != nil {
+			return answer, err
+		}
+		if !pause(ctx, nil, joinRetryPause) {
+			return nil, fmt.Errorf("join: no node answers at %v; check --join and that the cluster is up: %w",
+				cfg.Join.Addrs, j.lastErr)
+		}
+		if !j.hasResponse {
+			j.attemptLimit = min(2*j.attemptLimit, totalLimit/4)
+		}
+	}
+}
+
+// joiner is the state of joinCluster.
+type joiner struct {
+	cfg          *Config
+	certificates *transport.Certificates
+	request      []byte
+	began        time.Time
+	attemptLimit time.Duration
+
+	hasResponse bool // in this round, from a node that cannot admit the process yet
+	lastErr     error
+	warnedAt    map[string]time.Time // by the text of the error
+}
+
+func newJoiner(cfg *Config) (*joiner, error) {
 	certificates, err := certificatesToJoin(cfg)
 	if err != nil {
 		return nil, err
 	}
-	payload, err := NewJoinRequest(cfg.Store, rand.Reader, &shardpb.Node{Name: cfg.Name, Listen: cfg.Hello.Listen, PeerListen: cfg.Hello.PeerListen, Version: cfg.Hello.Version}, cfg.Join.Invitation)
-	if err != nil {
-		return nil, err
+	me := &shardpb.Node{
+		Name: cfg.Name, Zone: cfg.Zone,
+		Listen: cfg.Hello.Listen, PeerListen: cfg.Hello.PeerListen, Version: cfg.Hello.Version,
 	}
-	timeouts := routing.Config{ElectionTimeout: cfg.ElectionTimeout}
-	attemptLimit, totalLimit := timeouts.ScaleTimeout(firstJoinAttempt), timeouts.ScaleTimeout(joinTimeout)
-	ctx, cancel := context.WithTimeout(ctx, totalLimit)
-	defer cancel()
-	notYet := "cannot join yet"
-	if certificates == nil {
-		notYet += "; if the cluster is secured, start this node with --secure and --invitation"
-	}
-	var last error
-	for {
-		restPorts := 0
-		for _, addr := range cfg.Join.Addrs {
-			attempt, cancel := context.WithTimeout(ctx, attemptLimit)
-			answer, err := transport.SendJoinRequest(attempt, cfg.Dialer, certificates, addr, payload)
-			cancel()
-			var refused *transport.RefusedError
-			switch {
-			case errors.As(err, &refused):
-				reason := withUpgradeAdvice(refused.Reason)
-				return nil, misconfig.Errorf("join: the node at %s refuses: %s", addr, reason)
-			case err == nil:
-				return answer, nil
-			case isFromRESTPort(err):
-				last = misconfig.Errorf("join: %s is an HTTP port, such as a node's --listen: --join needs the node's "+
-					"peer address, which is its --peer-listen or --advertise-peer", addr)
-				if restPorts++; restPorts == len(cfg.Join.Addrs) {
-					return nil, last
-				}
-				cfg.Logger.Warn().Err(last).Msg("cannot join through this address")
-				continue
+	request, err := NewJoinRequest(cfg.Store, rand.Reader, me, cfg.Join.Invitation)
+	return &joiner{
+		cfg: cfg, certificates: certificates, request: request, began: time.Now(), warnedAt: make(map[string]time.Time),
+	}, err
+}
+
+// tryAll sends the request to one address after the other, until the process is admitted or must give up. It returns
+// neither a reply nor an error if another round may help.
+func (j *joiner) tryAll(ctx context.Context) (reply []byte, err error) {
+	restPorts := make(map[string]bool)
+	mayBePeer := func(given string) bool { return !restPorts[given] }
+	for _, given := range j.cfg.Join.Addrs {
+		for _, addr := range j.resolve(ctx, given) {
+			reply, err := j.send(ctx, addr)
+			if err == nil {
+				return reply, nil
 			}
-			last = err
-			cfg.Logger.Warn().Err(err).Str("addr", addr).Msg(notYet)
+			if refused, ok := errors.AsType[*transport.RefusedError](err); ok {
+				return nil, misconfig.Errorf("join: the node at %s refuses: %s", addr, withUpgradeAdvice(refused.Reason))
+			}
+			if isFromRESTPort(err) {
+				restPorts[given] = true
+				err = misconfig.Errorf("join: %s is an HTTP port, such as a node's --listen: --join needs the node's "+
+					"peer address, which is its --peer-listen or --advertise-peer", given)
+			}
+			if !slices.ContainsFunc(j.cfg.Join.Addrs, mayBePeer) {
+				return nil, err
+			}
+			j.noteFailure(ctx, addr, err)
 		}
-		if !pause(ctx, nil, joinRetryPause) {
-			return nil, fmt.Errorf("join: no node answers at %v; check --join and that the cluster is up: %w", cfg.Join.Addrs, last)
-		}
-		attemptLimit = min(2*attemptLimit, totalLimit/4)
 	}
+	return nil, nil
+}
+
+// resolve returns every address of a DNS name. A dialer would stop at the first one that accepts a connection, which may
+// be a node that hangs or has no cluster. If the lookup fails, the name is returned, and its dial reports the error.
+func (j *joiner) resolve(ctx context.Context, addr string) []string {
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil || j.cfg.Dialer != nil { // another network has its own names
+		return []string{addr}
+	}
+	ctx, cancel := context.WithTimeout(ctx, j.attemptLimit)
+	defer cancel()
+	ips, err := net.DefaultResolver.LookupHost(ctx, host)
+	if err != nil {
+		return []string{addr}
+	}
+	var addrs []string
+	for _, ip := range ips {
+		addrs = append(addrs, net.JoinHostPort(ip, port))
+	}
+	return addrs
+}
+
+func (j *joiner) send(ctx context.Context, addr string) (reply []byte, err error) {
+	payload := j.request
+	if j.cfg.Join.RejoinIfEmpty {
+		rejoin := &shardpb.Rejoin{WaitedMs: time.Since(j.began).Milliseconds()}
+		payload = slices.Concat(payload, shardpb.MustMarshal(&shardpb.JoinRequest{Rejoin: rejoin})) // protobuf merges them
+	}
+	ctx, cancel := context.WithTimeout(ctx, j.attemptLimit)
+	defer cancel()
+	return transport.SendJoinRequest(ctx, j.cfg.Dialer, j.certificates, addr, payload)
+}
+
+// joinReminder is the time after which the log repeats why the process cannot join.
+const joinReminder = 10 * time.Second
+
+func (j *joiner) noteFailure(ctx context.Context, addr string, err error) {
+	if ctx.Err() != nil && j.lastErr != nil {
+		return // the earlier error says more
+	}
+	isResponse := errors.Is(err, transport.ErrJoinPostponed)
+	if isResponse || !j.hasResponse {
+		j.lastErr = err
+	}
+	j.hasResponse = j.hasResponse || isResponse
+	maps.DeleteFunc(j.warnedAt, func(_ string, at time.Time) bool { return time.Since(at) >= joinReminder })
+	if _, hasWarned := j.warnedAt[err.Error()]; hasWarned {
+		return
+	}
+	j.warnedAt[err.Error()] = time.Now()
+	text := "cannot join yet"
+	if misconfig.Is(err) {
+		text = "cannot join through this address"
+	} else if j.certificates == nil && !isResponse {
+		text += "; if the cluster is secured, start this node with --secure and --invitation"
+	}
+	j.cfg.Logger.Warn().Err(err).Str("addr", addr).Msg(text)
 }
 
 // withUpgradeAdvice completes the text with which every release refuses a node that is too new for its cluster.
@@ -183,146 +278,6 @@ func certificatesToJoin(cfg *Config) (*transport.Certificates, error) {
 
 var errNoInvitation = misconfig.Errorf("join: a secured cluster needs an invitation: run \"lockd access invite\" " +
 	"with the name of this node on the machine of a member, and start this node with --invitation")
-
-// answerJoinRequest is consensus.Config.AnswerJoinRequest.
-func (n *Node) answerJoinRequest(ctx context.Context, from transport.PeerIdentity, payload []byte) ([]byte, error) {
-	if founding.IsInquiry(payload) {
-		standing, err := n.respondToInquiry(ctx, from, payload)
-		return []byte(standing), err
-	}
-	t, err := n.awaitFormat(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", consensus.ErrUnreachable, err)
-	}
-	add, err := n.core.decodeJoinRequest(from, payload)
-	if err != nil {
-		return nil, err
-	}
-	if len(t.Authorities) > 0 {
-		// Every process can send a request. Only those that may join may cause a write.
-		checked, err := queryGroup[*shardpb.SystemApplied](ctx, n.Router, routing.SystemGroup, add)
-		switch {
-		case err != nil:
-			return nil, fmt.Errorf("%w: %w", consensus.ErrUnreachable, err)
-		case checked.Refused != "":
-			return nil, routing.RefusalError(checked)
-		case checked.Node == 0: // otherwise it is a member that has missed the reply
-			if err := checkInvitedAuthority(t, payload); err != nil {
-				return nil, err
-			}
-		}
-	}
-	return n.auditJoin(from, add, func() ([]byte, error) { return n.admit(ctx, add) })
-}
-
-// admit adds a node to the cluster, and returns the reply for it.
-func (n *Node) admit(ctx context.Context, add *shardpb.AddNode) ([]byte, error) {
-	e, answer, err := n.core.newAdmission(add)
-	if err != nil {
-		return nil, err
-	}
-	if err := n.runRequest(ctx, e); err != nil {
-		return nil, fmt.Errorf("%w: %w", consensus.ErrUnreachable, err)
-	}
-	return n.awaitJoinReply(ctx, answer)
-}
-
-// awaitJoinReply calls answer with each new topology, until this node has adopted one with the new node.
-func (n *Node) awaitJoinReply(ctx context.Context, answer func() ([]byte, error)) (reply []byte, err error) {
-	limit := n.core.ScaleTimeout(adoptionTimeout)
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	for range topologies(ctx, n.core.AdoptedTopology, limit) {
-		if reply, err = answer(); !errors.Is(err, ErrAdmissionNotAdopted) {
-			break
-		}
-	}
-	return reply, err
-}
-
-// ErrAdmissionNotAdopted means that the cluster has added a node, but the topology of this node
-// does not have it yet. It wraps consensus.ErrUnreachable, so the new node retries.
-var ErrAdmissionNotAdopted = fmt.Errorf("%w: this node lags behind the system group", consensus.ErrUnreachable)
-
-// NewAdmission makes the leader request that adds a process to an open cluster. After the
-// request is done, answer returns the reply for that process. Its errors are those of
-// consensus.Config.AnswerJoinRequest. After ErrAdmissionNotAdopted, it may be called again.
-func (c *Core) NewAdmission(payload []byte) (e *routing.LeaderRequest, answer func() ([]byte, error), err error) {
-	add, err := c.decodeJoinRequest(transport.PeerIdentity{}, payload)
-	if err != nil {
-		return nil, nil, err
-	}
-	return c.newAdmission(add)
-}
-
-// decodeJoinRequest refuses a process that asks for a name that from does not prove, or whose
-// key cannot get a certificate.
-func (c *Core) decodeJoinRequest(from transport.PeerIdentity, payload []byte) (*shardpb.AddNode, error) {
-	var req shardpb.JoinRequest
-	err := proto.Unmarshal(payload, &req)
-	add := &shardpb.AddNode{Node: req.Node, OldestFormat: req.OldestFormat, HasOwnCertificate: c.system.OwnCertificates}
-	if err := cmp.Or(err, systemgroup.ValidateAddNode(add)); err != nil {
-		return nil, fmt.Errorf("malformed request to join; check that both nodes run compatible versions: %w", err)
-	}
-	if c.system.OwnCertificates {
-		if err := from.CheckNode(req.Node.Name, 0); err != nil {
-			return nil, err
-		}
-	}
-	if req.Invitation != "" {
-		if _, err := parseNodeKey(req.Node.Nonce); err != nil {
-			return nil, err
-		}
-		hash := access.HashInvitation(req.Invitation)
-		add.Invitation = hash[:]
-	}
-	return add, nil
-}
-
-func (c *Core) newAdmission(add *shardpb.AddNode) (e *routing.LeaderRequest, answer func() ([]byte, error), err error) {
-	e, applied, err := c.NewSystemRequest(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_AddNode{AddNode: add}})
-	if err != nil {
-		return nil, nil, fmt.Errorf("%w: %w", consensus.ErrUnreachable, err)
-	}
-	return e, func() ([]byte, error) {
-		a, err := applied()
-		var unavailable *api.UnavailableError
-		switch {
-		case errors.As(err, &unavailable):
-			return nil, fmt.Errorf("%w: %w", consensus.ErrUnreachable, err)
-		case errors.Is(err, api.ErrOutcomeUnknown):
-			return nil, fmt.Errorf("%w: %w", consensus.ErrLinkLost, err)
-		case err != nil:
-			return nil, err
-		}
-		return c.encodeJoinReply(add.Node, a.Node)
-	}, nil
-}
-
-// encodeJoinReply returns the reply for a new node: its id, its certificate if the cluster has
-// an authority, and the members that this node knows, with the new one among them.
-//
-// The members must be at least as recent as the admission. The new node accepts an unknown peer only if its id is
-// higher than all that it knows, including its own. If an earlier member were missing and led the system group, the
-// new node would refuse the only node that it can catch up from. Older members may also include a removed node of
-// the same name, whose raft id the new node would take for its own.
-func (c *Core) encodeJoinReply(newcomer *shardpb.Node, id uint64) (encoded []byte, err error) {
-	t := c.Topology()
-	if t.Node(consensus.NodeID(id)) == nil {
-		return nil, ErrAdmissionNotAdopted
-	}
-	reply := &shardpb.JoinReply{Cluster: t.ClusterID, Id: id}
-	if len(t.Authorities) > 0 && !c.system.OwnCertificates {
-		if reply.Certificate, err = issueNodeCertificate(t, id, newcomer.Nonce, nil, pki.NodeLifetime); err != nil {
-			return nil, err
-		}
-		reply.Authorities = t.AccessPolicy.Authorities
-	}
-	newcomer.Id = id
-	others := slices.DeleteFunc(slices.Clone(t.Nodes), func(n *shardpb.Node) bool { return n.Id == id })
-	reply.Nodes = append(others, newcomer)
-	return shardpb.MustMarshal(reply), nil
-}
 
 // LoadMembership reads the members of the cluster from a store, and the id of the cluster
 // if the node has joined it. For a node of a new cluster, given has the first members,

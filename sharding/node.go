@@ -36,6 +36,8 @@ import (
 type Config struct {
 	// Name is the node's name, unique in its cluster.
 	Name string
+	// Zone names the nodes that can fail together with this one. It may be empty.
+	Zone string
 	// Hello has the addresses under which other processes reach this one, Listen and PeerListen, and
 	// the version of the program. Open sets the other fields.
 	Hello transport.Hello
@@ -111,6 +113,7 @@ func (c *Config) Validate() error {
 type Node struct {
 	*Router
 	cfg               Config
+	hasJoined         bool // the node did not found its cluster
 	raftNode          *consensus.Node
 	dataFormat        uint64 // format of the stored data; only the goroutine of followTopology uses it
 	catchUpGoals      catchUpGoals
@@ -145,7 +148,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	n := &Node{cfg: cfg, dataFormat: data.FormatNumber}
+	n := &Node{cfg: cfg, hasJoined: cluster != "", dataFormat: data.FormatNumber}
 	n.cfg.OnRetired = sync.OnceFunc(func() {
 		if err := cfg.Store.SetNodeRecord(retiredKey, []byte{1}); err != nil {
 			cfg.Logger.Warn().Err(err).Msg("cannot record in the data directory that this node was removed")
@@ -379,6 +382,7 @@ func (n *Node) introduce(ctx context.Context) {
 		if e := n.core.NewIntroduction(&shardpb.Node{
 			Id: uint64(n.core.Self), Name: n.cfg.Name, Listen: n.cfg.Hello.Listen, PeerListen: n.cfg.Hello.PeerListen, Store: n.raftNode.StoreID(),
 			Version: n.cfg.Hello.Version, Format: lease.Format, Authority: n.certificateKeeper.authorityHash(),
+			Zone: n.cfg.Zone,
 		}); e != nil {
 			if err := n.runRequest(ctx, e); err != nil {
 				n.cfg.Logger.Debug().Err(err).Msg("cannot register this node with the system group")

@@ -79,6 +79,8 @@ func (n *Node) NotReadyGroups() []api.GroupNotReady {
 		add(routing.SystemGroup, reason)
 	} else if n.awaitsCertificate(t) {
 		add(routing.SystemGroup, errNoServedCertificate.Error())
+	} else if join := pendingJoin(t, t.Node(n.core.Self)); join != nil {
+		add(routing.SystemGroup, describeJoin(t, join))
 	}
 	isDiskStalled := n.raftNode.IsDiskStalled()
 	view := n.raftNode.Transport().Links()
@@ -106,6 +108,42 @@ func (n *Node) NotReadyGroups() []api.GroupNotReady {
 		}
 	}
 	return not
+}
+
+// IsJoining reports whether this node has joined a cluster, and does not know that the change which adds it has ended.
+// A member that restarts learns that from its own log, without any peer.
+func (n *Node) IsJoining() bool {
+	t := n.core.AdoptedTopology.Current()
+	return n.hasJoined && (t == nil || pendingJoin(t, t.Node(n.core.Self)) != nil)
+}
+
+// pendingJoin returns the change that gives a new node its replicas and votes, or nil if that has ended. Whoever stops
+// an old node before then may cost groups their majority. A founder has no nonce, and does not wait for such a change.
+func pendingJoin(t *routing.Topology, node *shardpb.Node) *shardpb.Change {
+	if len(node.GetNonce()) == 0 {
+		return nil
+	}
+	return t.PendingChange(shardpb.ChangeKind_CHANGE_ADD_NODE, node.Id)
+}
+
+// describeJoin says what the change that adds this node waits for.
+func describeJoin(t *routing.Topology, join *shardpb.Change) string {
+	text := fmt.Sprintf("this node is joining, by change %s", formatChangeID(join.Id))
+	current := join
+	if join.State == shardpb.ChangeState_CHANGE_QUEUED {
+		current = t.PendingChanges[0]
+	}
+	view := changeView(current)
+	if current != join {
+		text += fmt.Sprintf(", which waits for change %s (%s)", view.ID, view.Title())
+	}
+	if p := view.Progress; p.Total > 0 {
+		text += fmt.Sprintf(": %d of %d %s", p.Done, p.Total, p.Unit)
+	}
+	if view.Detail != "" {
+		text += "; " + view.Detail
+	}
+	return text
 }
 
 const (

@@ -25,6 +25,8 @@ type Config struct {
 	// Name is unique in the cluster. It is stored with the data: a node refuses data that
 	// was written under another name.
 	Name string
+	// Zone names the nodes that can fail together. It may be empty.
+	Zone string
 	// DataDir is the directory of the node's data. Only one process may use it at a time.
 	DataDir string
 	Addrs   AddrConfig
@@ -36,6 +38,8 @@ type Config struct {
 	// ReplaceAfter is how long a node must be silent until its replicas go to others; 0 means
 	// never. The setting of the node that leads the system group counts.
 	ReplaceAfter time.Duration
+	// RemoveAfter is how long a node must be silent until it is removed, if the cluster does not need it; 0 means never.
+	RemoveAfter time.Duration
 	// DiskTimeout is how long one disk operation may take before the process exits; 0 means for ever.
 	DiskTimeout time.Duration
 	// HeartbeatInterval is the time between two heartbeats of a leader.
@@ -105,7 +109,9 @@ type ClusterConfig struct {
 	JoinAddrs []string
 	// Invitation lets this node join a secured cluster.
 	Invitation string
-	GroupCount int // data groups of a new cluster
+	// RejoinIfEmpty lets this node take its name back from the member that it was before it lost its data (R46).
+	RejoinIfEmpty bool
+	GroupCount    int // data groups of a new cluster
 	// ReplicationFactor is the number of replicas of each group in a new cluster. While
 	// the cluster has fewer nodes, each node has one.
 	ReplicationFactor int
@@ -157,6 +163,8 @@ func defaultConfig() Config {
 // list of the settings. The current values of c become the defaults.
 func (c *Config) bindFlags(f *pflag.FlagSet) {
 	f.StringVar(&c.Name, "name", c.Name, "this node's `name`, unique in the cluster")
+	f.StringVar(&c.Zone, "zone", c.Zone,
+		"`name` of this node's zone, rack or region; the replicas and votes of each group spread over the zones")
 	f.StringVar(&c.DataDir, "data-dir", c.DataDir, "`directory` of this node's data")
 	f.StringVar(&c.Addrs.Listen, "listen", c.Addrs.Listen, "`address` to listen on for the REST API")
 	f.StringVar(&c.Addrs.PeerListen, "peer-listen", c.Addrs.PeerListen, "`address` to listen on for other nodes")
@@ -172,13 +180,18 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 	f.StringVar(&c.Addrs.AdvertisePeer, "advertise-peer", c.Addrs.AdvertisePeer,
 		"peer `address` to advertise to other nodes; default: this node's entry in --cluster, else --peer-listen")
 	f.Var(&c.Cluster.Nodes, "cluster",
-		"initial `nodes` of a new cluster, as n1=host:port,n2=… with peer addresses; default: this node alone")
+		"initial `nodes` of a new cluster, as n1=host:port,n2=… with peer addresses; if they have a cluster already, "+
+			"an empty node joins it; default: this node alone")
 	f.BoolVar(&c.Cluster.AwaitAllNodes, "await-all-nodes", c.Cluster.AwaitAllNodes,
 		"create a cluster only when all nodes of --cluster are connected, so that a majority with lost disks cannot "+
 			"create a second one; set it wherever --cluster is set, and add nodes that join later to that list; "+
 			"restarts need only a majority")
 	f.StringSliceVar(&c.Cluster.JoinAddrs, "join", c.Cluster.JoinAddrs,
-		"peer `addresses` of a running cluster to join, as host:port,…; one reachable node is enough")
+		"peer `addresses` of a running cluster to join, as host:port,…; every address of a DNS name is tried, and "+
+			"one reachable node is enough")
+	f.BoolVar(&c.Cluster.RejoinIfEmpty, "rejoin-if-empty", c.Cluster.RejoinIfEmpty,
+		"with an empty data directory, remove the member of this name if it is down and no group needs it, and join "+
+			"in its place; a forgotten mount looks the same; needs --join, or --cluster and --await-all-nodes")
 	f.StringVar(&c.confirmedCluster, "confirm-new-cluster", c.confirmedCluster,
 		"`id` from the message of a node that has stopped because members of an earlier cluster call it; lets it "+
 			"serve its new cluster")
@@ -189,6 +202,9 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 	f.DurationVar(&c.ReplaceAfter, "replace-after", c.ReplaceAfter,
 		"`time` after which an unreachable node's replicas move to other nodes; it gets new ones when it returns; "+
 			"0: never")
+	f.DurationVar(&c.RemoveAfter, "remove-after", c.RemoveAfter,
+		"`time` after which an unreachable node is removed for good, if it has no replica of a data group left, "+
+			"max(3, replicas) nodes are up, and one of them is in its zone; for machines that get new names; 0: never")
 	f.DurationVar(&c.DiskTimeout, "disk-timeout", c.DiskTimeout,
 		"`time` after which the node exits if a disk operation has not returned; 0: never")
 	f.DurationVar(&c.HeartbeatInterval, "heartbeat", c.HeartbeatInterval, "`time` between a leader's heartbeats")
@@ -279,6 +295,9 @@ func (c Config) Validate() error {
 	if !api.IsName(c.Name, api.MaxNodeNameBytes) {
 		report("name", "%q is not a name: 1 to 63 of A-Z a-z 0-9 . _ -, beginning with a letter or digit", c.Name)
 	}
+	if c.Zone != "" && !api.IsName(c.Zone, api.MaxNodeNameBytes) {
+		report("zone", "%q is not a name: 1 to 63 of A-Z a-z 0-9 . _ -, beginning with a letter or digit", c.Zone)
+	}
 	if c.DataDir == "" {
 		report("data-dir", "must name a directory")
 	}
@@ -312,6 +331,9 @@ func (c Config) Validate() error {
 	}
 	if c.ReplaceAfter != 0 && c.ReplaceAfter < minReplaceAfter {
 		report("replace-after", "%v is neither 0 nor at least %v", c.ReplaceAfter, minReplaceAfter)
+	}
+	if c.RemoveAfter != 0 && c.RemoveAfter < minReplaceAfter {
+		report("remove-after", "%v is neither 0 nor at least %v", c.RemoveAfter, minReplaceAfter)
 	}
 	if c.DiskTimeout != 0 && c.DiskTimeout < minDiskTimeout {
 		report("disk-timeout", "%v is neither 0 nor at least %v", c.DiskTimeout, minDiskTimeout)

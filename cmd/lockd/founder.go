@@ -7,9 +7,12 @@ import (
 	"regexp"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"lockd/consensus/storage"
 	"lockd/internal/founding"
 	"lockd/internal/listener"
+	"lockd/internal/misconfig"
 	"lockd/sharding"
 )
 
@@ -17,12 +20,39 @@ var clusterIDPattern = regexp.MustCompile(`^[A-Za-z2-7]{24}$`)
 
 // prepareFounder records that this node founds a cluster alone, if it does, and applies --confirm-new-cluster (R34).
 func (c Config) prepareFounder(store storage.Store) error {
+	if err := c.checkRejoin(store); err != nil {
+		return err
+	}
 	if len(c.Cluster.JoinAddrs) == 0 && len(c.Cluster.Nodes) <= 1 {
 		if err := founding.Begin(store, c.founderListenTime()); err != nil {
 			return err
 		}
 	}
 	return founding.Confirm(store, c.confirmedCluster)
+}
+
+var errRejoinMayFound = misconfig.Errorf("rejoin-if-empty: the data directory is empty, and this node could create a " +
+	"second cluster beside the one that it has belonged to: give it --join, or --cluster with its peers and " +
+	"--await-all-nodes. To create a cluster with this node alone, leave --rejoin-if-empty out")
+
+// checkRejoin refuses an empty node that expects to lose its data, and could not find its cluster afterwards (R46).
+func (c Config) checkRejoin(store storage.Store) error {
+	awaitsPeers := len(c.Cluster.Nodes) > 1 && c.Cluster.AwaitAllNodes
+	if !c.Cluster.RejoinIfEmpty || len(c.Cluster.JoinAddrs) > 0 || awaitsPeers {
+		return nil
+	}
+	if isEmpty, err := sharding.IsEmpty(store); err != nil || !isEmpty {
+		return err
+	}
+	return errRejoinMayFound
+}
+
+// warnOfSecondCluster warns of settings with which nodes that have lost their disks would create another cluster (R34).
+func (c Config) warnOfSecondCluster(logger zerolog.Logger) {
+	if len(c.Cluster.Nodes) > 1 && !c.Cluster.AwaitAllNodes {
+		logger.Warn().Msg("--cluster is set without --await-all-nodes: if most of these nodes start with empty " +
+			"data directories, they create a second cluster that grants the same locks; set it on all of them")
+	}
 }
 
 // founderListenTime returns how long a founder waits for calls of former peers before it serves requests. A node whose
@@ -40,7 +70,7 @@ func (c Config) founderListenTime() time.Duration {
 
 // queryPeers returns an error if the node must not start beside its peers. Otherwise it returns the addresses through
 // which the node joins: the given ones, or those of a cluster that runs without this node of its --cluster (R34).
-func queryPeers(ctx context.Context, config sharding.Config) (joinAddrs []string, err error) {
+func queryPeers(ctx context.Context, config sharding.Config, store *storage.PebbleStore) (joinAddrs []string, err error) {
 	resume := config.Listener.(pausableListener).RefuseConns()
 	defer func() { err = errors.Join(err, resume()) }()
 	if err := sharding.CheckPeerReleases(ctx, config); err != nil {
@@ -50,10 +80,21 @@ func queryPeers(ctx context.Context, config sharding.Config) (joinAddrs []string
 		return config.Join.Addrs, nil
 	}
 	addrs, err := sharding.FindRunningCluster(ctx, config)
-	if len(addrs) > 0 {
-		config.Logger.Info().Strs("through", addrs).Msg("the cluster is running without this node, which joins it")
+	if err != nil || len(addrs) == 0 {
+		return nil, err
 	}
-	return addrs, err
+	config.Logger.Info().Strs("through", addrs).Msg("the cluster is running without this node, which joins it")
+	return addrs, discardFounding(store, config.Logger)
+}
+
+// discardFounding empties the store of a node that began to found a cluster while its peers were down (R46). It leaves
+// any other store as it is.
+func discardFounding(store *storage.PebbleStore, logger zerolog.Logger) error {
+	if isUnfinished, err := sharding.HasUnfinishedFounding(store); err != nil || !isUnfinished {
+		return err
+	}
+	logger.Info().Msg("discarding the cluster that this node began to create, which never came to be")
+	return store.Clear()
 }
 
 // pausableListener is the listener for peers.

@@ -52,12 +52,15 @@ func openClusterNode(ctx context.Context, c Config, rest net.Addr, peers net.Lis
 	listen, peerListen := c.advertisedAddrs(rest.String(), peers.Addr().String())
 	namedLocks, _ := c.MetricsLocks.parse() // Validate has reported the problems
 	config := sharding.Config{
-		Name: c.Name, Hello: transport.Hello{Listen: listen, PeerListen: peerListen, Version: version}, Listener: peers, Store: store,
+		Name: c.Name, Zone: c.Zone, Listener: peers, Store: store,
+		Hello: transport.Hello{Listen: listen, PeerListen: peerListen, Version: version},
 		Cluster: systemgroup.Config{
 			InitialMembers: c.initialMembers(peerListen), GroupCount: c.Cluster.GroupCount, ReplicationFactor: c.Cluster.ReplicationFactor, ReplaceAfter: c.ReplaceAfter, FirstToken: by.firstToken,
-			AwaitAllMembers: c.Cluster.AwaitAllNodes,
+			AwaitAllMembers: c.Cluster.AwaitAllNodes, RemoveAfter: c.RemoveAfter,
 		},
-		Join:         sharding.JoinConfig{Addrs: c.Cluster.JoinAddrs, Invitation: c.Cluster.Invitation},
+		Join: sharding.JoinConfig{
+			Addrs: c.Cluster.JoinAddrs, Invitation: c.Cluster.Invitation, RejoinIfEmpty: c.Cluster.RejoinIfEmpty,
+		},
 		Certificates: by.certificates, RequireTLS: c.Secure, IsInsecure: c.Insecure, AuditLog: by.auditLog,
 		Certificate: sharding.CertificateConfig{Hosts: c.certificateHosts(rest.String()), OnChange: observeCertificate(c, logger, m)},
 		Quotas:      c.groupQuotas(), Heartbeat: c.HeartbeatInterval, ElectionTimeout: c.ElectionTimeout, SnapshotBytes: uint64(c.SnapshotBytes),
@@ -75,7 +78,7 @@ func openClusterNode(ctx context.Context, c Config, rest net.Addr, peers net.Lis
 		},
 		OnRetired: retired, Fatal: fatal, Logger: logger,
 	}
-	if config.Join.Addrs, err = queryPeers(ctx, config); err != nil {
+	if config.Join.Addrs, err = queryPeers(ctx, config, store); err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
 	node, err := sharding.Open(ctx, config)

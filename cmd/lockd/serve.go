@@ -21,6 +21,7 @@ import (
 
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
+	"lockd/consensus"
 	"lockd/httpapi"
 	"lockd/internal/access"
 	"lockd/internal/audit"
@@ -62,6 +63,19 @@ func withConfig(run func(ctx context.Context, c Config, stdout, stderr io.Writer
 // serveNode runs a node until ctx ends, the node is removed from the cluster, or a fatal
 // error occurs.
 func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
+	err := runNode(ctx, c, stdout, stderr)
+	if errors.As(err, new(refusedFoundingError)) {
+		return runNode(ctx, c, stdout, stderr)
+	}
+	return err
+}
+
+// refusedFoundingError means that a node with --rejoin-if-empty was waiting to found a cluster when a peer refused it.
+// That peer probably has a cluster, which the node joins at its next start. The node has been closed.
+type refusedFoundingError struct{ error }
+
+// runNode is one start of a node.
+func runNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	// If stderr or stdout is a pipe and its reader exits, a write must fail instead of
 	// ending the process.
 	signal.Ignore(syscall.SIGPIPE)
@@ -71,6 +85,7 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	defer logs.Close()
 	warnOutsideLinux(runtime.GOOS, logger)
 	c.logIgnoredVariables(logger)
+	c.warnOfSecondCluster(logger)
 	limitGoMemory(logger)
 
 	auditLog, closeAuditLog, err := openAuditLog(c, logger)
@@ -165,7 +180,7 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	}()
 	awaitServedCertificate(ctx, failure.Done(), c, node)
 	if failure.Err() == nil {
-		notifySystemd(daemon.SdNotifyReady, logger)
+		background.Go(func() { notifySystemdWhenJoined(ctx, node, logger) })
 	}
 	background.Go(func() { announceNode(ctx, stdout, c, c.restURL(localAddress(rest.Addr().String())), node) })
 
@@ -180,10 +195,19 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 		fmt.Fprintf(stdout, "lockd %s was removed from the cluster: its data directory %s is no longer used\n", c.Name, c.DataDir)
 		return nil
 	case <-failure.Done():
+		cause := context.Cause(failure)
+		if c.Cluster.RejoinIfEmpty && errors.Is(cause, consensus.ErrRefusedByPeer) && node.IsFounding() {
+			logger.Info().Err(cause).Msg("starting again, to look for a running cluster")
+			servers.closeAll()
+			if err := node.Close(); err != nil {
+				return errors.Join(cause, err)
+			}
+			return refusedFoundingError{cause}
+		}
 		// The node neither transfers its leaderships nor closes the store: after a fatal
 		// error, its state may be wrong, or the disk may refuse writes.
 		servers.closeAll()
-		return context.Cause(failure)
+		return cause
 	}
 }
 
@@ -224,9 +248,22 @@ func listenLimited(setting, addr string, connections int, logger zerolog.Logger)
 	return l, nil
 }
 
-// notifySystemd tells systemd the state of the service, if systemd has started it. A node is
-// ready for systemd when it serves requests. If that meant ready groups, the start of the first
-// of three nodes would wait for the second one.
+// notifySystemdWhenJoined tells systemd that the node is ready. A founder or a member is ready for
+// systemd when it serves requests. If that meant ready groups, the start of the first of three
+// nodes would wait for the second one. A new node must have its votes first, because a playbook
+// may stop an old one next.
+func notifySystemdWhenJoined(ctx context.Context, node *sharding.Node, logger zerolog.Logger) {
+	for node.IsJoining() {
+		select {
+		case <-time.After(readyPollInterval):
+		case <-ctx.Done():
+			return
+		}
+	}
+	notifySystemd(daemon.SdNotifyReady, logger)
+}
+
+// notifySystemd tells systemd the state of the service, if systemd has started it.
 func notifySystemd(state string, logger zerolog.Logger) {
 	if _, err := daemon.SdNotify(false, state); err != nil {
 		logger.Warn().Err(err).Msg("cannot tell systemd the state of the service")

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"slices"
 )
 
 // Inquiry is what a node without data sends to the other nodes of its --cluster before it stores anything. Its flags
@@ -44,7 +45,7 @@ const (
 	Unknown Standing = "unknown"
 	// Taken means that a member has the name, and another data directory.
 	Taken Standing = "taken"
-	// Vacant means that the cluster has had or expects a node of this name, and has none now.
+	// Vacant means that the receiver has a cluster, in which no other node has this name.
 	Vacant Standing = "vacant"
 	// Secured is no response. It stands for a peer that uses TLS, while the sender has no certificate.
 	Secured Standing = "secured"
@@ -74,5 +75,16 @@ func Decide(name string, addrs []string, standings []Standing) (joinAddrs []stri
 	}
 	return nil, fmt.Errorf("node %[1]q is a member of the cluster at %[2]s with another data directory, and this one "+
 		"is empty. Start it with its old data. If that is lost, run \"lockd cluster remove %[1]s --force\" while all "+
-		"other nodes are up, and start this one again: it then joins as a new node", name, takenAt)
+		"other nodes are up, and start this one again: it then joins as a new node. With --rejoin-if-empty, it "+
+		"does that by itself", name, takenAt)
+}
+
+// DecideRejoin is Decide for a node that may take its name back from a member (R46). If the name is taken, it joins
+// through all its peers, because the one that has responded may be gone before the others have a majority again.
+func DecideRejoin(name string, addrs []string, standings []Standing) (joinAddrs []string, err error) {
+	isTaken := slices.Contains(standings, Taken)
+	if !isTaken || slices.Contains(standings, Vacant) || slices.Contains(standings, Secured) {
+		return Decide(name, addrs, standings)
+	}
+	return addrs, nil
 }
