@@ -608,3 +608,65 @@ tests:
           - {labels: '{cluster="power-cut"}', value: 1}
       - expr: ALERTS
         eval_time: 30m
+
+  - name: a zone must not fail
+    interval: 1m
+    input_series:
+      - *target
+      # Only the leader of the crowded group knows.
+      - {series: 'lockd_zone_critical{job="lockd",cluster="crowded",instance="n1",zone="a"}', values: "0x70"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="crowded",instance="n2",zone="a"}', values: "1x70"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="crowded",instance="n1",zone="b"}', values: "0x70"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="crowded",instance="n1",zone="c"}', values: "0x70"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="spread",instance="n1",zone="a"}', values: "0x70"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="spread",instance="n1",zone="b"}', values: "0x70"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="spread",instance="n1",zone="c"}', values: "0x70"}
+      # Three series, but two zones.
+      - {series: 'lockd_zone_critical{job="lockd",cluster="two",instance="n1",zone="a"}', values: "1x70"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="two",instance="n2",zone="a"}', values: "1x70"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="two",instance="n1",zone="b"}', values: "0x70"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="repaired",instance="n1",zone="a"}', values: "1x20 0x49"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="repaired",instance="n1",zone="b"}', values: "0x70"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="repaired",instance="n1",zone="c"}', values: "0x70"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="restarts",instance="n1",zone="a"}', values: "1x15 0 1x15 0 1x15 0x20"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="restarts",instance="n1",zone="b"}', values: "0x70"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="restarts",instance="n1",zone="c"}', values: "0x70"}
+      # After a restart, the group is led by a node that Prometheus does not scrape.
+      - {series: 'up{job="lockd",cluster="unscraped",instance="n1"}', values: "1x70"}
+      - {series: 'lockd_group_leading{job="lockd",cluster="unscraped",instance="n1",group="1"}', values: "1 0x69"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="unscraped",instance="n1",zone="a"}', values: "1 0x69"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="unscraped",instance="n1",zone="b"}', values: "0x70"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="unscraped",instance="n1",zone="c"}', values: "0x70"}
+    promql_expr_test:
+      - expr: ALERTS{alertname="LockdZoneAtRisk",alertstate="firing"}
+        eval_time: 29m
+      - expr: count by (cluster, zone) (count_over_time(ALERTS{alertname="LockdZoneAtRisk",alertstate="firing"}[2h]))
+        eval_time: 70m
+        exp_samples:
+          - {labels: '{cluster="crowded",zone="a"}', value: 1}
+
+  - name: the alert for a zone outlasts changes of the leader, and clears after a repair or with the third zone
+    interval: 1m
+    input_series:
+      - *target
+      - {series: 'lockd_zone_critical{job="lockd",cluster="transfer",instance="n1",zone="a"}', values: "1x35 0x34"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="transfer",instance="n2",zone="a"}', values: "0x37 1x17 0x14"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="transfer",instance="n1",zone="b"}', values: "0x70"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="transfer",instance="n1",zone="c"}', values: "0x70"}
+      - {series: 'up{job="lockd",cluster="leaderless",instance="n1"}', values: "1x70"}
+      - {series: 'lockd_group_leading{job="lockd",cluster="leaderless",instance="n1",group="1"}', values: "1x35 0x14 1x19"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="leaderless",instance="n1",zone="a"}', values: "1x35 0x14 1x4 0x14"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="leaderless",instance="n1",zone="b"}', values: "0x70"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="leaderless",instance="n1",zone="c"}', values: "0x70"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="shrunk",instance="n1",zone="a"}', values: "1x70"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="shrunk",instance="n1",zone="b"}', values: "0x70"}
+      - {series: 'lockd_zone_critical{job="lockd",cluster="shrunk",instance="n1",zone="c"}', values: "0x55 stale"}
+    promql_expr_test:
+      - expr: sum by (cluster) (count_over_time(ALERTS{alertname="LockdZoneAtRisk",alertstate="firing"}[1h]))
+        eval_time: 55m
+        exp_samples:
+          - {labels: '{cluster="transfer"}', value: 26}
+          - {labels: '{cluster="leaderless"}', value: 26}
+          - {labels: '{cluster="shrunk"}', value: 26}
+      - expr: ALERTS{alertname="LockdZoneAtRisk"}
+        eval_time: 62m

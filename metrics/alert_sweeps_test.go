@@ -147,6 +147,15 @@ var troubles = map[string]struct{ cause, worse change }{
 		cause: setOnN1(`lockd_peer_connected{peer="n2"}`, 0),
 		worse: func(s scrapes, _ float64) { s.stop("n2") },
 	},
+	"LockdZoneAtRisk": {
+		cause: func(s scrapes, _ float64) {
+			for _, zone := range []string{"a", "b", "c"} {
+				s.setAll(`lockd_zone_critical{zone="`+zone+`"}`, 0)
+			}
+			s["n1"][`lockd_zone_critical{zone="a"}`] = 1
+		},
+		worse: func(s scrapes, _ float64) { s.stop("n1"); s.loseLeaders() }, // the zone fails
+	},
 	"LockdDiskStalled":        {cause: hangDisk, worse: func(s scrapes, _ float64) { s.stop("n1") }},
 	"LockdSlowDisk":           {cause: setOnN1(`lockd_fsync_duration_seconds_bucket{le="0.01"}`, 0), worse: hangDisk},
 	"LockdHoldersDie":         {cause: growOnN1(`lockd_releases_total{reason="expired"}`)},

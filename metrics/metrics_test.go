@@ -51,6 +51,7 @@ func everything(tb testing.TB) *prometheus.Registry {
 		return []JobsSample{{Group: 1, RingRatio: 1, Jobs: lockhistory.New().MonitoredJobs()}}
 	})
 	m.AddReplicaLag(func() []ReplicaLagSample { return []ReplicaLagSample{{Group: 1, Node: "n2", Entries: 4}} })
+	m.AddZones(func() []ZoneSample { return []ZoneSample{{Zone: "a", IsCritical: true}, {Zone: "b"}} })
 	m.AddShedCounts(func() map[string]uint64 { return map[string]uint64{"acquire": 1} })
 	m.AddDeadlocks(func() int { return 1 })
 	m.AddDiskStall(func() time.Duration { return time.Second })

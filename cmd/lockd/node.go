@@ -152,6 +152,7 @@ func registerMetrics(registry *prometheus.Registry, m *metrics.Metrics, c Config
 	m.AddShedCounts(node.ShedCounts)
 	m.AddPeerMetrics(node.PeerSamples)
 	m.AddReplicaLag(node.ReplicaLagSamples)
+	m.AddZones(node.ZoneSamples)
 }
 
 func (c Config) groupQuotas() routing.Quotas {

@@ -232,6 +232,29 @@ spec:
             description: "The job {{ $labels.job }} has no targets{{ with $labels.cluster }} in {{ . }}{{ end }}. The cluster may be gone, and no other alert can tell."
             runbook_url: "{{ $externalURL }}/user/runbook.html#lockdallnodesmissing"
 
+        # Each node reports every zone, but only for the groups that it leads. With fewer than three zones, no placement
+        # can help. Every restart of a node makes the other zones critical for a moment, so only an alert that already
+        # fires is kept: while a leader is missing, and for 5 minutes in which a new one may not have been scraped.
+        - record: zone:lockd_zone_critical:avoidable
+          expr: |
+            (max by (job, cluster, zone) (lockd_zone_critical) == 1
+              or zone:lockd_zone_critical:avoidable
+                and on (job, cluster, zone) ALERTS{alertname="LockdZoneAtRisk", alertstate="firing"}
+                and (max by (job, cluster, zone) (max_over_time(lockd_zone_critical[5m])) == 1
+                  or zone:lockd_zone_critical:avoidable and on (job, cluster) group:lockd_group_leading:silent))
+            unless on (job, cluster) count by (job, cluster) (group by (job, cluster, zone) (lockd_zone_critical)) < 3
+        # The delay leaves time for the repair after --replace-after.
+        - alert: LockdZoneAtRisk
+          expr: zone:lockd_zone_critical:avoidable
+          for: 30m
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
+          annotations:
+            summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}lockd would not survive the loss of zone {{ $labels.zone }}"
+            description: "Without the nodes in {{ $labels.zone }}, a group has no majority, and requests for its locks fail."
+            runbook_url: "{{ $externalURL }}/user/runbook.html#lockdzoneatrisk"
+
         - record: group:lockd_group_term:unstable
           expr: |
             delta(max by (job, cluster, group) (lockd_group_term)[15m:1m]) > 10

@@ -98,7 +98,9 @@ func TestClusterShowsDisksAndTheNewestBackup(t *testing.T) {
 func TestTheRunbookNeedsNothingAndHasTheLinkedSections(t *testing.T) {
 	f := newFakeREST(t)
 	html := pageAt(t, f, "/ui/runbook")
-	for _, id := range []string{"noleader", "nodedown", "diskstalled", "diskfull", "nobackup", "deadlock"} {
+	for _, id := range []string{
+		"noleader", "nodedown", "diskstalled", "diskfull", "nobackup", "deadlock", "zoneatrisk",
+	} {
 		mustContain(t, html, `<h2 id="lockd`+id+`">`)
 	}
 	for _, link := range linkAttribute.FindAllStringSubmatch(html, -1) {

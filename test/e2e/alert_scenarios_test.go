@@ -39,6 +39,7 @@ var alertScenarios = []alertScenario{
 		"LockdNodeDown", "LockdNoMajority", "LockdNoLeader", "LockdAcquiresFail", "LockdRenewalsFail",
 	}},
 	{name: "wrong-peer-address", run: advertiseWrongAddress, alerts: []string{"LockdPeerUnreachable"}},
+	{name: "zone-at-risk", run: dependOnZones, alerts: []string{"LockdZoneAtRisk"}},
 	{name: "full-disk", run: runOutOfDisk, alerts: []string{"LockdDiskFull"}},
 	{name: "faulty-jobs", run: runFaultyJobs, alerts: []string{
 		"LockdDeadlock", "LockdHoldersDie", "LockdLocksExpiredTogether",
@@ -93,6 +94,19 @@ func loseTargets(l *alertLab) {
 	writeTargets(l.t, l.prometheus.dir, l.Nodes...)
 	l.awaitClear("LockdAllNodesMissing", 0)
 	l.awaitClear("LockdNodeMissing", 0)
+}
+
+// dependOnZones has more nodes than replicas, so that no node knows the voters of every group.
+func dependOnZones(l *alertLab) {
+	zones := map[string]string{"n1": "a", "n2": "a", "n3": "b", "n4": "b", "n5": "c"}
+	l.start(proc.Options{NodeCount: 5, ArgsFor: func(name string) []string { return []string{"--zone", zones[name]} }})
+	l.requireAbsent("count(lockd_zone_critical == 0) == 5 * 3", "LockdZoneAtRisk")
+	n5 := l.Nodes[4]
+	n5.Kill()
+	l.awaitPending("LockdZoneAtRisk", 0)
+	l.prometheus.await(`count(ALERTS{alertname="LockdZoneAtRisk"}) == 2 unless on () ALERTS{zone="c"}`)
+	l.restart(n5)
+	l.awaitClear("LockdZoneAtRisk", 0)
 }
 
 // advertiseWrongAddress moves a node to a peer address that the others do not get.
