@@ -45,3 +45,35 @@ func TestRemovalKeepsAMajorityUp(t *testing.T) {
 		}
 	}
 }
+
+func TestRemovalCountsOnlyNodesThatAreUp(t *testing.T) {
+	for name, c := range map[string]struct {
+		nodes  int
+		down   []uint64
+		queued uint64 // a node whose removal is queued
+		says   string // empty: the receiving node allows the removal of node 1
+	}{
+		"a spare":              {nodes: 4},
+		"no spare":             {nodes: 3}, // the system group refuses
+		"a dead spare":         {nodes: 4, down: []uint64{4}, says: "d is down; each group is to have 3 replicas, and 2"},
+		"one of two spares":    {nodes: 5, down: []uint64{5}},
+		"the dead one":         {nodes: 4, down: []uint64{1}},
+		"one of two dead ones": {nodes: 4, down: []uint64{1, 4}},
+		"the spare is leaving": {nodes: 5, down: []uint64{5}, queued: 2, says: "b is about to be removed"},
+	} {
+		topology := &routing.Topology{ReplicationFactor: 3, PendingChanges: []*shardpb.Change{
+			{Kind: shardpb.ChangeKind_CHANGE_REMOVE_NODE, Node: c.queued},
+		}}
+		for i := range c.nodes {
+			topology.Nodes = append(topology.Nodes, &shardpb.Node{Id: uint64(i + 1), Name: "abcde"[i : i+1]})
+		}
+		err := deadSpareError(topology, "a", func(id uint64) bool { return !slices.Contains(c.down, id) })
+		refused, isRefused := errors.AsType[*api.RefusedError](err)
+		if c.says == "" && err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+		if c.says != "" && (!isRefused || refused.Code != api.TooFewNodes || !strings.Contains(refused.Detail, c.says)) {
+			t.Errorf("%s: %v, want %q", name, err, c.says)
+		}
+	}
+}

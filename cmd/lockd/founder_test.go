@@ -14,8 +14,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"lockd/cmd/lockd/cli"
+	"lockd/consensus/storage/memstore"
 	"lockd/internal/testing/manual"
 	"lockd/internal/testing/proc"
+	"lockd/sharding"
+	"lockd/sharding/routing"
 )
 
 func TestOnlyAFounderWithAChosenPeerAddressListens(t *testing.T) {
@@ -106,6 +109,35 @@ func TestR34ExamplesAwaitAllNodes(t *testing.T) {
 		lists, settings := len(list.FindAllString(text, -1)), len(setting.FindAllString(text, -1))
 		if lists == 0 || lists != settings {
 			t.Errorf("%s has %d lists of nodes, of which %d await all", file, lists, settings)
+		}
+	}
+}
+
+func TestR46OnlyAnEmptyNodeNeedsAWayBack(t *testing.T) {
+	const pair = "--cluster n1=127.0.0.1:7080,n2=127.0.0.1:7082"
+	withData := memstore.New()
+	if err := sharding.PersistMembers(withData, []routing.Member{{ID: 1, Name: "n1"}}); err != nil {
+		t.Fatal(err)
+	}
+	for args, mayStartEmpty := range map[string]bool{
+		"": false, pair: false, "--cluster n1=127.0.0.1:7080 --await-all-nodes": false,
+		pair + " --await-all-nodes": true, "--join 127.0.0.1:7082": true,
+	} {
+		c, flags := defaultConfig(), pflag.NewFlagSet("", pflag.ContinueOnError)
+		c.bindFlags(flags)
+		if err := flags.Parse(strings.Fields("--rejoin-if-empty " + args)); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.checkRejoin(memstore.New()); (err == nil) != mayStartEmpty {
+			t.Errorf("empty, with %q: %v", args, err)
+		}
+		if err := c.checkRejoin(withData); err != nil {
+			t.Errorf("with data and %q: %v", args, err)
+		}
+		var log strings.Builder
+		c.warnOfSecondCluster(zerolog.New(&log))
+		if hasWarned := strings.Contains(log.String(), "second cluster"); hasWarned != (args == pair) {
+			t.Errorf("with %q, the log has %q", args, log.String())
 		}
 	}
 }

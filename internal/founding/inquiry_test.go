@@ -28,3 +28,21 @@ func TestDecide(t *testing.T) {
 		}
 	}
 }
+
+func TestDecideRejoin(t *testing.T) {
+	for _, tt := range []struct {
+		standings []Standing
+		joinAddrs []string
+		isRefused bool
+	}{
+		{[]Standing{Unknown, Unknown}, nil, false},
+		{[]Standing{Taken, Unknown}, []string{"a", "b"}, false},
+		{[]Standing{Taken, Vacant}, []string{"b"}, false}, // a may be of the cluster from before a restore
+		{[]Standing{Taken, Secured}, nil, true},
+	} {
+		joinAddrs, err := DecideRejoin("n3", []string{"a", "b"}, tt.standings)
+		if !slices.Equal(joinAddrs, tt.joinAddrs) || (err != nil) != tt.isRefused {
+			t.Errorf("%v: got %v and %v", tt.standings, joinAddrs, err)
+		}
+	}
+}

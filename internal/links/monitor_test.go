@@ -37,6 +37,24 @@ func TestR39OnlyACutOffNodeClosesConnections(t *testing.T) {
 	}
 }
 
+// Nodes 1 and 2 have failed together, and node 3 reaches only 4.
+func TestR39TwoOfFourNodesWithAllMajoritiesAreNotCutOff(t *testing.T) {
+	for _, tt := range []struct {
+		voters   []uint64
+		isCutOff bool
+	}{{[]uint64{2, 3, 4}, false}, {[]uint64{1, 2, 3, 4}, false}, {[]uint64{1, 2, 3}, true}} {
+		m, header := new(Monitor), http.Header{}
+		groups := []Group{{Voters: []uint64{1, 3, 4}, IsOnAllNodes: true}, {ID: 1, Voters: tt.voters}}
+		for range 100 {
+			m.Observe(Observation{Self: 3, View: View{4: 1}, NeededPeers: []uint64{1, 2, 4}, Groups: groups})
+		}
+		m.CloseIfCutOff(context.Background(), header)
+		if closes := header.Get("Connection") != ""; closes != tt.isCutOff || m.IsCutOffFrom(0) != tt.isCutOff {
+			t.Errorf("group on %v: closes connections: %t, cut off: %t", tt.voters, closes, m.IsCutOffFrom(0))
+		}
+	}
+}
+
 // Node 3 reaches 4 and 5, but not 1 and 2.
 func TestR39NodeIsCutOffFromOneGroup(t *testing.T) {
 	type nodes = []uint64

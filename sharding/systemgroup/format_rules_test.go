@@ -63,6 +63,18 @@ func TestOldRulesEndWithTheirFormat(t *testing.T) {
 			s.bootstrap(b)
 			return s.State.LongestTtlMs == MaxTTLBound.Milliseconds()
 		}},
+		{"oldNoZones", 10, func(s *StateMachine) bool {
+			s.registerNode(&shardpb.Node{Id: 1, Name: "n1", Zone: "a"})
+			return s.findNode(1).Zone == ""
+		}},
+		{"oldNoZones in a join", 10, func(s *StateMachine) bool {
+			n := &shardpb.Node{Name: "new", Nonce: []byte("key"), Format: s.State.Format, Zone: "a"}
+			return s.findNode(s.admitNode(9, &shardpb.AddNode{Node: n}, 0).Node).Zone == ""
+		}},
+		{"oldUnmarkedCancels", 10, func(s *StateMachine) bool {
+			s.cancelChange(s.queueChange(9, removeNode("n2"), 0).Change, 0)
+			return !s.findNode(2).RemovalCancelled
+		}},
 	} {
 		for _, format := range []uint64{c.lastFormat, c.lastFormat + 1} {
 			s, _, _ := founded(t)

@@ -1,0 +1,99 @@
+package sharding
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"lockd/api"
+	"lockd/consensus/storage"
+	"lockd/consensus/storage/memstore"
+	"lockd/sharding/routing"
+	"lockd/sharding/shardpb"
+)
+
+func TestR46OnlyAnUnfinishedFoundingMayBeDiscarded(t *testing.T) {
+	pair := []routing.Member{{ID: 1, Name: "n1"}, {ID: 2, Name: "n2"}}
+	for name, c := range map[string]struct {
+		members []routing.Member
+		record  string
+		group   uint64
+		want    bool
+	}{
+		"waiting for its peers": {members: pair, want: true},
+		"empty":                 {},
+		"a founder alone":       {members: pair[:1]},
+		"a member":              {members: pair, record: adoptedKey},
+		"admitted":              {members: pair, record: joinedClusterKey},
+		"removed":               {members: pair, record: retiredKey},
+		"half restored":         {members: pair, record: restoringKey},
+		"restored":              {members: pair, group: 1},
+	} {
+		store := memstore.New()
+		write := storage.GroupWrite{Group: c.group}
+		write.HardState.Term = 1
+		if err := store.Write([]storage.GroupWrite{write}, true); err != nil {
+			t.Fatal(err)
+		}
+		if err := PersistMembers(store, c.members); err != nil {
+			t.Fatal(err)
+		}
+		if err := store.SetNodeRecord(c.record, []byte{1}); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := HasUnfinishedFounding(store); got != c.want || err != nil {
+			t.Errorf("%s: got %t and %v", name, got, err)
+		}
+	}
+}
+
+// The node is ready only when it votes, and the others call it joining until then.
+func TestR46EmptiedNodeRejoinsAndIsReadyWhenItVotes(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		nodes := startNodes(t, 3)
+		awaitTopologyThat(t, nodes, "one with n3's store", func(t *routing.Topology) bool { return t.Nodes[2].Store != "" })
+		c := loseDisk(t, nodes[2])
+		c.Join.RejoinIfEmpty, c.Zone = true, "c"
+		var err error
+		if c.Join.Addrs, err = FindRunningCluster(t.Context(), c); err != nil {
+			t.Fatal(err)
+		}
+		c.Listener = hostOf(t).Listen(c.Hello.PeerListen)
+		node, err := Open(t.Context(), c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer stopNode(t, node)
+		if !node.IsJoining() || nodes[0].IsJoining() {
+			t.Errorf("joining: %t, and a founder: %t", node.IsJoining(), nodes[0].IsJoining())
+		}
+		within(t, time.Minute, "the node is ready", func() bool { return len(node.NotReadyGroups()) == 0 })
+		view, err := node.DescribeCluster(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		own := view.Nodes[2]
+		if view.ToleratedFailures() != 1 || node.IsJoining() || own.State != api.NodeActive || own.Zone != "c" {
+			t.Errorf("ready with %+v", view)
+		}
+	})
+}
+
+func TestJoiningNodeSaysWhatItWaitsFor(t *testing.T) {
+	const add, running = shardpb.ChangeKind_CHANGE_ADD_NODE, shardpb.ChangeState_CHANGE_RUNNING
+	first := &shardpb.Change{Id: 7, Kind: add, Node: 4, Name: "n4", State: running, Done: 1, Total: 8, Detail: "waits for n1"}
+	second := &shardpb.Change{Id: 9, Kind: add, Node: 5, Name: "n5"}
+	topology := &routing.Topology{
+		PendingChanges: []*shardpb.Change{first, second}, SystemGroup: &shardpb.Group{Replicas: []uint64{4, 5}},
+	}
+	for id, want := range map[uint64]string{4: "change c7: 1 of 8 replicas; waits for n1", 5: "waits for change c7"} {
+		node := &shardpb.Node{Id: id, Nonce: []byte("key")}
+		got := describeJoin(topology, pendingJoin(topology, node))
+		if !strings.Contains(got, want) || nodeState(topology, node) != api.NodeJoining {
+			t.Errorf("node %d is %s: %q, want %q", id, nodeState(topology, node), got, want)
+		}
+	}
+	if change := pendingJoin(topology, &shardpb.Node{Id: 4}); change != nil {
+		t.Errorf("a founder waits for %v", change)
+	}
+}

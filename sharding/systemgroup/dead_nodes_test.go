@@ -1,0 +1,89 @@
+package systemgroup
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"lockd/sharding/shardpb"
+)
+
+// nextStepOf returns what the controller says about a node, or "" if it is not silent.
+func (c *realm) nextStepOf(node uint64) string {
+	for _, s := range c.sys.Query(c.now, c.now, &shardpb.ChangesQuery{WithSilences: true}).(*shardpb.Changes).Silences {
+		if s.Node == node {
+			return s.NextStep
+		}
+	}
+	return ""
+}
+
+func TestDeadNodeLeavesOnlyIfNobodyNeedsIt(t *testing.T) {
+	const after = 20 * time.Second
+	for name, tt := range map[string]struct {
+		zones                     string
+		replaceAfter, removeAfter time.Duration
+		replicas                  uint32
+		down                      []uint64
+		staysBecause              string // empty: the last node leaves
+	}{
+		"replaced":           {"abcc", after, after, 3, []uint64{4}, ""},
+		"off":                {"abcc", after, 0, 3, []uint64{4}, "until it returns or you remove it"},
+		"no spare":           {"abc", after, after, 3, []uint64{3}, "no other node can take them"},
+		"never replaced":     {"abcc", 0, after, 3, []uint64{4}, "--replace-after is 0"},
+		"not replaced yet":   {"abcc", time.Hour, after, 3, []uint64{4}, "move to other nodes in 5"},
+		"not long enough":    {"abcc", after, time.Hour, 3, []uint64{4}, "leaves the cluster in 5"},
+		"its zone is away":   {"aabbcc", after, after, 3, []uint64{5, 6}, "no other node of its zone"},
+		"two would be left":  {"aaa", after, after, 1, []uint64{3}, "fewer than 3"},
+		"too few for groups": {"abcab", after, after, 5, []uint64{5}, "no other node can take them"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newZonedRealm(t, tt.zones)
+			c.ask(&shardpb.Change{Kind: shardpb.ChangeKind_CHANGE_SET_REPLICAS, Number: tt.replicas})
+			last := uint64(len(tt.zones))
+			if tt.replicas == 1 { // or its groups would die with it
+				c.ask(&shardpb.Change{Kind: shardpb.ChangeKind_CHANGE_DRAIN_NODE, Name: c.sys.findNode(last).Name})
+			}
+			if step := c.nextStepOf(last); step != "" {
+				t.Errorf("about a node that is up: %q", step)
+			}
+			c.sys.config.ReplaceAfter, c.sys.config.RemoveAfter, c.down = tt.replaceAfter, tt.removeAfter, tt.down
+			c.leadAllGroupsBy(1)
+			c.idle(2 * time.Minute)
+			isMember, step := c.sys.findNode(last) != nil, c.nextStepOf(last)
+			if isMember != (tt.staysBecause != "") || !strings.Contains(step, tt.staysBecause) {
+				t.Errorf("member: %t, next step: %q; want %q", isMember, step, tt.staysBecause)
+			}
+		})
+	}
+}
+
+func TestCancelledRemovalStaysCancelled(t *testing.T) {
+	for _, format := range []uint64{uint64(oldUnmarkedCancels), uint64(oldUnmarkedCancels) + 1} {
+		c := newRealm(t, 4, "n1", "n2", "n3", "n4")
+		c.setFormat(format)
+		c.sys.config.ReplaceAfter, c.sys.config.RemoveAfter, c.down = 10*time.Second, 30*time.Second, []uint64{4}
+		c.leadAllGroupsBy(1)
+		c.runUntil(time.Minute, func() bool { return pendingRemoval(c.sys.State, c.sys.findNode(4)) != nil })
+		c.cancel(c.sys.currentChange().Id)
+		c.run()
+		if !oldUnmarkedCancels.appliesTo(format) {
+			for range MaxFinishedChanges { // the cluster forgets the change itself
+				c.ask(&shardpb.Change{Kind: shardpb.ChangeKind_CHANGE_SET_WEIGHT, Name: "n1", Number: 1})
+			}
+		}
+		c.sys.StopLeading()
+		c.sys.StartLeading(c.now, c.sys.term+1)
+		c.idle(2 * time.Minute)
+		if step := c.nextStepOf(4); !strings.Contains(step, "its removal was cancelled") {
+			t.Fatalf("format %d: next step %q after %v", format, step, c.sys.lastChange(ChangesReplicas))
+		}
+
+		c.down = nil
+		c.register(4, "")
+		c.idle(time.Minute)
+		c.down = []uint64{4}
+		c.leadAllGroupsBy(1)
+		c.runUntil(2*time.Minute, func() bool { return c.sys.findNode(4) == nil })
+	}
+}

@@ -1,0 +1,103 @@
+package systemgroup
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"lockd/consensus"
+	"lockd/internal/links"
+	"lockd/sharding/routing"
+	"lockd/sharding/shardpb"
+)
+
+// idle lets the controller work for some time.
+func (c *realm) idle(d time.Duration) {
+	c.t.Helper()
+	end := c.now + d
+	c.runUntil(d+time.Minute, func() bool { return c.now >= end })
+}
+
+// votesOf counts the groups in which a node votes.
+func (c *realm) votesOf(node uint64) (votes int) {
+	for _, m := range c.nodes {
+		if slices.Contains(m.Voters, node) {
+			votes++
+		}
+	}
+	return votes
+}
+
+// A script stops the next old machine when the join has ended, so the previous one must have lost its votes by then.
+func TestJoinWaitsForAMemberInDoubt(t *testing.T) {
+	const stopped = 3
+	for name, stop := range map[string]func(c *realm){
+		"it has not acknowledged the join": func(c *realm) { c.mute = []uint64{stopped} },
+		"it has lost its link": func(c *realm) {
+			c.sys.requests.Links.Observe(links.Observation{Self: 1, View: links.View{2: 2, 4: 2}})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newRealm(t, 8, "n1", "n2", "n3")
+			stop(c)
+			joined := c.join("n4")
+			c.idle(3 * time.Second)
+			change := c.topologies.Current().PendingChange(shardpb.ChangeKind_CHANGE_ADD_NODE, joined)
+			if !strings.Contains(change.GetDetail(), "n3") {
+				t.Fatalf("the join does not wait for n3: %v", c.sys.State.Changes)
+			}
+			c.down = []uint64{stopped}
+			c.leadAllGroupsBy(1)
+			c.run()
+			if votes := c.votesOf(stopped); votes > 0 || len(c.topologies.Current().PendingChanges) > 0 {
+				t.Errorf("the stopped node has %d votes after %v", votes, c.sys.State.Changes)
+			}
+		})
+	}
+}
+
+// leadAllGroupsBy stands for the elections in the groups whose leader is down. Each gets node, or its first other voter
+// that is up.
+func (c *realm) leadAllGroupsBy(node uint64) {
+	for _, m := range c.nodes {
+		if !c.isDown(m.Leader) {
+			continue
+		}
+		if i := slices.IndexFunc(m.Voters, func(n uint64) bool { return !c.isDown(n) }); i >= 0 {
+			m.Leader = m.Voters[i]
+		}
+		if slices.Contains(m.Voters, node) {
+			m.Leader = node
+		}
+	}
+}
+
+func TestRemovalEndsWithTheRealTolerance(t *testing.T) {
+	for _, tt := range []struct {
+		nodes []string
+		down  []uint64
+		want  string
+	}{
+		{[]string{"n1", "n2", "n3", "n4"}, nil, "the cluster tolerates the failure of one node now"},
+		{[]string{"n1", "n2", "n3", "n4"}, []uint64{4}, "the cluster tolerates no failure of a node now"},
+		{[]string{"n1", "n2", "n3", "n4", "n5"}, []uint64{5}, "the cluster tolerates the failure of one node now"},
+	} {
+		c := newRealm(t, 4, tt.nodes...)
+		c.down = tt.down
+		c.leadAllGroupsBy(1)
+		c.idle(2 * downAfter)
+		if got := c.ask(removeNode("n3")).Detail; got != tt.want {
+			t.Errorf("%v with %v down: %q, want %q", tt.nodes, tt.down, got, tt.want)
+		}
+	}
+}
+
+func TestRemovalClaimsNoToleranceBesideASilentGroup(t *testing.T) {
+	c := newRealm(t, 4, "n1", "n2", "n3", "n4", "n5")
+	c.ask(&shardpb.Change{Kind: shardpb.ChangeKind_CHANGE_DRAIN_NODE, Name: "n5"})
+	c.fails = func(group consensus.GroupID, _ routing.Question) (fails, done bool) { return group == 2, false }
+	if got := c.ask(removeNode("n5")).Detail; !strings.Contains(got, "group 2 does not respond") {
+		t.Errorf("got %q", got)
+	}
+}

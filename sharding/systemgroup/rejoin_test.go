@@ -1,0 +1,159 @@
+package systemgroup
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"lockd/consensus"
+	"lockd/internal/access"
+	"lockd/lease"
+	"lockd/sharding/routing"
+	"lockd/sharding/shardpb"
+)
+
+// rejoining returns the query of a process that wants the name n3, and would remove the member that first had it.
+func rejoining() *shardpb.VacateQuery {
+	n := &shardpb.Node{Name: "n3", Nonce: []byte("n3"), Format: lease.Format}
+	return &shardpb.VacateQuery{Add: &shardpb.AddNode{Node: n}, Rejoin: &shardpb.Rejoin{}, Member: 3}
+}
+
+func (c *realm) vacate(q *shardpb.VacateQuery) *shardpb.Vacancy {
+	c.t.Helper()
+	response := c.sys.Query(c.now, c.now, q)
+	if promise, isPending := response.(*routing.Promise); isPending {
+		c.runUntil(time.Minute, func() bool { return promise.IsSettled })
+		response = promise.Answer
+	}
+	return response.(*shardpb.Vacancy)
+}
+
+// newBereavedRealm returns a cluster of three in which n3 counts as down.
+func newBereavedRealm(t *testing.T) *realm {
+	c := newRealm(t, 3, "n1", "n2", "n3")
+	c.down = []uint64{3}
+	c.idle(2 * downAfter)
+	return c
+}
+
+func TestR46EmptiedNodeTakesItsNameBack(t *testing.T) {
+	c := newBereavedRealm(t)
+	check := rejoining()
+	check.Member = 0
+	if v := c.vacate(check); v.Member != 3 || c.sys.currentChange() != nil {
+		t.Fatalf("the check got %v, and queued %v", v, c.sys.currentChange())
+	}
+	if v := c.vacate(rejoining()); v.Member != 3 {
+		t.Fatalf("got %v", v)
+	}
+	if v := c.vacate(rejoining()); !strings.Contains(v.Obstacle, "removes the former node") {
+		t.Errorf("during the removal: %v", v)
+	}
+	c.run()
+	if v := c.vacate(check); !proto.Equal(v, &shardpb.Vacancy{}) || c.join("n3") != 4 {
+		t.Fatalf("after the removal: %v", v)
+	}
+	c.run()
+	c.mustHaveReplicas(1, 2, 4)
+
+	// Late copies arrive while the successor is down: its own, and one of a process that was never admitted.
+	c.down = []uint64{3, 4}
+	c.leadAllGroupsBy(1)
+	c.idle(2 * downAfter)
+	other := rejoining()
+	other.Add.Node.Nonce = []byte("earlier process")
+	for _, late := range []*shardpb.VacateQuery{rejoining(), check, other} {
+		if v := c.vacate(late); v.Member != 0 || c.sys.currentChange() != nil {
+			t.Errorf("%v got %v, and queued %v", late, v, c.sys.currentChange())
+		}
+	}
+}
+
+func TestR46MemberIsNotDisplaced(t *testing.T) {
+	for name, tt := range map[string]struct {
+		prepare           func(c *realm, q *shardpb.VacateQuery)
+		obstacle, refused string // with neither, the admission refuses the process
+	}{
+		"it is up": {
+			prepare:  func(c *realm, _ *shardpb.VacateQuery) { c.down = nil; c.idle(time.Minute) },
+			obstacle: "does not count as down",
+		},
+		"it has been up while a twin waited": {
+			prepare: func(c *realm, q *shardpb.VacateQuery) {
+				c.down, q.Rejoin.WaitedMs = nil, returnedAfter.Milliseconds()
+				c.idle(time.Minute)
+			},
+			refused: "is running",
+		},
+		"it has just returned": {
+			prepare: func(c *realm, _ *shardpb.VacateQuery) {
+				c.down, c.sys.controller.liveness.observeAt = nil, c.now+livenessInterval
+			},
+			obstacle: "responds to the leader of group",
+		},
+		"a group does not respond": {
+			prepare: func(c *realm, _ *shardpb.VacateQuery) {
+				c.fails = func(group consensus.GroupID, _ routing.Question) (bool, bool) { return group == 2, false }
+			},
+			obstacle: "group 2 has no working majority",
+		},
+		"another voter lacks entries": {
+			prepare:  func(c *realm, _ *shardpb.VacateQuery) { c.late = []uint64{2} },
+			obstacle: "no working majority",
+		},
+		"its removal was cancelled": {
+			prepare:  func(c *realm, _ *shardpb.VacateQuery) { c.cancel(c.request(removeNode("n3"))) },
+			obstacle: "was cancelled",
+		},
+		"the process is too old": {
+			prepare: func(_ *realm, q *shardpb.VacateQuery) { q.Add.Node.Format-- },
+			refused: "needs a newer version",
+		},
+		"the process is too old without the member": {
+			prepare: func(c *realm, q *shardpb.VacateQuery) {
+				c.sys.State.Format, c.sys.findNode(3).Format, q.Add.Node.Format = lease.Format-1, lease.Format-1, lease.Format-1
+			},
+			refused: "needs a newer version",
+		},
+		"the invitation is wrong": {
+			prepare: func(c *realm, q *shardpb.VacateQuery) {
+				authority, err := NewAuthority(nil)
+				if err != nil {
+					c.t.Fatal(err)
+				}
+				c.sys.replaceAuthority(authority)
+				hash := access.HashInvitation("guessed")
+				q.Add.Invitation = hash[:]
+			},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, q := newBereavedRealm(t), rejoining()
+			tt.prepare(c, q)
+			v := c.vacate(q)
+			says := func(got, want string) bool { return (got == "") == (want == "") && strings.Contains(got, want) }
+			if v.Member != 0 || !says(v.Obstacle, tt.obstacle) || !says(v.Refused, tt.refused) {
+				t.Errorf("got %v", v)
+			}
+			if removal := pendingRemoval(c.sys.State, c.sys.findNode(3)); removal != nil {
+				t.Errorf("queued %v", removal)
+			}
+		})
+	}
+}
+
+func TestVacateQueryEndsWithTheLeadership(t *testing.T) {
+	c := newBereavedRealm(t)
+	promise := c.sys.Query(c.now, c.now, rejoining()).(*routing.Promise)
+	if v := c.vacate(rejoining()); !strings.Contains(v.Obstacle, "earlier request") {
+		t.Errorf("a second query got %v", v)
+	}
+	c.sys.StopLeading()
+	c.sys.StartLeading(c.now, c.sys.term+1)
+	c.idle(time.Minute)
+	if promise.Err != routing.ErrLeaderChanged || len(c.sys.State.Nodes) != 3 {
+		t.Errorf("got %v, with %d nodes left", promise.Err, len(c.sys.State.Nodes))
+	}
+}
