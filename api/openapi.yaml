@@ -1722,7 +1722,7 @@ paths:
       operationId: ready
       x-lockd-needs: none
       security: []
-      summary: Check that the node's groups have leaders and are caught up.
+      summary: Check that the node has joined, and its groups have leaders and are caught up.
       responses:
         "200": {description: The node is ready., content: {application/json: {schema: {$ref: "#/components/schemas/Status"}}}}
         "400": {$ref: "#/components/responses/InvalidRequest"}
