@@ -103,10 +103,12 @@ func TestEverySourceSetsEveryValue(t *testing.T) {
 		"max-group-bytes": "5MiB", "max-caller-leases": "11", "max-caller-waits": "12", "max-caller-rate": "13", "allowed-hosts": "a.example,b.example",
 		"secure": "true", "insecure": "true", "invitation": testInvitation, "peer-cert": "/c", "peer-key": "/k", "peer-ca": "/a", "peer-names": "spiffe://a/*,*.b",
 		"tls-cert": "cert.pem", "tls-key": "key.pem", "client-ca": "ca.pem", "audit-log": "audit.json", "metrics-namespaces": "jobs,deploy", "timer-slack": "false", "log-level": "debug", "log-format": "json",
-		"metrics-locks": "jobs/a,b",
+		"metrics-locks": "jobs/a,b", "zone": "west-1a", "remove-after": "2h", "rejoin-if-empty": "true",
 	}
 	want := Config{
 		Name:              "n2",
+		Zone:              "west-1a",
+		RemoveAfter:       2 * time.Hour,
 		DataDir:           "/d",
 		Addrs:             AddrConfig{Listen: "0.0.0.0:1", PeerListen: "0.0.0.0:2", ConsulListen: "0.0.0.0:3", AdvertiseListen: "h:3", AdvertisePeer: "h:4", AllowedHosts: []string{"a.example", "b.example"}},
 		ConsulNamespace:   "old",
@@ -131,6 +133,7 @@ func TestEverySourceSetsEveryValue(t *testing.T) {
 		confirmedCluster:  strings.Repeat("A", 24),
 		isPeerListenSet:   true,
 	}
+	want.Cluster.RejoinIfEmpty = true
 	joining := want
 	joining.Cluster.Nodes, joining.Cluster.JoinAddrs = nil, []string{"a:1", "b:2"}
 	// cluster and join exclude each other.
@@ -244,6 +247,8 @@ func TestUnknownNamesAreErrorsThatNameTheNearest(t *testing.T) {
 func TestValidateReportsEveryProblem(t *testing.T) {
 	c := Config{
 		Name:              "-",
+		Zone:              "west 1",
+		RemoveAfter:       time.Second,
 		Addrs:             AddrConfig{Listen: "8080", PeerListen: "h:x", ConsulListen: "8500", AdvertiseListen: "0.0.0.0:80", AdvertisePeer: "h:0", AllowedHosts: []string{"http://x"}},
 		Cluster:           ClusterConfig{Nodes: PeerAddrs{"n1": "h:1"}, JoinAddrs: []string{"h:1"}, GroupCount: 0, Invitation: "lockdj_"},
 		ReplaceAfter:      time.Second,
