@@ -42,12 +42,15 @@ func FuzzDecodeSnapshot(f *testing.F) {
 	// Stored inputs stop decoding when a new format changes their records, so one seed follows the format.
 	const trailerBytes = 1 + 8 + 8 // the end mark, the count and the checksum
 	snapshot, err := os.ReadFile(fmt.Sprintf("testdata/formats/%d.snapshot", Format))
+	if os.IsNotExist(err) { // a format is recorded at its release, or when its records change
+		snapshot, err = os.ReadFile(fmt.Sprintf("testdata/formats/%d.snapshot", Format-1))
+	}
 	if err != nil {
 		f.Fatal(err)
 	}
 	records := snapshot[len(snapshotMagic)+1 : len(snapshot)-trailerBytes]
 	if _, err := DecodeSnapshot(bytes.NewReader(seal(records))); err != nil {
-		f.Fatal(err)
+		f.Fatalf("%v; record the current format with -run OldFormats -update", err)
 	}
 	f.Add(records)
 	f.Fuzz(func(t *testing.T, data []byte) {

@@ -122,7 +122,11 @@ func TestNamedLockHasRunsOnceItsGroupHasAHistory(t *testing.T) {
 		h.nameLocks("a")
 		h.elect()
 		h.requireSample(0, 0, &metrics.LockState{})
-		h.requireRuns(nil)
+		if h.s.State.Format() < lease.HistoryFormat {
+			h.requireRuns(nil)
+		} else {
+			h.requireRuns(&lockhistory.Runs{})
+		}
 		other := h.acquire(1, "other", time.Minute, 0)
 		other.Format = lease.HistoryFormat
 		h.do(other)
