@@ -14,8 +14,7 @@ import (
 
 const batchPath = "/v1/batch"
 
-// addBatchingUsers starts more Go programs after the upgrade. The earlier ones send no batch for a while, because the
-// last release has refused theirs.
+// addBatchingUsers starts more Go programs, and waits until the one behind the relay gets a lock in a batch.
 func (w *world) addBatchingUsers() {
 	w.addUser(w.startProgram(adapter.Go, route{"direct-batching", w.cluster.addrs(restPort)}).user())
 	w.addUser(w.startProgram(adapter.Go, route{"relay-batching", w.relay.route.addrs}).user())

@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 }
 
 // A cluster of the last release is upgraded, and then suffers every fault once, and random ones for
-// the rest of the duration. The last release is known to break the promise under several of them.
+// the rest of the duration.
 func TestLifetime(t *testing.T) {
 	selected := selectFaults(t)
 	seed := *seedFlag

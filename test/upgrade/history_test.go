@@ -29,6 +29,7 @@ type history struct {
 	// delayedLock is the path of a lock that a lock-delay has closed after delayedSince.
 	delayedLock  string
 	delayedSince time.Time
+	hasJobs      bool
 }
 
 // keyedRequest is a request with an idempotency key, and its response.
@@ -224,6 +225,18 @@ func (w writer) writeSuccessions() {
 	for _, namespace := range namespaces {
 		w.release(w.acquire(namespace, "passed", object{"owner": "alice"}))
 		w.acquire(namespace, "passed", object{"owner": "bob"})
+	}
+}
+
+// writeJobsAndLongLeases writes what came with v0.7.0: in each namespace a monitored job, which has succeeded or
+// failed, and a lock of a long lease.
+func (w writer) writeJobsAndLongLeases() {
+	w.hasJobs = true
+	long := w.newLease("ns0", object{"owner": "freeze", "ttl": "14d"})
+	for i, namespace := range namespaces {
+		run := w.acquire(namespace, "job", object{"metadata": object{"overdue_after": "26h"}})
+		w.must(post(w.path(namespace, "job")+"/release", object{"lease": run.StringField("lease"), "exit_status": i % 2}))
+		w.acquire(namespace, "frozen", object{"lease": long})
 	}
 }
 

@@ -5,6 +5,7 @@ package upgrade
 import (
 	"context"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
@@ -25,7 +26,8 @@ var ttlPrograms = []struct {
 	{v060, `sh "$source/deploy/with-lock" --ttl $seconds long/a true`},
 }
 
-// R26: a released client could work for the whole TTL of a long lease, so none may get one. Today's refuse it too.
+// R26: a client from before v0.7.0 could work for the whole TTL of a long lease, so none may get one. Later clients
+// refuse it themselves.
 func TestOnlyAcquireGetsALongLease(t *testing.T) {
 	t.Parallel()
 	c, current := newCluster(t, 1, "--groups", "1"), proc.BuildBinary(t)
@@ -54,13 +56,17 @@ func TestOnlyAcquireGetsALongLease(t *testing.T) {
 			t.Fatalf("%s has left the holders %v", script, holders)
 		}
 	}
-	t.Run("current", func(t *testing.T) {
+	checkRefusesItself := func(t *testing.T, binary, source string) {
 		for _, p := range ttlPrograms {
-			check(t, current, inRepository(t, "."), p.script, "lockd acquire")
+			check(t, binary, source, p.script, "lockd acquire")
 		}
 		const job = `sh "$source/deploy/run-job" --hold $time --max-time 1h --overdue-after 8d long/job true`
-		check(t, current, inRepository(t, "."), job, "lockd acquire")
-	})
+		check(t, binary, source, job, "lockd acquire")
+	}
+	t.Run("current", func(t *testing.T) { checkRefusesItself(t, current, inRepository(t, ".")) })
+	for _, v := range versions[slices.Index(versions, v070):] {
+		t.Run(v.name, func(t *testing.T) { checkRefusesItself(t, v.binary(t), proc.CommitSource(t, v.commit)) })
+	}
 	for _, v := range []version{v020, v030, v040, v050, v060} { // all that have clients, and know no long leases
 		t.Run(v.name, func(t *testing.T) {
 			binary, source := v.binary(t), proc.CommitSource(t, v.commit)

@@ -26,6 +26,7 @@ func TestRollingUpgrade(t *testing.T) {
 	w.writeModes()
 	w.writeWideLease()
 	w.writeSuccessions()
+	w.writeJobsAndLongLeases()
 	want := h.acknowledged(c)
 
 	l := startLoad(c)

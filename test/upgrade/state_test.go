@@ -15,7 +15,8 @@ import (
 	"lockd/internal/testing/soak"
 )
 
-// state describes each lock, lease and access token in the fields that all versions have. Its keys are paths.
+// state describes each lock, lease and access token in the fields that all versions have, and any monitored jobs.
+// Its keys are paths.
 type state map[string]string
 
 // describe returns the named fields of an object as text.
@@ -67,6 +68,11 @@ func (h *history) readState(c *cluster, n *proc.Node) state {
 		s[path] = fmt.Sprint(lease.StatusCode, " ",
 			describe(lease.Body, "lease_id", "namespace", "owner", "ttl", "lock_delay", "metadata"), " ",
 			describeAll(lease.Body["locks"], "namespace", "lock", "mode", "token"))
+	}
+	if h.hasJobs {
+		const path = "/v1/jobs?monitored=true"
+		s[path] = describeAll(read(path)["jobs"],
+			"namespace", "lock", "state", "overdue_after", "last_run", "last_success_at", "recent_runs")
 	}
 	if c.isSecured {
 		policy := read("/v1/access")

@@ -67,6 +67,9 @@ func testStoredData(t *testing.T, v version, s storedCase) {
 		h.writeAccess(c)
 	}
 	h.write(c, "early-")
+	if v.format >= v070.format {
+		writer{c, h, ""}.writeJobsAndLongLeases()
+	}
 	h.moveNamespaces(c)
 	if s.hasSnapshots {
 		forceSnapshots(c)

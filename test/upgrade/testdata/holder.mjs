@@ -11,7 +11,7 @@ const hold = async (lock) => {
   if (--missing === 0) console.log("held");
   await inputEnds;
   lock.signal.throwIfAborted();
-  lock.report?.(0); // a node of the last release refuses it, and the release must still succeed
+  lock.report(0);
 };
 await Promise.all(namespaces.map((namespace) => client.request(`${namespace}/javascript`, hold)));
 await client.close();
