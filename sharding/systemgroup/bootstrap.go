@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"lockd/consensus"
 	"lockd/internal/access"
 	"lockd/lease"
@@ -34,6 +36,8 @@ type Config struct {
 	ReplaceAfter, BalanceAfter time.Duration
 	// RemoveAfter is the time after which a silent node is removed if the cluster does not need it; 0 means never.
 	RemoveAfter time.Duration
+	// Logger records such removals, which no request explains. It must not block, and may be the zero value.
+	Logger zerolog.Logger
 }
 
 const defaultReplicas = 3

@@ -13,6 +13,18 @@ import (
 // good, and a node that is merely cut off must find its place when it returns. This file decides that, and tells
 // operators what will happen to each silent node.
 
+// removeDeadNode queues the removal of one node, if any is due. hosted has the replicas of each node.
+func (w *worker) removeDeadNode(hosted map[uint64]hostedReplicas) {
+	n := find(w.system.State.Nodes, func(n *shardpb.Node) bool { return w.isRemovalDue(n, hosted[n.Id]) })
+	if n == nil {
+		return
+	}
+	silence := w.liveness.silence(w.now, n.Id).Round(time.Second)
+	w.system.config.Logger.Warn().Str("member", n.Name).Stringer("silent_for", silence).
+		Msg("removing a member that has been silent for --remove-after")
+	w.proposeRepair(shardpb.ChangeKind_CHANGE_REMOVE_NODE, n.Name)
+}
+
 // isRemovalDue reports whether the controller should remove a node.
 func (o *clusterController) isRemovalDue(n *shardpb.Node, replicas hostedReplicas) bool {
 	after := o.system.config.RemoveAfter
@@ -27,13 +39,21 @@ func (o *clusterController) reasonToKeep(n *shardpb.Node) string {
 	s := o.system.State
 	up := slices.DeleteFunc(dataHosts(s, o.changeHostState()), func(h ring.Host) bool { return h.State != ring.HostUp })
 	needed := max(int(s.Replication), defaultReplicas)
+	inZone := slices.DeleteFunc(slices.Clone(up), func(h ring.Host) bool { return h.Zone != n.Zone })
+	// The machines of a zone that was away do not return at the same moment. The first must not get the others removed.
+	isSteady := func(h ring.Host) bool {
+		at, hasReturned := o.liveness.returnedAt[h.Node]
+		return !hasReturned || o.now-at >= o.system.config.RemoveAfter
+	}
 	switch {
 	case o.isRemovalDeclined(n):
 		return "its removal was cancelled"
 	case len(up) < needed:
 		return fmt.Sprintf("fewer than %d active nodes are up", needed)
-	case n.Zone != "" && !slices.ContainsFunc(up, func(h ring.Host) bool { return h.Zone == n.Zone }):
+	case n.Zone != "" && len(inZone) == 0:
 		return "no other node of its zone is up"
+	case n.Zone != "" && !slices.ContainsFunc(inZone, isSteady):
+		return "its zone has been back for less than --remove-after"
 	}
 	return ""
 }

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"lockd/sharding/shardpb"
 )
 
@@ -55,6 +57,25 @@ func TestDeadNodeLeavesOnlyIfNobodyNeedsIt(t *testing.T) {
 				t.Errorf("member: %t, next step: %q; want %q", isMember, step, tt.staysBecause)
 			}
 		})
+	}
+}
+
+func TestFirstNodeOfAReturningZoneGetsNobodyRemoved(t *testing.T) {
+	const after = time.Minute
+	var log strings.Builder
+	c := newZonedRealm(t, "aabbcc")
+	c.sys.config.ReplaceAfter, c.sys.config.RemoveAfter, c.sys.config.Logger = 10*time.Second, after, zerolog.New(&log)
+	c.down = []uint64{5, 6}
+	c.leadAllGroupsBy(1)
+	c.idle(3 * after)
+	c.down = []uint64{6}
+	c.idle(after)
+	if step := c.nextStepOf(6); !strings.Contains(step, "its zone has been back") || log.Len() > 0 {
+		t.Fatalf("next step %q, log %q", step, log.String())
+	}
+	c.runUntil(after, func() bool { return c.sys.findNode(6) == nil })
+	if !strings.Contains(log.String(), `"member":"n6"`) {
+		t.Errorf("log %q", log.String())
 	}
 }
 

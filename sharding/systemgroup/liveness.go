@@ -31,12 +31,15 @@ type liveness struct {
 	hasAnswered               map[uint64]bool
 	// changedAt has the index of the system group's log at which a node fell silent, or was up again.
 	changedAt map[uint64]uint64
+	// returnedAt has the time at which a node was last up again, after a silence under this leader.
+	returnedAt map[uint64]time.Duration
 }
 
 func newLiveness(now time.Duration, leader consensus.NodeID, scaled func(time.Duration) time.Duration) *liveness {
 	return &liveness{
 		observeAt: now + livenessInterval, silentSince: make(map[uint64]time.Duration), changedAt: make(map[uint64]uint64), hasAnswered: make(map[uint64]bool),
 		answersSince: map[uint64]time.Duration{uint64(leader): now}, scaled: scaled,
+		returnedAt: make(map[uint64]time.Duration),
 	}
 }
 
@@ -78,16 +81,24 @@ func (l *liveness) observe(now time.Duration, index uint64, members []consensus.
 			l.answersSince[node] = now
 			if !l.hasAnswered[node] { // it has just joined
 				l.hasAnswered[node] = true
-				delete(l.silentSince, node)
+				l.endSilence(now, node)
 			}
 		case isSilent && now-since >= l.scaled(downAfter):
-			delete(l.silentSince, node)
+			l.endSilence(now, node)
 			l.changedAt[node] = index
 		}
 	}
 	// A node that has left the group while it came back would be undecided for ever.
 	maps.DeleteFunc(l.silentSince, func(node uint64, _ time.Duration) bool { return !hasMember(members, node) })
 	l.observeAt, l.isKnown = now+livenessInterval, true
+}
+
+// endSilence counts a node as up. A new node is silent for a moment before its first response, which is no return.
+func (l *liveness) endSilence(now time.Duration, node uint64) {
+	if l.silence(now, node) >= l.scaled(downAfter) {
+		l.returnedAt[node] = now
+	}
+	delete(l.silentSince, node)
 }
 
 // silence returns for how long a node has been silent, or 0.

@@ -36,9 +36,7 @@ func (w *worker) queueRepair() {
 			return
 		}
 	}
-	if n := find(s.Nodes, func(n *shardpb.Node) bool { return w.isRemovalDue(n, hosted[n.Id]) }); n != nil {
-		w.proposeRepair(shardpb.ChangeKind_CHANGE_REMOVE_NODE, n.Name)
-	}
+	w.removeDeadNode(hosted)
 }
 
 func (w *worker) proposeRepair(kind shardpb.ChangeKind, node string) {
