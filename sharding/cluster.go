@@ -57,7 +57,8 @@ func (n *Node) DescribeCluster(ctx context.Context) (api.Cluster, error) {
 // addSilences adds what the leader of the system group knows about the nodes that are down. views has one item for
 // each node of t. If that leader does not respond, the fields stay empty, which means unknown.
 func (n *Node) addSilences(ctx context.Context, t *routing.Topology, views []api.Node) {
-	if !slices.ContainsFunc(views, func(v api.Node) bool { return !v.Up || v.DiskStalled }) {
+	isDown := func(v api.Node) bool { return !v.Up || v.DiskStalled }
+	if !slices.ContainsFunc(views, isDown) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, n.core.ScaleTimeout(remoteViewTimeout))
@@ -69,7 +70,8 @@ func (n *Node) addSilences(ctx context.Context, t *routing.Topology, views []api
 		return
 	}
 	for _, s := range known.Silences {
-		if i := slices.IndexFunc(t.Nodes, func(m *shardpb.Node) bool { return m.Id == s.Node }); i >= 0 {
+		i := slices.IndexFunc(t.Nodes, func(m *shardpb.Node) bool { return m.Id == s.Node })
+		if i >= 0 && isDown(views[i]) { // the leader notices a return up to a second later
 			since := n.core.WallClock().Add(-time.Duration(s.SilentMs) * time.Millisecond)
 			views[i].SilentSince, views[i].NextStep = api.Time{Time: since}, s.NextStep
 		}

@@ -1,6 +1,7 @@
 package sharding
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -126,8 +127,7 @@ func joinCluster(ctx context.Context, cfg *Config) (answer []byte, err error) {
 			return answer, err
 		}
 		if !pause(ctx, nil, joinRetryPause) {
-			return nil, fmt.Errorf("join: no node answers at %v; check --join and that the cluster is up: %w",
-				cfg.Join.Addrs, j.lastErr)
+			return nil, j.timeoutError()
 		}
 		if !j.hasResponse {
 			j.attemptLimit = min(2*j.attemptLimit, totalLimit/4)
@@ -145,7 +145,7 @@ type joiner struct {
 
 	hasResponse bool // in this round, from a node that cannot admit the process yet
 	lastErr     error
-	warnedAt    map[string]time.Time // by the text of the error
+	warnedAt    map[string]time.Time // by address, or by the reason that a node has given
 }
 
 func newJoiner(cfg *Config) (*joiner, error) {
@@ -170,6 +170,10 @@ func (j *joiner) tryAll(ctx context.Context) (reply []byte, err error) {
 	mayBePeer := func(given string) bool { return !restPorts[given] }
 	for _, given := range j.cfg.Join.Addrs {
 		for _, addr := range j.resolve(ctx, given) {
+			if addr == j.cfg.Hello.PeerListen {
+				j.lastErr = cmp.Or(j.lastErr, fmt.Errorf("%s is the address of this node", addr))
+				continue
+			}
 			reply, err := j.send(ctx, addr)
 			if err == nil {
 				return reply, nil
@@ -222,6 +226,14 @@ func (j *joiner) send(ctx context.Context, addr string) (reply []byte, err error
 	return transport.SendJoinRequest(ctx, j.cfg.Dialer, j.certificates, addr, payload)
 }
 
+func (j *joiner) timeoutError() error {
+	if errors.Is(j.lastErr, transport.ErrJoinPostponed) {
+		return fmt.Errorf("join: the cluster has not admitted this node: %w", j.lastErr)
+	}
+	return fmt.Errorf("join: no node answers at %v; check --join and that the cluster is up: %w",
+		j.cfg.Join.Addrs, j.lastErr)
+}
+
 // joinReminder is the time after which the log repeats why the process cannot join.
 const joinReminder = 10 * time.Second
 
@@ -235,10 +247,14 @@ func (j *joiner) noteFailure(ctx context.Context, addr string, err error) {
 	}
 	j.hasResponse = j.hasResponse || isResponse
 	maps.DeleteFunc(j.warnedAt, func(_ string, at time.Time) bool { return time.Since(at) >= joinReminder })
-	if _, hasWarned := j.warnedAt[err.Error()]; hasWarned {
+	subject := addr // the text of a network error has a new port each time
+	if isResponse {
+		subject = err.Error()
+	}
+	if _, hasWarned := j.warnedAt[subject]; hasWarned {
 		return
 	}
-	j.warnedAt[err.Error()] = time.Now()
+	j.warnedAt[subject] = time.Now()
 	text := "cannot join yet"
 	if misconfig.Is(err) {
 		text = "cannot join through this address"

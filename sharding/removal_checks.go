@@ -55,7 +55,7 @@ func deadSpareError(t *routing.Topology, name string, isUp func(uint64) bool) er
 	}
 	return &api.RefusedError{Code: api.TooFewNodes, Detail: fmt.Sprintf(
 		"%seach group is to have %d replicas, and %d nodes that are up would be left, so that %s: "+
-			"let another node join first and wait until it is active, or force it",
+			"let another node join first and wait until it is active, or use --force",
 		missing, t.ReplicationFactor, left, ring.DescribeTolerance(left, t.ReplicationFactor))}
 }
 

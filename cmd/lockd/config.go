@@ -204,7 +204,8 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 			"0: never")
 	f.DurationVar(&c.RemoveAfter, "remove-after", c.RemoveAfter,
 		"`time` after which an unreachable node is removed for good, if it has no replica of a data group left, "+
-			"max(3, replicas) nodes are up, and one of them is in its zone; for machines that get new names; 0: never")
+			"max(3, replicas) nodes are up, and one of them is in its zone; for machines that get new names; "+
+			"at least 10s; 0: never")
 	f.DurationVar(&c.DiskTimeout, "disk-timeout", c.DiskTimeout,
 		"`time` after which the node exits if a disk operation has not returned; 0: never")
 	f.DurationVar(&c.HeartbeatInterval, "heartbeat", c.HeartbeatInterval, "`time` between a leader's heartbeats")

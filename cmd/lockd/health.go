@@ -90,6 +90,10 @@ func checkHealth(ctx context.Context, c Config, stdout, _ io.Writer) error {
 	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Code == api.Unavailable {
 		err = errors.Join(err, explainUnreadiness(ctx, node.HTTPClient, addr))
 	}
+	if errors.Is(err, context.DeadlineExceeded) {
+		return fmt.Errorf("%s: %w; a node responds only when it has opened its data, and a new one when its cluster has "+
+			"admitted it: see its log", addr, err)
+	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", addr, explainWrongScheme(err))
 	}
