@@ -69,7 +69,7 @@ func startCluster(t *testing.T) []string {
 }
 
 // docker-compose.yml has fixed ports, so no other parallel test may start it.
-func TestComposeClusterSurvivesALeader(t *testing.T) {
+func TestComposeClusterSurvivesALeaderAndAVolume(t *testing.T) {
 	buildLockdImage(t)
 	buildPrometheusImage(t)
 	t.Parallel()
@@ -110,6 +110,19 @@ func TestComposeClusterSurvivesALeader(t *testing.T) {
 	}
 	run(t, "docker", "start", container)
 	awaitTargets(t, 3)
+
+	run(t, "docker-compose", "-p", project, "kill", "n3")
+	run(t, "docker-compose", "-p", project, "rm", "--force", "n3")
+	run(t, "docker", "volume", "rm", project+"_n3")
+	run(t, "docker-compose", "-p", project, "up", "-d", "--no-build", "n3")
+	proc.Eventually(t, patience, "n3 is ready with an empty volume", func() bool {
+		return proc.GetJSON(urls[2], "/readyz").StatusCode == 200
+	})
+	run(t, "docker-compose", "-p", project, "kill", "n1") // the majority now needs n3
+	proc.Eventually(t, patience, "the lock is still held, as n3 sees it", func() bool {
+		a := proc.GetJSON(urls[2], "/v1/namespaces/jobs/locks/deploy")
+		return a.StatusCode == 200 && a.Body["held"] == true && a.NumberField("last_token") == got.NumberField("token")
+	})
 }
 
 func buildLockdImage(t *testing.T) {
