@@ -10,3 +10,6 @@ data-dir: /var/lib/lockd
 # Each further node has its own name and address, and these two from "lockd access invite NAME":
 #join: [10.0.0.1:7080]
 #invitation: lockdj_...
+
+# If your machines are in several zones or racks, each node names its own:
+#zone: eu-west-1a
