@@ -7,8 +7,8 @@ metadata:
   labels: {app.kubernetes.io/name: lockd}
 spec:
   serviceName: lockd-nodes
-  replicas: 3
-  podManagementPolicy: Parallel # no node is ready alone, and the first start needs all three
+  replicas: 3 # as many as LOCKD_CLUSTER has below; before you lower it, remove the nodes as in docs/install.md
+  podManagementPolicy: Parallel # no node is ready alone, and the first start needs all of them
   # A new pod is ready as soon as it reaches one peer, but the other may have its old address in a DNS cache for 30 s.
   # If the next pod stopped before that, the cluster would have no majority.
   minReadySeconds: 35
@@ -48,12 +48,15 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - name: LOCKD_ZONE # Kubernetes 1.35 copies the label from the machine; without it, the node has no zone
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             - {name: LOCKD_DATA_DIR, value: /data/lockd}
             - {name: LOCKD_LISTEN, value: ":8080"}
             - {name: LOCKD_PEER_LISTEN, value: ":7080"}
             - name: LOCKD_CLUSTER
-              value: lockd-0=lockd-0.lockd-nodes:7080,lockd-1=lockd-1.lockd-nodes:7080,lockd-2=lockd-2.lockd-nodes:7080
+              valueFrom: {configMapKeyRef: {name: lockd, key: LOCKD_CLUSTER}}
             - {name: LOCKD_AWAIT_ALL_NODES, value: "true"} # or two empty volumes could create a second cluster
+            - {name: LOCKD_REJOIN_IF_EMPTY, value: "true"} # a pod with an empty volume takes its name back
             - {name: LOCKD_ADVERTISE_LISTEN, value: "$(LOCKD_NAME).lockd-nodes.$(NAMESPACE).svc:8080"}
             - name: LOCKD_ALLOWED_HOSTS
               value: lockd,lockd.$(NAMESPACE),lockd.$(NAMESPACE).svc,lockd.$(NAMESPACE).svc.cluster.local
@@ -75,15 +78,17 @@ spec:
             # before Kubernetes 1.34.
             preStop:
               sleep: {seconds: 35} # needs Kubernetes 1.30
-          startupProbe: # a node with much data needs time
+          # A node serves no HTTP while it loads its data, or waits to be admitted. A restart does not harm it, but the
+          # kubelet delays that by up to 5 minutes unless the container has run for 10.
+          startupProbe:
             httpGet: {path: /healthz, port: rest, scheme: HTTPS}
             periodSeconds: 2
-            failureThreshold: 150
+            failureThreshold: 450
           livenessProbe:
             httpGet: {path: /healthz, port: rest, scheme: HTTPS}
             timeoutSeconds: 5
             failureThreshold: 6
-          readinessProbe:
+          readinessProbe: # a new node is ready when it has its replicas and votes, however long that takes
             httpGet: {path: /readyz, port: rest, scheme: HTTPS}
             periodSeconds: 2
             timeoutSeconds: 2
@@ -107,6 +112,15 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources: {requests: {storage: 10Gi}}
+---
+# Every pod of the StatefulSet. restore.yaml needs the same list, and a change here restarts no pod.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: lockd
+  labels: {app.kubernetes.io/name: lockd}
+data:
+  LOCKD_CLUSTER: lockd-0=lockd-0.lockd-nodes:7080,lockd-1=lockd-1.lockd-nodes:7080,lockd-2=lockd-2.lockd-nodes:7080
 ---
 # The addresses of the nodes, for each other.
 apiVersion: v1

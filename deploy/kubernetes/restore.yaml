@@ -33,7 +33,7 @@ spec:
         - {name: LOCKD_NAME, value: lockd-0}
         - {name: LOCKD_DATA_DIR, value: /data/lockd}
         - name: LOCKD_CLUSTER
-          value: lockd-0=lockd-0.lockd-nodes:7080,lockd-1=lockd-1.lockd-nodes:7080,lockd-2=lockd-2.lockd-nodes:7080
+          valueFrom: {configMapKeyRef: {name: lockd, key: LOCKD_CLUSTER}}
         - {name: LOCKD_PEER_CERT, value: /certificates/lockd-0.crt}
         - {name: LOCKD_PEER_KEY, value: /certificates/lockd-0.key}
         - {name: LOCKD_PEER_CA, value: /certificates/ca.crt}

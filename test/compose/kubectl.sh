@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # Stands in for the manual's kubectl commands, with Docker. $root is the root of the repository. The working directory
 # has each Secret as a directory under secrets, each volume as data-POD, and the arguments of each pod as POD.args.
+# The directory manifest has those arguments and the number of replicas as they will be after "kubectl apply -k".
 
 # start_pod runs a pod. First it does to the volume what the kubelet does for fsGroup, at worst.
 start_pod() { # pod, volume, further arguments of docker create
@@ -13,6 +14,8 @@ start_pod() { # pod, volume, further arguments of docker create
   docker create --name "$1" --volume "$PWD/$2:/data" "${@:3}" "${args[@]}" # with -i, this is stdinOnce
   docker start "$1"
 }
+
+start_node() { start_pod "$1" "data-$1" --restart always; } # the kubelet restarts it also after status 0
 
 has_pod() { docker container inspect "$1" >/dev/null 2>&1; }
 
@@ -27,52 +30,72 @@ create_secret() { # name, sources
     case $source in
     --from-file=*) find "$value" -type f -exec cp -t "secrets/$1" {} + ;;
     --from-literal=*) printf %s "${value#*=}" >"secrets/$1/${value%%=*}" ;;
-    *) false ;;
+    *) return 1 ;;
     esac
   done
+  chmod -R a+rX secrets
 }
 
-# delete_objects also does what the StatefulSet does: it replaces a pod, which restarts until it stays up.
+# apply_secret reads the arguments of create_secret, which stand for the YAML of a dry run.
+apply_secret() {
+  local args
+  read -ra args && create_secret "${args[@]}"
+}
+
+# delete_objects also does what the StatefulSet does: it replaces a pod.
 delete_objects() {
   local object
   for object; do
-    case $object in pod/*) delete_pod "${object#pod/}" ;; esac
+    case $object in pod/*) delete_pod "${object#pod/}" || return ;; esac
   done
   for object; do
     case $object in
     pvc/data-*) ! has_pod "${object#pvc/data-}" && rm -rf "${object#pvc/}" || return ;;
-    pod/lockd-[0-9]) start_pod "${object#pod/}" "data-${object#pod/}" --restart on-failure ;;
-    pod/lockd-restore | --ignore-not-found) ;;
+    pod/lockd-[0-9]) start_node "${object#pod/}" ;;
+    pod/lockd-restore) ;;
     *) false ;;
     esac
   done
 }
 
+# delete_claims deletes the volumes with a label. A StatefulSet gives its claims the labels of its selector.
+delete_claims() { # key=value
+  local volumes=(data-*)
+  grep -qF "matchLabels: {${1/=/: }}" "$root/deploy/kubernetes/lockd.yaml" && delete_objects "${volumes[@]/#/pvc/}"
+}
+
 scale() { # replicas
   local i
-  for i in 0 1 2; do
-    if [ $i -ge "$1" ] && has_pod lockd-$i; then
-      delete_pod lockd-$i
-    elif [ $i -lt "$1" ] && ! has_pod lockd-$i; then
-      start_pod lockd-$i data-lockd-$i
+  echo "$1" >replicas
+  for i in {0..4}; do
+    if [ "$i" -ge "$1" ] && has_pod "lockd-$i"; then
+      delete_pod "lockd-$i"
+    elif [ "$i" -lt "$1" ] && ! has_pod "lockd-$i"; then
+      start_node "lockd-$i"
     fi
   done
 }
 
 await_rollout() {
   local pod
-  for pod in lockd-{0,1,2}; do
+  for pod in lockd-{0..4}; do
     while has_pod "$pod" && ! docker exec "$pod" /lockd health; do sleep 0.1; done
   done
 }
 
 kubectl() {
   case "$*" in
-  "create secret generic "*) create_secret "${@:4}" ;;
+  "create secret generic "*" --dry-run=client -o yaml") echo "${@:4:$#-6}" ;;
+  "apply -f -") apply_secret ;;
+  "create secret generic "*) [ ! -e "secrets/$4" ] && create_secret "${@:4}" ;;
   "create -f deploy/kubernetes/restore.yaml") [ ! -e data-lockd-0 ] && start_pod lockd-restore data-lockd-0 -i ;;
   "apply -f "*) [ $# = 3 ] && grep -q "^kind: " "$root/$3" ;;
-  "apply -k "*) [ $# = 3 ] && [ -f "$root/$3/kustomization.yaml" ] ;;
+  "apply -k "*) [ $# = 3 ] && [ -f "$root/$3/kustomization.yaml" ] && cp manifest/*.args . &&
+    scale "$(<manifest/replicas)" ;;
+  "get statefulset lockd -o jsonpath={.spec.replicas}") cat replicas ;;
   "exec $2 -- "*) docker exec "$2" "${@:4}" ;;
+  "delete pod/lockd-restore --ignore-not-found") ! has_pod lockd-restore || delete_pod lockd-restore ;;
+  "delete pvc -l "*) [ $# = 4 ] && delete_claims "$4" ;;
   "delete "*) delete_objects "${@:2}" ;;
   "scale statefulset lockd --replicas "*) scale "$5" ;;
   "rollout status statefulset lockd") await_rollout ;;

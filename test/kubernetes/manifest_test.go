@@ -5,9 +5,11 @@ package kubernetestest
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	apps "k8s.io/api/apps/v1"
@@ -43,10 +45,34 @@ func readFile(t *testing.T, name string) []byte {
 	return content
 }
 
+// findSource returns where a container gets a variable from.
+func findSource(t *testing.T, c core.Container, name string) *core.EnvVarSource {
+	t.Helper()
+	i := slices.IndexFunc(c.Env, func(v core.EnvVar) bool { return v.Name == name })
+	if i < 0 || c.Env[i].ValueFrom == nil {
+		t.Fatalf("%s has no source", name)
+	}
+	return c.Env[i].ValueFrom
+}
+
+// checkClusterList checks that LOCKD_CLUSTER names exactly the pods. With more, a new cluster never starts.
+func checkClusterList(t *testing.T, set apps.StatefulSet, settings core.ConfigMap) {
+	t.Helper()
+	var want []string
+	for i := range *set.Spec.Replicas {
+		want = append(want, fmt.Sprintf("%s-%d=%[1]s-%[2]d.%s:7080", set.Name, i, set.Spec.ServiceName))
+	}
+	ref := findSource(t, set.Spec.Template.Spec.Containers[0], "LOCKD_CLUSTER").ConfigMapKeyRef
+	if ref == nil || ref.Name != settings.Name || settings.Data[ref.Key] != strings.Join(want, ",") {
+		t.Errorf("LOCKD_CLUSTER comes from %v, and %s has %v; want %v", ref, settings.Name, settings.Data, want)
+	}
+}
+
 func TestManifest(t *testing.T) {
 	manifest := readFile(t, "lockd.yaml")
 	var (
 		set       apps.StatefulSet
+		settings  core.ConfigMap
 		budget    policy.PodDisruptionBudget
 		services  = map[string]core.Service{}
 		selectors []map[string]string
@@ -63,6 +89,8 @@ func TestManifest(t *testing.T) {
 		case "policy/v1 PodDisruptionBudget":
 			decodeStrictly(t, document, &budget)
 			selectors = append(selectors, budget.Spec.Selector.MatchLabels)
+		case "v1 ConfigMap":
+			decodeStrictly(t, document, &settings)
 		case "v1 Service":
 			var s core.Service
 			decodeStrictly(t, document, &s)
@@ -88,6 +116,17 @@ func TestManifest(t *testing.T) {
 	if !slices.Contains(pod.Containers[0].Env, core.EnvVar{Name: "LOCKD_AWAIT_ALL_NODES", Value: "true"}) {
 		t.Error("two pods with empty volumes can create a second cluster (R34)")
 	}
+	if !slices.Contains(pod.Containers[0].Env, core.EnvVar{Name: "LOCKD_REJOIN_IF_EMPTY", Value: "true"}) {
+		t.Error("a pod with an empty volume never returns")
+	}
+	checkClusterList(t, set, settings)
+	zone := findSource(t, pod.Containers[0], "LOCKD_ZONE").FieldRef
+	if zone == nil || zone.FieldPath != "metadata.labels['"+core.LabelTopologyZone+"']" {
+		t.Errorf("the zone comes from %v", zone)
+	}
+	if set.Spec.PersistentVolumeClaimRetentionPolicy != nil {
+		t.Error("scaling to 0 must not delete the data")
+	}
 	if set.Spec.PodManagementPolicy != apps.ParallelPodManagement {
 		t.Error("the second pod waits for the first to be ready, which waits for all pods")
 	}
@@ -95,6 +134,10 @@ func TestManifest(t *testing.T) {
 		if probe.HTTPGet.Path != "/healthz" {
 			t.Errorf("the probe of %s restarts a pod that waits for the others", probe.HTTPGet.Path)
 		}
+	}
+	const backoffResetSeconds = 600
+	if p := pod.Containers[0].StartupProbe; p.PeriodSeconds*p.FailureThreshold <= backoffResetSeconds {
+		t.Error("the kubelet delays the restarts of a pod that waits to be admitted")
 	}
 	const shutdownSeconds, dnsCacheSeconds = 10, 30
 	if set.Spec.MinReadySeconds <= dnsCacheSeconds {

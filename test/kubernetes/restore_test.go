@@ -26,6 +26,8 @@ func TestRestoreWritesWhatTheFirstPodReads(t *testing.T) {
 	node, restore := set.Spec.Template.Spec.Containers[0], pod.Spec.Containers[0]
 	for what, pair := range map[string][2]any{
 		"name of the claim":         {claim.Name, template.Name + "-" + firstPod},
+		"labels of the claim":       {claim.Labels, set.Spec.Selector.MatchLabels}, // a later restore deletes by them
+		"list of the nodes":         {findSource(t, restore, "LOCKD_CLUSTER"), findSource(t, node, "LOCKD_CLUSTER")},
 		"claim":                     {claim.Spec, template.Spec},
 		"security of the pod":       {pod.Spec.SecurityContext, set.Spec.Template.Spec.SecurityContext},
 		"security of the container": {restore.SecurityContext, node.SecurityContext},
