@@ -74,6 +74,12 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 // That peer probably has a cluster, which the node joins at its next start. The node has been closed.
 type refusedFoundingError struct{ error }
 
+// isRefusalOfStore reports whether a node has failed because a peer knows it with other data. Which error says so
+// depends on who connects first: the peer refuses the node's call, or its own call names a commit that the node lacks.
+func isRefusalOfStore(err error) bool {
+	return errors.Is(err, consensus.ErrRefusedByPeer) || errors.As(err, new(*consensus.LostCommitsError))
+}
+
 // runNode is one start of a node.
 func runNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	// If stderr or stdout is a pipe and its reader exits, a write must fail instead of
@@ -196,7 +202,7 @@ func runNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 		return nil
 	case <-failure.Done():
 		cause := context.Cause(failure)
-		if c.Cluster.RejoinIfEmpty && errors.Is(cause, consensus.ErrRefusedByPeer) && node.IsFounding() {
+		if c.Cluster.RejoinIfEmpty && isRefusalOfStore(cause) && node.IsFounding() {
 			logger.Info().Err(cause).Msg("starting again, to look for a running cluster")
 			servers.closeAll()
 			if err := node.Close(); err != nil {
