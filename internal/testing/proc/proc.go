@@ -84,6 +84,7 @@ type Node struct {
 	URL              string // of the REST API
 	DataDir          string
 	Args             []string
+	Env              []string // NAME=value, in addition to the variables of the test process
 	t                T
 	binaryPath       string
 	peerAddr         string
@@ -184,8 +185,17 @@ func (c *Cluster) newNode(o Options) *Node {
 // name is "n" and the next number.
 func (c *Cluster) JoinNewNode() *Node {
 	c.t.Helper()
+	n := c.PrepareNewNode()
+	n.Start()
+	n.AwaitReady(Patience)
+	return n
+}
+
+// PrepareNewNode is JoinNewNode without the start.
+func (c *Cluster) PrepareNewNode() *Node {
+	c.t.Helper()
 	n := c.newNode(Options{ArgsFor: c.options.ArgsFor, Output: c.options.Output})
-	c.joinAndAwaitReady(n)
+	n.Args = append(n.Args, c.joinArgs()...)
 	c.Nodes = append(c.Nodes, n) // its process is killed at the end of the test
 	return n
 }
@@ -212,20 +222,19 @@ func (c *Cluster) ReplaceRemovedNode(n *Node) {
 		c.t.Fatal(err)
 	}
 	n.Args = n.Args[:len(n.Args)-2] // the --cluster or --join flag
-	c.joinAndAwaitReady(n)
+	n.Args = append(n.Args, c.joinArgs()...)
+	n.Start()
+	n.AwaitReady(Patience)
 }
 
-func (c *Cluster) joinAndAwaitReady(n *Node) {
-	c.t.Helper()
+func (c *Cluster) joinArgs() []string {
 	var members []string
 	for _, o := range c.Nodes {
 		if !o.HasExited() {
 			members = append(members, o.peerAddr)
 		}
 	}
-	n.Args = append(n.Args, "--join", strings.Join(members, ","))
-	n.Start()
-	n.AwaitReady(Patience)
+	return []string{"--join", strings.Join(members, ",")}
 }
 
 // FreeAddress gives out ports from firstPort on, so that test processes that run at once seldom
@@ -319,6 +328,7 @@ func (n *Node) Start() {
 		output = io.MultiWriter(output, n.output)
 	}
 	cmd.Stdout, cmd.Stderr = output, output
+	cmd.Env = append(os.Environ(), n.Env...)
 	if err := cmd.Start(); err != nil {
 		n.t.Fatalf("%s: %v", n.Name, err)
 	}
