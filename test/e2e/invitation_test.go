@@ -29,11 +29,12 @@ type invitedCluster struct {
 	t          *testing.T
 	adminToken string
 	auditDir   string
+	moreArgs   []string // of every node
 }
 
-func startInvitedCluster(t *testing.T) *invitedCluster {
+func startInvitedCluster(t *testing.T, moreArgs ...string) *invitedCluster {
 	t.Helper()
-	c := &invitedCluster{t: t, auditDir: t.TempDir()}
+	c := &invitedCluster{t: t, auditDir: t.TempDir(), moreArgs: moreArgs}
 	c.Cluster = proc.NewCluster(t, proc.Options{NodeCount: 1, ArgsFor: c.args})
 	first := c.Nodes[0]
 	first.URL = strings.Replace(first.URL, "http://", "https://", 1)
@@ -48,7 +49,7 @@ func startInvitedCluster(t *testing.T) *invitedCluster {
 }
 
 func (c *invitedCluster) args(node string) []string {
-	return []string{"--secure", "--audit-log", c.auditLog(node), "--log-level", "debug"}
+	return append([]string{"--secure", "--audit-log", c.auditLog(node), "--log-level", "debug"}, c.moreArgs...)
 }
 
 func (c *invitedCluster) auditLog(node string) string { return filepath.Join(c.auditDir, node) }

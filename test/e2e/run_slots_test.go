@@ -25,11 +25,12 @@ type runningJob struct {
 }
 
 // startJob starts a job. The shell expands its line.
-func startJob(t *testing.T, c *proc.Cluster, flags, line string) *runningJob {
+func startJob(t *testing.T, c *proc.Cluster, flags, line string, env ...string) *runningJob {
 	t.Helper()
 	args := append(strings.Fields("run --ttl 10m "+flags), "--", "sh", "-c", "echo "+line+"; cat")
 	j := &runningJob{t: t, cmd: exec.CommandContext(t.Context(), proc.BuildBinary(t), args...)}
 	j.cmd.Env = append(os.Environ(), "LOCKD_ADDR="+strings.Join(c.NodeURLs(), ","))
+	j.cmd.Env = append(j.cmd.Env, env...)
 	j.cmd.Stderr = &j.stderr
 	stdout, err := j.cmd.StdoutPipe()
 	if err != nil {

@@ -21,11 +21,20 @@ import (
 // oneInEachGroup returns one namespace of each data group, in order of the groups.
 func oneInEachGroup(t *testing.T, url string) []string {
 	t.Helper()
-	groups, _ := proc.GetJSON(url, "/v1/cluster").RequireStatus(t, 200).Body["groups"].([]any)
+	return oneInEachGroupAs(t, "", url)
+}
+
+// oneInEachGroupAs is oneInEachGroup with an access token.
+func oneInEachGroupAs(t *testing.T, token, url string) []string {
+	t.Helper()
+	read := func(path string) proc.Response {
+		return proc.SendAs(t.Context(), token, url, get(path)).RequireStatus(t, 200)
+	}
+	groups, _ := read("/v1/cluster").Body["groups"].([]any)
 	found := make([]string, len(groups)-1) // without the system group
 	for i, left := 0, len(found); left > 0; i++ {
 		namespace := fmt.Sprint("ns-", i)
-		group := proc.GetJSON(url, "/v1/cluster/ring?namespace="+namespace).RequireStatus(t, 200).NumberField("group")
+		group := read("/v1/cluster/ring?namespace=" + namespace).NumberField("group")
 		if found[group-1] == "" {
 			found[group-1] = namespace
 			left--
