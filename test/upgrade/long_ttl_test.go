@@ -60,7 +60,8 @@ func TestOnlyAcquireGetsALongLease(t *testing.T) {
 		for _, p := range ttlPrograms {
 			check(t, binary, source, p.script, "lockd acquire")
 		}
-		const job = `sh "$source/deploy/run-job" --hold $time --max-time 1h --overdue-after 8d long/job true`
+		lock := "long/" + t.Name() // a run closes its lock for a day
+		job := `sh "$source/deploy/run-job" --hold $time --max-time 1h --overdue-after 8d ` + lock + " true"
 		check(t, binary, source, job, "lockd acquire")
 	}
 	t.Run("current", func(t *testing.T) { checkRefusesItself(t, current, inRepository(t, ".")) })
