@@ -64,6 +64,15 @@ var exceptions = []exception{
 		reason:      "Wrong result: the default ended the secrets of restored leases, which v0.1.0 kept working.",
 	},
 	{
+		subject:  "flags",
+		releases: []string{"v0.1.0", "v0.2.0", "4852690", "v0.3.0", "v0.4.0", "v0.5.0", "v0.6.0", "v0.7.0"},
+		differences: []string{
+			"lockd restore --groups default: 4 -> removed",
+			"lockd restore --replicas default: 3 -> removed",
+		},
+		reason: "Wrong result: a restore without these flags changed the numbers of the cluster. It now keeps them.",
+	},
+	{
 		subject: "access", releases: []string{"v0.2.0"},
 		differences: []string{`bad-rule .field: "rules[0]" -> "rules"`},
 		reason:      "The releases contradict each other, and the later one counts.",
