@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -11,6 +12,8 @@ import (
 
 	"lockd/api"
 	"lockd/consensus"
+	"lockd/internal/links"
+	"lockd/sharding/ring"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 	"lockd/sharding/systemgroup"
@@ -98,6 +101,8 @@ func (n *Node) NotReadyGroups() []api.GroupNotReady {
 			add(g.ID(), "this node and the leader are not connected in both directions")
 		case !known && !n.catchUpGoals.allAnswered.Load() || g.AppliedIndex() < goal:
 			add(g.ID(), "not caught up")
+		case t != nil && isVoteMissing(t, g.Status(), n.core.Self, view):
+			add(g.ID(), "the group has only one voter, and this node is about to get a vote")
 		}
 	}
 	if t != nil {
@@ -108,6 +113,23 @@ func (n *Node) NotReadyGroups() []api.GroupNotReady {
 		}
 	}
 	return not
+}
+
+// isVoteMissing reports whether a group has one voter although three of its members are up, and self is not that one.
+//
+// A group of three that loses a member while another is down keeps one voter, and the join of the successor ends
+// without a vote. When the third returns, a repair follows within seconds. If all were ready before that, a script could
+// take the only voter away. During other changes the new node is unready, or an operator is at work.
+func isVoteMissing(t *routing.Topology, st consensus.ReplicaStatus, self consensus.NodeID, view links.View) bool {
+	isOtherChange := func(c *shardpb.Change) bool { return c.Kind != shardpb.ChangeKind_CHANGE_REPAIR }
+	if len(st.Voters) != 1 || !slices.Contains(st.Learners, self) || slices.ContainsFunc(t.PendingChanges, isOtherChange) {
+		return false
+	}
+	able := slices.DeleteFunc(slices.Concat(st.Voters, st.Learners), func(id consensus.NodeID) bool {
+		_, isLinked := view[uint64(id)]
+		return !isLinked && id != self || !systemgroup.IsLeaderEligible(t.Node(id))
+	})
+	return slices.Contains(able, self) && ring.VoterCount(len(able)) > 1
 }
 
 // IsJoining reports whether this node has joined a cluster, and does not know that the change which adds it has ended.

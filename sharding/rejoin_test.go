@@ -6,8 +6,10 @@ import (
 	"time"
 
 	"lockd/api"
+	"lockd/consensus"
 	"lockd/consensus/storage"
 	"lockd/consensus/storage/memstore"
+	"lockd/internal/links"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
@@ -95,5 +97,39 @@ func TestJoiningNodeSaysWhatItWaitsFor(t *testing.T) {
 	}
 	if change := pendingJoin(topology, &shardpb.Node{Id: 4}); change != nil {
 		t.Errorf("a founder waits for %v", change)
+	}
+}
+
+// If all nodes are ready, the cluster must not depend on one of them.
+func TestLearnerIsNotReadyWhileItsVoteIsMissing(t *testing.T) {
+	type ids = []consensus.NodeID
+	both := links.View{1: 2, 3: 2}
+	for name, c := range map[string]struct {
+		voters, learners ids
+		view             links.View
+		change           shardpb.ChangeKind
+		drained          uint64
+		want             bool
+	}{
+		"all three are up":  {voters: ids{1}, learners: ids{2, 3}, view: both, want: true},
+		"during the repair": {ids{1}, ids{2, 3}, both, shardpb.ChangeKind_CHANGE_REPAIR, 0, true},
+		"during a join":     {ids{1}, ids{2, 3}, both, shardpb.ChangeKind_CHANGE_ADD_NODE, 0, false},
+		"the third is down": {voters: ids{1}, learners: ids{2, 3}, view: links.View{1: 1}},
+		"it is drained":     {voters: ids{1}, learners: ids{2, 3}, view: both, drained: 2},
+		"two replicas":      {voters: ids{1}, learners: ids{2}, view: both},
+		"the voter":         {voters: ids{2}, learners: ids{1, 3}, view: both},
+		"a fourth replica":  {voters: ids{1, 3, 4}, learners: ids{2}, view: both},
+	} {
+		topology := &routing.Topology{}
+		for id := range uint64(4) {
+			topology.Nodes = append(topology.Nodes, &shardpb.Node{Id: id + 1, Draining: id+1 == c.drained})
+		}
+		if c.change != shardpb.ChangeKind_CHANGE_UNKNOWN {
+			topology.PendingChanges = []*shardpb.Change{{Kind: c.change}}
+		}
+		status := consensus.ReplicaStatus{Voters: c.voters, Learners: c.learners}
+		if got := isVoteMissing(topology, status, 2, c.view); got != c.want {
+			t.Errorf("%s: got %t", name, got)
+		}
 	}
 }

@@ -99,6 +99,9 @@ func (w *worker) finishNodeChange(c *shardpb.Change) {
 		w.endChange(c, w.describeTolerance())
 	case !n.Retired:
 		w.retireDeadline = w.now + w.scaled(retireTimeout)
+		if w.changeHostState()(n.Id) == ring.HostReplaceable {
+			w.retireDeadline = w.now // it cannot learn anything, and groups may have one voter until its successor joins
+		}
 		w.proposeRetirement(n.Id, false)
 	case slices.Contains(w.system.State.System.Replicas, n.Id):
 		w.retryLater() // it leaves the system group at retireDeadline

@@ -93,6 +93,14 @@ func TestRemovalEndsWithTheRealTolerance(t *testing.T) {
 	}
 }
 
+func TestRemovalDoesNotWaitForADeadNodeToStop(t *testing.T) {
+	c := newBereavedRealm(t)
+	began := c.now
+	if c.ask(removeNode("n3")); c.now-began >= retireTimeout {
+		t.Errorf("the removal took %v of simulated time", c.now-began)
+	}
+}
+
 func TestRemovalClaimsNoToleranceBesideASilentGroup(t *testing.T) {
 	c := newRealm(t, 4, "n1", "n2", "n3", "n4", "n5")
 	c.ask(&shardpb.Change{Kind: shardpb.ChangeKind_CHANGE_DRAIN_NODE, Name: "n5"})
