@@ -24,6 +24,7 @@ func TestZonesStayAwayAndAllMachinesAreKilled(t *testing.T) {
 				return g.ID != 0 && slices.ContainsFunc(g.Replicas, isLost)
 			})
 		})
+		survivor.awaitSilence(lost[0], 15*time.Second) // past --remove-after, which must cost the zone no node
 		g.team.requireLocks(time.Now())
 	})
 	g.replaceAll(syscall.SIGKILL)

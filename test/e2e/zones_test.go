@@ -28,17 +28,12 @@ var scalingZones = []string{"a", "b", "c"}
 
 func startScalingGroup(t *testing.T) *scalingGroup {
 	t.Helper()
-	// The old machines' --remove-after outlasts the loss of a zone. Otherwise the first node that returns would let the
-	// cluster remove its neighbour, which starts a moment later.
-	c := startInvitedCluster(t, "--zone", "a", "--replace-after", "10s", "--remove-after", "5m", "--log-level", "info")
+	c := startInvitedCluster(t, "--zone", "a", "--replace-after", "10s", "--remove-after", "10s", "--log-level", "info")
 	template, _ := c.invite("n*", "--uses", "11")
 	for i := 1; i < 12; i++ {
 		name := fmt.Sprint("n", i+1)
 		n := c.prepare(name, template)
 		n.Args = append(n.Args, "--name", name, "--zone", scalingZones[i%6/2])
-		if i >= 6 {
-			n.Args = append(n.Args, "--remove-after", "10s")
-		}
 		c.Nodes = append(c.Nodes, n)
 	}
 	for _, n := range c.Nodes[1:] {
