@@ -63,7 +63,7 @@ func (s *Sim) requestChange(req api.ChangeRequest, nonce []byte, tries int) {
 		var unknown *api.NotFoundError
 		switch {
 		case err == nil && s.randomChance(0.25):
-			s.scheduleAfter(s.randomDuration(0, 1500*time.Millisecond), func() { s.cancelChange(id) })
+			s.scheduleAfter(s.randomDuration(0, 1500*time.Millisecond), func() { s.cancelChangeAt(s.randomNode(), id) })
 		case errors.As(err, &refused), errors.As(err, &unknown):
 			s.eventCounts["changes refused"]++
 		case err != nil:
@@ -72,8 +72,7 @@ func (s *Sim) requestChange(req api.ChangeRequest, nonce []byte, tries int) {
 	})
 }
 
-func (s *Sim) cancelChange(id string) {
-	n := s.randomNode()
+func (s *Sim) cancelChangeAt(n *simulatedNode, id string) {
 	if !n.isServing() || n.load.isPaused {
 		return
 	}

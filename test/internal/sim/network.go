@@ -258,6 +258,7 @@ func (w *simulatedNetwork) connectUntilDone(from, to *simulatedNode) {
 			w.connectUntilDone(from, to)
 			return
 		}
+		from.checkNotRemoved(to.clusterCore.Topology(), "connects to a node that knows of its removal")
 		c := &processConnection{from: from, to: to, fromBoot: from.bootID, toBoot: to.bootID}
 		c.requestPipe = orderedPipe{connection: c, from: from, to: to, receiverBoot: to.bootID}
 		c.replyPipe = orderedPipe{connection: c, from: to, to: from, receiverBoot: from.bootID}

@@ -39,6 +39,10 @@ type simulatedNode struct {
 	// node joins a cluster.
 	initialMembers []routing.Member
 	isOutOfService bool // switched off or removed
+	// zone is where the machine is, and namedZone what its process tells the cluster.
+	zone, namedZone string
+	rejoins         bool   // it may take its name from a member that is down
+	joinNonce       []byte // of its requests to join
 
 	disk  simulatedDisk
 	clock nodeClock
@@ -103,6 +107,10 @@ func newSimulatedNode(s *Sim, name string, founders []routing.Member) *simulated
 		clock: nodeClock{rate: 1 + (s.rng.Float64()-0.5)/100, wallClockOffset: s.randomDuration(-time.Hour, time.Hour)},
 	}
 	n.disk = simulatedDisk{node: n, store: memstore.New(), acknowledgedAs: make(map[consensus.GroupID]consensus.ReplicaID)}
+	n.zone = s.machines.zoneOf(s.network.machineCount)
+	if founders == nil || !s.machines.namesZonesLate {
+		n.namedZone = n.zone
+	}
 	s.network.machineCount++
 	s.nodes = append(s.nodes, n)
 	return n
@@ -178,7 +186,7 @@ func (n *simulatedNode) enterCluster() error {
 		},
 		SystemGroup: systemgroup.Config{
 			InitialMembers: members, GroupCount: n.sim.cfg.GroupCount, ReplicationFactor: n.sim.cfg.ReplicationFactor,
-			ReplaceAfter: 10 * time.Second, BalanceAfter: 3 * time.Second,
+			ReplaceAfter: 10 * time.Second, BalanceAfter: 3 * time.Second, RemoveAfter: n.sim.machines.removeAfter,
 		},
 		AdoptedIndex: adopted,
 	})
@@ -510,6 +518,9 @@ func (g *replicaShell) publishStatus(st consensus.ReplicaStatus) {
 	g.node.traceEvent("status", uint64(g.id), st.Term, func() string { return fmt.Sprintf("%+v", st) })
 	if st.IsLeading && !g.status.IsLeading {
 		g.node.sim.reference.noteLeader(g.node, g.id, st.Term)
+		if !g.isOfRemovedGroup() {
+			g.node.checkNotRemoved(g.node.sim.reference.topology, "begins to lead a group")
+		}
 	}
 	was := g.status
 	g.status = st

@@ -66,7 +66,7 @@ func (s *Sim) canLoseVoter() bool {
 	if s.reference.topology == nil {
 		return false // the cluster is not formed yet
 	}
-	for _, g := range append([]*shardpb.Group{s.reference.topology.SystemGroup}, s.reference.topology.DataGroups...) {
+	for _, g := range allGroups(s.reference.topology) {
 		id := consensus.GroupID(g.Group)
 		l := s.leaderOf(id)
 		if l == nil || l.hostedGroups[id].status.IsChangingMembers || len(l.hostedGroups[id].status.Voters) < minNodeCount {
@@ -77,8 +77,10 @@ func (s *Sim) canLoseVoter() bool {
 }
 
 // addNewNode starts a machine with an empty disk, which joins the cluster.
-func (s *Sim) addNewNode() {
-	newSimulatedNode(s, fmt.Sprint("n", s.network.machineCount+1), nil).startProcess()
+func (s *Sim) addNewNode() { s.newJoiningNode().startProcess() }
+
+func (s *Sim) newJoiningNode() *simulatedNode {
+	return newSimulatedNode(s, fmt.Sprint("n", s.network.machineCount+1), nil)
 }
 
 // replaceDeadNode switches a machine off for good. A new node joins before or after the
@@ -116,11 +118,19 @@ func (s *Sim) restartRemovedNode(n *simulatedNode) {
 		return
 	}
 	s.eventCounts["removed nodes restarted"]++
+	if s.reference.ownRemovals[uint64(n.id)].GetForce() {
+		s.eventCounts["displaced disks restarted"]++
+	}
+	s.returnToService(n)
+	s.scheduleAfter(s.randomDuration(100*time.Millisecond, 8*time.Second), func() { s.switchOffForGood(n) })
+}
+
+// returnToService starts a machine that was switched off.
+func (s *Sim) returnToService(n *simulatedNode) {
 	n.isOutOfService = false
 	s.nodes = append(slices.Clone(s.nodes), n)
 	n.disk.clearFaults()
 	n.startProcess()
-	s.scheduleAfter(s.randomDuration(100*time.Millisecond, 8*time.Second), func() { s.switchOffForGood(n) })
 }
 
 // switchOffForGood ends the process of a machine and takes the machine out of service.
@@ -132,16 +142,24 @@ func (s *Sim) switchOffForGood(n *simulatedNode) {
 	}
 }
 
-// removeNode requests the removal of a node, and repeats that until the node is removed.
+// removeNode removes the member that has a name now.
 func (s *Sim) removeNode(name string) {
 	i := slices.IndexFunc(s.reference.topology.Nodes, func(n *shardpb.Node) bool { return n.Name == name })
-	if i < 0 {
+	if i >= 0 {
+		s.removeMember(consensus.NodeID(s.reference.topology.Nodes[i].Id))
+	}
+}
+
+// removeMember requests the removal of a member, and repeats that until it is removed.
+func (s *Sim) removeMember(id consensus.NodeID) {
+	member := s.reference.topology.Node(id)
+	if member == nil {
 		return
 	}
-	if !s.reference.topology.Nodes[i].Leaving {
-		s.requestNewChange(api.ChangeRequest{Kind: api.RemoveNode, Node: name, Force: true})
+	if !member.Leaving {
+		s.requestNewChange(api.ChangeRequest{Kind: api.RemoveNode, Node: member.Name, Force: true})
 	}
-	s.scheduleAfter(s.randomDuration(time.Second, 3*time.Second), func() { s.removeNode(name) })
+	s.scheduleAfter(s.randomDuration(time.Second, 3*time.Second), func() { s.removeMember(id) })
 }
 
 // undrainNodes ends all drains, because a node can only be removed if others take its

@@ -41,6 +41,7 @@ func (n *simulatedNode) announceFormat() {
 	const within = 4 * time.Second
 	e := n.clusterCore.NewIntroduction(&shardpb.Node{
 		Id: uint64(n.id), Name: n.name, Listen: n.name, PeerListen: n.name, Store: n.peerRegistry.Hello().StoreID, Format: lease.Format,
+		Zone: n.namedZone,
 	})
 	if e != nil {
 		n.runRequest(e, func(error) {})
@@ -73,10 +74,12 @@ const maxJoinRetryTime = 2 * time.Second
 // an answer arrives.
 func (n *simulatedNode) requestToJoin() error {
 	s := n.sim
-	payload, err := sharding.NewJoinRequest(n.disk.store, s.randomSource, &shardpb.Node{Name: n.name, Listen: n.name, PeerListen: n.name, Format: lease.Format}, "")
+	me := &shardpb.Node{Name: n.name, Listen: n.name, PeerListen: n.name, Format: lease.Format, Zone: n.namedZone}
+	payload, err := sharding.NewJoinRequest(n.disk.store, s.randomSource, me, "")
 	if err != nil {
 		return err
 	}
+	n.joinNonce, payload = me.Nonce, n.withRejoin(payload)
 	to, boot := s.randomNode(), n.bootID
 	reach := func(from, to *simulatedNode, do func()) {
 		if !s.network.linkBetween(from, to).isCut && !s.randomChance(s.network.linkBetween(from, to).lossRate) {
@@ -105,6 +108,16 @@ func (n *simulatedNode) answerJoinRequest(payload []byte, reply func([]byte, err
 	if !n.isServing() {
 		return
 	}
+	n.vacateName(payload, func(err error) {
+		if err != nil {
+			reply(nil, err)
+			return
+		}
+		n.admitProcess(payload, reply)
+	})
+}
+
+func (n *simulatedNode) admitProcess(payload []byte, reply func([]byte, error)) {
 	e, answer, err := n.clusterCore.NewAdmission(payload)
 	if err != nil {
 		reply(nil, err)
@@ -133,7 +146,7 @@ func (n *simulatedNode) handleJoinAnswer(answer []byte, err error) {
 	case errors.Is(err, consensus.ErrUnreachable), errors.Is(err, consensus.ErrLinkLost):
 		return
 	case err != nil:
-		n.sim.reportViolation("node %s was refused as a member: %v", n.name, err)
+		n.handleJoinRefusal(err)
 		return
 	}
 	if err = sharding.PersistJoinReply(n.disk.store, answer); err == nil {
@@ -202,7 +215,7 @@ func (s *Sim) checkPlacement(t *routing.Topology) error {
 			return fmt.Errorf("node %s does not have the newest topology", n.name)
 		}
 	}
-	for _, g := range append([]*shardpb.Group{t.SystemGroup}, t.DataGroups...) {
+	for _, g := range allGroups(t) {
 		wanted := min(t.ReplicationFactor, len(t.Nodes))
 		if g == t.SystemGroup {
 			wanted = len(t.Nodes)
@@ -211,15 +224,29 @@ func (s *Sim) checkPlacement(t *routing.Topology) error {
 			return fmt.Errorf("group %d has replicas on %v, want %d replicas", g.Group, g.Replicas, wanted)
 		}
 		for _, id := range g.Replicas {
-			replica := s.network.nodeWithID(consensus.NodeID(id)).hostedGroups[consensus.GroupID(g.Group)]
+			n := s.machineOf(id)
+			if n == nil {
+				return fmt.Errorf("group %d has a replica on the removed node %d", g.Group, id)
+			}
+			replica := n.hostedGroups[consensus.GroupID(g.Group)]
 			if replica == nil {
 				return fmt.Errorf("node %d has no replica of group %d", id, g.Group)
 			}
 			members := slices.Sorted(slices.Values(slices.Concat(replica.status.Voters, replica.status.Learners)))
-			if !slices.EqualFunc(members, g.Replicas, func(v consensus.NodeID, r uint64) bool { return uint64(v) == r }) || len(replica.status.Voters) != min(len(members)-1+len(members)%2, 5) {
+			isInPlace := slices.Equal(routing.NodeNumbers(members), g.Replicas)
+			if !isInPlace || !s.hasEnoughVoters(g, len(replica.status.Voters)) {
 				return fmt.Errorf("group %d should be on %v, but node %d has voters %v and learners %v", g.Group, g.Replicas, id, replica.status.Voters, replica.status.Learners)
 			}
 		}
 	}
 	return nil
+}
+
+// hasEnoughVoters reports whether a group has the number of voters that its replicas allow. The system group may have
+// three in place of five if it needs that to survive the loss of a zone.
+func (s *Sim) hasEnoughVoters(g *shardpb.Group, voters int) bool {
+	if g.Group == uint64(routing.SystemGroup) && voters == 3 && s.doZonesAllowLoss() {
+		return true
+	}
+	return voters == min(len(g.Replicas)-1+len(g.Replicas)%2, 5)
 }

@@ -17,11 +17,14 @@ import (
 // injectFaults begins a random fault every few seconds until the faults end. Several can
 // be active at a time.
 func (s *Sim) injectFaults() {
-	f := randomFaults[s.rng.IntN(len(randomFaults))]
+	s.beginFault(randomFaults[s.rng.IntN(len(randomFaults))])
+	s.scheduleFault(s.randomDuration(200*time.Millisecond, 4*time.Second), s.injectFaults)
+}
+
+func (s *Sim) beginFault(f randomFault) {
 	s.eventCounts["fault "+f.name]++
 	s.traceEvent(nil, "fault", 0, 0, func() string { return f.name })
 	f.begin(s)
-	s.scheduleFault(s.randomDuration(200*time.Millisecond, 4*time.Second), s.injectFaults)
 }
 
 // randomFault is a fault that ends by itself, or in endAllFaults.
@@ -43,7 +46,7 @@ func commonFaults() (common []randomFault) {
 }
 
 // randomFaults are the usual faults.
-var randomFaults = slices.Concat(commonFaults(), []randomFault{
+var randomFaults = slices.Concat(commonFaults(), machineFaults, []randomFault{
 	{"crash loop", func(s *Sim) { s.crashRepeatedly(s.randomNode(), 2+s.rng.IntN(4)) }},
 	{"pause of a node", func(s *Sim) { s.pauseForRandomTime(s.randomNode()) }},
 	{"pause of a leader", func(s *Sim) { s.pauseForRandomTime(s.randomLeader()) }},
@@ -144,6 +147,10 @@ var randomFaults = slices.Concat(commonFaults(), []randomFault{
 	{"commits held for a backup", (*Sim).holdCommits},
 	{"step of a move", func(s *Sim) {
 		s.planStepFault(stepFaults, moveSteps, moveFaultTargets)
+		s.changeGroupsOnce()
+	}},
+	{"step of a move that fails", func(s *Sim) { // moves seldom fail by chance
+		s.planStepFault(stepFaults, []string{"cancel move", "thaw"}, moveFaultTargets)
 		s.changeGroupsOnce()
 	}},
 	{"step of a replica", func(s *Sim) {
@@ -328,6 +335,9 @@ func (s *Sim) endAllFaults() {
 			n.resumeProcess()
 		}
 		n.startProcess()
+	}
+	for _, n := range s.faults.unmounted {
+		s.returnDisk(n)
 	}
 	s.addNodeIfOnlyDeadOnesStay()
 }

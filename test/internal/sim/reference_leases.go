@@ -99,7 +99,9 @@ func (w *referenceModel) leaseLifetime(id lease.ID) *leaseLifetime {
 func (m *checkedMachine) CollectProposals(now, resumed time.Duration) ([]consensus.Proposal, time.Duration) {
 	proposals, wake := m.StateMachine.CollectProposals(now, resumed)
 	for _, p := range proposals {
-		if cmd, err := lease.DecodeCommand(p.Data); err == nil && m.group != routing.SystemGroup {
+		if m.group == routing.SystemGroup {
+			m.node.sim.reference.noteProposal(m.node, p.Data)
+		} else if cmd, err := lease.DecodeCommand(p.Data); err == nil {
 			for _, id := range cmd.GetExpire().GetLeases() {
 				m.noteExpireProposed(lease.ID(id))
 			}

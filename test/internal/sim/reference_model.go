@@ -44,6 +44,7 @@ type referenceModel struct {
 	earlyRounds map[lease.TransactionID]*earlyRoundRecord
 	batchReference
 	placeReference
+	machineReference
 	// supersedingCount is the number of superseding requests that were queued or granted.
 	supersedingCount int
 
@@ -98,7 +99,7 @@ func newReferenceModel(s *Sim) *referenceModel {
 		grantRecords: make(map[grantKey]*grantRecord), acquiresByOwner: make(map[string]*trackedAcquire), newestReadings: make(map[lockName]lockReading), followedMoves: make(map[uint64]*followedMove), openChanges: make(map[uint64]bool),
 		ignoredKeys: make(map[string]bool), batchReference: newBatchReference(),
 		recordPromises: make(map[lease.TimerID]time.Duration), placeReference: newPlaceReference(),
-		earlyRounds: make(map[lease.TransactionID]*earlyRoundRecord),
+		earlyRounds: make(map[lease.TransactionID]*earlyRoundRecord), machineReference: newMachineReference(),
 	}
 }
 

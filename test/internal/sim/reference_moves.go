@@ -125,6 +125,7 @@ func (w *referenceModel) applySystemEntry(n *simulatedNode, r *groupRecord, e co
 			s.reportViolation("R21: node %d is removed while it is a voter of the system group", step.node)
 		}
 	}
+	w.followMachines(before, e, cmd)
 	r.stepsByIndex[e.Index] = step
 	for _, m := range w.topology.ActiveMoves {
 		if m.Number == step.move {

@@ -42,6 +42,9 @@ type Config struct {
 	endsFaultsEarly func() bool
 	// changesGroups adds and removes groups and nodes, also in a run without faults.
 	changesGroups bool
+	// machines has the zones and the automatic removal, and enables the checks of a cluster at rest. A random run
+	// draws it from the seed.
+	machines *machineSettings
 	// turnDuration is how long each turn of a replica takes, on every node; 0 is a few
 	// microseconds.
 	turnDuration time.Duration
@@ -71,6 +74,7 @@ type Sim struct {
 	eventCounts     history.Counts
 	violation       error
 	replicaSettings replicaSettings
+	machines        machineSettings
 
 	nodes          []*simulatedNode
 	network        simulatedNetwork
@@ -104,6 +108,7 @@ type activeFaults struct {
 	proposesDuplicates    bool                                // of entries of transactions and moves, much later
 	sendsInvalidMessages  bool                                // raft messages that no replica sends
 	refusesProposalsUntil map[consensus.GroupID]time.Duration // by group
+	unmounted             []*simulatedNode                    // out of service until their disks return
 }
 
 // scheduledEvent runs an action at a time: in the process that the node runs when the
@@ -143,6 +148,7 @@ func Run(cfg Config) (r *Report, err error) {
 	s.endAllFaults()
 	s.checkProgress()
 	s.drainClients()
+	s.checkClusterRests()
 	s.checkQuiet()
 	s.checkFencedStores()
 	s.checkHistories()
@@ -190,6 +196,13 @@ func (s *Sim) buildCluster() {
 	s.scheduleAfter(timerCheckInterval, s.reference.checkAllTimers)
 	s.scheduleAfter(holdCheckInterval, s.checkHistoriesRegularly)
 	s.network = simulatedNetwork{sim: s, links: make(map[[2]*simulatedNode]*networkLink)}
+	if s.isRandomRun() {
+		s.cfg.machines = s.drawMachineSettings()
+	}
+	if s.cfg.machines != nil {
+		s.machines = *s.cfg.machines
+		s.scheduleAfter(reachabilityInterval, s.watchReachability)
+	}
 	var founders []routing.Member
 	for i := range s.cfg.NodeCount {
 		founders = append(founders, routing.Member{Name: fmt.Sprint("n", i+1), PeerAddr: fmt.Sprint("n", i+1)})
@@ -203,19 +216,23 @@ func (s *Sim) buildCluster() {
 	for i := range cmp.Or(s.cfg.ClientCount, 6) {
 		s.clients = append(s.clients, newSimulatedClient(s, i))
 	}
-	if s.cfg.changesGroups || !s.cfg.WithoutFaults && s.cfg.startFaults == nil && s.randomChance(0.5) {
+	if s.cfg.changesGroups || s.isRandomRun() && s.randomChance(0.5) {
 		s.scheduleFault(s.randomDuration(2*time.Second, 6*time.Second), s.churnGroups)
 	}
-	if s.cfg.changesGroups || !s.cfg.WithoutFaults && s.cfg.startFaults == nil && s.randomChance(0.3) {
+	if s.cfg.changesGroups || s.isRandomRun() && s.randomChance(0.3) {
 		s.scheduleFault(s.randomDuration(2*time.Second, 6*time.Second), s.churnNodes)
 	}
 	switch {
 	case s.cfg.startFaults != nil:
 		s.cfg.startFaults(s)
 	case !s.cfg.WithoutFaults:
-		s.scheduleFault(s.randomDuration(0, 3*time.Second), s.injectFaults) // faults can begin while the cluster is formed
+		// Faults can begin while the cluster is formed.
+		s.scheduleFault(s.startMachineFaults()+s.randomDuration(0, 3*time.Second), s.injectFaults)
 	}
 }
+
+// isRandomRun reports whether the run has the usual faults.
+func (s *Sim) isRandomRun() bool { return !s.cfg.WithoutFaults && s.cfg.startFaults == nil }
 
 // reportViolation records the first violation, which ends the run.
 func (s *Sim) reportViolation(format string, args ...any) {
