@@ -75,7 +75,11 @@ _CONNECT_TIMEOUT = 2
 _CALL_TIMEOUT = 3  # how much longer than its wait a request may take
 _MAX_FOREIGN_STREAK = 5  # behind a load balancer, the next connection to an address may reach the right cluster
 _MAX_REQUEST_WAIT = 50  # many proxies end a request after a minute
-_MAX_OVERLAP = 2  # how long before the end of a request its successor is sent
+_MIN_REQUEST_WAIT = 5  # the floor of that limit for a short TTL: see _WaitPlan
+_REQUEST_WAIT_BEYOND_TTL = 3
+_MAX_OVERLAP = 2  # how long before the end of a request its successor is sent at the latest
+_MAX_LONG_OVERLAP = 16  # the same in a long wait: it outlasts TCP's retransmissions after an interruption of 10 seconds
+_MIN_POLL_INTERVAL = 2  # between the requests of a long wait, while the nodes are healthy
 _END_TOLERANCE = 0.25  # how much later than its wait a call may end, so that it gets the answer to its last request
 _HEDGE_DELAY = 1  # how long a node may be silent before another one gets the request too: about one election
 _NO_ANSWER_TIMEOUT = 10  # how much longer than its wait an acquisition may take if no node answers
@@ -2466,7 +2470,7 @@ class _Wait(_CallerJob):
         if self.want.rank is not None:  # the cluster orders such calls by their numbers, whichever arrives first
             now = _clock()
             end = max(self.end, now + min(self.wait, _COPY_WAIT))  # as a try, a brief wait would supersede nothing
-            self.attempt(_WaitPlan(now, end, _SHORT_REQUEST_WAIT), self.handle_outcome)
+            self.attempt(_WaitPlan(now, end, self.want.ttl, _SHORT_REQUEST_WAIT), self.handle_outcome)
         elif self.want.supersedes:
             self.join_line()
         elif self.wait <= 0:
@@ -2482,7 +2486,7 @@ class _Wait(_CallerJob):
     def try_now(self) -> None:
         """Send a request that does not wait. After a wait in the client, it shows who holds the lock."""
         self.set_part("seat", None)
-        self.attempt(_WaitPlan(_clock(), 0), self.handle_outcome)
+        self.attempt(_WaitPlan(_clock(), 0, self.want.ttl), self.handle_outcome)
 
     def wait_at_cluster(self) -> None:
         self.set_part("end", None)
@@ -2491,13 +2495,13 @@ class _Wait(_CallerJob):
         # After a try, a free lock needs no connection of its own, and no spare to get past a node that hangs.
         lacks_spare = self.client._has_local_queue and self.engine.spares.is_full(None)
         if self.engine.waits > self.engine.many_waits or lacks_spare:
-            self.attempt(_WaitPlan(_clock(), self.end, longest_request=0), self.handle_try)
+            self.attempt(_WaitPlan(_clock(), self.end, self.want.ttl, longest_request=0), self.handle_try)
         else:
-            self.attempt(_WaitPlan(_clock(), self.end), self.handle_outcome)
+            self.attempt(_WaitPlan(_clock(), self.end, self.want.ttl), self.handle_outcome)
 
     def handle_try(self, outcome: object) -> None:
         if isinstance(outcome, LockHeld) and _clock() < self.end:
-            self.attempt(_WaitPlan(_clock(), self.end), self.handle_outcome)
+            self.attempt(_WaitPlan(_clock(), self.end, self.want.ttl), self.handle_outcome)
         else:
             self.handle_outcome(outcome)
 
@@ -2525,7 +2529,7 @@ class _Wait(_CallerJob):
     def try_after_withdrawal(self) -> None:
         self.set_part("end", None)
         on_done = self.handle_try_in_doubt if self.acquisition.may_have_grant else self.handle_outcome
-        self.attempt(_WaitPlan(self.end, self.end), on_done)
+        self.attempt(_WaitPlan(self.end, self.end, self.want.ttl), on_done)
 
     def handle_try_in_doubt(self, outcome: "tuple[float, dict] | Exception") -> None:
         if isinstance(outcome, LockHeld):
@@ -2569,7 +2573,7 @@ class _Wait(_CallerJob):
             return
         now = _clock()
         end = max(self.end, now + min(self.wait, _COPY_WAIT))  # as a try, a brief wait would supersede nothing
-        self.attempt(_WaitPlan(now, end, _SHORT_REQUEST_WAIT), self.handle_outcome)
+        self.attempt(_WaitPlan(now, end, self.want.ttl, _SHORT_REQUEST_WAIT), self.handle_outcome)
         self.line.unordered = self.acquisition
 
     def give_way_to(self, newer: "_Wait") -> None:
@@ -2630,14 +2634,24 @@ class _WaitPlan:
     """Divides a wait into overlapping requests. All have the same wait, because a retry must have the same body.
 
     A wait that has a spare keeps two requests open, so that one keeps the place in the queue if the other's node fails.
-    Its last request ends with the whole wait, so no grant can follow the refusal. Any other wait has one request at a
-    time, and withdraws the last one when the wait is over.
+    Its last request ends with the whole wait, so no grant can follow the refusal. Any other wait withdraws its last
+    request when the wait is over.
+
+    The request of a caller that has died or frozen can be granted until it ends, and each such grant costs the others
+    a TTL. So a request waits little more than a TTL, and all those of a dead machine end at about the same time. A wait
+    that is longer than that sends each successor about halfway, so that it keeps its place if one request is lost.
     """
 
-    def __init__(self, start: float, end: float, longest_request: "float | None" = None) -> None:
+    def __init__(self, start: float, end: float, ttl: float, longest_request: float = math.inf) -> None:
         total = max(end - start, 0)
-        wait = total - min(total / 3, _HEDGE_DELAY) if total > _HEDGE_DELAY else total
-        wait = min(wait, _MAX_REQUEST_WAIT if longest_request is None else longest_request)
+        longest = min(max(ttl + _REQUEST_WAIT_BEYOND_TTL, _MIN_REQUEST_WAIT), _MAX_REQUEST_WAIT)
+        self.is_long = total > longest and longest_request > 0
+        if self.is_long:
+            wait = min(longest, longest_request)
+            self.overlap = min(wait / 2 + 0.5, _MAX_LONG_OVERLAP)
+        else:
+            wait = min(total - min(total / 3, _HEDGE_DELAY) if total > _HEDGE_DELAY else total, longest_request)
+            self.overlap = min(wait / 4, _MAX_OVERLAP)
         self.request_wait = wait if wait >= 0.001 else 0
         self.end = max(end, start)
         self.last_start = self.end - self.request_wait  # when a request has to be sent to end with the whole wait
@@ -2662,8 +2676,12 @@ class _WaitPlan:
         """Return when the request is due that keeps the place after this one."""
         if self.is_last(sent_at):
             return math.inf
-        at = sent_at + self.request_wait - min(self.request_wait / 4, _MAX_OVERLAP)
+        at = sent_at + self.request_wait - self.overlap
         return min(at, self.last_start) if has_spare else at
+
+    def urgent_at(self, sent_at: float) -> float:
+        """Return when a request is so near its end that a successor which fails must be retried quickly."""
+        return sent_at + self.request_wait - min(self.request_wait / 4, _MAX_OVERLAP)
 
     def is_over(self, sent_at: float, now: float) -> bool:
         """Report whether the wait ends with the refusal or failure of a request. Clocks may differ by 2 %."""
@@ -2694,6 +2712,8 @@ class _Acquisition(_Job):
         self.key_known_until = math.inf  # until when the cluster certainly remembers a grant whose response was lost
         self.served_at = _clock()  # when a node last seemed to have the call in its queue
         self.open_requests = []  # the oldest first
+        self.doubtful_requests = []  # open too, but at a node that was silent: see leave_node
+        self.sent_at = -math.inf  # of the latest request
         self.overshoots = False  # a request lasts longer than the wait
         self.refusal = None  # the last LockHeld
         self.last_error = None
@@ -2763,11 +2783,14 @@ class _Acquisition(_Job):
             self.set_timer("end", plan.end, lambda: self.refusal and self.give_up(self.refusal))
         busy_nodes = [request.node for request in self.open_requests if may_have_two]
         nodes = self.client._hints.order(self.client._nodes, self.want.namespace, self.want.ttl)
-        node, timeout = min(nodes, key=busy_nodes.count), plan.request_wait + _CALL_TIMEOUT
+        # Among equally busy nodes, that of the newest request would soon have all that are left.
+        node = min(nodes, key=lambda node: (busy_nodes.count(node), node in busy_nodes[-1:]))
+        timeout = plan.request_wait + _CALL_TIMEOUT
         if stays_at_node:
             node = self.open_requests[-1].node
         request = _Request(self.client, self.loop, self.message, node, timeout, self.guarded(self.handle_answer))
         self.open_requests.append(request)
+        self.sent_at = now
         if plan.overshoots(now) and plan.request_wait > 0 and not self.want.supersedes:
             cut_at = max(plan.end, now + _CALL_TIMEOUT)
             self.set_timer("cut", cut_at, lambda: request.has_connected and not request.has_ended and self.cut_short())
@@ -2775,7 +2798,7 @@ class _Acquisition(_Job):
 
     def handle_answer(self, request: "_Request", answer: "dict | LockdError") -> None:
         now = _clock()
-        self.open_requests.remove(request)
+        (self.open_requests if request in self.open_requests else self.doubtful_requests).remove(request)
         if request.has_timed_out and request.has_connected:
             self.leave_node(request.node)
         for other in self.open_requests:
@@ -2814,13 +2837,23 @@ class _Acquisition(_Job):
         has_waited, is_held = now - request.sent_at > _CALL_TIMEOUT, answer is self.refusal
         is_last_open = len(self.open_requests) == 1 and self.plan.is_last(now)
         if (is_held or has_waited) and self.has_enough_requests() or is_held and is_last_open:
+            if not is_held and request.sent_at >= self.open_requests[-1].sent_at:
+                # The successor of this request could come too late for the others.
+                self.set_timer("next request", max(self.handover_at, now + _HANDOVER_PAUSE), self.send_in_turn)
             return  # the others keep the place
         # It is no failure if a request has lasted its wait, or if a proxy ends each one after a while. A pause that
         # grew would outlast the other request, and lose the place.
         has_lasted = is_held and now - request.sent_at > self.plan.request_wait / 2
         self.failures = 0 if has_waited or has_lasted else self.failures + 1
-        handover_at = max(self.handover_at, now + _HANDOVER_PAUSE)
-        self.set_timer("next request", min(now + _pause_after(self.failures), handover_at), self.send_in_turn)
+        earliest = self.sent_at + _MIN_POLL_INTERVAL if is_held and self.plan.is_long else now
+        self.plan_retry(now, max(now + _pause_after(self.failures), earliest))
+
+    def plan_retry(self, now: float, at: float) -> None:
+        """Send the next request at a time, or earlier if the open ones need a successor."""
+        latest = self.handover_at
+        if latest <= now:
+            latest = self.plan.urgent_at(self.open_requests[-1].sent_at)
+        self.set_timer("next request", min(at, max(latest, now + _HANDOVER_PAUSE)), self.send_in_turn)
 
     def may_be_forgotten_grant(self, refusal: LockHeld, now: float) -> bool:
         """Report whether a try was refused because of a holder that may be the call itself.
@@ -2831,21 +2864,23 @@ class _Acquisition(_Job):
         return may_be_forgotten and any(holder["owner"] == self.want.owner for holder in refusal.holders)
 
     def leave_node(self, node: _Node) -> None:
-        """End the other requests at a silent node. They would pass for a place in the queue, and draw their successors.
+        """Stop relying on the requests at a silent node. They would pass for a place, and draw their successors.
 
-        The only address may be a balancer, behind which they can be at a healthy node.
+        They stay open, because the network may have lost only one request, and then they do keep the place. The only
+        address may be a balancer, behind which they can be at a healthy node.
         """
         if self.client._nodes != [node]:
             for request in [r for r in self.open_requests if r.node == node]:
                 self.open_requests.remove(request)
-                request.cancel()
+                self.doubtful_requests.append(request)
 
     def change_key(self, answer: LockdError) -> None:
         """Start again, because the key stands for a grant whose lease has expired before the answer arrived."""
         if self.want.supersedes:  # under a new key, it would cancel the newer requests that wait by now
             raise LockLost("the grant ended before it arrived, and newer requests may be waiting")
-        while self.open_requests:
-            self.open_requests.pop().cancel()
+        for requests in self.open_requests, self.doubtful_requests:
+            while requests:
+                requests.pop().cancel()
         self.end_turn(answer)
         self.message = self.message._replace(key=uuid.uuid4().hex)
 
@@ -2904,7 +2939,7 @@ class _Acquisition(_Job):
         is_refused = error is self.last_error and (not error._is_retryable or self.is_cluster_closed())
         # The client's next superseding call may have sent a copy of this one.
         may_have_copy = self.want.supersedes and self.plan.request_wait > 0 and error is self.refusal
-        is_open = any(request.has_connected for request in self.open_requests)
+        is_open = any(request.has_connected for request in self.open_requests + self.doubtful_requests)
         if is_open or may_have_copy or self.was_reached and not is_refused:
             self.client._begin_cleanup(self)
             withdrawal = _Withdrawal(self.engine, self.want, self.message, self.want.time_saved, self.settle)
@@ -2930,7 +2965,7 @@ class _Acquisition(_Job):
 
     def cancel(self) -> None:
         super().cancel()
-        for request in self.open_requests:
+        for request in self.open_requests + self.doubtful_requests:
             request.cancel()
 
 

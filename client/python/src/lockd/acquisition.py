@@ -14,7 +14,7 @@ from .job import _Job
 from .request import _Request
 from .responses import _is_too_late
 from .retry import _pause_after
-from .settings import _CALL_TIMEOUT, _HANDOVER_PAUSE, _MAX_UNCONFIRMED, _MIN_PAUSE, _TICK
+from .settings import _CALL_TIMEOUT, _HANDOVER_PAUSE, _MAX_UNCONFIRMED, _MIN_PAUSE, _MIN_POLL_INTERVAL, _TICK
 from .wait_plan import _WaitPlan
 from .want import _Want
 from .withdrawal import _LateWithdrawal, _Withdrawal
@@ -44,6 +44,8 @@ class _Acquisition(_Job):
         self.key_known_until = math.inf  # until when the cluster certainly remembers a grant whose response was lost
         self.served_at = _clock()  # when a node last seemed to have the call in its queue
         self.open_requests = []  # the oldest first
+        self.doubtful_requests = []  # open too, but at a node that was silent: see leave_node
+        self.sent_at = -math.inf  # of the latest request
         self.overshoots = False  # a request lasts longer than the wait
         self.refusal = None  # the last LockHeld
         self.last_error = None
@@ -113,11 +115,14 @@ class _Acquisition(_Job):
             self.set_timer("end", plan.end, lambda: self.refusal and self.give_up(self.refusal))
         busy_nodes = [request.node for request in self.open_requests if may_have_two]
         nodes = self.client._hints.order(self.client._nodes, self.want.namespace, self.want.ttl)
-        node, timeout = min(nodes, key=busy_nodes.count), plan.request_wait + _CALL_TIMEOUT
+        # Among equally busy nodes, that of the newest request would soon have all that are left.
+        node = min(nodes, key=lambda node: (busy_nodes.count(node), node in busy_nodes[-1:]))
+        timeout = plan.request_wait + _CALL_TIMEOUT
         if stays_at_node:
             node = self.open_requests[-1].node
         request = _Request(self.client, self.loop, self.message, node, timeout, self.guarded(self.handle_answer))
         self.open_requests.append(request)
+        self.sent_at = now
         if plan.overshoots(now) and plan.request_wait > 0 and not self.want.supersedes:
             cut_at = max(plan.end, now + _CALL_TIMEOUT)
             self.set_timer("cut", cut_at, lambda: request.has_connected and not request.has_ended and self.cut_short())
@@ -125,7 +130,7 @@ class _Acquisition(_Job):
 
     def handle_answer(self, request: "_Request", answer: "dict | LockdError") -> None:
         now = _clock()
-        self.open_requests.remove(request)
+        (self.open_requests if request in self.open_requests else self.doubtful_requests).remove(request)
         if request.has_timed_out and request.has_connected:
             self.leave_node(request.node)
         for other in self.open_requests:
@@ -164,13 +169,23 @@ class _Acquisition(_Job):
         has_waited, is_held = now - request.sent_at > _CALL_TIMEOUT, answer is self.refusal
         is_last_open = len(self.open_requests) == 1 and self.plan.is_last(now)
         if (is_held or has_waited) and self.has_enough_requests() or is_held and is_last_open:
+            if not is_held and request.sent_at >= self.open_requests[-1].sent_at:
+                # The successor of this request could come too late for the others.
+                self.set_timer("next request", max(self.handover_at, now + _HANDOVER_PAUSE), self.send_in_turn)
             return  # the others keep the place
         # It is no failure if a request has lasted its wait, or if a proxy ends each one after a while. A pause that
         # grew would outlast the other request, and lose the place.
         has_lasted = is_held and now - request.sent_at > self.plan.request_wait / 2
         self.failures = 0 if has_waited or has_lasted else self.failures + 1
-        handover_at = max(self.handover_at, now + _HANDOVER_PAUSE)
-        self.set_timer("next request", min(now + _pause_after(self.failures), handover_at), self.send_in_turn)
+        earliest = self.sent_at + _MIN_POLL_INTERVAL if is_held and self.plan.is_long else now
+        self.plan_retry(now, max(now + _pause_after(self.failures), earliest))
+
+    def plan_retry(self, now: float, at: float) -> None:
+        """Send the next request at a time, or earlier if the open ones need a successor."""
+        latest = self.handover_at
+        if latest <= now:
+            latest = self.plan.urgent_at(self.open_requests[-1].sent_at)
+        self.set_timer("next request", min(at, max(latest, now + _HANDOVER_PAUSE)), self.send_in_turn)
 
     def may_be_forgotten_grant(self, refusal: LockHeld, now: float) -> bool:
         """Report whether a try was refused because of a holder that may be the call itself.
@@ -181,21 +196,23 @@ class _Acquisition(_Job):
         return may_be_forgotten and any(holder["owner"] == self.want.owner for holder in refusal.holders)
 
     def leave_node(self, node: _Node) -> None:
-        """End the other requests at a silent node. They would pass for a place in the queue, and draw their successors.
+        """Stop relying on the requests at a silent node. They would pass for a place, and draw their successors.
 
-        The only address may be a balancer, behind which they can be at a healthy node.
+        They stay open, because the network may have lost only one request, and then they do keep the place. The only
+        address may be a balancer, behind which they can be at a healthy node.
         """
         if self.client._nodes != [node]:
             for request in [r for r in self.open_requests if r.node == node]:
                 self.open_requests.remove(request)
-                request.cancel()
+                self.doubtful_requests.append(request)
 
     def change_key(self, answer: LockdError) -> None:
         """Start again, because the key stands for a grant whose lease has expired before the answer arrived."""
         if self.want.supersedes:  # under a new key, it would cancel the newer requests that wait by now
             raise LockLost("the grant ended before it arrived, and newer requests may be waiting")
-        while self.open_requests:
-            self.open_requests.pop().cancel()
+        for requests in self.open_requests, self.doubtful_requests:
+            while requests:
+                requests.pop().cancel()
         self.end_turn(answer)
         self.message = self.message._replace(key=uuid.uuid4().hex)
 
@@ -254,7 +271,7 @@ class _Acquisition(_Job):
         is_refused = error is self.last_error and (not error._is_retryable or self.is_cluster_closed())
         # The client's next superseding call may have sent a copy of this one.
         may_have_copy = self.want.supersedes and self.plan.request_wait > 0 and error is self.refusal
-        is_open = any(request.has_connected for request in self.open_requests)
+        is_open = any(request.has_connected for request in self.open_requests + self.doubtful_requests)
         if is_open or may_have_copy or self.was_reached and not is_refused:
             self.client._begin_cleanup(self)
             withdrawal = _Withdrawal(self.engine, self.want, self.message, self.want.time_saved, self.settle)
@@ -280,5 +297,5 @@ class _Acquisition(_Job):
 
     def cancel(self) -> None:
         super().cancel()
-        for request in self.open_requests:
+        for request in self.open_requests + self.doubtful_requests:
             request.cancel()

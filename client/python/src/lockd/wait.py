@@ -58,7 +58,7 @@ class _Wait(_CallerJob):
         if self.want.rank is not None:  # the cluster orders such calls by their numbers, whichever arrives first
             now = _clock()
             end = max(self.end, now + min(self.wait, _COPY_WAIT))  # as a try, a brief wait would supersede nothing
-            self.attempt(_WaitPlan(now, end, _SHORT_REQUEST_WAIT), self.handle_outcome)
+            self.attempt(_WaitPlan(now, end, self.want.ttl, _SHORT_REQUEST_WAIT), self.handle_outcome)
         elif self.want.supersedes:
             self.join_line()
         elif self.wait <= 0:
@@ -74,7 +74,7 @@ class _Wait(_CallerJob):
     def try_now(self) -> None:
         """Send a request that does not wait. After a wait in the client, it shows who holds the lock."""
         self.set_part("seat", None)
-        self.attempt(_WaitPlan(_clock(), 0), self.handle_outcome)
+        self.attempt(_WaitPlan(_clock(), 0, self.want.ttl), self.handle_outcome)
 
     def wait_at_cluster(self) -> None:
         self.set_part("end", None)
@@ -83,13 +83,13 @@ class _Wait(_CallerJob):
         # After a try, a free lock needs no connection of its own, and no spare to get past a node that hangs.
         lacks_spare = self.client._has_local_queue and self.engine.spares.is_full(None)
         if self.engine.waits > self.engine.many_waits or lacks_spare:
-            self.attempt(_WaitPlan(_clock(), self.end, longest_request=0), self.handle_try)
+            self.attempt(_WaitPlan(_clock(), self.end, self.want.ttl, longest_request=0), self.handle_try)
         else:
-            self.attempt(_WaitPlan(_clock(), self.end), self.handle_outcome)
+            self.attempt(_WaitPlan(_clock(), self.end, self.want.ttl), self.handle_outcome)
 
     def handle_try(self, outcome: object) -> None:
         if isinstance(outcome, LockHeld) and _clock() < self.end:
-            self.attempt(_WaitPlan(_clock(), self.end), self.handle_outcome)
+            self.attempt(_WaitPlan(_clock(), self.end, self.want.ttl), self.handle_outcome)
         else:
             self.handle_outcome(outcome)
 
@@ -117,7 +117,7 @@ class _Wait(_CallerJob):
     def try_after_withdrawal(self) -> None:
         self.set_part("end", None)
         on_done = self.handle_try_in_doubt if self.acquisition.may_have_grant else self.handle_outcome
-        self.attempt(_WaitPlan(self.end, self.end), on_done)
+        self.attempt(_WaitPlan(self.end, self.end, self.want.ttl), on_done)
 
     def handle_try_in_doubt(self, outcome: "tuple[float, dict] | Exception") -> None:
         if isinstance(outcome, LockHeld):
@@ -161,7 +161,7 @@ class _Wait(_CallerJob):
             return
         now = _clock()
         end = max(self.end, now + min(self.wait, _COPY_WAIT))  # as a try, a brief wait would supersede nothing
-        self.attempt(_WaitPlan(now, end, _SHORT_REQUEST_WAIT), self.handle_outcome)
+        self.attempt(_WaitPlan(now, end, self.want.ttl, _SHORT_REQUEST_WAIT), self.handle_outcome)
         self.line.unordered = self.acquisition
 
     def give_way_to(self, newer: "_Wait") -> None:

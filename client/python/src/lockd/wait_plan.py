@@ -2,21 +2,34 @@
 
 import math
 
-from .settings import _END_TOLERANCE, _HEDGE_DELAY, _MAX_OVERLAP, _MAX_REQUEST_WAIT
+from .settings import (
+    _END_TOLERANCE, _HEDGE_DELAY, _MAX_LONG_OVERLAP, _MAX_OVERLAP, _MAX_REQUEST_WAIT, _MIN_REQUEST_WAIT,
+    _REQUEST_WAIT_BEYOND_TTL,
+)
 
 
 class _WaitPlan:
     """Divides a wait into overlapping requests. All have the same wait, because a retry must have the same body.
 
     A wait that has a spare keeps two requests open, so that one keeps the place in the queue if the other's node fails.
-    Its last request ends with the whole wait, so no grant can follow the refusal. Any other wait has one request at a
-    time, and withdraws the last one when the wait is over.
+    Its last request ends with the whole wait, so no grant can follow the refusal. Any other wait withdraws its last
+    request when the wait is over.
+
+    The request of a caller that has died or frozen can be granted until it ends, and each such grant costs the others
+    a TTL. So a request waits little more than a TTL, and all those of a dead machine end at about the same time. A wait
+    that is longer than that sends each successor about halfway, so that it keeps its place if one request is lost.
     """
 
-    def __init__(self, start: float, end: float, longest_request: "float | None" = None) -> None:
+    def __init__(self, start: float, end: float, ttl: float, longest_request: float = math.inf) -> None:
         total = max(end - start, 0)
-        wait = total - min(total / 3, _HEDGE_DELAY) if total > _HEDGE_DELAY else total
-        wait = min(wait, _MAX_REQUEST_WAIT if longest_request is None else longest_request)
+        longest = min(max(ttl + _REQUEST_WAIT_BEYOND_TTL, _MIN_REQUEST_WAIT), _MAX_REQUEST_WAIT)
+        self.is_long = total > longest and longest_request > 0
+        if self.is_long:
+            wait = min(longest, longest_request)
+            self.overlap = min(wait / 2 + 0.5, _MAX_LONG_OVERLAP)
+        else:
+            wait = min(total - min(total / 3, _HEDGE_DELAY) if total > _HEDGE_DELAY else total, longest_request)
+            self.overlap = min(wait / 4, _MAX_OVERLAP)
         self.request_wait = wait if wait >= 0.001 else 0
         self.end = max(end, start)
         self.last_start = self.end - self.request_wait  # when a request has to be sent to end with the whole wait
@@ -41,8 +54,12 @@ class _WaitPlan:
         """Return when the request is due that keeps the place after this one."""
         if self.is_last(sent_at):
             return math.inf
-        at = sent_at + self.request_wait - min(self.request_wait / 4, _MAX_OVERLAP)
+        at = sent_at + self.request_wait - self.overlap
         return min(at, self.last_start) if has_spare else at
+
+    def urgent_at(self, sent_at: float) -> float:
+        """Return when a request is so near its end that a successor which fails must be retried quickly."""
+        return sent_at + self.request_wait - min(self.request_wait / 4, _MAX_OVERLAP)
 
     def is_over(self, sent_at: float, now: float) -> bool:
         """Report whether the wait ends with the refusal or failure of a request. Clocks may differ by 2 %."""
