@@ -18,8 +18,9 @@ const { withdraw } = require("./withdraw");
 const NO_RESPONSE_MS = 10000;
 // Ends a wait whose time is over while its request is probably in the queue, so that no refusal names the holders.
 const CUT_SHORT = Symbol("cut short");
-// The pause between retries once the successor of a waiting request is due.
-const HANDOVER_PAUSE_MS = 200;
+// Once the successor of a waiting request is due, retries pause for a share of the time that is left, or the minimum.
+const HANDOVER_PAUSE_SHARE = 0.1;
+const MIN_HANDOVER_PAUSE_MS = 200;
 // Node fires a longer timer immediately.
 const MAX_TIMER_MS = 2 ** 31 - 1;
 
@@ -50,6 +51,11 @@ class Acquisition {
     this.isOver = false;
     /** @type {OpenRequest[]} The oldest first. */
     this.open = [];
+    /** @type {OpenRequest[]} Still open, but not relied on: see leaveNode. */
+    this.doubted = [];
+    this.lastSentAt = -Infinity;
+    /** When a request is due in any case, if it is later than lastSentAt: see planLastChance. */
+    this.lastChanceAt = -Infinity;
     /** @type {ReturnType<import("./gates").Gates["enter"]> | null} Allows a second request once it is inside. */
     this.spare = null;
     /** @type {((wasServed: boolean) => void) | null} Ends the turn of a try, which lasts while it has open requests. */
@@ -177,14 +183,17 @@ class Acquisition {
       return;
     }
     const mayHaveTwo = this.hasSpare || this.plan.requestWaitMs === 0;
-    const busy = mayHaveTwo ? this.open.map(({ node }) => node) : [];
-    const sent = { node: this.nodes.choose(busy), sentAt: now(), connection: new Cancellation() };
     const newest = this.open[this.open.length - 1];
+    // The newest counts twice, so that two nodes take turns, and each always has a request.
+    const busy = mayHaveTwo ? [...this.open, ...this.doubted, ...(newest && this.plan.isLong ? [newest] : [])] : [];
+    const chosen = this.nodes.choose(busy.map(({ node }) => node));
+    const sent = { node: chosen, sentAt: now(), connection: new Cancellation() };
     const staysAtNode = sent.sentAt >= this.handoverAt && this.failedAt > newest.sentAt;
     if (staysAtNode) { // the other nodes have failed, and the place in the queue is about to be lost
       sent.node = newest.node;
     }
     const secondAt = this.open.length === 0 || staysAtNode ? this.plan.secondAt(sent.sentAt) : Infinity;
+    this.lastSentAt = sent.sentAt;
     this.sendAt(Math.min(this.plan.successorAt(sent.sentAt, this.hasSpare), mayHaveTwo ? secondAt : Infinity));
     if (!mayHaveTwo && !this.spare && !this.timers.spare && secondAt < Infinity) {
       this.setTimer("spare", secondAt, () => this.sendWithSpare());
@@ -201,7 +210,8 @@ class Acquisition {
     this.environment.transport.send(sent.node, this.request, this.plan.requestWaitMs + CALL_TIMEOUT_MS, sent.connection)
       .then((outcome) => {
         if (!sent.connection.aborted) {
-          this.open.splice(this.open.indexOf(sent), 1);
+          this.open = this.open.filter((other) => other !== sent);
+          this.doubted = this.doubted.filter((other) => other !== sent);
           if (outcome.failure?.isSilence && outcome.failure.wasSent) {
             this.leaveNode(sent.node);
           }
@@ -216,16 +226,24 @@ class Acquisition {
   }
 
   /**
-   * Ends the other requests at a node that has let one time out. They would pass for a place in the queue, and draw
-   * their successors to that node for ever. The only address is an exception: it may be a balancer, behind which they
-   * can be at a healthy node.
+   * Stops relying on the other requests at a node that has let one time out. They would pass for a place in the queue,
+   * and draw their successors to that node for ever. The only address is an exception: it may be a balancer, behind
+   * which they can be at a healthy node.
+   *
+   * A long wait leaves them open, because an interruption may have swallowed only one, and the others have the place.
    * @private
    * @param {import("./nodes").Node} silent
    */
   leaveNode(silent) {
-    if (this.nodes.order.some((node) => node !== silent)) {
-      this.open.filter(({ node }) => node === silent).forEach(({ connection }) => connection.abort());
-      this.open = this.open.filter(({ node }) => node !== silent);
+    if (this.nodes.order.every((node) => node === silent)) {
+      return;
+    }
+    const others = this.open.filter(({ node }) => node === silent);
+    this.open = this.open.filter(({ node }) => node !== silent);
+    if (this.plan.isLong) {
+      this.doubted.push(...others);
+    } else {
+      others.forEach(({ connection }) => connection.abort());
     }
   }
 
@@ -234,7 +252,26 @@ class Acquisition {
    * @param {number} time
    */
   sendAt(time) {
-    this.setTimer("request", time, () => this.sendInTurn());
+    const at = this.hasLastChance ? Math.min(time, this.lastChanceAt) : time;
+    this.setTimer("request", at, () => this.sendInTurn());
+  }
+
+  /** @private */
+  get hasLastChance() {
+    return this.lastChanceAt > this.lastSentAt + MIN_PAUSE_MS;
+  }
+
+  /**
+   * Plans a request shortly before the end of the last one that preceded a failure. Retries are sent off schedule, so
+   * if one of them is swallowed, its successor would come after the place in the queue is lost.
+   * @private
+   * @param {number} sentAt of the failed request
+   */
+  planLastChance(sentAt) {
+    const previous = this.open.filter((request) => request.sentAt < sentAt).pop();
+    if (previous && !this.hasLastChance) {
+      this.lastChanceAt = this.plan.lastChanceAt(previous.sentAt);
+    }
   }
 
   /**
@@ -311,10 +348,11 @@ class Acquisition {
     } else if (failure.isEnded) {
       // The key stands for a grant that ended before its response arrived.
       this.request = this.buildRequest();
-      this.open.splice(0).forEach(({ connection }) => connection.abort());
+      [...this.open.splice(0), ...this.doubted.splice(0)].forEach(({ connection }) => connection.abort());
       this.leaveTurn(true);
     } else if (failure.isRetryable) {
       this.failedAt = now();
+      this.planLastChance(sentAt);
       this.log.add(failure);
       this.warnOfOutage(failure, sentAt);
     } else {
@@ -330,7 +368,7 @@ class Acquisition {
     } else if (this.closedResponses >= this.nodes.size && this.open.length === 0) {
       this.giveUp(failure.toError(this.action));
     } else {
-      this.planRetry(failure, now() - sentAt > CALL_TIMEOUT_MS);
+      this.planRetry(failure, sentAt);
     }
   }
 
@@ -363,19 +401,26 @@ class Acquisition {
   /**
    * @private
    * @param {Failure} failure
-   * @param {boolean} hasWaited whether the request was open for long enough to have been in the queue
+   * @param {number} sentAt
    */
-  planRetry(failure, hasWaited) {
+  planRetry(failure, sentAt) {
     const isHeld = failure.code === "lock_held";
+    const hasWaited = now() - sentAt > CALL_TIMEOUT_MS; // long enough to have been in the queue
+    const newest = this.open[this.open.length - 1];
+    // The timer is set for the successor of the latest request, which is too late for the older ones.
+    const leavesGap = this.plan.isLong && sentAt === this.lastSentAt;
     const isLastOpen = this.open.length === 1 && this.plan.isLast(now());
-    if (((isHeld || hasWaited) && this.hasEnoughRequests()) || (isHeld && isLastOpen)) {
+    if (((isHeld || hasWaited) && !leavesGap && this.hasEnoughRequests()) || (isHeld && isLastOpen)) {
       return; // the others keep the place in the queue
     }
     // A proxy may end each request after a while. The next one must follow immediately to keep the place.
     this.failuresInRow = hasWaited ? 1 : this.failuresInRow + 1;
     const retryAfterMs = this.closedResponses > 0 ? 0 : failure.retryAfterMs;
-    const handoverAt = Math.max(this.handoverAt, now() + HANDOVER_PAUSE_MS);
-    this.sendAt(Math.min(now() + pauseAfter(this.failuresInRow, this.nodes.size, retryAfterMs), handoverAt));
+    const leftMs = newest ? newest.sentAt + this.plan.requestWaitMs - now() : 0;
+    const handoverPauseMs = Math.max(leftMs * HANDOVER_PAUSE_SHARE, MIN_HANDOVER_PAUSE_MS);
+    const handoverAt = Math.max(this.handoverAt, now() + handoverPauseMs);
+    const retryAt = Math.min(now() + pauseAfter(this.failuresInRow, this.nodes.size, retryAfterMs), handoverAt);
+    this.sendAt(isHeld ? Math.max(retryAt, this.plan.earliestRetryAt(this.lastSentAt, this.hasSpare)) : retryAt);
   }
 
   /**
@@ -419,7 +464,8 @@ class Acquisition {
     this.stop();
     // The client's next superseding call may have sent a copy of this one.
     const mayHaveCopy = this.want.supersede && this.refusal !== null && this.plan.requestWaitMs > 0;
-    if (this.open.length > 0 || (this.log.mayBeDone && !isRefused) || (mayHaveCopy && isRefused)) {
+    const hasOpenRequests = this.open.length + this.doubted.length > 0;
+    if (hasOpenRequests || (this.log.mayBeDone && !isRefused) || (mayHaveCopy && isRefused)) {
       const withdrawal = withdraw(this.environment.transport, this.want, this.request);
       this.withdrawal = withdrawal;
       this.environment.addCleanup(withdrawal);
@@ -438,7 +484,7 @@ class Acquisition {
     this.spare?.leave();
     this.leaveTurn(false);
     this.isOver = true;
-    this.open.forEach(({ connection }) => connection.abort());
+    [...this.open, ...this.doubted].forEach(({ connection }) => connection.abort());
   }
 }
 

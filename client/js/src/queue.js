@@ -40,7 +40,7 @@ async function acquireInTurn(environment, want, signal) {
         }
       }
     }
-    const acquisition = new Acquisition(environment, want, new WaitPlan(now(), end));
+    const acquisition = new Acquisition(environment, want, new WaitPlan(now(), end, want.ttlMs));
     return await acquisition.run(signal).catch(async (reason) => {
       if (reason !== CUT_SHORT) {
         throw reason;

@@ -117,7 +117,8 @@ class SupersedeOrder {
     signal.throwIfAborted();
     if (want.rank !== undefined) { // the cluster orders such calls by their numbers, whichever arrives first
       const start = now();
-      return new Acquisition(this.environment, want, new WaitPlan(start, start + want.waitMs, true)).run(signal);
+      const plan = new WaitPlan(start, start + want.waitMs, want.ttlMs, true);
+      return new Acquisition(this.environment, want, plan).run(signal);
     }
     const key = `${want.locks[0].namespace}/${want.locks[0].lock}`;
     const end = now() + want.waitMs;
@@ -144,7 +145,7 @@ class SupersedeOrder {
       }
       // A brief wait must not turn into a try, which supersedes nothing.
       const start = now();
-      const plan = new WaitPlan(start, Math.max(end, start + Math.min(want.waitMs, COPY_WAIT_MS)), true);
+      const plan = new WaitPlan(start, Math.max(end, start + Math.min(want.waitMs, COPY_WAIT_MS)), want.ttlMs, true);
       acquisition = new Acquisition(this.environment, want, plan);
       line.begin(acquisition, ended);
       turn.leave();

@@ -2,12 +2,21 @@
 
 const { HEDGE_DELAY_MS } = require("./retry");
 
+// A request waits for its lock's TTL plus this, within the two limits below.
+const TTL_MARGIN_MS = 3000;
+const MIN_REQUEST_WAIT_MS = 5000;
 // Many proxies end a request after a minute.
 const MAX_REQUEST_WAIT_MS = 50000;
 // Only the refusal at the end of a request confirms a superseding wait, so that must come before any proxy's timeout.
 const SHORT_REQUEST_WAIT_MS = 10000;
-// How long before the end of a request its successor is sent.
+// How long before the end of a request its successor is sent, if the wait is not long.
 const MAX_OVERLAP_MS = 2000;
+// The same for a long wait. It outlasts TCP's retransmissions after an interruption of ten seconds.
+const MAX_LONG_OVERLAP_MS = 16000;
+// How long before the end of a request the successor of a swallowed successor is sent.
+const LAST_CHANCE_MS = 1000;
+// The least time between two requests of a long wait, while the nodes respond.
+const MIN_INTERVAL_MS = 2000;
 // How much later than its wait a call may end, so that it gets the response to its last request.
 const END_TOLERANCE_MS = 250;
 // Timers and requestWaitMs are rounded to milliseconds, and a timer counts from the start of its turn of the loop.
@@ -16,22 +25,31 @@ const ROUNDING_MS = 20;
 /**
  * Divides a wait into overlapping requests. All have the same wait, because a retry must have the same body.
  *
- * A wait that has a spare keeps two requests open, so that one keeps the place in the queue if the other's node fails.
- * Its last request ends with the whole wait, so no grant can follow the refusal. Any other wait has one request at a
- * time, and withdraws the last one when the wait is over.
+ * A caller that freezes or loses power closes no connection, so its last request can still be granted, and that grant
+ * blocks the others for a TTL. No request therefore waits much longer than the TTL: however many waiters die together,
+ * their requests and grants are over within two TTLs and five seconds. A wait that exceeds this limit is *long*. Its
+ * requests overlap by more than half, so that the place in the queue survives an interruption that swallows one of
+ * them. Above a TTL of 28 seconds, the overlap is instead long enough for TCP to deliver that request after all.
+ *
+ * A wait that has a spare keeps requests at two nodes, so that one keeps the place if the other node fails. Its last
+ * request ends with the whole wait, so no grant can follow the refusal. Any other wait stays at one node, and withdraws
+ * its last request when the wait is over.
  */
 class WaitPlan {
   /**
    * @param {number} start
    * @param {number} end may be Infinity, or before the start
+   * @param {number} ttlMs of the lock, without its minimum hold
    * @param {boolean} [hasShortRequests]
    */
-  constructor(start, end, hasShortRequests = false) {
+  constructor(start, end, ttlMs, hasShortRequests = false) {
     const totalMs = Math.max(end - start, 0);
-    const maxRequestWaitMs = hasShortRequests ? SHORT_REQUEST_WAIT_MS : MAX_REQUEST_WAIT_MS;
+    const longestMs = Math.min(Math.max(ttlMs + TTL_MARGIN_MS, MIN_REQUEST_WAIT_MS), MAX_REQUEST_WAIT_MS);
+    const maxRequestWaitMs = hasShortRequests ? Math.min(longestMs, SHORT_REQUEST_WAIT_MS) : longestMs;
     const dividedMs = Math.min(totalMs - Math.min(totalMs / 3, HEDGE_DELAY_MS), maxRequestWaitMs);
     this.end = Math.max(end, start);
     this.requestWaitMs = Math.floor(totalMs > HEDGE_DELAY_MS ? dividedMs : totalMs);
+    this.isLong = totalMs > longestMs;
   }
 
   /**
@@ -40,12 +58,22 @@ class WaitPlan {
    * @returns {WaitPlan}
    */
   static tryUntil(end) {
-    return Object.assign(new WaitPlan(0, 0), { end });
+    return Object.assign(new WaitPlan(0, 0, 0), { end });
   }
 
   /** When a request has to be sent to end with the whole wait. */
   get lastStart() {
     return this.end - this.requestWaitMs;
+  }
+
+  /** The time from a request to its successor. */
+  get intervalMs() {
+    const waitMs = this.requestWaitMs;
+    if (!this.isLong) {
+      return waitMs - Math.min(waitMs / 4, MAX_OVERLAP_MS);
+    }
+    const overlapMs = Math.min((waitMs + LAST_CHANCE_MS) / 2, MAX_LONG_OVERLAP_MS);
+    return Math.max(waitMs - overlapMs, MIN_INTERVAL_MS);
   }
 
   /**
@@ -90,8 +118,27 @@ class WaitPlan {
     if (this.isLast(sentAt)) {
       return Infinity;
     }
-    const at = sentAt + this.requestWaitMs - Math.min(this.requestWaitMs / 4, MAX_OVERLAP_MS);
+    const at = sentAt + this.intervalMs;
     return hasSpare ? Math.min(at, this.lastStart) : at;
+  }
+
+  /**
+   * Returns the last time at which a request can be sent to keep the place that this one has.
+   * @param {number} sentAt
+   * @returns {number} -Infinity if the plan has no second attempt at a handover
+   */
+  lastChanceAt(sentAt) {
+    return this.isLong && !this.isLast(sentAt) ? sentAt + this.requestWaitMs - LAST_CHANCE_MS : -Infinity;
+  }
+
+  /**
+   * Returns the earliest time of the request that a refusal causes.
+   * @param {number} sentAt of the latest request
+   * @param {boolean} hasSpare
+   * @returns {number}
+   */
+  earliestRetryAt(sentAt, hasSpare) {
+    return this.isLong ? Math.min(sentAt + MIN_INTERVAL_MS, this.successorAt(sentAt, hasSpare), this.end) : -Infinity;
   }
 
   /**

@@ -43,7 +43,7 @@ test("the deadline counts from sending, only moves forward, and a loss is final"
 
 test("the requests of a wait overlap, and the last one ends with the wait", () => {
   for (const totalMs of [0, 50, 1000, 1500, 10000, 50000, 75000, 3600000]) {
-    const plan = new WaitPlan(0, totalMs);
+    const plan = new WaitPlan(0, totalMs, 600000);
     let sentAt = 0;
     for (let next = plan.secondAt(0); !plan.isLast(sentAt); next = plan.successorAt(sentAt, true)) {
       assert.ok(next > sentAt && next < sentAt + plan.requestWaitMs);
