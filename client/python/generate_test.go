@@ -27,7 +27,8 @@ var moduleOrder = []string{
 	"environment", "addresses", "hints", "cluster", "credentials", "tls",
 	"clock", "threads", "loop", "runtime", "gates", "engine", "job",
 	"messages", "responses", "retry", "call", "state",
-	"want", "wait", "wait_plan", "acquisition", "withdrawal", "release", "unlock", "keepers", "renewer", "grant",
+	"want", "wait", "wait_plan", "acquisition", "withdrawal", "release", "unlock", "keepers", "renewer",
+	"holding", "grant", "loan", "lending", "nested",
 	"scheduled", "request", "connections", "process",
 }
 

@@ -98,6 +98,7 @@ _WATCH_WAIT = 10  # a node that hangs can hide a change for this long
 _MIN_PAUSE = 0.05  # between retries; see _pause_after
 _HANDOVER_PAUSE = 0.2  # between retries once the successor of a waiting request is due
 _MAX_HELD_LEASES = 16  # that one request may name
+_MAX_ENCLOSING_LOCKS = 256  # that a context remembers, and so can borrow from
 _MAX_TTL = 24 * 3600
 _MAX_KEEPALIVE_LEASES = 1000
 _EXIT_TIMEOUT = 4  # for the release at exit: enough to get past one node that hangs
@@ -303,7 +304,8 @@ class Client:
 
     def _leave_locks_to_parent(self) -> None:
         for grant in self._held:
-            grant._end_reason, grant._valid_until = "it belongs to the parent process", 0
+            grant._end("it belongs to the parent process")
+            grant._valid_until = 0
         self._reset()
 
     def _current_engine(self) -> "_Engine":
@@ -329,6 +331,7 @@ class Client:
         self._held = set()
         self._releasing = weakref.WeakSet()  # grants that have left _held, until their release has ended
         self._turns = {}  # by Lock: the _Turn of the thread that is in its block, and then those that wait to enter
+        self._borrowers = _Borrowers()
         self._untold = collections.deque()  # lost locks whose on_lost was not called yet
         self._waits = set()  # the _CallerJobs that are running
         self._cleanups = set()  # jobs that are withdrawing a wait, or releasing a grant that nobody has used
@@ -374,6 +377,7 @@ class Client:
         slots: bool = False, pool: "Sequence[str] | None" = None, supersede: bool = False,
         ttl: "float | None" = None, owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None,
         hold: float = 0, any: bool = False, rank: "int | None" = None, max_outage: "float | None" = None,
+        reentrant: bool = False,
     ):
         """Acquire a lock, or several at once, and return a Lock for a with statement.
 
@@ -403,12 +407,22 @@ class Client:
         max_outage replaces the 10 seconds after wait, and limits how long the release blocks. A short one, such
                  as 0.5, keeps an outage from using up the threads of a web server. A late grant is then
                  withdrawn, and the release completed, in the background. It does not limit wait=None.
+        reentrant borrows the lock from an enclosing with block of this client, without a request. That includes the
+                 blocks of threads and tasks whose context the caller has inherited. Each exclusive holder or borrower
+                 lends to one call at a time, and must wait for that call before it continues its own work. LockdError
+                 is raised for an exclusive lock inside a shared one, and if an enclosing exclusive lock covers only
+                 some of the names. Calls with limit, pool, any, hold, supersede or rank never borrow.
+
+        Without reentrant, a shared lock inside the same shared lock borrows if it would otherwise wait for a writer.
+        Any other wait for the lock of an enclosing block logs a warning. A borrower has the lender's token, and shares
+        its loss. Nothing is lent after the outermost block has ended, and the lock is released after its last user.
 
         The lock is held when this call returns. Later with statements take it again, on the same terms.
         """
         want = _Want(
             self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool, any=any,
             supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank, max_outage=max_outage,
+            reentrant=reentrant,
         )
         use = _next_operation(sys._getframe().f_back)
         if use == "GET_AWAITABLE":  # with a method __await__ to refuse this, libraries would take a Lock for awaitable
@@ -534,7 +548,7 @@ class Client:
         Every lock counts as lost immediately. One that is in a with block is released only when the block
         ends, and another one when its on_lost has returned, because the work may not have stopped yet. close
         waits for that, except for the caller's own blocks, but at most until the leases expire. Any thread or
-        signal handler may call it.
+        signal handler may call it. Borrowers count as holders.
         """
         if sys.is_finalizing() or _is_io_thread():  # a finalizer has called it, where nothing can be waited for
             self._is_closed = True
@@ -551,15 +565,20 @@ class Client:
                 grant.end_patience()
             for grant in grants:
                 grant._lose("the client was closed")
-            idle = [grant for grant in grants if not grant._block_thread or not grant._is_in_use()]
-            busy = [grant for grant in grants if grant._block_thread not in (None, thread) and grant._is_in_use()]
+            loans = {loan for grant in grants for loan in grant._loans}
+            idle = {h for h in [*grants, *loans] if not h._block_thread or not h._is_in_use()}
+            busy = [h for h in [*grants, *loans] if h not in idle and h._block_thread is not thread]
             self._changed.notify_all()
-            for grant in idle:
-                self._changed.wait_for(lambda: not grant._is_being_told, grant._valid_until - _clock())
-        self._release_all(idle, _RELEASE_TIMEOUT)
+            for holding in idle:
+                self._changed.wait_for(lambda: not holding._is_being_told, holding._valid_until - _clock())
+            for loan in loans & idle:
+                loan._give_back()
+            # A block may have ended meanwhile, and left its release to one of those loans.
+            unused = [g for g in grants if not g._loans and (not g._is_released if g._is_left else g in idle)]
+        self._release_all(unused, _RELEASE_TIMEOUT)
         with self._changed:
-            for grant in busy:
-                self._changed.wait_for(lambda: not self._is_in_block(grant), grant._valid_until - _clock())
+            for holding in busy:
+                self._changed.wait_for(lambda: not self._is_in_block(holding), holding._valid_until - _clock())
             self._changed.wait_for(lambda: not self._waits and not self._cleanups, _CLEANUP_TIMEOUT)
         for runtime in list(self._engines):
             runtime.connections.close_idle(self, True)
@@ -567,7 +586,7 @@ class Client:
     def _is_holder(self) -> bool:
         return bool(self._held or self._releasing)
 
-    def _is_in_block(self, grant: "_Grant") -> bool:
+    def _is_in_block(self, grant: "_Holding") -> bool:
         thread = grant._block_thread
         return any(lock._grant is grant and turns[0].thread is thread for lock, turns in self._turns.items())
 
@@ -743,19 +762,36 @@ class _WatchedExit:
         return id(instance), id(frame), frame and frame.f_lineno
 
 
-# Weak references to the grants whose with blocks this thread or task has entered. Its waits name their leases, so that
-# the cluster can report deadlocks. A lock outside a block does not count: another thread may be about to release it.
+# Weak references to the _Holdings whose with blocks this thread or task has entered. Its calls may borrow from them, and
+# its waits name their leases, so that the cluster can report deadlocks. A lock outside a block does not count: another
+# thread may be about to release it.
 _blocks = contextvars.ContextVar("lockd blocks", default=())
 
 
-def _grants_of_blocks() -> "list[_Grant]":
-    """Return the grants of the innermost blocks that are still held. A block can end in another context."""
-    grants = [reference() for reference in _blocks.get()]
-    return [g for g in grants if g and g._end_reason is None and g._pid == os.getpid()][-_MAX_HELD_LEASES:]
+def _enclosing_locks() -> "list[_Holding]":
+    """Return the locks of the blocks that have not ended, the outermost first. A block can end in another context."""
+    holdings = [reference() for reference in _blocks.get()]
+    return [holding for holding in holdings if holding and holding._encloses() and holding._pid == os.getpid()]
 
 
-def _enter_block(grant: "_Grant") -> None:
-    _blocks.set(tuple(weakref.ref(g) for g in _grants_of_blocks() + [grant]))
+def _held_leases() -> str:
+    """Return the header that names the leases of the innermost blocks."""
+    ids = {g.lease_id: None for holding in _enclosing_locks() for g in holding._grants() if g._end_reason is None}
+    return ",".join(list(ids)[-_MAX_HELD_LEASES:])
+
+
+def _enter_block(holding: "_Holding") -> None:
+    holding._caller = _current_caller()
+    _blocks.set(tuple(map(weakref.ref, [*_enclosing_locks(), holding][-_MAX_ENCLOSING_LOCKS:])))
+
+
+def _current_caller() -> "tuple[threading.Thread, object]":
+    """Return the thread, and the task of asyncio or None."""
+    asyncio = sys.modules.get("asyncio")  # without it there are no tasks, and it is slow to import
+    try:
+        return threading.current_thread(), asyncio.current_task() if asyncio else None
+    except (RuntimeError, AttributeError):  # this thread runs no event loop, or another is still importing asyncio
+        return threading.current_thread(), None
 
 
 # ---- lock.py: Lock, which Client.lock returns.
@@ -789,6 +825,9 @@ class Lock:
 
     name is "namespace/lock" of the first lock. With any=True, it is the lock of the latest grant,
     and resource is its name without the namespace.
+
+    lease_id is the public id of the latest grant's lease, by which state and watch name the holder.
+    It is no secret. With several locks of which some are borrowed, it is that of the first lock.
     """
 
     def __init__(
@@ -903,7 +942,7 @@ class Lock:
 
         exit_status is 0 for success, and anything but an integer from 0 to 255 becomes 255. reason is a short text,
         or an exception, which everybody who may read the lock sees. The last call before the release counts. After
-        a loss that the client has noticed, 0 becomes 124.
+        a loss that the client has noticed, 0 becomes 124. A report has no effect on locks that were borrowed.
         """
         getattr(self._local, "grant", self._grant).report(exit_status, reason)
 
@@ -912,6 +951,8 @@ class Lock:
 
         LockLost tells that the lock was not held to the end. Another LockdError tells that no
         node has confirmed the release: then others get the lock when its TTL is over.
+
+        While calls inside its block still borrow the lock, this returns immediately, and the last of them releases it.
         """
         self._local.grant = getattr(self._local, "grant", self._grant)  # a second call must not hit a later grant
         self._local.grant.release()
@@ -927,7 +968,7 @@ class Lock:
 
     def _acquire(self, wait: float, user: "Callable[[], object]", awaits_block: bool) -> None:
         """Take the lock, and renew it from now on, while user returns something true."""
-        def accept(grant: "_Grant") -> None:
+        def accept(grant: "_Holding") -> None:
             grant._ends_with_users = True
             report_loss = self._report_loss
             if awaits_block:
@@ -936,7 +977,7 @@ class Lock:
                 grant._enter_by = _clock() + self._want.ttl
             # In this order, a thread that passes check() cannot read the token of an earlier grant.
             self.tokens, self.token = grant.tokens, grant.tokens[0]
-            self.name = grant.name
+            self.name, self.lease_id = grant.name, grant.lease_id
             self.slots, self.slot = grant.slots, next(iter(grant.slots), None)
             self.resources, self.resource = grant.resources, next(iter(grant.resources), None)
             self._grant = grant
@@ -944,9 +985,9 @@ class Lock:
                 grant.notify_of_loss(report_loss)
 
         outcomes = queue.SimpleQueue()
-        self._client._run(_Wait(self._client, self._want, wait, user, outcomes.put), outcomes, accept)
+        self._client._run(_new_wait(self._client, self._want, wait, user, outcomes.put), outcomes, accept)
 
-    def _report_loss(self, grant: "_Grant") -> None:
+    def _report_loss(self, grant: "_Holding") -> None:
         self._local.grant = grant  # a release() in on_lost must not hit a later grant
         self._on_lost(self)
 
@@ -1011,7 +1052,7 @@ class Mutex:
 
     def __enter__(self) -> Lock:
         is_running = _WatchedExit.of_statement(self, sys._getframe().f_back)
-        thread, task = threading.current_thread(), _current_task()
+        thread, task = _current_caller()
         with self._client._changed:
             self._entries = [entry for entry in self._entries if entry.is_running()]
             # Entering would put two tasks into the block, and waiting would block the task that has to leave it.
@@ -1132,14 +1173,6 @@ def _block_owner(frame: Any) -> object:
         if frame.f_code.co_name not in ("__enter__", "__exit__") or not frame.f_back:
             return frame
         frame = frame.f_back
-
-
-def _current_task() -> object:
-    asyncio = sys.modules.get("asyncio")  # without it there are no tasks, and it is slow to import
-    try:
-        return asyncio.current_task() if asyncio else None
-    except RuntimeError:  # this thread runs no event loop
-        return None
 
 
 # ---- lead.py: Marks the requests of Client.lead, and paces its terms.
@@ -1605,6 +1638,13 @@ def _start_thread(target, argument, kind=threading.Thread):
     return True
 
 
+def _warn_in_background(message: object) -> None:
+    """Log a warning from a loop. A handler may block, or take a lock."""
+    warn = functools.partial(logging.getLogger("lockd").warning, "%s")
+    if not _start_thread(warn, message, _Thread):
+        warn(message)
+
+
 _process_mutexes = {}  # by pid, because a fork can copy a mutex that is locked
 
 
@@ -1900,9 +1940,7 @@ class _Engine:
         if now - since >= _OUTAGE_DELAY and now >= self.next_warning_at:
             self.next_warning_at = now + _OUTAGE_INTERVAL
             error = _with_failures(LockdError("still trying to %s: no node has served the request" % action), failures)
-            warn = functools.partial(logging.getLogger("lockd").warning, "%s")
-            if not _start_thread(warn, error, _Thread):  # a handler may block, or take a lock
-                warn(error)
+            _warn_in_background(error)
 
 
 # ---- job.py: The base classes of the work on the loop for requests.
@@ -2287,7 +2325,7 @@ class _Want:
         limit: "int | None" = None, permits: "int | None" = None, slots: bool = False,
         pool: "Sequence[str] | None" = None, supersede: bool = False, ttl: "float | None" = None,
         owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None, hold: float = 0,
-        any: bool = False, rank: "int | None" = None, max_outage: "float | None" = None,
+        any: bool = False, rank: "int | None" = None, max_outage: "float | None" = None, reentrant: bool = False,
     ) -> None:
         self.names = [_parse_name(name) for name in names]
         if not isinstance(any, int):
@@ -2328,6 +2366,12 @@ class _Want:
         if supersede and len(names) != 1:
             raise ValueError("supersede needs a single lock")
         mode = "shared" if shared else "exclusive" if limit is None and pool is None else "permit"
+        self.mode = mode
+        self.is_reentrant = reentrant
+        self.is_bound_to_caller = False  # it re-enters only the locks of its own thread and task
+        # A request that the cluster would refuse must not succeed by borrowing.
+        is_valid = limit is None and permits is None and len(set(self.names)) == len(self.names)
+        self.may_borrow = is_valid and mode != "permit" and not (any or hold or supersede)
         terms = {"mode": mode, "limit": limit, "permits": permits, **_slot_terms(shared, limit, slots, pool)}
         # The lease has to outlast the hold if the process crashes.
         self.body = {"ttl": _format_duration(max(self.ttl, hold)), "owner": self.owner, **_metadata_terms(metadata)}
@@ -2355,6 +2399,8 @@ class _Want:
             names = [namespace + "/" + dict(urllib.parse.parse_qsl(query)).get("lock", lock)]
         want = cls(client, names, wait=wait, supersede=bool(body.get("supersede")), owner=body.get("owner"))
         want.description, want.path, want.body = description, route + "acquire" + mark + query, body
+        modes = {terms.get("mode", "exclusive") for terms in body.get("locks", [body])}
+        want.mode, want.may_borrow = modes.pop() if len(modes) == 1 else "permit", False  # mixed modes lend nothing
         return want
 
     @property
@@ -2383,6 +2429,13 @@ class _Want:
         want = copy.copy(self)
         want.names = [(granted["namespace"], granted["lock"]) for granted in grant["grants"]]
         want.description = ", ".join("/".join(name) for name in want.names)
+        return want
+
+    def limited_to(self, names: "list[tuple[str, str]]") -> "_Want":
+        """Return a _Want for some locks of a multi-lock."""
+        want, locks = copy.copy(self), self.body["locks"]
+        want.names, want.namespace = names, names[0][0]
+        want.body = dict(self.body, locks=[terms for terms in locks if (terms["namespace"], terms["lock"]) in names])
         return want
 
     def message(self, key: str, wait: float) -> _Message:
@@ -2460,7 +2513,7 @@ class _Wait(_CallerJob):
         self.wait = wait
         self.end = _clock() + wait
         self.user = user
-        self.held_leases = ",".join(grant._lease.partition(".")[0] for grant in _grants_of_blocks())
+        self.held_leases = _held_leases()
         self.acquisition = None
         self.line = None
         self.is_counted = False  # in _Engine.waits
@@ -3299,8 +3352,15 @@ class _Reaper(_Keeper):
 
     def step(self, now: float) -> float:
         for grant in list(self.client._held):
-            if grant._ends_with_users and not grant._is_in_use():
+            for loan in [loan for loan in grant._loans if loan._is_orphan(now)]:
+                loan._note_loss("its block was left")
+                loan._give_back()
+            if grant._is_left:
+                if not grant._loans:
+                    grant.abandon(has_worked=True)
+            elif grant._ends_with_users and not grant._is_in_use():
                 grant.abandon(has_worked=bool(grant._block_thread))
+        self.client._borrowers.wake()  # a signal's exception may have interrupted an earlier call
         return math.inf
 
 
@@ -3308,7 +3368,7 @@ class _Shortener(_Keeper):
     """Gives a lease the TTL of its lock in place of the hold, which also renews it. Earlier promises stand."""
 
     def step(self, now: float) -> float:
-        grants = [grant for grant in self.client._held if grant._has_long_ttl and grant._is_in_use()]
+        grants = [grant for grant in self.client._held if grant._has_long_ttl and grant._is_needed(now)]
         for grant in grants:
             if now >= grant._shorten_at:
                 grant._shorten_at = math.inf
@@ -3438,78 +3498,61 @@ def _keepalive_results(answer: "dict | LockdError", count: int) -> "list[dict]":
     return results if is_valid else []
 
 
-# ---- grant.py: Decides until when a lock is held.
+# ---- holding.py: What the holder of a grant has in common with a call that borrows it.
 
-class _Grant:
-    """One grant of a Lock, with its lease. Once it is lost or released, it is never held again."""
+class _Holding:
+    """One call's use of its locks: a _Grant or a _Loan. Once it is lost or released, it is never held again."""
 
-    def __init__(self, client, want, sent_at, grant, user):
-        want = want.narrowed(grant)
+    def __init__(self, client: Client, want: _Want, user: "Callable[[], object]") -> None:
         self.name = "/".join(want.names[0])
-        self.tokens = _tokens_of(grant)
-        self.slots = [slot for g in grant.get("grants", [grant]) for slot in g.get("slots", [])]
-        self.resources = [name for g in grant.get("grants", [grant]) for name in g.get("resources", [])]
-        if want.is_any:
-            self.resources = [want.names[0][1]]
         self._client = client
         self._want = want
         self._description = want.description
         self._on_lost = None
         self._alarm = None  # that calls on_lost
         self._is_on_lost_brief = False  # it needs no thread of its own
-        self._lease = grant["lease"]  # the secret of the holder
         self._end_reason = None  # why the lock is not held any more
         self._is_released = False
-        self._report = {}  # of the program
-        # For a job, this replaces it. Only a function that has returned can have succeeded.
-        self._job_report = _report_members(1, "released before the job had ended") if want.is_job else None
-        self._patience = want.max_outage or 0  # for how long the release waits for the cluster, if longer than usual
-        self._is_release_sent = False  # by begin_release; only the loop uses it
-        self._unlock = None  # the _Unlock that is running
         self._was_lost = False  # before it was released
         self._is_being_told = False  # it is lost, and on_lost has not returned yet
         self._pid = os.getpid()
         self._block_thread = None  # that has used it for a with statement
+        self._caller = None  # the thread and the task that have entered its block
         # Functions that report whether some code can still release the lock. Without any, it is not renewed.
         self._users = [user]
         # It is then also released. That is not so in asyncio, where a thread can continue the work of a closed loop.
         self._ends_with_users = False
         self._enter_by = math.inf  # when its renewals stop, unless the with statement that it is for has begun
-        self._ttl_class = math.frexp(want.ttl)[1]
-        self._is_failing = False  # the last response to a keepalive had an error for this lease
-        self._renewal_error = None  # of the last keepalive
-        self._valid_until = 0  # when others may get the lock
-        self._hold_until = _clock() + want.hold  # until when they cannot, even after the release
-        self._has_long_ttl = want.hold > want.ttl  # the lease still has the hold as its TTL
-        self._shorten_at = _clock() + min(want.ttl / 3, _MAX_SHORTEN_DELAY)
-        self._extend(_clock(), sent_at, grant)
-        if self._valid_until - _clock() < want.ttl * 2 / 3:
-            self._renew_at = _clock()  # the first keepalive is overdue
+        self._warned_names = ()  # for which a call inside it has waited
 
     @property
-    def lost(self):
+    def lost(self) -> bool:
         """Whether others may have the lock."""
-        with self._client._changed:
-            self._lose_if_expired(_clock())
-            return self._end_reason is not None
+        raise NotImplementedError
 
-    def check(self):
+    @property
+    def lease_id(self) -> str:
+        """The public id of the first lock's lease."""
+        return self._grant_of(self._want.names[0])._lease.partition(".")[0]
+
+    def check(self) -> None:
         """Raise LockLost if others may have the lock."""
         if self.lost:
-            raise LockLost("%s: %s" % (self._description, self._end_reason))
+            raise LockLost("%s: %s" % (self._description, self._end_reason or "it was released"))
 
     def report(self, exit_status: "int | None", reason: object) -> None:
         """See Lock.report."""
-        self._report = _report_members(exit_status, reason)
+        raise NotImplementedError
 
     def end_patience(self) -> None:
         """Limit the release to its usual time, even if it has begun."""
-        self._patience = 0
-        unlock = self._unlock
-        if unlock:
-            unlock.hurry()
+        raise NotImplementedError
 
-    def release(self):
+    def begin_release(self, on_done: "Callable[[Exception | None], object]") -> None:
+        """Release the lock without blocking. on_done gets what release would raise, or None."""
+        raise NotImplementedError
+
+    def release(self) -> None:
         """See Lock.release."""
         outcomes = queue.SimpleQueue()
         self.begin_release(outcomes.put)
@@ -3531,6 +3574,112 @@ class _Grant:
         except BaseException:  # a second signal must not keep the process from exiting
             self._client._end_cleanup(on_done)
             raise
+
+    def notify_of_loss(self, on_lost: "Callable[[_Holding], object]", is_brief: bool = False) -> None:
+        """Have on_lost called if the lock is lost, or has been. Raise RuntimeError if no thread can watch it."""
+        engine = self._client._current_engine()
+        with self._client._changed:
+            self._client._check_open()  # close may have released the lock without waiting for on_lost
+            engine.alarm.step_by(self._valid_until)
+            self._on_lost, self._is_on_lost_brief, self._alarm = on_lost, is_brief, engine.alarm
+            if self._end_reason:
+                self._plan_telling()
+
+    def _tell(self) -> None:
+        def tell(_: object) -> None:
+            try:
+                self._on_lost(self)
+            finally:
+                with self._client._changed:
+                    self._is_being_told = False
+                    self._client._changed.notify_all()
+
+        if self._is_on_lost_brief or not _start_thread(tell, None):
+            tell(None)
+
+    def _is_in_use(self) -> bool:
+        return any(user() for user in self._users)
+
+    def _encloses(self) -> bool:
+        """Report whether it still counts for the calls inside its block."""
+        raise NotImplementedError
+
+    def _grants(self) -> "Sequence[_Grant]":
+        raise NotImplementedError
+
+    def _grant_of(self, name: "tuple[str, str]") -> "_Grant":
+        raise NotImplementedError
+
+    def _lenders_of(self, name: "tuple[str, str]") -> "tuple[_Holding, ...]":
+        """Return all through whom a name has come from its grant, the outermost first."""
+        return ()
+
+    # The methods below are called with client._changed.
+
+    def _note_loss(self, reason: str) -> None:
+        if self._end_reason is None:
+            self._end_reason = reason
+            if self._on_lost and self._is_in_use():
+                self._plan_telling()
+
+    def _plan_telling(self) -> None:
+        self._is_being_told = True
+        self._client._untold.append(self)
+        with contextlib.suppress(RuntimeError):  # its thread has ended, and another alarm tells if there is one
+            self._alarm.step_by(0)
+
+
+# ---- grant.py: Decides until when a lock is held.
+
+class _Grant(_Holding):
+    """One grant of a Lock, with its lease. It is released when its holder and all its borrowers have ended."""
+
+    def __init__(self, client, want, sent_at, grant, user):
+        want = want.narrowed(grant)
+        super().__init__(client, want, user)
+        self.tokens = _tokens_of(grant)
+        self.slots = [slot for g in grant.get("grants", [grant]) for slot in g.get("slots", [])]
+        self.resources = [name for g in grant.get("grants", [grant]) for name in g.get("resources", [])]
+        if want.is_any:
+            self.resources = [want.names[0][1]]
+        self._lease = grant["lease"]  # the secret of the holder
+        self._loans = ()  # that use it: a set once there has been one
+        self._is_left = False  # its holder has ended, and the release is left to the last of those
+        self._report = {}  # of the program
+        # For a job, this replaces it. Only a function that has returned can have succeeded.
+        self._job_report = _report_members(1, "released before the job had ended") if want.is_job else None
+        self._patience = want.max_outage or 0  # for how long the release waits for the cluster, if longer than usual
+        self._is_release_sent = False  # by begin_release; only the loop uses it
+        self._unlock = None  # the _Unlock that is running
+        self._ttl_class = math.frexp(want.ttl)[1]
+        self._is_failing = False  # the last response to a keepalive had an error for this lease
+        self._renewal_error = None  # of the last keepalive
+        self._valid_until = 0  # when others may get the lock
+        self._hold_until = _clock() + want.hold  # until when they cannot, even after the release
+        self._has_long_ttl = want.hold > want.ttl  # the lease still has the hold as its TTL
+        self._shorten_at = _clock() + min(want.ttl / 3, _MAX_SHORTEN_DELAY)
+        self._extend(_clock(), sent_at, grant)
+        if self._valid_until - _clock() < want.ttl * 2 / 3:
+            self._renew_at = _clock()  # the first keepalive is overdue
+
+    @property
+    def lost(self):
+        """Whether others may have the lock."""
+        with self._client._changed:
+            self._lose_if_expired(_clock())
+            return self._end_reason is not None or self._is_left
+
+    def report(self, exit_status: "int | None", reason: object) -> None:
+        """See Lock.report."""
+        if not self._is_left:
+            self._report = _report_members(exit_status, reason)
+
+    def end_patience(self) -> None:
+        """Limit the release to its usual time, even if it has begun."""
+        self._patience = 0
+        unlock = self._unlock
+        if unlock:
+            unlock.hurry()
 
     def begin_release(self, on_done: "Callable[[Exception | None], object]") -> None:
         """Release the lock without blocking. on_done gets what release would raise, or None."""
@@ -3555,10 +3704,14 @@ class _Grant:
         def send() -> None:
             self._send_release(_RELEASE_TIMEOUT, report, is_lost=bool(lost_reason), may_start=self._claim_release)
 
-        is_first = False
+        is_first, loss = False, None
         try:
             with self._client._changed:
-                if not self._is_released:
+                if self._loans:
+                    if not self._is_left and self.lost:
+                        self._was_lost, loss = True, LockLost("%s: %s" % (self._description, self._end_reason))
+                    self._leave()
+                elif not self._is_released:
                     self._lose_if_expired(_clock())
                     lost_reason = self._end_reason
                     is_first, self._is_released, self._end_reason = True, True, "it was released"
@@ -3566,7 +3719,7 @@ class _Grant:
             if is_first:
                 send()
             else:
-                on_done(None)
+                on_done(loss)
         except BaseException:  # from a signal handler; no later call would send the release
             if is_first:
                 with self._client._changed:
@@ -3599,38 +3752,42 @@ class _Grant:
         except RuntimeError as e:  # the lock was lost a while ago, and the system allows no more threads
             on_done(e)
 
-    def notify_of_loss(self, on_lost: "Callable[[_Grant], object]", is_brief: bool = False) -> None:
-        """Have on_lost called if the lock is lost, or has been. Raise RuntimeError if no thread can watch it."""
-        engine = self._client._current_engine()
-        with self._client._changed:
-            self._client._check_open()  # close may have released the lock without waiting for on_lost
-            engine.alarm.step_by(self._valid_until)
-            self._on_lost, self._is_on_lost_brief, self._alarm = on_lost, is_brief, engine.alarm
-            if self._end_reason:
-                self._plan_telling()
+    def _encloses(self) -> bool:
+        return self._end_reason is None and not self._is_left
 
-    def _tell(self) -> None:
-        def tell(_: object) -> None:
-            try:
-                self._on_lost(self)
-            finally:
-                with self._client._changed:
-                    self._is_being_told = False
-                    self._client._changed.notify_all()
+    def _grants(self) -> "Sequence[_Grant]":
+        return (self,)
 
-        if self._is_on_lost_brief or not _start_thread(tell, None):
-            tell(None)
+    def _grant_of(self, name: "tuple[str, str]") -> "_Grant":
+        return self
 
-    def _is_in_use(self) -> bool:
-        return any(user() for user in self._users)
+    def _token_of(self, name: "tuple[str, str]") -> int:
+        return self.tokens[self._want.names.index(name)]
 
     # The methods below are called with client._changed.
+
+    def _add_loan(self, loan: "_Loan") -> None:
+        self._loans = self._loans or set()
+        self._loans.add(loan)
+
+    def _leave(self) -> None:
+        self._is_left, self._users = True, []
+        self._client._borrowers.wake()
+        self._client._changed.notify_all()
+
+    def _is_needed(self, now: float) -> bool:
+        return any(now < holding._enter_by and holding._is_in_use() for holding in (self, *self._loans))
+
+    def _end(self, reason: str) -> None:
+        """End it for its holder and its borrowers, without calling on_lost."""
+        for holding in (self, *self._loans):
+            holding._end_reason = reason
 
     def _needs_keepalive(self, now: float) -> bool:
         # A keepalive would extend a hold. So a lease with a long TTL gets one only if it could not get a shorter TTL
         # for so long that it would soon expire, as during an upgrade of the cluster.
         is_short = not self._has_long_ttl or self._valid_until - now <= self._want.ttl * 2 / 3
-        return is_short and not self._end_reason and now < self._enter_by and self._is_in_use()
+        return is_short and not self._end_reason and self._is_needed(now)
 
     def _extend(self, now, sent_at, answer):
         """Apply an answer that promises the lock for some time."""
@@ -3655,22 +3812,330 @@ class _Grant:
 
     def _lose_if_expired(self, now):
         if now >= self._valid_until:
-            why = self._renewal_error or ("the process stood still" if self._is_in_use() else "its block was left")
+            is_in_use = any(holding._is_in_use() for holding in (self, *self._loans))
+            why = self._renewal_error or ("the process stood still" if is_in_use else "its block was left")
             self._lose("it was not renewed in time: %s" % why)
 
     def _lose(self, reason):
         if self in self._client._held:
             self._client._held.discard(self)
-            self._end_reason = reason
-            if self._on_lost and self._is_in_use():
-                self._plan_telling()
+            for holding in (self, *self._loans):
+                holding._note_loss(reason)
+            self._client._borrowers.wake()
             self._client._changed.notify_all()
 
-    def _plan_telling(self) -> None:
-        self._is_being_told = True
-        self._client._untold.append(self)
-        with contextlib.suppress(RuntimeError):  # its thread has ended, and another alarm tells if there is one
-            self._alarm.step_by(0)
+
+# ---- loan.py: The locks of a call that has borrowed them from enclosing calls.
+
+class _Loan(_Holding):
+    """Stands for a grant in a call that borrows. It keeps the grants that it uses, and is lost with any of them.
+
+    Every loan is in _Grant._loans of its grants until it ends, however many borrowers are between them.
+    """
+
+    def __init__(
+        self, client: Client, want: _Want, lenders: "dict[tuple[str, str], _Holding]", user: "Callable[[], object]"
+    ) -> None:
+        """The caller has client._changed."""
+        super().__init__(client, want, user)
+        self.slots, self.resources = [], []
+        self._lenders = {name: (*lender._lenders_of(name), lender) for name, lender in lenders.items()}
+        self._sources = {name: lender._grant_of(name) for name, lender in lenders.items()}
+        self._own = None  # the _Grant of the names that were not borrowed
+        self._due = []  # the grants whose release it has begun
+        for grant in self._grants():
+            grant._add_loan(self)
+
+    def add_own(self, grant: "_Grant") -> None:
+        """Take over the grant of the other names. The caller has client._changed."""
+        self._own, grant._users = grant, []
+        self._sources = {**self._sources, **dict.fromkeys(grant._want.names, grant)}
+        grant._add_loan(self)
+        if grant._end_reason:
+            self._note_loss(grant._end_reason)
+
+    @property
+    def tokens(self) -> "list[int]":
+        return [self._sources[name]._token_of(name) for name in self._want.names]
+
+    @property
+    def lost(self) -> bool:
+        with self._client._changed:
+            for grant in self._grants():
+                grant._lose_if_expired(_clock())
+            return self._end_reason is not None
+
+    @property
+    def _valid_until(self) -> float:
+        return min(grant._valid_until for grant in self._grants())
+
+    def report(self, exit_status: "int | None", reason: object) -> None:
+        if self._own:
+            self._own.report(exit_status, reason)
+
+    def end_patience(self) -> None:
+        for grant in self._grants():
+            if grant is self._own or grant in self._due:  # the others may be a job's, which is still running
+                grant.end_patience()
+
+    def begin_release(self, on_done: "Callable[[Exception | None], object]") -> None:
+        """End the loan, and release the grants of which it was the last user."""
+        def collect(error: "Exception | None") -> None:
+            with self._client._changed:
+                outcomes.append(error)
+                if len(outcomes) <= len(self._due):
+                    return
+            error = max(filter(None, outcomes), key=lambda error: isinstance(error, LockLost), default=None)
+            self._was_lost = isinstance(error, LockLost)
+            on_done(error)
+
+        outcomes = []
+        with self._client._changed:
+            if self._is_released:
+                on_done(None)
+                return
+            loss = LockLost("%s: %s" % (self._description, self._end_reason)) if self.lost else None
+            # If a signal's exception interrupts the rest, the reaper completes it.
+            self._is_released, self._end_reason, self._users = True, "it was released", []
+            self._give_back()
+            self._due = [g for g in self._grants() if g is self._own or g._is_left and not g._loans]
+            for grant in self._due:
+                grant.begin_release(collect)
+        collect(loss)
+
+    def _encloses(self) -> bool:
+        return not self._is_released  # a lost one may still have a turn, for which a call inside it must not wait
+
+    def _grants(self) -> "Sequence[_Grant]":
+        return list(dict.fromkeys(self._sources.values()))
+
+    def _grant_of(self, name: "tuple[str, str]") -> "_Grant":
+        return self._sources[name]
+
+    def _lenders_of(self, name: "tuple[str, str]") -> "tuple[_Holding, ...]":
+        return self._lenders.get(name, ())
+
+    # The methods below are called with client._changed.
+
+    def _give_back(self) -> None:
+        """Stop keeping the grants, and free the turns."""
+        if self._own:
+            self._own._leave()
+        for grant in self._grants():
+            grant._loans.discard(self)
+        self._client._borrowers.wake()
+        self._client._changed.notify_all()
+
+    def _is_orphan(self, now: float) -> bool:
+        """Report whether no code will end the loan. Unlike a grant, it would not expire while its lender runs."""
+        return self._is_released or now >= self._enter_by or self._ends_with_users and not self._is_in_use()
+
+
+# ---- lending.py: The rules by which a call borrows the locks of the calls that enclose it. All of them need client._changed.
+
+def _can_lend(lender: _Holding, name: "tuple[str, str]") -> bool:
+    """Nothing is lent after the outermost block has ended, so that borrowers cannot starve a writer."""
+    return not lender.lost and lender._is_in_use() and not lender._grant_of(name)._is_left
+
+
+def _find_lenders(client: Client, want: _Want, enclosing: "Sequence[_Holding]") -> "dict[tuple[str, str], _Holding]":
+    """Return the lender of each name that has one: the client's nearest enclosing lock that has not ended."""
+    if not want.may_borrow:
+        return {}
+    own = [holding for holding in enclosing if holding._client is client and holding._encloses()]
+    nearest = {name: holding for holding in own for name in holding._want.names if name in want.names}
+    return {name: h for name, h in nearest.items() if h._want.mode != "permit" and _can_lend(h, name)}
+
+
+def _is_shared_inside_shared(want: _Want, holdings: "Sequence[_Holding]") -> bool:
+    return want.mode == "shared" and all(holding._want.mode == "shared" for holding in holdings)
+
+
+def _check_reentry(want: _Want, lenders: "dict[tuple[str, str], _Holding]") -> None:
+    """Raise LockdError for a reentrant call that can neither borrow its locks nor wait for them."""
+    for name, lender in lenders.items():
+        if want.mode == "exclusive" and lender._want.mode == "shared":
+            raise LockdError(
+                "an enclosing call shares %s/%s, which cannot be upgraded: take it exclusively there" % name, status=400
+            )
+        if lender._want.mode == "exclusive" and len(lenders) < len(want.names):
+            raise LockdError(
+                "an enclosing call holds %s/%s exclusively, but not all of the other locks: "
+                "take them there too, or in a separate call" % name, status=400,
+            )
+
+
+def _turns_of(lenders: "dict[tuple[str, str], _Holding]") -> "set[tuple[tuple[str, str], _Holding]]":
+    """Return the names, each with its lender, that are lent to one call at a time."""
+    return {(name, lender) for name, lender in lenders.items() if lender._want.mode == "exclusive"}
+
+
+def _is_turn_taken(name: "tuple[str, str]", lender: _Holding) -> bool:
+    """A turn is free again only when its borrower and all who have borrowed from that one have ended."""
+    return any(lender in loan._lenders_of(name) for loan in lender._grant_of(name)._loans)
+
+
+def _own_obstacles(want: _Want, enclosing: "Sequence[_Holding]") -> "list[tuple[tuple[str, str], _Holding]]":
+    """Return the names for which a call may wait for itself, each with the nearest enclosing lock of any client."""
+    if want.is_any:
+        return []
+    held = [h for h in enclosing if h._end_reason is None and h._encloses()]
+    nearest = {name: holding for holding in held for name in holding._want.names if name in want.names}
+    return [(name, h) for name, h in nearest.items() if not want.mode == h._want.mode == "permit"]
+
+
+class _Borrowers:
+    """The calls of a client that wait for turns. The first that came gets all of its turns together."""
+
+    def __init__(self) -> None:
+        self.turns = {}  # by _NestedWait, the oldest first
+        self.woken = set()  # calls that are about to look again
+
+    def take_turns(self, call: "_NestedWait", turns: set) -> bool:
+        """Report whether a call may borrow now. Otherwise it joins the queue, or keeps its place there."""
+        self.woken.discard(call)
+        has_new_lenders = self.turns.get(call, turns) != turns
+        self.turns[call] = turns
+        first = next((other for other, wanted in self.turns.items() if not turns.isdisjoint(wanted)), call)
+        is_free = first is call and not any(_is_turn_taken(*turn) for turn in turns)
+        if is_free:
+            del self.turns[call]
+        if has_new_lenders:
+            self.wake()
+        return is_free
+
+    def leave(self, call: "_NestedWait") -> None:
+        self.woken.discard(call)
+        if self.turns.pop(call, None):
+            self.wake()
+
+    def wake(self) -> None:
+        """Notify the calls whose turn has come, or whose lender has ended. This only submits, so any thread may."""
+        claimed, can_lend = set(), {}
+        for call, turns in list(self.turns.items()):
+            is_next = claimed.isdisjoint(turns)
+            for turn in turns - claimed:
+                can_lend[turn] = _can_lend(turn[1], turn[0])
+            claimed |= turns
+            is_due = not all(map(can_lend.get, turns)) or is_next and not any(_is_turn_taken(*t) for t in turns)
+            if is_due and call not in self.woken:
+                with contextlib.suppress(RuntimeError):  # the loop has no thread; the reaper tries again
+                    call.loop.submit(call.guarded(call.decide))
+                    self.woken.add(call)
+
+
+# ---- nested.py: The wait of a call for locks that an enclosing call holds.
+
+def _new_wait(
+    client: Client, want: _Want, wait: float, user: "Callable[[], object]", on_done: "Callable[[Any], object]"
+) -> _Wait:
+    """Return the wait of a call in the current context. Its result is a _Holding."""
+    is_nested = any(name in want.names for holding in _enclosing_locks() for name in holding._want.names)
+    return (_NestedWait if is_nested else _Wait)(client, want, wait, user, on_done)
+
+
+class _NestedWait(_Wait):
+    """Borrows what the rules of lending allow, and acquires the rest like any _Wait."""
+
+    def __init__(
+        self, client: Client, want: _Want, wait: float, user: "Callable[[], object]", on_done: "Callable[[Any], object]"
+    ) -> None:
+        super().__init__(client, want, wait, user, on_done)
+        self.enclosing = _enclosing_locks()
+        self.caller = _current_caller()
+        self.refusal = None  # of the try for a grant of its own
+        self.is_decided = False  # it no longer waits for a turn or for that try
+        self.loan = None
+
+    def start(self) -> None:
+        self.decide()
+
+    def decide(self) -> None:
+        """Choose the next step. Enclosing locks can end at any time, so each step looks at them anew."""
+        if self.is_decided:
+            return
+        with self.client._changed:
+            if self.is_interrupted:
+                raise self.interruption()
+            lenders = _find_lenders(self.client, self.want, self.enclosing)
+            if lenders and self.reenters(lenders):
+                _check_reentry(self.want, lenders)
+                if not self.client._borrowers.take_turns(self, _turns_of(lenders)):
+                    self.wait_for_turn(lenders)
+                    return
+                self.loan = _Loan(self.client, self.want, lenders, self.user)
+            elif lenders and self.refusal and _is_shared_inside_shared(self.want, list(lenders.values())):
+                self.loan = _Loan(self.client, self.want, lenders, self.user)
+            self.client._borrowers.leave(self)
+        self.set_part("end", None)
+        self.is_decided = True
+        rest = [name for name in self.want.names if name not in lenders]
+        if not self.loan:
+            self.acquire_all()
+        elif rest:
+            self.want = self.want.limited_to(rest)
+            self.acquire()
+        else:
+            self.finish(self.loan)
+
+    def reenters(self, lenders: "dict[tuple[str, str], _Holding]") -> bool:
+        if self.want.is_bound_to_caller and any(lender._caller != self.caller for lender in lenders.values()):
+            return False
+        return self.want.is_reentrant
+
+    def wait_for_turn(self, lenders: "dict[tuple[str, str], _Holding]") -> None:
+        if _clock() < self.end:
+            self.set_timer("end", self.end, self.decide)
+            return
+        grants = [(name, lender._grant_of(name)) for name, lender in _turns_of(lenders)]
+        holders = [{"owner": g._want.owner, "token": g._token_of(name), "lease_id": g.lease_id} for name, g in grants]
+        raise LockHeld("an enclosing call lends it to another call", {"code": "lock_held", "holders": holders}, 409)
+
+    def acquire_all(self) -> None:
+        obstacles = [holding for _, holding in _own_obstacles(self.want, self.enclosing)]
+        # Readers get a grant of their own unless a writer waits, and only then is there anything to borrow or warn of.
+        may_try = obstacles and _is_shared_inside_shared(self.want, obstacles) and not self.want.supersedes
+        if may_try and not self.refusal:
+            self.attempt(_WaitPlan(_clock(), self.end, self.want.ttl, longest_request=0), self.handle_own_try)
+        elif self.refusal and _clock() >= self.end:
+            self.finish(self.refusal)
+        else:
+            self.acquire()
+
+    def handle_own_try(self, outcome: object) -> None:
+        if isinstance(outcome, LockHeld):
+            self.refusal, self.is_decided = outcome, False
+            self.decide()
+        else:
+            self.handle_outcome(outcome)
+
+    def acquire(self) -> None:
+        if self.wait > 0:
+            self.warn()
+        super().start()
+
+    def warn(self) -> None:
+        """The call still waits, because a task in the background may rightly queue behind the block that started it."""
+        with self.client._changed:
+            obstacles = [(n, h) for n, h in _own_obstacles(self.want, self.enclosing) if n not in h._warned_names]
+            for name, holding in obstacles:
+                holding._warned_names += (name,)
+        for name, _ in obstacles:
+            _warn_in_background("lock %s/%s: an enclosing call holds it, so this call may wait for itself" % name)
+
+    def finish(self, outcome: object) -> None:
+        if self.is_done:
+            return
+        with self.client._changed:
+            self.client._borrowers.leave(self)
+            if self.loan and isinstance(outcome, _Grant):
+                self.loan.add_own(outcome)
+                outcome = self.loan
+        if self.loan and outcome is self.loan:
+            self.grant = self.loan
+        elif self.loan:
+            self.loan.abandon(has_worked=False)
+        super().finish(outcome)
 
 
 # ---- scheduled.py: The rules of Client.run_job: what it asks for, what it reports, and which refusals are errors.
@@ -4376,7 +4841,9 @@ def _release_at_exit() -> None:
             grants = list(client._held)
             client._held.clear()
             for grant in grants:
-                grant._end_reason, grant._is_released = "it was released at exit", True
+                grant._end("it was released at exit")
+                for holding in (grant, *grant._loans):
+                    holding._is_released = True
         client._release_all(grants, _EXIT_TIMEOUT)
 
 

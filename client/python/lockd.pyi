@@ -93,6 +93,7 @@ class Client:
         hold: float = ...,
         any: bool = ...,
         max_outage: float | None = ...,
+        reentrant: bool = ...,
     ) -> Lock:
         ...
 
@@ -157,6 +158,7 @@ class Client:
 
 class Lock:
     name: str
+    lease_id: str
     token: int
     tokens: list[int]
     slot: int | None
@@ -240,6 +242,7 @@ class _Want:
         hold: float = ...,
         any: bool = ...,
         max_outage: float | None = ...,
+        reentrant: bool = ...,
     ) -> None:
         ...
 
@@ -263,26 +266,27 @@ class _Read(_CallerJob):
         ...
 
 
-def _enter_block(grant: _Grant) -> None:
+def _enter_block(holding: _Holding) -> None:
     ...
 
 
-class _Wait(_CallerJob):
-    def __init__(
-        self, client: Client, want: _Want, wait: float, user: Callable[[], object], on_done: Callable[[Any], object]
-    ) -> None:
-        ...
+def _new_wait(
+    client: Client, want: _Want, wait: float, user: Callable[[], object], on_done: Callable[[Any], object]
+) -> _CallerJob:
+    ...
 
 
-class _Grant:
+class _Holding:
     name: str
     tokens: list[int]
     slots: list[int]
     resources: list[str]
 
-    def __init__(
-        self, client: Client, want: _Want, sent_at: float, grant: dict[str, Any], user: Callable[[], object]
-    ) -> None:
+    def __init__(self, client: Client, want: _Want, user: Callable[[], object]) -> None:
+        ...
+
+    @property
+    def lease_id(self) -> str:
         ...
 
     @property
@@ -301,7 +305,7 @@ class _Grant:
     def begin_release(self, on_done: Callable[[Exception | None], object]) -> None:
         ...
 
-    def notify_of_loss(self, on_lost: Callable[[_Grant], object], is_brief: bool = ...) -> None:
+    def notify_of_loss(self, on_lost: Callable[[_Holding], object], is_brief: bool = ...) -> None:
         ...
 
 
@@ -312,11 +316,11 @@ def _job_want(
     ...
 
 
-def _record_return(grant: _Grant) -> None:
+def _record_return(grant: _Holding) -> None:
     ...
 
 
-def _record_failure(grant: _Grant, error: BaseException, is_retryable: bool) -> None:
+def _record_failure(grant: _Holding, error: BaseException, is_retryable: bool) -> None:
     ...
 
 

@@ -36,7 +36,7 @@ import lockd
 if TYPE_CHECKING:
     import ssl
 
-if not hasattr(lockd, "_RefusalCheck"):
+if not hasattr(lockd, "_new_wait"):
     raise ImportError(
         f"{getattr(lockd, '__file__', None) or 'lockd.py'} is missing or too old for lockd_asyncio: "
         "download /clients/lockd.py from the node that served lockd_asyncio.py",
@@ -113,6 +113,7 @@ class Client:
         hold: float = 0,
         any: bool = False,
         max_outage: float | None = None,
+        reentrant: bool = False,
     ) -> AsyncContextManager[Lock]:
         """Return a context manager for one async with statement, which holds a lock or several at once.
 
@@ -121,11 +122,14 @@ class Client:
         If the lock is lost, the task is cancelled, and the statement raises LockLost in place of that CancelledError.
         The statement never completes before the release, which delays a cancellation by about 10 seconds if no node
         responds, or by a shorter max_outage.
+
+        A task that was created inside a block can borrow its lock with reentrant, one task at a time. A loss cancels
+        the task of every borrower.
         """
         return _Block(self, functools.partial(
             lockd._Want, self._blocking, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots,
             any=any, pool=pool, supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank,
-            max_outage=max_outage,
+            max_outage=max_outage, reentrant=reentrant,
         ))
 
     async def acquire(
@@ -146,6 +150,7 @@ class Client:
         any: bool = False,
         max_outage: float | None = None,
         on_lost: Callable[[HeldLock], object] | None = None,
+        reentrant: bool = False,
     ) -> HeldLock:
         """Return a lock that is held until its release, or until the client is closed.
 
@@ -155,7 +160,7 @@ class Client:
         block = _Block(self, functools.partial(
             lockd._Want, self._blocking, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots,
             any=any, pool=pool, supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank,
-            max_outage=max_outage,
+            max_outage=max_outage, reentrant=reentrant,
         ))
         return await block.acquire(on_lost)
 
@@ -295,12 +300,13 @@ class Lock:
     """A lock that a block holds, or several that were acquired together. Any task or thread may use it.
 
     token is the fencing token, which is greater than those of all earlier holders. tokens has one for each lock, in the
-    order of their names. name, slot, slots, resource and resources are those of lockd.Lock.
+    order of their names. name, lease_id, slot, slots, resource and resources are those of lockd.Lock.
     """
 
-    def __init__(self, lock: lockd._Grant) -> None:
+    def __init__(self, lock: lockd._Holding) -> None:
         self._lock = lock
         self.name: str = lock.name
+        self.lease_id: str = lock.lease_id
         self.token: int = lock.tokens[0]
         self.tokens: list[int] = lock.tokens
         self.slot: int | None = next(iter(lock.slots), None)
@@ -417,7 +423,7 @@ class _Block:
         self.pid = os.getpid()
         self.error: Exception | None = None  # of the release
         self._leaving = threading.Lock()  # is taken by whoever begins to leave
-        self._grant: lockd._Grant | None = None  # once the task uses it
+        self._grant: lockd._Holding | None = None  # once the task uses it
         # Only the loop uses these.
         self.was_cancelled = False
         self._is_used = False
@@ -462,7 +468,7 @@ class _Block:
         self._finish(None)
         return locks[0]
 
-    async def _take(self, user: Callable[[], bool], on_lost: Callable[[lockd._Grant], None]) -> lockd._Grant:
+    async def _take(self, user: Callable[[], bool], on_lost: Callable[[lockd._Holding], None]) -> lockd._Holding:
         task = asyncio.current_task()
         if task is None:
             raise RuntimeError("a lock can only be taken in a task")
@@ -473,13 +479,13 @@ class _Block:
         want = self._make_want()
         self._description = want.description
         granted, self._finished = _Outcome(self._begin_leaving), _Outcome()
-        self._wait = lockd._Wait(self._client._blocking, want, want.wait, user, granted.set)
+        self._wait = lockd._new_wait(self._client._blocking, want, want.wait, user, granted.set)
         self._client._add(self)
         try:
             self._wait.submit()
             await granted.wait()
             self._client._check_open()
-            grant: lockd._Grant = await granted.get()
+            grant: lockd._Holding = await granted.get()
             grant.notify_of_loss(on_lost, is_brief=True)
             grant.check()  # the loop may have been blocked since the grant
         except BaseException:

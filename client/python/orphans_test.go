@@ -79,6 +79,20 @@ interrupt_everywhere("reused", enter, used)
 		{"a mutex", `
 interrupt_everywhere("mutex", enter, client.mutex)
 `, []string{"True"}},
+		{"a borrower", `
+def block(name):
+    with client.lock(name, reentrant=True):
+        pass
+errors = [True]
+while errors[-1]:
+    name = "borrower%d" % len(errors)
+    with client.lock(name):
+        errors.append(interrupt_at(len(errors) - 1, functools.partial(block, name)) is not None)
+        gc.collect()
+        block(name)  # the turn becomes free
+    until(lambda: not held(name))
+say(len(errors) > 100)
+`, []string{"True"}},
 		{"a job", `
 finished = {}
 def job(name):

@@ -10,10 +10,10 @@ import threading
 import weakref
 from typing import TYPE_CHECKING, Any, Callable
 
-from .settings import _MAX_HELD_LEASES
+from .settings import _MAX_ENCLOSING_LOCKS, _MAX_HELD_LEASES
 
 if TYPE_CHECKING:
-    from .grant import _Grant
+    from .holding import _Holding
 
 
 def _always() -> bool:
@@ -54,16 +54,33 @@ class _WatchedExit:
         return id(instance), id(frame), frame and frame.f_lineno
 
 
-# Weak references to the grants whose with blocks this thread or task has entered. Its waits name their leases, so that
-# the cluster can report deadlocks. A lock outside a block does not count: another thread may be about to release it.
+# Weak references to the _Holdings whose with blocks this thread or task has entered. Its calls may borrow from them, and
+# its waits name their leases, so that the cluster can report deadlocks. A lock outside a block does not count: another
+# thread may be about to release it.
 _blocks = contextvars.ContextVar("lockd blocks", default=())
 
 
-def _grants_of_blocks() -> "list[_Grant]":
-    """Return the grants of the innermost blocks that are still held. A block can end in another context."""
-    grants = [reference() for reference in _blocks.get()]
-    return [g for g in grants if g and g._end_reason is None and g._pid == os.getpid()][-_MAX_HELD_LEASES:]
+def _enclosing_locks() -> "list[_Holding]":
+    """Return the locks of the blocks that have not ended, the outermost first. A block can end in another context."""
+    holdings = [reference() for reference in _blocks.get()]
+    return [holding for holding in holdings if holding and holding._encloses() and holding._pid == os.getpid()]
 
 
-def _enter_block(grant: "_Grant") -> None:
-    _blocks.set(tuple(weakref.ref(g) for g in _grants_of_blocks() + [grant]))
+def _held_leases() -> str:
+    """Return the header that names the leases of the innermost blocks."""
+    ids = {g.lease_id: None for holding in _enclosing_locks() for g in holding._grants() if g._end_reason is None}
+    return ",".join(list(ids)[-_MAX_HELD_LEASES:])
+
+
+def _enter_block(holding: "_Holding") -> None:
+    holding._caller = _current_caller()
+    _blocks.set(tuple(map(weakref.ref, [*_enclosing_locks(), holding][-_MAX_ENCLOSING_LOCKS:])))
+
+
+def _current_caller() -> "tuple[threading.Thread, object]":
+    """Return the thread, and the task of asyncio or None."""
+    asyncio = sys.modules.get("asyncio")  # without it there are no tasks, and it is slow to import
+    try:
+        return threading.current_thread(), asyncio.current_task() if asyncio else None
+    except (RuntimeError, AttributeError):  # this thread runs no event loop, or another is still importing asyncio
+        return threading.current_thread(), None

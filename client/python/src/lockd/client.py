@@ -21,8 +21,10 @@ from .environment import _decode, _is_switched_on, _path_setting
 from .errors import ClientClosed, LockdError, LockHeld, LockLost
 from .grant import _Grant
 from .hints import _Hints
+from .holding import _Holding
 from .job import _CallerJob
 from .lead import _candidate_metadata, _Terms
+from .lending import _Borrowers
 from .lock import Lock
 from .misuse import _ASYNC_ADVICE, _next_operation, _refuse_lazy_function, _refuse_lazy_result
 from .mutex import Mutex
@@ -116,7 +118,8 @@ class Client:
 
     def _leave_locks_to_parent(self) -> None:
         for grant in self._held:
-            grant._end_reason, grant._valid_until = "it belongs to the parent process", 0
+            grant._end("it belongs to the parent process")
+            grant._valid_until = 0
         self._reset()
 
     def _current_engine(self) -> "_Engine":
@@ -142,6 +145,7 @@ class Client:
         self._held = set()
         self._releasing = weakref.WeakSet()  # grants that have left _held, until their release has ended
         self._turns = {}  # by Lock: the _Turn of the thread that is in its block, and then those that wait to enter
+        self._borrowers = _Borrowers()
         self._untold = collections.deque()  # lost locks whose on_lost was not called yet
         self._waits = set()  # the _CallerJobs that are running
         self._cleanups = set()  # jobs that are withdrawing a wait, or releasing a grant that nobody has used
@@ -187,6 +191,7 @@ class Client:
         slots: bool = False, pool: "Sequence[str] | None" = None, supersede: bool = False,
         ttl: "float | None" = None, owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None,
         hold: float = 0, any: bool = False, rank: "int | None" = None, max_outage: "float | None" = None,
+        reentrant: bool = False,
     ):
         """Acquire a lock, or several at once, and return a Lock for a with statement.
 
@@ -216,12 +221,22 @@ class Client:
         max_outage replaces the 10 seconds after wait, and limits how long the release blocks. A short one, such
                  as 0.5, keeps an outage from using up the threads of a web server. A late grant is then
                  withdrawn, and the release completed, in the background. It does not limit wait=None.
+        reentrant borrows the lock from an enclosing with block of this client, without a request. That includes the
+                 blocks of threads and tasks whose context the caller has inherited. Each exclusive holder or borrower
+                 lends to one call at a time, and must wait for that call before it continues its own work. LockdError
+                 is raised for an exclusive lock inside a shared one, and if an enclosing exclusive lock covers only
+                 some of the names. Calls with limit, pool, any, hold, supersede or rank never borrow.
+
+        Without reentrant, a shared lock inside the same shared lock borrows if it would otherwise wait for a writer.
+        Any other wait for the lock of an enclosing block logs a warning. A borrower has the lender's token, and shares
+        its loss. Nothing is lent after the outermost block has ended, and the lock is released after its last user.
 
         The lock is held when this call returns. Later with statements take it again, on the same terms.
         """
         want = _Want(
             self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool, any=any,
             supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank, max_outage=max_outage,
+            reentrant=reentrant,
         )
         use = _next_operation(sys._getframe().f_back)
         if use == "GET_AWAITABLE":  # with a method __await__ to refuse this, libraries would take a Lock for awaitable
@@ -347,7 +362,7 @@ class Client:
         Every lock counts as lost immediately. One that is in a with block is released only when the block
         ends, and another one when its on_lost has returned, because the work may not have stopped yet. close
         waits for that, except for the caller's own blocks, but at most until the leases expire. Any thread or
-        signal handler may call it.
+        signal handler may call it. Borrowers count as holders.
         """
         if sys.is_finalizing() or _is_io_thread():  # a finalizer has called it, where nothing can be waited for
             self._is_closed = True
@@ -364,15 +379,20 @@ class Client:
                 grant.end_patience()
             for grant in grants:
                 grant._lose("the client was closed")
-            idle = [grant for grant in grants if not grant._block_thread or not grant._is_in_use()]
-            busy = [grant for grant in grants if grant._block_thread not in (None, thread) and grant._is_in_use()]
+            loans = {loan for grant in grants for loan in grant._loans}
+            idle = {h for h in [*grants, *loans] if not h._block_thread or not h._is_in_use()}
+            busy = [h for h in [*grants, *loans] if h not in idle and h._block_thread is not thread]
             self._changed.notify_all()
-            for grant in idle:
-                self._changed.wait_for(lambda: not grant._is_being_told, grant._valid_until - _clock())
-        self._release_all(idle, _RELEASE_TIMEOUT)
+            for holding in idle:
+                self._changed.wait_for(lambda: not holding._is_being_told, holding._valid_until - _clock())
+            for loan in loans & idle:
+                loan._give_back()
+            # A block may have ended meanwhile, and left its release to one of those loans.
+            unused = [g for g in grants if not g._loans and (not g._is_released if g._is_left else g in idle)]
+        self._release_all(unused, _RELEASE_TIMEOUT)
         with self._changed:
-            for grant in busy:
-                self._changed.wait_for(lambda: not self._is_in_block(grant), grant._valid_until - _clock())
+            for holding in busy:
+                self._changed.wait_for(lambda: not self._is_in_block(holding), holding._valid_until - _clock())
             self._changed.wait_for(lambda: not self._waits and not self._cleanups, _CLEANUP_TIMEOUT)
         for runtime in list(self._engines):
             runtime.connections.close_idle(self, True)
@@ -380,7 +400,7 @@ class Client:
     def _is_holder(self) -> bool:
         return bool(self._held or self._releasing)
 
-    def _is_in_block(self, grant: "_Grant") -> bool:
+    def _is_in_block(self, grant: "_Holding") -> bool:
         thread = grant._block_thread
         return any(lock._grant is grant and turns[0].thread is thread for lock, turns in self._turns.items())
 

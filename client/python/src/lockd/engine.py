@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import functools
-import logging
 import math
 from typing import TYPE_CHECKING
 
@@ -18,7 +16,7 @@ from .settings import (
     _MANY_WAITS, _MAX_LONG_WITHDRAWALS, _MAX_SHORT_REQUESTS, _MAX_SHORT_REQUESTS_PER_LINE, _MAX_SPARES,
     _MAX_WAITS_PER_LOCK, _OUTAGE_DELAY, _OUTAGE_INTERVAL,
 )
-from .threads import _Thread, _start_thread
+from .threads import _warn_in_background
 
 if TYPE_CHECKING:
     from .client import Client
@@ -60,6 +58,4 @@ class _Engine:
         if now - since >= _OUTAGE_DELAY and now >= self.next_warning_at:
             self.next_warning_at = now + _OUTAGE_INTERVAL
             error = _with_failures(LockdError("still trying to %s: no node has served the request" % action), failures)
-            warn = functools.partial(logging.getLogger("lockd").warning, "%s")
-            if not _start_thread(warn, error, _Thread):  # a handler may block, or take a lock
-                warn(error)
+            _warn_in_background(error)

@@ -1,56 +1,44 @@
 """Decides until when a lock is held."""
 
-import contextlib
+from __future__ import annotations
+
 import math
 import os
-import queue
 import sys
-from typing import Callable
+from typing import TYPE_CHECKING, Callable, Sequence
 
 from .clock import _clock
 from .errors import LockdError, LockLost
+from .holding import _Holding
 from .release import _report_after_loss, _report_members
 from .responses import _tokens_of, _valid_until
 from .settings import _MAX_SHORTEN_DELAY, _RELEASE_TIMEOUT
-from .threads import _is_io_thread, _start_thread
 from .unlock import _Unlock
 
+if TYPE_CHECKING:
+    from .loan import _Loan
 
-class _Grant:
-    """One grant of a Lock, with its lease. Once it is lost or released, it is never held again."""
+
+class _Grant(_Holding):
+    """One grant of a Lock, with its lease. It is released when its holder and all its borrowers have ended."""
 
     def __init__(self, client, want, sent_at, grant, user):
         want = want.narrowed(grant)
-        self.name = "/".join(want.names[0])
+        super().__init__(client, want, user)
         self.tokens = _tokens_of(grant)
         self.slots = [slot for g in grant.get("grants", [grant]) for slot in g.get("slots", [])]
         self.resources = [name for g in grant.get("grants", [grant]) for name in g.get("resources", [])]
         if want.is_any:
             self.resources = [want.names[0][1]]
-        self._client = client
-        self._want = want
-        self._description = want.description
-        self._on_lost = None
-        self._alarm = None  # that calls on_lost
-        self._is_on_lost_brief = False  # it needs no thread of its own
         self._lease = grant["lease"]  # the secret of the holder
-        self._end_reason = None  # why the lock is not held any more
-        self._is_released = False
+        self._loans = ()  # that use it: a set once there has been one
+        self._is_left = False  # its holder has ended, and the release is left to the last of those
         self._report = {}  # of the program
         # For a job, this replaces it. Only a function that has returned can have succeeded.
         self._job_report = _report_members(1, "released before the job had ended") if want.is_job else None
         self._patience = want.max_outage or 0  # for how long the release waits for the cluster, if longer than usual
         self._is_release_sent = False  # by begin_release; only the loop uses it
         self._unlock = None  # the _Unlock that is running
-        self._was_lost = False  # before it was released
-        self._is_being_told = False  # it is lost, and on_lost has not returned yet
-        self._pid = os.getpid()
-        self._block_thread = None  # that has used it for a with statement
-        # Functions that report whether some code can still release the lock. Without any, it is not renewed.
-        self._users = [user]
-        # It is then also released. That is not so in asyncio, where a thread can continue the work of a closed loop.
-        self._ends_with_users = False
-        self._enter_by = math.inf  # when its renewals stop, unless the with statement that it is for has begun
         self._ttl_class = math.frexp(want.ttl)[1]
         self._is_failing = False  # the last response to a keepalive had an error for this lease
         self._renewal_error = None  # of the last keepalive
@@ -67,16 +55,12 @@ class _Grant:
         """Whether others may have the lock."""
         with self._client._changed:
             self._lose_if_expired(_clock())
-            return self._end_reason is not None
-
-    def check(self):
-        """Raise LockLost if others may have the lock."""
-        if self.lost:
-            raise LockLost("%s: %s" % (self._description, self._end_reason))
+            return self._end_reason is not None or self._is_left
 
     def report(self, exit_status: "int | None", reason: object) -> None:
         """See Lock.report."""
-        self._report = _report_members(exit_status, reason)
+        if not self._is_left:
+            self._report = _report_members(exit_status, reason)
 
     def end_patience(self) -> None:
         """Limit the release to its usual time, even if it has begun."""
@@ -84,29 +68,6 @@ class _Grant:
         unlock = self._unlock
         if unlock:
             unlock.hurry()
-
-    def release(self):
-        """See Lock.release."""
-        outcomes = queue.SimpleQueue()
-        self.begin_release(outcomes.put)
-        if not _is_io_thread():  # there, the garbage collector has closed a generator
-            self._client._await(outcomes)
-
-    def abandon(self, has_worked: bool, on_released: "Callable[[], object]" = lambda: None) -> None:
-        """Release the lock in the background, because its caller has left. Without any work, it needs no hold."""
-        def on_done(_: object) -> None:  # if the release fails, the lease expires
-            self._client._end_cleanup(on_done)
-            on_released()
-
-        if not has_worked:
-            self._hold_until = 0
-        self.end_patience()
-        try:
-            self._client._begin_cleanup(on_done)
-            self.begin_release(on_done)
-        except BaseException:  # a second signal must not keep the process from exiting
-            self._client._end_cleanup(on_done)
-            raise
 
     def begin_release(self, on_done: "Callable[[Exception | None], object]") -> None:
         """Release the lock without blocking. on_done gets what release would raise, or None."""
@@ -131,10 +92,14 @@ class _Grant:
         def send() -> None:
             self._send_release(_RELEASE_TIMEOUT, report, is_lost=bool(lost_reason), may_start=self._claim_release)
 
-        is_first = False
+        is_first, loss = False, None
         try:
             with self._client._changed:
-                if not self._is_released:
+                if self._loans:
+                    if not self._is_left and self.lost:
+                        self._was_lost, loss = True, LockLost("%s: %s" % (self._description, self._end_reason))
+                    self._leave()
+                elif not self._is_released:
                     self._lose_if_expired(_clock())
                     lost_reason = self._end_reason
                     is_first, self._is_released, self._end_reason = True, True, "it was released"
@@ -142,7 +107,7 @@ class _Grant:
             if is_first:
                 send()
             else:
-                on_done(None)
+                on_done(loss)
         except BaseException:  # from a signal handler; no later call would send the release
             if is_first:
                 with self._client._changed:
@@ -175,38 +140,42 @@ class _Grant:
         except RuntimeError as e:  # the lock was lost a while ago, and the system allows no more threads
             on_done(e)
 
-    def notify_of_loss(self, on_lost: "Callable[[_Grant], object]", is_brief: bool = False) -> None:
-        """Have on_lost called if the lock is lost, or has been. Raise RuntimeError if no thread can watch it."""
-        engine = self._client._current_engine()
-        with self._client._changed:
-            self._client._check_open()  # close may have released the lock without waiting for on_lost
-            engine.alarm.step_by(self._valid_until)
-            self._on_lost, self._is_on_lost_brief, self._alarm = on_lost, is_brief, engine.alarm
-            if self._end_reason:
-                self._plan_telling()
+    def _encloses(self) -> bool:
+        return self._end_reason is None and not self._is_left
 
-    def _tell(self) -> None:
-        def tell(_: object) -> None:
-            try:
-                self._on_lost(self)
-            finally:
-                with self._client._changed:
-                    self._is_being_told = False
-                    self._client._changed.notify_all()
+    def _grants(self) -> "Sequence[_Grant]":
+        return (self,)
 
-        if self._is_on_lost_brief or not _start_thread(tell, None):
-            tell(None)
+    def _grant_of(self, name: "tuple[str, str]") -> "_Grant":
+        return self
 
-    def _is_in_use(self) -> bool:
-        return any(user() for user in self._users)
+    def _token_of(self, name: "tuple[str, str]") -> int:
+        return self.tokens[self._want.names.index(name)]
 
     # The methods below are called with client._changed.
+
+    def _add_loan(self, loan: "_Loan") -> None:
+        self._loans = self._loans or set()
+        self._loans.add(loan)
+
+    def _leave(self) -> None:
+        self._is_left, self._users = True, []
+        self._client._borrowers.wake()
+        self._client._changed.notify_all()
+
+    def _is_needed(self, now: float) -> bool:
+        return any(now < holding._enter_by and holding._is_in_use() for holding in (self, *self._loans))
+
+    def _end(self, reason: str) -> None:
+        """End it for its holder and its borrowers, without calling on_lost."""
+        for holding in (self, *self._loans):
+            holding._end_reason = reason
 
     def _needs_keepalive(self, now: float) -> bool:
         # A keepalive would extend a hold. So a lease with a long TTL gets one only if it could not get a shorter TTL
         # for so long that it would soon expire, as during an upgrade of the cluster.
         is_short = not self._has_long_ttl or self._valid_until - now <= self._want.ttl * 2 / 3
-        return is_short and not self._end_reason and now < self._enter_by and self._is_in_use()
+        return is_short and not self._end_reason and self._is_needed(now)
 
     def _extend(self, now, sent_at, answer):
         """Apply an answer that promises the lock for some time."""
@@ -231,19 +200,14 @@ class _Grant:
 
     def _lose_if_expired(self, now):
         if now >= self._valid_until:
-            why = self._renewal_error or ("the process stood still" if self._is_in_use() else "its block was left")
+            is_in_use = any(holding._is_in_use() for holding in (self, *self._loans))
+            why = self._renewal_error or ("the process stood still" if is_in_use else "its block was left")
             self._lose("it was not renewed in time: %s" % why)
 
     def _lose(self, reason):
         if self in self._client._held:
             self._client._held.discard(self)
-            self._end_reason = reason
-            if self._on_lost and self._is_in_use():
-                self._plan_telling()
+            for holding in (self, *self._loans):
+                holding._note_loss(reason)
+            self._client._borrowers.wake()
             self._client._changed.notify_all()
-
-    def _plan_telling(self) -> None:
-        self._is_being_told = True
-        self._client._untold.append(self)
-        with contextlib.suppress(RuntimeError):  # its thread has ended, and another alarm tells if there is one
-            self._alarm.step_by(0)

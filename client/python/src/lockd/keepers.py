@@ -77,8 +77,15 @@ class _Reaper(_Keeper):
 
     def step(self, now: float) -> float:
         for grant in list(self.client._held):
-            if grant._ends_with_users and not grant._is_in_use():
+            for loan in [loan for loan in grant._loans if loan._is_orphan(now)]:
+                loan._note_loss("its block was left")
+                loan._give_back()
+            if grant._is_left:
+                if not grant._loans:
+                    grant.abandon(has_worked=True)
+            elif grant._ends_with_users and not grant._is_in_use():
                 grant.abandon(has_worked=bool(grant._block_thread))
+        self.client._borrowers.wake()  # a signal's exception may have interrupted an earlier call
         return math.inf
 
 
@@ -86,7 +93,7 @@ class _Shortener(_Keeper):
     """Gives a lease the TTL of its lock in place of the hold, which also renews it. Earlier promises stand."""
 
     def step(self, now: float) -> float:
-        grants = [grant for grant in self.client._held if grant._has_long_ttl and grant._is_in_use()]
+        grants = [grant for grant in self.client._held if grant._has_long_ttl and grant._is_needed(now)]
         for grant in grants:
             if now >= grant._shorten_at:
                 grant._shorten_at = math.inf

@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, Callable, NamedTuple
 from .blocks import _WatchedExit, _always, _enter_block
 from .clock import _clock
 from .errors import LockdError, LockHeld, LockLost
-from .grant import _Grant
+from .holding import _Holding
 from .misuse import _ASYNC_ADVICE, _refuse_lazy_function
+from .nested import _new_wait
 from .settings import _TICK
-from .wait import _Wait
 from .want import _Want
 
 if TYPE_CHECKING:
@@ -53,6 +53,9 @@ class Lock:
 
     name is "namespace/lock" of the first lock. With any=True, it is the lock of the latest grant,
     and resource is its name without the namespace.
+
+    lease_id is the public id of the latest grant's lease, by which state and watch name the holder.
+    It is no secret. With several locks of which some are borrowed, it is that of the first lock.
     """
 
     def __init__(
@@ -167,7 +170,7 @@ class Lock:
 
         exit_status is 0 for success, and anything but an integer from 0 to 255 becomes 255. reason is a short text,
         or an exception, which everybody who may read the lock sees. The last call before the release counts. After
-        a loss that the client has noticed, 0 becomes 124.
+        a loss that the client has noticed, 0 becomes 124. A report has no effect on locks that were borrowed.
         """
         getattr(self._local, "grant", self._grant).report(exit_status, reason)
 
@@ -176,6 +179,8 @@ class Lock:
 
         LockLost tells that the lock was not held to the end. Another LockdError tells that no
         node has confirmed the release: then others get the lock when its TTL is over.
+
+        While calls inside its block still borrow the lock, this returns immediately, and the last of them releases it.
         """
         self._local.grant = getattr(self._local, "grant", self._grant)  # a second call must not hit a later grant
         self._local.grant.release()
@@ -191,7 +196,7 @@ class Lock:
 
     def _acquire(self, wait: float, user: "Callable[[], object]", awaits_block: bool) -> None:
         """Take the lock, and renew it from now on, while user returns something true."""
-        def accept(grant: "_Grant") -> None:
+        def accept(grant: "_Holding") -> None:
             grant._ends_with_users = True
             report_loss = self._report_loss
             if awaits_block:
@@ -200,7 +205,7 @@ class Lock:
                 grant._enter_by = _clock() + self._want.ttl
             # In this order, a thread that passes check() cannot read the token of an earlier grant.
             self.tokens, self.token = grant.tokens, grant.tokens[0]
-            self.name = grant.name
+            self.name, self.lease_id = grant.name, grant.lease_id
             self.slots, self.slot = grant.slots, next(iter(grant.slots), None)
             self.resources, self.resource = grant.resources, next(iter(grant.resources), None)
             self._grant = grant
@@ -208,9 +213,9 @@ class Lock:
                 grant.notify_of_loss(report_loss)
 
         outcomes = queue.SimpleQueue()
-        self._client._run(_Wait(self._client, self._want, wait, user, outcomes.put), outcomes, accept)
+        self._client._run(_new_wait(self._client, self._want, wait, user, outcomes.put), outcomes, accept)
 
-    def _report_loss(self, grant: "_Grant") -> None:
+    def _report_loss(self, grant: "_Holding") -> None:
         self._local.grant = grant  # a release() in on_lost must not hit a later grant
         self._on_lost(self)
 

@@ -11,7 +11,7 @@ import threading
 import weakref
 from typing import TYPE_CHECKING, Any, Callable
 
-from .blocks import _WatchedExit, _always
+from .blocks import _WatchedExit, _always, _current_caller
 from .errors import LockLost
 from .lock import Lock
 from .misuse import _refuse_lazy_function, _refuse_lazy_result
@@ -52,7 +52,7 @@ class Mutex:
 
     def __enter__(self) -> Lock:
         is_running = _WatchedExit.of_statement(self, sys._getframe().f_back)
-        thread, task = threading.current_thread(), _current_task()
+        thread, task = _current_caller()
         with self._client._changed:
             self._entries = [entry for entry in self._entries if entry.is_running()]
             # Entering would put two tasks into the block, and waiting would block the task that has to leave it.
@@ -173,11 +173,3 @@ def _block_owner(frame: Any) -> object:
         if frame.f_code.co_name not in ("__enter__", "__exit__") or not frame.f_back:
             return frame
         frame = frame.f_back
-
-
-def _current_task() -> object:
-    asyncio = sys.modules.get("asyncio")  # without it there are no tasks, and it is slow to import
-    try:
-        return asyncio.current_task() if asyncio else None
-    except RuntimeError:  # this thread runs no event loop
-        return None

@@ -63,7 +63,9 @@ def _release_at_exit() -> None:
             grants = list(client._held)
             client._held.clear()
             for grant in grants:
-                grant._end_reason, grant._is_released = "it was released at exit", True
+                grant._end("it was released at exit")
+                for holding in (grant, *grant._loans):
+                    holding._is_released = True
         client._release_all(grants, _EXIT_TIMEOUT)
 
 

@@ -44,6 +44,13 @@ def _start_thread(target, argument, kind=threading.Thread):
     return True
 
 
+def _warn_in_background(message: object) -> None:
+    """Log a warning from a loop. A handler may block, or take a lock."""
+    warn = functools.partial(logging.getLogger("lockd").warning, "%s")
+    if not _start_thread(warn, message, _Thread):
+        warn(message)
+
+
 _process_mutexes = {}  # by pid, because a fork can copy a mutex that is locked
 
 

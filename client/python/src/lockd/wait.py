@@ -7,7 +7,7 @@ import math
 from typing import TYPE_CHECKING, Any, Callable
 
 from .acquisition import _Acquisition, _CutShort
-from .blocks import _grants_of_blocks
+from .blocks import _held_leases
 from .call import _Call
 from .clock import _clock
 from .errors import LockdError, LockHeld, Superseded, _refusal_in_doubt
@@ -48,7 +48,7 @@ class _Wait(_CallerJob):
         self.wait = wait
         self.end = _clock() + wait
         self.user = user
-        self.held_leases = ",".join(grant._lease.partition(".")[0] for grant in _grants_of_blocks())
+        self.held_leases = _held_leases()
         self.acquisition = None
         self.line = None
         self.is_counted = False  # in _Engine.waits

@@ -25,7 +25,7 @@ class _Want:
         limit: "int | None" = None, permits: "int | None" = None, slots: bool = False,
         pool: "Sequence[str] | None" = None, supersede: bool = False, ttl: "float | None" = None,
         owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None, hold: float = 0,
-        any: bool = False, rank: "int | None" = None, max_outage: "float | None" = None,
+        any: bool = False, rank: "int | None" = None, max_outage: "float | None" = None, reentrant: bool = False,
     ) -> None:
         self.names = [_parse_name(name) for name in names]
         if not isinstance(any, int):
@@ -66,6 +66,12 @@ class _Want:
         if supersede and len(names) != 1:
             raise ValueError("supersede needs a single lock")
         mode = "shared" if shared else "exclusive" if limit is None and pool is None else "permit"
+        self.mode = mode
+        self.is_reentrant = reentrant
+        self.is_bound_to_caller = False  # it re-enters only the locks of its own thread and task
+        # A request that the cluster would refuse must not succeed by borrowing.
+        is_valid = limit is None and permits is None and len(set(self.names)) == len(self.names)
+        self.may_borrow = is_valid and mode != "permit" and not (any or hold or supersede)
         terms = {"mode": mode, "limit": limit, "permits": permits, **_slot_terms(shared, limit, slots, pool)}
         # The lease has to outlast the hold if the process crashes.
         self.body = {"ttl": _format_duration(max(self.ttl, hold)), "owner": self.owner, **_metadata_terms(metadata)}
@@ -93,6 +99,8 @@ class _Want:
             names = [namespace + "/" + dict(urllib.parse.parse_qsl(query)).get("lock", lock)]
         want = cls(client, names, wait=wait, supersede=bool(body.get("supersede")), owner=body.get("owner"))
         want.description, want.path, want.body = description, route + "acquire" + mark + query, body
+        modes = {terms.get("mode", "exclusive") for terms in body.get("locks", [body])}
+        want.mode, want.may_borrow = modes.pop() if len(modes) == 1 else "permit", False  # mixed modes lend nothing
         return want
 
     @property
@@ -121,6 +129,13 @@ class _Want:
         want = copy.copy(self)
         want.names = [(granted["namespace"], granted["lock"]) for granted in grant["grants"]]
         want.description = ", ".join("/".join(name) for name in want.names)
+        return want
+
+    def limited_to(self, names: "list[tuple[str, str]]") -> "_Want":
+        """Return a _Want for some locks of a multi-lock."""
+        want, locks = copy.copy(self), self.body["locks"]
+        want.names, want.namespace = names, names[0][0]
+        want.body = dict(self.body, locks=[terms for terms in locks if (terms["namespace"], terms["lock"]) in names])
         return want
 
     def message(self, key: str, wait: float) -> _Message:

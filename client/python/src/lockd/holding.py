@@ -1,0 +1,146 @@
+"""What the holder of a grant has in common with a call that borrows it."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+import queue
+from typing import TYPE_CHECKING, Callable, Sequence
+
+from .errors import LockLost
+from .threads import _is_io_thread, _start_thread
+from .want import _Want
+
+if TYPE_CHECKING:
+    from .client import Client
+    from .grant import _Grant
+
+
+class _Holding:
+    """One call's use of its locks: a _Grant or a _Loan. Once it is lost or released, it is never held again."""
+
+    def __init__(self, client: Client, want: _Want, user: "Callable[[], object]") -> None:
+        self.name = "/".join(want.names[0])
+        self._client = client
+        self._want = want
+        self._description = want.description
+        self._on_lost = None
+        self._alarm = None  # that calls on_lost
+        self._is_on_lost_brief = False  # it needs no thread of its own
+        self._end_reason = None  # why the lock is not held any more
+        self._is_released = False
+        self._was_lost = False  # before it was released
+        self._is_being_told = False  # it is lost, and on_lost has not returned yet
+        self._pid = os.getpid()
+        self._block_thread = None  # that has used it for a with statement
+        self._caller = None  # the thread and the task that have entered its block
+        # Functions that report whether some code can still release the lock. Without any, it is not renewed.
+        self._users = [user]
+        # It is then also released. That is not so in asyncio, where a thread can continue the work of a closed loop.
+        self._ends_with_users = False
+        self._enter_by = math.inf  # when its renewals stop, unless the with statement that it is for has begun
+        self._warned_names = ()  # for which a call inside it has waited
+
+    @property
+    def lost(self) -> bool:
+        """Whether others may have the lock."""
+        raise NotImplementedError
+
+    @property
+    def lease_id(self) -> str:
+        """The public id of the first lock's lease."""
+        return self._grant_of(self._want.names[0])._lease.partition(".")[0]
+
+    def check(self) -> None:
+        """Raise LockLost if others may have the lock."""
+        if self.lost:
+            raise LockLost("%s: %s" % (self._description, self._end_reason or "it was released"))
+
+    def report(self, exit_status: "int | None", reason: object) -> None:
+        """See Lock.report."""
+        raise NotImplementedError
+
+    def end_patience(self) -> None:
+        """Limit the release to its usual time, even if it has begun."""
+        raise NotImplementedError
+
+    def begin_release(self, on_done: "Callable[[Exception | None], object]") -> None:
+        """Release the lock without blocking. on_done gets what release would raise, or None."""
+        raise NotImplementedError
+
+    def release(self) -> None:
+        """See Lock.release."""
+        outcomes = queue.SimpleQueue()
+        self.begin_release(outcomes.put)
+        if not _is_io_thread():  # there, the garbage collector has closed a generator
+            self._client._await(outcomes)
+
+    def abandon(self, has_worked: bool, on_released: "Callable[[], object]" = lambda: None) -> None:
+        """Release the lock in the background, because its caller has left. Without any work, it needs no hold."""
+        def on_done(_: object) -> None:  # if the release fails, the lease expires
+            self._client._end_cleanup(on_done)
+            on_released()
+
+        if not has_worked:
+            self._hold_until = 0
+        self.end_patience()
+        try:
+            self._client._begin_cleanup(on_done)
+            self.begin_release(on_done)
+        except BaseException:  # a second signal must not keep the process from exiting
+            self._client._end_cleanup(on_done)
+            raise
+
+    def notify_of_loss(self, on_lost: "Callable[[_Holding], object]", is_brief: bool = False) -> None:
+        """Have on_lost called if the lock is lost, or has been. Raise RuntimeError if no thread can watch it."""
+        engine = self._client._current_engine()
+        with self._client._changed:
+            self._client._check_open()  # close may have released the lock without waiting for on_lost
+            engine.alarm.step_by(self._valid_until)
+            self._on_lost, self._is_on_lost_brief, self._alarm = on_lost, is_brief, engine.alarm
+            if self._end_reason:
+                self._plan_telling()
+
+    def _tell(self) -> None:
+        def tell(_: object) -> None:
+            try:
+                self._on_lost(self)
+            finally:
+                with self._client._changed:
+                    self._is_being_told = False
+                    self._client._changed.notify_all()
+
+        if self._is_on_lost_brief or not _start_thread(tell, None):
+            tell(None)
+
+    def _is_in_use(self) -> bool:
+        return any(user() for user in self._users)
+
+    def _encloses(self) -> bool:
+        """Report whether it still counts for the calls inside its block."""
+        raise NotImplementedError
+
+    def _grants(self) -> "Sequence[_Grant]":
+        raise NotImplementedError
+
+    def _grant_of(self, name: "tuple[str, str]") -> "_Grant":
+        raise NotImplementedError
+
+    def _lenders_of(self, name: "tuple[str, str]") -> "tuple[_Holding, ...]":
+        """Return all through whom a name has come from its grant, the outermost first."""
+        return ()
+
+    # The methods below are called with client._changed.
+
+    def _note_loss(self, reason: str) -> None:
+        if self._end_reason is None:
+            self._end_reason = reason
+            if self._on_lost and self._is_in_use():
+                self._plan_telling()
+
+    def _plan_telling(self) -> None:
+        self._is_being_told = True
+        self._client._untold.append(self)
+        with contextlib.suppress(RuntimeError):  # its thread has ended, and another alarm tells if there is one
+            self._alarm.step_by(0)
