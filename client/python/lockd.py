@@ -438,14 +438,18 @@ class Client:
     ) -> "Mutex":
         """Return a Mutex, which acquires nothing until a with statement or a decorated function needs it.
 
-        reentrant lets a caller that holds the Mutex enter it again. The other arguments are those of lock.
+        reentrant lets a caller that holds the Mutex enter it again. It also borrows a lock of the same name from an
+        enclosing block, as lock does, but only if this thread and task have entered that block. The other arguments
+        are those of lock.
         """
         if not names:
             raise ValueError("a mutex needs the name of a lock")
         want = _Want(
             self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool, any=any,
             supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank, max_outage=max_outage,
+            reentrant=reentrant,
         )
+        want.is_bound_to_caller = True
         return Mutex(self, want.description, functools.partial(Lock._take, self, want, on_lost, True), reentrant)
 
     def run_job(
@@ -1030,6 +1034,7 @@ class Mutex:
     the end. Threads queue in the cluster like other clients, so they hold a shared lock or a semaphore together.
     A caller that already holds the Mutex gets a RuntimeError, unless the Mutex is reentrant. A caller is a thread
     with its task and its context of contextvars, because a server's pool runs many requests in one thread.
+    A reentrant Mutex also borrows from the caller's other locks with its name, but never from another caller.
 
     A with statement or an ExitStack releases its own Lock, in whichever thread it ends. After any other call of
     __exit__, the Locks that it could mean are kept until all their blocks have ended.
@@ -1110,6 +1115,7 @@ class Mutex:
             if len(locks) > 1:
                 if own:
                     own.thread = None  # its next block acquires a Lock, which is safe whichever block has ended
+                    own.lock._grant._caller = None  # and does not borrow this one
                 self._entries.append(_Entry(None, None, None, None, _always))
                 return locks - {None}
             entry = own or entries[-1]

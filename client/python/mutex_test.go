@@ -62,6 +62,24 @@ with m as l:
     l.release()
     say(attempt(m(lambda: "entered")))
 `, []string{"True", "ZeroDivisionError True", "False", "LockLost"}},
+		{"a reentrant one borrows by name, but only from the same caller", `
+import asyncio, contextvars
+new = lambda: client.mutex("mutex/names", reentrant=True, wait=0)
+enter = lambda: attempt(new()(lambda: "entered"))
+async def other():
+    return enter()
+async def main():
+    with new() as outer:
+        with new() as inner, new() as innermost:
+            say(outer.token == inner.token == innermost.token, enter())
+        start(functools.partial(contextvars.copy_context().run, lambda: say(enter()))).join()
+        say(await asyncio.create_task(other()), contextvars.Context().run(enter), held("mutex/names"))
+        say(attempt(client.mutex("mutex/names", wait=0).__enter__))
+asyncio.run(main())
+with client.lock("mutex/names"):
+    say(enter())
+say(held("mutex/names"))
+`, []string{"True entered", "LockHeld", "LockHeld LockHeld True", "LockHeld", "entered", "False"}},
 		{"neither another task nor a child process re-enters", `
 import asyncio
 m = client.mutex("mutex/others", reentrant=True, wait=0)

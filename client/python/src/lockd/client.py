@@ -252,14 +252,18 @@ class Client:
     ) -> "Mutex":
         """Return a Mutex, which acquires nothing until a with statement or a decorated function needs it.
 
-        reentrant lets a caller that holds the Mutex enter it again. The other arguments are those of lock.
+        reentrant lets a caller that holds the Mutex enter it again. It also borrows a lock of the same name from an
+        enclosing block, as lock does, but only if this thread and task have entered that block. The other arguments
+        are those of lock.
         """
         if not names:
             raise ValueError("a mutex needs the name of a lock")
         want = _Want(
             self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool, any=any,
             supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank, max_outage=max_outage,
+            reentrant=reentrant,
         )
+        want.is_bound_to_caller = True
         return Mutex(self, want.description, functools.partial(Lock._take, self, want, on_lost, True), reentrant)
 
     def run_job(

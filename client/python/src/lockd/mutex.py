@@ -30,6 +30,7 @@ class Mutex:
     the end. Threads queue in the cluster like other clients, so they hold a shared lock or a semaphore together.
     A caller that already holds the Mutex gets a RuntimeError, unless the Mutex is reentrant. A caller is a thread
     with its task and its context of contextvars, because a server's pool runs many requests in one thread.
+    A reentrant Mutex also borrows from the caller's other locks with its name, but never from another caller.
 
     A with statement or an ExitStack releases its own Lock, in whichever thread it ends. After any other call of
     __exit__, the Locks that it could mean are kept until all their blocks have ended.
@@ -110,6 +111,7 @@ class Mutex:
             if len(locks) > 1:
                 if own:
                     own.thread = None  # its next block acquires a Lock, which is safe whichever block has ended
+                    own.lock._grant._caller = None  # and does not borrow this one
                 self._entries.append(_Entry(None, None, None, None, _always))
                 return locks - {None}
             entry = own or entries[-1]
