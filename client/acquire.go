@@ -78,6 +78,8 @@ type acquisition struct {
 	servedAt    time.Duration  // when a node last seemed to have the call in its queue, or the call began
 	lastErr     error          // the last failure
 	lastErrAt   time.Duration
+	failingNode string        // of the last failure; "" if that request had waited in the queue
+	lastSentAt  time.Duration // of the newest request
 	nodeErrs    nodeFailures
 
 	hasHintFailed bool // then the call uses only configured nodes
@@ -97,6 +99,8 @@ type openRequest struct {
 	node   string
 	sentAt time.Duration
 	cancel context.CancelFunc
+	// isDoubtful is set if the node has let another request time out, so that this one may not be in the queue.
+	isDoubtful bool
 }
 
 // acquireAnswer is the answer to one request.
@@ -138,7 +142,7 @@ func (c *Client) acquire(
 		return nil, a.describe(err)
 	}
 	now := c.clock()
-	a.plan = planWait(ctx, now, o.MaxWait)
+	a.plan = planWait(ctx, now, o.MaxWait, a.longestRequestWait())
 	if c.Hold > 0 && !a.isJob() {
 		c.batcher.callsWithHold.Add(1)
 		defer c.batcher.callsWithHold.Add(-1)
@@ -206,19 +210,27 @@ func (a *acquisition) describe(err error) error {
 }
 
 // planWait plans a wait that ends with maxWait, and before the deadline of ctx.
-func planWait(ctx context.Context, now, maxWait time.Duration) waitPlan {
+func planWait(ctx context.Context, now, maxWait, longest time.Duration) waitPlan {
 	if maxWait == noWait {
-		return newWaitPlan(now, 0)
+		return waitPlan{end: now}
 	}
 	deadline, bounded := ctx.Deadline()
 	total := cmp.Or(maxWait, endlessWait)
 	if !bounded {
-		return newWaitPlan(now, total)
+		return newWaitPlan(now, total, longest)
 	}
 	if left := time.Until(deadline); maxWait == 0 || left < maxWait {
 		total = max(left-min(left/5, deadlineMargin), 0)
 	}
-	return newWaitPlan(now, total)
+	return newWaitPlan(now, total, longest)
+}
+
+// longestRequestWait returns for how long one request of the call may wait.
+func (a *acquisition) longestRequestWait() time.Duration {
+	if a.supersedes() {
+		return min(longestRequestWait(a.options.TTL), shortRequestWait)
+	}
+	return longestRequestWait(a.options.TTL)
 }
 
 // giveUpAt returns when the call fails if no node has served it.
@@ -340,7 +352,7 @@ func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 		if mayBeGranted := !errors.As(err, new(unsentError)) && codeOf(err) != api.Unavailable; mayBeGranted {
 			a.keyKnownUntil = cmp.Or(a.keyKnownUntil, answer.sentAt+maxUnconfirmed)
 		}
-		a.lastErr, a.lastErrAt = err, now
+		a.lastErr, a.lastErrAt, a.failingNode = err, now, answer.request.node
 		a.nodeErrs.add(err)
 		a.hasHintFailed = a.hasHintFailed || errors.As(err, new(hintError))
 		a.warnOfOutage(answer.sentAt, err, now)
@@ -370,7 +382,11 @@ func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 		return nil, nil
 	}
 	wasSent := !errors.As(err, new(unsentError)) // a slow handshake is no wait in the queue
-	a.planRetry(err, wasSent && now-answer.sentAt > callTimeout)
+	hasWaited := wasSent && now-answer.sentAt > callTimeout
+	if hasWaited && !isHeld {
+		a.failingNode = ""
+	}
+	a.planRetry(err, hasWaited)
 	return nil, nil
 }
 

@@ -50,7 +50,7 @@ func (a *acquisition) sendRequest() {
 	if a.plan.requestWait > 0 {
 		r.Header = heldLeasesHeader(a.callerCtx)
 	}
-	now, isAlone := a.client.clock(), len(a.open) == 0
+	now, trusted := a.client.clock(), a.trustedRequests()
 	mayHaveTwo := a.hasSpare || a.plan.requestWait == 0
 	namespace := r.namespace
 	if a.hasHintFailed {
@@ -61,20 +61,31 @@ func (a *acquisition) sendRequest() {
 		for _, request := range a.open {
 			busy = append(busy, request.node)
 		}
+		if a.plan.isLong && len(trusted) > 0 { // the older ones are about to end
+			busy = []string{trusted[len(trusted)-1].node}
+		}
 	}
 	ctx, cancel := context.WithCancel(a.requestCtx)
 	request := &openRequest{node: a.client.nodes.choose(now, namespace, busy), sentAt: now, cancel: cancel}
-	dueAt, isWanted := a.handoverAt()
-	staysAtNode := isWanted && now >= dueAt && a.lastErrAt > a.open[len(a.open)-1].sentAt
-	if staysAtNode { // the other nodes have failed, and the place in the queue is about to be lost
-		request.node = a.open[len(a.open)-1].node
+	isAlone, staysAtNode := len(trusted) == 0, false
+	if !isAlone {
+		newest := trusted[len(trusted)-1]
+		dueAt, isWanted := a.plan.successorAt(newest.sentAt, false)
+		hasFailedElsewhere := a.lastErrAt > newest.sentAt && a.failingNode != "" && a.failingNode != newest.node
+		staysAtNode = isWanted && now >= dueAt && hasFailedElsewhere
+		if staysAtNode { // the other nodes have failed, and the place in the queue is about to be lost
+			request.node = newest.node
+		}
 	}
-	a.open = append(a.open, request)
+	a.open, a.lastSentAt = append(a.open, request), now
 	a.overshoots = a.overshoots || a.plan.overshoots(now)
 	if a.plan.overshoots(now) && a.plan.requestWait > 0 && !a.supersedes() {
 		a.cut.Reset(max(a.plan.end-now, callTimeout))
 	}
 	if at, isWanted := a.plan.successorAt(now, a.hasSpare); isWanted {
+		if a.plan.isLong && !isAlone {
+			at = min(at, max(a.plan.lastChanceAt(trusted[len(trusted)-1].sentAt), now+minRequestInterval))
+		}
 		a.nextRequest.Reset(at - now)
 	}
 	if at, isWanted := a.plan.secondAt(now); isWanted && (isAlone || staysAtNode) {
@@ -87,12 +98,9 @@ func (a *acquisition) sendRequest() {
 	go a.send(ctx, request, r)
 }
 
-// handoverAt returns when the newest open request needs a successor at the latest.
-func (a *acquisition) handoverAt() (at time.Duration, isWanted bool) {
-	if len(a.open) == 0 {
-		return 0, false
-	}
-	return a.plan.successorAt(a.open[len(a.open)-1].sentAt, false)
+// trustedRequests returns the open requests that are taken to keep the place in the queue, the oldest first.
+func (a *acquisition) trustedRequests() []*openRequest {
+	return slices.DeleteFunc(slices.Clone(a.open), func(request *openRequest) bool { return request.isDoubtful })
 }
 
 // send sends one request and delivers its answer.
@@ -107,49 +115,73 @@ func (a *acquisition) send(ctx context.Context, request *openRequest, r *Request
 	}
 }
 
-// leaveNode ends the other requests at a node that has let one time out. They would pass for a place in the queue, and
-// draw their successors to that node for ever. The only address is an exception: it may be a balancer, behind which
-// they can be at a healthy node.
+// leaveNode stops relying on the other requests at a node that has let one time out. They would pass for a place in the
+// queue, and draw their successors to that node for ever. The only address is an exception: it may be a balancer,
+// behind which they can be at a healthy node.
+//
+// A long wait leaves them open. An interruption may have swallowed just that one request, and the others then keep the
+// place.
 func (a *acquisition) leaveNode(node string) {
 	if slices.Equal(a.client.nodes.all(), []string{node}) {
 		return
 	}
-	isAtNode := func(request *openRequest) bool { return request.node == node }
 	for _, request := range a.open {
-		if isAtNode(request) {
+		request.isDoubtful = request.isDoubtful || request.node == node
+	}
+	if a.plan.isLong {
+		return
+	}
+	for _, request := range a.open {
+		if request.isDoubtful {
 			request.cancel()
 		}
 	}
-	a.open = slices.DeleteFunc(a.open, isAtNode)
+	a.open = a.trustedRequests()
 }
 
 // planRetry replaces a request that has ended, unless the open ones are enough.
 func (a *acquisition) planRetry(err error, hasWaited bool) {
-	isHeld := errors.Is(err, ErrHeld)
-	if a.hasEnoughRequests() && (isHeld || hasWaited) || isHeld && len(a.open) == 1 && a.plan.isLast(a.client.clock()) {
-		return // the others keep the place in the queue
-	}
 	if hasWaited {
 		// It is no failure if a proxy ends each request after a while. The next one must
 		// follow at once to keep the place.
 		a.failures = 0
 	}
+	isHeld, trusted, now := errors.Is(err, ErrHeld), a.trustedRequests(), a.client.clock()
+	if a.areEnough(trusted) && (isHeld || hasWaited) || isHeld && len(trusted) > 0 && a.plan.isLast(now) {
+		return // the others keep the place in the queue
+	}
 	a.failures++
-	pause, now := a.client.pauseAfter(a.failures, err), a.client.clock()
-	if at, isWanted := a.handoverAt(); isWanted {
+	pause := a.client.pauseAfter(a.failures, err)
+	if at, isWanted := a.retryDeadline(trusted, now); isWanted {
 		pause = min(pause, max(at-now, handoverPause))
+	}
+	if isHeld && a.plan.isLong {
+		pause = max(pause, a.plan.earliestRetryAt(a.lastSentAt)-now)
 	}
 	a.nextRequest.Reset(pause)
 }
 
-// hasEnoughRequests reports whether the call has one open request, or with a spare two. Two at the same node are not
-// enough if there is another node, because both may hang.
-func (a *acquisition) hasEnoughRequests() bool {
-	if !a.hasSpare || len(a.open) == 0 {
-		return len(a.open) > 0
+// retryDeadline returns when a pause has to end: when the successor of the newest request is due, and after that before
+// the oldest one ends, because the newer ones may not have arrived.
+func (a *acquisition) retryDeadline(trusted []*openRequest, now time.Duration) (at time.Duration, isWanted bool) {
+	if len(trusted) == 0 {
+		return 0, false
 	}
-	isElsewhere := func(request *openRequest) bool { return request.node != a.open[0].node }
-	return slices.ContainsFunc(a.open, isElsewhere) || len(a.open) > 1 && len(a.client.nodes.all()) == 1
+	at, isWanted = a.plan.successorAt(trusted[len(trusted)-1].sentAt, false)
+	if at <= now {
+		at = a.plan.handoverAt(trusted[0].sentAt)
+	}
+	return at, isWanted
+}
+
+// areEnough reports whether there is one request, or with a spare two. Two at the same node are not enough if there is
+// another node, because both may hang.
+func (a *acquisition) areEnough(requests []*openRequest) bool {
+	if !a.hasSpare || len(requests) == 0 {
+		return len(requests) > 0
+	}
+	isElsewhere := func(request *openRequest) bool { return request.node != requests[0].node }
+	return slices.ContainsFunc(requests, isElsewhere) || len(requests) > 1 && len(a.client.nodes.all()) == 1
 }
 
 // avoidOvertakenNodes has the next calls skip nodes that have sat on an earlier request for a free lock.
@@ -166,7 +198,8 @@ func (a *acquisition) avoidOvertakenNodes(granted acquireAnswer, now time.Durati
 func (a *acquisition) warnOfOutage(sentAt time.Duration, failure error, now time.Duration) {
 	isSilent := errors.Is(failure, errSilentNode)
 	wasSent := !errors.As(failure, new(unsentError))
-	hasWaited := wasSent && now-sentAt > callTimeout || len(a.open) > 0 && now-a.open[0].sentAt > callTimeout
+	trusted := a.trustedRequests()
+	hasWaited := wasSent && now-sentAt > callTimeout || len(trusted) > 0 && now-trusted[0].sentAt > callTimeout
 	if hasWaited && !isSilent && a.plan.requestWait > 0 {
 		a.servedAt = now
 	}

@@ -114,7 +114,7 @@ func testWaitKeepsItsPlace(t *testing.T, free time.Duration) {
 				if f.elapsed() != free {
 					t.Errorf("granted after %v", f.elapsed())
 				}
-				every := (maxRequestWait - maxOverlap) / 2
+				every := longestRequestWait(DefaultTTL)/2 - time.Second/2
 				if cutAt != 0 {
 					every = min(cutAt/2, every) // two are open at any time
 				}

@@ -164,7 +164,7 @@ func TestTimeInABatchCountsAgainstMaxWait(t *testing.T) {
 			return failAll(b, api.LockHeld)
 		}
 		cycle(t, c, "a/x")
-		want := fmt.Sprintf(`"wait":"%v"`, newWaitPlan(0, 3*time.Second).requestWait)
+		want := fmt.Sprintf(`"wait":"%v"`, newWaitPlan(0, 3*time.Second, maxRequestWait).requestWait)
 		if body := f.sent("acquire")[0].body; !strings.Contains(body, want) {
 			t.Errorf("got %s, want the first request of a wait of 3s", body)
 		}

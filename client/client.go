@@ -22,7 +22,9 @@
 //   - all locks of a Client are renewed together, by one request in each third of
 //     the TTL;
 //   - a request that waits is repeated under the same Idempotency-Key before it
-//     ends. So it keeps its place in the queue for any time;
+//     ends. So it keeps its place in the queue for any time. No request waits much
+//     longer than the TTL, so waiters that die or freeze together delay the others
+//     by at most two TTLs and five seconds;
 //   - a crowd of calls for one lock needs only a few dozen connections, and never
 //     takes the one for renewals;
 //   - concurrent calls for single locks share requests, without waiting for a timer;

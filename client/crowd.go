@@ -12,7 +12,8 @@ import (
 // connections of a node. A client therefore bounds each kind of request:
 //
 //   - Only maxWaitsPerLock calls wait at the cluster for one lock. The others wait here, in order.
-//   - Only maxSpares waits have a second request.
+//   - Only maxSpares waits have a second request at another node. The requests of a long wait overlap in any case, so
+//     it has up to three open (see waitPlan).
 //   - Requests that do not wait take turns on maxShortRequests connections.
 //
 // Waits for different locks share no bound, because the call that it keeps out could be the one for which the others

@@ -83,15 +83,15 @@ func waitInCrowd(t *testing.T, c *Client, calls int, want func(i int) Want) {
 }
 
 func TestCrowdAtOneLockHasFewRequests(t *testing.T) {
-	for isOff, want := range map[bool]int{false: maxWaitsPerLock + maxSpares, true: 1000 + maxSpares} {
+	for isOff, waits := range map[bool]int{false: maxWaitsPerLock, true: 1000} {
 		inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
 			c.NoLocalQueue = isOff
 			b := startBusyCluster(t, f)
 			waitInCrowd(t, c, 1000, func(int) Want { return Permit("held/x", 10) })
 			for range 2 {
 				time.Sleep(time.Minute)
-				if open, most := b.counts(); open != want || most > 2*want {
-					t.Errorf("after %v, %d requests are open, and were up to %d; want %d", f.elapsed(), open, most, want)
+				if open, most := b.counts(); open != 2*waits || most > 3*waits {
+					t.Errorf("after %v, %d waits have %d requests, and had up to %d", f.elapsed(), waits, open, most)
 				}
 			}
 			before := f.elapsed()
@@ -254,7 +254,7 @@ func TestTimeoutAtOnlyAddressEndsNoOtherRequest(t *testing.T) {
 		c.nodes = newNodeList([]string{"a"})
 		freezeNodeA(t, c, f)
 		waitInCrowd(t, c, 1, func(int) Want { return Exclusive("held/x") })
-		time.Sleep(maxRequestWait + callTimeout + hedgeDelay/2)
+		time.Sleep(longestRequestWait(DefaultTTL) + callTimeout + hedgeDelay/2)
 		if sent := f.sent("acquire"); sent[0].Context().Err() == nil || sent[1].Context().Err() != nil {
 			t.Errorf("the requests have ended with %v and %v", sent[0].Context().Err(), sent[1].Context().Err())
 		}

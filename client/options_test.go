@@ -93,14 +93,14 @@ func TestOutageWarning(t *testing.T) {
 			if r.node == "b" {
 				return errConnection
 			}
-			time.Sleep(maxRequestWait)
+			time.Sleep(longestRequestWait(DefaultTTL))
 			return refusedHeld
 		}, false},
 		"one node hangs": {func(r *fakeRequest) any {
 			if r.node == "b" {
 				return hang()
 			}
-			time.Sleep(maxRequestWait)
+			time.Sleep(longestRequestWait(DefaultTTL))
 			return refusedHeld
 		}, false},
 		"a proxy ends each request": {func(*fakeRequest) any {

@@ -23,12 +23,6 @@ const (
 	shortRequestWait = 10 * time.Second
 )
 
-// withShortRequests returns the plan of a superseding acquisition.
-func (p waitPlan) withShortRequests() waitPlan {
-	p.requestWait = min(p.requestWait, shortRequestWait)
-	return p
-}
-
 func (w Want) supersedes() bool { return w.Supersede || w.Rank != nil }
 
 func (a *acquisition) supersedes() bool { return a.wants[0].supersedes() }
@@ -47,7 +41,7 @@ func (w Want) checkRank(lockCount int) error {
 // acquireByRank takes the ordinary route for a call with a rank. The cluster orders such calls by their numbers,
 // whichever arrives first, so the call does not wait for the client's earlier ones and does not end them.
 func (a *acquisition) acquireByRank() (*Lock, error) {
-	a.key, a.plan = rand.Text(), a.plan.withShortRequests()
+	a.key = rand.Text()
 	return a.takeOrdinaryRoute()
 }
 

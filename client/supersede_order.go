@@ -143,7 +143,7 @@ func (a *acquisition) takeTurn(line *supersedeLine, call *supersedingCall) error
 	}
 	// A brief wait must not turn into a try, which supersedes nothing.
 	now := c.clock()
-	a.plan = newWaitPlan(now, max(a.plan.end-now, min(a.plan.requestWait, orderingWait))).withShortRequests()
+	a.plan = newWaitPlan(now, max(a.plan.end-now, min(a.plan.requestWait, orderingWait)), a.plan.longest)
 	if call.waits {
 		if successor := c.supersedeLines.successorOf(line, call); successor != nil {
 			return newSupersededError(successor.owner)
