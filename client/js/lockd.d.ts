@@ -64,6 +64,24 @@ export interface RequestOptions {
   ifAvailable?: boolean;
   /** Reject with a LockHeldError after waiting for this long. 0 does not wait. Default: no limit. */
   waitMs?: number;
+  /**
+   * Inside the callback of the same lock and client, borrows that lock instead of waiting for it at the cluster.
+   * Elsewhere it changes nothing, and a lock from `acquire` has no callback, so it lends nothing.
+   *
+   * An exclusive holder or borrower lends each name to one call at a time, in the order of their arrival, so parallel
+   * calls exclude each other. The lender is not excluded, and must await them. `signal`, `ifAvailable` and `waitMs`
+   * apply to the wait for that turn. A borrower has the lender's token and loss. Its `owner`, `metadata`, `ttlMs` and
+   * `report` have no effect on borrowed names. When the outermost callback settles, nothing more is lent, and the lock
+   * is released after its last borrower.
+   *
+   * The call rejects with a LockdError if it is exclusive inside a shared lock, or if it needs an exclusive lock lent
+   * and has further names. A call with `limit`, `pool`, `any`, `holdMs`, `supersede` or `rank` never borrows, and a
+   * permit never lends.
+   *
+   * Without this option, a shared call inside a shared lock borrows it if the cluster refuses it a grant of its own.
+   * Any other wait for an enclosing lock warns that it may wait for itself.
+   */
+  reentrant?: boolean;
   /** Makes the lock a semaphore with this many permits. All clients must name the same limit. */
   limit?: number;
   /** How many permits of the semaphore to take. Default: 1. */
@@ -157,8 +175,8 @@ export interface Lock {
   /** With the option `pool`, the name of each of `slots`. With `any`, the lock's name without its namespace. */
   readonly resources: readonly string[];
   /**
-   * Aborts when the work must stop: the lock is lost or released, or the client is closed. `aborted`, `reason` and
-   * `throwIfAborted()` read the clock, so they are correct even while the event loop is blocked. A signal that
+   * Aborts when the work must stop: the lock is lost, this call has ended, or the client is closed. `aborted`, `reason`
+   * and `throwIfAborted()` read the clock, so they are correct even while the event loop is blocked. A signal that
    * `AbortSignal.any` derives from this one does not read the clock.
    */
   readonly signal: AbortSignal;
@@ -252,7 +270,8 @@ export class Client {
 
   /**
    * Waits for the lock, runs the callback, and releases the lock after the callback has settled. Settles as the
-   * callback did, but rejects with a LockLostError if the lock was not held to the end.
+   * callback did, but rejects with a LockLostError if the lock was not held to the end. For calls inside the callback,
+   * see `RequestOptions.reentrant`.
    */
   request<T>(names: Names, callback: (lock: Lock) => T): Promise<Awaited<T>>;
   request<T>(
@@ -322,7 +341,7 @@ export class LockdError extends Error {
 /** Others held the lock until `waitMs` was over. */
 export class LockHeldError extends LockdError {
   constructor(message: string, holders?: Holder[], closedForMs?: number, reserved?: boolean);
-  /** Empty during a lock-delay. */
+  /** Empty during a lock-delay, and if a `reentrant` call did not get its turn. */
   readonly holders: Holder[];
   /** The rest of a lock-delay, or 0. */
   readonly closedForMs: number;

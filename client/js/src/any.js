@@ -3,12 +3,10 @@
 // Requests for any one of several locks.
 
 const { randomInt } = require("node:crypto");
+const { fullName } = require("./options");
 
 /** @typedef {import("./grant").Want} Want */
 /** @typedef {import("./options").LockName} LockName */
-
-/** @type {(name: LockName) => string} */
-const fullName = ({ namespace, lock }) => `${namespace}/${lock}`;
 
 /**
  * Returns the want with each lock once, in a random order. The cluster grants the first free lock, so in a fixed order

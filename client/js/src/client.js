@@ -36,7 +36,7 @@ class Client {
     // The declarations require a callback that accepts null if the lock may be unavailable.
     const call = /** @type {(lock: Lock | null) => T} */ (callback);
     return await runWithGrant(this[SESSION], names, options, async (grant) => {
-      return grant ? runInScope(grant, () => call(grant.toLock())) : call(null);
+      return grant ? runInScope(this[SESSION], grant, () => call(grant.toLock())) : call(null);
     });
   }
 
@@ -134,7 +134,7 @@ class Client {
  * @param {Session} session
  * @param {import("../lockd").Names} names
  * @param {import("../lockd").RequestOptions} options
- * @param {(grant: import("./grant").Grant | null) => T} callback gets null if ifAvailable finds a lock held
+ * @param {(grant: import("./lock").Holder | null) => T} callback gets null if ifAvailable finds a lock held
  * @returns {Promise<Awaited<T>>}
  */
 function runWithGrant(session, names, options, callback) {
@@ -142,7 +142,7 @@ function runWithGrant(session, names, options, callback) {
   return session.run(options.signal, /** @returns {Promise<Awaited<T>>} */ async (signal) => {
     let grant;
     try {
-      grant = await session.acquire(names, options, signal);
+      grant = await session.acquireOrBorrow(names, options, signal);
     } catch (error) {
       if (options.ifAvailable && error instanceof LockHeldError && !signal.aborted) {
         return await callback(null);

@@ -5,7 +5,9 @@ const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
 const { LockLostError } = require("./errors");
 const { FailureLog } = require("./failure");
-const { reportMembers } = require("./report");
+const { Lending } = require("./lending");
+const { newLock } = require("./lock");
+const { fullName } = require("./options");
 
 /** @typedef {import("./options").LockName} LockName */
 /** @typedef {{waited_ms?: number, expires_in_ms?: number}} Validity */
@@ -70,11 +72,17 @@ class Grant {
     this.report = null;
     /** Whether there is nothing left to release. */
     this.isLeaseGone = false;
-    /** Whether the callback has settled. From then on, the deadline no longer matters. */
+    /** Whether the callback has settled. */
     this.isFinished = false;
     this.work = new Cancellation();
     /** @type {AbortSignal | null} That of the callback, which is made only if it is used. */
     this.signal = null;
+    /** @type {Lending | null} Is made only if there are nested calls. */
+    this.lending = null;
+    /** @type {Set<import("./loan").Loan> | null} The running calls that use the grant as part of a loan. */
+    this.loans = null;
+    /** @type {Promise<void> | null} The release, once the last user has begun it. */
+    this.releasing = null;
   }
 
   /**
@@ -144,7 +152,7 @@ class Grant {
    * @returns {boolean}
    */
   check(time) {
-    if (this.lost || this.isFinished) {
+    if (this.lost || !this.isInUse) {
       return false;
     }
     if (time >= this.deadline) {
@@ -159,90 +167,62 @@ class Grant {
    * @param {boolean} isLeaseGone
    */
   lose(reason, isLeaseGone) {
-    this.lost = this.lost || new LockLostError(`lost ${this.want.names.join(", ")}: ${reason}`);
+    const error = this.lost || new LockLostError(`lost ${this.want.names.join(", ")}: ${reason}`);
+    this.lost = error;
     this.isLeaseGone = isLeaseGone;
-    this.work.abort(this.lost);
+    this.lending?.close();
+    this.loans?.forEach((loan) => loan.lose(error));
+    this.work.abort(error);
   }
 
-  /** Records that the callback has settled, and stops any work that it has left behind. */
+  /** Records that the callback has settled, and stops any work that it has left behind, except for borrowers. */
   finish() {
     this.check(now());
     this.isFinished = true;
+    this.lending?.close();
     this.work.abort();
   }
 
   /**
-   * Returns what the callback sees, which does not include the lease's secret.
    * @param {object} [methods] to add
    * @returns {import("../lockd").Lock}
    */
   toLock(methods) {
-    const names = Object.freeze([...this.want.names]);
-    const tokens = Object.freeze(this.locks.map(({ token }) => token));
-    const slots = Object.freeze(this.slots);
-    const resources = Object.freeze(this.resources);
-    const report = (/** @type {unknown} */ exitStatus, /** @type {unknown} */ reason) => {
-      if (!this.isFinished) {
-        this.report = reportMembers(exitStatus, reason);
-      }
-    };
-    const lock = {
-      name: names[0], names, mode: this.want.mode, token: tokens[0], tokens,
-      slot: slots[0], slots, resource: resources[0], resources, report, ...methods,
-    };
-    grants.set(lock, this);
-    return /** @type {import("../lockd").Lock} */ (Object.freeze(Object.defineProperty(lock, "signal", SIGNAL)));
+    const { locks, slots, resources } = this;
+    return newLock(this, { tokens: locks.map(({ token }) => token), slots, resources }, methods);
   }
 
-  /** @returns {AbortSignal} */
-  getSignal() {
-    if (!this.signal) {
-      const controller = new AbortController();
-      const abort = () => controller.abort(this.work.reason);
-      if (this.work.aborted) {
-        abort();
+  /** @returns {Grant[]} all that the call uses, as in a Loan */
+  get grants() {
+    return [this];
+  }
+
+  /** What nested calls can borrow. */
+  get claims() {
+    if (!this.lending) {
+      const tokens = new Map(this.locks.map((lock) => [fullName(lock), lock.token]));
+      this.lending = new Lending(this, tokens, this.want.mode);
+      if (this.lost || this.isFinished) {
+        this.lending.close();
       }
-      this.work.addEventListener("abort", abort);
-      this.signal = checkBeforeReads(controller.signal, () => this.check(now()));
     }
-    return this.signal;
+    return this.lending.roots;
   }
-}
 
-/** @type {WeakMap<object, Grant>} By lock. */
-const grants = new WeakMap();
-
-// All locks share this descriptor, so that they also share their shape in the engine.
-const SIGNAL = {
-  enumerable: true,
-  get() {
-    return grants.get(this)?.getSignal();
-  },
-};
-
-/**
- * Makes a signal call `check` before it reports its state. No timer fires while the event loop is blocked, and timers
- * are late after the machine has slept, so a plain signal would report a lock as held after its deadline.
- * @param {AbortSignal} signal
- * @param {() => void} check
- * @returns {AbortSignal} the same signal, which Node's own APIs accept
- */
-function checkBeforeReads(signal, check) {
-  for (const property of ["aborted", "reason"]) {
-    Object.defineProperty(signal, property, {
-      get() {
-        check();
-        return Reflect.get(AbortSignal.prototype, property, signal);
-      },
-    });
+  /** @param {import("./loan").Loan} loan */
+  addLoan(loan) {
+    this.loans = (this.loans || new Set()).add(loan);
   }
-  return Object.defineProperty(signal, "throwIfAborted", {
-    value() {
-      if (signal.aborted) {
-        throw signal.reason;
-      }
-    },
-  });
+
+  /** @param {import("./loan").Loan} loan */
+  removeLoan(loan) {
+    this.loans?.delete(loan);
+  }
+
+  /** Whether the callback or a borrower still runs. Afterwards, the deadline no longer matters. */
+  get isInUse() {
+    return !this.isFinished || Boolean(this.loans?.size);
+  }
 }
 
 module.exports = { Grant };

@@ -72,20 +72,21 @@ async function runJob(session, name, options, job, signal) {
     return false;
   }
   link(signal, grant.work);
-  await session.hold(grant, (held) => runAndReport(held, job, retryable), signal);
+  await session.hold(grant, (held) => runAndReport(session, held, job, retryable), signal);
   return true;
 }
 
 /**
  * Runs the job, and prepares the grant for its release. A failure that the job has reported itself is kept.
+ * @param {import("./session").Session} session
  * @param {Grant} grant
  * @param {Job} job
  * @param {boolean} isRetryable
  */
-async function runAndReport(grant, job, isRetryable) {
+async function runAndReport(session, grant, job, isRetryable) {
   let hasReturned = false;
   try {
-    const result = await runInScope(grant, () => job(grant.toLock()));
+    const result = await runInScope(session, grant, () => job(grant.toLock()));
     hasReturned = true;
     grant.work.throwIfAborted(); // a job that is told to stop may return with half of its work done
     if (types.isGeneratorObject(result)) {

@@ -52,7 +52,7 @@ async function lead(session, name, options, callback, signal) {
       await session.hold(grant, async (held) => {
         const began = now();
         try {
-          await runInScope(held, () => callback(held.toLock()));
+          await runInScope(session, held, () => callback(held.toLock()));
         } finally {
           briefTerms = now() - began < BRIEF_TERM_MS ? briefTerms + 1 : 0;
         }

@@ -66,6 +66,7 @@ const REQUEST_OPTIONS = {
   mode: [(value) => value === "exclusive" || value === "shared", '"exclusive" or "shared"'],
   any: flag,
   ifAvailable: flag,
+  reentrant: flag,
   waitMs: [(value) => typeof value === "number" && value >= 0, "0 or more milliseconds"],
   limit: count,
   permits: count,
@@ -155,6 +156,14 @@ function parseName(name) {
   return { namespace, lock };
 }
 
+/**
+ * @param {LockName} name
+ * @returns {string} which is the same for all ways to write the name
+ */
+function fullName({ namespace, lock }) {
+  return `${namespace}/${lock}`;
+}
+
 module.exports = {
-  CLIENT_OPTIONS, REQUEST_OPTIONS, LEAD_OPTIONS, JOB_OPTIONS, STATE_OPTIONS, checkOptions, modeOf, parseName,
+  CLIENT_OPTIONS, REQUEST_OPTIONS, LEAD_OPTIONS, JOB_OPTIONS, STATE_OPTIONS, checkOptions, fullName, modeOf, parseName,
 };

@@ -89,4 +89,4 @@ function tryInTurn(environment, want, end, signal) {
   });
 }
 
-module.exports = { acquireInTurn };
+module.exports = { acquireInTurn, tryInTurn };

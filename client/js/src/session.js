@@ -12,13 +12,15 @@ const { tlsSource, tokenSource } = require("./credentials");
 const { Crowd } = require("./crowd");
 const { ClientClosedError, LockdError, LockLostError } = require("./errors");
 const { LateWithdrawals } = require("./late-withdrawals");
+const { Loan } = require("./loan");
+const { NestedCall, mayBorrow, warnOfSelfWait } = require("./nested");
 const { NodeList } = require("./nodes");
 const { modeOf, parseName } = require("./options");
 const { OutageWarnings } = require("./outage");
 const { acquireInTurn } = require("./queue");
 const { release } = require("./release");
 const { Renewer } = require("./renewer");
-const { heldLeases } = require("./scope");
+const { heldLeases, openScopes } = require("./scope");
 const { isSwitchedOn } = require("./settings");
 const { link } = require("./signals");
 const { SupersedeOrder } = require("./supersede");
@@ -26,6 +28,10 @@ const { Transport } = require("./transport");
 
 /** @typedef {import("./cancellation").Signal} Signal */
 /** @typedef {import("./grant").Grant} Grant */
+/** @typedef {import("./grant").Want} Want */
+/** @typedef {import("./lock").Holder} Holder */
+/** @typedef {import("./scope").Scope} Scope */
+/** @typedef {import("../lockd").RequestOptions & {maxOutageMs?: number}} Options */
 
 const DEFAULT_TTL_MS = 30000;
 const SLOW_CLOSE_MS = 10000;
@@ -87,7 +93,7 @@ class Session {
   }
 
   /**
-   * @private
+   * Makes close() wait for a task.
    * @template T
    * @param {Promise<T>} task
    * @param {() => void} [onSettled]
@@ -105,12 +111,50 @@ class Session {
   }
 
   /**
-   * @param {import("../lockd").Names} nameOrNames
-   * @param {import("../lockd").RequestOptions & {maxOutageMs?: number}} options
+   * @param {import("../lockd").Names} names
+   * @param {Options} options
    * @param {Signal} signal
    * @returns {Promise<Grant>} for hold
    */
-  acquire(nameOrNames, options, signal) {
+  acquire(names, options, signal) {
+    const scopes = openScopes();
+    return this.acquireAtCluster(this.buildWant(names, options, scopes), scopes, signal);
+  }
+
+  /**
+   * @param {import("../lockd").Names} names
+   * @param {Options} options
+   * @param {Signal} signal
+   * @returns {Promise<Holder>} for hold
+   */
+  acquireOrBorrow(names, options, signal) {
+    const scopes = openScopes();
+    const want = this.buildWant(names, options, scopes);
+    if (scopes.length > 0 && mayBorrow(want)) {
+      return new NestedCall(this, want, scopes, signal).run(Boolean(options.reentrant));
+    }
+    return this.acquireAtCluster(want, scopes, signal);
+  }
+
+  /**
+   * @param {Want} want
+   * @param {Scope[]} scopes
+   * @param {Signal} signal
+   * @returns {Promise<Grant>}
+   */
+  acquireAtCluster(want, scopes, signal) {
+    warnOfSelfWait(want, scopes, this.warn);
+    return want.supersede ? this.supersedeOrder.acquire(want, signal) : acquireInTurn(this.environment, want, signal);
+  }
+
+  /**
+   * @private
+   * @param {import("../lockd").Names} nameOrNames
+   * @param {Options} options
+   * @param {Scope[]} scopes
+   * @returns {Want}
+   */
+  buildWant(nameOrNames, options, scopes) {
     const names = [nameOrNames].flat();
     if (names.length === 0) {
       throw new TypeError("no lock is named");
@@ -133,12 +177,9 @@ class Session {
       // Copies, because retries must have the same body.
       pool: pool && [...pool],
       metadata: metadata && { ...metadata },
-      heldLeases: heldLeases(),
+      heldLeases: heldLeases(scopes),
     };
-    if (options.any) {
-      return acquireInTurn(this.environment, shuffled(want), signal);
-    }
-    return supersede ? this.supersedeOrder.acquire(want, signal) : acquireInTurn(this.environment, want, signal);
+    return options.any ? shuffled(want) : want;
   }
 
   /**
@@ -156,44 +197,78 @@ class Session {
   }
 
   /**
-   * Renews a grant until the callback has settled, and then releases it.
+   * Keeps the locks of a call until the callback has settled, and then releases those that nobody else uses.
+   * @template {Holder} H
    * @template T
-   * @param {Grant} grant
-   * @param {(grant: Grant) => T} callback
+   * @param {H} holder
+   * @param {(holder: H) => T} callback
    * @param {Signal} signal of the call: if it has aborted, the callback does not run
    * @returns {Promise<Awaited<T>>}
    */
-  async hold(grant, callback, signal) {
-    const renewer = this.renewerFor(grant.want.ttlMs);
-    renewer.add(grant);
-    this.controllers.add(grant.work);
+  async hold(holder, callback, signal) {
+    const own = holder instanceof Loan ? holder.own : /** @type {Grant} */ (holder);
+    if (own) {
+      this.renewerFor(own.want.ttlMs).add(own);
+    }
+    this.controllers.add(holder.work);
     /** @type {PromiseSettledResult<Awaited<T>>} */
     let result;
     try {
       // Either may have aborted since the grant arrived.
       signal.throwIfAborted();
-      grant.check(now());
-      grant.work.throwIfAborted();
-      grant.holdUntil = now() + grant.want.holdMs;
-      result = { status: "fulfilled", value: await callback(grant) };
+      holder.check(now());
+      holder.work.throwIfAborted();
+      if (own) {
+        own.holdUntil = now() + own.want.holdMs;
+      }
+      result = { status: "fulfilled", value: await callback(holder) };
     } catch (reason) {
       result = { status: "rejected", reason };
     }
-    grant.finish();
-    this.controllers.delete(grant.work);
-    renewer.remove(grant);
-    const problem = await release(this.transport, grant, signal);
-    if (problem) {
-      this.warn(problem);
-    }
-    if (grant.lost) {
-      const cause = result.status === "rejected" ? result.reason : grant.lost;
-      throw cause === grant.lost ? cause : new LockLostError(grant.lost.message, cause);
+    const lost = await this.finish(holder, signal);
+    if (lost) {
+      const cause = result.status === "rejected" ? result.reason : lost;
+      throw cause === lost ? cause : new LockLostError(lost.message, cause);
     }
     if (result.status === "rejected") {
       throw result.reason;
     }
     return result.value;
+  }
+
+  /**
+   * Ends a call's use of its locks. The last user of a grant releases it, and so learns of a loss that only the release
+   * reveals. The others do not wait.
+   * @param {Holder} holder
+   * @param {Signal} signal of the call
+   * @returns {Promise<LockLostError | null>} never rejects
+   */
+  async finish(holder, signal) {
+    holder.finish();
+    this.controllers.delete(holder.work);
+    let { lost } = holder;
+    const unused = holder.grants.filter((grant) => !grant.isInUse);
+    for (const grant of unused) {
+      grant.releasing = grant.releasing || this.releaseGrant(grant, signal);
+    }
+    for (const grant of unused) {
+      await grant.releasing;
+      lost = lost || grant.lost;
+    }
+    return lost;
+  }
+
+  /**
+   * @private
+   * @param {Grant} grant
+   * @param {Signal} signal
+   */
+  async releaseGrant(grant, signal) {
+    this.renewerFor(grant.want.ttlMs).remove(grant);
+    const problem = await release(this.transport, grant, signal);
+    if (problem) {
+      this.warn(problem);
+    }
   }
 
   /** @returns {Promise<void>} */

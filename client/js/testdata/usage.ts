@@ -12,6 +12,7 @@ export async function use(signal: AbortSignal, ifAvailable: boolean): Promise<vo
   const resource: string | undefined = await client.request("a/b", { pool: ["x", "y"] }, (lock) => lock.resource);
   const slots: readonly number[] = await client.request("a/b", { limit: 2, slots: true }, (lock) => lock.slots);
   const successor: string = new SupersededError([resource, slots].join()).supersededBy.owner;
+  await client.request("a/b", () => client.request("a/b", { reentrant: true }, (lock) => lock.token));
   await client.request(successor, { supersede: true }, () => {});
   await (await client.acquire("a/b", { holdMs: 1000, owner: "me", ttlMs: 5000 }))[Symbol.asyncDispose]();
   await client.request("a/b", (lock) => lock.report(1, error));
