@@ -407,6 +407,7 @@ class Client:
         max_outage replaces the 10 seconds after wait, and limits how long the release blocks. A short one, such
                  as 0.5, keeps an outage from using up the threads of a web server. A late grant is then
                  withdrawn, and the release completed, in the background. It does not limit wait=None.
+                 One node that hangs is no outage: another one is asked after half that time.
         reentrant borrows the lock from an enclosing with block of this client, without a request. That includes the
                  blocks of threads and tasks whose context the caller has inherited. Each exclusive holder or borrower
                  lends to one call at a time, and must wait for that call before it continues its own work. LockdError
@@ -2092,6 +2093,7 @@ class _Message(NamedTuple):
     is_from_holder: bool = False  # it may use the connection that waiters leave alone
     needs_new_connection: bool = False
     silent_since: float = -math.inf  # a new connection replaces one that has been idle since before then
+    hedge_delay: float = math.inf  # after which a second node gets it at the latest
     held_leases: str = ""  # the ids of those that the caller of a waiting acquire holds
 
 
@@ -2419,6 +2421,11 @@ class _Want:
         """How much earlier than usual the call gives up in an outage."""
         return max(_NO_ANSWER_TIMEOUT - self.outage_limit, 0)
 
+    @property
+    def hedge_delay(self) -> float:
+        """When a second node must get a request for its response to come in time. One node that hangs is no outage."""
+        return math.inf if self.max_outage is None else self.max_outage / 2
+
     def shuffled(self) -> "_Want":
         """Return what one wait asks for. In a fixed order, a broken first device would get every job."""
         if not self.is_any:
@@ -2712,6 +2719,7 @@ class _WaitPlan:
             wait = min(total - min(total / 3, _HEDGE_DELAY) if total > _HEDGE_DELAY else total, longest_request)
             self.overlap = min(wait / 4, _MAX_OVERLAP)
         self.request_wait = wait if wait >= 0.001 else 0
+        self.start = start
         self.end = max(end, start)
         self.last_start = self.end - self.request_wait  # when a request has to be sent to end with the whole wait
 
@@ -2767,6 +2775,8 @@ class _Acquisition(_Job):
         self.want = want
         self.plan = plan
         self.message = want.message(uuid.uuid4().hex, plan.request_wait)._replace(held_leases=held_leases)
+        # One request covers its whole wait, and max_outage may end it before a second one would usually be sent.
+        self.is_hurried = want.max_outage is not None and plan.is_last(plan.start)
         self.confirmed_at = _clock()  # until when the key was certainly not superseded
         self.key_known_until = math.inf  # until when the cluster certainly remembers a grant whose response was lost
         self.served_at = _clock()  # when a node last seemed to have the call in its queue
@@ -2827,12 +2837,12 @@ class _Acquisition(_Job):
         """Send the request, and plan the next. A second one goes to a node that has none of the open ones."""
         now, plan = _clock(), self.plan
         self.check_confirmed(now)
-        may_have_two = self.has_spare or plan.request_wait == 0
+        may_have_two = self.has_spare or plan.request_wait == 0 or self.is_hurried
         # The other nodes have failed, and the place in the queue is about to be lost.
         stays_at_node = now >= self.handover_at and self.failed_at > self.open_requests[-1].sent_at
         second_at = math.inf if self.open_requests and not stays_at_node else plan.second_at(now)
-        if self.want.max_outage and plan.request_wait == 0 and not self.open_requests:
-            second_at = min(second_at, now + self.want.max_outage / 2)  # one node that hangs is no outage
+        if self.is_hurried and not self.open_requests:
+            second_at = min(second_at, now + self.want.hedge_delay)
         next_at = min(plan.successor_at(now, self.has_spare), second_at if may_have_two else math.inf)
         self.set_timer("next request", next_at, self.send_in_turn, is_patient=plan.request_wait == 0)
         if not may_have_two and "spare" not in self.parts and "second request" not in self.parts:
@@ -2876,6 +2886,10 @@ class _Acquisition(_Job):
                     self.client._avoid(other.node)  # it has sat on a request for a free lock
             self.finish((request.sent_at, answer))
             return
+        if isinstance(answer, LockHeld):
+            for other in self.open_requests:
+                if other.sent_at < request.sent_at - _MIN_PAUSE and other.node != request.node:
+                    self.client._avoid(other.node)  # its request should have ended first
         is_misdirected = answer._status == 421  # so nothing was done
         if request.has_connected and not is_misdirected:
             self.count_answer(answer, now)
@@ -3275,6 +3289,7 @@ class _Unlock(_Job):
         report = _report_after_loss(self.report) if self.loss else self.report
         lock_delay = grant._hold_until - self.sent_at
         messages = _release_messages(grant._want.names, grant.tokens, grant._lease, lock_delay > 0)
+        messages = [message._replace(hedge_delay=grant._want.hedge_delay) for message in messages]
         on_done = self.guarded(self.handle_release)
         self.start_part("step", _Release(self.engine, messages, self.time_for_step(), on_done, report, lock_delay))
 
@@ -4307,7 +4322,7 @@ class _HedgedRequest:
     def send(self, node: _Node) -> None:
         if not self.requests:
             # A node takes half the timeout of a keepalive to report a group without a leader.
-            delay = min(_HEDGE_DELAY, self.timeout * 2 / 3)
+            delay = min(_HEDGE_DELAY, self.timeout * 2 / 3, self.message.hedge_delay)
             self.timer = self.loop.call_at(_clock() + delay, self.send_second, is_patient=True)
         self.requests.append(_Request(self.client, self.loop, self.message, node, self.timeout, self.handle_answer))
         self.requests[-1].send()

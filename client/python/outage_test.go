@@ -81,3 +81,53 @@ say(outcome(asyncio.run, main()), stuck[0])
 `, []string{"CancelledError /v1/multilock/keepalive"}},
 	})
 }
+
+// A new client does not know which node hangs. The usual delays are an hour here, so that a call which relies on them
+// fails, and the calls of a slow machine do not.
+func TestMaxOutageOutlastsOneHungNode(t *testing.T) {
+	t.Parallel()
+	n := startAsyncioNode(t)
+	for _, hung := range []struct{ name, addrs string }{
+		{"first", `["127.0.0.1:%d" % port, healthy]`},
+		{"second", `[healthy, "127.0.0.1:%d" % port]`},
+		{"handshake", `["https://127.0.0.1:%d" % port, healthy]`},
+	} {
+		t.Run(hung.name, func(t *testing.T) {
+			t.Parallel()
+			p := n.start(t, statePrelude+jobPrelude+`
+import concurrent.futures, socket
+lockd._CALL_TIMEOUT = lockd._HEDGE_DELAY = 3600
+silent = socket.create_server(("127.0.0.1", 0))
+port, healthy = silent.getsockname()[1], os.environ["LOCKD_ADDR"]
+addrs, prefix, options = `+hung.addrs+`, "`+hung.name+`", {"max_outage": 6}
+
+def cycle(name, wait, client=None):
+    return outcome(lambda: (client or lockd.Client(addrs)).lock(prefix + name, wait=wait, **options).release())
+async def async_cycle(wait):
+    await (await lockd_asyncio.Client(addrs).acquire(prefix + "-async%d" % wait, wait=wait, **options)).release()
+def release():
+    client = lockd.Client(addrs)
+    nodes, client._nodes = client._nodes, observer._nodes
+    lock = client.lock(prefix + "-release", **options)
+    client._nodes = nodes
+    return outcome(lock.release)
+def refused():
+    client = lockd.Client(addrs)
+    return cycle("-held", 1, client), repr(client._nodes[0]).endswith(healthy)
+
+observer.lock(prefix + "-held")
+crowded = lockd.Client(addrs)
+calls = [lambda w=w: cycle("-free%d" % w, w) for w in (0, 1)]
+calls += [lambda w=w: outcome(asyncio.run, async_cycle(w)) for w in (0, 1)]
+calls += [release, lambda: cycle("-held", 0), refused]
+crowd = [lambda i=i: cycle("-crowd%d" % i, 1, crowded) for i in range(3 * lockd._MAX_SPARES)]
+with concurrent.futures.ThreadPoolExecutor(100) as pool:
+    results = list(pool.map(lambda call: call(), calls + crowd))
+say(results[:len(calls)], set(results[len(calls):]))
+os._exit(0)  # the withdrawals wait for the hung node
+`)
+			p.want("[None, None, None, None, None, 'LockHeld', ('LockHeld', True)] {None}")
+			p.wantEnd()
+		})
+	}
+}

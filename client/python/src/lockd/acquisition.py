@@ -40,6 +40,8 @@ class _Acquisition(_Job):
         self.want = want
         self.plan = plan
         self.message = want.message(uuid.uuid4().hex, plan.request_wait)._replace(held_leases=held_leases)
+        # One request covers its whole wait, and max_outage may end it before a second one would usually be sent.
+        self.is_hurried = want.max_outage is not None and plan.is_last(plan.start)
         self.confirmed_at = _clock()  # until when the key was certainly not superseded
         self.key_known_until = math.inf  # until when the cluster certainly remembers a grant whose response was lost
         self.served_at = _clock()  # when a node last seemed to have the call in its queue
@@ -100,12 +102,12 @@ class _Acquisition(_Job):
         """Send the request, and plan the next. A second one goes to a node that has none of the open ones."""
         now, plan = _clock(), self.plan
         self.check_confirmed(now)
-        may_have_two = self.has_spare or plan.request_wait == 0
+        may_have_two = self.has_spare or plan.request_wait == 0 or self.is_hurried
         # The other nodes have failed, and the place in the queue is about to be lost.
         stays_at_node = now >= self.handover_at and self.failed_at > self.open_requests[-1].sent_at
         second_at = math.inf if self.open_requests and not stays_at_node else plan.second_at(now)
-        if self.want.max_outage and plan.request_wait == 0 and not self.open_requests:
-            second_at = min(second_at, now + self.want.max_outage / 2)  # one node that hangs is no outage
+        if self.is_hurried and not self.open_requests:
+            second_at = min(second_at, now + self.want.hedge_delay)
         next_at = min(plan.successor_at(now, self.has_spare), second_at if may_have_two else math.inf)
         self.set_timer("next request", next_at, self.send_in_turn, is_patient=plan.request_wait == 0)
         if not may_have_two and "spare" not in self.parts and "second request" not in self.parts:
@@ -149,6 +151,10 @@ class _Acquisition(_Job):
                     self.client._avoid(other.node)  # it has sat on a request for a free lock
             self.finish((request.sent_at, answer))
             return
+        if isinstance(answer, LockHeld):
+            for other in self.open_requests:
+                if other.sent_at < request.sent_at - _MIN_PAUSE and other.node != request.node:
+                    self.client._avoid(other.node)  # its request should have ended first
         is_misdirected = answer._status == 421  # so nothing was done
         if request.has_connected and not is_misdirected:
             self.count_answer(answer, now)

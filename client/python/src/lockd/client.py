@@ -221,6 +221,7 @@ class Client:
         max_outage replaces the 10 seconds after wait, and limits how long the release blocks. A short one, such
                  as 0.5, keeps an outage from using up the threads of a web server. A late grant is then
                  withdrawn, and the release completed, in the background. It does not limit wait=None.
+                 One node that hangs is no outage: another one is asked after half that time.
         reentrant borrows the lock from an enclosing with block of this client, without a request. That includes the
                  blocks of threads and tasks whose context the caller has inherited. Each exclusive holder or borrower
                  lends to one call at a time, and must wait for that call before it continues its own work. LockdError

@@ -19,6 +19,7 @@ class _Message(NamedTuple):
     is_from_holder: bool = False  # it may use the connection that waiters leave alone
     needs_new_connection: bool = False
     silent_since: float = -math.inf  # a new connection replaces one that has been idle since before then
+    hedge_delay: float = math.inf  # after which a second node gets it at the latest
     held_leases: str = ""  # the ids of those that the caller of a waiting acquire holds
 
 

@@ -51,7 +51,7 @@ class _HedgedRequest:
     def send(self, node: _Node) -> None:
         if not self.requests:
             # A node takes half the timeout of a keepalive to report a group without a leader.
-            delay = min(_HEDGE_DELAY, self.timeout * 2 / 3)
+            delay = min(_HEDGE_DELAY, self.timeout * 2 / 3, self.message.hedge_delay)
             self.timer = self.loop.call_at(_clock() + delay, self.send_second, is_patient=True)
         self.requests.append(_Request(self.client, self.loop, self.message, node, self.timeout, self.handle_answer))
         self.requests[-1].send()

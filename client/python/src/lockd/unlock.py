@@ -95,6 +95,7 @@ class _Unlock(_Job):
         report = _report_after_loss(self.report) if self.loss else self.report
         lock_delay = grant._hold_until - self.sent_at
         messages = _release_messages(grant._want.names, grant.tokens, grant._lease, lock_delay > 0)
+        messages = [message._replace(hedge_delay=grant._want.hedge_delay) for message in messages]
         on_done = self.guarded(self.handle_release)
         self.start_part("step", _Release(self.engine, messages, self.time_for_step(), on_done, report, lock_delay))
 

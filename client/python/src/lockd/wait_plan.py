@@ -31,6 +31,7 @@ class _WaitPlan:
             wait = min(total - min(total / 3, _HEDGE_DELAY) if total > _HEDGE_DELAY else total, longest_request)
             self.overlap = min(wait / 4, _MAX_OVERLAP)
         self.request_wait = wait if wait >= 0.001 else 0
+        self.start = start
         self.end = max(end, start)
         self.last_start = self.end - self.request_wait  # when a request has to be sent to end with the whole wait
 

@@ -113,6 +113,11 @@ class _Want:
         """How much earlier than usual the call gives up in an outage."""
         return max(_NO_ANSWER_TIMEOUT - self.outage_limit, 0)
 
+    @property
+    def hedge_delay(self) -> float:
+        """When a second node must get a request for its response to come in time. One node that hangs is no outage."""
+        return math.inf if self.max_outage is None else self.max_outage / 2
+
     def shuffled(self) -> "_Want":
         """Return what one wait asks for. In a fixed order, a broken first device would get every job."""
         if not self.is_any:
