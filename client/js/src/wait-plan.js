@@ -17,6 +17,8 @@ const MAX_LONG_OVERLAP_MS = 16000;
 const LAST_CHANCE_MS = 1000;
 // The least time between two requests of a long wait, while the nodes respond.
 const MIN_INTERVAL_MS = 2000;
+// A longer wait leaves time for a second request, so that it succeeds in time although the first node hangs.
+const MAX_UNDIVIDED_MS = 250;
 // How much later than its wait a call may end, so that it gets the response to its last request.
 const END_TOLERANCE_MS = 250;
 // Timers and requestWaitMs are rounded to milliseconds, and a timer counts from the start of its turn of the loop.
@@ -48,7 +50,7 @@ class WaitPlan {
     const maxRequestWaitMs = hasShortRequests ? Math.min(longestMs, SHORT_REQUEST_WAIT_MS) : longestMs;
     const dividedMs = Math.min(totalMs - Math.min(totalMs / 3, HEDGE_DELAY_MS), maxRequestWaitMs);
     this.end = Math.max(end, start);
-    this.requestWaitMs = Math.floor(totalMs > HEDGE_DELAY_MS ? dividedMs : totalMs);
+    this.requestWaitMs = Math.floor(totalMs > MAX_UNDIVIDED_MS ? dividedMs : totalMs);
     this.isLong = totalMs > longestMs;
   }
 

@@ -55,6 +55,12 @@ test("the requests of a wait overlap, and the last one ends with the wait", () =
   }
 });
 
+test("a wait of a second reaches a second node before it is over", () => {
+  for (const totalMs of [500, 999.9, 1000, 1500]) {
+    assert.ok(new WaitPlan(0, totalMs, 30000).secondAt(0) <= totalMs / 2);
+  }
+});
+
 test("lists of addresses may have quotes and spaces", () => {
   for (const text of ["a:1,[::1]:2", ' "a:1, [::1]:2,"\n', "'a:1', '[::1]:2'"]) {
     assert.deepEqual(parseAddresses(text).map(({ hostname, port }) => [hostname, port]), [["a", 1], ["::1", 2]]);
