@@ -245,9 +245,14 @@ export interface LockState {
   mode?: Mode;
   limit?: number;
   pool?: string[];
-  /** The first 100. */
+  /**
+   * In the order of their tokens, up to 10,000. They are read in pages of up to 100, so a longer list is no snapshot:
+   * it has each holder that stayed, and may have those that came or left meanwhile.
+   */
   holders: Holder[];
   holders_count: number;
+  /** Only if `holders` is cut at its limit, which also causes a warning: the token of its last entry. */
+  holders_next?: number;
   /** The first 100. */
   queue: Waiter[];
   queue_length: number;

@@ -7,7 +7,7 @@ const { CLIENT_OPTIONS, LEAD_OPTIONS, REQUEST_OPTIONS, STATE_OPTIONS, checkOptio
 const { LOSS_REPORT } = require("./report");
 const { runInScope } = require("./scope");
 const { Session } = require("./session");
-const { readChange, readState } = require("./state");
+const { cutListWarning, readChange, readState } = require("./state");
 
 /** @typedef {import("../lockd").Lock} Lock */
 
@@ -77,7 +77,11 @@ class Client {
   async state(name, options = {}) {
     checkOptions(options, STATE_OPTIONS);
     const session = this[SESSION];
-    return session.run(options.signal, (signal) => readState(session.transport, name, signal));
+    const state = await session.run(options.signal, (signal) => readState(session.transport, name, signal));
+    if (state.holders_next) {
+      session.warn(cutListWarning(name, state));
+    }
+    return state;
   }
 
   /**
@@ -88,12 +92,15 @@ class Client {
   async *watch(name, options = {}) {
     checkOptions(options, STATE_OPTIONS);
     const session = this[SESSION];
+    let hasWarned = false;
     for (let index = -1; ;) {
       const state = await session.run(options.signal, (signal) => readChange(session.environment, name, index, signal));
-      if (state.index !== index) { // without a change, the node responds at the end of the wait
-        index = state.index;
-        yield state;
+      if (state.holders_next && !hasWarned) {
+        hasWarned = true;
+        session.warn(cutListWarning(name, state));
       }
+      index = state.index;
+      yield state;
     }
   }
 

@@ -15,6 +15,7 @@ const { sleep } = require("./signals");
 const STATE_TIMEOUT_MS = 10000;
 // A node that hangs can hide a change for this long.
 const WATCH_WAIT_MS = 10000;
+const MAX_HOLDERS = 10000;
 
 /**
  * @param {import("./transport").Transport} transport
@@ -22,21 +23,84 @@ const WATCH_WAIT_MS = 10000;
  * @param {Signal} signal
  * @returns {Promise<LockState>}
  */
-function readState(transport, name, signal) {
-  return read(name, [], signal, (request) => sendWithin(transport, request, STATE_TIMEOUT_MS, signal));
+async function readState(transport, name, signal) {
+  const readPage = (/** @type {string[]} */ parameters) => {
+    return read(name, parameters, signal, (request) => sendWithin(transport, request, STATE_TIMEOUT_MS, signal));
+  };
+  return withAllHolders(name, await readPage([]), readPage);
 }
 
 /**
- * Reads a lock when its index has grown, or after a while. It keeps trying while no node responds.
+ * Reads a lock when its index has changed. It keeps trying while no node responds.
  * @param {import("./acquire").Environment} environment
  * @param {string} name
  * @param {number} index -1 reads it immediately
  * @param {Signal} signal
  * @returns {Promise<LockState>}
  */
-function readChange({ transport, outages }, name, index, signal) {
+async function readChange(environment, name, index, signal) {
   const waitMs = index < 0 ? 0 : WATCH_WAIT_MS;
-  return read(name, index < 0 ? [] : [`index=${index}`, `wait=${waitMs}ms`], signal, async (request) => {
+  const query = index < 0 ? [] : [`index=${index}`, `wait=${waitMs}ms`];
+  for (;;) {
+    const first = await readPatiently(environment, name, query, waitMs, signal);
+    if (first.index !== index) { // without a change, the node responds at the end of the wait
+      return withAllHolders(name, first, (parameters) => readPatiently(environment, name, parameters, 0, signal));
+    }
+  }
+}
+
+/**
+ * Adds the holders of the further pages, up to the limit. The pages are separate reads. The result has the index of the
+ * first, so a watch reads the lock again if it has changed in between.
+ * @param {string} name
+ * @param {LockState} first
+ * @param {(parameters: string[]) => Promise<LockState>} readPage
+ * @returns {Promise<LockState>}
+ */
+async function withAllHolders(name, first, readPage) {
+  if (!first.holders_next) {
+    return first;
+  }
+  const holders = [...first.holders];
+  let page = first;
+  while (page.holders_next && holders.length < MAX_HOLDERS) {
+    const after = page.holders_next;
+    page = await readPage([`holders_after=${after}`]);
+    if (page.holders.some(({ token }) => token <= after) || (page.holders_next && page.holders.length === 0)) {
+      throw new LockdError(`read ${name}: the response is not the next page; a proxy may have changed the query`);
+    }
+    holders.push(...page.holders);
+  }
+  const state = { ...first, holders: holders.slice(0, MAX_HOLDERS), holders_count: holders.length };
+  if (page.holders_next || holders.length > MAX_HOLDERS) {
+    state.holders_next = holders[MAX_HOLDERS - 1].token;
+    state.holders_count = Math.max(page.holders_count, MAX_HOLDERS + 1); // listed holders may have left since
+  } else {
+    delete state.holders_next;
+  }
+  return state;
+}
+
+/**
+ * @param {string} name
+ * @param {LockState} state
+ * @returns {LockdError} the warning for a state that has holders_next
+ */
+function cutListWarning(name, { holders, holders_count: count }) {
+  return new LockdError(`read ${name}: the list has only the first ${holders.length} of ${count} holders`);
+}
+
+/**
+ * Reads one page, and keeps trying while no node responds.
+ * @param {import("./acquire").Environment} environment
+ * @param {string} name
+ * @param {string[]} parameters of the query
+ * @param {number} waitMs for which they let the node wait
+ * @param {Signal} signal
+ * @returns {Promise<LockState>}
+ */
+function readPatiently({ transport, outages }, name, parameters, waitMs, signal) {
+  return read(name, parameters, signal, async (request) => {
     const log = new FailureLog();
     for (let failures = 1, since = now(); !signal.aborted; failures++) {
       const outcome = await transport.send(transport.nodes.choose(), request, waitMs + CALL_TIMEOUT_MS, signal);
@@ -98,4 +162,4 @@ function mayBeFromOlderNode(failure, namespace) {
   return failure.status === 400 || failure.problem.needs === `read:${namespace}/-`;
 }
 
-module.exports = { readChange, readState };
+module.exports = { cutListWarning, readChange, readState };
