@@ -99,6 +99,7 @@ _MIN_PAUSE = 0.05  # between retries; see _pause_after
 _HANDOVER_PAUSE = 0.2  # between retries once the successor of a waiting request is due
 _MAX_HELD_LEASES = 16  # that one request may name
 _MAX_ENCLOSING_LOCKS = 256  # that a context remembers, and so can borrow from
+_MAX_LISTED_HOLDERS = 10000  # in the result of state and watch
 _MAX_TTL = 24 * 3600
 _MAX_KEEPALIVE_LEASES = 1000
 _EXIT_TIMEOUT = 4  # for the release at exit: enough to get past one node that hangs
@@ -495,19 +496,26 @@ class Client:
         """Return the state of a lock as the API does, with "held", "holders", "queue_length" and more.
 
         It may be outdated when the call returns. LockdError is raised if no node responds for 10 seconds.
+
+        "holders" has all holders, up to 10,000. If there are more, the state has "holders_next", and a warning is
+        logged. Many holders take several requests, so one that comes or goes during the call may or may not be listed.
         """
-        return self._read(name, None)
+        state = self._read(name, None)
+        _warn_if_cut(state)
+        return state
 
     def watch(self, name: str) -> "Iterator[dict[str, Any]]":
         """Yield the state of a lock, and again after each change. Quick changes may be yielded as one.
 
-        It keeps trying while no node responds, and raises ClientClosed after close.
+        It keeps trying while no node responds, and raises ClientClosed after close. The holders are listed as
+        in state, with at most one warning.
         """
-        index = -1
+        index, has_warned = -1, False
         while True:
             state = self._read(name, index)
             if state["index"] != index:  # without a change, the node responds at the end of the wait
                 index = state["index"]
+                has_warned = has_warned or _warn_if_cut(state)
                 yield state
 
     def _read(self, name: str, index: "int | None") -> "dict[str, Any]":
@@ -2272,24 +2280,28 @@ class _Call(_Job):
 # ---- state.py: Reads the state of a lock, for Client.state and Client.watch.
 
 class _Read(_CallerJob):
-    """Reads a lock. With an index it waits for a change, and with -1 or an index it keeps trying during an outage."""
+    """Reads a lock. With an index it waits for a change, and with -1 or an index it keeps trying during an outage.
+
+    It follows the pages of holders. The state has the index of the first page, so a watch sees any change since then.
+    """
 
     def __init__(self, client: Client, name: str, index: "int | None", on_done: "Callable[[Any], object]") -> None:
         self.namespace, self.lock = _parse_name(name)
         super().__init__(client, on_done)
         self.index = index
         self.wait = 0 if index in (None, -1) else _WATCH_WAIT
-        query = ["index=%d" % index, "wait=" + _format_duration(self.wait)] if self.wait else []
-        self.paths = [_with_query(_lock_path(self.namespace, self.lock), query)]
+        self.query = ["index=%d" % index, "wait=" + _format_duration(self.wait)] if self.wait else []
+        self.paths = [_lock_path(self.namespace, self.lock)]
         if _UNSAFE_IN_PATH.search(self.lock):
             # Older nodes know only the plain form. They refuse this one, or take it for the lock named "-".
-            self.paths.insert(0, _with_query(_route(self.namespace, self.lock, ""), query))
+            self.paths.insert(0, _route(self.namespace, self.lock, ""))
+        self.state = None  # the first page, with the holders of those that have followed
         self.failures = {}  # by _Node: its last error
         self.attempts = 0
         self.served_at = _clock()
 
     def start(self) -> None:
-        message = _Message(self.paths[0], namespace=self.namespace)
+        message = _Message(_with_query(self.paths[0], self.query), namespace=self.namespace)
         if self.index is None:
             self.start_part("call", _Call(self.engine, message, _NO_ANSWER_TIMEOUT, self.guarded(self.handle_state)))
             return
@@ -2312,15 +2324,52 @@ class _Read(_CallerJob):
     def handle_state(self, state: "dict | Exception") -> None:
         if isinstance(state, dict):
             if (state.get("namespace"), state.get("lock")) == (self.namespace, self.lock):
-                self.finish(state)
+                self.handle_page(state)
                 return
             state = LockdError("the response names another lock; check the proxy", status=400)
         self.paths.pop(0)
-        if self.paths and isinstance(state, LockdError) and state._status in (400, 403):
+        if self.paths and not self.state and isinstance(state, LockdError) and state._status in (400, 403):
             self.start()
         else:
             state.args = ("state of %s/%s: %s" % (self.namespace, self.lock, state),)
             self.finish(state)
+
+    def handle_page(self, page: dict) -> None:
+        state = self.state = self.state or page
+        after = page.get("holders_next")
+        if page is not state:
+            if any(holder["token"] <= state["holders_next"] for holder in page["holders"]):
+                self.handle_state(LockdError("a page repeats holders; check the proxy", status=400))
+                return
+            state["holders"] += page["holders"]
+        elif not after:
+            self.finish(state)
+            return
+        holders = state["holders"]
+        if not after and len(holders) <= _MAX_LISTED_HOLDERS:
+            del state["holders_next"]
+            state["holders_count"] = len(holders)
+            self.finish(state)
+        elif len(holders) >= _MAX_LISTED_HOLDERS:
+            state["holders_count"] = max(state["holders_count"], page["holders_count"], _MAX_LISTED_HOLDERS + 1)
+            del holders[_MAX_LISTED_HOLDERS:]
+            state["holders_next"] = holders[-1]["token"]
+            self.finish(state)
+        else:
+            state["holders_next"], self.query, self.wait = after, ["holders_after=%d" % after], 0
+            self.served_at, self.attempts = _clock(), 0
+            self.start()
+
+
+def _warn_if_cut(state: "dict[str, Any]") -> bool:
+    """Log a warning if a state lacks some holders, and report whether it does."""
+    is_cut = bool(state.get("holders_next"))
+    if is_cut:
+        logging.getLogger("lockd").warning(
+            "state of %s/%s: only %d of its %d holders are listed",
+            state["namespace"], state["lock"], len(state["holders"]), state["holders_count"],
+        )
+    return is_cut
 
 
 # ---- want.py: Checks the arguments of Client.lock, and turns them into a request.

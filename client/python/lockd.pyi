@@ -266,6 +266,10 @@ class _Read(_CallerJob):
         ...
 
 
+def _warn_if_cut(state: dict[str, Any]) -> bool:
+    ...
+
+
 def _enter_block(holding: _Holding) -> None:
     ...
 

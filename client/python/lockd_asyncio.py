@@ -36,7 +36,7 @@ import lockd
 if TYPE_CHECKING:
     import ssl
 
-if not hasattr(lockd, "_new_wait"):
+if not hasattr(lockd, "_warn_if_cut"):
     raise ImportError(
         f"{getattr(lockd, '__file__', None) or 'lockd.py'} is missing or too old for lockd_asyncio: "
         "download /clients/lockd.py from the node that served lockd_asyncio.py",
@@ -199,15 +199,18 @@ class Client:
 
     async def state(self, name: str) -> dict[str, Any]:
         """Return the state of a lock, with "held", "holders" and more. See lockd.Client.state."""
-        return await self._read(name, None)
+        state = await self._read(name, None)
+        lockd._warn_if_cut(state)
+        return state
 
     async def watch(self, name: str) -> AsyncIterator[dict[str, Any]]:
         """Yield the state of a lock, and again after each change. See lockd.Client.watch."""
-        index = -1
+        index, has_warned = -1, False
         while True:
             state = await self._read(name, index)
             if state["index"] != index:  # without a change, the node responds at the end of the wait
                 index = state["index"]
+                has_warned = has_warned or lockd._warn_if_cut(state)
                 yield state
 
     async def lead(

@@ -33,7 +33,7 @@ from .retry import _random
 from .runtime import _current_runtime
 from .scheduled import _RefusalCheck, _call_job, _job_want
 from .settings import _CLEANUP_TIMEOUT, _MAX_FOREIGN_STREAK, _RELEASE_TIMEOUT, _TICK
-from .state import _Read
+from .state import _Read, _warn_if_cut
 from .threads import _Condition, _Thread, _is_io_thread, _process_mutex, _start_thread, _warn_of_uwsgi_without_threads
 from .tls import _TLSFiles
 from .want import _Want, _check_seconds
@@ -309,19 +309,26 @@ class Client:
         """Return the state of a lock as the API does, with "held", "holders", "queue_length" and more.
 
         It may be outdated when the call returns. LockdError is raised if no node responds for 10 seconds.
+
+        "holders" has all holders, up to 10,000. If there are more, the state has "holders_next", and a warning is
+        logged. Many holders take several requests, so one that comes or goes during the call may or may not be listed.
         """
-        return self._read(name, None)
+        state = self._read(name, None)
+        _warn_if_cut(state)
+        return state
 
     def watch(self, name: str) -> "Iterator[dict[str, Any]]":
         """Yield the state of a lock, and again after each change. Quick changes may be yielded as one.
 
-        It keeps trying while no node responds, and raises ClientClosed after close.
+        It keeps trying while no node responds, and raises ClientClosed after close. The holders are listed as
+        in state, with at most one warning.
         """
-        index = -1
+        index, has_warned = -1, False
         while True:
             state = self._read(name, index)
             if state["index"] != index:  # without a change, the node responds at the end of the wait
                 index = state["index"]
+                has_warned = has_warned or _warn_if_cut(state)
                 yield state
 
     def _read(self, name: str, index: "int | None") -> "dict[str, Any]":

@@ -29,6 +29,7 @@ _MIN_PAUSE = 0.05  # between retries; see _pause_after
 _HANDOVER_PAUSE = 0.2  # between retries once the successor of a waiting request is due
 _MAX_HELD_LEASES = 16  # that one request may name
 _MAX_ENCLOSING_LOCKS = 256  # that a context remembers, and so can borrow from
+_MAX_LISTED_HOLDERS = 10000  # in the result of state and watch
 _MAX_TTL = 24 * 3600
 _MAX_KEEPALIVE_LEASES = 1000
 _EXIT_TIMEOUT = 4  # for the release at exit: enough to get past one node that hangs
