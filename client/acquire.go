@@ -147,26 +147,38 @@ func (c *Client) acquire(
 		c.batcher.callsWithHold.Add(1)
 		defer c.batcher.callsWithHold.Add(-1)
 	}
+	var l *Lock
+	var err error
+	if scopeOf(ctx) == nil {
+		l, err = a.acquireAtCluster(now)
+	} else {
+		l, err = a.acquireNested()
+	}
+	if err != nil {
+		return nil, a.describe(err)
+	}
+	return l, nil
+}
+
+// acquireAtCluster gets a grant of the call's own, by the route that fits.
+func (a *acquisition) acquireAtCluster(now time.Duration) (*Lock, error) {
 	l, err := a.tryInBatch(now)
 	switch {
 	case l != nil || err != nil:
 	case a.doubt != nil:
 		l, err = a.acquireInDoubt()
 	case a.rank != 0:
-		ranked := a // only this copy escapes to the heap
+		ranked := *a // only this copy escapes to the heap
 		l, err = ranked.acquireByRank()
 	case a.supersedes():
-		ordered := a // only this copy escapes to the heap
+		ordered := *a // only this copy escapes to the heap
 		l, err = ordered.acquireInOrder()
 	case a.reportsWait():
 		l, err = a.tryThenWait()
 	default:
 		l, err = a.attemptInTurn(a.plan)
 	}
-	if err != nil {
-		return nil, a.describe(err)
-	}
-	return l, nil
+	return l, err
 }
 
 // checkWants refuses what no request can express.
@@ -452,6 +464,7 @@ func (a *acquisition) newLock(grant *api.Grant, sentAt, now time.Duration, isBat
 	l := &Lock{
 		client: a.client, names: a.grantedNames(grant), lease: grant.Lease, ttl: api.MaxValidity(a.options.TTL),
 		leaseTTL: a.options.TTL, work: a.work, isBatched: isBatched,
+		owner: a.options.Owner, firstMode: a.wants[0].mode(),
 	}
 	l.setValidity(now, sentAt, grant.Validity)
 	left := l.validUntil - now
@@ -473,9 +486,11 @@ func (a *acquisition) newLock(grant *api.Grant, sentAt, now time.Duration, isBat
 	if a.wantsAny() {
 		l.resources = []string{l.names[0].Lock}
 	}
-	l.scope.Context = a.callerCtx
+	for _, w := range a.wants[1:] {
+		l.otherModes = append(l.otherModes, w.mode())
+	}
 	l.scope.leaseID, _, _ = strings.Cut(grant.Lease, ".")
-	l.ctx, l.cancel = context.WithCancelCause(&l.scope)
+	l.setContext(a.callerCtx)
 	a.client.renewer.add(l)
 	return l
 }

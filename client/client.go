@@ -28,7 +28,14 @@
 //   - a crowd of calls for one lock needs only a few dozen connections, and never
 //     takes the one for renewals;
 //   - concurrent calls for single locks share requests, without waiting for a timer;
-//   - each Lock has a lease of its own, which ends when the Lock is released.
+//   - each Lock has a lease of its own, which ends when the Lock is released,
+//     unless it has borrowed an enclosing lock.
+//
+// A call is nested in a Lock if its context is derived from that Lock's Context. A
+// shared call inside the same shared lock borrows the enclosing grant where it would
+// otherwise wait behind a writer, and so for itself. With Options.Reentrant, a call
+// also borrows an exclusive lock. Any other wait for an enclosing lock is allowed,
+// but causes a warning.
 //
 // The package needs nothing but the standard library. Package lockdtest starts a
 // node for tests of programs that use a Client.
@@ -213,6 +220,8 @@ func (c *Client) initialTTL() time.Duration {
 // The error is ErrHeld if others held a lock until MaxWait or the deadline of ctx
 // was over. The error also is that of ctx if ctx has ended, and ErrClosed after Close.
 // It is ErrSuperseded if a newer call has taken the place of a Want with Supersede.
+//
+// Inside a lock with the same name, see the package's comment on nested calls.
 func (c *Client) Lock(ctx context.Context, wants ...Want) (*Lock, error) {
 	return c.LockWith(ctx, Options{}, wants...)
 }

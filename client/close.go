@@ -52,8 +52,8 @@ type lockWork struct {
 }
 
 // Close cancels the running calls of Lock, Lead, RunJob and Watch, which return ErrClosed, and releases all locks that
-// are still held. It cancels their contexts first, and gives the functions of Lead and RunJob up to the TTL to return,
-// so that the next holder does not start beside them. It cannot wait for the work under other locks.
+// are still held or borrowed. It cancels their contexts first, and gives the functions of Lead and RunJob up to the TTL
+// to return, so that the next holder does not start beside them. It cannot wait for the work under other locks.
 //
 // Close also waits until cancelled calls are withdrawn from the cluster. A program that exits right after a cancelled
 // Lock should call Close: otherwise the lock may still be granted, and stays closed until its TTL is over. The Client
@@ -62,7 +62,7 @@ func (c *Client) Close() error {
 	closed := c.generation.Swap(newGeneration())
 	closed.cancel()
 	closed.waits.Lock()
-	held := c.renewer.heldLocks()
+	held := c.renewer.locksToClose()
 	closed.waits.Unlock()
 	c.stopWork(held)
 	errs := make([]error, len(held))

@@ -10,10 +10,11 @@ import (
 )
 
 // lockScope lies between the context of a call and that of its Lock. Calls with the Lock's context find it, and name
-// its lease when they wait, so that the cluster can report deadlocks.
+// its lease when they wait, so that the cluster can report deadlocks. They may also borrow from its Lock.
 type lockScope struct {
 	context.Context
-	leaseID string
+	lock    *Lock
+	leaseID string // "" if all names are borrowed, so that the enclosing scopes have their leases
 }
 
 type lockScopeKey struct{}
@@ -26,15 +27,19 @@ func (s *lockScope) Value(key any) any {
 	return s.Context.Value(key)
 }
 
+// scopeOf returns the scope of the innermost lock that encloses a call with ctx, or nil.
+func scopeOf(ctx context.Context) *lockScope {
+	scope, _ := ctx.Value(lockScopeKey{}).(*lockScope)
+	return scope
+}
+
 // heldLeasesHeader names the innermost leases that a call with ctx holds. It returns nil if there are none.
 func heldLeasesHeader(ctx context.Context) http.Header {
 	var ids []string
-	for outer := ctx; len(ids) < holding.MaxLeases; {
-		scope, ok := outer.Value(lockScopeKey{}).(*lockScope)
-		if !ok {
-			break
+	for scope := scopeOf(ctx); scope != nil && len(ids) < holding.MaxLeases; scope = scopeOf(scope.Context) {
+		if !scope.lock.isBorrower || scope.lock.rest != nil {
+			ids = append(ids, scope.leaseID)
 		}
-		ids, outer = append(ids, scope.leaseID), scope.Context
 	}
 	for _, id := range slices.Backward(holding.Inherited(ctx)) {
 		ids = append(ids, id)

@@ -15,10 +15,22 @@ import (
 
 // Lock is one lock that is held, or several that were acquired together. Its methods may
 // be called from many goroutines.
+//
+// A nested call may return a Lock that has borrowed an enclosing Lock's grant (see Options.Reentrant). It has the
+// token, the lease and the deadline of that grant, and is lost with it.
 type Lock struct {
 	client *Client
 	names  []api.LockName
 	tokens []uint64
+	owner  string
+
+	// The modes of the names of a holder. The first is apart, so that a single lock needs no allocation.
+	firstMode  Mode
+	otherModes []Mode
+
+	// isBorrower is set if the Lock has no lease, but only claims on the grants of others.
+	isBorrower bool
+	rest       *Lock // holds the names of a borrower that no enclosing lock has lent; nil if there are none
 
 	slots     []int
 	resources []string
@@ -54,6 +66,7 @@ type Lock struct {
 	nodeErrs   nodeFailures  // since the last response to a keepalive
 	lostErr    error         // set when the lock is lost
 	leaseEnded bool          // there is nothing left to release
+	loans      lending
 }
 
 // Context returns a context for the work under the lock. It is derived from the
@@ -64,8 +77,23 @@ type Lock struct {
 // An operator who takes a lock away without a lock-delay does not wait for that. The
 // context is done within a third of the TTL then.
 //
-// Pass it to calls that acquire further locks. The cluster can then report a deadlock.
+// Pass it to calls that acquire further locks. The cluster can then report a deadlock, and
+// those calls can borrow this lock.
 func (l *Lock) Context() context.Context { return l.ctx }
+
+// setContext derives the Lock's context from that of its call.
+func (l *Lock) setContext(callerCtx context.Context) {
+	l.scope.Context, l.scope.lock = callerCtx, l
+	l.ctx, l.cancel = context.WithCancelCause(&l.scope)
+}
+
+// holderOf returns the Lock whose lease has one of the names. The claims of a borrower never change.
+func (l *Lock) holderOf(i int) *Lock {
+	if l.isBorrower {
+		return l.loans.claims[i].holder
+	}
+	return l
+}
 
 // Token returns the fencing token of the lock, which is greater than those of all
 // earlier holders. The resource behind the lock should refuse a write whose token is
@@ -82,10 +110,19 @@ func (l *Lock) Tokens() []uint64 { return append([]uint64(nil), l.tokens...) }
 func (l *Lock) Remaining() time.Duration {
 	l.client.renewer.mu.Lock()
 	defer l.client.renewer.mu.Unlock()
-	if _, held := l.client.renewer.held[l]; !held {
+	if l.loans.hasEnded || l.lostErr != nil {
 		return 0
 	}
-	return l.validUntil - l.client.clock()
+	return l.validity() - l.client.clock()
+}
+
+// validity returns when others may get one of the locks, on the client's clock. leaseRenewer.mu is held.
+func (l *Lock) validity() time.Duration {
+	until := l.holderOf(0).validUntil
+	for i := range l.names {
+		until = min(until, l.holderOf(i).validUntil)
+	}
+	return until
 }
 
 // ClosedFor asks the cluster for how long others cannot get a lock that was taken away: an operator
@@ -93,10 +130,10 @@ func (l *Lock) Remaining() time.Duration {
 // comes, and for locks with several holders.
 func (l *Lock) ClosedFor(ctx context.Context) time.Duration {
 	l.client.renewer.mu.Lock()
-	closedUntil := l.validUntil // later, there is no lock to ask for
+	closedUntil := l.validity() // later, there is no lock to ask for
 	l.client.renewer.mu.Unlock()
 	for i, name := range l.names {
-		if !l.isExclusive || closedUntil <= l.client.clock() {
+		if !l.holderOf(i).isExclusive || closedUntil <= l.client.clock() {
 			return 0
 		}
 		var state State
@@ -113,13 +150,19 @@ func (l *Lock) ClosedFor(ctx context.Context) time.Duration {
 	return max(closedUntil-l.client.clock(), 0)
 }
 
-// Lease returns the secret with which another process can renew or release the lock.
+// Lease returns the secret with which another process can renew or release the lock. That does not hand the lock over:
+// this client keeps renewing it, and releases it at Unlock or Close. If some of several locks are borrowed, it is the
+// lease of the first one.
 func (l *Lock) Lease() string {
 	l.client.renewer.mu.Lock()
 	defer l.client.renewer.mu.Unlock()
-	l.isLeaseShared.Store(true)
-	return l.lease
+	holder := l.holderOf(0)
+	holder.isLeaseShared.Store(true)
+	return holder.lease
 }
+
+// LeaseID returns the id under which a State lists the lease among its Holders. Unlike Lease, it is no secret.
+func (l *Lock) LeaseID() string { return l.holderOf(0).scope.leaseID }
 
 // setValidity applies the answer to a request that was sent at sentAt. A promise that
 // was made earlier holds in any case.
@@ -164,9 +207,15 @@ type Want struct {
 	Rank *uint64
 }
 
-func (w Want) allowsOtherHolders() bool {
-	return cmp.Or(w.Mode, ModeExclusive) != ModeExclusive || w.Pool.isSet
+// mode returns the mode in which the cluster grants the Want.
+func (w Want) mode() Mode {
+	if w.Pool.isSet {
+		return ModePermit
+	}
+	return cmp.Or(w.Mode, ModeExclusive)
 }
+
+func (w Want) allowsOtherHolders() bool { return w.mode() != ModeExclusive }
 
 // Mode is how a lock is shared.
 type Mode = api.Mode

@@ -28,6 +28,19 @@ type Options struct {
 	// Use it instead of TryLock followed by Lock. If TryLock gives up during an outage, its request may still be
 	// granted, and Lock would then wait behind that grant for a whole TTL.
 	OnWait func(refusal *Error)
+	// Reentrant lets the call borrow, without a request, a lock that encloses it: one of the same Client, from whose
+	// Context the call's context is derived. Without such a lock, it changes nothing.
+	//
+	// A shared lock lends to any number of shared calls. An exclusive one lends to one call at a time, in order, so
+	// that parallel children exclude each other at any depth. The others wait for their turn as for a held lock. The
+	// lender is not stopped meanwhile: it must wait for its children before it touches the resource again. See also
+	// ErrNested.
+	//
+	// A borrower has the lender's token and is lost with it. Its Owner, Metadata, TTL and report have no effect. Its
+	// context is derived from that of its call, so the lender's Unlock cancels it, unless context.WithoutCancel lies
+	// between them. Permits, pools, AnyOf, superseding calls, calls with a Hold, Lead and RunJob never borrow, and a
+	// permit never lends.
+	Reentrant bool
 }
 
 // LockWith is Lock with options for this call.

@@ -183,6 +183,7 @@ func (r *leaseRenewer) lose(l *Lock, leaseEnded bool, reason string) {
 	l.lostErr = fmt.Errorf("%w: %s: %s", ErrLost, describeNames(l.names), reason)
 	l.leaseEnded = leaseEnded
 	l.cancel(l.lostErr)
+	l.loseBorrowers()
 }
 
 // loseIfExpired ends a lock that others may get soon. r.mu is held.

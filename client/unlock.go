@@ -16,6 +16,10 @@ const unlockTimeout = 10 * time.Second
 // another holder. Any other error means that no node has confirmed the release: then
 // others get the lock when its TTL is over. A second call returns the same as the
 // first one.
+//
+// If nested calls still borrow the lock, Unlock returns immediately, and nothing more is lent. The lock is renewed until
+// the last of them calls Unlock, which releases it with this call's report, and returns the result. The Unlock of any
+// other borrower sends no request, so it knows only of a loss that the client has noticed.
 func (l *Lock) Unlock() error { return l.UnlockWith(context.Background(), UnlockOptions{}) }
 
 // UnlockWithStatus is Unlock with a report of how the work ended, which goes into the history of each lock. The status
@@ -46,10 +50,35 @@ type UnlockOptions struct {
 // UnlockWith is Unlock with options. Cancelling ctx does not prevent the release: it only ends the extra time of
 // MaxOutage.
 func (l *Lock) UnlockWith(ctx context.Context, o UnlockOptions) error {
-	l.unlockOnce.Do(func() { l.unlockErr = l.unlock(ctx, o) })
+	l.unlockOnce.Do(func() { l.unlockErr = l.end(ctx, o) })
 	return l.unlockErr
 }
 
+// end ends the Lock's use of its names, and releases the grants that have no other user.
+func (l *Lock) end(ctx context.Context, o UnlockOptions) error {
+	mu := &l.client.renewer.mu
+	mu.Lock()
+	if l.loans.claims == nil {
+		l.loans.hasEnded = true
+		mu.Unlock()
+		return l.unlock(ctx, o)
+	}
+	due := l.endClaims(ctx, o)
+	err := l.lostErr
+	mu.Unlock()
+	if l.rest != nil {
+		if err != nil && o.ExitStatus != nil && *o.ExitStatus == 0 {
+			o.ExitStatus, o.Reason = new(statusLost), reasonLost
+		}
+		err = joinDistinct(err, l.rest.UnlockWith(ctx, o))
+	}
+	for _, release := range due {
+		err = joinDistinct(err, release.holder.unlock(release.patience, release.options))
+	}
+	return err
+}
+
+// unlock releases the grant of a holder.
 func (l *Lock) unlock(ctx context.Context, o UnlockOptions) error {
 	now := l.client.clock()
 	l.client.renewer.remove(l, now)

@@ -22,6 +22,7 @@ const (
 	lossCheckTimeout = 5 * time.Second
 	// statusLost replaces a success. It is the status of lockd run after a loss.
 	statusLost = 124
+	reasonLost = "a lock was lost"
 )
 
 var (
@@ -54,7 +55,7 @@ func (l *Lock) checkAndRelease(patience context.Context, timeout time.Duration, 
 	isProven := checkErr == nil || !isLost && !l.mayBePartlyLost() // the release of one grant is its own check
 	isDowngraded := !isProven && r.report.isSuccess()
 	if isDowngraded && isLost {
-		r.report = newReport(statusLost, "a lock was lost")
+		r.report = newReport(statusLost, reasonLost)
 	} else if isDowngraded {
 		r.report = newReport(statusLost, "ended well, but a lock may have been lost")
 	}
