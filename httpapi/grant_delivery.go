@@ -56,6 +56,9 @@ func (s *Server) acquireForClient(x *requestContext, r *http.Request, t *acquire
 		return nil, err
 	}
 	defer done()
+	if silence, needsProbes := maxClientSilence(op, hasKey); needsProbes {
+		defer s.guard.ProbeConnection(x.clientContext, silence)()
+	}
 	granted, err := s.executeWithKey(ctx, x, r, cmd)
 	x.hasWaited = t.Wait > 0 && (err != nil || granted.WaitedMs > 0)
 	// The outcome of a keyed wait stays open when its client leaves (R13). That is no failure of the cluster, unless the

@@ -60,11 +60,14 @@ type Guard struct {
 	usage    callerUsage
 	open     openRequests
 	jwts     *oidc.Verifier
+
+	probeFailures zerolog.Logger // has one line a minute
 }
 
 // New returns a Guard that follows the policy until ctx ends.
 func New(ctx context.Context, cfg Config, policies Policies) *Guard {
 	g := &Guard{cfg: cfg, policies: policies, usage: newCallerUsage(cfg.Quotas)}
+	g.probeFailures = cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Minute})
 	g.open.requests = make(map[*openRequest]bool)
 	g.jwts = oidc.New(oidc.Config{Logger: cfg.Logger, CountFetch: cfg.CountKeyFetch})
 	go g.followPolicy(ctx)

@@ -76,7 +76,7 @@ type limitedConn struct {
 var (
 	_ transport.ConnectionKeeper = (*Listener)(nil)
 	_ guard.ResettableConn       = (*limitedConn)(nil)
-	_ syscall.Conn               = (*limitedConn)(nil)
+	_ guard.ProbedConn           = (*limitedConn)(nil)
 )
 
 // Listen listens on a TCP address, and keeps at most maxConns connections open.
@@ -266,6 +266,15 @@ func (c *limitedConn) SetLinger(seconds int) error {
 		return errors.ErrUnsupported
 	}
 	return conn.SetLinger(seconds)
+}
+
+// SetKeepAliveConfig implements guard.ProbedConn.
+func (c *limitedConn) SetKeepAliveConfig(config net.KeepAliveConfig) error {
+	conn, ok := c.Conn.(*net.TCPConn)
+	if !ok {
+		return errors.ErrUnsupported
+	}
+	return conn.SetKeepAliveConfig(config)
 }
 
 // Close implements net.Conn.

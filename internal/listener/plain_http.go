@@ -8,7 +8,6 @@ import (
 	"io"
 	"net"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"lockd/httpapi/guard"
@@ -47,7 +46,7 @@ type tlsOnlyConn struct {
 // Package guard looks below only one layer, and so finds a tlsOnlyConn.
 var (
 	_ guard.ResettableConn = (*tlsOnlyConn)(nil)
-	_ syscall.Conn         = (*tlsOnlyConn)(nil)
+	_ guard.ProbedConn     = (*tlsOnlyConn)(nil)
 )
 
 // NetConn returns the accepted connection, as tls.Conn does.
