@@ -47,7 +47,9 @@ func TestWaitUsageIsOneWhenNewWaitsNeedTheReserve(t *testing.T) {
 		var leaves []func()
 		for w.usedReserved == 0 {
 			usage := s.WaitUsage()
-			leave, _, ok := w.enter(waitRequest{target: waitTarget{"jobs", "hot"}, mayOverlap: mayOverlap}, 20)
+			name := fmt.Sprint(len(leaves))
+			request := waitRequest{target: waitTarget{"jobs", name}, id: waitID{key: name}, mayOverlap: mayOverlap}
+			leave, _, ok := w.enter(request, 20)
 			if !ok || (usage >= 1) != (w.usedReserved > 0) {
 				t.Fatalf("at a usage of %v, a request enters: %v, in the reserve: %d", usage, ok, w.usedReserved)
 			}

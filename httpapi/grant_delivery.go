@@ -49,7 +49,10 @@ func (s *Server) acquireForClient(x *requestContext, r *http.Request, t *acquire
 	x.waitsFor = waitRequest{
 		target:     waitTarget{namespace: locks[0].Namespace, lock: locks[0].Lock},
 		hasKey:     hasKey,
-		mayOverlap: hasKey && time.Duration(t.Wait) >= minOverlappingWait,
+		mayOverlap: hasKey && mayOverlap(time.Duration(t.Wait)),
+	}
+	if hasKey {
+		x.waitsFor.id = waitID{caller: x.caller.Name, key: r.Header[idempotencyHeader][0]}
 	}
 	ctx, done, err := s.waitContext(x, r, time.Duration(t.Wait), 0)
 	if err != nil {
@@ -72,7 +75,7 @@ func (s *Server) acquireForClient(x *requestContext, r *http.Request, t *acquire
 	case errors.Is(err, guard.ErrTooManyWaits):
 		s.countFullWaitRoom()
 	case x.waitsFor.mayOverlap && hasTimedOut(err):
-		s.waitRoom.expectSuccessor(x.body.Len(), time.Duration(t.Wait))
+		s.waitRoom.expectSuccessor(x.waitsFor.id, x.body.Len(), time.Duration(t.Wait))
 	}
 	lost := s.guard.LostAccess(ctx, &x.caller)
 	if err != nil {

@@ -86,6 +86,7 @@ type Server struct {
 	makers           *leasemakers.Cache
 	refusalLog       *boundedlog.Log
 	waitRoom         *waitRoom
+	callerWaits      sharedQuota
 	waitScanner      *waitscan.Scanner
 	router           *mux.Router
 	routes           map[*mux.Route]*route
@@ -106,6 +107,7 @@ type Server struct {
 // New returns a Server that serves the cluster behind svc, until Drain.
 func New(cfg Config, svc Service) *Server {
 	s := &Server{cfg: cfg, service: svc, waitRoom: newWaitRoom(cfg.Quotas.AllWaits)}
+	s.callerWaits.shares = make(map[waitID]*quotaShare)
 	s.contextPool.New = func() any { return new(requestContext) }
 	s.servingContext, s.stopServing = context.WithCancel(context.Background())
 	guardConfig := cfg.Config

@@ -95,13 +95,19 @@ func TestQueuedWaitsKeepTheirPlacesAtFullNodes(t *testing.T) {
 
 func TestExpectedPlacesReturnToNewWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWaitRoom(800)
-		request := waitRequest{hasKey: true, mayOverlap: true}
+		w, keys := newWaitRoom(800), 0
+		enter := func() (leave func(), isOnlyIfQueued bool) {
+			keys++
+			request := waitRequest{id: waitID{key: fmt.Sprint(keys)}, hasKey: true, mayOverlap: true}
+			leave, isOnlyIfQueued, _ = w.enter(request, 0)
+			return leave, isOnlyIfQueued
+		}
 		fill := func(when string, want int) {
 			t.Helper()
 			for got := 0; ; got++ {
-				if leave, isOnlyIfQueued, _ := w.enter(request, 0); isOnlyIfQueued {
-					leave()
+				leave, isOnlyIfQueued := enter()
+				defer leave()
+				if isOnlyIfQueued {
 					if got != want {
 						t.Errorf("%s: %d new waits, want %d", when, got, want)
 					}
@@ -110,14 +116,19 @@ func TestExpectedPlacesReturnToNewWaits(t *testing.T) {
 			}
 		}
 		for range 1000 { // the lock is free
-			leave, _, _ := w.enter(request, 0)
+			leave, _ := enter()
 			leave()
 		}
-		fill("a burst", 300+reservedPlacesPerLock)
-		time.Sleep(2 * secondRequestDelay)
-		w.expectSuccessor(0, time.Minute)
-		w.expectSuccessor(0, time.Minute)
-		fill("no second requests have come, and two have timed out", 149)
+		fill("a burst", 200)
+		for i := range 30 {
+			w.expectSuccessor(waitID{caller: fmt.Sprint(i)}, 0, time.Minute)
+		}
+		fill("30 have timed out", 190)
+		time.Sleep(3 * time.Minute)
+		fill("no successors have come", 200)
+		if w.expected != 0 || len(w.overlapping) != 0 || len(w.crowds) != 0 {
+			t.Errorf("after all have left: %+v", w)
+		}
 	})
 }
 
