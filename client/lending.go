@@ -8,9 +8,9 @@ import (
 	"lockd/api"
 )
 
-// claim is one Lock's use of one name. A nested call can borrow a name instead of acquiring it, so the claims on a grant
-// form a tree. Its root belongs to the holder, the Lock that has the lease. The others belong to borrowers, which are
-// Locks without a lease. All rules of lending are rules of this tree:
+// claim is one Lock's use of one name. A nested call can borrow a name instead of acquiring it, so the claims on a
+// grant form a tree. Its root belongs to the holder, the Lock that has the lease. The others belong to borrowers, which
+// are Locks without a lease. All rules of lending are rules of this tree:
 //
 //   - A claim stays in the tree until its Lock has ended and all its borrowers have left.
 //   - A shared claim lends to any number of calls. An exclusive one lends only while it has no borrower, and calls wait
@@ -29,7 +29,7 @@ type claim struct {
 
 	lender    *claim // nil for the root
 	borrowers map[*claim]struct{}
-	// waiters has a channel for each call that waits for the turn, the oldest first. A signal makes the call look again.
+	// waiters has a channel for each call that waits for the turn, the oldest first. A signal makes it look again.
 	waiters []chan struct{}
 
 	hasWarned bool // of a call that may wait for this claim

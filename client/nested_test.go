@@ -18,6 +18,7 @@ import (
 func TestNestedCallOutcomes(t *testing.T) {
 	type wants = []Want
 	x, s, permit := Exclusive, Shared, Permit("a", 2)
+	both, ranked := wants{x("a"), s("b")}, Want{Name: "a", Rank: new(uint64(1))}
 	withHold := Options{Reentrant: true, Hold: time.Minute}
 	for name, tt := range map[string]struct {
 		outer, inner wants
@@ -40,7 +41,7 @@ func TestNestedCallOutcomes(t *testing.T) {
 		"downgrade with the option":  {wants{x("a")}, wants{s("a")}, reentrant, false, "borrowed"},
 		"upgrade":                    {wants{s("a")}, wants{x("a")}, Options{}, false, "waits"},
 		"upgrade with the option":    {wants{s("a")}, wants{x("a")}, reentrant, false, "nested"},
-		"all covered":                {wants{s("b"), x("a")}, wants{x("a"), s("b")}, reentrant, false, "borrowed borrowed"},
+		"all covered":                {wants{s("b"), x("a")}, both, reentrant, false, "borrowed borrowed"},
 		"partly covered":             {wants{x("a")}, wants{x("a"), x("b")}, reentrant, false, "nested"},
 		"another name":               {wants{x("a")}, wants{x("b")}, reentrant, false, "own"},
 		"permit":                     {wants{permit}, wants{permit}, reentrant, true, "refused"},
@@ -50,7 +51,7 @@ func TestNestedCallOutcomes(t *testing.T) {
 		"inside any":                 {wants{AnyOf("a")}, wants{x("a")}, reentrant, false, "borrowed"},
 		"hold":                       {wants{x("a")}, wants{x("a")}, withHold, false, "waits"},
 		"superseding":                {wants{x("a")}, wants{{Name: "a", Supersede: true}}, reentrant, false, "waits"},
-		"rank":                       {wants{x("a")}, wants{{Name: "a", Rank: new(uint64(1))}}, reentrant, false, "waits"},
+		"rank":                       {wants{x("a")}, wants{ranked}, reentrant, false, "waits"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withLockTable(t, func(t *testing.T, c *Client, f *fakeCluster, table *lockTable) {
@@ -177,7 +178,8 @@ func TestNestedBorrowerOutlivesHolder(t *testing.T) {
 		outer := mustLock(t, c, t.Context(), Options{}, Exclusive("a"))
 		child := mustLock(t, c, outer.Context(), reentrant, Exclusive("a"))
 		inner := mustLock(t, c, detached(child), reentrant, Exclusive("a"))
-		if inner.Lease() != outer.Lease() || inner.LeaseID() != outer.LeaseID() || inner.Remaining() != outer.Remaining() {
+		hasSameLease := inner.Lease() == outer.Lease() && inner.LeaseID() == outer.LeaseID()
+		if !hasSameLease || inner.Remaining() != outer.Remaining() {
 			t.Error("the borrower has another lease or deadline")
 		}
 		sibling := startCall(c, detached(outer), reentrant, Exclusive("a"))
@@ -194,7 +196,8 @@ func TestNestedBorrowerOutlivesHolder(t *testing.T) {
 		}
 		mustUnlock(t, child)
 		time.Sleep(3 * DefaultTTL)
-		if inner.Context().Err() != nil || inner.Remaining() <= 0 || len(f.sent("release")) > 0 || !sibling.isWaiting() {
+		isHeld := inner.Context().Err() == nil && inner.Remaining() > 0
+		if !isHeld || len(f.sent("release")) > 0 || !sibling.isWaiting() {
 			t.Error("the lock was not kept for its last user")
 		}
 		if err := inner.UnlockWithStatus(9, "inner"); err != nil || inner.Remaining() > 0 {
@@ -239,7 +242,8 @@ func TestNestedLossReachesAllUsers(t *testing.T) {
 					t.Errorf("Unlock returns %v", err)
 				}
 			}
-			if releases := f.sent("release"); len(releases) != 1 || !strings.Contains(releases[0].body, `"exit_status":124`) {
+			releases := f.sent("release")
+			if len(releases) != 1 || !strings.Contains(releases[0].body, `"exit_status":124`) {
 				t.Errorf("%d releases, or the borrower's own lock records no loss", len(releases))
 			}
 			if mustUnlock(t, early); errors.Is(outer.Unlock(), ErrLost) == hasHolderEnded {
@@ -338,7 +342,8 @@ func (f *family) runChild(parent *Lock, of []int, depth int, random *rand.Rand, 
 		names, wants = append(names, of[i]), append(wants, Exclusive(fmt.Sprint(of[i])))
 	}
 	// A call whose parent has ended can wait for a sibling of the parent, in any order, so the waits need a limit.
-	o := Options{Reentrant: true, MaxWait: []time.Duration{noWait, time.Millisecond, time.Second}[min(random.IntN(8), 2)]}
+	limits := []time.Duration{noWait, time.Millisecond, time.Second}
+	o := Options{Reentrant: true, MaxWait: limits[min(random.IntN(8), 2)]}
 	l, err := f.client.LockWith(detached(parent), o, wants...)
 	if err != nil {
 		if !errors.Is(err, ErrHeld) {

@@ -17,9 +17,9 @@ const unlockTimeout = 10 * time.Second
 // others get the lock when its TTL is over. A second call returns the same as the
 // first one.
 //
-// If nested calls still borrow the lock, Unlock returns immediately, and nothing more is lent. The lock is renewed until
-// the last of them calls Unlock, which releases it with this call's report, and returns the result. The Unlock of any
-// other borrower sends no request, so it knows only of a loss that the client has noticed.
+// If nested calls still borrow the lock, Unlock returns immediately, and nothing more is lent. The lock is renewed
+// until the last of them calls Unlock, which releases it with this call's report, and returns the result. The Unlock of
+// any other borrower sends no request, so it knows only of a loss that the client has noticed.
 func (l *Lock) Unlock() error { return l.UnlockWith(context.Background(), UnlockOptions{}) }
 
 // UnlockWithStatus is Unlock with a report of how the work ended, which goes into the history of each lock. The status

@@ -1,0 +1,80 @@
+package lockdtest_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"lockd/api"
+	"lockd/client"
+	"lockd/client/lockdtest"
+)
+
+func TestNestedReaderPassesWaitingWriter(t *testing.T) {
+	t.Parallel()
+	node := lockdtest.Start(t)
+	reader, writer := node.Client(), node.Client()
+	reader.TTL, reader.MaxWait = time.Minute, time.Minute
+	outer, err := reader.Lock(t.Context(), client.Shared("data/a"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	written := make(chan error, 1)
+	go func() {
+		_, err := writer.Lock(t.Context(), client.Exclusive("data/a"))
+		written <- err
+	}()
+	for state, err := range reader.Watch(t.Context(), "data/a") {
+		if err != nil {
+			t.Fatal(err)
+		}
+		if state.QueueLength > 0 {
+			break
+		}
+	}
+	inner, err := reader.Lock(outer.Context(), client.Shared("data/a"), client.Pool("data/pool", "disk"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if inner.Token() != outer.Token() || len(inner.Resources()) != 1 {
+		t.Errorf("the inner lock has the token %d, and the resources %q", inner.Token(), inner.Resources())
+	}
+	if err := outer.Unlock(); err != nil {
+		t.Fatal(err)
+	}
+	var state client.State
+	err = reader.Do(t.Context(), client.Request{Lock: api.LockName{Namespace: "data", Lock: "a"}}, &state)
+	if err != nil || len(state.Holders) != 1 || state.Holders[0].LeaseID != inner.LeaseID() {
+		t.Errorf("before the last user has ended, the holders are %v: %v", state.Holders, err)
+	}
+	if err := errors.Join(inner.Unlock(), <-written); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestBorrowerSeesLockTakenAway(t *testing.T) {
+	t.Parallel()
+	node := lockdtest.Start(t)
+	c := node.Client()
+	c.TTL = time.Minute
+	outer, err := c.Lock(t.Context(), client.Exclusive("data/a"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	inner, err := c.LockWith(outer.Context(), client.Options{Reentrant: true}, client.Exclusive("data/a"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if inner.ClosedFor(t.Context()) <= 0 {
+		t.Error("a borrowed lock is open to others")
+	}
+	if err := outer.Unlock(); err != nil || !errors.Is(inner.Context().Err(), context.Canceled) {
+		t.Errorf("Unlock returns %v, and the borrower's context has the error %v", err, inner.Context().Err())
+	}
+	node.Take("data/a")
+	closedFor := inner.ClosedFor(t.Context())
+	if err := inner.Unlock(); closedFor > 0 || !errors.Is(err, client.ErrLost) {
+		t.Errorf("the lock is closed for %v, and the last Unlock returns %v", closedFor, err)
+	}
+}
