@@ -17,13 +17,14 @@ const (
 
 // Limits bound the life of a command and of all that it starts.
 type Limits struct {
-	// Remaining returns for how long the command may run on. The time may grow again.
+	// Remaining returns for how long the supervisor's own locks let the command run on. The time may grow again.
+	// It is nil if all locks are borrowed.
 	Remaining func() time.Duration
+	// Borrowed is Remaining for the locks of Outers, or nil. An Outer sends SIGTERM itself before that time is over.
+	Borrowed func() time.Duration
 	// Grace is the time between SIGTERM and SIGKILL. Processes that the command leaves behind also get this long to
 	// finish before SIGTERM, unless a stop has reached the command alone. Neither extends the permission.
 	Grace time.Duration
-	// IsNested means that Remaining is that of an Outer, which sends SIGTERM itself before the permission ends.
-	IsNested bool
 	// LeavesDaemons makes Run return when the command has exited by itself, and leave the other processes running.
 	// A nested supervisor that uses the locks is never left running.
 	LeavesDaemons bool
@@ -34,4 +35,20 @@ type Limits struct {
 	OnExpiry func(left time.Duration)
 	// Report gets messages about processes that are stopped early, or cannot be stopped or signalled.
 	Report func(text string)
+}
+
+// timeLeft is for how long a command may run on.
+type timeLeft struct{ untilTerm, untilKill time.Duration }
+
+func (l Limits) timeLeft() timeLeft {
+	left := timeLeft{unlimited, unlimited}
+	if l.Remaining != nil {
+		own := l.Remaining()
+		left = timeLeft{own - l.Grace, own}
+	}
+	if l.Borrowed != nil {
+		borrowed := l.Borrowed()
+		left = timeLeft{min(left.untilTerm, borrowed), min(left.untilKill, borrowed)}
+	}
+	return left
 }

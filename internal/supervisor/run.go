@@ -56,14 +56,11 @@ func (r *run) mayLeaveDaemons() bool {
 }
 
 // endIfDue ends the processes if it is time, and returns how long there is nothing to do.
-func (r *run) endIfDue(now, remaining time.Duration) (pause time.Duration) {
+func (r *run) endIfDue(now time.Duration, left timeLeft) (pause time.Duration) {
+	untilExpiry, remaining := left.untilTerm, left.untilKill
 	mustKill := remaining <= 0 || now >= r.killAt
 	if mustKill {
 		r.killOnce()
-	}
-	untilExpiry := remaining - r.Grace
-	if r.IsNested {
-		untilExpiry = remaining
 	}
 	switch {
 	case untilExpiry <= 0 && !r.isExpired:

@@ -46,7 +46,8 @@ func TestStopIsPassedOnIfItReachedOnlyTheCommand(t *testing.T) {
 		stops.commandExited(r, syscall.WaitStatus(syscall.SIGTERM), exitAt)
 		record(tt.after, exitAt)
 		now := exitAt
-		for pause := r.endIfDue(now, time.Hour); r.killAt == unlimited; pause = r.endIfDue(now, time.Hour) {
+		left := timeLeft{time.Hour, time.Hour}
+		for pause := r.endIfDue(now, left); r.killAt == unlimited; pause = r.endIfDue(now, left) {
 			now += pause
 		}
 		d.kill()

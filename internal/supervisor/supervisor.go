@@ -154,7 +154,7 @@ func (s *Supervisor) Run(cmd *exec.Cmd, limits Limits) (status int, outcome Outc
 
 func (s *Supervisor) runUntilGone(cmd *exec.Cmd, limits Limits) (status int, outcome Outcome, err error) {
 	// If this process is stopped from here on, the watchdog kills it when the time is over.
-	if _, remaining := s.updatePermission(limits.Remaining); remaining <= 0 {
+	if _, left := s.updatePermission(limits); left.untilKill <= 0 {
 		limits.OnExpiry(0)
 		return StatusExpired, expiredOutcome, nil
 	}
@@ -174,8 +174,8 @@ func (s *Supervisor) runUntilGone(cmd *exec.Cmd, limits Limits) (status int, out
 		if r.passStopAt != unlimited && s.mayStopHaveReachedAll() {
 			r.passStopAt = unlimited
 		}
-		now, remaining := s.updatePermission(r.Remaining)
-		pause := min(r.endIfDue(now, remaining), r.checkOwnersIfDue(now))
+		now, left := s.updatePermission(limits)
+		pause := min(r.endIfDue(now, left), r.checkOwnersIfDue(now))
 		select {
 		case <-r.allGone:
 			status := r.exitStatus()
@@ -240,9 +240,9 @@ func (s *Supervisor) deliver(received forwardedSignal, command *os.Process, r *r
 }
 
 // updatePermission tells the watchdog for how long the command may run on.
-func (s *Supervisor) updatePermission(read func() time.Duration) (now, remaining time.Duration) {
+func (s *Supervisor) updatePermission(limits Limits) (now time.Duration, left timeLeft) {
 	now = readClock() // first: a pause before the next line makes the permission shorter, not longer
-	remaining = read()
-	s.permission.end.Store(int64(now + remaining))
-	return now, remaining
+	left = limits.timeLeft()
+	s.permission.end.Store(int64(now + left.untilKill))
+	return now, left
 }

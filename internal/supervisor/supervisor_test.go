@@ -25,7 +25,7 @@ func TestPauseEndsWhenASignalIsDue(t *testing.T) {
 	} {
 		r := newRun(Limits{Grace: grace}, nil, now)
 		r.isExpired, r.killAt = tt.isExpired, tt.killAt
-		if pause := r.endIfDue(now, tt.remaining); pause != tt.want {
+		if pause := r.endIfDue(now, timeLeft{tt.remaining - grace, tt.remaining}); pause != tt.want {
 			t.Errorf("%s: a pause of %v, want %v", name, pause, tt.want)
 		}
 	}
@@ -36,11 +36,11 @@ func TestPermissionIsNeverExtended(t *testing.T) {
 	const remaining = time.Minute
 	s := Supervisor{permission: permission{new(sharedMemory)}}
 	var readAt time.Duration
-	s.updatePermission(func() time.Duration {
+	s.updatePermission(Limits{Remaining: func() time.Duration {
 		readAt = readClock()
 		time.Sleep(time.Millisecond)
 		return remaining
-	})
+	}})
 	if end := time.Duration(s.permission.end.Load()); end > readAt+remaining {
 		t.Errorf("the permission is %v too long", end-readAt-remaining)
 	}
@@ -59,7 +59,7 @@ func TestCommandIsKilledWhenThePermissionIsOver(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := newRun(limits, d, readClock())
-	r.endIfDue(readClock(), 0)
+	r.endIfDue(readClock(), timeLeft{})
 	if status := <-d.ended; status.Signal() != syscall.SIGKILL {
 		t.Errorf("the command exited with status %#x", status)
 	}
@@ -106,34 +106,40 @@ func TestFailureToForwardASignalIsReported(t *testing.T) {
 func TestStepsOfStopping(t *testing.T) {
 	const never = 1000
 	for name, tt := range map[string]struct {
-		exitsAt, maxTime, permissionEnd int
-		isNested                        bool
-		termAt, killAt, status          int
+		exitsAt, maxTime, ownEnd, borrowedEnd int
+		termAt, killAt, status                int
 	}{
-		"helpers get the grace twice":     {1, 0, never, false, 6, 11, 0},
-		"the lock expires during it":      {1, 0, 8, false, 3, 8, StatusExpired},
-		"the lock expires after SIGTERM":  {1, 0, 13, false, 6, 11, StatusExpired},
-		"the command takes too long":      {never, 3, never, false, 3, 8, StatusTimedOut},
-		"its helpers take too long":       {1, 3, never, false, 3, 8, StatusTimedOut},
-		"helpers were stopped before":     {1, 7, never, false, 6, 11, 0},
-		"a loss outranks the time limit":  {never, 3, 9, false, 3, 8, StatusExpired},
-		"the outer run sends the SIGTERM": {never, 0, 8, true, 8, 8, StatusExpired},
+		"helpers get the grace twice":     {1, 0, never, never, 6, 11, 0},
+		"the lock expires during it":      {1, 0, 8, never, 3, 8, StatusExpired},
+		"the lock expires after SIGTERM":  {1, 0, 13, never, 6, 11, StatusExpired},
+		"the command takes too long":      {never, 3, never, never, 3, 8, StatusTimedOut},
+		"its helpers take too long":       {1, 3, never, never, 3, 8, StatusTimedOut},
+		"helpers were stopped before":     {1, 7, never, never, 6, 11, 0},
+		"a loss outranks the time limit":  {never, 3, 9, never, 3, 8, StatusExpired},
+		"the outer run sends the SIGTERM": {never, 0, never, 8, 8, 8, StatusExpired},
+		"an added lock expires first":     {never, 0, 8, 9, 3, 8, StatusExpired},
+		"the outer lock cuts the grace":   {never, 0, 8, 6, 3, 6, StatusExpired},
 	} {
 		d, err := startDescendants(exec.Command("sleep", "600"), groupHints{}, func(string) {}, func(bool) {})
 		if err != nil {
 			t.Fatal(err)
 		}
+		var now time.Duration
+		until := func(end int) func() time.Duration {
+			return func() time.Duration { return time.Duration(end)*time.Second - now }
+		}
 		r := newRun(Limits{
-			Grace: 5 * time.Second, MaxTime: time.Duration(tt.maxTime) * time.Second, IsNested: tt.isNested,
+			Remaining: until(tt.ownEnd), Borrowed: until(tt.borrowedEnd),
+			Grace: 5 * time.Second, MaxTime: time.Duration(tt.maxTime) * time.Second,
 			OnExpiry: func(time.Duration) {}, Report: func(string) {},
 		}, d, 0)
 		termAt, killAt := never, never
 		for second := 0; second < killAt; second++ {
-			now := time.Duration(second) * time.Second
+			now = time.Duration(second) * time.Second
 			if second == tt.exitsAt {
 				r.commandExited(0, now)
 			}
-			pause := r.endIfDue(now, time.Duration(tt.permissionEnd)*time.Second-now)
+			pause := r.endIfDue(now, r.timeLeft())
 			if r.killAt != unlimited || r.isExpired {
 				termAt = min(termAt, second)
 			}

@@ -71,7 +71,7 @@ func (s *Supervisor) callUntilInterrupted(f func(context.Context) error) error {
 // Run runs the command until nothing is left of it, and returns its exit status, StatusExpired or StatusTimedOut. It
 // also returns the outcome of the work. The error tells that the command could not be started.
 func (s *Supervisor) Run(cmd *exec.Cmd, limits Limits) (status int, outcome Outcome, err error) {
-	if limits.Remaining() <= 0 {
+	if limits.timeLeft().untilKill <= 0 {
 		limits.OnExpiry(0)
 		return StatusExpired, expiredOutcome, nil
 	}
@@ -82,7 +82,7 @@ func (s *Supervisor) Run(cmd *exec.Cmd, limits Limits) (status int, outcome Outc
 	began := time.Now() // this system's monotonic clock also runs while the machine sleeps
 	r := newRun(limits, d, 0)
 	for !r.mayLeaveDaemons() {
-		pause := r.endIfDue(time.Since(began), r.Remaining())
+		pause := r.endIfDue(time.Since(began), r.timeLeft())
 		select {
 		case <-r.allGone:
 			return r.exitStatus(), r.outcome(s.interrupt), nil

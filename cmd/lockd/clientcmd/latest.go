@@ -2,7 +2,6 @@ package clientcmd
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"time"
 
@@ -10,15 +9,15 @@ import (
 	"lockd/client"
 )
 
-// reportQueue reports for whom a call with --latest waits, unless stop is called first. Such a call does not begin
-// with a try: the wait would then have a second key, which counts as the newest request, and cancels a job that has
-// arrived in between.
-func reportQueue(ctx context.Context, c *client.Client, name string, report func(string)) (stop func()) {
+// reportQueue calls onWait with the reason why a call with --latest waits, unless stop is called first. Such a call
+// does not begin with a try: the wait would then have a second key, which counts as the newest request, and cancels a
+// job that has arrived in between.
+func reportQueue(ctx context.Context, c *client.Client, name string, onWait func(reason error)) (stop func()) {
 	var reporter sync.WaitGroup
 	ctx, cancel := context.WithCancel(ctx)
 	reporter.Go(func() {
 		if reason := awaitQueue(ctx, c, name); ctx.Err() == nil {
-			report(fmt.Sprintf("waiting for %s: %v", name, reason))
+			onWait(reason)
 		}
 	})
 	return func() {

@@ -15,6 +15,7 @@ import (
 
 	"lockd/api"
 	"lockd/client"
+	"lockd/internal/holding"
 )
 
 // newClient returns a client with these options, and a function that tells why its latest
@@ -88,14 +89,19 @@ func (o *lockOptions) lock(ctx context.Context, c *client.Client, names []string
 		return nil, err
 	}
 	ctx = withInheritedLeases(ctx)
+	warn := report
 	if o.isQuiet {
 		report = func(string) {} // it would only say for whom the call waits
 	}
 	if o.anyOne {
 		return o.lockAny(ctx, c, names, report)
 	}
+	onWait := func(reason error) {
+		report(fmt.Sprintf("waiting for %s: %v", strings.Join(names, ", "), reason))
+		o.warnOfWaitForItself(ctx, names, reason, warn)
+	}
 	if o.supersedes() {
-		defer reportQueue(ctx, c, names[0], report)()
+		defer reportQueue(ctx, c, names[0], onWait)()
 	}
 	wants := make([]client.Want, len(names))
 	for i, name := range names {
@@ -104,7 +110,7 @@ func (o *lockOptions) lock(ctx context.Context, c *client.Client, names []string
 	hasWaited := false
 	lock := o.lockFunc(c, func(refusal *client.Error) {
 		hasWaited = true
-		report(fmt.Sprintf("waiting for %s: %v", strings.Join(names, ", "), refusal))
+		onWait(refusal)
 	})
 	l, err := lockWithOptionalSlots(ctx, lock, wants)
 	refusal, isRefused := errors.AsType[*client.Error](err)
@@ -114,6 +120,25 @@ func (o *lockOptions) lock(ctx context.Context, c *client.Client, names []string
 		return lockWithOptionalSlots(ctx, lock, wants)
 	}
 	return l, err
+}
+
+// warnOfWaitForItself warns of each lock for which a call waits while an inherited lease holds it. The call still
+// waits, because it may be a background job that the holder does not wait for.
+func (o *lockOptions) warnOfWaitForItself(ctx context.Context, names []string, reason error, report func(string)) {
+	refusal, isRefused := errors.AsType[*client.Error](reason)
+	if !isRefused {
+		return
+	}
+	isInherited := func(h api.Holder) bool {
+		arePermits := h.Mode == api.Permit && o.mode() == api.Permit // another holder's release may make room
+		return !arePermits && slices.Contains(holding.Inherited(ctx), h.LeaseID)
+	}
+	for _, l := range refusedLocks(refusal, names) {
+		if slices.ContainsFunc(l.Holders, isInherited) {
+			report(fmt.Sprintf("warning: %s is held by an inherited lease, so this call may wait for itself; "+
+				"if the holder does not wait for it, unset %s", fullName(l.LockName), leaseVariable))
+		}
+	}
 }
 
 // isRefusal reports whether others have a lock, or have superseded the call.

@@ -49,10 +49,10 @@ func (o *lockOptions) overdueWarnings(names []string) (warnings []string) {
 	return warnings
 }
 
-// warnOfUnsentOverdueAfter warns if the run has borrowed its locks, and so has sent no metadata.
+// warnOfUnsentOverdueAfter warns if the run has borrowed locks, and so has sent no metadata for them.
 func (o *runOptions) warnOfUnsentOverdueAfter(held *heldLocks, report func(string)) {
-	if held.isBorrowed && monitoringOf(o.metadata) != (lockhistory.Monitoring{}) {
+	if len(held.borrowed) > 0 && monitoringOf(o.metadata) != (lockhistory.Monitoring{}) {
 		report(fmt.Sprintf("warning: overdue_after has no effect: this run borrows %s; give it to the outer lockd run",
-			strings.Join(held.names, ", ")))
+			strings.Join(held.borrowed, ", ")))
 	}
 }

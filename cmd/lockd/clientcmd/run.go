@@ -136,7 +136,7 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 		held, err = acquireUnlessCancelled(ctx, report, func(ctx context.Context) (*heldLocks, error) {
 			return o.takeLocks(ctx, c, outerRuns, names, report)
 		})
-		return o.explainRefusal(ctx, c, names, err)
+		return err
 	})
 	var end runEnd
 	if err != nil {
@@ -175,7 +175,7 @@ func (o *runOptions) execute(
 
 func (o *runOptions) limits(held *heldLocks, lastFailure func() string, report func(string)) supervisor.Limits {
 	return supervisor.Limits{
-		Remaining: held.remaining, Grace: o.grace, MaxTime: o.maxTime.Duration, IsNested: held.isBorrowed,
+		Remaining: held.remaining, Borrowed: held.borrowedRemaining, Grace: o.grace, MaxTime: o.maxTime.Duration,
 		LeavesDaemons: o.close, Report: report,
 		OnExpiry: func(left time.Duration) {
 			why := held.whyEnding()

@@ -53,7 +53,7 @@ func (o *runOptions) newCommand(s *supervisor.Supervisor, command, names []strin
 	if err != nil {
 		return nil, err
 	}
-	nesting, err := o.outerRunsEnvironment(runs, s, held.lease, names)
+	nesting, err := o.outerRunsEnvironment(runs, s, held)
 	if err != nil {
 		return nil, err
 	}
@@ -69,14 +69,12 @@ func (o *runOptions) newCommand(s *supervisor.Supervisor, command, names []strin
 // environment returns the variables with which the command can use the locks. Those of
 // several locks are separated by commas.
 func (o *runOptions) environment(held *heldLocks, names []string) []string {
-	var fullNames, tokens []string
-	for i, token := range held.tokens {
-		name, _ := client.ParseName(names[i]) // it was checked
-		fullNames = append(fullNames, name.Namespace+"/"+name.Lock)
+	var tokens []string
+	for _, token := range held.tokens {
 		tokens = append(tokens, strconv.FormatUint(token, 10))
 	}
 	variables := append(o.nodes.environment(),
-		"LOCKD_LOCK="+strings.Join(fullNames, ","),
+		"LOCKD_LOCK="+strings.Join(fullNames(names), ","),
 		"LOCKD_FENCING_TOKEN="+strings.Join(tokens, ","),
 		"LOCKD_LEASE="+held.lease,
 	)

@@ -3,6 +3,7 @@ package clientcmd
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"lockd/client"
@@ -10,14 +11,17 @@ import (
 
 // heldLocks are the locks under which the command runs.
 type heldLocks struct {
-	names      []string // with --any, only the granted one
-	lease      string
-	tokens     []uint64
-	slots      []int
-	resources  []string
-	isBorrowed bool // from an outer lockd run
-	remaining  func() time.Duration
-	whyEnding  func() string // explains an expiry
+	names     []string // with --any, only the granted one
+	lease     string
+	tokens    []uint64
+	slots     []int
+	resources []string
+	borrowed  []string // the full names of those that outer runs lend
+	// underOtherLeases has the full names of the borrowed locks that lease does not hold.
+	underOtherLeases  []string
+	remaining         func() time.Duration // nil if all locks are borrowed
+	borrowedRemaining func() time.Duration // nil if none is
+	whyEnding         func() string        // explains an expiry
 	// release stops waiting for the cluster when its context is cancelled. Borrowed locks ignore the outcome, which the
 	// outer run reports.
 	release func(context.Context, outcome) error
@@ -33,8 +37,22 @@ func (o *runOptions) takeLocks(
 	if o.anyOne {
 		return o.takeAny(ctx, c, runs, names, report)
 	}
-	if held, err := o.borrowLocks(ctx, c, runs, names); held != nil || err != nil {
-		return held, err
+	inherited, err := o.findAllInherited(ctx, c, runs, names)
+	if err != nil {
+		return nil, err
+	}
+	if len(inherited) == 0 {
+		return o.acquireLocks(ctx, c, names, report)
+	}
+	held, refusal := o.borrowAll(inherited, len(names))
+	if refusal == nil {
+		return held, nil
+	}
+	if blocking := slices.IndexFunc(inherited, o.isBlockedBy); blocking >= 0 {
+		return nil, newNotBorrowableError(inherited[blocking], refusal)
+	}
+	if o.shared {
+		return o.acquireOrShare(ctx, c, inherited, names, report)
 	}
 	return o.acquireLocks(ctx, c, names, report)
 }
@@ -44,9 +62,13 @@ func (o *runOptions) acquireLocks(ctx context.Context, c *client.Client, names [
 ) {
 	l, err := o.lock(ctx, c, names, report)
 	if err != nil {
-		return nil, err
+		return nil, o.explainRefusal(ctx, c, names, err)
 	}
-	names = o.grantedNames(l, names)
+	return o.adoptGrant(ctx, l, o.grantedNames(l, names))
+}
+
+// adoptGrant returns the locks of a grant once the command can start. If it cannot, they are released.
+func (o *runOptions) adoptGrant(ctx context.Context, l *client.Lock, names []string) (*heldLocks, error) {
 	release := func(ctx context.Context, ended outcome) error {
 		return l.UnlockWith(ctx, client.UnlockOptions{
 			ExitStatus: &ended.Status, Reason: ended.Reason, EndHold: o.retryable && ended.IsOwnFailure,

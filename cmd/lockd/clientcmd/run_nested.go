@@ -1,6 +1,7 @@
 package clientcmd
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -26,6 +27,8 @@ import (
 //     stops it if the lock is lost.
 //   - Unless the lock is shared, a run lends it to one inner run at a time. Each run borrows from the nearest run
 //     above it that has the lock, so nesting can go to any depth, and siblings still exclude each other.
+//
+// Only a shared run can have borrowed locks beside its own: see acquireOrShare.
 
 // outerRunsVariable has the outerRuns above a process as JSON, outermost first. Its name lacks the prefix LOCKD_,
 // because nodes of older releases refuse to start with such a variable that they do not know.
@@ -110,21 +113,25 @@ func (o *runOptions) findInherited(ctx context.Context, c *client.Client, runs [
 		return nil, nil
 	}
 	state, err := readState(ctx, c, text)
+	var unusable *inheritedLock
 	for _, run := range slices.Backward(runs) {
 		if !mayHold(run) {
 			continue
 		}
-		for _, holder := range state.Holders {
-			if holder.LeaseID == leaseID(run.Lease) {
-				return &inheritedLock{name, run, holder, state.Limit, state.Pool}, nil
+		if i := slices.IndexFunc(state.Holders, run.isHolder); i >= 0 {
+			l := &inheritedLock{name, run, state.Holders[i], state.Limit, state.Pool}
+			if l.holder.Mode != api.Shared || run.canLend() {
+				return l, nil
 			}
+			unusable = cmp.Or(unusable, l) // a run further out may share the lock too
+			continue
 		}
 		// A lease can also be missing because it is another cluster's, or was inherited from a run that is long over.
 		// Acquiring the lock as usual is right then, and safe in any case.
 		if !slices.Equal(run.Nodes, o.nodes.addrs) || state.HoldersNext != 0 {
 			continue
 		}
-		if _, openErr := run.open(); openErr != nil {
+		if !run.canLend() {
 			continue
 		}
 		if err != nil {
@@ -132,7 +139,7 @@ func (o *runOptions) findInherited(ctx context.Context, c *client.Client, runs [
 		}
 		return nil, fmt.Errorf("%w: the outer lockd run no longer holds %s", client.ErrLost, text)
 	}
-	return nil, nil
+	return unusable, nil
 }
 
 func readState(ctx context.Context, c *client.Client, name string) (client.State, error) {
@@ -142,6 +149,13 @@ func readState(ctx context.Context, c *client.Client, name string) (client.State
 		return state, err
 	}
 	return client.State{}, ctx.Err()
+}
+
+func (r outerRun) isHolder(h api.Holder) bool { return h.LeaseID == leaseID(r.Lease) }
+
+func (r outerRun) canLend() bool {
+	_, err := r.open()
+	return err == nil
 }
 
 func (r outerRun) open() (*supervisor.Outer, error) {
@@ -158,10 +172,9 @@ func (r outerRun) open() (*supervisor.Outer, error) {
 // errNotBorrowable marks a client.ErrHeld whose holder is an outer run.
 var errNotBorrowable = errors.New("by the inherited lease, which this run cannot use")
 
-// borrowLocks returns the locks if an outer run lends all of them, and nil if they have to be acquired. It fails with
-// client.ErrHeld if acquiring them would wait for an outer run.
-func (o *runOptions) borrowLocks(ctx context.Context, c *client.Client, runs []outerRun, names []string) (
-	*heldLocks, error,
+// findAllInherited returns those of the locks that outer runs hold.
+func (o *runOptions) findAllInherited(ctx context.Context, c *client.Client, runs []outerRun, names []string) (
+	[]*inheritedLock, error,
 ) {
 	var inherited []*inheritedLock
 	for _, name := range names {
@@ -173,18 +186,7 @@ func (o *runOptions) borrowLocks(ctx context.Context, c *client.Client, runs []o
 			inherited = append(inherited, l)
 		}
 	}
-	if len(inherited) == 0 {
-		return nil, nil
-	}
-	held, refusal := o.borrowAll(inherited, len(names))
-	if refusal == nil {
-		return held, nil
-	}
-	blocking := slices.IndexFunc(inherited, o.isBlockedBy)
-	if blocking < 0 {
-		return nil, nil
-	}
-	return nil, newNotBorrowableError(inherited[blocking], refusal)
+	return inherited, nil
 }
 
 func newNotBorrowableError(l *inheritedLock, refusal error) error {
@@ -226,13 +228,18 @@ func (o *runOptions) checkBorrowable(l *inheritedLock) error {
 	return nil
 }
 
-// borrowAll borrows all wanted locks, or none.
-func (o *runOptions) borrowAll(inherited []*inheritedLock, wanted int) (_ *heldLocks, err error) {
+// borrowAll borrows all wanted locks from one lease, or none.
+func (o *runOptions) borrowAll(inherited []*inheritedLock, wanted int) (*heldLocks, error) {
 	lease := inherited[0].from.Lease
 	hasOtherLease := func(l *inheritedLock) bool { return l.from.Lease != lease }
 	if len(inherited) < wanted || slices.ContainsFunc(inherited, hasOtherLease) {
 		return nil, errors.New("it holds only some of the locks; acquire the others in a run of their own")
 	}
+	return o.borrow(inherited)
+}
+
+// borrow borrows all of the locks, or none. The result has the lease of the first.
+func (o *runOptions) borrow(inherited []*inheritedLock) (_ *heldLocks, err error) {
 	var borrowed []func()
 	giveBack := func() {
 		for _, giveBack := range borrowed {
@@ -245,7 +252,15 @@ func (o *runOptions) borrowAll(inherited []*inheritedLock, wanted int) (_ *heldL
 		}
 	}()
 	whyEnding := func() string { return "the outer lockd run has lost the lock" }
-	held := &heldLocks{lease: lease, isBorrowed: true, whyEnding: whyEnding}
+	held := &heldLocks{lease: inherited[0].from.Lease, whyEnding: whyEnding}
+	var lenders []*supervisor.Outer
+	held.borrowedRemaining = func() time.Duration {
+		least := lenders[0].Remaining()
+		for _, outer := range lenders[1:] {
+			least = min(least, outer.Remaining())
+		}
+		return least
+	}
 	held.release = func(context.Context, outcome) error {
 		giveBack()
 		return nil
@@ -271,19 +286,24 @@ func (o *runOptions) borrowAll(inherited []*inheritedLock, wanted int) (_ *heldL
 		held.tokens = append(held.tokens, l.holder.Token)
 		held.slots = append(held.slots, l.holder.Slots[:min(o.permits, len(l.holder.Slots))]...)
 		held.resources = append(held.resources, l.holder.Resources[:min(o.permits, len(l.holder.Resources))]...)
-		held.remaining = outer.Remaining // any lender will do: all pass on the time of one lease
+		if l.from.Lease != held.lease {
+			held.underOtherLeases = append(held.underOtherLeases, fullName(l.name))
+		}
+		lenders = append(lenders, outer)
 	}
+	held.borrowed = held.names
 	return held, nil
 }
 
-// outerRunsEnvironment returns outerRunsVariable for the command of this run.
-func (o *runOptions) outerRunsEnvironment(runs []outerRun, s *supervisor.Supervisor, lease string, names []string) (
-	string, error,
-) {
-	own := outerRun{Lease: lease, Nodes: o.nodes.addrs, Supervisor: new(s.Address())}
-	for _, text := range names {
+// outerRunsEnvironment returns outerRunsVariable for the command of this run. It lists only the locks of
+// held.lease for this run, so deeper runs borrow the others from the runs that have lent them to this one.
+func (o *runOptions) outerRunsEnvironment(runs []outerRun, s *supervisor.Supervisor, held *heldLocks) (string, error) {
+	own := outerRun{Lease: held.lease, Nodes: o.nodes.addrs, Supervisor: new(s.Address())}
+	for _, text := range held.names {
 		name, _ := client.ParseName(text) // it was checked
-		own.Locks = append(own.Locks, name)
+		if !slices.Contains(held.underOtherLeases, fullName(name)) {
+			own.Locks = append(own.Locks, name)
+		}
 	}
 	text, err := json.Marshal(append(runs, own))
 	return outerRunsVariable + "=" + string(text), err
