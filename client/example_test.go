@@ -8,8 +8,11 @@ import (
 	"log"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"os/signal"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"lockd/client"
@@ -260,25 +263,29 @@ func ExampleClient_TryLockWith() {
 	// try again in a minute
 }
 
-// A leader publishes its address, and a follower watches it.
+// A leader publishes its address, and a follower watches it. A signal, or an error of the leader, ends both.
 func ExampleClient_LeadWith() {
 	c := client.New()
-	defer c.Close()
-	ctx, stop := context.WithCancel(context.Background())
-	defer stop()
-	stopped := make(chan error)
-	schedule := func(ctx context.Context, _ uint64) error {
-		<-ctx.Done()
-		return nil
+	isKnown := make(chan struct{})
+	schedule := func(context.Context, uint64) error {
+		<-isKnown
+		return errors.New("the schedule is invalid")
 	}
 	connectTo := func(address string) {
 		if address != "" {
 			fmt.Println("following", address)
+			close(isKnown)
 		}
-		stop()
 	}
+
+	defer c.Close()
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	options := client.Options{Metadata: map[string]string{"address": "10.0.0.7:9000"}}
-	go func() { stopped <- c.LeadWith(ctx, options, "scheduler/leader", schedule) }()
+	stopped := make(chan error, 1)
+	go func() {
+		stopped <- c.LeadWith(ctx, options, "scheduler/leader", schedule)
+		stop()
+	}()
 	known := ""
 	for state, err := range c.Watch(ctx, "scheduler/leader") {
 		if err != nil {
@@ -293,10 +300,12 @@ func ExampleClient_LeadWith() {
 			connectTo(address)
 		}
 	}
-	fmt.Println(errors.Is(<-stopped, context.Canceled))
+	stop()
+	err := <-stopped // context.Canceled after a signal
+	fmt.Println(err)
 	// Output:
 	// following 10.0.0.7:9000
-	// true
+	// the schedule is invalid
 }
 
 // Requests for one account take turns.

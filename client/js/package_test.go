@@ -21,16 +21,12 @@ const sendInvoices = () => console.log("invoiced");
 const connectTo = (address) => {
   if (address) {
     console.log("following", address);
-    process.exit();
+    process.kill(process.pid, "SIGTERM");
   }
 };
 const schedule = (token, signal) => new Promise((resolve) => {
-  signal.addEventListener("abort", () => {
-    resolve();
-    const metadata = { address: "10.0.0.8:9000" };
-    setImmediate(() => new Client().acquire("services/scheduler", { metadata, ttlMs: 2000 }));
-  });
-  process.kill(process.pid, "SIGTERM");
+  signal.addEventListener("abort", resolve);
+  follow();
 });
 `
 
@@ -67,7 +63,12 @@ git -C repository -c user.name=test -c user.email=test@example.com -c commit.gpg
 	const page = "docs/clients.md"
 	examples := pagePrelude
 	for _, b := range manual.Parse(page, manual.Read(t, page)) {
-		if b.Language == "js" {
+		if b.Language != "js" {
+			continue
+		}
+		if strings.Contains(b.Text(), "client.watch(") { // the leader calls it
+			examples += "async function follow() {\n" + b.Text() + "}\n"
+		} else {
 			examples += b.Text()
 		}
 	}
@@ -81,7 +82,7 @@ git -C repository -c user.name=test -c user.email=test@example.com -c commit.gpg
 		if want := "saved report 1\ncleaned up\ncleaned up\ninvoiced\n" + leader; !strings.HasPrefix(got, want) {
 			t.Errorf("got %q, want the prefix %q", got, want)
 		}
-		if !strings.HasSuffix(got, "following 10.0.0.8:9000\n") {
+		if !strings.HasSuffix(got, "following 10.0.0.7:9000\n") {
 			t.Errorf("got %q, want the leader's address", got)
 		}
 		node.Take("jobs/cleanup")

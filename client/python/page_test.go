@@ -44,10 +44,8 @@ send_invoices = lambda lock: say("invoiced")
 follower = lockd.Client()
 def start_due_jobs(fence):
     say("scheduled")
-    try:
-        follow(follower)
-    except lockd.ClientClosed:
-        client.close()
+    follow(follower)
+    client.close()
 `
 	for _, b := range pageExamples(t, false) {
 		if b.IsUnder("Web servers") {
