@@ -31,6 +31,7 @@ var faults = []fault{
 	{name: "nginx-paused", run: pauseNginx},
 	{name: "consul-holder-isolated", run: isolateConsulHolder},
 	{name: "withdrawal-after-loss", run: withdrawAfterLoss},
+	{name: "dead-waiters", run: freezeWaiters},
 	{name: "backup-across-hand-over", run: backUpAcrossHandOvers},
 	lasting("cut-off-follower", cutOffFollower, "nginx-paused"),
 	lasting("split-cluster", splitCluster, ""),
