@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextvars
 import json
 import os
 import sys
@@ -13,6 +14,8 @@ OWNER = os.environ["ADAPTER_OWNER"]
 TTL = int(os.environ["ADAPTER_TTL_MS"]) / 1000
 TOKEN = os.environ.get("ADAPTER_TOKEN")
 CALLS = ("acquire", "job", "state", "lead", "watch", "close")
+
+_blocks: dict[int, contextvars.Context] = {}  # of the calls with "encloses"
 
 
 class JobError(Exception):
@@ -27,11 +30,24 @@ def read_commands() -> Iterator[dict[str, Any]]:
     os._exit(0)
 
 
+def report_grant(command: dict[str, Any], tokens: list[int], **fields: object) -> None:
+    """Write the event of a grant. The caller must be in its block, which later calls may need."""
+    if command.get("encloses"):
+        _blocks[command["id"]] = contextvars.copy_context()
+    emit(command["id"], "granted", tokens=tokens, **fields)
+
+
+def context_of(command: dict[str, Any]) -> contextvars.Context:
+    """Return the context for a call: that of a task which the enclosing block has started, or else an empty one."""
+    return _blocks[command["inside"]].copy() if "inside" in command else contextvars.Context()
+
+
 def options_of(command: dict[str, Any]) -> dict[str, Any]:
     """Return the keyword arguments of Client.lock for an acquire."""
-    names = ("any", "limit", "pool", "permits", "supersede", "owner", "metadata")
+    names = ("any", "limit", "pool", "permits", "supersede", "rank", "shared", "reentrant", "owner", "metadata")
     options = {name: command[name] for name in names if name in command}
-    times = {name: command[name + "_ms"] / 1000 for name in ("wait", "ttl", "hold") if name + "_ms" in command}
+    durations = ("wait", "ttl", "hold", "max_outage")
+    times = {name: command[name + "_ms"] / 1000 for name in durations if name + "_ms" in command}
     return dict(options, **times, slots="limit" in command)
 
 

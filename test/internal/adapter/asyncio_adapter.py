@@ -3,24 +3,26 @@
 from __future__ import annotations
 
 import asyncio
-import functools
 from typing import Any
 
 import lockd_asyncio
 from adapter_protocol import (
-    CALLS, OWNER, TOKEN, TTL, emit, emit_failure, end_job, ends_watch, holders_of, job_options_of, options_of,
-    read_commands,
+    CALLS, OWNER, TOKEN, TTL, context_of, emit, emit_failure, end_job, ends_watch, holders_of, job_options_of,
+    options_of, read_commands, report_grant,
 )
 
 
 class Adapter:
     def __init__(self) -> None:
         self._calls: dict[int, tuple[asyncio.Task[None], asyncio.Queue[str]]] = {}  # that are not done
+        self._clients: dict[int, lockd_asyncio.Client] = {}
 
-    @functools.cached_property
-    def _client(self) -> lockd_asyncio.Client:
-        """The client. The first call creates it, and so reports a bad setting."""
-        return lockd_asyncio.Client(owner=OWNER, ttl=TTL, token=TOKEN)
+    def _client(self, command: dict[str, Any]) -> lockd_asyncio.Client:
+        """Return the client of a call. The first call creates it, and so reports a bad setting."""
+        number = command.get("client", 0)
+        if number not in self._clients:
+            self._clients[number] = lockd_asyncio.Client(owner=OWNER, ttl=TTL, token=TOKEN)
+        return self._clients[number]
 
     async def serve(self) -> None:
         commands, loop = read_commands(), asyncio.get_running_loop()
@@ -31,7 +33,8 @@ class Adapter:
         call, op = command["id"], command["op"]
         if op in CALLS:
             ops: asyncio.Queue[str] = asyncio.Queue()
-            self._calls[call] = asyncio.create_task(self._call(command, ops)), ops
+            task = context_of(command).run(lambda: asyncio.create_task(self._call(command, ops)))
+            self._calls[call] = task, ops
         elif call in self._calls:
             task, ops = self._calls[call]
             if op == "cancel":
@@ -49,16 +52,16 @@ class Adapter:
             elif command["op"] == "job":
                 outcome = "ok" if await self._run_job(command, ops) else "skipped"
             elif command["op"] == "state":
-                tokens = holders_of(await self._client.state(command["locks"][0]))
+                tokens = holders_of(await self._client(command).state(command["locks"][0]))
             elif command["op"] == "lead":
                 await self._lead(command)
             elif command["op"] == "watch":
-                async for state in self._client.watch(command["locks"][0]):
+                async for state in self._client(command).watch(command["locks"][0]):
                     if ends_watch(command, state):
                         tokens = holders_of(state)
                         break
             else:
-                await self._client.close()
+                await self._client(command).close()
         except (Exception, asyncio.CancelledError) as error:
             emit_failure(call, error)
         else:
@@ -66,16 +69,19 @@ class Adapter:
         del self._calls[call]
 
     async def _lead(self, command: dict[str, Any]) -> None:
-        async def lead(_: lockd_asyncio.Lock) -> None:
+        async def lead(lock: lockd_asyncio.Lock) -> None:
+            if command.get("encloses"):
+                report_grant(command, lock.tokens)
             if not command.get("brief"):
                 await asyncio.Event().wait()
 
-        await self._client.lead(command["locks"][0], lead, metadata=command.get("metadata"))
+        await self._client(command).lead(command["locks"][0], lead, metadata=command.get("metadata"))
 
     async def _hold_bare(self, command: dict[str, Any], ops: asyncio.Queue[str]) -> None:
         call, options = command["id"], options_of(command)
-        lock = await self._client.acquire(*command["locks"], on_lost=lambda _: ops.put_nowait("lost"), **options)
-        emit(call, "granted", tokens=lock.tokens, slots=lock.slots, resources=lock.resources)
+        client = self._client(command)
+        lock = await client.acquire(*command["locks"], on_lost=lambda _: ops.put_nowait("lost"), **options)
+        report_grant(command, lock.tokens, slots=lock.slots, resources=lock.resources)
         while (op := await ops.get()) == "check":
             emit(call, "checked", held=not lock.lost)
         if op == "lost":
@@ -86,8 +92,8 @@ class Adapter:
 
     async def _hold(self, command: dict[str, Any], ops: asyncio.Queue[str]) -> None:
         call = command["id"]
-        async with self._client.lock(*command["locks"], **options_of(command)) as lock:
-            emit(call, "granted", tokens=lock.tokens, slots=lock.slots, resources=lock.resources)
+        async with self._client(command).lock(*command["locks"], **options_of(command)) as lock:
+            report_grant(command, lock.tokens, slots=lock.slots, resources=lock.resources)
             try:
                 while await ops.get() == "check":
                     emit(call, "checked", held=not lock.lost)
@@ -102,7 +108,7 @@ class Adapter:
         call = command["id"]
 
         async def job(lock: lockd_asyncio.Lock) -> object:
-            emit(call, "granted", tokens=lock.tokens)
+            report_grant(command, lock.tokens)
             try:
                 while await ops.get() == "check":
                     emit(call, "checked", held=not lock.lost)
@@ -113,10 +119,10 @@ class Adapter:
             if "exit_status" in command:
                 lock.report(command["exit_status"], command.get("reason"))
             if command["ending"] == "refusal":
-                await self._client.acquire(command["locks"][1], wait=0)
+                await self._client(command).acquire(command["locks"][1], wait=0)
             return end_job(command)
 
-        return await self._client.run_job(command["locks"][0], job, **job_options_of(command))
+        return await self._client(command).run_job(command["locks"][0], job, **job_options_of(command))
 
 
 if __name__ == "__main__":

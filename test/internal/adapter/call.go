@@ -88,6 +88,12 @@ func (c *Call) answerCheck(isHeld bool) {
 	}
 }
 
+// Begin starts a call inside the block of this one, which must have Encloses and a grant.
+func (c *Call) Begin(command Command) *Call {
+	command.Inside = c.id
+	return c.process.Begin(command)
+}
+
 // WasGranted reports whether the client has reported a grant so far.
 func (c *Call) WasGranted() bool { return isClosed(c.granted) && c.grant.Tokens != nil }
 

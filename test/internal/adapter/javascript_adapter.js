@@ -1,6 +1,7 @@
 // The adapter of the JavaScript client. docs/design/testing.md specifies the protocol.
 "use strict";
 
+const { AsyncResource } = require("async_hooks");
 const { once } = require("events");
 const readline = require("readline");
 const { isDeepStrictEqual } = require("util");
@@ -11,7 +12,9 @@ const { Client, JobBlockedError, LockHeldError, LockLostError, SupersededError }
 /** @typedef {{id: number, op: string, locks: string[], any?: boolean, bare?: boolean, brief?: boolean}} Call */
 /** @typedef {{exit_status?: number, reason?: string}} Report */
 /** @typedef {{retryable?: boolean, max_outage_ms?: number, ending?: string, error_text?: string}} Job */
-/** @typedef {Call & Terms & LeaseTerms & Report & Job} Command */
+/** @typedef {{shared?: boolean, rank?: number}} Mode */
+/** @typedef {{client?: number, encloses?: boolean, inside?: number, reentrant?: boolean}} Nesting */
+/** @typedef {Call & Terms & Mode & LeaseTerms & Report & Job & Nesting} Command */
 
 /** The error of a job's function. */
 class JobError extends Error {}
@@ -22,14 +25,23 @@ class JobError extends Error {}
  */
 const attempts = new Map();
 
-/** @type {Client | undefined} */
-let client;
+/**
+ * The asynchronous context of each call that encloses others.
+ * @type {Map<number | undefined, AsyncResource>}
+ */
+const blocks = new Map();
 
-/** The first call creates the client, and so reports a bad setting. */
-function getClient() {
+/** @type {Client[]} */
+const clients = [];
+
+/**
+ * The first call creates its client, and so reports a bad setting.
+ * @param {Command} command
+ */
+function clientOf({ client = 0 }) {
   const { ADAPTER_OWNER: owner, ADAPTER_TTL_MS: ttlMs, ADAPTER_TOKEN: token } = process.env;
-  client = client || new Client({ owner, ttlMs: Number(ttlMs), token });
-  return client;
+  clients[client] = clients[client] || new Client({ owner, ttlMs: Number(ttlMs), token });
+  return clients[client];
 }
 
 /**
@@ -41,6 +53,18 @@ function emit(id, event, fields) {
   console.log(JSON.stringify({ id, event, ...fields }));
 }
 
+/**
+ * The caller must be in the lock's callback, whose context later calls may need.
+ * @param {Command} command
+ * @param {import("../../../client/js").Lock} lock
+ */
+function reportGrant({ id, encloses }, { tokens, slots, resources }) {
+  if (encloses) {
+    blocks.set(id, new AsyncResource("block"));
+  }
+  emit(id, "granted", { tokens, slots, resources });
+}
+
 /** @param {Command} command */
 async function hold(command) {
   const { id, locks, limit, pool, permits, supersede, owner, metadata } = command;
@@ -48,16 +72,22 @@ async function hold(command) {
   /** @type {Record<string, () => void>} */
   const ops = { cancel: () => controller.abort() };
   attempts.set(id, ops);
+  if (command.max_outage_ms) { // the manual limits an acquire with its signal
+    setTimeout(ops.cancel, (command.wait_ms || 0) + command.max_outage_ms);
+  }
+  /** @type {import("../../../client/js").RequestOptions & {ifAvailable?: false}} */
   const options = {
     signal: controller.signal, limit, slots: limit !== undefined, pool, permits, supersede, owner, metadata,
-    waitMs: command.wait_ms, ttlMs: command.ttl_ms, holdMs: command.hold_ms, any: command.any,
+    waitMs: command.wait_ms, ttlMs: command.ttl_ms, holdMs: command.hold_ms, any: command.any, rank: command.rank,
+    mode: command.shared ? "shared" : undefined,
+    ...(command.reentrant && { reentrant: true }), // a release without this option refuses even its name
   };
   if (command.bare) {
-    const lock = await getClient().acquire(locks, options);
+    const lock = await clientOf(command).acquire(locks, options);
     await work(command, ops, lock);
     await lock[Symbol.asyncDispose]();
   } else {
-    await getClient().request(locks, options, (lock) => work(command, ops, lock));
+    await clientOf(command).request(locks, options, (lock) => work(command, ops, lock));
   }
 }
 
@@ -69,7 +99,7 @@ async function hold(command) {
  */
 async function work(command, ops, lock) {
   const { id } = command;
-  emit(id, "granted", { tokens: lock.tokens, slots: lock.slots, resources: lock.resources });
+  reportGrant(command, lock);
   ops.check = () => emit(id, "checked", { held: !lock.signal.aborted });
   const isLost = await new Promise((resolve) => {
     ops.release = () => resolve(false);
@@ -94,7 +124,7 @@ async function runJob(command) {
     signal: controller.signal, retryable, owner, metadata,
     ttlMs: command.ttl_ms, holdMs: command.hold_ms || 0, maxOutageMs: command.max_outage_ms,
   };
-  return getClient().runJob(locks[0], options, async (lock) => {
+  return clientOf(command).runJob(locks[0], options, async (lock) => {
     await work(command, ops, lock);
     switch (ending) {
       case "error":
@@ -104,7 +134,7 @@ async function runJob(command) {
       case "stop":
         throw lock.signal.reason;
       case "refusal":
-        return getClient().acquire(locks[1], { waitMs: 0 });
+        return clientOf(command).acquire(locks[1], { waitMs: 0 });
       case "generator":
         return (function* () { yield; })();
       case "async-generator":
@@ -116,8 +146,20 @@ async function runJob(command) {
 }
 
 /** @param {Command} command */
-async function watch({ locks, metadata }) {
-  for await (const { holders } of getClient().watch(locks[0])) {
+async function lead(command) {
+  const { locks, metadata, brief, encloses } = command;
+  await clientOf(command).lead(locks[0], { metadata }, (lock) => {
+    if (encloses) {
+      reportGrant(command, lock);
+    }
+    return brief || once(lock.signal, "abort");
+  });
+}
+
+/** @param {Command} command */
+async function watch(command) {
+  const { locks, metadata } = command;
+  for await (const { holders } of clientOf(command).watch(locks[0])) {
     if (holders.some((holder) => isDeepStrictEqual(holder.metadata, metadata))) {
       return holders.map((holder) => holder.token);
     }
@@ -135,14 +177,13 @@ async function call(command) {
     } else if (command.op === "job") {
       outcome = (await runJob(command)) ? "ok" : "skipped";
     } else if (command.op === "state") {
-      tokens = (await getClient().state(command.locks[0])).holders.map((holder) => holder.token);
+      tokens = (await clientOf(command).state(command.locks[0])).holders.map((holder) => holder.token);
     } else if (command.op === "lead") {
-      const { locks, metadata, brief } = command;
-      await getClient().lead(locks[0], { metadata }, (lock) => brief || once(lock.signal, "abort"));
+      await lead(command);
     } else if (command.op === "watch") {
       tokens = await watch(command);
     } else {
-      await getClient().close();
+      await clientOf(command).close();
     }
     emit(command.id, "done", { outcome, tokens });
   } catch (error) {
@@ -171,7 +212,12 @@ function outcomeOf(error) {
 /** @param {Command} command */
 function dispatch(command) {
   if (["acquire", "job", "state", "lead", "watch", "close"].includes(command.op)) {
-    call(command);
+    const block = blocks.get(command.inside);
+    if (block) {
+      block.runInAsyncScope(call, undefined, command);
+    } else {
+      call(command);
+    }
     return;
   }
   const ops = attempts.get(command.id);

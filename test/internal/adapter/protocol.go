@@ -1,6 +1,6 @@
 // Package adapter lets a test drive each of lockd's clients in the same way.
 //
-// An adapter is a small program around one client object. It reads a Command from each line of its input, makes the
+// An adapter is a small program around a client object. It reads a Command from each line of its input, makes the
 // calls that a user of that client would make, and writes an Event for everything that the client reports. It has no
 // rules of its own: no retries, no deadlines and no cleanup. docs/design/testing.md specifies the protocol.
 package adapter
@@ -36,6 +36,18 @@ type Command struct {
 	Op Op  `json:"op"`
 	// Locks are names such as "jobs/nightly". OpState, OpLead and OpWatch have one.
 	Locks []string `json:"locks,omitempty"`
+	// Client selects the client object of a call. A library's adapter creates each at its first use, all alike.
+	Client int `json:"client,omitempty"`
+	// Encloses makes the adapter remember the block of an acquire, a job or a leader, also after its end. A leader then
+	// reports its grant.
+	Encloses bool `json:"encloses,omitempty"`
+	// Inside is the ID of a granted call with Encloses. The new call runs in a task that this block has started, and
+	// that can outlive it.
+	Inside      int  `json:"inside,omitempty"`
+	IsShared    bool `json:"shared,omitempty"`
+	IsReentrant bool `json:"reentrant,omitempty"`
+	// Mutexes makes the Python adapter enter this many mutex objects for the Locks, one inside the other.
+	Mutexes int `json:"mutexes,omitempty"`
 	// Any makes an acquire take only one of the Locks.
 	Any bool `json:"any,omitempty"`
 	// WaitMillis limits the wait of an acquire. Nil means no limit, and 0 no wait.
@@ -44,8 +56,9 @@ type Command struct {
 	Limit int      `json:"limit,omitempty"`
 	Pool  []string `json:"pool,omitempty"`
 	// Permits is how many slots or resources to take. 0 means one.
-	Permits   int  `json:"permits,omitempty"`
-	Supersede bool `json:"supersede,omitempty"`
+	Permits   int    `json:"permits,omitempty"`
+	Supersede bool   `json:"supersede,omitempty"`
+	Rank      uint64 `json:"rank,omitempty"`
 	// Owner and TTLMillis replace those of the client for an acquire.
 	Owner     string `json:"owner,omitempty"`
 	TTLMillis int64  `json:"ttl_ms,omitempty"`
@@ -62,7 +75,7 @@ type Command struct {
 	IsBrief bool `json:"brief,omitempty"`
 	// Reuse makes the Python adapter enter the Lock object of the last grant again. Other adapters ignore it.
 	Reuse bool `json:"reuse,omitempty"`
-	// IsRetryable and MaxOutageMillis are options of a job.
+	// IsRetryable and MaxOutageMillis are options of a job. Except in Go, an acquire has the second too.
 	IsRetryable     bool  `json:"retryable,omitempty"`
 	MaxOutageMillis int64 `json:"max_outage_ms,omitempty"`
 	// Ending is what the function of a job does after OpRelease, or when its client tells it to stop.

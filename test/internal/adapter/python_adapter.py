@@ -1,12 +1,13 @@
 """The adapter of lockd.py.
 
 Its users cancel a wait with Ctrl-C, which only the main thread receives. So an acquire or a job runs in the main
-thread if that is idle, and only then can it be cancelled. Every other call gets a thread of its own.
+thread if that is idle, and only then can it be cancelled. A call that encloses others leaves that thread to them. Every
+other call gets a thread of its own.
 """
 
 from __future__ import annotations
 
-import functools
+import contextlib
 import queue
 import signal
 import threading
@@ -14,8 +15,8 @@ from typing import Any
 
 import lockd
 from adapter_protocol import (
-    CALLS, OWNER, TOKEN, TTL, emit, emit_failure, end_job, ends_watch, holders_of, job_options_of, options_of,
-    read_commands,
+    CALLS, OWNER, TOKEN, TTL, context_of, emit, emit_failure, end_job, ends_watch, holders_of, job_options_of,
+    options_of, read_commands, report_grant,
 )
 
 
@@ -26,17 +27,23 @@ class Adapter:
         self._main_commands: queue.SimpleQueue[dict[str, Any]] = queue.SimpleQueue()
         self._main_call: int | None = None  # the call that occupies the main thread
         self._is_main_waiting = False
+        self._clients: dict[int, lockd.Client] = {}
+        self._clients_mutex = threading.Lock()
 
-    @functools.cached_property
-    def _client(self) -> lockd.Client:
-        """The client. The first call creates it, and so reports a bad setting."""
-        return lockd.Client(owner=OWNER, ttl=TTL, token=TOKEN)
+    def _client(self, command: dict[str, Any]) -> lockd.Client:
+        """Return the client of a call. The first call creates it, and so reports a bad setting."""
+        number = command.get("client", 0)
+        with self._clients_mutex:
+            if number not in self._clients:
+                self._clients[number] = lockd.Client(owner=OWNER, ttl=TTL, token=TOKEN)
+            return self._clients[number]
 
     def serve(self) -> None:
         signal.signal(signal.SIGINT, self._interrupt_wait)
         threading.Thread(target=self._dispatch, args=(threading.get_ident(),), daemon=True).start()
         while True:
-            self._call(self._main_commands.get())
+            command = self._main_commands.get()
+            context_of(command).run(self._call, command)
 
     def _interrupt_wait(self, _signal: int, _frame: object) -> None:
         if self._is_main_waiting:
@@ -47,11 +54,11 @@ class Adapter:
             call, op = command["id"], command["op"]
             if op in ("acquire", "job"):
                 self._ops[call] = queue.SimpleQueue()
-            if op in ("acquire", "job") and self._main_call is None:
+            if op in ("acquire", "job") and self._main_call is None and not command.get("encloses"):
                 self._main_call = call
                 self._main_commands.put(command)
             elif op in CALLS:
-                threading.Thread(target=self._call, args=(command,)).start()
+                threading.Thread(target=context_of(command).run, args=(self._call, command)).start()
             elif op == "cancel":
                 if call == self._main_call:
                     signal.pthread_kill(main_thread, signal.SIGINT)
@@ -66,19 +73,26 @@ class Adapter:
             elif command["op"] == "job":
                 outcome = "ok" if self._run_job(command) else "skipped"
             elif command["op"] == "state":
-                tokens = holders_of(self._client.state(command["locks"][0]))
+                tokens = holders_of(self._client(command).state(command["locks"][0]))
             elif command["op"] == "lead":
-                timeout, metadata = 0 if command.get("brief") else None, command.get("metadata")
-                self._client.lead(command["locks"][0], lambda lock: lock.wait_lost(timeout), metadata=metadata)
+                self._lead(command)
             elif command["op"] == "watch":
-                states = self._client.watch(command["locks"][0])
+                states = self._client(command).watch(command["locks"][0])
                 tokens = holders_of(next(state for state in states if ends_watch(command, state)))
             else:
-                self._client.close()
+                self._client(command).close()
         except (Exception, KeyboardInterrupt) as error:
             emit_failure(call, error)
         else:
             emit(call, "done", outcome=outcome, tokens=tokens)
+
+    def _lead(self, command: dict[str, Any]) -> None:
+        def lead(lock: lockd.Lock) -> None:
+            if command.get("encloses"):
+                report_grant(command, lock.tokens)
+            lock.wait_lost(0 if command.get("brief") else None)
+
+        self._client(command).lead(command["locks"][0], lead, metadata=command.get("metadata"))
 
     def _hold(self, command: dict[str, Any]) -> None:
         call = command["id"]
@@ -87,26 +101,34 @@ class Adapter:
                 lock = self._lock_for(command)
                 self._work(command, lock)
                 lock.release()
+            elif "mutexes" in command:
+                self._hold_mutexes(command)
             else:
                 with self._lock_for(command) as lock:
                     self._work(command, lock)
         finally:
             self._forget(call)
 
+    def _hold_mutexes(self, command: dict[str, Any]) -> None:
+        with contextlib.ExitStack() as blocks:
+            for _ in range(command["mutexes"]):
+                lock = blocks.enter_context(self._client(command).mutex(*command["locks"], **options_of(command)))
+            self._work(command, lock)
+
     def _run_job(self, command: dict[str, Any]) -> bool:
         call, options = command["id"], job_options_of(command)
-        ops = self._ops[call]
+        client, ops = self._client(command), self._ops[call]
 
         def job(lock: lockd.Lock) -> object:
             self._work(command, lock)  # Ctrl-C passes through: a client cannot know of one that the function catches
             if command["ending"] == "refusal":
-                self._client.lock(command["locks"][1], wait=0)
+                client.lock(command["locks"][1], wait=0)
             return end_job(command)
 
         if call == self._main_call:
             self._is_main_waiting = True
         try:
-            return self._client.run_job(command["locks"][0], job, on_lost=lambda _: ops.put("lost"), **options)
+            return client.run_job(command["locks"][0], job, on_lost=lambda _: ops.put("lost"), **options)
         finally:
             self._forget(call)
 
@@ -119,7 +141,7 @@ class Adapter:
     def _work(self, command: dict[str, Any], lock: lockd.Lock) -> None:
         call = command["id"]
         self._last_lock = lock
-        emit(call, "granted", tokens=lock.tokens, slots=lock.slots, resources=lock.resources)
+        report_grant(command, lock.tokens, slots=lock.slots, resources=lock.resources)
         while (op := self._ops[call].get()) == "check":
             emit(call, "checked", held=not lock.lost)
         if op == "lost":
@@ -131,11 +153,11 @@ class Adapter:
         if command.get("reuse") and self._last_lock:
             return self._last_lock
         call = command["id"]
-        ops = self._ops[call]
+        client, ops = self._client(command), self._ops[call]
         if call == self._main_call:
             self._is_main_waiting = True
         try:
-            return self._client.lock(*command["locks"], on_lost=lambda _: ops.put("lost"), **options_of(command))
+            return client.lock(*command["locks"], on_lost=lambda _: ops.put("lost"), **options_of(command))
         finally:
             if call == self._main_call:
                 self._is_main_waiting = False

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"maps"
 	"os"
+	"slices"
+	"sync"
 	"time"
 
 	"lockd/api"
@@ -13,22 +15,64 @@ import (
 )
 
 // clientBackend uses package client.
-type clientBackend struct{ client *client.Client }
+type clientBackend struct {
+	owner string
+	ttl   time.Duration
+
+	mu      sync.Mutex
+	clients map[int]*client.Client
+	blocks  map[int]context.Context // of the locks of calls with Encloses
+}
 
 func newClientBackend(owner string, ttl time.Duration) *clientBackend {
+	return &clientBackend{
+		owner: owner, ttl: ttl, clients: make(map[int]*client.Client), blocks: make(map[int]context.Context),
+	}
+}
+
+func (b *clientBackend) clientOf(command adapter.Command) *client.Client {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if c, ok := b.clients[command.Client]; ok {
+		return c
+	}
 	c := client.New()
-	c.Owner, c.TTL = owner, ttl
+	c.Owner, c.TTL = b.owner, b.ttl
 	if token := os.Getenv(adapter.TokenVariable); token != "" {
 		c.Credentials = client.Credentials{AccessToken: token}
 	}
-	return &clientBackend{c}
+	b.clients[command.Client] = c
+	return c
+}
+
+// enterBlock remembers the context of a call's lock, if later calls need it.
+func (b *clientBackend) enterBlock(ctx context.Context, command adapter.Command) {
+	if command.Encloses {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.blocks[command.ID] = ctx
+	}
+}
+
+// contextOf returns the context for a call, which ends with ctx. It has the values of an enclosing lock's context, but
+// not its cancellation: the call may outlive that lock, and only the client is to notify it of a loss.
+func (b *clientBackend) contextOf(ctx context.Context, command adapter.Command) context.Context {
+	if command.Inside == 0 {
+		return ctx
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	inner, cancel := context.WithCancel(context.WithoutCancel(b.blocks[command.Inside]))
+	context.AfterFunc(ctx, cancel)
+	return inner
 }
 
 func (b *clientBackend) acquire(ctx context.Context, command adapter.Command, ops <-chan adapter.Op) adapter.Event {
-	l, err := b.lock(ctx, command)
+	l, err := b.lock(b.contextOf(ctx, command), command)
 	if err != nil {
 		return resultOf(err)
 	}
+	b.enterBlock(l.Context(), command)
 	emit(adapter.Event{
 		ID: command.ID, Type: adapter.EventGranted, Tokens: l.Tokens(), Slots: l.Slots(), Resources: l.Resources(),
 	})
@@ -61,16 +105,16 @@ func (b *clientBackend) lock(ctx context.Context, command adapter.Command) (*cli
 		wants = []client.Want{client.AnyOf(command.Locks...)}
 	}
 	o := client.Options{
-		Owner: command.Owner, Metadata: command.Metadata,
+		Owner: command.Owner, Metadata: command.Metadata, Reentrant: command.IsReentrant,
 		TTL: time.Duration(command.TTLMillis) * time.Millisecond, Hold: time.Duration(command.HoldMillis) * time.Millisecond,
 	}
 	if command.WaitMillis != nil {
 		if *command.WaitMillis == 0 {
-			return b.client.TryLockWith(ctx, o, wants...)
+			return b.clientOf(command).TryLockWith(ctx, o, wants...)
 		}
 		o.MaxWait = time.Duration(*command.WaitMillis) * time.Millisecond
 	}
-	return b.client.LockWith(ctx, o, wants...)
+	return b.clientOf(command).LockWith(ctx, o, wants...)
 }
 
 func wantOf(command adapter.Command, name string) client.Want {
@@ -80,23 +124,29 @@ func wantOf(command adapter.Command, name string) client.Want {
 	} else if command.Limit > 0 {
 		want = client.Permit(name, command.Limit)
 		want.Slots = true
+	} else if command.IsShared {
+		want = client.Shared(name)
+	}
+	if command.Rank > 0 {
+		want.Rank = &command.Rank
 	}
 	want.Permits, want.Supersede = command.Permits, command.Supersede
 	return want
 }
 
-func (b *clientBackend) state(lock string) adapter.Event {
-	return b.watchUntil(lock, func(api.LockState) bool { return true })
+func (b *clientBackend) state(command adapter.Command) adapter.Event {
+	return b.watchUntil(command, func(api.LockState) bool { return true })
 }
 
 func (b *clientBackend) watch(command adapter.Command) adapter.Event {
-	return b.watchUntil(command.Locks[0], func(state api.LockState) bool {
-		return state.Held && maps.Equal(state.Holders[0].Metadata, command.Metadata)
+	hasMetadata := func(h api.Holder) bool { return maps.Equal(h.Metadata, command.Metadata) }
+	return b.watchUntil(command, func(state api.LockState) bool {
+		return slices.ContainsFunc(state.Holders, hasMetadata)
 	})
 }
 
-func (b *clientBackend) watchUntil(lock string, isWanted func(api.LockState) bool) adapter.Event {
-	for state, err := range b.client.Watch(context.Background(), lock) {
+func (b *clientBackend) watchUntil(command adapter.Command, isWanted func(api.LockState) bool) adapter.Event {
+	for state, err := range b.clientOf(command).Watch(context.Background(), command.Locks[0]) {
 		if err != nil {
 			return failure(err)
 		}
@@ -108,8 +158,13 @@ func (b *clientBackend) watchUntil(lock string, isWanted func(api.LockState) boo
 }
 
 func (b *clientBackend) lead(command adapter.Command) adapter.Event {
-	o := client.Options{Metadata: command.Metadata}
-	err := b.client.LeadWith(context.Background(), o, command.Locks[0], func(ctx context.Context, _ uint64) error {
+	ctx := b.contextOf(context.Background(), command)
+	o := client.Options{Metadata: command.Metadata, Reentrant: command.IsReentrant}
+	err := b.clientOf(command).LeadWith(ctx, o, command.Locks[0], func(ctx context.Context, token uint64) error {
+		if command.Encloses {
+			b.enterBlock(ctx, command)
+			emit(adapter.Event{ID: command.ID, Type: adapter.EventGranted, Tokens: []uint64{token}})
+		}
 		if !command.IsBrief {
 			<-ctx.Done()
 		}
@@ -121,7 +176,9 @@ func (b *clientBackend) lead(command adapter.Command) adapter.Event {
 	return resultOf(err)
 }
 
-func (b *clientBackend) close() adapter.Event { return resultOf(b.client.Close()) }
+func (b *clientBackend) close(command adapter.Command) adapter.Event {
+	return resultOf(b.clientOf(command).Close())
+}
 
 func resultOf(err error) adapter.Event {
 	switch {

@@ -31,8 +31,10 @@ func (b *clientBackend) job(ctx context.Context, command adapter.Command, ops <-
 		MaxOutage: time.Duration(command.MaxOutageMillis) * time.Millisecond,
 	}
 	wasCalled := false
-	ran, err := b.client.RunJob(ctx, o, command.Locks[0], func(ctx context.Context, token uint64) error {
+	ctx = b.contextOf(ctx, command)
+	ran, err := b.clientOf(command).RunJob(ctx, o, command.Locks[0], func(ctx context.Context, token uint64) error {
 		wasCalled = true
+		b.enterBlock(ctx, command)
 		emit(adapter.Event{ID: command.ID, Type: adapter.EventGranted, Tokens: []uint64{token}})
 		work(ctx, command.ID, ops)
 		return b.endJob(ctx, command)
@@ -75,7 +77,7 @@ func (b *clientBackend) endJob(ctx context.Context, command adapter.Command) err
 	case adapter.PassesOnStop:
 		return ctx.Err()
 	case adapter.PassesOnRefusal:
-		_, err := b.client.TryLock(ctx, client.Exclusive(command.Locks[1]))
+		_, err := b.clientOf(command).TryLock(ctx, client.Exclusive(command.Locks[1]))
 		return err
 	}
 	panic("Go has no ending " + command.Ending)

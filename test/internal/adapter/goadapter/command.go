@@ -55,6 +55,9 @@ func (b *commandBackend) arguments(name string, command adapter.Command) []strin
 	if command.WaitMillis != nil {
 		terms = append(terms, "--wait", fmt.Sprint(*command.WaitMillis, "ms"))
 	}
+	if command.IsShared {
+		terms = append(terms, "--shared")
+	}
 	if command.Any {
 		terms = append(terms, "--any")
 	}
@@ -88,8 +91,8 @@ func (b *commandBackend) arguments(name string, command adapter.Command) []strin
 	return slices.Concat([]string{name}, b.flags, terms, command.Locks)
 }
 
-func (b *commandBackend) state(lock string) adapter.Event {
-	cmd := exec.Command(b.binary, "status", "--output", "json", lock)
+func (b *commandBackend) state(command adapter.Command) adapter.Event {
+	cmd := exec.Command(b.binary, "status", "--output", "json", command.Locks[0])
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	output, err := cmd.Output()
@@ -108,7 +111,7 @@ var errOnlyForLibraries = errors.New("the adapter of a command has no such opera
 func (b *commandBackend) lead(adapter.Command) adapter.Event  { return failure(errOnlyForLibraries) }
 func (b *commandBackend) watch(adapter.Command) adapter.Event { return failure(errOnlyForLibraries) }
 
-func (b *commandBackend) close() adapter.Event {
+func (b *commandBackend) close(adapter.Command) adapter.Event {
 	b.signalClose()
 	b.running.Wait()
 	return adapter.Event{Outcome: adapter.OK}

@@ -23,10 +23,10 @@ type backend interface {
 	acquire(ctx context.Context, command adapter.Command, ops <-chan adapter.Op) adapter.Event
 	// job runs a scheduled job. Cancelling ctx cancels it.
 	job(ctx context.Context, command adapter.Command, ops <-chan adapter.Op) adapter.Event
-	state(lock string) adapter.Event
+	state(command adapter.Command) adapter.Event
 	lead(command adapter.Command) adapter.Event
 	watch(command adapter.Command) adapter.Event
-	close() adapter.Event
+	close(command adapter.Command) adapter.Event
 }
 
 func main() {
@@ -74,7 +74,7 @@ func serve(b backend) {
 			emit(result)
 		case command, ok := <-commands:
 			if !ok {
-				b.close() // a waiting lockd run would outlive the test
+				b.close(adapter.Command{}) // a waiting lockd run would outlive the test
 				return
 			}
 			a, isRunning := attempts[command.ID]
@@ -89,13 +89,13 @@ func serve(b backend) {
 				attempts[command.ID] = attempt{cancel, ops}
 				begin(command.ID, func() adapter.Event { return call(ctx, command, ops) })
 			case command.Op == adapter.OpState:
-				begin(command.ID, func() adapter.Event { return b.state(command.Locks[0]) })
+				begin(command.ID, func() adapter.Event { return b.state(command) })
 			case command.Op == adapter.OpLead:
 				begin(command.ID, func() adapter.Event { return b.lead(command) })
 			case command.Op == adapter.OpWatch:
 				begin(command.ID, func() adapter.Event { return b.watch(command) })
 			case command.Op == adapter.OpClose:
-				begin(command.ID, b.close)
+				begin(command.ID, func() adapter.Event { return b.close(command) })
 			case isRunning && command.Op == adapter.OpCancel:
 				a.cancel()
 			case isRunning:
