@@ -42,7 +42,7 @@ func (st stage) play(t proc.T, sc scenario, commandLine []string, flaw fault) {
 	}
 }
 
-// Every client passes every scenario, and wrong clients do not.
+// Every client passes every scenario, and wrong clients do not. The scenarios of waiters test R47.
 func TestConformance(t *testing.T) {
 	clients := make(map[string][]string)
 	if *adapterFlag != "" {

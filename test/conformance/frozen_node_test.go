@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"lockd/client"
 	"lockd/test/internal/adapter"
@@ -62,5 +63,34 @@ func manyWaitsAtFrozenNode(s *scene) {
 	s.await("the client gives up a request at the frozen node", hasGivenUp.Load)
 	for i, call := range calls {
 		s.requireGrant(call, names[stayHeld+i])
+	}
+}
+
+// One node that hangs is no outage, even for a new client with a short limit whose first node it is. Only the client's
+// requests hang, so the group has a leader.
+//
+// A loaded machine can exceed such a limit, so several new clients may try. A wrong one fails each time.
+func shortLimitAtHungNode(s *scene) {
+	const attempts = 15
+	s.proxy.inject(func(r request, forward handler) (response, error) {
+		if r.node == 0 {
+			return hang(r, forward)
+		}
+		return forward(r)
+	})
+	c := s.startClient(longTTL)
+	for attempt := 1; ; attempt++ {
+		lock := fmt.Sprint(s.lock, attempt)
+		command := adapter.Acquire(time.Second, lock)
+		command.MaxOutageMillis, command.Client = 500, attempt
+		call := c.Begin(command)
+		_, err := call.AwaitGrant(s.ctx)
+		if err == nil {
+			s.requireGrant(call, lock)
+			return
+		}
+		if attempt == attempts {
+			s.t.Fatalf("none of %d new clients gets a free lock: %v", attempts, err)
+		}
 	}
 }

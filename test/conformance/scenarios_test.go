@@ -24,11 +24,15 @@ type scenario struct {
 	isForLibraries bool // it does not apply to lockd run and lockd hold
 	isForScripts   bool // it applies only to the libraries for Python and JavaScript
 	isLong         bool // it waits for longer than all others take, so it starts first
+
+	only adapter.Client // if set, no other client has what it needs
 }
 
 // appliesTo reports whether a client has what the scenario needs. A custom client counts as a library.
 func (sc scenario) appliesTo(c adapter.Client) bool {
 	switch {
+	case sc.only != "":
+		return c == sc.only
 	case sc.isForScripts:
 		return c == adapter.Python || c == adapter.Asyncio || c == adapter.JavaScript
 	case sc.isForLibraries:
@@ -66,6 +70,13 @@ var scenarios = []scenario{
 	{name: "closed-during-wait", run: closedDuringWait},
 	{name: "proxy-times-out", run: proxyTimesOut},
 	{name: "one-address-left", run: oneAddressLeft},
+	{name: "dead-waiters", run: deadWaiters},
+	{name: "living-waiters", run: livingWaiters},
+	{name: "nested-borrowing", run: nestedBorrowing, isForLibraries: true},
+	{name: "nested-lifetime", run: nestedLifetime, isForLibraries: true},
+	{name: "nested-limits", run: nestedLimits, isForLibraries: true},
+	{name: "nested-mutexes", run: nestedMutexes, only: adapter.Python},
+	{name: "nested-runs", run: nestedRuns, only: adapter.Run},
 	{name: "decoding-proxy", run: decodingProxy},
 	{name: "any", run: anyOne},
 	{name: "any-is-shuffled", run: anyIsShuffled},
@@ -81,6 +92,7 @@ var scenarios = []scenario{
 	{name: "wait-ends-after-retry", run: waitEndsAfterRetry},
 	{name: "crowd", run: crowd, isForLibraries: true},
 	{name: "many-waits-at-frozen-node", run: manyWaitsAtFrozenNode, isForLibraries: true},
+	{name: "short-limit-at-hung-node", run: shortLimitAtHungNode, isForScripts: true},
 	{name: "slow-node", run: slowNode},
 	{name: "outage", run: outage},
 	{name: "own-terms", run: ownTerms},
@@ -127,6 +139,7 @@ var scenarios = []scenario{
 	{name: "job-unconfirmed-release", run: jobUnconfirmedRelease},
 	{name: "outside-block", run: outsideBlock, isForLibraries: true},
 	{name: "leader-address", run: leaderAddress, isForLibraries: true},
+	{name: "many-holders", run: manyHolders, isForLibraries: true},
 	{name: "standby-metadata", run: standbyMetadata, isForLibraries: true},
 	{name: "leader-keeps-returning", run: leaderKeepsReturning, isForLibraries: true},
 	{name: "token-argument", run: tokenArgument, isSecured: true, isForLibraries: true},

@@ -187,6 +187,12 @@ func (s *scene) requireKept(call *adapter.Call, lock string) {
 func (s *scene) requireStopsFirst(call *adapter.Call, lock string) {
 	s.t.Helper()
 	s.rivalTakes(lock)
+	s.requireHasStopped(call)
+}
+
+// requireHasStopped is the rest of requireStopsFirst, once a rival has the lock.
+func (s *scene) requireHasStopped(call *adapter.Call) {
+	s.t.Helper()
 	if s.isHeld(call) {
 		s.t.Fatalf("two holders: the client believes that it holds the lock, and a rival has it")
 	}

@@ -115,7 +115,7 @@ func (s *scene) beginSuperseding() *adapter.Call {
 	return s.startClient(shortTTL).Begin(command)
 }
 
-// A rivalRequest is a superseding wait of a rival.
+// A rivalRequest is a wait of a rival.
 type rivalRequest struct {
 	owner string
 	done  chan struct{}
@@ -134,16 +134,29 @@ func (r *rivalRequest) isDone() bool {
 // rivalSupersedes returns when a rival's superseding request has reached the queue of s.lock.
 func (s *scene) rivalSupersedes(owner string) *rivalRequest {
 	s.t.Helper()
+	want := client.Exclusive(s.lock)
+	want.Supersede = true
+	return s.rivalWants(owner, want)
+}
+
+// rivalQueues returns when a rival's exclusive request has reached the queue of a lock.
+func (s *scene) rivalQueues(owner, lock string) *rivalRequest {
+	s.t.Helper()
+	return s.rivalWants(owner, client.Exclusive(lock))
+}
+
+func (s *scene) rivalWants(owner string, want client.Want) *rivalRequest {
+	s.t.Helper()
 	r := &rivalRequest{owner: owner, done: make(chan struct{})}
 	s.t.Cleanup(func() { <-r.done }) // runs after the rival is closed
-	rival, want := s.rival(0, longTTL), client.Exclusive(s.lock)
-	rival.Owner, want.Supersede = owner, true
+	rival := s.rival(0, longTTL)
+	rival.Owner = owner
 	go func() {
 		defer close(r.done)
 		_, r.err = rival.Lock(s.ctx, want)
 	}()
 	s.await("the "+owner+" has reached the queue", func() bool {
-		return r.isDone() || slices.Contains(s.queue(s.lock), owner)
+		return r.isDone() || slices.Contains(s.queue(want.Name), owner)
 	})
 	return r
 }

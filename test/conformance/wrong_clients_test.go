@@ -60,6 +60,10 @@ var wrongClients = []wrongClient{
 	{"job-ignores-silence", hideMember("heard_ms"), "job-behind-silent-holder", "want the outcome blocked"},
 	{"job-ignores-long-lease", hideMember("ttl_ms"), "job-behind-long-lease", "want the outcome blocked"},
 	{"job-ignores-status", hideMember("exit_status"), "job-fails", "want the outcome blocked"},
+	{"long-requests", setWait("50s"), "dead-waiters", "dead waiters have got the lock"},
+	{"short-overlap", setWait("3500ms"), "living-waiters", "has left the queue"},
+	{"polls-quickly", pollQuickly, "dead-waiters", "want at most"},
+	{"first-page-only", hideMember("holders_next"), "many-holders", "reads 100 of"},
 	{"secret-in-url", moveSecretToPath, "hold-after-crash", "a secret into a URL"},
 }
 
@@ -75,6 +79,18 @@ func replaceInRequests(pattern, replacement string) fault {
 	return func(r request, forward handler) (response, error) {
 		r.body = old.ReplaceAllLiteral(r.body, []byte(replacement))
 		return forward(r)
+	}
+}
+
+// setWait changes the wait of each request that has one.
+func setWait(wait string) fault { return replaceInRequests(`"wait":"[1-9][^"]*"`, `"wait":"`+wait+`"`) }
+
+// pollQuickly divides each request into brief ones, until the client closes it.
+func pollQuickly(r request, forward handler) (response, error) {
+	for brief := setWait("500ms"); ; {
+		if out, err := brief(r, forward); err != nil || out.status != http.StatusConflict {
+			return out, err
+		}
 	}
 }
 
