@@ -17,6 +17,7 @@ const pagePrelude = `
 const createReport = async () => "report";
 const save = (report, token) => console.log("saved", report, token);
 const cleanUp = () => console.log("cleaned up");
+const saveRow = (row) => console.log(row);
 const sendInvoices = () => console.log("invoiced");
 const connectTo = (address) => {
   if (address) {
@@ -79,7 +80,8 @@ git -C repository -c user.name=test -c user.email=test@example.com -c commit.gpg
 		write("page.mjs", examples)
 		const leader = "the leader is page.mjs on "
 		got := run(t, shell.Dir, env, "node", "page.mjs")
-		if want := "saved report 1\ncleaned up\ncleaned up\ninvoiced\n" + leader; !strings.HasPrefix(got, want) {
+		want := "saved report 1\ncleaned up\ncleaned up\nnorth\nsouth\ninvoiced\n" + leader
+		if !strings.HasPrefix(got, want) {
 			t.Errorf("got %q, want the prefix %q", got, want)
 		}
 		if !strings.HasSuffix(got, "following 10.0.0.7:9000\n") {
@@ -87,7 +89,8 @@ git -C repository -c user.name=test -c user.email=test@example.com -c commit.gpg
 		}
 		node.Take("jobs/cleanup")
 		got = run(t, shell.Dir, env, "node", "page.mjs")
-		if want := "\nheld by lockdtest.Take\n" + leader; !strings.Contains(got, want) || strings.Contains(got, "cleaned") {
+		want = "\nheld by lockdtest.Take\nnorth\nsouth\n" + leader
+		if !strings.Contains(got, want) || strings.Contains(got, "cleaned") {
 			t.Errorf("got %q, want %q and no cleanup", got, want)
 		}
 	})

@@ -111,6 +111,7 @@ func TestAsyncioPage(t *testing.T) {
 	source := `
 async def create_report(): return "report"
 async def save(report, fence): say("saved", fence > 0)
+async def save_row(row, fence): say(row)
 async def copy_rows(fence):
     say("copying")
     await asyncio.Event().wait()
@@ -124,10 +125,11 @@ async def schedule_jobs(fence):
 	p := n.start(t, source+`
 client = lockd_asyncio.Client(ttl=3)
 asyncio.run(migrate(client))
+asyncio.run(add_rows(client))
 asyncio.run(run_scheduler(client))
 `)
 	p.want("saved True", "copying")
 	n.Expire("jobs/migration")
-	p.want("stopped, because another client may have the lock", "leading True")
+	p.want("stopped, because another client may have the lock", "north", "south", "leading True")
 	p.wantEnd()
 }

@@ -39,6 +39,7 @@ func TestPage(t *testing.T) {
 create_report = lambda: "report"
 save = lambda report, fence: say("saved", fence > 0)
 connect_to = lambda address: (say("following", address), follower.close())
+save_row = lambda row, fence: say(row)
 clean_up = lambda: say("cleaned up")
 send_invoices = lambda lock: say("invoiced")
 follower = lockd.Client()
@@ -58,11 +59,11 @@ def start_due_jobs(fence):
 		}
 	}
 	p := n.start(t, source)
-	p.want("saved True", "cleaned up", "invoiced", "scheduled", "following 10.0.0.7:9000")
+	p.want("saved True", "cleaned up", "north", "invoiced", "scheduled", "following 10.0.0.7:9000")
 	p.wantEnd()
 	n.Take("jobs/cleanup")
 	p = n.start(t, source)
-	p.want("saved True", "held by lockdtest.Take", "scheduled", "following 10.0.0.7:9000")
+	p.want("saved True", "held by lockdtest.Take", "north", "scheduled", "following 10.0.0.7:9000")
 	p.wantEnd()
 }
 

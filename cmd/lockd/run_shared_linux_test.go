@@ -2,7 +2,11 @@
 
 package main
 
-import "testing"
+import (
+	"testing"
+
+	"lockd/client"
+)
 
 // sharedTools is a file of shell functions for the commands of nested runs.
 //
@@ -113,7 +117,8 @@ func TestWaitBehindAnInheritedLeaseWarns(t *testing.T) {
 	}
 	// isSilent queues a lockd acquire, which prints its messages before it does.
 	isSilent := func(flags, lock string) string {
-		return `lockd acquire ` + flags + ` ` + lock + ` 2>log & queued ` + lock + ` 1; kill $!; grep -q itself log; echo $?`
+		return `lockd acquire ` + flags + ` ` + lock + ` 2>log & queued ` + lock + ` 1
+			kill $!; grep -q itself log; echo $?`
 	}
 	inside := func(flags, script string) string { return "inside " + flags + " $a <<'END'\n" + script + "\nEND" }
 	runScripts(t, withSharedTools(map[string]scriptCase{
@@ -136,4 +141,17 @@ func withSharedTools(cases map[string]scriptCase) map[string]scriptCase {
 		cases[name] = tt
 	}
 	return cases
+}
+
+// A node lists only the first 100 holders in a lock's state.
+func TestSharedRunFindsItsLenderAmongManyHolders(t *testing.T) {
+	h := newRecipeHost(t)
+	readers := patientClient(h.node)
+	defer readers.Close()
+	for range 150 {
+		if _, err := readers.Lock(t.Context(), client.Shared("prices")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	h.run(0, `lockd run -s prices -- sh -c 'lockd run -s prices -- printenv LOCKD_LEASE | grep -qxF $LOCKD_LEASE'`)
 }

@@ -19,7 +19,10 @@ func withoutIndent(text string) string {
 // The Go code on the page about the clients is a part of examples and tests that run.
 func TestGoClientPageShowsCodeThatRuns(t *testing.T) {
 	var tested strings.Builder
-	for _, name := range []string{"client/example_test.go", "client/example_job_test.go", "client/lockdtest/node_test.go"} {
+	for _, name := range []string{
+		"client/example_test.go", "client/example_job_test.go", "client/example_reentrant_test.go",
+		"client/lockdtest/node_test.go",
+	} {
 		tested.WriteString(withoutIndent(manual.Read(t, name)))
 	}
 	const page = "docs/clients.md"
