@@ -71,7 +71,9 @@ func TestWatchNeverYieldsAShortList(t *testing.T) {
 		}, 250},
 		"holders leave": {func(r *fakeRequest) any { return holdersPage(t, r, 120) }, 120},
 		"refusal":       {func(*fakeRequest) any { return problem(http.StatusForbidden, "forbidden") }, 0},
-		"dropped query": {func(*fakeRequest) any { return &State{Holders: []api.Holder{{Token: 1}}, HoldersNext: 100} }, 0},
+		"dropped query": {func(*fakeRequest) any {
+			return &State{Holders: []api.Holder{{Token: 1}}, HoldersNext: 100}
+		}, 0},
 	} {
 		inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
 			f.answer = func(r *fakeRequest) any {
