@@ -90,7 +90,8 @@ func TestCrowdAtOneLockHasFewRequests(t *testing.T) {
 			waitInCrowd(t, c, 1000, func(int) Want { return Permit("held/x", 10) })
 			for range 2 {
 				time.Sleep(time.Minute)
-				if open, most := b.counts(); open != 2*waits || most > 3*waits {
+				// With a spare, the fourth request is sent just as the first one ends.
+				if open, most := b.counts(); open != 2*waits || most > 3*waits+maxSpares {
 					t.Errorf("after %v, %d waits have %d requests, and had up to %d", f.elapsed(), waits, open, most)
 				}
 			}
