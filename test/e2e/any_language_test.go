@@ -117,8 +117,8 @@ func playbookExample(t *testing.T, ttl, limit string) example {
 
 func holdExamples(t *testing.T) []example {
 	blocks := manual.Blocks(t, "docs/any-language.md", "lockd hold")
-	if len(blocks) != 3 {
-		t.Fatalf("the section has %d examples, want Java, PHP and Ruby", len(blocks))
+	if len(blocks) != 5 {
+		t.Fatalf("the section has %d examples, want Java, PHP, Ruby, and two loops for leaders", len(blocks))
 	}
 	source := func(i int) string {
 		return replaceOnce(t, replaceOnce(t, blocks[i].Text(), "30s", "12s"), "jobs/report", "jobs/@NAME@")
