@@ -30,6 +30,10 @@ for count in range(1, 30):
     assert max(sizes) - min(sizes) <= 1 and sorted(sum(shares.values(), [])) == sorted(partitions.PARTITIONS), shares
     assert shares == partitions.assign(partitions.PARTITIONS, ids[::-1])
 `, nil},
+		{"the assignment is that of the example in Go", `
+shares = partitions.assign(partitions.PARTITIONS[:8], ["carol", "alice", "bob"])
+say(*[member for partition in partitions.PARTITIONS[:8] for member in shares if partition in shares[member]])
+`, []string{"carol bob bob bob carol alice carol alice"}},
 		{"a cut list ends the worker", `
 import logging
 logging.disable()
@@ -77,7 +81,7 @@ while workers:
 say(members(), any(map(held, partitions.PARTITIONS)))
 `)
 		p.want("settled")
-		n.Expire("orders/members")
+		n.Expire("partitions/members")
 		p.want("0", "0", "0", "[] False")
 		p.wantEnd()
 	})

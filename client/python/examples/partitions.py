@@ -16,8 +16,8 @@ from typing import Any, Iterable, Sequence
 
 import lockd_asyncio
 
-MEMBERS = "orders/members"
-PARTITIONS = [f"orders/partition-{number}" for number in range(24)]
+MEMBERS = "partitions/members"
+PARTITIONS = [f"partitions/p{number}" for number in range(24)]
 TTL = 10  # for how many seconds the partitions of a worker that has crashed have no leader
 
 
