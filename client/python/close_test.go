@@ -179,3 +179,52 @@ say(attempt(l.release), held("part/a"), held("other/c"))
 	p.want("None", "LockLost False False")
 	p.wantEnd()
 }
+
+// Python runs a signal handler when a function begins, and after a call. The script closes the client at every third such
+// point of a term in turn. The TTL is an hour, so only a release frees the lock.
+func TestCloseInSignalHandlerEndsLead(t *testing.T) {
+	t.Parallel()
+	startNode(t).runScripts(t, statePrelude+`
+import itertools, signal, sys
+client = lockd.Client(ttl=3600)
+signal.signal(signal.SIGTERM, lambda *args: client.close())
+terminate = functools.partial(signal.pthread_kill, threading.get_ident(), signal.SIGTERM)
+`, []script{
+		{"while it leads", `
+def fn(lock):
+    start(terminate)
+    say(lock.wait_lost(), held("signal/leads"))
+say(client.lead("signal/leads", fn), held("signal/leads"))
+`, []string{"True True", "None False"}},
+		{"while it waits", `
+with observer.lock("signal/waits"):
+    start(lambda: (queued("signal/waits"), terminate()))
+    say(client.lead("signal/waits", say))
+say(held("signal/waits"))
+`, []string{"None", "False"}},
+		{"at any point", `
+class Done(Exception):
+    pass
+def fn(lock):
+    terms.append(lock.wait_lost(0.001))
+    if len(terms) == 2 and not client._is_closed:
+        sys.setprofile(None)
+        raise Done
+def at_call(frame, event, argument):
+    if event in ("call", "c_return") and next(points) == position:
+        client.close()
+for position in itertools.count(step=3):
+    client, points, terms = lockd.Client(ttl=3600), itertools.count(), []
+    try:
+        sys.setprofile(at_call)
+        client.lead("signal/any", fn)
+    except Done:
+        break
+    except lockd.ClientClosed:  # as for any call after close
+        assert not client._engines, "lead had begun"
+    sys.setprofile(None)
+    until(lambda: not held("signal/any"))
+say(position > 100)
+`, []string{"True"}},
+	})
+}

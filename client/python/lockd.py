@@ -532,6 +532,8 @@ class Client:
         leads, and this one joins the queue again. An exception from fn ends the call, unless the lock was
         lost. lead returns when the client is closed. If fn keeps returning immediately, lead logs a warning,
         and pauses for a second between terms. Followers see metadata, such as the leader's address, with watch.
+
+        To hand over at SIGTERM, call close in its handler. The lock is released when fn has returned.
         """
         _refuse_lazy_function(fn)
         self._check_open()
@@ -775,9 +777,9 @@ class _WatchedExit:
         return id(instance), id(frame), frame and frame.f_lineno
 
 
-# Weak references to the _Holdings whose with blocks this thread or task has entered. Its calls may borrow from them, and
-# its waits name their leases, so that the cluster can report deadlocks. A lock outside a block does not count: another
-# thread may be about to release it.
+# Weak references to the _Holdings whose with blocks this thread or task has entered. Its calls may borrow from them,
+# and its waits name their leases, so that the cluster can report deadlocks. A lock outside a block does not count:
+# another thread may be about to release it.
 _blocks = contextvars.ContextVar("lockd blocks", default=())
 
 
@@ -3974,7 +3976,8 @@ class _Loan(_Holding):
         collect(loss)
 
     def _encloses(self) -> bool:
-        return not self._is_released  # a lost one may still have a turn, for which a call inside it must not wait
+        # A lost one may still have a turn, for which a call inside it must not wait.
+        return not self._is_released and self._is_in_use()
 
     def _grants(self) -> "Sequence[_Grant]":
         return list(dict.fromkeys(self._sources.values()))

@@ -83,15 +83,15 @@ interrupt_everywhere("mutex", enter, client.mutex)
 def block(name):
     with client.lock(name, reentrant=True):
         pass
-errors = [True]
-while errors[-1]:
-    name = "borrower%d" % len(errors)
-    with client.lock(name):
-        errors.append(interrupt_at(len(errors) - 1, functools.partial(block, name)) is not None)
+gc.freeze()  # so that each collection is quick
+with client.lock("borrower"):
+    for position in itertools.count():
+        if not interrupt_at(position, functools.partial(block, "borrower")):
+            break
         gc.collect()
-        block(name)  # the turn becomes free
-    until(lambda: not held(name))
-say(len(errors) > 100)
+        block("borrower")  # the turn becomes free
+until(lambda: not held("borrower"))
+say(position > 100)
 `, []string{"True"}},
 		{"a job", `
 finished = {}

@@ -54,9 +54,9 @@ class _WatchedExit:
         return id(instance), id(frame), frame and frame.f_lineno
 
 
-# Weak references to the _Holdings whose with blocks this thread or task has entered. Its calls may borrow from them, and
-# its waits name their leases, so that the cluster can report deadlocks. A lock outside a block does not count: another
-# thread may be about to release it.
+# Weak references to the _Holdings whose with blocks this thread or task has entered. Its calls may borrow from them,
+# and its waits name their leases, so that the cluster can report deadlocks. A lock outside a block does not count:
+# another thread may be about to release it.
 _blocks = contextvars.ContextVar("lockd blocks", default=())
 
 

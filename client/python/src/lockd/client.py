@@ -345,6 +345,8 @@ class Client:
         leads, and this one joins the queue again. An exception from fn ends the call, unless the lock was
         lost. lead returns when the client is closed. If fn keeps returning immediately, lead logs a warning,
         and pauses for a second between terms. Followers see metadata, such as the leader's address, with watch.
+
+        To hand over at SIGTERM, call close in its handler. The lock is released when fn has returned.
         """
         _refuse_lazy_function(fn)
         self._check_open()

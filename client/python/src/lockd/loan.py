@@ -91,7 +91,8 @@ class _Loan(_Holding):
         collect(loss)
 
     def _encloses(self) -> bool:
-        return not self._is_released  # a lost one may still have a turn, for which a call inside it must not wait
+        # A lost one may still have a turn, for which a call inside it must not wait.
+        return not self._is_released and self._is_in_use()
 
     def _grants(self) -> "Sequence[_Grant]":
         return list(dict.fromkeys(self._sources.values()))
