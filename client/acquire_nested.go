@@ -90,6 +90,20 @@ func nearestClaim(ctx context.Context, name api.LockName, matches func(*claim) b
 	return nil
 }
 
+// innermostLock returns the nearest enclosing lock that has not ended, or nil.
+func innermostLock(ctx context.Context) *Lock {
+	for scope := scopeOf(ctx); scope != nil; scope = scopeOf(scope.Context) {
+		l := scope.lock
+		l.client.renewer.mu.Lock()
+		hasEnded := l.loans.hasEnded
+		l.client.renewer.mu.Unlock()
+		if !hasEnded {
+			return l
+		}
+	}
+	return nil
+}
+
 // mayBorrow reports whether the call borrows from its lenders, or why it must fail.
 func (a *acquisition) mayBorrow(lenders []*claim) (bool, error) {
 	for i, lender := range lenders {
@@ -203,7 +217,8 @@ func (a *acquisition) acquireRest(l *Lock, lenders []*claim) (err error) {
 
 // takeLoans gives a borrower its claims as soon as it has the turn at all lenders.
 func (a *acquisition) takeLoans(l *Lock, lenders []*claim) error {
-	err := a.tryLoans(l, lenders, nil)
+	waiter := &turnSeeker{innermost: innermostLock(a.callerCtx), signal: make(chan struct{}, 1)}
+	err := a.tryLoans(l, lenders, waiter)
 	refusal, isRefused := errors.AsType[*Error](err)
 	if !isRefused || a.plan.requestWait == 0 {
 		return err
@@ -214,7 +229,7 @@ func (a *acquisition) takeLoans(l *Lock, lenders []*claim) error {
 	}
 	ctx, cancel := a.contextUntil(a.plan.end)
 	defer cancel()
-	waiter := a.joinWaiters(lenders)
+	a.joinWaiters(lenders, waiter)
 	defer a.leaveWaiters(lenders, waiter)
 	for {
 		err := a.tryLoans(l, lenders, waiter)
@@ -222,7 +237,7 @@ func (a *acquisition) takeLoans(l *Lock, lenders []*claim) error {
 			return err
 		}
 		select {
-		case <-waiter:
+		case <-waiter.signal:
 		case <-ctx.Done():
 		}
 		if reason := a.generation.err(a.callerCtx); reason != nil {
@@ -231,8 +246,8 @@ func (a *acquisition) takeLoans(l *Lock, lenders []*claim) error {
 	}
 }
 
-// tryLoans gives a borrower all its claims or none. waiter is nil for a call that has not joined the waiters.
-func (a *acquisition) tryLoans(l *Lock, lenders []*claim, waiter chan struct{}) error {
+// tryLoans gives a borrower all its claims or none. The call need not have joined the waiters.
+func (a *acquisition) tryLoans(l *Lock, lenders []*claim, waiter *turnSeeker) error {
 	if err := a.generation.err(a.callerCtx); err != nil {
 		return err
 	}
@@ -253,17 +268,15 @@ func (a *acquisition) tryLoans(l *Lock, lenders []*claim, waiter chan struct{}) 
 }
 
 // joinWaiters queues the call at all its lenders in one step, so that any two calls have the same order at each.
-func (a *acquisition) joinWaiters(lenders []*claim) chan struct{} {
-	waiter := make(chan struct{}, 1)
+func (a *acquisition) joinWaiters(lenders []*claim, waiter *turnSeeker) {
 	a.client.renewer.mu.Lock()
 	defer a.client.renewer.mu.Unlock()
 	for _, lender := range lenders {
 		lender.waiters = append(lender.waiters, waiter)
 	}
-	return waiter
 }
 
-func (a *acquisition) leaveWaiters(lenders []*claim, waiter chan struct{}) {
+func (a *acquisition) leaveWaiters(lenders []*claim, waiter *turnSeeker) {
 	a.client.renewer.mu.Lock()
 	defer a.client.renewer.mu.Unlock()
 	for _, lender := range lenders {

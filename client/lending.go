@@ -15,6 +15,8 @@ import (
 //   - A claim stays in the tree until its Lock has ended and all its borrowers have left.
 //   - A shared claim lends to any number of calls. An exclusive one lends only while it has no borrower, and calls wait
 //     for that turn in order. So parallel children exclude each other at any depth.
+//   - A call that holds a further lock inside the lender may take a free turn out of order. The first in line may want
+//     that lock too, and both would wait for ever.
 //   - Once the holder has ended, no claim of its trees lends. Otherwise borrowers could keep a writer out for ever.
 //   - The grant is renewed until the holder has ended and its roots have no borrowers. Whoever leaves last releases it.
 //   - The loss of the grant is the loss of every Lock in its trees.
@@ -29,10 +31,15 @@ type claim struct {
 
 	lender    *claim // nil for the root
 	borrowers map[*claim]struct{}
-	// waiters has a channel for each call that waits for the turn, the oldest first. A signal makes it look again.
-	waiters []chan struct{}
+	waiters   []*turnSeeker // the oldest first
 
 	hasWarned bool // of a call that may wait for this claim
+}
+
+// turnSeeker is a call that wants the turn at some claims.
+type turnSeeker struct {
+	innermost *Lock         // of those that enclose the call
+	signal    chan struct{} // makes it look again while it waits
 }
 
 // lending is the part of a Lock that nested calls need. It is guarded by leaseRenewer.mu.
@@ -82,8 +89,12 @@ func (c *claim) canLend(now time.Duration) bool {
 }
 
 // isFreeFor reports whether it is the turn of a call, which need not be among the waiters.
-func (c *claim) isFreeFor(waiter chan struct{}) bool {
-	return c.mode != ModeExclusive || len(c.borrowers) == 0 && (len(c.waiters) == 0 || c.waiters[0] == waiter)
+func (c *claim) isFreeFor(call *turnSeeker) bool {
+	return c.mode != ModeExclusive || len(c.borrowers) == 0 && c.isNext(call)
+}
+
+func (c *claim) isNext(call *turnSeeker) bool {
+	return len(c.waiters) == 0 || c.waiters[0] == call || call.innermost != c.lock
 }
 
 // lend returns the claim of a new borrower.
@@ -97,21 +108,31 @@ func (c *claim) lend(borrower *Lock, mode Mode) *claim {
 }
 
 // removeWaiter takes a call out of the waiters, if it is among them.
-func (c *claim) removeWaiter(waiter chan struct{}) {
+func (c *claim) removeWaiter(waiter *turnSeeker) {
 	if i := slices.Index(c.waiters, waiter); i >= 0 {
 		c.waiters = slices.Delete(c.waiters, i, i+1)
-		c.wakeFirst()
+		c.wakeNext()
 	}
 }
 
-func (c *claim) wakeFirst() { wake(c.waiters[:min(len(c.waiters), 1)]) }
-
-func wake(waiters []chan struct{}) {
-	for _, waiter := range waiters {
-		select {
-		case waiter <- struct{}{}:
-		default: // it has a signal already
+func (c *claim) wakeNext() {
+	for _, waiter := range c.waiters {
+		if c.isNext(waiter) {
+			waiter.wake()
 		}
+	}
+}
+
+func wake(waiters []*turnSeeker) {
+	for _, waiter := range waiters {
+		waiter.wake()
+	}
+}
+
+func (s *turnSeeker) wake() {
+	select {
+	case s.signal <- struct{}{}:
+	default: // it has a signal already
 	}
 }
 
@@ -127,7 +148,7 @@ func (c *claim) walk(visit func(*claim)) {
 func (c *claim) prune() {
 	for ; c.lender != nil && c.lock.loans.hasEnded && len(c.borrowers) == 0; c = c.lender {
 		delete(c.lender.borrowers, c)
-		c.lender.wakeFirst()
+		c.lender.wakeNext()
 	}
 }
 

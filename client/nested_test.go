@@ -173,6 +173,23 @@ func TestNestedCallsTakeTurnsInOrder(t *testing.T) {
 	})
 }
 
+// The call for both names waits for the first borrower, which therefore must not wait for it.
+func TestNestedCallInsideABorrowerTakesAFreeTurn(t *testing.T) {
+	withLockTable(t, func(t *testing.T, c *Client, _ *fakeCluster, _ *lockTable) {
+		outer := mustLock(t, c, t.Context(), Options{}, Exclusive("a"), Exclusive("b"))
+		ofA := mustLock(t, c, outer.Context(), reentrant, Exclusive("a"))
+		ofB := mustLock(t, c, outer.Context(), reentrant, Exclusive("b"))
+		both := startCall(c, outer.Context(), reentrant, Exclusive("a"), Exclusive("b"))
+		inner := startCall(c, ofA.Context(), reentrant, Exclusive("b"))
+		if mustUnlock(t, ofB); inner.isWaiting() || inner.err != nil {
+			t.Fatalf("the inner call has not got the free turn: %v", inner.err)
+		}
+		if mustUnlock(t, inner.lock, ofA); both.isWaiting() || both.err != nil {
+			t.Errorf("the call for both names has not got its turn: %v", both.err)
+		}
+	})
+}
+
 func TestNestedBorrowerOutlivesHolder(t *testing.T) {
 	withLockTable(t, func(t *testing.T, c *Client, f *fakeCluster, table *lockTable) {
 		outer := mustLock(t, c, t.Context(), Options{}, Exclusive("a"))

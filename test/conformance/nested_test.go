@@ -107,6 +107,8 @@ func (s *scene) lendEachName(c *adapter.Process, a, b string) {
 	both := outer.Begin(reentrant(exclusive(b, a)))
 	s.leave(ofA)
 	s.requireWaiting(both)
+	// If this call queued behind the one for both names, each would wait for the other.
+	s.leave(s.requireBorrowed("a call inside a borrower", ofB.Begin(reentrant(exclusive(a))), outer.tokens[0]))
 	s.leave(ofB)
 	s.leave(s.requireBorrowed("a call for both names", both, outer.tokens[1], outer.tokens[0]))
 	s.release(outer.Call, a, b)

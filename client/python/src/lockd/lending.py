@@ -65,6 +65,14 @@ def _own_obstacles(want: _Want, enclosing: "Sequence[_Holding]") -> "list[tuple[
     return [(name, h) for name, h in nearest.items() if not want.mode == h._want.mode == "permit"]
 
 
+def _turns_in_order(call: "_NestedWait", turns: set) -> set:
+    """Return the turns for which a call lets earlier ones go first.
+
+    A call that holds a further lock inside the lender does not: an earlier one may want that lock too.
+    """
+    return {(name, lender) for name, lender in turns if lender is call.enclosing[-1]}
+
+
 class _Borrowers:
     """The calls of a client that wait for turns. The first that came gets all of its turns together."""
 
@@ -77,7 +85,8 @@ class _Borrowers:
         self.woken.discard(call)
         has_new_lenders = self.turns.get(call, turns) != turns
         self.turns[call] = turns
-        first = next((other for other, wanted in self.turns.items() if not turns.isdisjoint(wanted)), call)
+        in_order = _turns_in_order(call, turns)
+        first = next((other for other, wanted in self.turns.items() if not in_order.isdisjoint(wanted)), call)
         is_free = first is call and not any(_is_turn_taken(*turn) for turn in turns)
         if is_free:
             del self.turns[call]
@@ -94,7 +103,7 @@ class _Borrowers:
         """Notify the calls whose turn has come, or whose lender has ended. This only submits, so any thread may."""
         claimed, can_lend = set(), {}
         for call, turns in list(self.turns.items()):
-            is_next = claimed.isdisjoint(turns)
+            is_next = claimed.isdisjoint(_turns_in_order(call, turns))
             for turn in turns - claimed:
                 can_lend[turn] = _can_lend(turn[1], turn[0])
             claimed |= turns
