@@ -2,7 +2,6 @@
 
 // Calls inside the callback of a lock. lending.js has the rules, and this file carries them out.
 
-const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
 const { LockdError, LockHeldError } = require("./errors");
 const { Turn, decide } = require("./lending");
@@ -10,7 +9,7 @@ const { Loan } = require("./loan");
 const { fullName } = require("./options");
 const { tryInTurn } = require("./queue");
 const { heldLeases } = require("./scope");
-const { link, withTimeout } = require("./signals");
+const { withTimeout } = require("./signals");
 
 /** @typedef {import("./cancellation").Signal} Signal */
 /** @typedef {import("./grant").Grant} Grant */
@@ -119,10 +118,13 @@ class NestedCall {
    * @returns {Promise<Loan | null>} null if a lender has stopped lending
    */
   async borrow(lenders, innermost) {
-    const loan = await withTimeout(this.leftMs, this.signal, (bounded) => this.awaitTurn(lenders, innermost, bounded));
-    if (loan && this.want.locks.some((lock) => !loan.claims.has(fullName(lock)))) {
-      await this.acquireRest(loan);
+    const lent = new Set(lenders.map((lender) => lender.name));
+    if (this.want.locks.some((lock) => !lent.has(fullName(lock)))) {
+      return this.borrowWithRest(lenders, lent);
     }
+    const loan = await withTimeout(this.leftMs, this.signal, (bounded) => this.awaitTurn(lenders, innermost, bounded));
+    // A loan needs no I/O, so a loop of borrowers would otherwise keep the event loop from renewing the lock.
+    await new Promise((resolve) => setImmediate(resolve));
     return loan;
   }
 
@@ -154,24 +156,26 @@ class NestedCall {
   }
 
   /**
-   * Adds the names that are not borrowed, or gives the loan back.
+   * Acquires the names that have no lender, and then borrows the others. A call that borrowed first could keep a
+   * lender's grant for ever, while it waits behind a writer that needs that grant too.
    * @private
-   * @param {Loan} loan
+   * @param {Claim[]} lenders all shared, so that there is no turn to wait for
+   * @param {Set<string>} lent their names
+   * @returns {Promise<Loan | null>} null if a lender has stopped lending
    */
-  async acquireRest(loan) {
-    const { names, locks } = this.want;
-    const isRest = (/** @type {unknown} */ _, /** @type {number} */ i) => !loan.claims.has(fullName(locks[i]));
+  async borrowWithRest(lenders, lent) {
+    const { names, locks, mode } = this.want;
+    const isRest = (/** @type {unknown} */ _, /** @type {number} */ i) => !lent.has(fullName(locks[i]));
     const rest = { ...this.want, names: names.filter(isRest), locks: locks.filter(isRest) };
-    const stop = new Cancellation();
-    const unlinks = [link(this.signal, stop), link(loan.work, stop)];
-    try {
-      loan.addOwn(await this.acquire(rest, stop));
-    } catch (error) {
-      this.session.track(this.session.finish(loan, this.signal));
-      throw error;
-    } finally {
-      unlinks.forEach((unlink) => unlink());
+    const own = await this.acquire(rest, this.signal);
+    lenders.forEach((lender) => lender.lending.grant.check(now()));
+    if (!lenders.every((lender) => lender.canLend)) {
+      await this.session.finish(own, this.signal);
+      return null;
     }
+    const loan = new Loan(this.want, lenders.map((lender) => lender.addChild(mode)));
+    loan.addOwn(own);
+    return loan;
   }
 
   /**
@@ -183,7 +187,7 @@ class NestedCall {
   misuse(kind, lenders) {
     const names = lenders.map((lender) => lender.name).join(", ");
     const problem = kind === "upgrade"
-      ? `an enclosing call holds ${names} shared, and a nested call cannot upgrade it: make that call exclusive`
+      ? `an enclosing call holds ${names} shared, and a nested call cannot upgrade it: take it exclusively there`
       : `an enclosing call holds only ${names}, and a nested call cannot borrow an exclusive lock together with ` +
         "further names: acquire all of them in the enclosing call";
     return new LockdError(`${this.action}: ${problem}`);
@@ -210,7 +214,7 @@ function warnOfSelfWait(want, scopes, warn) {
     const scope = blocking.find(({ holder }) => holder.claims.has(name));
     if (scope && !scope.warnedNames?.has(name)) {
       scope.warnedNames = (scope.warnedNames || new Set()).add(name);
-      const advice = "to share the enclosing lock, use the same client and the option reentrant";
+      const advice = "see the option reentrant";
       warn(new LockdError(`lock ${name}: an enclosing call holds it, so this call may wait for itself; ${advice}`));
     }
   }

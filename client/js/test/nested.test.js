@@ -6,7 +6,7 @@ const { test } = require("node:test");
 const { setImmediate: nextTurn } = require("node:timers/promises");
 const { ClientClosedError, LockHeldError, LockLostError } = require("..");
 const {
-  aborted, forceRelease, hold, isFree, newClient, newName, reportsOf, runProgram, startProxy, until, untilQueued,
+  aborted, forceRelease, isFree, newClient, newName, reportsOf, runProgram, startProxy, until, untilQueued,
 } = require("./helpers");
 
 const REENTRANT = { reentrant: true };
@@ -52,19 +52,26 @@ test("a shared call has its own grant, and borrows only if a writer waits", asyn
   assert.deepEqual([await reportsOf(other), await reportsOf(name), warnings], [[[3, "mine"]], [], []]);
 });
 
-test("a call that does not get its further names gives the borrowed ones back", async (t) => {
-  const [client, rival, name, other] = [newClient(t), newClient(t), newName(), newName()];
-  await hold(rival, other);
+test("a call that waits for further names keeps no writer from the enclosing lock", async (t) => {
+  const [client, writer, name, other] = [newClient(t), newClient(t), newName(), newName()];
   const outer = await enter(client, name, SHARED);
-  const stop = new AbortController();
-  const waiting = outer.inside(() => {
-    return client.request([name, other], { ...SHARED, ...REENTRANT, signal: stop.signal }, assert.fail);
-  });
-  await untilQueued(rival, other, 1);
+  const writing = writer.request([name, other], tokenOf);
+  await untilQueued(writer, other, 1);
+  const reading = outer.inside(() => client.request([name, other], { ...SHARED, ...REENTRANT }, tokenOf));
+  await untilQueued(writer, other, 2);
   await outer.release();
-  stop.abort();
-  await assert.rejects(waiting, { name: "AbortError" });
-  await until(() => isFree(rival, name));
+  assert.ok(await writing < await reading);
+  await until(async () => await isFree(writer, name) && isFree(writer, other));
+});
+
+test("a loop of borrowers lets the event loop run", async (t) => {
+  const [client, name] = [newClient(t), newName()];
+  await client.request(name, async () => {
+    let hasRun = false;
+    setImmediate(() => (hasRun = true));
+    await client.request(name, REENTRANT, Boolean);
+    assert.ok(hasRun);
+  });
 });
 
 test("a reentrant call sends no request, at any depth", async (t) => {
@@ -222,13 +229,15 @@ test("a borrower's signal reports the loss while the event loop is blocked", asy
 test("close stops borrowers, cancels their waits, and releases after them", async (t) => {
   const [client, observer, name] = [newClient(t), newClient(t), newName()];
   const outer = await enter(client, name);
+  let hasBegun = false;
   const borrowing = outer.inside(() => client.request(name, REENTRANT, async ({ signal }) => {
+    hasBegun = true;
     await aborted(signal);
     await outer.done;
     return [signal.reason instanceof ClientClosedError, await isFree(observer, name)];
   }));
   const waiting = assert.rejects(outer.inside(() => client.request(name, REENTRANT, assert.fail)), ClientClosedError);
-  await nextTurn();
+  await until(() => hasBegun);
   await Promise.all([client.close(), waiting]);
   assert.ok(await isFree(observer, name));
   assert.deepEqual(await borrowing, [true, false]);
