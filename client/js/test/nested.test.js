@@ -3,7 +3,6 @@
 const assert = require("node:assert/strict");
 const { AsyncResource } = require("node:async_hooks");
 const { test } = require("node:test");
-const { setImmediate: nextTurn } = require("node:timers/promises");
 const { ClientClosedError, LockHeldError, LockLostError } = require("..");
 const {
   aborted, forceRelease, isFree, newClient, newName, reportsOf, runProgram, startProxy, until, untilQueued,
