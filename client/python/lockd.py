@@ -739,6 +739,11 @@ class Client:
 
 # ---- blocks.py: Tracks the with blocks that are running, and their grants.
 
+# Flags of code objects, as in inspect, which is slow to import.
+_CO_GENERATOR = 0x20
+_CO_ASYNC = 0x80 | 0x200  # a coroutine or an asynchronous generator
+
+
 def _always() -> bool:
     return True
 
@@ -797,7 +802,40 @@ def _held_leases() -> str:
 
 def _enter_block(holding: "_Holding") -> None:
     holding._caller = _current_caller()
+    holding._generator = _generator_of_block(sys._getframe(1))
     _blocks.set(tuple(map(weakref.ref, [*_enclosing_locks(), holding][-_MAX_ENCLOSING_LOCKS:])))
+
+
+def _generator_of_block(frame: Any) -> "tuple[int, object] | None":
+    """Return the key of the generator, if any, that can be suspended inside the block which frame is entering.
+
+    A generator has no context of its own. Its block stays in that of the thread, which goes on to other work.
+    """
+    while frame.f_back and not frame.f_code.co_flags & _CO_ASYNC:
+        callee, frame = frame, frame.f_back
+        code = frame.f_code
+        if code.co_flags & _CO_GENERATOR:
+            # These two enter a block on behalf of their caller.
+            is_context_manager = frame.f_back and frame.f_back.f_globals is vars(contextlib)
+            if not is_context_manager and code.co_name != "<genexpr>":
+                return _key_of_frame(frame)
+        elif callee.f_code.co_name == "__enter__" and "__enter__" not in code.co_names:
+            break  # a with statement, which ends before its function returns
+    return None
+
+
+def _suspended_locks(holdings: "list[_Holding]") -> "list[_Holding]":
+    """Return the locks whose blocks are in a generator that is not on the caller's stack."""
+    absent, frame = {holding._generator for holding in holdings if holding._generator}, sys._getframe(1)
+    while absent and frame:
+        absent.discard(_key_of_frame(frame))
+        frame = frame.f_back
+    return [holding for holding in holdings if holding._generator in absent]
+
+
+def _key_of_frame(frame: Any) -> "tuple[int, object]":
+    """Identify a frame without a reference, which would keep its with statements, and so its locks, alive."""
+    return id(frame), frame.f_code
 
 
 def _current_caller() -> "tuple[threading.Thread, object]":
@@ -3590,6 +3628,7 @@ class _Holding:
         self._pid = os.getpid()
         self._block_thread = None  # that has used it for a with statement
         self._caller = None  # the thread and the task that have entered its block
+        self._generator = None  # that can be suspended inside its block; see _generator_of_block
         # Functions that report whether some code can still release the lock. Without any, it is not renewed.
         self._users = [user]
         # It is then also released. That is not so in asyncio, where a thread can continue the work of a closed loop.
@@ -4124,10 +4163,11 @@ class _NestedWait(_Wait):
     ) -> None:
         super().__init__(client, want, wait, user, on_done)
         self.enclosing = _enclosing_locks()
+        self.suspended = _suspended_locks(self.enclosing)  # the call may be unrelated to these
+        self.whole_want = self.want  # want is limited to the rest while the call acquires that
         self.caller = _current_caller()
         self.refusal = None  # of the try for a grant of its own
         self.is_decided = False  # it no longer waits for a turn or for that try
-        self.loan = None
 
     def start(self) -> None:
         self.decide()
@@ -4145,25 +4185,27 @@ class _NestedWait(_Wait):
                 if not self.client._borrowers.take_turns(self, _turns_of(lenders)):
                     self.wait_for_turn(lenders)
                     return
-                self.loan = _Loan(self.client, self.want, lenders, self.user)
-            elif lenders and self.refusal and _is_shared_inside_shared(self.want, list(lenders.values())):
-                self.loan = _Loan(self.client, self.want, lenders, self.user)
+            elif not (self.refusal and _is_shared_inside_shared(self.want, list(lenders.values()))):
+                lenders = {}
+            rest = [name for name in self.want.names if name not in lenders]
+            if not rest:
+                self.grant = _Loan(self.client, self.want, lenders, self.user)
             self.client._borrowers.leave(self)
         self.set_part("end", None)
         self.is_decided = True
-        rest = [name for name in self.want.names if name not in lenders]
-        if not self.loan:
+        if not lenders:
             self.acquire_all()
         elif rest:
+            # A loan would keep the lender's grant while the call waits, perhaps behind a writer that needs it too.
             self.want = self.want.limited_to(rest)
             self.acquire()
         else:
-            self.finish(self.loan)
+            self.finish(self.grant)
 
     def reenters(self, lenders: "dict[tuple[str, str], _Holding]") -> bool:
         if self.want.is_bound_to_caller and any(lender._caller != self.caller for lender in lenders.values()):
             return False
-        return self.want.is_reentrant
+        return self.want.is_reentrant and not any(lender in self.suspended for lender in lenders.values())
 
     def wait_for_turn(self, lenders: "dict[tuple[str, str], _Holding]") -> None:
         if _clock() < self.end:
@@ -4203,20 +4245,45 @@ class _NestedWait(_Wait):
             for name, holding in obstacles:
                 holding._warned_names += (name,)
         for name, _ in obstacles:
-            _warn_in_background("lock %s/%s: an enclosing call holds it, so this call may wait for itself" % name)
+            _warn_in_background(
+                "lock %s/%s: an enclosing call holds it, so this call may wait for itself; see the option reentrant"
+                % name
+            )
+
+    def borrow_beside(self, rest: _Grant) -> None:
+        """Borrow the names that rest lacks. If a lender has gone meanwhile, release rest and start again."""
+        def on_released() -> None:
+            with contextlib.suppress(RuntimeError):  # the loop has no thread, so the call has ended
+                self.loop.submit(self.guarded(self.start_again))
+
+        with self.client._changed:
+            found = _find_lenders(self.client, self.whole_want, self.enclosing)
+            lenders = {name: lender for name, lender in found.items() if name not in self.want.names}
+            is_complete = len(lenders) + len(self.want.names) == len(self.whole_want.names)
+            if is_complete and _is_shared_inside_shared(self.want, list(lenders.values())) and not self.is_interrupted:
+                self.grant = _Loan(self.client, self.whole_want, lenders, self.user)
+                self.grant.add_own(rest)
+            else:
+                self.grant = None
+        if self.grant:
+            self.finish(self.grant)
+        else:
+            rest.abandon(has_worked=False, on_released=on_released)
+
+    def start_again(self) -> None:
+        self.set_part("seat", None)
+        self.engine.waits -= self.is_counted
+        self.want, self.refusal, self.is_counted, self.is_decided = self.whole_want, None, False, False
+        self.decide()
 
     def finish(self, outcome: object) -> None:
         if self.is_done:
             return
+        if isinstance(outcome, _Grant) and self.want is not self.whole_want:
+            self.borrow_beside(outcome)
+            return
         with self.client._changed:
             self.client._borrowers.leave(self)
-            if self.loan and isinstance(outcome, _Grant):
-                self.loan.add_own(outcome)
-                outcome = self.loan
-        if self.loan and outcome is self.loan:
-            self.grant = self.loan
-        elif self.loan:
-            self.loan.abandon(has_worked=False)
         super().finish(outcome)
 
 

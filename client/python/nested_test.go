@@ -2,7 +2,10 @@
 
 package python_test
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
 // nestedPrelude has helpers for calls inside other calls. A child is a thread that inherits its parent's context.
 const nestedPrelude = statePrelude + jobPrelude + `
@@ -66,6 +69,22 @@ with client.lock("b", shared=True) as outer:
 writer.join()
 say((0, None) in reports("b"))
 `, []string{"True", "True", "False [(3, None)]", "LockHeld", "True"}},
+		{"a multi-lock that waits for the rest does not keep its lender", `
+for reentrant in False, True:
+    tokens = queue.SimpleQueue()
+    def read():
+        with client.lock("c", "d", shared=True, reentrant=reentrant, wait=10) as lock:
+            tokens.put(lock.tokens)
+    with client.lock("c", shared=True) as outer:
+        writer = start(lambda: observer.lock("c", "d").release())
+        queued("d")
+        reader = child(lambda: tokens.put(attempt(read)))
+        queued("d", 2)
+    first = tokens.get()
+    reader.join()
+    writer.join()
+    say(isinstance(first, list) and first[0] > outer.token, held("c"), held("d"))
+`, []string{"True False False", "True False False"}},
 	})
 }
 
@@ -169,7 +188,8 @@ with client.lock("warn"), client.lock("permits", limit=1):
     say({attempt(lambda: token_of("warn", wait=0.05, through=through)) for through in (observer, client)})
     say(warnings.get(), warnings.empty())
 `, []string{
-			"True", "{'LockHeld'}", "lock default/warn: an enclosing call holds it, so this call may wait for itself True",
+			"True", "{'LockHeld'}",
+			"lock default/warn: an enclosing call holds it, so this call may wait for itself; see the option reentrant True",
 		}},
 		{"tasks take turns, and a cancelled one leaves the queue", `
 async def main():
@@ -191,6 +211,69 @@ async def main():
 asyncio.run(main())
 say(held("tasks"))
 `, []string{"[0, 0, 2, 2, 3, 3]", "False"}},
+	})
+}
+
+func TestGeneratorLendsOnlyToItsOwnCalls(t *testing.T) {
+	t.Parallel()
+	startAsyncioNode(t).runScripts(t, nestedPrelude+`
+import contextlib
+
+def borrows(name):
+    def through_mutex():
+        with client.mutex(name, reentrant=True, wait=0.05):
+            pass
+    return [attempt(call) or "yes" for call in (through_mutex, lambda: token_of(name, reentrant=True, wait=0) and None)]
+
+def child_borrows(name):
+    outcomes = []
+    child(lambda: outcomes.append(borrows(name)[1])).join()
+    return outcomes[0]
+
+@contextlib.contextmanager
+def wrapped(name):
+    with client.lock(name):
+        yield
+
+@contextlib.contextmanager
+def stacked(name):
+    with contextlib.ExitStack() as stack:
+        stack.enter_context(client.lock(name))
+        yield
+`, []script{
+		{"other work of its thread waits", `
+def stream(enter):
+    with enter("stream"):
+        yield
+        yield borrows("stream")
+for enter in client.lock, client.mutex, wrapped, stacked:
+    items = stream(enter)
+    next(items)
+    say(*borrows("stream"), child_borrows("stream"), "wait for itself" in warnings.get(), *next(items))
+    del items
+    until(lambda: not held("stream"))
+`, slices.Repeat([]string{"LockHeld LockHeld LockHeld True yes yes"}, 4)},
+		{"other work is no upgrade of its shared lock", `
+def stream():
+    with client.lock("read", shared=True):
+        yield
+items = stream()
+next(items)
+say(*borrows("read"))
+items.close()
+`, []string{"LockHeld LockHeld"}},
+		{"a block that cannot be suspended lends as usual", `
+def work(enter):
+    with enter("usual"):
+        return *borrows("usual"), child_borrows("usual")
+def results():
+    for enter in client.lock, wrapped, stacked:
+        yield work(enter)
+say({outcome for outcomes in results() for outcome in outcomes})
+with contextlib.ExitStack() as stack:
+    list(stack.enter_context(client.lock(name)) for name in ["usual"])
+    say(*borrows("usual"))
+`, []string{"{'yes'}", "yes yes"}},
 	})
 }
 

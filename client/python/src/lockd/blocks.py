@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import contextvars
 import functools
 import os
@@ -14,6 +15,10 @@ from .settings import _MAX_ENCLOSING_LOCKS, _MAX_HELD_LEASES
 
 if TYPE_CHECKING:
     from .holding import _Holding
+
+# Flags of code objects, as in inspect, which is slow to import.
+_CO_GENERATOR = 0x20
+_CO_ASYNC = 0x80 | 0x200  # a coroutine or an asynchronous generator
 
 
 def _always() -> bool:
@@ -74,7 +79,40 @@ def _held_leases() -> str:
 
 def _enter_block(holding: "_Holding") -> None:
     holding._caller = _current_caller()
+    holding._generator = _generator_of_block(sys._getframe(1))
     _blocks.set(tuple(map(weakref.ref, [*_enclosing_locks(), holding][-_MAX_ENCLOSING_LOCKS:])))
+
+
+def _generator_of_block(frame: Any) -> "tuple[int, object] | None":
+    """Return the key of the generator, if any, that can be suspended inside the block which frame is entering.
+
+    A generator has no context of its own. Its block stays in that of the thread, which goes on to other work.
+    """
+    while frame.f_back and not frame.f_code.co_flags & _CO_ASYNC:
+        callee, frame = frame, frame.f_back
+        code = frame.f_code
+        if code.co_flags & _CO_GENERATOR:
+            # These two enter a block on behalf of their caller.
+            is_context_manager = frame.f_back and frame.f_back.f_globals is vars(contextlib)
+            if not is_context_manager and code.co_name != "<genexpr>":
+                return _key_of_frame(frame)
+        elif callee.f_code.co_name == "__enter__" and "__enter__" not in code.co_names:
+            break  # a with statement, which ends before its function returns
+    return None
+
+
+def _suspended_locks(holdings: "list[_Holding]") -> "list[_Holding]":
+    """Return the locks whose blocks are in a generator that is not on the caller's stack."""
+    absent, frame = {holding._generator for holding in holdings if holding._generator}, sys._getframe(1)
+    while absent and frame:
+        absent.discard(_key_of_frame(frame))
+        frame = frame.f_back
+    return [holding for holding in holdings if holding._generator in absent]
+
+
+def _key_of_frame(frame: Any) -> "tuple[int, object]":
+    """Identify a frame without a reference, which would keep its with statements, and so its locks, alive."""
+    return id(frame), frame.f_code
 
 
 def _current_caller() -> "tuple[threading.Thread, object]":

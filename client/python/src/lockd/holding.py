@@ -35,6 +35,7 @@ class _Holding:
         self._pid = os.getpid()
         self._block_thread = None  # that has used it for a with statement
         self._caller = None  # the thread and the task that have entered its block
+        self._generator = None  # that can be suspended inside its block; see _generator_of_block
         # Functions that report whether some code can still release the lock. Without any, it is not renewed.
         self._users = [user]
         # It is then also released. That is not so in asyncio, where a thread can continue the work of a closed loop.

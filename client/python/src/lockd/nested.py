@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import TYPE_CHECKING, Any, Callable
 
-from .blocks import _current_caller, _enclosing_locks
+from .blocks import _current_caller, _enclosing_locks, _suspended_locks
 from .clock import _clock
 from .errors import LockHeld
 from .grant import _Grant
@@ -36,10 +37,11 @@ class _NestedWait(_Wait):
     ) -> None:
         super().__init__(client, want, wait, user, on_done)
         self.enclosing = _enclosing_locks()
+        self.suspended = _suspended_locks(self.enclosing)  # the call may be unrelated to these
+        self.whole_want = self.want  # want is limited to the rest while the call acquires that
         self.caller = _current_caller()
         self.refusal = None  # of the try for a grant of its own
         self.is_decided = False  # it no longer waits for a turn or for that try
-        self.loan = None
 
     def start(self) -> None:
         self.decide()
@@ -57,25 +59,27 @@ class _NestedWait(_Wait):
                 if not self.client._borrowers.take_turns(self, _turns_of(lenders)):
                     self.wait_for_turn(lenders)
                     return
-                self.loan = _Loan(self.client, self.want, lenders, self.user)
-            elif lenders and self.refusal and _is_shared_inside_shared(self.want, list(lenders.values())):
-                self.loan = _Loan(self.client, self.want, lenders, self.user)
+            elif not (self.refusal and _is_shared_inside_shared(self.want, list(lenders.values()))):
+                lenders = {}
+            rest = [name for name in self.want.names if name not in lenders]
+            if not rest:
+                self.grant = _Loan(self.client, self.want, lenders, self.user)
             self.client._borrowers.leave(self)
         self.set_part("end", None)
         self.is_decided = True
-        rest = [name for name in self.want.names if name not in lenders]
-        if not self.loan:
+        if not lenders:
             self.acquire_all()
         elif rest:
+            # A loan would keep the lender's grant while the call waits, perhaps behind a writer that needs it too.
             self.want = self.want.limited_to(rest)
             self.acquire()
         else:
-            self.finish(self.loan)
+            self.finish(self.grant)
 
     def reenters(self, lenders: "dict[tuple[str, str], _Holding]") -> bool:
         if self.want.is_bound_to_caller and any(lender._caller != self.caller for lender in lenders.values()):
             return False
-        return self.want.is_reentrant
+        return self.want.is_reentrant and not any(lender in self.suspended for lender in lenders.values())
 
     def wait_for_turn(self, lenders: "dict[tuple[str, str], _Holding]") -> None:
         if _clock() < self.end:
@@ -115,18 +119,43 @@ class _NestedWait(_Wait):
             for name, holding in obstacles:
                 holding._warned_names += (name,)
         for name, _ in obstacles:
-            _warn_in_background("lock %s/%s: an enclosing call holds it, so this call may wait for itself" % name)
+            _warn_in_background(
+                "lock %s/%s: an enclosing call holds it, so this call may wait for itself; see the option reentrant"
+                % name
+            )
+
+    def borrow_beside(self, rest: _Grant) -> None:
+        """Borrow the names that rest lacks. If a lender has gone meanwhile, release rest and start again."""
+        def on_released() -> None:
+            with contextlib.suppress(RuntimeError):  # the loop has no thread, so the call has ended
+                self.loop.submit(self.guarded(self.start_again))
+
+        with self.client._changed:
+            found = _find_lenders(self.client, self.whole_want, self.enclosing)
+            lenders = {name: lender for name, lender in found.items() if name not in self.want.names}
+            is_complete = len(lenders) + len(self.want.names) == len(self.whole_want.names)
+            if is_complete and _is_shared_inside_shared(self.want, list(lenders.values())) and not self.is_interrupted:
+                self.grant = _Loan(self.client, self.whole_want, lenders, self.user)
+                self.grant.add_own(rest)
+            else:
+                self.grant = None
+        if self.grant:
+            self.finish(self.grant)
+        else:
+            rest.abandon(has_worked=False, on_released=on_released)
+
+    def start_again(self) -> None:
+        self.set_part("seat", None)
+        self.engine.waits -= self.is_counted
+        self.want, self.refusal, self.is_counted, self.is_decided = self.whole_want, None, False, False
+        self.decide()
 
     def finish(self, outcome: object) -> None:
         if self.is_done:
             return
+        if isinstance(outcome, _Grant) and self.want is not self.whole_want:
+            self.borrow_beside(outcome)
+            return
         with self.client._changed:
             self.client._borrowers.leave(self)
-            if self.loan and isinstance(outcome, _Grant):
-                self.loan.add_own(outcome)
-                outcome = self.loan
-        if self.loan and outcome is self.loan:
-            self.grant = self.loan
-        elif self.loan:
-            self.loan.abandon(has_worked=False)
         super().finish(outcome)
