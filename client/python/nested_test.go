@@ -189,7 +189,8 @@ with client.lock("warn"), client.lock("permits", limit=1):
     say(warnings.get(), warnings.empty())
 `, []string{
 			"True", "{'LockHeld'}",
-			"lock default/warn: an enclosing call holds it, so this call may wait for itself; see the option reentrant True",
+			"lock default/warn: an enclosing call holds it, so this call may wait for itself; " +
+				"see the option reentrant True",
 		}},
 		{"tasks take turns, and a cancelled one leaves the queue", `
 async def main():
