@@ -96,7 +96,8 @@ func quorumLossError(t *routing.Topology, name string, votersOf func(*shardpb.Gr
 		all := len(voters)
 		if needed := left/2 + 1; alive < needed || now < all/2+1 {
 			return &api.RefusedError{Code: api.WouldLoseQuorum, Detail: fmt.Sprintf(
-				"group %d has %d of %d voters up; removing %s leaves %d of %d, and %d are needed", g.Group, now, all, name, alive, left, max(needed, 1))}
+				"group %d has %d of %d voters up; removing %s leaves %d of %d, and %d are needed",
+				g.Group, now, all, name, alive, left, max(needed, 1))}
 		}
 	}
 	return nil
