@@ -25,6 +25,9 @@ import (
 // longRequestsRelease has the last client whose requests wait 50 s, whatever the TTL.
 const longRequestsRelease = "8c900efe"
 
+// waitersPerProcess keeps a process within its limit of open files.
+const waitersPerProcess = 2500
+
 var waitersFlag = flag.Int("waiters", 5000, "number of clients in BenchmarkWaiters")
 
 // BenchmarkWaiters reports what Go clients cost three nodes while they wait for one lock, and fails if one of them
@@ -60,13 +63,16 @@ func measureWaiters(b *testing.B, binary string, ttl, window time.Duration) {
 	proc.PostJSON(url, acquirePath("jobs", "busy"), m{"ttl": "1h"}).RequireStatus(b, 200)
 	departures := countDepartures(b, url)
 
-	args := []string{"-lock=jobs/busy", fmt.Sprint("-count=", *waitersFlag), "-ttl=" + ttl.String(), "-arrival=17s"}
-	waiters := exec.CommandContext(b.Context(), binary, append(args, cluster.NodeURLs()...)...)
-	waiters.Stderr = os.Stderr
-	if err := waiters.Start(); err != nil {
-		b.Fatal(err)
+	for left := *waitersFlag; left > 0; left -= waitersPerProcess {
+		count := fmt.Sprint("-count=", min(left, waitersPerProcess))
+		waiters := exec.CommandContext(b.Context(), binary, "-lock=jobs/busy", count, "-ttl="+ttl.String())
+		waiters.Args = append(waiters.Args, cluster.NodeURLs()...)
+		waiters.Env, waiters.Stderr = append(os.Environ(), "LOCKD_SHUFFLE_ADDRS=1"), os.Stderr
+		if err := waiters.Start(); err != nil {
+			b.Fatal(err)
+		}
+		b.Cleanup(func() { _ = waiters.Wait() }) // reports the kill
 	}
-	b.Cleanup(func() { _ = waiters.Wait() }) // reports the kill
 	isComplete := func() bool { return queueLength(url, "jobs", "busy") == int64(*waitersFlag) }
 	proc.Eventually(b, 3*proc.Patience, "all clients are queued", isComplete)
 	time.Sleep(window) // until the first requests end

@@ -14,7 +14,7 @@ import (
 func main() {
 	count := flag.Int("count", 1, "number of clients")
 	ttl := flag.Duration("ttl", 30*time.Second, "TTL of each")
-	arrival := flag.Duration("arrival", 0, "time within which they begin")
+	arrival := flag.Duration("arrival", 17*time.Second, "time within which they begin")
 	name := flag.String("lock", "", "the lock")
 	flag.Parse()
 	for range *count {
