@@ -223,7 +223,8 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 	f.IntVar(&c.Quotas.CallerLeases, "max-caller-leases", c.Quotas.CallerLeases,
 		"maximum `number` of leases per caller name in each group; 0: unlimited")
 	f.IntVar(&c.Quotas.CallerWaits, "max-caller-waits", c.Quotas.CallerWaits,
-		"maximum `number` of waiting requests per caller name on this node; 0: unlimited")
+		"maximum `number` of waiting requests per caller name on this node, where the overlapping requests of one "+
+			"wait count as one; 0: unlimited")
 	f.IntVar(&c.Quotas.CallerRate, "max-caller-rate", c.Quotas.CallerRate,
 		"maximum `number` of requests per second per caller name on this node, not counting renewals and "+
 			"releases; 0: unlimited")
