@@ -43,10 +43,11 @@ func TestJoinByANameThatListsTheNodeItself(t *testing.T) {
 	n.SetBinary(wrapper)
 	n.Start()
 	n.AwaitReady(proc.Patience)
-	for _, ip := range []string{"127.0.0.2", "127.0.0.3"} {
-		if len(n.OutputLines(`"addr":"`+ip+":"+port)) == 0 {
-			t.Errorf("the node has not tried %s: the test exercised too little", ip)
-		}
+	if len(n.OutputLines(`"addr":"127.0.0.3:`+port)) == 0 {
+		t.Error("the node has not tried the hung address: the test exercised too little")
+	}
+	if calls := n.OutputLines(`"addr":"127.0.0.2:` + port); len(calls) > 0 {
+		t.Errorf("the node has called itself: %s", calls)
 	}
 	clusterOf := func(n *proc.Node) string {
 		return proc.GetJSON(n.URL, "/v1/cluster").RequireStatus(t, 200).StringField("id")

@@ -30,6 +30,25 @@ var runbookFaults = map[string]func(*testing.T, *proc.Cluster){
 		c.Node("n3").Kill()
 		awaitNodes(t, c, 2)
 	},
+	"LockdZoneAtRisk": func(t *testing.T, c *proc.Cluster) {
+		for i, n := range c.Nodes {
+			n.Kill()
+			n.Args = append(n.Args, "--zone", "abc"[i:i+1])
+			n.Start()
+			n.AwaitReady(proc.Patience)
+		}
+		proc.Eventually(t, proc.Patience, "the nodes have reported their zones", func() bool {
+			nodes := proc.GetJSON(c.Nodes[0].URL, "/v1/cluster").RequireStatus(t, 200).Body["nodes"].([]any)
+			return !slices.ContainsFunc(nodes, func(n any) bool { return n.(map[string]any)["zone"] == nil })
+		})
+		c.Node("n3").Kill()
+		t.Cleanup(func() {
+			c.Node("n3").Start()
+			c.Node("n3").AwaitReady(proc.Patience)
+			awaitNodes(t, c, 3)
+		})
+		awaitNodes(t, c, 2)
+	},
 	"LockdPeerUnreachable": func(t *testing.T, c *proc.Cluster) {
 		c.Node("n3").Pause() // looks like a firewall that drops packets
 		t.Cleanup(func() {
