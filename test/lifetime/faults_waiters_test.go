@@ -2,7 +2,8 @@ package lifetime
 
 import (
 	"crypto/rand"
-	"syscall"
+	"os/exec"
+	"strconv"
 	"time"
 
 	"lockd/api"
@@ -36,9 +37,8 @@ func freezeWaiters(w *world) {
 	awaitQueue(len(doomed) + 1)
 
 	for _, p := range doomed {
-		if err := syscall.Kill(-p.process.ID(), syscall.SIGSTOP); err != nil {
-			w.t.Fatalf("freeze %s: %v", p.user().name(), err)
-		}
+		signalSession(w, p, "STOP")
+		defer signalSession(w, p, "CONT") // or the supervisor would stay frozen when the program stops
 	}
 	frozenAt := now()
 	mustSend[struct{}](w, post(path+"/release", rand.Text(), api.ReleaseRequest{Lease: holder.Lease}))
@@ -53,5 +53,14 @@ func freezeWaiters(w *world) {
 	}
 	if most := int((2*ttl + 5*time.Second) / ttl); expired > most {
 		w.t.Errorf("%d frozen waiters have had %s for a TTL each, want at most %d", expired, lock, most)
+	}
+}
+
+// signalSession signals all processes of a program. Its process group would not do: the supervisor of lockd run has its
+// own, and would stay a living waiter.
+func signalSession(w *world, p program, signal string) {
+	session := strconv.Itoa(p.process.ID())
+	if out, err := exec.Command("pkill", "--signal", signal, "--session", session).CombinedOutput(); err != nil {
+		w.t.Errorf("send SIG%s to %s: %v: %s", signal, p.user().name(), err, out)
 	}
 }
