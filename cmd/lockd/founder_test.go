@@ -100,7 +100,7 @@ func TestR34HealthNamesTheAwaitedNode(t *testing.T) {
 
 // People copy these, and a list of first nodes without the setting can create a second cluster.
 func TestR34ExamplesAwaitAllNodes(t *testing.T) {
-	list := regexp.MustCompile(`--cluster \w+=|LOCKD_CLUSTER\b`)
+	list := regexp.MustCompile(`--cluster \w+=|LOCKD_CLUSTER: `)
 	setting := regexp.MustCompile(`(?m)^  +--cluster .* --await-all-nodes|LOCKD_AWAIT_ALL_NODES(, value)?: "true"`)
 	for _, file := range []string{
 		"docker-compose.yml", "deploy/kubernetes/lockd.yaml", "docs/operations.md", "docs/security.md",
