@@ -2224,6 +2224,11 @@ components:
         exit_status: {$ref: "#/components/schemas/ExitStatus"}
         reason: {type: string, description: "Of the holder's report, or of the forced release."}
         forced_by: {type: string, description: "The name of the caller that forced it, for callers with `force` for this lock."}
+        no_run:
+          type: boolean
+          description: |
+            Present and true for a hold such as a freeze, whose end says nothing about the job. It had no `exit_status`,
+            and either a long lease, or no `overdue_after` while the job was monitored.
     JobPage:
       type: object
       required: [jobs]
