@@ -187,6 +187,18 @@ func (s *State) Lease(id ID) (*leasepb.LeaseView, bool) {
 	return s.buildLeaseView(l), true
 }
 
+// LeaseTimes is Lease with only the id and the durations. Its cost does not depend on the lease's locks.
+func (s *State) LeaseTimes(id ID) (*leasepb.LeaseView, bool) {
+	l := s.liveLease(id)
+	if l == nil || l.isRemote {
+		return nil, false
+	}
+	return &leasepb.LeaseView{
+		Lease: l.id[:], TtlMs: l.ttlMillis, LockDelayMs: l.lockDelayMillis, PromisedMs: l.promisedMillis,
+		ExpiresInMs: unknownMillis,
+	}, true
+}
+
 // RemoteLease returns the locks that a lease holds in a namespace, or in all of this group if
 // namespace is "", and its intents there. Both are in order of lock.
 func (s *State) RemoteLease(id ID, namespace string) (held []*leasepb.Grant, intents []Intent) {

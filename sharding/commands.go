@@ -104,7 +104,7 @@ func (r *Router) ChangeTTL(ctx context.Context, id lease.ID, ttl time.Duration) 
 	if _, err := r.awaitFormat(ctx); err != nil {
 		return err
 	}
-	v, err := r.ReadHomeLease(ctx, id)
+	v, err := r.readLeaseTimes(ctx, id)
 	if err != nil {
 		return err
 	}

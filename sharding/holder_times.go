@@ -146,8 +146,9 @@ func leasesWithoutTimes(locks []*leasepb.LockView, limit int) (ids []lease.ID) {
 	return ids
 }
 
-// readLeaseEnd returns at least the TTL and the remaining time of a lease. It avoids ReadHomeLease, which copies all
-// locks of the lease. But the confirmation of a long lease has only the hour, and a fenced lease gets none.
+// readLeaseEnd returns at least the TTL and the remaining time of a lease. It tries a confirmation first, because
+// a node of v0.7.0 responds to readLeaseTimes with all locks of the lease. But the confirmation of a long lease has
+// only the hour, and a fenced lease gets none.
 func (r *Router) readLeaseEnd(ctx context.Context, id lease.ID) (*leasepb.LeaseView, error) {
 	j := &routing.QueryRequest{Query: &shardpb.ConfirmLeaseQuery{Lease: id[:]}}
 	confirmed, err := awaitAnswer[*leasepb.Result](ctx, r, r.core.NewRequestByHash(id.HomeHash(), j), j)
@@ -155,7 +156,14 @@ func (r *Router) readLeaseEnd(ctx context.Context, id lease.ID) (*leasepb.LeaseV
 		return nil, err
 	}
 	if lease.IsLongTTL(confirmed.TtlMs) || confirmed.Code != leasepb.Code_OK {
-		return r.ReadHomeLease(ctx, id)
+		return r.readLeaseTimes(ctx, id)
 	}
 	return &leasepb.LeaseView{TtlMs: confirmed.TtlMs, ExpiresInMs: confirmed.ExpiresInMs}, nil
+}
+
+// readLeaseTimes returns the TTL, the lock-delay, the remaining time and the last sign of life of a lease, without its
+// locks, of which there can be thousands.
+func (r *Router) readLeaseTimes(ctx context.Context, id lease.ID) (*leasepb.LeaseView, error) {
+	j := &routing.QueryRequest{Query: &shardpb.LeaseQuery{Lease: id[:], TimesOnly: true}}
+	return awaitAnswer[*leasepb.LeaseView](ctx, r, r.core.NewRequestByHash(id.HomeHash(), j), j)
 }

@@ -7,8 +7,11 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"lockd/consensus"
 	"lockd/lease"
 	"lockd/lease/leasepb"
+	"lockd/sharding/routing"
+	"lockd/sharding/shardpb"
 )
 
 func TestR35ReadsShareALimitAtEachHome(t *testing.T) {
@@ -41,4 +44,33 @@ func TestR35ReadsShareALimitAtEachHome(t *testing.T) {
 			t.Errorf("after its readers have left, the group returns %v", got)
 		}
 	})
+}
+
+func TestRefusalFetchesOnlyTheTimesOfALease(t *testing.T) {
+	const twoWeeks, hour = 14 * 24 * 3600_000, 3600_000
+	for name, confirmation := range map[string]*leasepb.Result{
+		"long":   {TtlMs: twoWeeks, ExpiresInMs: hour},
+		"fenced": {Code: leasepb.Code_LEASE_NOT_FOUND},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			w.leads(here, 5)
+			home := &answering{world: w, query: func(q any) any {
+				read, isRead := q.(*shardpb.LeaseQuery)
+				if !isRead {
+					return confirmation
+				}
+				if !read.TimesOnly {
+					t.Error("the whole lease was requested")
+				}
+				return &leasepb.LeaseView{TtlMs: twoWeeks, ExpiresInMs: twoWeeks - hour}
+			}}
+			w.router.core.LocalReplica = func(consensus.GroupID) routing.GroupClient { return home }
+			id := lease.NewID("jobs", [12]byte{1})
+			locks := []*leasepb.LockView{{Holders: []*leasepb.Holder{{Lease: id[:]}}}}
+			if h := w.router.withBlockerTimes(t.Context(), locks)[0].Holders[0]; h.ExpiresInMs != twoWeeks-hour {
+				t.Errorf("the holder is %v", h)
+			}
+		})
+	}
 }

@@ -166,7 +166,7 @@ func (r *Router) addRemoteLocks(ctx context.Context, ring *ring.Ring, leases []*
 	}
 	errs = mapParallel(leases, func(v *leasepb.LeaseView) (err error) {
 		if len(v.RemoteNamespaces) > 0 {
-			_, err = r.ReadHomeLease(ctx, lease.IDFromBytes(v.Lease))
+			_, err = r.readLeaseTimes(ctx, lease.IDFromBytes(v.Lease))
 		}
 		return err
 	})

@@ -250,7 +250,7 @@ func (l *shardLeader) changeTTL(now, received time.Duration, q *shardpb.ChangeTT
 		return queryReply{err: routing.ErrExpiring}
 	}
 	if !found || v.TtlMs == q.TtlMs {
-		return l.shard.readLease(now, q.Lease)
+		return l.shard.readLease(now, &shardpb.LeaseQuery{Lease: q.Lease})
 	}
 	d := l.newPromise(routing.ErrLeaderChanged)
 	answer := func(err error) {
@@ -260,7 +260,7 @@ func (l *shardLeader) changeTTL(now, received time.Duration, q *shardpb.ChangeTT
 		case tm != nil && tm.heapIndex == firingIndex:
 			d.Settle(nil, routing.ErrExpiring) // the Expire was proposed behind this entry
 		default:
-			l.shard.readLease(l.now, q.Lease).settle(d)
+			l.shard.readLease(l.now, &shardpb.LeaseQuery{Lease: q.Lease}).settle(d)
 		}
 	}
 	if tm == nil { // a one-shot lease that waits: nothing is promised

@@ -179,3 +179,19 @@ func TestLeaderRefusesChangesToAndFromALongLease(t *testing.T) {
 		}
 	}
 }
+
+func TestTimesOfALeaseComeWithoutItsLocks(t *testing.T) {
+	r, id := newRig(t), leaseID(1)
+	r.create(1, 14*oneDay, time.Second)
+	r.grant(1, "l", 0)
+	r.pass(time.Hour)
+	whole := r.await(&shardpb.LeaseQuery{Lease: id[:]}).answer.(*leasepb.LeaseView)
+	times := r.await(&shardpb.LeaseQuery{Lease: id[:], TimesOnly: true}).answer.(*leasepb.LeaseView)
+	if len(whole.Locks) != 1 || len(times.Locks) != 0 {
+		t.Errorf("the whole lease has %d locks, and its times have %d", len(whole.Locks), len(times.Locks))
+	}
+	if times.TtlMs != whole.TtlMs || times.LockDelayMs != 1000 || times.ExpiresInMs != whole.ExpiresInMs ||
+		times.GetHeardMs() != whole.GetHeardMs() {
+		t.Errorf("the times are %v, but the lease is %v", times, whole)
+	}
+}

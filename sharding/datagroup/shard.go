@@ -270,7 +270,7 @@ func (s *Shard) answerQuery(now, received time.Duration, query any) queryReply {
 		}
 		return queryReply{message: s.State.LockAfter(q.Namespace, q.Lock, q.HoldersAfter)}
 	case *shardpb.LeaseQuery:
-		return s.readLease(now, q.Lease)
+		return s.readLease(now, q)
 	case routing.CheckpointQuery:
 		return s.leader.checkpoints.checkpointAll(now)
 	case *shardpb.ChangeTTL:

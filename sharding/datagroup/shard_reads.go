@@ -65,12 +65,16 @@ func (s *Shard) readRemoteLease(now time.Duration, q *shardpb.RemoteLeaseQuery) 
 	})
 }
 
-func (s *Shard) readLease(now time.Duration, raw []byte) queryReply {
-	id := lease.IDFromBytes(raw)
+func (s *Shard) readLease(now time.Duration, q *shardpb.LeaseQuery) queryReply {
+	id := lease.IDFromBytes(q.Lease)
 	if !s.State.OwnsHash(id.HomeHash()) {
 		return queryReply{err: lease.ErrWrongGroup}
 	}
-	v, ok := s.State.Lease(id)
+	view := s.State.Lease
+	if q.TimesOnly {
+		view = s.State.LeaseTimes
+	}
+	v, ok := view(id)
 	if !ok {
 		return queryReply{err: lease.ErrLeaseNotFound}
 	}

@@ -2093,8 +2093,10 @@ func (x *HistoryQuery) GetLock() string {
 }
 
 type LeaseQuery struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Lease         []byte                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Lease []byte                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
+	// The response needs only the lease's TTL, lock-delay and times. A node of v0.7.0 still sends the whole lease.
+	TimesOnly     bool `protobuf:"varint,2,opt,name=times_only,json=timesOnly,proto3" json:"times_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2134,6 +2136,13 @@ func (x *LeaseQuery) GetLease() []byte {
 		return x.Lease
 	}
 	return nil
+}
+
+func (x *LeaseQuery) GetTimesOnly() bool {
+	if x != nil {
+		return x.TimesOnly
+	}
+	return false
 }
 
 // ChangeTTL renews a lease and gives it another TTL.
@@ -9149,10 +9158,12 @@ const file_shard_proto_rawDesc = "" +
 	"\x04wait\x18\x03 \x01(\bR\x04wait\"@\n" +
 	"\fHistoryQuery\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04lock\x18\x02 \x01(\tR\x04lock\"\"\n" +
+	"\x04lock\x18\x02 \x01(\tR\x04lock\"A\n" +
 	"\n" +
 	"LeaseQuery\x12\x14\n" +
-	"\x05lease\x18\x01 \x01(\fR\x05lease\"8\n" +
+	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x1d\n" +
+	"\n" +
+	"times_only\x18\x02 \x01(\bR\ttimesOnly\"8\n" +
 	"\tChangeTTL\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x15\n" +
 	"\x06ttl_ms\x18\x02 \x01(\x03R\x05ttlMs\"\xa7\x01\n" +
