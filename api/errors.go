@@ -96,6 +96,8 @@ type Problem struct {
 	BlockedBy       []BlockingLock `json:"blocked_by"`
 	// Cancelled is set if the wait ended early, because its lease released one of the locks.
 	Cancelled bool `json:"cancelled,omitzero"`
+	// Job is nil unless the request had JobHeader, and the node knows it.
+	Job *JobVerdict `json:"job,omitzero"`
 
 	// Forced belongs to LeaseNotFound. It is set if an operator has ended the lease while the acquire waited. Do not
 	// queue again.

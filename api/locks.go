@@ -200,6 +200,8 @@ type LockState struct {
 	LastToken       uint64 `json:"last_token"`
 	Index           uint64 `json:"index"`         // grows with each change of the lock
 	Rank            uint64 `json:"rank,omitzero"` // the greatest one that the lock remembers
+	// Job is nil unless the request had JobHeader, and the node knows it.
+	Job *JobVerdict `json:"job,omitzero"`
 }
 
 // ListPage is the answer of GET /v1/namespaces, or of GET /v1/namespaces/{ns}/locks.

@@ -80,7 +80,11 @@ paths:
         A client that closes the connection, or only its own side of it, leaves the queue. A grant that could not be
         delivered is released, unless the request had an Idempotency-Key or another request of the lease received it.
         A proxy may hide that the connection was closed, so a client with a key should also withdraw with `cancel`.
-      parameters: [{$ref: "#/components/parameters/IdempotencyKey"}, {$ref: "#/components/parameters/Cancel"}, {$ref: "#/components/parameters/Holding"}]
+      parameters:
+        - {$ref: "#/components/parameters/IdempotencyKey"}
+        - {$ref: "#/components/parameters/Cancel"}
+        - {$ref: "#/components/parameters/Holding"}
+        - {$ref: "#/components/parameters/Job"}
       requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/AcquireRequest"}}}}
       responses:
         "200":
@@ -328,6 +332,7 @@ paths:
           schema: {type: string, enum: [linearizable, stale], default: linearizable}
         - {name: index, in: query, description: The `index` of an earlier response., schema: {type: integer, format: int64, minimum: 0}}
         - {name: wait, in: query, description: "Needs `index`; at most 10m.", schema: {$ref: "#/components/schemas/Duration"}}
+        - {$ref: "#/components/parameters/Job"}
         - {name: holders_after, in: query, description: The `holders_next` of the previous page., schema: {type: integer, format: int64, minimum: 0}}
       responses:
         "200":
@@ -730,7 +735,11 @@ paths:
         waits in one namespace, it may reserve locks of other namespaces for a short time.
 
         A grant over several namespaces that could not be delivered may stay until its lease ends, or it is withdrawn.
-      parameters: [{$ref: "#/components/parameters/IdempotencyKey"}, {$ref: "#/components/parameters/Cancel"}, {$ref: "#/components/parameters/Holding"}]
+      parameters:
+        - {$ref: "#/components/parameters/IdempotencyKey"}
+        - {$ref: "#/components/parameters/Cancel"}
+        - {$ref: "#/components/parameters/Holding"}
+        - {$ref: "#/components/parameters/Job"}
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/MultilockRequest"}}}}
       responses:
         "200":
@@ -1962,6 +1971,18 @@ components:
 
         They may differ between retries.
       schema: {type: string}
+    Job:
+      name: Lockd-Job
+      in: header
+      description: |
+        Asks whether another run stands for a scheduled job. The response then has `job`, unless it is a grant.
+
+        For an acquire, the value is such as `hold=1h`, with the job's minimum hold of at most 24h. With `hold=0s`, the
+        verdict only explains the refusal: any holder may be a run, and there is no `recheck`. For a read of a lock, the
+        value is the `recheck` of the last verdict.
+
+        It excludes `any`, `holders_after` and stale reads. Batches ignore it.
+      schema: {type: string}
     IdempotencyKey:
       name: Idempotency-Key
       in: header
@@ -2419,6 +2440,42 @@ components:
         rank: {$ref: "#/components/schemas/Rank", description: "The greatest one that the lock remembers; absent if it has none."}
         last_token: {$ref: "#/components/schemas/Index", description: Never below the last token granted; of a free lock it may be higher.}
         index: {$ref: "#/components/schemas/Index"}
+        job: {$ref: "#/components/schemas/JobVerdict"}
+    JobVerdict:
+      type: object
+      description: The response to the header `Lockd-Job`. Programs act on `recheck` and `harmless`.
+      required: [verdict, harmless, detail, namespace, lock]
+      properties:
+        verdict:
+          type: string
+          description: |
+            Later releases may add values. These are harmless:
+
+            - `busy`: the lock is taken, and nothing suggests a failure.
+            - `done`: a run has released the lock, with the status 0 or with none.
+            - `pending`: a run seems to have the lock, but has not renewed it since the refusal. Only a TTL of up to a
+              minute is waited for; with a longer one, the holder is `busy` until it is `silent`.
+
+            These are not:
+
+            - `failed`: the run has failed, has expired or was taken away.
+            - `silent`: the exclusive holder has not renewed its lease for longer than its TTL.
+            - `no_run`: something else keeps the job out. That is a long lease, a lease of one day unless the job's own
+              hold or TTL is a day, a holder in another mode, or the retirement of the job.
+            - `outdated`: the lock is still closed after the run of an earlier period. That run has ended more than the
+              hold ago, plus a margin of half the hold and at least ten seconds.
+            - `queued`: one of the job's locks is free, so no run has them all.
+            - `unknown`: the holder's lease or the end of the last run cannot be read, or is not recorded.
+        harmless: {type: boolean, description: "Another run stands for the refused one. Otherwise the job may be done on no host."}
+        detail: {type: string, description: One sentence for people. It contains users' text.}
+        namespace: {$ref: "#/components/schemas/NamespaceName"}
+        lock: {$ref: "#/components/schemas/LockName"}
+        recheck:
+          type: string
+          description: |
+            Present if the verdict is not final. After `retry_after_ms`, read this lock with the value in the header
+            `Lockd-Job`. Never acquire again instead. The rechecks end within about five minutes.
+        retry_after_ms: {type: integer, format: int64, minimum: 1}
     Reserved: {type: boolean, const: true, description: "A multi-lock that is not decided yet, or a forced release in progress, has reserved the lock: nobody else is granted it meanwhile. Absent otherwise."}
     LockPage:
       type: object
@@ -3474,6 +3531,7 @@ components:
         cancelled:
           type: boolean
           description: "For `lock_held`: the wait ended early, because its lease released one of the locks."
+        job: {$ref: "#/components/schemas/JobVerdict"}
         blocked_by:
           type: array
           description: "For `lock_held` from a multi-lock: the blocking locks; without `wait`, those in the namespace that refused first."

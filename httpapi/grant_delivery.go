@@ -44,6 +44,10 @@ func (s *Server) acquireForClient(x *requestContext, r *http.Request, t *acquire
 			return nil, err
 		}
 	}
+	jobQuery, err := t.jobQuery(r)
+	if err != nil {
+		return nil, err
+	}
 	oneShot := op.OneShot != nil
 	hasKey := len(r.Header[idempotencyHeader]) > 0
 	x.waitsFor = waitRequest{
@@ -78,6 +82,9 @@ func (s *Server) acquireForClient(x *requestContext, r *http.Request, t *acquire
 		s.waitRoom.expectSuccessor(x.waitsFor.id, x.body.Len(), time.Duration(t.Wait))
 	}
 	lost := s.guard.LostAccess(ctx, &x.caller)
+	if err != nil && lost == nil && jobQuery != nil {
+		return nil, x.withVerdict(r.Context(), *jobQuery, locks, err)
+	}
 	if err != nil {
 		return nil, cmp.Or(lost, err)
 	}

@@ -10,6 +10,7 @@ import (
 	"lockd/api"
 	"lockd/httpapi/internal/waitscan"
 	"lockd/internal/access"
+	"lockd/internal/jobverdict"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )
@@ -23,6 +24,13 @@ func (s *Server) getLock(x *requestContext, r *http.Request) error {
 	read, err := parseLockRead(x, r)
 	if err != nil {
 		return err
+	}
+	jobQuery, err := readJobQuery(r)
+	if err != nil {
+		return err
+	}
+	if jobQuery != nil && (read.Stale || read.HoldersAfter != 0) {
+		return invalidField(api.JobHeader, "must be absent from a stale read, and from one with holders_after")
 	}
 	ctx, done, err := s.waitContext(x, r, read.Wait, closedReaderGrace)
 	if err != nil {
@@ -47,6 +55,9 @@ func (s *Server) getLock(x *requestContext, r *http.Request) error {
 	}
 	x.response.beginDocument()
 	x.response.writeLockView(view, time.Now())
+	if jobQuery != nil {
+		x.response.writeVerdict(jobverdict.OfLock(r.Context(), verdictReader{x}, *jobQuery, view))
+	}
 	return x.replyDocument(http.StatusOK)
 }
 

@@ -170,6 +170,9 @@ func (x *requestContext) writeErrorDetails(h http.Header, err error) {
 		if held.Cancelled {
 			a.writeBool("cancelled", true)
 		}
+		if judged, isJudged := errors.AsType[*judgedRefusal](err); isJudged {
+			a.writeVerdict(judged.verdict)
+		}
 	case errors.As(err, &superseded):
 		a.writeSuccessor(superseded)
 	case errors.Is(err, lease.ErrForcedEnd):

@@ -199,6 +199,13 @@ func (s *State) LeaseTimes(id ID) (*leasepb.LeaseView, bool) {
 	}, true
 }
 
+// The renewal mark in a view of a holder or a lease is the time of the last keepalive, on the clock of the leader that
+// received it. It has no meaning except that two renewals have different marks. These values stand for no renewal.
+const (
+	RenewalUnknown  = 0  // the view is not from the leader of the lease's home group, or from one of v0.7.0
+	RenewalNotHeard = -1 // no keepalive has reached this leader yet
+)
+
 // RemoteLease returns the locks that a lease holds in a namespace, or in all of this group if
 // namespace is "", and its intents there. Both are in order of lock.
 func (s *State) RemoteLease(id ID, namespace string) (held []*leasepb.Grant, intents []Intent) {

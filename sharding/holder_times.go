@@ -118,6 +118,7 @@ func (homes homeViews) complete(locks []*leasepb.LockView) []*leasepb.LockView {
 		for _, h := range completed[i].Holders {
 			if home := homes[lease.IDFromBytes(h.Lease)]; home != nil && lacksTimes(h) {
 				h.HeardMs, h.ExpiresInMs, h.TtlMs = home.HeardMs, home.ExpiresInMs, home.TtlMs
+				h.RenewalMark = home.RenewalMark
 			}
 		}
 	}

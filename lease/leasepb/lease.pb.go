@@ -6669,20 +6669,22 @@ func (x *Grant) GetResources() []string {
 }
 
 type Holder struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Lease         []byte                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
-	Owner         string                 `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
-	Mode          Mode                   `protobuf:"varint,3,opt,name=mode,proto3,enum=lockd.lease.v1.Mode" json:"mode,omitempty"`
-	Permits       int64                  `protobuf:"varint,4,opt,name=permits,proto3" json:"permits,omitempty"`
-	Token         uint64                 `protobuf:"varint,5,opt,name=token,proto3" json:"token,omitempty"`
-	AtUnixMs      int64                  `protobuf:"varint,6,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"`
-	Metadata      []*MetadataPair        `protobuf:"bytes,7,rep,name=metadata,proto3" json:"metadata,omitempty"`
-	ExpiresInMs   int64                  `protobuf:"varint,8,opt,name=expires_in_ms,json=expiresInMs,proto3" json:"expires_in_ms,omitempty"` // -1 if unknown
-	HeardMs       *int64                 `protobuf:"varint,9,opt,name=heard_ms,json=heardMs,proto3,oneof" json:"heard_ms,omitempty"`         // since the last sign of life of the lease's client; absent if unknown
-	IsFenced      bool                   `protobuf:"varint,10,opt,name=is_fenced,json=isFenced,proto3" json:"is_fenced,omitempty"`           // the lease is from a backup and cannot be renewed (R26); known only in its home group
-	Slots         []int32                `protobuf:"varint,60,rep,packed,name=slots,proto3" json:"slots,omitempty"`                          // ascending; only if the holder has asked for slots
-	Resources     []string               `protobuf:"bytes,61,rep,name=resources,proto3" json:"resources,omitempty"`                          // the names of the slots, if the lock has a pool
-	TtlMs         int64                  `protobuf:"varint,100,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`                   // of the lease; 0 if unknown
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Lease       []byte                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
+	Owner       string                 `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
+	Mode        Mode                   `protobuf:"varint,3,opt,name=mode,proto3,enum=lockd.lease.v1.Mode" json:"mode,omitempty"`
+	Permits     int64                  `protobuf:"varint,4,opt,name=permits,proto3" json:"permits,omitempty"`
+	Token       uint64                 `protobuf:"varint,5,opt,name=token,proto3" json:"token,omitempty"`
+	AtUnixMs    int64                  `protobuf:"varint,6,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"`
+	Metadata    []*MetadataPair        `protobuf:"bytes,7,rep,name=metadata,proto3" json:"metadata,omitempty"`
+	ExpiresInMs int64                  `protobuf:"varint,8,opt,name=expires_in_ms,json=expiresInMs,proto3" json:"expires_in_ms,omitempty"` // -1 if unknown
+	HeardMs     *int64                 `protobuf:"varint,9,opt,name=heard_ms,json=heardMs,proto3,oneof" json:"heard_ms,omitempty"`         // since the last sign of life of the lease's client; absent if unknown
+	IsFenced    bool                   `protobuf:"varint,10,opt,name=is_fenced,json=isFenced,proto3" json:"is_fenced,omitempty"`           // the lease is from a backup and cannot be renewed (R26); known only in its home group
+	Slots       []int32                `protobuf:"varint,60,rep,packed,name=slots,proto3" json:"slots,omitempty"`                          // ascending; only if the holder has asked for slots
+	Resources   []string               `protobuf:"bytes,61,rep,name=resources,proto3" json:"resources,omitempty"`                          // the names of the slots, if the lock has a pool
+	TtlMs       int64                  `protobuf:"varint,100,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`                   // of the lease; 0 if unknown
+	// Changes with each renewal, but unlike heard_ms not with an election; see lease.RenewalUnknown.
+	RenewalMark   int64 `protobuf:"zigzag64,110,opt,name=renewal_mark,json=renewalMark,proto3" json:"renewal_mark,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6804,6 +6806,13 @@ func (x *Holder) GetResources() []string {
 func (x *Holder) GetTtlMs() int64 {
 	if x != nil {
 		return x.TtlMs
+	}
+	return 0
+}
+
+func (x *Holder) GetRenewalMark() int64 {
+	if x != nil {
+		return x.RenewalMark
 	}
 	return 0
 }
@@ -7185,8 +7194,9 @@ type LeaseView struct {
 	RemoteNamespaces []string               `protobuf:"bytes,11,rep,name=remote_namespaces,json=remoteNamespaces,proto3" json:"remote_namespaces,omitempty"` // namespaces of other groups in which it may hold locks
 	PromisedMs       int64                  `protobuf:"varint,12,opt,name=promised_ms,json=promisedMs,proto3" json:"promised_ms,omitempty"`                  // the lease may live for this time, if it is longer than ttl_ms, else 0
 	MadeBy           string                 `protobuf:"bytes,13,opt,name=made_by,json=madeBy,proto3" json:"made_by,omitempty"`
-	MadeWithJwt      bool                   `protobuf:"varint,90,opt,name=made_with_jwt,json=madeWithJwt,proto3" json:"made_with_jwt,omitempty"` // as in NewLease
-	HeardMs          *int64                 `protobuf:"varint,14,opt,name=heard_ms,json=heardMs,proto3,oneof" json:"heard_ms,omitempty"`         // as in Holder
+	MadeWithJwt      bool                   `protobuf:"varint,90,opt,name=made_with_jwt,json=madeWithJwt,proto3" json:"made_with_jwt,omitempty"`  // as in NewLease
+	HeardMs          *int64                 `protobuf:"varint,14,opt,name=heard_ms,json=heardMs,proto3,oneof" json:"heard_ms,omitempty"`          // as in Holder
+	RenewalMark      int64                  `protobuf:"zigzag64,110,opt,name=renewal_mark,json=renewalMark,proto3" json:"renewal_mark,omitempty"` // as in Holder
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -7322,6 +7332,13 @@ func (x *LeaseView) GetMadeWithJwt() bool {
 func (x *LeaseView) GetHeardMs() int64 {
 	if x != nil && x.HeardMs != nil {
 		return *x.HeardMs
+	}
+	return 0
+}
+
+func (x *LeaseView) GetRenewalMark() int64 {
+	if x != nil {
+		return x.RenewalMark
 	}
 	return 0
 }
@@ -7531,6 +7548,7 @@ type PastHold struct {
 	ExitStatus       *uint32                `protobuf:"varint,6,opt,name=exit_status,json=exitStatus,proto3,oneof" json:"exit_status,omitempty"`
 	Reason           string                 `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
 	ForcedBy         string                 `protobuf:"bytes,8,opt,name=forced_by,json=forcedBy,proto3" json:"forced_by,omitempty"`
+	NoRun            bool                   `protobuf:"varint,9,opt,name=no_run,json=noRun,proto3" json:"no_run,omitempty"` // as lockhistory.Hold.IsNoRun; since format 11
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -7619,6 +7637,13 @@ func (x *PastHold) GetForcedBy() string {
 		return x.ForcedBy
 	}
 	return ""
+}
+
+func (x *PastHold) GetNoRun() bool {
+	if x != nil {
+		return x.NoRun
+	}
+	return false
 }
 
 // JobView is a lock that is monitored, or whose holder has reported an exit status.
@@ -8228,7 +8253,7 @@ const file_lease_proto_rawDesc = "" +
 	"\n" +
 	"at_unix_ms\x18\b \x01(\x03R\batUnixMs\x12\x14\n" +
 	"\x05slots\x18< \x03(\x05R\x05slots\x12\x1c\n" +
-	"\tresources\x18= \x03(\tR\tresources\"\x9f\x03\n" +
+	"\tresources\x18= \x03(\tR\tresources\"\xc2\x03\n" +
 	"\x06Holder\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12(\n" +
@@ -8244,7 +8269,8 @@ const file_lease_proto_rawDesc = "" +
 	" \x01(\bR\bisFenced\x12\x14\n" +
 	"\x05slots\x18< \x03(\x05R\x05slots\x12\x1c\n" +
 	"\tresources\x18= \x03(\tR\tresources\x12\x15\n" +
-	"\x06ttl_ms\x18d \x01(\x03R\x05ttlMsB\v\n" +
+	"\x06ttl_ms\x18d \x01(\x03R\x05ttlMs\x12!\n" +
+	"\frenewal_mark\x18n \x01(\x12R\vrenewalMarkB\v\n" +
 	"\t_heard_ms\"\xa7\x03\n" +
 	"\x06Waiter\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x14\n" +
@@ -8288,7 +8314,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x05ahead\x18\x14 \x01(\v2\x16.lockd.lease.v1.WaiterR\x05ahead\x12\x12\n" +
 	"\x04pool\x18< \x03(\tR\x04pool\x129\n" +
 	"\ffound_holder\x18E \x01(\v2\x16.lockd.lease.v1.HolderR\vfoundHolder\x12\x12\n" +
-	"\x04rank\x18d \x01(\x04R\x04rank\"\x9f\x04\n" +
+	"\x04rank\x18d \x01(\x04R\x04rank\"\xc2\x04\n" +
 	"\tLeaseView\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x14\n" +
@@ -8306,7 +8332,8 @@ const file_lease_proto_rawDesc = "" +
 	"promisedMs\x12\x17\n" +
 	"\amade_by\x18\r \x01(\tR\x06madeBy\x12\"\n" +
 	"\rmade_with_jwt\x18Z \x01(\bR\vmadeWithJwt\x12\x1e\n" +
-	"\bheard_ms\x18\x0e \x01(\x03H\x00R\aheardMs\x88\x01\x01B\v\n" +
+	"\bheard_ms\x18\x0e \x01(\x03H\x00R\aheardMs\x88\x01\x01\x12!\n" +
+	"\frenewal_mark\x18n \x01(\x12R\vrenewalMarkB\v\n" +
 	"\t_heard_ms\"\x8a\x03\n" +
 	"\x05Event\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12-\n" +
@@ -8328,7 +8355,7 @@ const file_lease_proto_rawDesc = "" +
 	"\f_exit_status\"n\n" +
 	"\vLockHistory\x12.\n" +
 	"\x05holds\x18\x01 \x03(\v2\x18.lockd.lease.v1.PastHoldR\x05holds\x12/\n" +
-	"\x14last_success_unix_ms\x18\x02 \x01(\x03R\x11lastSuccessUnixMs\"\xa6\x02\n" +
+	"\x14last_success_unix_ms\x18\x02 \x01(\x03R\x11lastSuccessUnixMs\"\xbd\x02\n" +
 	"\bPastHold\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x04R\x05token\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12-\n" +
@@ -8338,7 +8365,8 @@ const file_lease_proto_rawDesc = "" +
 	"\vexit_status\x18\x06 \x01(\rH\x00R\n" +
 	"exitStatus\x88\x01\x01\x12\x16\n" +
 	"\x06reason\x18\a \x01(\tR\x06reason\x12\x1b\n" +
-	"\tforced_by\x18\b \x01(\tR\bforcedByB\x0e\n" +
+	"\tforced_by\x18\b \x01(\tR\bforcedBy\x12\x15\n" +
+	"\x06no_run\x18\t \x01(\bR\x05noRunB\x0e\n" +
 	"\f_exit_status\"\xfa\x02\n" +
 	"\aJobView\x12,\n" +
 	"\x04lock\x18\x01 \x01(\v2\x18.lockd.lease.v1.LockViewR\x04lock\x12!\n" +

@@ -1,6 +1,7 @@
 package datagroup
 
 import (
+	"cmp"
 	"container/heap"
 	"iter"
 	"time"
@@ -148,6 +149,11 @@ type leaderTimer[K comparable] struct {
 // hasPendingRenewal tells whether a keepalive without a confirmation would extend the timer.
 func (tm *leaderTimer[K]) hasPendingRenewal() bool {
 	return tm.lastKeepaliveAt > 0 && tm.lastKeepaliveAt+tm.fullDuration > tm.expiresAt
+}
+
+// renewalMark returns the renewal mark for a view: see lease.RenewalUnknown.
+func (tm *leaderTimer[K]) renewalMark() int64 {
+	return cmp.Or(int64(tm.lastKeepaliveAt), lease.RenewalNotHeard)
 }
 
 // firingIndex is the heapIndex of a timer while its end is proposed and not yet applied (R6).

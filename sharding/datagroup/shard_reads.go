@@ -79,6 +79,9 @@ func (s *Shard) readLease(now time.Duration, q *shardpb.LeaseQuery) queryReply {
 		return queryReply{err: lease.ErrLeaseNotFound}
 	}
 	v.ExpiresInMs, v.HeardMs = s.leader.leaseTimes(now, v.Lease)
+	if tm := s.leader.timers.leaseTimers.find(id); tm != nil {
+		v.RenewalMark = tm.renewalMark()
+	}
 	return queryReply{message: v}
 }
 
@@ -206,7 +209,7 @@ func (l *shardLeader) fillLockTimes(now time.Duration, v *leasepb.LockView) {
 	for _, h := range v.Holders {
 		h.ExpiresInMs, h.HeardMs = l.leaseTimes(now, h.Lease)
 		if tm := l.timers.leaseTimers.find(lease.IDFromBytes(h.Lease)); tm != nil {
-			h.TtlMs = tm.fullDuration.Milliseconds()
+			h.TtlMs, h.RenewalMark = tm.fullDuration.Milliseconds(), tm.renewalMark()
 		}
 		h.IsFenced = l.isFenced(lease.IDFromBytes(h.Lease))
 	}

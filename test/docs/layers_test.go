@@ -19,7 +19,7 @@ var layers = [][]string{
 	{"sharding/datagroup", "sharding/systemgroup"},
 	{"sharding/routing"},
 	{"httpapi/guard", "httpapi/internal/reopen", "httpapi/internal/waitscan", "internal/hostleases", "sharding/ring"},
-	{"client", "cmd/lockd/cli", "consensus", "internal/capacity", "internal/oidc", "metrics"},
+	{"client", "cmd/lockd/cli", "consensus", "internal/capacity", "internal/jobverdict", "internal/oidc", "metrics"},
 	{"consensus/transport"},
 	{"internal/cmdline", "internal/founding", "internal/scheduled", "httpapi/internal/leasemakers"},
 	{"consensus/storage", "internal/longlease"},

@@ -349,7 +349,7 @@ func (w *referenceModel) comparableView(v *leasepb.LockView) string {
 	look := proto.CloneOf(v)
 	look.Index, look.LockDelayLeftMs = 0, 0
 	for _, h := range look.Holders {
-		h.ExpiresInMs, h.HeardMs, h.TtlMs = 0, nil, 0
+		h.ExpiresInMs, h.HeardMs, h.TtlMs, h.RenewalMark = 0, nil, 0, 0
 	}
 	text, err := proto.MarshalOptions{Deterministic: true}.Marshal(look)
 	if err != nil {

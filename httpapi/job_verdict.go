@@ -1,0 +1,138 @@
+package httpapi
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"time"
+
+	"lockd/api"
+	"lockd/internal/jobverdict"
+	"lockd/internal/redact"
+	"lockd/lease"
+	"lockd/lease/leasepb"
+)
+
+// readJobQuery returns nil for a request that asks for no verdict.
+func readJobQuery(r *http.Request) (*jobverdict.Query, error) {
+	lines := r.Header[api.JobHeader]
+	if len(lines) == 0 {
+		return nil, nil
+	}
+	q, err := jobverdict.ParseQuery(strings.Join(lines, ","))
+	if err != nil {
+		return nil, invalidField(api.JobHeader, err.Error())
+	}
+	return &q, nil
+}
+
+// jobQuery is readJobQuery for an acquire.
+func (t *acquireOptions) jobQuery(r *http.Request) (*jobverdict.Query, error) {
+	q, err := readJobQuery(r)
+	if q == nil {
+		return nil, err
+	}
+	if t.wantsAny {
+		return nil, invalidField(api.JobHeader, `must be absent with "any", whose holders are unrelated jobs`)
+	}
+	q.TTL = time.Duration(t.TTL)
+	return q, nil
+}
+
+// judgedRefusal is the error lock_held for a caller that has asked for a verdict.
+type judgedRefusal struct {
+	error
+	verdict api.JobVerdict
+}
+
+func (e *judgedRefusal) Unwrap() error { return e.error }
+
+// withVerdict adds the verdict to the refusal of an acquire, and returns other errors as they are.
+func (x *requestContext) withVerdict(
+	ctx context.Context, q jobverdict.Query, locks []*leasepb.LockRequest, err error,
+) error {
+	err = x.filterError(err) // replyError would replace the whole error
+	held, isHeld := errors.AsType[*lease.LockHeldError](err)
+	if !isHeld {
+		return err
+	}
+	return &judgedRefusal{err, jobverdict.OfRefusal(ctx, verdictReader{x}, q, locks, held.BlockingLocks)}
+}
+
+func (a *jsonWriter) writeVerdict(v api.JobVerdict) {
+	a.beginObject("job")
+	a.writeString("verdict", string(v.Verdict))
+	a.writeBool("harmless", v.Harmless)
+	a.writeString("detail", v.Detail)
+	a.writeLockName(v.Namespace, v.Lock)
+	if v.Recheck != "" {
+		a.writeString("recheck", v.Recheck)
+		a.writeInt64("retry_after_ms", v.RetryAfterMillis)
+	}
+	a.endObject()
+}
+
+// verdictReader implements jobverdict.Cluster. A verdict reads only the locks that the request has named, and whoever
+// may acquire a lock may read it.
+type verdictReader struct{ x *requestContext }
+
+var errNotOffered = errors.New("this service does not offer it")
+
+func (v verdictReader) ReadLock(ctx context.Context, name api.LockName) (*leasepb.LockView, error) {
+	view, _, err := v.x.server.service.ReadLock(ctx, api.LockRead{Namespace: name.Namespace, Lock: name.Lock})
+	return view, v.forCaller(err)
+}
+
+func (v verdictReader) ReadLease(ctx context.Context, id lease.ID) (*leasepb.LeaseView, error) {
+	read := v.x.server.service.ReadLease
+	if service, ok := v.x.server.service.(HomeLeaseService); ok {
+		read = service.ReadHomeLease
+	}
+	view, err := read(ctx, id)
+	return view, v.forCaller(err)
+}
+
+func (v verdictReader) ReadHolds(ctx context.Context, name api.LockName) ([]api.Hold, error) {
+	service, ok := v.x.server.service.(HistoryService)
+	if !ok {
+		return nil, errNotOffered
+	}
+	history, err := service.ReadHistory(ctx, name.Namespace, name.Lock)
+	if err != nil {
+		return nil, v.forCaller(err)
+	}
+	seesForcers := v.x.seesForcers(name.Namespace, name.Lock)
+	holds := make([]api.Hold, len(history.Holds))
+	for i, h := range history.Holds {
+		holds[i] = api.Hold{
+			Token: h.Token, Owner: h.Owner, End: eventNames[h.End], Reason: redact.Secrets(h.Reason), NoRun: h.NoRun,
+			AcquiredAt: api.Time{Time: time.UnixMilli(h.AcquiredAtUnixMs)},
+			EndedAt:    api.Time{Time: time.UnixMilli(h.EndedAtUnixMs)},
+		}
+		if h.ExitStatus != nil {
+			holds[i].ExitStatus = new(int(*h.ExitStatus))
+		}
+		if seesForcers {
+			holds[i].ForcedBy = h.ForcedBy
+		}
+	}
+	return holds, nil
+}
+
+var errVerdictReadTimedOut = errors.New("its group has not responded in time")
+
+// forCaller returns an error whose text can be a part of a verdict.
+func (v verdictReader) forCaller(err error) error {
+	if err == nil {
+		return nil
+	}
+	switch problemFor(err).statusCode {
+	case http.StatusInternalServerError:
+		v.x.logUnexpected(err)
+		return errInternal
+	case http.StatusGatewayTimeout:
+		return errVerdictReadTimedOut
+	}
+	return err
+}

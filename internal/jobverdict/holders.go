@@ -1,0 +1,140 @@
+package jobverdict
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"hash/crc32"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"lockd/api"
+	"lockd/internal/longlease"
+	"lockd/internal/scheduled"
+	"lockd/lease"
+	"lockd/lease/leasepb"
+)
+
+// maxFollowedTTL is the greatest TTL of a holder whose next renewal a refused job waits for.
+const maxFollowedTTL = time.Minute
+
+var modeNames = map[leasepb.Mode]string{
+	leasepb.Mode_MODE_EXCLUSIVE: "exclusively",
+	leasepb.Mode_MODE_SHARED:    "in shared mode",
+	leasepb.Mode_MODE_PERMIT:    "as a semaphore",
+}
+
+func (l *lockCase) judgeHolders(ctx context.Context) api.JobVerdict {
+	holders := l.view.Holders
+	isExclusive := holders[0].Mode == leasepb.Mode_MODE_EXCLUSIVE
+	if h := holders[0]; isExclusive && h.HeardMs == nil && l.query.isScheduled() && l.mayBeRun(h) {
+		completed, err := l.withTimes(ctx, h)
+		if err != nil {
+			l.follow(h)
+			return l.withRecheck(l.verdictf(api.VerdictUnknown, "%s is held by %q, whose lease cannot be read: %v",
+				l.fullName(), ownerOf(h), err))
+		}
+		holders = []*leasepb.Holder{completed}
+	}
+	outsiders := slices.DeleteFunc(slices.Clone(holders), l.mayBeRun)
+	// A freeze on one device of a pool leaves the others to the job's runs.
+	sharesWithRuns := l.query.Mode == leasepb.Mode_MODE_PERMIT && len(outsiders) < len(holders)
+	if len(outsiders) > 0 && !sharesWithRuns {
+		return l.describeOutsider(slices.MaxFunc(outsiders, byEnd))
+	}
+	if !isExclusive {
+		return l.busy(holders[0])
+	}
+	return l.judgeExclusiveHolder(holders[0])
+}
+
+// withTimes returns a copy of a holder with the times that only the home group of its lease knows.
+func (l *lockCase) withTimes(ctx context.Context, h *leasepb.Holder) (*leasepb.Holder, error) {
+	home, err := l.cluster.ReadLease(ctx, lease.IDFromBytes(h.Lease))
+	if err != nil {
+		return nil, err
+	}
+	h = proto.CloneOf(h)
+	h.TtlMs, h.ExpiresInMs, h.HeardMs, h.RenewalMark = home.TtlMs, home.ExpiresInMs, home.HeardMs, home.RenewalMark
+	return h, nil
+}
+
+// follow makes the next recheck ask about this holder.
+func (l *lockCase) follow(h *leasepb.Holder) {
+	if l.query.token != h.Token {
+		l.query.token, l.query.renewal = h.Token, 0
+	}
+}
+
+// mayBeRun reports whether a holder can be another run of the caller's job.
+func (l *lockCase) mayBeRun(h *leasepb.Holder) bool {
+	if isRetirement(h) || lease.IsLongTTL(h.TtlMs) {
+		return false
+	}
+	if !l.query.isScheduled() {
+		return true
+	}
+	// A day is what a person gives a freeze. A run has that TTL only if the job itself asks for it.
+	isDayFreeze := millis(h.TtlMs) == api.MaxOrdinaryTTL && max(l.query.Hold, l.query.TTL) < api.MaxOrdinaryTTL
+	return h.Mode == l.query.Mode && !isDayFreeze
+}
+
+func isRetirement(h *leasepb.Holder) bool { return scheduled.IsRetirement(api.Holder{Owner: h.Owner}) }
+
+func byEnd(a, b *leasepb.Holder) int {
+	return cmp.Or(cmp.Compare(a.ExpiresInMs, b.ExpiresInMs), cmp.Compare(a.TtlMs, b.TtlMs))
+}
+
+func (l *lockCase) describeOutsider(h *leasepb.Holder) api.JobVerdict {
+	const noRun = ", which does not run the job"
+	if isRetirement(h) {
+		return l.verdictf(api.VerdictNoRun, "%s is held by %q"+noRun, l.fullName(), ownerOf(h))
+	}
+	if lease.IsLongTTL(h.TtlMs) {
+		v := l.verdictf(api.VerdictNoRun, "%s is held by %q with %s",
+			l.fullName(), ownerOf(h), longlease.Describe(now(), h.ExpiresInMs))
+		if l.query.isScheduled() {
+			v.Detail += noRun
+		}
+		return v
+	}
+	end := "the end of its lease is unknown"
+	if h.ExpiresInMs > 0 {
+		end = "unless it is renewed, its lease lasts until " + longlease.FormatEnd(now(), millis(h.ExpiresInMs))
+	}
+	return l.verdictf(api.VerdictNoRun, "%s is held %s by %q"+noRun+"; %s",
+		l.fullName(), modeNames[h.Mode], ownerOf(h), end)
+}
+
+// judgeExclusiveHolder finds out whether a holder is alive. Its last sign of life proves nothing, because the caller
+// may be its own restart, a second after the crash. Only a renewal that follows the refusal does.
+func (l *lockCase) judgeExclusiveHolder(h *leasepb.Holder) api.JobVerdict {
+	ttl, silence := millis(h.TtlMs), millis(h.GetHeardMs())
+	if ttl > 0 && silence > ttl {
+		return l.verdictf(api.VerdictSilent, "%s is held by %q, which has been silent for %s, with a TTL of %s: "+
+			"it is dead or cut off, and may still be working", l.fullName(), ownerOf(h), formatSpan(silence), formatSpan(ttl))
+	}
+	l.follow(h)
+	earlier := l.query.renewal
+	l.query.renewal = renewalOf(h.RenewalMark)
+	hasRenewed := earlier != 0 && earlier != l.query.renewal && h.RenewalMark != lease.RenewalNotHeard
+	canFollow := l.query.isScheduled() && ttl <= maxFollowedTTL && h.RenewalMark != lease.RenewalUnknown
+	if !canFollow || hasRenewed {
+		return l.busy(h)
+	}
+	return l.withRecheck(l.verdictf(api.VerdictPending, "%s is held by %q, which has yet to show that it is alive",
+		l.fullName(), ownerOf(h)))
+}
+
+// renewalOf returns a number that is not 0, and differs for each renewal. The mark itself would reveal a node's uptime.
+func renewalOf(mark int64) uint64 {
+	return 1 + uint64(crc32.ChecksumIEEE(binary.BigEndian.AppendUint64(nil, uint64(mark))))
+}
+
+func (l *lockCase) busy(h *leasepb.Holder) api.JobVerdict {
+	return l.verdictf(api.VerdictBusy, "%s is held by %q", l.fullName(), ownerOf(h))
+}
+
+func ownerOf(h *leasepb.Holder) string { return cmp.Or(h.Owner, lease.IDFromBytes(h.Lease).String()) }
