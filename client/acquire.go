@@ -143,7 +143,7 @@ func (c *Client) acquire(
 	}
 	now := c.clock()
 	a.plan = planWait(ctx, now, o.MaxWait, a.longestRequestWait())
-	if c.Hold > 0 && !a.isJob() {
+	if c.Hold > 0 && !o.ForJob {
 		c.batcher.callsWithHold.Add(1)
 		defer c.batcher.callsWithHold.Add(-1)
 	}
@@ -156,6 +156,9 @@ func (c *Client) acquire(
 	}
 	if err != nil {
 		return nil, a.describe(err)
+	}
+	if o.ForJob {
+		c.renewer.shortenNow(l)
 	}
 	return l, nil
 }
@@ -247,7 +250,11 @@ func (a *acquisition) longestRequestWait() time.Duration {
 
 // giveUpAt returns when the call fails if no node has served it.
 func (a *acquisition) giveUpAt() time.Duration {
-	return a.plan.end + min(max(a.options.MaxOutage, noAnswerTimeout), endlessWait)
+	outage := min(a.options.MaxOutage, endlessWait)
+	if a.options.Hold > 0 && a.options.MaxWait == noWait && !slices.ContainsFunc(a.wants, Want.allowsOtherHolders) {
+		outage = min(outage, a.options.Hold/2) // see scheduled.MaxOutage
+	}
+	return a.plan.end + max(outage, noAnswerTimeout)
 }
 
 // run sends requests until one brings the locks or a certain refusal.

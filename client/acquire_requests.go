@@ -3,12 +3,14 @@ package client
 import (
 	"context"
 	"errors"
+	"maps"
 	"net/http"
 	"slices"
 	"time"
 
 	"lockd/api"
 	"lockd/internal/longlease"
+	"lockd/internal/scheduled"
 )
 
 // acquireRequest returns the request of the present key.
@@ -49,6 +51,11 @@ func (a *acquisition) sendRequest() {
 	r := a.acquireRequest(a.plan.requestWait)
 	if a.plan.requestWait > 0 {
 		r.Header = heldLeasesHeader(a.callerCtx)
+	}
+	if a.options.ForJob && !a.wantsAny() {
+		header := scheduled.Header(a.options.Hold)
+		maps.Copy(header, r.Header)
+		r.Header = header
 	}
 	now, trusted := a.client.clock(), a.trustedRequests()
 	mayHaveTwo := a.hasSpare || a.plan.requestWait == 0

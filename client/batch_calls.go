@@ -18,9 +18,10 @@ const maxBatchedNameBytes = 128 + 512
 // refused, and JSON would turn one that is not UTF-8 into the name of another lock. Pools could make the body too
 // large. A superseding call must not use several keys, as a call in doubt does. All leases of a batch have the client's
 // own terms. A refusal in a batch does not name the holders for OnWait. A long lease needs an Idempotency-Key, because
-// a grant whose response is lost would stay for weeks.
+// a grant whose response is lost would stay for weeks. So does a job, to recover its grant after an outage; and a
+// refusal in a batch has no verdict.
 func (a *acquisition) isBatchable() bool {
-	if a.wantsAny() || a.reportsWait() || a.isJob() || api.IsLongTTL(a.options.TTL) {
+	if a.wantsAny() || a.reportsWait() || a.options.ForJob || api.IsLongTTL(a.options.TTL) {
 		return false
 	}
 	want := &a.wants[0]
@@ -29,10 +30,6 @@ func (a *acquisition) isBatchable() bool {
 	}
 	return len(want.Name) <= maxBatchedNameBytes+1 && utf8.ValidString(want.Name)
 }
-
-// isJob reports whether the call is that of RunJob. It needs an Idempotency-Key to recover a grant whose response was
-// lost in an outage, even if other jobs start at the same moment.
-func (a *acquisition) isJob() bool { return a.work != nil && a.options.MaxWait == noWait }
 
 // isAloneWithHold reports whether the call has a Hold, and no other call to share a batch with. Such a call, usually
 // a cron job, expects to find its lock closed. After a failed batch, it could not rule out that its own grant is the

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"time"
 
@@ -12,10 +13,9 @@ import (
 	"lockd/internal/scheduled"
 )
 
-// ErrJobBlocked is returned by RunJob if the job did not run, and no other run can be relied on either: a failed run
-// keeps the lock closed, the end of the last run cannot be read, the holder has been silent for longer than its TTL, a
-// long lease or "lockd jobs retire" holds the lock, or it has only waiters. Errors wrap it, and say which.
-// They do not match ErrHeld.
+// ErrJobBlocked is returned by RunJob if the job did not run, and no other run can be relied on either. For example, a
+// failed run keeps the lock closed, the holder is dead, or a freeze holds the lock. Errors wrap it, and say why. They do
+// not match ErrHeld.
 var ErrJobBlocked = errors.New("lockd: the job is blocked")
 
 // JobOptions are for RunJob. Hold, TTL, Owner and Metadata replace the fields of the Client, unless they are zero.
@@ -26,8 +26,8 @@ type JobOptions struct {
 	Owner    string
 	Metadata map[string]string // an empty map that is not nil sends none
 	// MaxOutage is for how long the call waits for the cluster, at the start and again at the release. The default is
-	// half of Hold, up to 5 minutes, and the minimum is 10 seconds. Keep it well below Hold, or a late grant can repeat
-	// the job that another host has run.
+	// half of Hold, up to 5 minutes, and the minimum is 10 seconds. At the start it waits for half of Hold at most,
+	// or a late grant could repeat the job that another host has run.
 	MaxOutage time.Duration
 	// Retryable gives up the rest of Hold if the job returns an error or panics, so that any host may repeat it. It has
 	// no effect after a cancellation or the loss of the lock.
@@ -35,8 +35,9 @@ type JobOptions struct {
 }
 
 // RunJob runs job under the exclusive lock name, so that it runs once even if every host starts it at about the same
-// time. It waits for the cluster during an outage, but never for a holder. The context of job is that of the lock, and
-// token is the fencing token. The results are:
+// time. It waits for the cluster during an outage, but never for the lock. If another run has the lock, RunJob returns
+// when that run has shown that it is alive, has ended, or has been silent for its TTL. The context of job is that of
+// the lock, and token is the fencing token. The results are:
 //
 //	true, nil   the job has succeeded; a release that no node confirms is only a warning
 //	true, err   the job returned err, was cancelled by ctx or Close, or has lost its lock (ErrLost)
@@ -48,7 +49,9 @@ type JobOptions struct {
 func (c *Client) RunJob(
 	ctx context.Context, o JobOptions, name string, job func(ctx context.Context, token uint64) error,
 ) (ran bool, err error) {
-	options := c.withDefaults(Options{Owner: o.Owner, Metadata: o.Metadata, TTL: o.TTL, Hold: o.Hold, MaxWait: noWait})
+	options := c.withDefaults(Options{
+		Owner: o.Owner, Metadata: o.Metadata, TTL: o.TTL, Hold: o.Hold, MaxWait: noWait, ForJob: true,
+	})
 	lockName, err := ParseName(name)
 	switch {
 	case err != nil:
@@ -72,7 +75,21 @@ func (c *Client) RunJob(
 	if err != nil {
 		return false, err
 	}
+	if r.lock.Context().Err() != nil { // while the lease got its TTL
+		return false, r.abandon(ctx)
+	}
 	return true, r.run(ctx, job)
+}
+
+// AwaitVerdict returns the final verdict on a refusal with Options.ForJob. That can take as long as the holder's TTL,
+// up to a minute. If no node responds for maxOutage, or at least 10 seconds, the verdict is api.VerdictUnknown. The only
+// error is that of ctx.
+func (c *Client) AwaitVerdict(ctx context.Context, v api.JobVerdict, maxOutage time.Duration) (api.JobVerdict, error) {
+	read := func(ctx context.Context, name api.LockName, h http.Header) (state api.LockState, isFinal bool, err error) {
+		_, err = c.send(ctx, &Request{Lock: name, Header: h, namespace: name.Namespace}, callTimeout, &state)
+		return state, err != nil && !isRetryable(err), err
+	}
+	return scheduled.AwaitVerdict(ctx, v, maxOutage, read)
 }
 
 const reasonCancelled = "the job was cancelled"
@@ -94,11 +111,26 @@ type jobRun struct {
 func (r *jobRun) judgeRefusal(ctx context.Context, name api.LockName, refusal *Error) error {
 	readCtx, cancel := r.generation.bind(ctx)
 	defer cancel()
+	if refusal.Job == nil {
+		return r.judgeForOlderNode(ctx, readCtx, name, refusal)
+	}
+	verdict, err := r.client.AwaitVerdict(readCtx, *refusal.Job, r.maxOutage)
+	if err != nil {
+		return r.generation.err(ctx)
+	}
+	if verdict.Harmless {
+		return nil
+	}
+	return fmt.Errorf("%w: %s", ErrJobBlocked, verdict.Detail)
+}
+
+// judgeForOlderNode is judgeRefusal for a refusal without a verdict.
+func (r *jobRun) judgeForOlderNode(ctx, readCtx context.Context, name api.LockName, refusal *Error) error {
 	lock := scheduled.Lock{
 		Name: name, Holders: refusal.Holders, Reserved: refusal.Reserved, ClosedForMillis: refusal.ClosedForMillis,
 	}
 	finding := scheduled.Judge(readCtx, lock, r.client.readHolds)
-	if finding.Verdict == scheduled.Busy || finding.Verdict == scheduled.Done {
+	if finding.Verdict.IsHarmless() {
 		return nil
 	}
 	if finding.Verdict == scheduled.Unknown && readCtx.Err() != nil {
@@ -115,6 +147,14 @@ func (c *Client) readHolds(ctx context.Context, name api.LockName) ([]api.Hold, 
 		return nil, nil
 	}
 	return history.Holds, err
+}
+
+// abandon releases the lock of a job that was cancelled or lost before its start. Another host may still run it.
+func (r *jobRun) abandon(ctx context.Context) error {
+	cause := cmp.Or(r.generation.err(ctx), context.Cause(r.lock.Context()))
+	end := jobFailure("the job did not start")
+	end.EndHold = true
+	return joinDistinct(cause, r.lock.UnlockWith(ctx, end))
 }
 
 // run calls job, and releases the lock however that ends. It does not recover, so a panic keeps its stack.

@@ -61,6 +61,7 @@ type Lock struct {
 	renewAt    time.Duration
 	holdUntil  time.Duration // others cannot get the lock before, see Client.Hold
 	hasLongTTL bool          // the lease was made with Client.Hold as its TTL, and must get a shorter one
+	shortened  chan struct{} // closed when hasLongTTL is cleared; nil unless a call waits for that
 	isFailing  bool          // the last response to a keepalive had an error for this lease
 	renewalErr error         // of the last attempt to renew it
 	nodeErrs   nodeFailures  // since the last response to a keepalive

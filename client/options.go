@@ -19,9 +19,14 @@ type Options struct {
 	Hold     time.Duration
 	MaxWait  time.Duration // only for LockWith
 	// MaxOutage is for how long after its wait the call keeps retrying while no node serves it. The default and
-	// minimum is 10 seconds. With TryLockWith, a scheduled job then waits for the cluster, but not for a holder. Keep
-	// it well below Hold, or a late grant can repeat the job that another host has run.
+	// minimum is 10 seconds. With TryLockWith, a scheduled job then waits for the cluster, but not for a holder. A try
+	// for exclusive locks with a Hold waits for half the Hold at most, or a late grant could repeat the job that
+	// another host has run.
 	MaxOutage time.Duration
+	// ForJob is for a caller that runs a scheduled job without RunJob, for example under several locks. Its refusal has
+	// the node's verdict in Error.Job, for AwaitVerdict. With a Hold, the call gives its lease the real TTL before it
+	// returns, so that others can notice a crash. If that takes more than a few seconds, it continues in the background.
+	ForJob bool
 	// OnWait, if set, is called once before the call joins the queue, with the refusal that names the holders. That
 	// costs a request. A superseding call never calls it.
 	//

@@ -32,8 +32,10 @@ const (
 	// connectInterval is shorter than the time after which an idle connection is closed.
 	connectInterval = 20 * time.Second
 	// maxShortenDelay bounds how long a lease keeps the hold as its TTL. A holder that dies in that time looks alive for
-	// the whole hold.
+	// the whole hold. A job does not wait for it: see shortenNow.
 	maxShortenDelay = 10 * time.Second
+	// maxShortenWait bounds how long an outage delays a job that has its lock.
+	maxShortenWait = 5 * time.Second
 )
 
 // leaseRenewer keeps the locks of a client: it renews them in batches, and ends
@@ -264,6 +266,26 @@ func (r *leaseRenewer) stepLane(lanes *laneSet, index int, locks []*Lock, now ti
 	}()
 }
 
+// shortenNow gives a lease its real TTL immediately, and waits briefly for the response. After a failure the renewer
+// keeps trying, so an outage at this moment does not cancel the run. A loss or a cancellation shows in l.Context.
+func (r *leaseRenewer) shortenNow(l *Lock) {
+	shortened := make(chan struct{})
+	r.mu.Lock()
+	if !l.hasLongTTL {
+		r.mu.Unlock()
+		return
+	}
+	now := r.client.clock()
+	l.shortened, l.renewAt, r.stepAt = shortened, now, now
+	r.stepAfter(0)
+	r.mu.Unlock()
+	select {
+	case <-shortened:
+	case <-l.Context().Done():
+	case <-time.After(min(maxShortenWait, l.ttl/renewTimeouts)):
+	}
+}
+
 // maxTTLChanges is how many changes of TTLs are sent at the same time.
 const maxTTLChanges = 32
 
@@ -294,6 +316,10 @@ func (r *leaseRenewer) shortenTTL(lane *renewalLane, l *Lock, timeout time.Durat
 	if err == nil {
 		l.hasLongTTL = false
 		err = r.applyResult(l, now, sentAt, &result)
+		if l.shortened != nil {
+			close(l.shortened)
+			l.shortened = nil
+		}
 	}
 	if l.renewalErr = err; err != nil {
 		r.backOff(lane, now, l.ttl, err)

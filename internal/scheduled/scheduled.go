@@ -1,8 +1,5 @@
-// Package scheduled has the rules that lockd run and the Go client share for a job that several hosts start at about
-// the same time.
-//
-// Such a job is refused on most hosts, which is normal. But a job that is started again after its failure, or after its
-// host has died, is refused in the same way, and must not pass for a success. Judge tells them apart.
+// Package scheduled has what lockd run and the Go client share for a job that several hosts start at about the same
+// time: how long it waits for the cluster, and how it learns whether another run stands for it (R48).
 //
 // Package client imports this one, so it may use only the standard library and the packages api and longlease.
 package scheduled
@@ -10,20 +7,22 @@ package scheduled
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"slices"
+	"net/http"
 	"strings"
 	"time"
 
 	"lockd/api"
-	"lockd/internal/longlease"
 )
 
 const (
-	// ReadTimeout bounds the time by which the reads that explain a refusal delay it. It outlasts an election.
-	ReadTimeout = 10 * time.Second
 	// longestOutage bounds how late an outage can make a job.
 	longestOutage = 5 * time.Minute
+	// shortestOutage outlasts an election.
+	shortestOutage = 10 * time.Second
+	// retryPause follows a recheck that has brought no verdict.
+	retryPause = time.Second
 )
 
 // RetireActivity ends the owner of the brief hold that retires a job, which tells it from a real run with
@@ -37,127 +36,51 @@ func IsRetirement(h api.Holder) bool { return strings.HasSuffix(h.Owner, RetireA
 // late, so that even a grant at the end of the wait falls into the hold of a run on another host.
 func MaxOutage(hold time.Duration) time.Duration { return min(hold/2, longestOutage) }
 
-// Verdict says what is known of the run that keeps a job from its lock.
-type Verdict int
-
-// The verdicts, from the most harmless to the most serious.
-const (
-	Busy    Verdict = iota // the lock is held, reserved or closed, and nothing suggests a failure
-	Done                   // the last run has released the lock, with the status 0 or with none
-	Queued                 // no run has the lock, but a waiter for several locks came first, and refuses every host alike
-	Unknown                // the lock is closed, and its history cannot be read
-	Failed                 // a run that went wrong keeps the lock closed
-	Silent                 // the exclusive holder has not renewed its lease for longer than its TTL
-	NoRun                  // a long lease or lockd jobs retire holds the lock, and neither runs the job
-)
-
-// Lock is what a refusal or a read shows of a lock.
-type Lock struct {
-	Name            api.LockName
-	Holders         []api.Holder
-	Reserved        bool
-	ClosedForMillis int64
-	WantsPermit     bool // the job uses the lock as a semaphore
+// Header returns the header with which an acquire asks for a verdict.
+func Header(hold time.Duration) http.Header {
+	return http.Header{api.JobHeader: {fmt.Sprintf("hold=%dms", hold.Milliseconds())}}
 }
 
-// HistoryReader returns the holds of a lock, newest first. It returns none if the cluster keeps no history.
-type HistoryReader func(context.Context, api.LockName) ([]api.Hold, error)
+// LockReader reads a lock with further headers. It returns isFinal with an error that a retry would repeat.
+type LockReader func(context.Context, api.LockName, http.Header) (state api.LockState, isFinal bool, err error)
 
-// Finding is a verdict with its evidence.
-type Finding struct {
-	Verdict Verdict
+var errNoVerdict = errors.New("the response has no verdict, as from a node before v0.8.0")
 
-	name      api.LockName
-	holder    api.Holder // for Silent and NoRun
-	closedFor time.Duration
-	opensAt   time.Time
-	last      api.Hold // for Done and Failed
-	readErr   error    // for Unknown
-}
-
-// Judge finds out why a job did not get a lock. It reads the history only if the lock is closed and has no holder.
-func Judge(ctx context.Context, l Lock, readHistory HistoryReader) Finding {
-	if h, found := l.holderThatIsNoRun(); found {
-		return Finding{Verdict: NoRun, name: l.Name, holder: h}
-	}
-	for _, h := range l.Holders {
-		if h.Mode == api.Exclusive && h.IsSilent() {
-			return Finding{Verdict: Silent, name: l.Name, holder: h}
+// AwaitVerdict queries the nodes until a verdict is final. If none responds with a verdict for maxOutage, the result
+// is api.VerdictUnknown. The only error is that of ctx.
+func AwaitVerdict(ctx context.Context, v api.JobVerdict, maxOutage time.Duration, read LockReader) (api.JobVerdict, error) {
+	for v.Recheck != "" {
+		next, err := recheck(ctx, v, max(maxOutage, shortestOutage), read)
+		if ctx.Err() != nil {
+			return v, ctx.Err()
 		}
+		if err != nil {
+			detail := fmt.Sprintf("cannot tell whether the other run of %s/%s is alive: %v", v.Namespace, v.Lock, err)
+			return api.JobVerdict{Verdict: api.VerdictUnknown, Detail: detail, LockName: v.LockName}, nil
+		}
+		v = *next
 	}
-	if len(l.Holders) == 0 && !l.Reserved && l.ClosedForMillis <= 0 {
-		return Finding{Verdict: Queued, name: l.Name}
-	}
-	if len(l.Holders) > 0 || l.ClosedForMillis <= 0 {
-		return Finding{Verdict: Busy, name: l.Name}
-	}
-	f := Finding{name: l.Name, closedFor: millis(l.ClosedForMillis)}
-	f.opensAt = time.Now().Add(f.closedFor)
-	ctx, cancel := context.WithTimeout(ctx, ReadTimeout)
+	return v, nil
+}
+
+func recheck(ctx context.Context, v api.JobVerdict, maxOutage time.Duration, read LockReader) (*api.JobVerdict, error) {
+	pause := time.Duration(v.RetryAfterMillis) * time.Millisecond
+	ctx, cancel := context.WithTimeout(ctx, pause+maxOutage)
 	defer cancel()
-	switch holds, err := readHistory(ctx, l.Name); {
-	case err != nil:
-		f.Verdict, f.readErr = Unknown, err
-	case len(holds) == 0:
-		f.Verdict = Busy
-	case wentWrong(&holds[0]):
-		f.Verdict, f.last = Failed, holds[0]
-	default:
-		f.Verdict, f.last = Done, holds[0]
-	}
-	return f
-}
-
-// holderThatIsNoRun returns a holder that keeps the job out on every host, without doing its work.
-func (l Lock) holderThatIsNoRun() (api.Holder, bool) {
-	if i := slices.IndexFunc(l.Holders, IsRetirement); i >= 0 {
-		return l.Holders[i], true
-	}
-	// A long lease on one device of a pool leaves the others to the job's runs.
-	mayBeRun := func(h api.Holder) bool { return h.Mode == api.Permit && !h.HasLongLease() }
-	if l.WantsPermit && slices.ContainsFunc(l.Holders, mayBeRun) {
-		return api.Holder{}, false
-	}
-	return longlease.LastToEnd(l.Holders)
-}
-
-// wentWrong reports whether a hold is known to have failed. A release without a status has not.
-func wentWrong(h *api.Hold) bool {
-	return h.End != api.HoldReleased || h.ExitStatus != nil && !h.Succeeded()
-}
-
-// Describe explains the finding, with durations in the caller's format. It contains users' text.
-func (f Finding) Describe(format func(time.Duration) string) string {
-	name := f.name.Namespace + "/" + f.name.Lock
-	opening := fmt.Sprintf("%s opens at %s, in %s", name, localTime(f.opensAt), format(f.closedFor))
-	switch h := &f.holder; f.Verdict {
-	case Silent:
-		return fmt.Sprintf("%s is held by %q, which has been silent for %s, with a TTL of %s: "+
-			"it is dead or cut off, and may still be working",
-			name, cmp.Or(h.Owner, h.LeaseID), format(millis(*h.HeardMillis)), format(millis(h.TTLMillis)))
-	case NoRun:
-		return f.DescribeHolder() + ", which does not run the job"
-	case Queued:
-		return "no run has " + name + ", but others are waiting for it"
-	case Unknown:
-		return fmt.Sprintf("%s; cannot read how its last run ended: %v", opening, f.readErr)
-	case Done, Failed:
-		verb := "ran at"
-		if f.last.End == api.HoldForced { // it may have been a freeze, which the history does not tell from a run
-			verb = "held the lock from"
+	var lastErr error
+	for ; ; pause = retryPause {
+		select {
+		case <-ctx.Done():
+			return nil, cmp.Or(lastErr, ctx.Err())
+		case <-time.After(pause):
 		}
-		return fmt.Sprintf("%q %s %s for %s (%s); %s", f.last.Owner, verb,
-			localTime(f.last.AcquiredAt.Time), format(f.last.Duration()), f.last.DescribeEnd(), opening)
-	default:
-		return name + " is not free"
+		state, isFinal, err := read(ctx, v.LockName, http.Header{api.JobHeader: {v.Recheck}})
+		if err == nil && state.Job != nil {
+			return state.Job, nil
+		}
+		if isFinal {
+			return nil, err
+		}
+		lastErr = cmp.Or(err, errNoVerdict)
 	}
 }
-
-// DescribeHolder explains the verdict NoRun to a caller that may not be a scheduled job. It contains users' text.
-func (f Finding) DescribeHolder() string {
-	return fmt.Sprintf("%s/%s is %s", f.name.Namespace, f.name.Lock, longlease.HeldBy(time.Now(), []api.Holder{f.holder}))
-}
-
-func millis(n int64) time.Duration { return time.Duration(n) * time.Millisecond }
-
-func localTime(t time.Time) string { return t.Local().Format(time.DateTime) }

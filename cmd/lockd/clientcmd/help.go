@@ -63,11 +63,17 @@ A closed lock has no holder, but is not available yet, as during the rest of an 
 
 With --quiet, a refusal prints nothing. But lockd run says why, and exits with 1, if:
 
-    - a run that failed keeps the lock closed, or a long lease or lockd jobs retire holds it;
+    - a run that failed keeps the lock closed, or its result cannot be read;
+    - a long lease or lockd jobs retire holds the lock;
     - an exclusive holder has been silent for longer than its own TTL: it is dead or cut off, and
       may still be working;
+    - with --hold, the holder has another mode, or a TTL of a day that this job does not have;
+    - with --hold, the lock is still closed after the run of an earlier period;
     - with --hold, one of the named locks is taken, but another is free or cannot be read. A host
       that ran the job would have both. Take locks that other jobs use too in a nested lockd run.
+
+With --hold and --quiet, a refused run exits when the holder has renewed its lease, has ended, or
+has been silent for its TTL. It exits immediately with -n, or if that TTL is above a minute.
 
 lockd run exits with the command's status, or with one of these:
 `

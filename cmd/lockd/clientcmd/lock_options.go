@@ -34,6 +34,7 @@ type lockOptions struct {
 	maxOutage time.Duration // for which a minimum hold waits for the cluster; 0 for the client's default
 	holdFlag  string        // the flag of a minimum hold, if that has set noWait
 	isQuiet   bool          // only lockd run has the flag
+	isJob     bool          // see client.Options.ForJob
 
 	allowsLongLease bool // only for lockd acquire
 }

@@ -154,11 +154,11 @@ type lockFunc func(context.Context, ...client.Want) (*client.Lock, error)
 func (o *lockOptions) lockFunc(c *client.Client, onWait func(*client.Error)) lockFunc {
 	if o.noWait {
 		return func(ctx context.Context, wants ...client.Want) (*client.Lock, error) {
-			return c.TryLockWith(ctx, client.Options{MaxOutage: o.maxOutage}, wants...)
+			return c.TryLockWith(ctx, client.Options{MaxOutage: o.maxOutage, ForJob: o.isJob}, wants...)
 		}
 	}
 	return func(ctx context.Context, wants ...client.Want) (*client.Lock, error) {
-		return c.LockWith(ctx, client.Options{OnWait: onWait}, wants...)
+		return c.LockWith(ctx, client.Options{OnWait: onWait, ForJob: o.isJob}, wants...)
 	}
 }
 

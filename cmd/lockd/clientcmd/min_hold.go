@@ -13,7 +13,7 @@ const (
 	// maxHold is the greatest TTL of a lease.
 	maxHold = 24 * time.Hour
 
-	holdWaitHelp = "Exit immediately if the lock is taken. If the cluster is down, retry the acquire or the release " +
+	holdWaitHelp = "Do not wait for a lock that is taken. If the cluster is down, retry the acquire or the release " +
 		"for half this time (10s to 5m), unless -n is given"
 )
 

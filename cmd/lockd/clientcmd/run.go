@@ -30,6 +30,8 @@ type runOptions struct {
 	exclusive bool
 	close     bool
 	script    string // of -c
+
+	hasReachedCommand bool // a run that ends before that leaves the rest of its hold to other hosts
 }
 
 // runCommand is lockd run: it holds locks while a command runs.
@@ -117,6 +119,8 @@ func (o *runOptions) check(names []string, flags *pflag.FlagSet) error {
 	if err := o.checkMinHold(flags, "hold", o.hold); err != nil {
 		return err
 	}
+	mayBeRefused := o.noWait || o.maxWait.isSet
+	o.isJob = o.hold > 0 || mayBeRefused && o.explainsRefusals()
 	return o.lockOptions.check(names)
 }
 
@@ -142,6 +146,7 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 	if err != nil {
 		end = failedAcquire(err)
 	} else {
+		o.hasReachedCommand = true
 		o.warnOfUnsentOverdueAfter(held, report)
 		end = o.execute(s, command, held, outerRuns, o.limits(held, lastFailure, report))
 	}

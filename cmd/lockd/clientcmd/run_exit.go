@@ -92,7 +92,7 @@ func (o *runOptions) exitRules(end runEnd) []exitRule {
 		{errors.Is(err, client.ErrLost), supervisor.StatusExpired, err},
 		{o.isOutranked(err), cli.ExitOK, nil}, // see reportOutranked
 		{o.isQuiet && explained.hidesFailure, exitAfterFailure, err},
-		{isMistake || explained.isUncertain, o.heldExit, err},
+		{isMistake, o.heldExit, err},
 		{isRefusal(err) && o.hidesRefusals(), o.heldExit, nil},
 		{isRefusal(err), o.heldExit, err},
 		{err != nil, exitRunFailed, err},

@@ -71,8 +71,8 @@ func (o *runOptions) acquireLocks(ctx context.Context, c *client.Client, names [
 func (o *runOptions) adoptGrant(ctx context.Context, l *client.Lock, names []string) (*heldLocks, error) {
 	release := func(ctx context.Context, ended outcome) error {
 		return l.UnlockWith(ctx, client.UnlockOptions{
-			ExitStatus: &ended.Status, Reason: ended.Reason, EndHold: o.retryable && ended.IsOwnFailure,
-			MaxOutage: o.maxOutage,
+			ExitStatus: &ended.Status, Reason: ended.Reason, MaxOutage: o.maxOutage,
+			EndHold: !o.hasReachedCommand || o.retryable && ended.IsOwnFailure,
 		})
 	}
 	if err := o.awaitRoomForGrace(l); err != nil {
