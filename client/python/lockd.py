@@ -88,6 +88,7 @@ _MAX_JOB_OUTAGE = 300  # how late an outage can make a scheduled job, unless its
 _WITHDRAW_TIMEOUT = 4  # enough to get past one node that hangs
 _KEY_LIFETIME = 120  # for how long a cluster remembers the key of an acquire
 _MAX_SHORTEN_DELAY = 10  # a holder that dies while its lease has the hold as its TTL looks alive for the whole hold
+_MAX_JOB_START_DELAY = 5  # how long a job waits for its lease to get the real TTL
 _CLEANUP_TIMEOUT = 60  # only guards against a loop that no longer runs
 _PLACE_TIMEOUT = 1.5  # longer than a cluster keeps the place of a client that has disconnected
 _MAX_UNCONFIRMED = 90  # well below the two minutes for which a cluster remembers that a key was superseded
@@ -154,6 +155,7 @@ class LockdError(Exception):
         self._retry_after = problem.get("retry_after_ms", 0) / 1000
         self._closed_for = problem.get("closed_for_ms", 0) / 1000
         self._is_reserved = problem.get("reserved", False)
+        self._verdict = problem.get("job")
         self._foreign_nodes = []  # that the response has shown not to serve the expected cluster
         # An answer without a code comes from a proxy, and the outcome is unknown.
         self._is_retryable = (
@@ -196,8 +198,8 @@ class Superseded(LockdError):
 class JobBlocked(LockdError):
     """Client.run_job did not run a job, and no other run is known to be alive or to have succeeded.
 
-    The last run has failed and its hold is not over, the holder is silent, a long lease or "lockd jobs retire" holds
-    the lock, it has only waiters, or the history cannot be read.
+    The message says why. For example, the last run has failed and its hold is not over, the holder is silent or is no
+    run of the job, the lock has only waiters, or the cluster cannot tell.
     """
 
 
@@ -408,7 +410,9 @@ class Client:
         max_outage replaces the 10 seconds after wait, and limits how long the release blocks. A short one, such
                  as 0.5, keeps an outage from using up the threads of a web server. A late grant is then
                  withdrawn, and the release completed, in the background. It does not limit wait=None.
-                 One node that hangs is no outage: another one is asked after half that time.
+                 One node that hangs is no outage: another one is asked after half that time. With hold and
+                 wait=0, an exclusive lock waits for the cluster for at most half the hold, or 10 seconds if that
+                 is more.
         reentrant borrows the lock from an enclosing with block of this client, without a request. That includes the
                  blocks of threads and tasks whose context the caller has inherited. Each exclusive holder or borrower
                  lends to one call at a time, and must wait for that call before it continues its own work. LockdError
@@ -465,10 +469,14 @@ class Client:
         raises: the function's own exception, LockLost, JobBlocked, or LockdError after an outage. A release
         that no node confirms is only logged.
 
+        The call never waits for its turn. But a holder that has just died looks like a live one, so a refused call
+        may watch the holder until that renews, ends, or has been silent for its TTL.
+
         hold       is for how many seconds after its start no other run begins.
         retryable  gives up the rest of the hold if function raises an Exception, so that a retry can run.
         max_outage is how long to wait for the cluster, at the start and again at the release. The default is
-                   half the hold, up to 5 minutes, and the minimum is 10 seconds. The call never waits for a holder.
+                   half the hold, up to 5 minutes, and the minimum is 10 seconds. At the start, anything above
+                   that minimum is capped at half the hold, because a later grant could run the job twice.
 
         The history gets the status 0 if function returns while the lock is held. After an exception it gets 1 and the
         exception's type. A failure that function has given to Lock.report is recorded instead. If function then
@@ -2143,6 +2151,7 @@ class _Message(NamedTuple):
     silent_since: float = -math.inf  # a new connection replaces one that has been idle since before then
     hedge_delay: float = math.inf  # after which a second node gets it at the latest
     held_leases: str = ""  # the ids of those that the caller of a waiting acquire holds
+    job: str = ""  # the header Lockd-Job, which requests the node's verdict on a refused job
 
 
 def _lock_path(namespace: str, lock: str) -> str:
@@ -2503,7 +2512,12 @@ class _Want:
     @property
     def outage_limit(self) -> float:
         """How much longer than its wait an acquisition may take if no node responds."""
-        return _NO_ANSWER_TIMEOUT if self.max_outage is None else self.max_outage
+        if self.max_outage is None:
+            return _NO_ANSWER_TIMEOUT
+        if self.hold and self.wait <= 0 and self.mode == "exclusive":
+            # A grant after the hold of another host's run would run the job twice.
+            return min(self.max_outage, max(self.hold / 2, _NO_ANSWER_TIMEOUT))
+        return self.max_outage
 
     @property
     def time_saved(self) -> float:
@@ -2541,7 +2555,8 @@ class _Want:
         return want
 
     def message(self, key: str, wait: float) -> _Message:
-        return _Message(self.path, dict(self.body, wait=_format_duration(wait)), key, self.namespace)
+        job = "hold=" + _format_duration(max(self.hold, 0.001)) if self.is_job else ""
+        return _Message(self.path, dict(self.body, wait=_format_duration(wait)), key, self.namespace, job=job)
 
 
 def _check_rank(rank: object, names: "Sequence[str]") -> None:
@@ -2678,8 +2693,30 @@ class _Wait(_CallerJob):
             self.finish(outcome)
             return
         self.grant = _Grant(self.client, self.want, *outcome, self.user)
+        if self.want.is_job and self.grant._has_long_ttl:
+            self.keep_with_real_ttl(self.grant)
+            return
         self.client._keep(self.grant, self.engine)
         self.finish(self.grant)
+
+    def keep_with_real_ttl(self, grant: "_Grant") -> None:
+        """Lower a job's TTL before its work starts. A job that died with the hold as its TTL would look alive.
+
+        An outage delays the work only briefly. The caller gets a lost grant too, and reports the loss as usual.
+        """
+        def hand_over() -> None:
+            with self.client._changed:
+                if self.is_interrupted:  # abandon is about to run
+                    return
+                grant._hold_until = hold_until
+            self.finish(grant)
+
+        # Until the work can start, a release must not keep other hosts out.
+        hold_until, grant._hold_until = grant._hold_until, 0
+        grant._shorten_at = math.inf
+        self.client._keep(grant, self.engine)
+        self.set_timer("end", _clock() + min(self.want.ttl / 6, _MAX_JOB_START_DELAY), hand_over, is_patient=True)
+        self.engine.shortener.shorten(grant, self.guarded(hand_over))
 
     def try_after_withdrawal(self) -> None:
         self.set_part("end", None)
@@ -2757,13 +2794,14 @@ class _Wait(_CallerJob):
     def abandon(self, on_settled: "Callable[[], object]") -> None:
         if self.grant:
             self.grant.abandon(has_worked=False, on_released=on_settled)
+            self.finish(self.interruption())  # a job may still be waiting for its real TTL
         else:
             super().abandon(on_settled)
 
     def close(self) -> None:
         """Like interrupt, but a grant that the caller may have got stays."""
         self.is_interrupted = True
-        self.loop.submit(lambda: self.grant or self.abandon(lambda: None))
+        self.loop.submit(lambda: self.is_done or self.abandon(lambda: None))
 
     def finish(self, outcome: object) -> None:
         if self.is_done:
@@ -3485,10 +3523,13 @@ class _Shortener(_Keeper):
                 self.loop.callbacks.append(functools.partial(self.shorten, grant))
         return min((grant._shorten_at for grant in grants), default=math.inf)
 
-    def shorten(self, grant: "_Grant", is_node_older: bool = False) -> None:
+    def shorten(
+        self, grant: "_Grant", on_end: "Callable[[], object]" = lambda: None, is_node_older: bool = False
+    ) -> None:
+        """Send the keepalive with the TTL. on_end is called when that has succeeded, or is left to a later step."""
         def on_done(answer: "dict | Exception") -> None:
             if isinstance(answer, LockdError) and answer.code == "not_found" and not is_node_older:
-                self.shorten(grant, is_node_older=True)
+                self.shorten(grant, on_end, is_node_older=True)
                 return
             with self.client._changed:
                 grant._shorten_at = _clock() + min(want.ttl / 3, _MAX_SHORTEN_DELAY)
@@ -3497,6 +3538,7 @@ class _Shortener(_Keeper):
                     error = grant._apply_renewal(_clock(), call.sent_at, result)
                     if error is None:
                         grant._has_long_ttl = False
+            on_end()
 
         want = grant._want
         path, body = "/v1/multilock/keepalive", {"lease": grant._lease, "ttl": _format_duration(want.ttl)}
@@ -4287,7 +4329,7 @@ class _NestedWait(_Wait):
         super().finish(outcome)
 
 
-# ---- scheduled.py: The rules of Client.run_job: what it asks for, what it reports, and which refusals are errors.
+# ---- scheduled.py: The rules of Client.run_job: what it asks for, and what it reports.
 
 def _job_want(
     client: Client, name: str, hold: float, max_outage: "float | None", ttl: "float | None", owner: "str | None",
@@ -4350,11 +4392,78 @@ def _record_failure(grant: "_Grant", error: BaseException, is_retryable: bool) -
         grant._hold_until = 0
 
 
+# ---- verdict.py: Follows the node's verdict on a refused job.
+
+_DEFINITE_REFUSALS = (400, 401, 403, 404)
+
+
 class _RefusalCheck(_CallerJob):
-    """Finds out why a job was refused. Its outcome is None if another run has the lock or has succeeded."""
+    """Finds out why a job was refused. Its outcome is None if another run has the lock or has succeeded.
+
+    A holder that has just died looks like a live one, so the node may ask for rechecks, whose number it bounds. They
+    only read the lock: another acquire could run the job a second time.
+    """
 
     def __init__(self, client: Client, want: _Want, refusal: LockHeld, on_done: "Callable[[Any], object]") -> None:
         super().__init__(client, on_done)
+        self.want = want
+        self.refusal = refusal
+        self.holders = refusal.holders  # of the latest response
+
+    def start(self) -> None:
+        if isinstance(self.refusal._verdict, dict):
+            self.follow(self.refusal._verdict)
+        else:
+            self.start_part("call", _FallbackVerdict(self.engine, self.want, self.refusal, self.guarded(self.follow)))
+
+    def follow(self, verdict: "dict | Exception") -> None:
+        if isinstance(verdict, Exception):
+            self.finish(verdict)
+        elif verdict.get("recheck"):
+            pause = max(verdict.get("retry_after_ms", 0) / 1000, _MIN_PAUSE)
+            self.set_timer("recheck", _clock() + pause, lambda: self.recheck(verdict["recheck"]))
+        elif verdict.get("harmless") is True:
+            self.finish(None)
+        else:
+            self.block(verdict.get("detail") or "the node has given no reason")
+
+    def recheck(self, header: str) -> None:
+        message = _Message(_route(*self.want.names[0], ""), namespace=self.want.namespace, job=header)
+        self.start_part("call", _Recheck(self.engine, message, self.want.outage_limit, self.guarded(self.handle_state)))
+
+    def handle_state(self, state: "dict | Exception") -> None:
+        if isinstance(state, dict) and (state.get("namespace"), state.get("lock")) != self.want.names[0]:
+            state = LockdError("the response names another lock; check the proxy")
+        if isinstance(state, Exception):
+            self.block("cannot tell whether the other run is alive: %s" % state)
+            return
+        self.holders = state.get("holders", [])
+        self.follow(state["job"])
+
+    def block(self, why: str) -> None:
+        problem = {"code": "job_blocked", "holders": self.holders}
+        self.finish(JobBlocked("job %s did not run: %s" % (self.want.description, why), problem, 409))
+
+
+class _Recheck(_Call):
+    """Reads a lock until a node gives a verdict or a definite refusal. During an upgrade, only some nodes give one."""
+
+    def handle_answer(self, request: "_Request", answer: "dict | LockdError") -> None:
+        if isinstance(answer, dict) and not isinstance(answer.get("job"), dict):
+            answer = LockdError("the response has no verdict: the node is older, or a proxy drops the header Lockd-Job")
+        if isinstance(answer, LockdError) and answer._status not in _DEFINITE_REFUSALS:
+            answer._is_retryable = True
+            self.client._avoid(request.node)
+        super().handle_answer(request, answer)
+
+
+# ---- verdict_fallback.py: The fallback for nodes before v0.8.0, which give no verdict on a refused job. New rules belong in the node.
+
+class _FallbackVerdict(_Job):
+    """Judges a refusal. Its result has the members "harmless" and "detail" of a node's verdict."""
+
+    def __init__(self, engine: _Engine, want: _Want, refusal: LockHeld, on_done: "Callable[[Any], object]") -> None:
+        super().__init__(engine, on_done)
         self.want = want
         self.refusal = refusal
         self.opens_at = time.time() + refusal._closed_for
@@ -4370,7 +4479,7 @@ class _RefusalCheck(_CallerJob):
         elif self.refusal._closed_for and not self.refusal.holders:
             self.read_history()
         elif self.refusal.holders or self.refusal._is_reserved:
-            self.finish(None)
+            self.finish({"harmless": True})
         else:
             self.block("no run has the lock, but others are waiting for it")
 
@@ -4385,17 +4494,16 @@ class _RefusalCheck(_CallerJob):
         if isinstance(history, dict) and "holds" not in history:
             history = LockdError("the response is no history; check the proxy")
         if isinstance(history, LockdError) and history.code == "not_found":  # an older node keeps none
-            self.finish(None)
+            self.finish({"harmless": True})
         elif isinstance(history, Exception):
             self.block("%s; cannot read how its last run ended: %s" % (opening, history))
         elif history["holds"] and _has_failed(history["holds"][0]):
             self.block("%s; %s" % (_describe_failure(history["holds"][0]), opening))
         else:
-            self.finish(None)
+            self.finish({"harmless": True})
 
     def block(self, why: str) -> None:
-        problem = {"code": "job_blocked", "holders": self.refusal.holders}
-        self.finish(JobBlocked("job %s did not run: %s" % (self.want.description, why), problem, 409))
+        self.finish({"harmless": False, "detail": why})
 
 
 def _describe_outsider(holders: "list[dict[str, Any]]") -> str:
@@ -4582,6 +4690,7 @@ class _Request:
             "Idempotency-Key": self.message.key,
             "Lockd-Cluster": self.client._cluster.expected,
             "Lockd-Holding": self.message.held_leases,
+            "Lockd-Job": self.message.job,
         }
         lines = ["%s %s HTTP/1.1" % ("POST" if self.body else "GET", self.url.path + self.message.path)]
         lines += ["%s: %s" % header for header in headers.items() if header[1]]

@@ -31,11 +31,12 @@ from .mutex import Mutex
 from .process import _clients
 from .retry import _random
 from .runtime import _current_runtime
-from .scheduled import _RefusalCheck, _call_job, _job_want
+from .scheduled import _call_job, _job_want
 from .settings import _CLEANUP_TIMEOUT, _MAX_FOREIGN_STREAK, _RELEASE_TIMEOUT, _TICK
 from .state import _Read, _warn_if_cut
 from .threads import _Condition, _Thread, _is_io_thread, _process_mutex, _start_thread, _warn_of_uwsgi_without_threads
 from .tls import _TLSFiles
+from .verdict import _RefusalCheck
 from .want import _Want, _check_seconds
 
 
@@ -221,7 +222,9 @@ class Client:
         max_outage replaces the 10 seconds after wait, and limits how long the release blocks. A short one, such
                  as 0.5, keeps an outage from using up the threads of a web server. A late grant is then
                  withdrawn, and the release completed, in the background. It does not limit wait=None.
-                 One node that hangs is no outage: another one is asked after half that time.
+                 One node that hangs is no outage: another one is asked after half that time. With hold and
+                 wait=0, an exclusive lock waits for the cluster for at most half the hold, or 10 seconds if that
+                 is more.
         reentrant borrows the lock from an enclosing with block of this client, without a request. That includes the
                  blocks of threads and tasks whose context the caller has inherited. Each exclusive holder or borrower
                  lends to one call at a time, and must wait for that call before it continues its own work. LockdError
@@ -278,10 +281,14 @@ class Client:
         raises: the function's own exception, LockLost, JobBlocked, or LockdError after an outage. A release
         that no node confirms is only logged.
 
+        The call never waits for its turn. But a holder that has just died looks like a live one, so a refused call
+        may watch the holder until that renews, ends, or has been silent for its TTL.
+
         hold       is for how many seconds after its start no other run begins.
         retryable  gives up the rest of the hold if function raises an Exception, so that a retry can run.
         max_outage is how long to wait for the cluster, at the start and again at the release. The default is
-                   half the hold, up to 5 minutes, and the minimum is 10 seconds. The call never waits for a holder.
+                   half the hold, up to 5 minutes, and the minimum is 10 seconds. At the start, anything above
+                   that minimum is capped at half the hold, because a later grant could run the job twice.
 
         The history gets the status 0 if function returns while the lock is held. After an exception it gets 1 and the
         exception's type. A failure that function has given to Lock.report is recorded instead. If function then

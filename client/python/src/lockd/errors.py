@@ -25,6 +25,7 @@ class LockdError(Exception):
         self._retry_after = problem.get("retry_after_ms", 0) / 1000
         self._closed_for = problem.get("closed_for_ms", 0) / 1000
         self._is_reserved = problem.get("reserved", False)
+        self._verdict = problem.get("job")
         self._foreign_nodes = []  # that the response has shown not to serve the expected cluster
         # An answer without a code comes from a proxy, and the outcome is unknown.
         self._is_retryable = (
@@ -67,8 +68,8 @@ class Superseded(LockdError):
 class JobBlocked(LockdError):
     """Client.run_job did not run a job, and no other run is known to be alive or to have succeeded.
 
-    The last run has failed and its hold is not over, the holder is silent, a long lease or "lockd jobs retire" holds
-    the lock, it has only waiters, or the history cannot be read.
+    The message says why. For example, the last run has failed and its hold is not over, the holder is silent or is no
+    run of the job, the lock has only waiters, or the cluster cannot tell.
     """
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import math
 import urllib.parse
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Callable
 
 from .call import _Call
 from .clock import _clock
@@ -100,10 +100,13 @@ class _Shortener(_Keeper):
                 self.loop.callbacks.append(functools.partial(self.shorten, grant))
         return min((grant._shorten_at for grant in grants), default=math.inf)
 
-    def shorten(self, grant: "_Grant", is_node_older: bool = False) -> None:
+    def shorten(
+        self, grant: "_Grant", on_end: "Callable[[], object]" = lambda: None, is_node_older: bool = False
+    ) -> None:
+        """Send the keepalive with the TTL. on_end is called when that has succeeded, or is left to a later step."""
         def on_done(answer: "dict | Exception") -> None:
             if isinstance(answer, LockdError) and answer.code == "not_found" and not is_node_older:
-                self.shorten(grant, is_node_older=True)
+                self.shorten(grant, on_end, is_node_older=True)
                 return
             with self.client._changed:
                 grant._shorten_at = _clock() + min(want.ttl / 3, _MAX_SHORTEN_DELAY)
@@ -112,6 +115,7 @@ class _Shortener(_Keeper):
                     error = grant._apply_renewal(_clock(), call.sent_at, result)
                     if error is None:
                         grant._has_long_ttl = False
+            on_end()
 
         want = grant._want
         path, body = "/v1/multilock/keepalive", {"lease": grant._lease, "ttl": _format_duration(want.ttl)}

@@ -21,6 +21,7 @@ class _Message(NamedTuple):
     silent_since: float = -math.inf  # a new connection replaces one that has been idle since before then
     hedge_delay: float = math.inf  # after which a second node gets it at the latest
     held_leases: str = ""  # the ids of those that the caller of a waiting acquire holds
+    job: str = ""  # the header Lockd-Job, which requests the node's verdict on a refused job
 
 
 def _lock_path(namespace: str, lock: str) -> str:

@@ -183,6 +183,7 @@ class _Request:
             "Idempotency-Key": self.message.key,
             "Lockd-Cluster": self.client._cluster.expected,
             "Lockd-Holding": self.message.held_leases,
+            "Lockd-Job": self.message.job,
         }
         lines = ["%s %s HTTP/1.1" % ("POST" if self.body else "GET", self.url.path + self.message.path)]
         lines += ["%s: %s" % header for header in headers.items() if header[1]]

@@ -13,7 +13,7 @@ from .clock import _clock
 from .errors import LockdError, LockHeld, Superseded, _refusal_in_doubt
 from .grant import _Grant
 from .job import _CallerJob
-from .settings import _COPY_WAIT, _SHORT_REQUEST_WAIT
+from .settings import _COPY_WAIT, _MAX_JOB_START_DELAY, _SHORT_REQUEST_WAIT
 from .wait_plan import _WaitPlan
 from .want import _Want
 
@@ -111,8 +111,30 @@ class _Wait(_CallerJob):
             self.finish(outcome)
             return
         self.grant = _Grant(self.client, self.want, *outcome, self.user)
+        if self.want.is_job and self.grant._has_long_ttl:
+            self.keep_with_real_ttl(self.grant)
+            return
         self.client._keep(self.grant, self.engine)
         self.finish(self.grant)
+
+    def keep_with_real_ttl(self, grant: "_Grant") -> None:
+        """Lower a job's TTL before its work starts. A job that died with the hold as its TTL would look alive.
+
+        An outage delays the work only briefly. The caller gets a lost grant too, and reports the loss as usual.
+        """
+        def hand_over() -> None:
+            with self.client._changed:
+                if self.is_interrupted:  # abandon is about to run
+                    return
+                grant._hold_until = hold_until
+            self.finish(grant)
+
+        # Until the work can start, a release must not keep other hosts out.
+        hold_until, grant._hold_until = grant._hold_until, 0
+        grant._shorten_at = math.inf
+        self.client._keep(grant, self.engine)
+        self.set_timer("end", _clock() + min(self.want.ttl / 6, _MAX_JOB_START_DELAY), hand_over, is_patient=True)
+        self.engine.shortener.shorten(grant, self.guarded(hand_over))
 
     def try_after_withdrawal(self) -> None:
         self.set_part("end", None)
@@ -190,13 +212,14 @@ class _Wait(_CallerJob):
     def abandon(self, on_settled: "Callable[[], object]") -> None:
         if self.grant:
             self.grant.abandon(has_worked=False, on_released=on_settled)
+            self.finish(self.interruption())  # a job may still be waiting for its real TTL
         else:
             super().abandon(on_settled)
 
     def close(self) -> None:
         """Like interrupt, but a grant that the caller may have got stays."""
         self.is_interrupted = True
-        self.loop.submit(lambda: self.grant or self.abandon(lambda: None))
+        self.loop.submit(lambda: self.is_done or self.abandon(lambda: None))
 
     def finish(self, outcome: object) -> None:
         if self.is_done:

@@ -106,7 +106,12 @@ class _Want:
     @property
     def outage_limit(self) -> float:
         """How much longer than its wait an acquisition may take if no node responds."""
-        return _NO_ANSWER_TIMEOUT if self.max_outage is None else self.max_outage
+        if self.max_outage is None:
+            return _NO_ANSWER_TIMEOUT
+        if self.hold and self.wait <= 0 and self.mode == "exclusive":
+            # A grant after the hold of another host's run would run the job twice.
+            return min(self.max_outage, max(self.hold / 2, _NO_ANSWER_TIMEOUT))
+        return self.max_outage
 
     @property
     def time_saved(self) -> float:
@@ -144,7 +149,8 @@ class _Want:
         return want
 
     def message(self, key: str, wait: float) -> _Message:
-        return _Message(self.path, dict(self.body, wait=_format_duration(wait)), key, self.namespace)
+        job = "hold=" + _format_duration(max(self.hold, 0.001)) if self.is_job else ""
+        return _Message(self.path, dict(self.body, wait=_format_duration(wait)), key, self.namespace, job=job)
 
 
 def _check_rank(rank: object, names: "Sequence[str]") -> None:
