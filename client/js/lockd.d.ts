@@ -136,7 +136,8 @@ export interface JobOptions {
   /** Gives up the rest of the hold if the job throws, unless it was cancelled or has lost the lock. */
   retryable?: boolean;
   /**
-   * How long to wait for the cluster, at the start and again at the release. Less than 10 seconds counts as 10.
+   * How long to wait for the cluster, at the start and again at the release. Less than 10 seconds counts as 10. At
+   * the start, anything above that is capped at half of `holdMs`, because a later grant could run the job twice.
    * Default: half of `holdMs`, but at most 5 minutes.
    */
   maxOutageMs?: number;
@@ -295,7 +296,8 @@ export class Client {
 
   /**
    * Runs a scheduled job on one of the hosts that start it, and records how it has ended in the lock's history. It
-   * waits for the cluster, but for no holder.
+   * waits for the cluster, but never for its turn. A holder that has just died looks like a live one, so a refused call
+   * may watch the holder until that renews, ends, or has been silent for its TTL.
    *
    * Resolves to true if the job has run; an unconfirmed release is only a warning. Resolves to false if another run has
    * the lock or has succeeded. Otherwise it rejects: with the job's error, the reason of a cancellation, a
@@ -355,9 +357,9 @@ export class LockHeldError extends LockdError {
 }
 
 /**
- * `runJob` did not run the job, and no other run is known to do the work: the last one has failed, its end cannot be
- * read, the lock has only waiters, a long lease or `lockd jobs retire` holds it, or the holder has been silent for
- * longer than its TTL and may still be working.
+ * `runJob` did not run the job, and no other run is known to do the work. The message says why. For example, the last
+ * run has failed, the holder is no run of the job or is silent and may still be working, the lock has only waiters, or
+ * the cluster cannot tell.
  */
 export class JobBlockedError extends LockdError {
   constructor(message: string, cause?: unknown);

@@ -134,7 +134,8 @@ class Acquisition {
     // The lease has to outlast the hold if the process crashes.
     const options = { ttl: `${Math.max(ttlMs, holdMs)}ms`, wait: `${this.plan.requestWaitMs}ms`, owner, metadata };
     const [{ namespace, lock }] = locks;
-    const common = { namespace, key: randomUUID(), heldLeases: this.want.heldLeases };
+    const job = this.want.isJob ? `hold=${holdMs}ms` : "";
+    const common = { namespace, key: randomUUID(), heldLeases: this.want.heldLeases, job };
     if (supersede) { // which multi-locks refuse
       const path = `/v1/namespaces/${encodeURIComponent(namespace)}/locks/-/acquire?lock=${encodeURIComponent(lock)}`;
       return { ...common, path, body: { ...terms, ...options, supersede, rank: this.want.rank } };

@@ -3,8 +3,10 @@
 const { LockdError, LockHeldError, SupersededError } = require("./errors");
 const { describeLongHolder } = require("./long-lease");
 const { describeNode } = require("./nodes");
+const { isObject } = require("./settings");
 
 /** @typedef {import("./nodes").Node} Node */
+/** @typedef {import("./verdict").Verdict} Verdict */
 
 /**
  * The body of an error response. For other failures it has only a detail.
@@ -21,7 +23,11 @@ const { describeNode } = require("./nodes");
  * @property {number} [closed_for_ms]
  * @property {boolean} [reserved]
  * @property {import("../lockd").Successor} [superseded_by]
+ * @property {Verdict} [job]
  */
+
+/** @type {WeakMap<LockHeldError, Verdict>} Only runJob uses them, so they are no property of the public class. */
+const verdicts = new WeakMap();
 
 /** Why one request to one node did not succeed. */
 class Failure {
@@ -76,8 +82,12 @@ class Failure {
    */
   toError(action) {
     if (this.code === "lock_held") {
-      const { holders, closed_for_ms: closedForMs, reserved } = this.problem;
-      return new LockHeldError(`${action}: ${describeHolders(this.problem)}`, holders, closedForMs, reserved);
+      const { holders, closed_for_ms: closedForMs, reserved, job } = this.problem;
+      const refusal = new LockHeldError(`${action}: ${describeHolders(this.problem)}`, holders, closedForMs, reserved);
+      if (isObject(job)) {
+        verdicts.set(refusal, job);
+      }
+      return refusal;
     }
     if (this.code === "superseded") {
       const successor = this.problem.superseded_by;
@@ -89,6 +99,14 @@ class Failure {
     const where = this.code === "" ? `${describeNode(this.node)}: ` : "";
     return new LockdError(`${action}: ${where}${this.detail}`, { code: this.code, status: this.status });
   }
+}
+
+/**
+ * @param {LockHeldError} refusal of a job
+ * @returns {Verdict | undefined} undefined if an older node has refused it
+ */
+function verdictOf(refusal) {
+  return verdicts.get(refusal);
 }
 
 /**
@@ -152,4 +170,4 @@ class FailureLog {
   }
 }
 
-module.exports = { Failure, FailureLog };
+module.exports = { Failure, FailureLog, verdictOf };

@@ -32,7 +32,8 @@ const { fullName } = require("./options");
  * @property {number} ttlMs
  * @property {number} holdMs
  * @property {number} waitMs
- * @property {number} maxOutageMs how long a job waits for the cluster, at its start and its release; otherwise 0
+ * @property {boolean} [isJob]
+ * @property {number} maxOutageMs how long a job waits for the cluster, otherwise 0; see maxOutageAtStart for its cap
  */
 
 // A holder that dies while its lease has the hold as its TTL looks alive for the whole hold.

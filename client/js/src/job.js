@@ -1,23 +1,26 @@
 "use strict";
 
-// A scheduled job waits for no holder, because it would then run twice. It does wait for the cluster, or a short outage
-// would cancel it on all hosts.
+// A scheduled job never waits for its turn, because it would then run twice. It does wait for the cluster, or a short
+// outage would cancel it on all hosts.
 
 const { types } = require("node:util");
 const { NO_RESPONSE_MS } = require("./acquire");
 const { now } = require("./clock");
 const { LockdError, LockHeldError } = require("./errors");
-const { checkRefusal } = require("./job-refusal");
 const { JOB_OPTIONS, checkOptions, parseName } = require("./options");
+const { maxOutageAtStart } = require("./queue");
 const { reportMembers } = require("./report");
 const { runInScope } = require("./scope");
 const { link } = require("./signals");
+const { checkRefusal } = require("./verdict");
 
 /** @typedef {import("./grant").Grant} Grant */
 /** @typedef {(lock: import("../lockd").Lock) => unknown} Job */
 
 // Bounds how late an outage can make a job by default.
 const MAX_DEFAULT_OUTAGE_MS = 5 * 60 * 1000;
+// How long a job waits for its lease to get the real TTL.
+const MAX_START_DELAY_MS = 5000;
 const GENERATOR_PROBLEM = "a job cannot be a generator, because nothing would run it";
 
 /**
@@ -60,7 +63,7 @@ function checkJob(name, options, job) {
  */
 async function runJob(session, name, options, job, signal) {
   const { holdMs, owner, ttlMs, metadata, retryable = false } = options;
-  const terms = { holdMs, owner, ttlMs, metadata, waitMs: 0, maxOutageMs: maxOutageOf(options) };
+  const terms = { holdMs, owner, ttlMs, metadata, waitMs: 0, isJob: true, maxOutageMs: maxOutageOf(options) };
   let grant;
   try {
     grant = await session.acquire([name], terms, signal);
@@ -68,12 +71,32 @@ async function runJob(session, name, options, job, signal) {
     if (!(error instanceof LockHeldError) || signal.aborted) {
       throw error;
     }
-    await checkRefusal(session.transport, name, error, signal);
+    await checkRefusal(session.transport, name, error, maxOutageAtStart(terms), signal);
     return false;
   }
   link(signal, grant.work);
-  await session.hold(grant, (held) => runAndReport(session, held, job, retryable), signal);
+  await session.hold(grant, async (held) => {
+    if (held.hasLongTTL) { // a job that died with the hold as its TTL would look alive
+      const { want } = held;
+      await session.renewerFor(want.ttlMs).shortenWithin(held, Math.min(want.ttlMs / 6, MAX_START_DELAY_MS));
+      checkMayStart(held);
+    }
+    await runAndReport(session, held, job, retryable);
+  }, signal);
   return true;
+}
+
+/**
+ * Throws if the lock is lost or the call is cancelled, and then prepares the grant for its release.
+ * @param {Grant} grant
+ */
+function checkMayStart(grant) {
+  grant.check(now());
+  if (grant.work.aborted) {
+    grant.holdUntil = -Infinity; // a run that never started must not keep other hosts out
+    finishFailedRun(grant, grant.work.reason, false);
+    throw grant.work.reason;
+  }
 }
 
 /**

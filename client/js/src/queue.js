@@ -21,7 +21,7 @@ async function acquireInTurn(environment, want, signal) {
   const { crowd } = environment.transport;
   const end = now() + want.waitMs;
   if (want.waitMs === 0) {
-    return tryInTurn(environment, want, end + Math.max(want.maxOutageMs - NO_RESPONSE_MS, 0), signal);
+    return tryInTurn(environment, want, end + maxOutageAtStart(want) - NO_RESPONSE_MS, signal);
   }
   const seatName = seatOf(want);
   const seat = seatName === null ? null : crowd.seats.enter(seatName);
@@ -57,6 +57,15 @@ async function acquireInTurn(environment, want, signal) {
 }
 
 /**
+ * Returns for how long a try waits for the cluster. A grant after the hold of another host's run would run a job twice.
+ * @param {{holdMs: number, maxOutageMs: number}} want
+ * @returns {number}
+ */
+function maxOutageAtStart({ holdMs, maxOutageMs }) {
+  return Math.max(Math.min(maxOutageMs, holdMs / 2), NO_RESPONSE_MS);
+}
+
+/**
  * Tries the locks without waiting for them. The Acquisition is made only when its turn has come, because thousands of
  * calls may be queued.
  * @param {import("./acquire").Environment} environment
@@ -89,4 +98,4 @@ function tryInTurn(environment, want, end, signal) {
   });
 }
 
-module.exports = { acquireInTurn, tryInTurn };
+module.exports = { acquireInTurn, maxOutageAtStart, tryInTurn };

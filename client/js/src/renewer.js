@@ -5,6 +5,7 @@ const { now } = require("./clock");
 const { Failure, FailureLog } = require("./failure");
 const { CALL_TIMEOUT_MS, pauseAfter, sendHedged, sendWithin } = require("./retry");
 const { isObject } = require("./settings");
+const { setPatientTimeout } = require("./timers");
 
 /** @typedef {import("./cancellation").Signal} Signal */
 /** @typedef {import("./grant").Grant} Grant */
@@ -88,6 +89,20 @@ class Renewer {
   }
 
   /**
+   * Shortens the TTL of a lease immediately. Resolves when that has succeeded or was refused, when the grant's work is
+   * aborted, or after a time. Retries then continue in the background.
+   * @param {Grant} grant which has been added
+   * @param {number} timeoutMs
+   * @returns {Promise<void>}
+   */
+  shortenWithin(grant, timeoutMs) {
+    return new Promise((resolve) => {
+      const cancelTimeout = setPatientTimeout(resolve, timeoutMs);
+      this.shortenTTL(grant).then(cancelTimeout).then(resolve);
+    });
+  }
+
+  /**
    * Makes sure that step runs no later than at a time.
    * @private
    * @param {number} time
@@ -129,7 +144,6 @@ class Renewer {
    */
   stepLongTTL(grant, time) {
     if (time >= grant.shortenAt) {
-      grant.shortenAt = Infinity;
       this.shortenTTL(grant);
     }
     return grant.shortenAt;
@@ -139,9 +153,11 @@ class Renewer {
    * Gives a lease the TTL of its lock in place of the hold, which also renews it. The cluster keeps earlier promises.
    * @private
    * @param {Grant} grant
+   * @returns {Promise<void>}
    */
   shortenTTL(grant) {
-    this.sendTTL(grant).then((outcome) => {
+    grant.shortenAt = Infinity;
+    return this.sendTTL(grant).then((outcome) => {
       grant.shortenAt = grant.nextShortening();
       if (!(outcome instanceof FailureLog)) {
         const { node, sentAt, failure, body } = outcome;

@@ -31,7 +31,7 @@ const { Transport } = require("./transport");
 /** @typedef {import("./grant").Want} Want */
 /** @typedef {import("./lock").Holder} Holder */
 /** @typedef {import("./scope").Scope} Scope */
-/** @typedef {import("../lockd").RequestOptions & {maxOutageMs?: number}} Options */
+/** @typedef {import("../lockd").RequestOptions & {isJob?: boolean, maxOutageMs?: number}} Options */
 
 const DEFAULT_TTL_MS = 30000;
 const SLOW_CLOSE_MS = 10000;
@@ -172,6 +172,7 @@ class Session {
       names, locks: names.map(parseName), mode: modeOf(options), limit, permits, owner, waitMs, supersede, rank,
       ttlMs: Math.round(ttlMs),
       holdMs: Math.round(holdMs),
+      isJob: options.isJob,
       maxOutageMs,
       slots: slots || undefined, // older nodes refuse the member even if it is false
       // Copies, because retries must have the same body.
@@ -185,7 +186,6 @@ class Session {
   /**
    * Returns the renewer for the TTLs that are within a factor of two of this one. So a lock with a short TTL neither
    * waits for a slow request of the others, nor has them renewed at its pace.
-   * @private
    * @param {number} ttlMs
    * @returns {Renewer}
    */

@@ -21,6 +21,9 @@ const { setPatientTimeout } = require("./timers");
  * @property {() => object} [currentMembers] of the body, which are computed again for each retry
  * @property {string} [key] the Idempotency-Key
  * @property {string} [heldLeases] the ids of those that the caller of an acquire holds
+ * @property {string} [job] the header Lockd-Job, which requests the node's verdict on a refused job
+ * @property {(result: Record<string, unknown> | Failure) => string} [reasonToRetry] a response that would otherwise be
+ *   final, or "" to accept it
  * @property {string} [namespace] that it concerns, or the first of several
  * @property {boolean} [isFromHolder] whether it may use a reserved connection
  * @property {number} [reusedAt] when a holder's request was sent on an old connection. Its copy is sent only after
@@ -94,6 +97,10 @@ class Transport {
       result = this.cluster.check(node, clusterId, result instanceof Failure ? result : null) || result;
       if (result instanceof Failure && result.status === 401) {
         result.hasStaleToken = this.tokens.isStale(token);
+      }
+      const detail = request.reasonToRetry?.(result);
+      if (detail) {
+        result = new Failure(node, 0, { detail });
       }
     } catch (error) {
       const detail = describeError(exchange.aborted ? exchange.reason : error);
@@ -231,6 +238,7 @@ class Transport {
       "Idempotency-Key": request.key || "",
       "Lockd-Cluster": this.cluster.wanted,
       "Lockd-Holding": request.heldLeases || "",
+      "Lockd-Job": request.job || "",
     };
     return Object.fromEntries(Object.entries(all).filter(([, value]) => value !== ""));
   }

@@ -6,6 +6,7 @@ const assert = require("node:assert/strict");
 const { test } = require("node:test");
 const { JobBlockedError } = require("..");
 const { maxOutageOf } = require("../src/job");
+const { maxOutageAtStart } = require("../src/queue");
 const { aborted, listen, newClient, newName, reportsOf, runProgram, startProxy } = require("./helpers");
 
 const holdMs = 3600000;
@@ -27,6 +28,49 @@ test("bad arguments use up no hold", async (t) => {
 test("the wait for the cluster is half the hold, within bounds", () => {
   const options = [{ holdMs: 1000 }, { holdMs: 60000 }, { holdMs }, { holdMs, maxOutageMs: holdMs }];
   assert.deepEqual(options.map(maxOutageOf), [10000, 30000, 300000, holdMs]);
+});
+
+test("at the start, no limit exceeds half the hold or ten seconds", () => {
+  const wants = [[1000, holdMs], [60000, Infinity], [holdMs, 20000], [holdMs, 0]];
+  const limits = wants.map(([hold, maxOutageMs]) => maxOutageAtStart({ holdMs: hold, maxOutageMs }));
+  assert.deepEqual(limits, [10000, 30000, 20000, 10000]);
+});
+
+test("the lease has its real TTL when the job starts", async (t) => {
+  const [client, name] = [newClient(t), newName()];
+  await client.runJob(name, { holdMs }, async () => {
+    assert.equal((await client.state(name)).holders[0].ttl_ms, 600000);
+  });
+});
+
+test("a job starts although its TTL cannot be lowered", async (t) => {
+  let hasStarted = false;
+  const addrs = await startProxy(t, ({ url }) => url.endsWith("/keepalive") && !hasStarted);
+  const job = () => (hasStarted = true);
+  assert.equal(await newClient(t, { addrs }).runJob(newName(), { holdMs, ttlMs: 3000 }, job), true);
+});
+
+test("a job does not start if lowering its TTL reveals a loss", async (t) => {
+  const addrs = await startProxy(t, ({ url }, body, response) => {
+    return url.endsWith("/keepalive") && Boolean(response.writeHead(404).end('{"code":"lease_not_found"}'));
+  });
+  let hasStarted = false;
+  const call = newClient(t, { addrs }).runJob(newName(), { holdMs }, () => (hasStarted = true));
+  await assert.rejects(call, { name: "LockLostError" });
+  assert.equal(hasStarted, false);
+});
+
+test("a job that is cancelled before its start has failed, and gives up its hold", async (t) => {
+  for (const isClosed of [false, true]) {
+    const [name, controller] = [newName(), new AbortController()];
+    const cancel = () => (isClosed ? client.close() : controller.abort());
+    const addrs = await startProxy(t, ({ url }) => url.endsWith("/keepalive") && Boolean(setImmediate(cancel)));
+    const client = newClient(t, { addrs });
+    const call = client.runJob(name, { holdMs, signal: controller.signal }, assert.fail);
+    await assert.rejects(call, { name: isClosed ? "ClientClosedError" : "AbortError" });
+    assert.deepEqual(await reportsOf(name), [[1, "cancelled"]]);
+    assert.equal(await newClient(t).runJob(name, { holdMs }, () => {}), true);
+  }
 });
 
 test("a returned generator is a failure", async (t) => {
@@ -71,7 +115,7 @@ test("a job that returns after its signal or close() has failed, and keeps its h
 test("close() ends the wait for the cluster, but not the release", async (t) => {
   const addrs = await startProxy(t, ({ url }) => url.endsWith("/keepalive") && Boolean(client.close()));
   const [client, name] = [newClient(t, { addrs }), newName()];
-  assert.equal(await client.runJob(name, { holdMs, maxOutageMs: Infinity }, () => {}), true);
+  assert.equal(await client.runJob(name, { holdMs, ttlMs: holdMs, maxOutageMs: Infinity }, () => {}), true);
   assert.deepEqual(await reportsOf(name), [[0, undefined]]);
 });
 

@@ -1,7 +1,6 @@
 "use strict";
 
-// A scheduled job is refused on most hosts, which is normal. But a job that is started again after a failure or a crash
-// is refused in the same way, and must not pass for a success.
+// The fallback for nodes before v0.8.0, which give no verdict on a refused job. New rules belong in the node.
 
 const { JobBlockedError, LockdError } = require("./errors");
 const { FailureLog } = require("./failure");
@@ -26,7 +25,7 @@ const RETIRE_ACTIVITY = ": lockd jobs retire";
  * @param {import("./errors").LockHeldError} refusal
  * @param {Signal} signal
  */
-async function checkRefusal(transport, name, { holders, closedForMs, reserved }, signal) {
+async function judgeRefusal(transport, name, { holders, closedForMs, reserved }, signal) {
   const retirement = holders.find(({ owner }) => owner?.endsWith(RETIRE_ACTIVITY));
   const outsider = retirement ? JSON.stringify(retirement.owner) : describeLongHolder(holders);
   if (outsider) {
@@ -101,4 +100,4 @@ function describeFailure({ end, exit_status: status, reason }) {
   return reason ? `${text}: ${reason}` : text;
 }
 
-module.exports = { checkRefusal };
+module.exports = { judgeRefusal };
