@@ -69,7 +69,7 @@ install_tools() {
     jq:jq shellcheck:shellcheck docker:docker.io docker-compose:docker-compose node:nodejs npm:npm \
     /usr/bin/tsc:node-typescript /usr/bin/eslint:eslint /usr/bin/gunicorn:gunicorn uwsgi-core:uwsgi-core \
     uwsgi_python3:uwsgi-plugin-python3 strace:strace pkill:procps ansible-playbook:ansible-core php:php-cli ruby:ruby \
-    javac:default-jdk-headless prometheus-alertmanager:prometheus-alertmanager unzip:unzip; do
+    javac:default-jdk-headless prometheus-alertmanager:prometheus-alertmanager unzip:unzip busybox:busybox; do
     command -v "${tool%:*}" >/dev/null || missing+=("${tool#*:}")
   done
   for tool in consul tooz gevent fastapi uvicorn celery; do

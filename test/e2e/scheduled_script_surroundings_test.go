@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"os/exec"
 	"strings"
 	"syscall"
 	"testing"
@@ -16,8 +17,39 @@ func testJobSurroundings(job example, run func(string, func(*exampleSite))) {
 		s.awaitWork()
 		s.wantNoWork()
 	})
+	run("host-has-another-timeout", func(s *exampleSite) {
+		gnu, err := exec.LookPath("timeout")
+		s.require(err)
+		for _, tt := range []struct{ timeout, message string }{
+			{`exec busybox timeout "$@"`, "starts no process group"},
+			{"exec " + gnu + ` --foreground "$@"`, "starts no process group"},
+			{"exec " + gnu + ` --preserve-status "$@"`, "does not report"},
+		} {
+			s.write("timeout", "#!/bin/sh\n"+tt.timeout+"\n")
+			for _, shell := range []string{"dash", "bash"} {
+				r := s.start(replaceOnce(s.t, job.command, "dash", shell))
+				r.wantFailure(125, tt.message)
+				if r.gateway.requests.Load() > 0 {
+					s.t.Errorf("%s: a request was sent", tt.timeout)
+				}
+			}
+		}
+	})
+	run("host-reaps-no-orphans-of-stubborn-job", func(s *exampleSite) {
+		s.write("init", initWithoutReaping)
+		s.start("python3 init "+job.command, "JOB=sleep 0.2 & sleep 600 &").wantFailure(137, "had to be killed")
+		s.wantNoWork()
+		s.wantHistory("released 137")
+	})
 	testScriptSurroundings(job, run)
 }
+
+// initWithoutReaping runs a command like the first process of some containers: it adopts orphans, and never reaps them.
+const initWithoutReaping = `import ctypes, subprocess, sys
+PR_SET_CHILD_SUBREAPER = 36
+assert ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) == 0
+sys.exit(subprocess.call(sys.argv[1:]))
+`
 
 func TestWithLockSurroundings(t *testing.T) {
 	t.Parallel()
@@ -50,6 +82,11 @@ func testScriptSurroundings(job example, run func(string, func(*exampleSite))) {
 		s.post("force-release", m{"reason": "test"})
 		r.wantExit(124)
 		s.wantNoWork()
+	})
+	run("host-reaps-no-orphans", func(s *exampleSite) {
+		s.write("init", initWithoutReaping)
+		s.start("python3 init "+job.command, "JOB=sleep 0.2 &").wantSilentExit(0)
+		s.wantHistory("released 0")
 	})
 	run("host-closes-input", func(s *exampleSite) {
 		s.start(job.command + " <&-").wantSilentExit(0)

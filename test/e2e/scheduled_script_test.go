@@ -208,6 +208,26 @@ func TestScheduledJobExample(t *testing.T) {
 		s.wantRuns(1)
 		s.wantHistory()
 	})
+	// The outage lasts until the script asks for a shorter delay. The first attempt may have been applied.
+	for name, isApplied := range map[string]bool{"release-delayed": false, "release-unconfirmed": true} {
+		run(name, func(s *exampleSite) {
+			proxy := s.newProxy()
+			var firstDelay atomic.Value
+			s.startJobAt(s.serve(func(w http.ResponseWriter, r *http.Request) {
+				delay := r.URL.Query().Get("lock_delay")
+				if delay != "" && firstDelay.CompareAndSwap(nil, delay) && isApplied {
+					proxy.ServeHTTP(httptest.NewRecorder(), r)
+				}
+				if delay == firstDelay.Load() {
+					http.Error(w, "no backend", http.StatusBadGateway)
+					return
+				}
+				proxy.ServeHTTP(w, r)
+			})).wantSilentExit(0)
+			s.wantHistory("released 0")
+			s.wantClosed()
+		})
+	}
 	run("responses-lost", func(s *exampleSite) {
 		s.losesFirstResponses = true
 		s.start(job.command).wantSilentExit(0)
