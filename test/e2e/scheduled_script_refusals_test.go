@@ -26,9 +26,18 @@ func (s *exampleSite) post(route string, body any) proc.Response {
 	return s.cluster.ask(s.t, request).RequireStatus(s.t, 200)
 }
 
-// serveExcept returns the URL of a proxy that has a fixed response on one route.
-func (s *exampleSite) serveExcept(route string, status int, body string) string {
+// newOlderNode returns a proxy that gives no verdicts, like a node before v0.8.0.
+func (s *exampleSite) newOlderNode() http.HandlerFunc {
 	proxy := s.newProxy()
+	return func(w http.ResponseWriter, r *http.Request) {
+		r.Header.Del("Lockd-Job")
+		proxy.ServeHTTP(w, r)
+	}
+}
+
+// serveExcept returns the URL of an older node that has a fixed response on one route.
+func (s *exampleSite) serveExcept(route string, status int, body string) string {
+	proxy := s.newOlderNode()
 	return s.serve(func(w http.ResponseWriter, r *http.Request) {
 		if path.Base(r.URL.Path) != route {
 			proxy.ServeHTTP(w, r)
@@ -51,9 +60,21 @@ func (r *exampleRun) wantKeptOut(message string) {
 	r.site.wantRuns(0)
 }
 
-// testJobRefusals checks that run-job is silent only if another run stands for its own.
-func testJobRefusals(job example, run siteRunner) {
-	const retirer, oddText = "ann" + scheduled.RetireActivity, `é %s $(false) "}],"ttl_ms":1,{[\`
+const retirer, oddText = "ann" + scheduled.RetireActivity, `é %s $(false) "}],"ttl_ms":1,{[\`
+
+// awaitHolder waits until the lock's holder has a matching TTL and silence, both in milliseconds.
+func (s *exampleSite) awaitHolder(what string, matches func(ttl, heard float64) bool) {
+	s.t.Helper()
+	proc.Eventually(s.t, proc.Patience, what, func() bool {
+		holder := s.state().Body["holders"].([]any)[0].(map[string]any)
+		ttl, _ := holder["ttl_ms"].(float64)
+		heard, _ := holder["heard_ms"].(float64)
+		return matches(ttl, heard)
+	})
+}
+
+// testJobFallback checks that run-job is silent only if another run stands for its own, at nodes that give no verdict.
+func testJobFallback(job example, run siteRunner) {
 	for name, tt := range map[string]struct {
 		holders []m
 		message string
@@ -68,24 +89,16 @@ func testJobRefusals(job example, run siteRunner) {
 			for _, request := range tt.holders {
 				s.post("acquire", request)
 			}
-			s.start(job.command).wantKeptOut(tt.message)
+			s.startJobAt(s.serve(s.newOlderNode())).wantKeptOut(tt.message)
 		})
 	}
 	run("cut-off", func(s *exampleSite) {
-		awaitHolder := func(what string, matches func(ttl, heard float64) bool) {
-			proc.Eventually(s.t, proc.Patience, what, func() bool {
-				holder := s.state().Body["holders"].([]any)[0].(map[string]any)
-				ttl, _ := holder["ttl_ms"].(float64)
-				heard, _ := holder["heard_ms"].(float64)
-				return matches(ttl, heard)
-			})
-		}
 		winner := s.start(job.command, untilDone, "OPTIONS=--ttl 3s")
 		s.awaitWork()
-		awaitHolder("the job has its own TTL", func(ttl, _ float64) bool { return ttl == 3000 })
+		s.awaitHolder("the job has its own TTL", func(ttl, _ float64) bool { return ttl == 3000 })
 		winner.gateway.isCut.Store(true)
-		awaitHolder("the job is silent", func(ttl, heard float64) bool { return heard > ttl })
-		s.start(job.command).wantFailure(1, "may still be working")
+		s.awaitHolder("the job is silent", func(ttl, heard float64) bool { return heard > ttl })
+		s.startJobAt(s.serve(s.newOlderNode())).wantFailure(1, "may still be working")
 		winner.gateway.isCut.Store(false)
 		winner.finish()
 		winner.wantSilentExit(0)
@@ -96,7 +109,7 @@ func testJobRefusals(job example, run siteRunner) {
 		s.edit("run-job", "election_time=10", "election_time=1")
 		s.post("release?exit_status=3", s.post("acquire", m{"ttl": "1h"}).Body)
 		s.post("release?lock_delay=1h", s.post("acquire", m{"ttl": "1h"}).Body)
-		s.start(job.command).wantKeptOut("") // only the newest entry counts
+		s.startJobAt(s.serve(s.newOlderNode())).wantKeptOut("") // only the newest entry counts
 		for _, tt := range []struct {
 			status        int
 			body, message string

@@ -20,8 +20,10 @@ func testJobSurroundings(job example, run func(string, func(*exampleSite))) {
 	run("host-has-another-timeout", func(s *exampleSite) {
 		gnu, err := exec.LookPath("timeout")
 		s.require(err)
+		busybox, err := exec.LookPath("busybox")
+		s.require(err)
 		for _, tt := range []struct{ timeout, message string }{
-			{`exec busybox timeout "$@"`, "starts no process group"},
+			{"exec " + busybox + ` timeout "$@"`, "starts no process group"},
 			{"exec " + gnu + ` --foreground "$@"`, "starts no process group"},
 			{"exec " + gnu + ` --preserve-status "$@"`, "does not report"},
 		} {

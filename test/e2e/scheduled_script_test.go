@@ -98,7 +98,10 @@ func TestScheduledJobExample(t *testing.T) {
 			test(c.newSite(t, job, name))
 		})
 	}
-	testJobRefusals(job, run)
+	testJobVerdicts(job, run)
+	testJobRechecks(run)
+	testJobStart(job, run)
+	testJobFallback(job, func(name string, test func(*exampleSite)) { run("fallback-"+name, test) })
 	testJobCancellations(run)
 	testJobArguments(job, run)
 	testJobSurroundings(job, run)
