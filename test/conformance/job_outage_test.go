@@ -74,22 +74,24 @@ func jobGivesUp(s *scene) {
 	s.requireGivesUp(long, began.Add(jobOutage))
 }
 
-// The caller's limit replaces half the hold, whether it is shorter or longer. It is at least ten seconds too.
+// The caller's limit replaces half the hold. It is at least ten seconds too.
 func jobMaxOutage(s *scene) {
 	c := s.startClient(shortTTL)
 	s.proxy.inject(dropRequest)
 	began := time.Now()
-	var calls []*adapter.Call
-	for _, command := range []adapter.Command{adapter.Job(time.Second, s.lock), adapter.Job(jobHold, s.other)} {
-		command.MaxOutageMillis = jobOutage.Milliseconds()
-		calls = append(calls, c.Begin(command))
-	}
-	hasty := adapter.Job(jobHold, s.lock+"-hasty")
-	hasty.MaxOutageMillis = 1000
-	s.requireGivesUp(c.Begin(hasty), began.Add(10*time.Second))
-	for _, call := range calls {
-		s.requireGivesUp(call, began.Add(jobOutage))
-	}
+	hasty, patient := adapter.Job(jobHold, s.lock), adapter.Job(jobHold, s.other)
+	hasty.MaxOutageMillis, patient.MaxOutageMillis = 1000, jobOutage.Milliseconds()
+	first, second := c.Begin(hasty), c.Begin(patient)
+	s.requireGivesUp(first, began.Add(10*time.Second))
+	s.requireGivesUp(second, began.Add(jobOutage))
+}
+
+// No limit lets a job wait for more than half its hold, because the run of another host may be over by then.
+func jobOutageOutlastsHold(s *scene) {
+	c, command := s.startClient(shortTTL), adapter.Job(time.Second, s.lock)
+	s.proxy.inject(dropRequest)
+	command.MaxOutageMillis = time.Hour.Milliseconds()
+	s.requireGivesUp(c.Begin(command), time.Now().Add(10*time.Second))
 }
 
 func (s *scene) requireGivesUp(call *adapter.Call, earliest time.Time) {

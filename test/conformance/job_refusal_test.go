@@ -13,9 +13,10 @@ import (
 	"lockd/test/internal/adapter"
 )
 
-// In these scenarios, a job is refused. It is skipped if another run does the work, and blocked if none may.
+// In these scenarios, a job is refused, and the node's first verdict is final. The job is skipped if another run does
+// the work, and blocked if none may.
 
-// A closed lock blocks a job only if its last hold is known to have gone wrong.
+// The verdicts done and failed: a closed lock blocks a job only if its last hold has gone wrong.
 func jobAfterOtherRuns(s *scene) {
 	c := s.startClient(longTTL)
 	succeeded, untold, failed, forced := s.lock+"-succeeded", s.lock+"-untold", s.lock+"-failed", s.lock+"-forced"
@@ -28,21 +29,24 @@ func jobAfterOtherRuns(s *scene) {
 	s.rivalAbandons(forced, "exclusive")
 	s.closeByForce(forced)
 	s.requireBlocked(c, forced, "rival", "held the lock from")
-
-	s.injectInTurn("history", dropRequest, dropResponse)
-	s.requireSkipped(c, succeeded)
-	s.proxy.inject(replaceInResponses(`"holds":\[`, `"holds":[],"hidden":[`))
-	s.requireSkipped(c, failed)
 }
 
-// An exclusive holder that has been silent for longer than its own TTL blocks a job. All others count as alive.
+// The verdict outdated: a success stands for nothing long after the caller's hold, even if its lock is still closed.
+func jobAfterEarlierPeriod(s *scene) {
+	const hold, margin = time.Second, 10 * time.Second
+	c := s.startClient(longTTL)
+	s.rivalRuns(s.lock, new(0))
+	time.Sleep(hold + margin + time.Second)
+	s.requireSkipped(c, s.lock)
+	s.requireOutcome(s.requireNoGrant(c.Begin(adapter.Job(hold, s.lock))), adapter.Blocked, "rival", "does not stand for")
+}
+
+// The verdicts busy and silent: a holder with a TTL above a minute counts as alive until it has been silent for that TTL.
 func jobBehindSilentHolder(s *scene) {
 	c := s.startClient(longTTL)
-	exclusive, shared := s.rivalAbandons(s.lock, "exclusive"), s.rivalAbandons(s.other, "shared")
-	s.requireSkipped(c, s.lock) // until its first renewal, a job's TTL is its hold
-	s.awaitSilence(s.lock, exclusive)
-	s.awaitSilence(s.other, shared)
-
+	lease := s.rivalAbandons(s.lock, "exclusive")
+	s.requireSkipped(c, s.lock)
+	s.awaitSilence(s.lock, lease)
 	s.proxy.inject(func(r request, forward handler) (response, error) {
 		if strings.HasPrefix(r.url.Path, "/v1/leases") { // a token for only this lock cannot read the rival's lease
 			return errorPage(http.StatusForbidden), nil
@@ -50,89 +54,66 @@ func jobBehindSilentHolder(s *scene) {
 		return forward(r)
 	})
 	s.requireBlocked(c, s.lock, "rival", "dead or cut off", "may still be working")
-	s.requireSkipped(c, s.other)
-
-	for _, unknown := range []string{"heard_ms", "ttl_ms"} { // as after a change of leader, and at an older node
-		s.proxy.inject(hideMember(unknown))
-		s.requireSkipped(c, s.lock)
-	}
 }
 
-// A job is blocked if its lock has no holder, but a call that waits for several locks came first: that refuses every
-// host alike. A reservation may be that of another run.
+// The verdict queued: the lock has no holder, but a call that waits for several locks came first. That refuses every
+// host alike.
 func jobBehindWaiter(s *scene) {
 	c := s.startClient(longTTL)
+	finish := s.queueForBothLocks(c)
+	s.requireBlocked(c, s.lock, "no run has")
+	finish()
+}
+
+// queueForBothLocks has the client wait for s.lock, which is free, together with s.other, which a rival holds.
+func (s *scene) queueForBothLocks(c *adapter.Process) (finish func()) {
 	release := s.rivalTakes(s.other)
 	waiter := c.Begin(adapter.Acquire(adapter.Forever, s.lock, s.other))
 	s.awaitQueued(waiter, s.lock)
-	s.requireBlocked(c, s.lock, "no run has")
-	s.proxy.inject(replaceInResponses(`"queue_length":`, `"reserved":true,"queue_length":`))
-	s.requireSkipped(c, s.lock)
-	release()
-	s.requireGrant(waiter, s.lock, s.other)
+	return func() {
+		release()
+		s.requireGrant(waiter, s.lock, s.other)
+	}
 }
 
-// A long lease is no run of the job, in any mode and beside any other holder. A run with the longest hold is one.
+// The verdict no_run: a long lease is no run of the job, in any mode and beside any other holder.
 func jobBehindLongLease(s *scene) {
 	c := s.startClient(longTTL)
-	daily := s.lock + "-daily"
-	s.holdAs("rival", daily, "exclusive", "1d")
-	s.requireSkipped(c, daily)
-
 	s.holdAs("ann: freeze", s.lock, "exclusive", "14d")
 	s.requireBlocked(c, s.lock, "ann: freeze", "a long lease until 2", "does not run the job")
 	s.rivalAbandons(s.other, "shared")
 	s.holdAs("bob: freeze", s.other, "shared", "2d")
 	s.holdAs("ann: freeze", s.other, "shared", "14d")
 	s.requireBlocked(c, s.other, "ann: freeze")
-
-	s.proxy.inject(hideMember("expires_in_ms"))
-	s.requireBlocked(c, s.lock, "ann: freeze", "end is unknown")
 }
 
-// The brief hold of lockd jobs retire is no run of the job.
+// Neither is a reader, the holder of a permit, or a lease of one day, unless the job's own hold is a day.
+func jobBehindOutsider(s *scene) {
+	c, daily := s.startClient(longTTL), s.lock+"-daily"
+	s.rivalAbandons(s.lock, "shared")
+	s.requireBlocked(c, s.lock, "rival", "does not run the job", "until 2")
+	s.rivalHolds(client.Permit(s.other, 2))
+	s.requireBlocked(c, s.other, "rival", "does not run the job", "until 2")
+	s.holdAs("ann: migration", daily, "exclusive", "1d")
+	s.requireBlocked(c, daily, "ann: migration", "does not run the job", "until 2")
+	s.requireOutcome(s.requireNoGrant(c.Begin(adapter.Job(24*time.Hour, daily))), adapter.Skipped)
+}
+
+// Neither is the brief hold of lockd jobs retire.
 func jobBehindRetirement(s *scene) {
 	s.holdAs("ann@web-1"+scheduled.RetireActivity, s.lock, "exclusive", jobHold.String())
 	s.requireBlocked(s.startClient(longTTL), s.lock, "lockd jobs retire", "does not run the job")
 }
 
-// A job also runs once at a node that has no reports, no history and no keepalive that names its grants.
-func jobAtOlderNode(s *scene) {
-	s.proxy.hasOlderNode.Store(true)
-	s.proxy.inject(withoutBatches(func(r request, forward handler) (response, error) {
-		if r.is("history") || r.url.Path == "/v1/multilock/keepalive" {
-			r.url.Path, r.url.RawPath = "/v1/multilock/unknown", ""
-		}
-		return refuseReports(r, forward)
-	}))
-	c := s.startClient(longTTL)
-	outcomes := map[adapter.Ending]adapter.Outcome{adapter.Returns: adapter.OK, adapter.Raises: adapter.Raised}
-	for ending, want := range outcomes {
-		run := s.startJob(c, s.jobThat(ending))
-		s.requireOutcome(run.Release(s.ctx), want)
-		s.requireRestOfHold(run)
-		s.requireSkipped(c, run.lock)
-	}
-}
-
-// A job that cannot read how the last run ended does not assume that it succeeded. A proxy's 404 is no older node.
-func jobWithoutHistory(s *scene) {
+// A client acts on the member harmless, and so needs no change for a verdict of a later release.
+func jobWithNewVerdict(s *scene) {
 	c := s.startClient(longTTL)
 	s.rivalRuns(s.lock, new(0))
-	notFound := func(request, handler) (response, error) { return errorPage(http.StatusNotFound), nil }
-	for _, fail := range []fault{hang, notFound} {
-		s.proxy.inject(func(r request, forward handler) (response, error) {
-			if r.is("history") {
-				return fail(r, forward)
-			}
-			return forward(r)
-		})
-		s.requireBlocked(c, s.lock)
-	}
+	s.proxy.inject(replaceInResponses(`"verdict":"done"`, `"verdict":"new"`))
+	s.requireSkipped(c, s.lock)
+	s.proxy.inject(replaceInResponses(`"harmless":true,"detail":"`, `"harmless":false,"detail":"a new reason: `))
+	s.requireBlocked(c, s.lock, "a new reason")
 }
-
-// hideMember renames a member in all responses, so that the client finds it absent.
-func hideMember(name string) fault { return replaceInResponses(`"`+name+`":`, `"hidden":`) }
 
 // rivalRuns leaves a lock closed for jobHold, after a release with this status or none.
 func (s *scene) rivalRuns(lock string, status *int) {

@@ -25,15 +25,6 @@ func jobRunsOnce(s *scene) {
 	s.requireSkipped(c, run.lock)
 }
 
-// A job's lease gets its own TTL long before a third of that is over. Until then, others could not notice its death.
-func jobShortensLease(s *scene) {
-	run := s.startJob(s.startClient(longTTL), adapter.Job(2*longTTL, s.lock))
-	s.await("the lease has the client's TTL", func() bool {
-		return s.state(run.lock).Holders[0].TTLMillis == longTTL.Milliseconds()
-	})
-	s.release(run.Call, run.lock)
-}
-
 // Without a hold, a job would run again on each host that starts late. That is an error.
 func jobNeedsHold(s *scene) {
 	s.requireOutcome(s.requireNoGrant(s.startClient(longTTL).Begin(adapter.Job(0, s.lock))), adapter.Failed)

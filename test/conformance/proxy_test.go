@@ -17,6 +17,8 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+
+	"lockd/api"
 )
 
 // A request is what a client has sent to the proxy.
@@ -62,6 +64,8 @@ type proxy struct {
 	// a response that the node lacks the route with the secret in the body.
 	exposure     atomic.Pointer[request]
 	hasOlderNode atomic.Bool
+	// dropsJobHeader hides api.JobHeader from the nodes, which then refuse a job as those before v0.8.0 do.
+	dropsJobHeader atomic.Bool
 
 	nodes      []string
 	flaw       fault // counts as a part of the client: see wrongClients
@@ -146,6 +150,9 @@ func (p *proxy) forward(r request) (response, error) {
 	}
 	out.Header = r.header.Clone()
 	out.Header.Del("Accept-Encoding")
+	if p.dropsJobHeader.Load() {
+		out.Header.Del(api.JobHeader)
+	}
 	out.GetBody = nil // or else the transport could retry for the client
 	in, err := p.transport.RoundTrip(out)
 	if err != nil {
