@@ -12,7 +12,7 @@ import (
 	"lockd/client"
 )
 
-func TestRefusalIsExplained(t *testing.T) {
+func TestRefusalOfOlderNodeIsExplained(t *testing.T) {
 	heldBy := func(mode api.Mode, heard *int64, ttl int64) api.LockState {
 		return api.LockState{Holders: []api.Holder{{Owner: "web-1", Mode: mode, HeardMillis: heard, TTLMillis: ttl}}}
 	}
@@ -42,7 +42,7 @@ func TestRefusalIsExplained(t *testing.T) {
 		"unknown TTL":          {job, heldBy(api.Exclusive, long, 0), nil, 75, ""},
 		"reserved":             {job, reserved, nil, 75, ""},
 		"only a queue":         {job, free, nil, 1, "no run has jobs/a"},
-		"unreadable history":   {job, closed, nil, 75, "how its last run ended: denied"},
+		"unreadable history":   {job, closed, nil, 1, "how its last run ended: denied"},
 		"both held":            {job, alive, reads{alive}, 75, ""},
 		"second is free":       {job, alive, reads{free}, 1, "no run has jobs/b"},
 		"free without a hold":  {"-q -n", alive, reads{free}, 75, ""},

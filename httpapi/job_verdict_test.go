@@ -1,0 +1,102 @@
+package httpapi
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/go-json-experiment/json"
+
+	"lockd/api"
+	"lockd/httpapi/guard"
+	"lockd/sharding"
+)
+
+var hourlyJob = []string{api.JobHeader, "hold=1h"}
+
+func (a *answered) wantVerdict(want api.Verdict) api.JobVerdict {
+	a.t.Helper()
+	var body struct {
+		Job api.JobVerdict `json:"job"`
+	}
+	if err := json.Unmarshal([]byte(a.text), &body); err != nil || body.Job.Verdict != want {
+		a.t.Fatalf("got %s, want the verdict %s (%v)", a.text, want, err)
+	}
+	return body.Job
+}
+
+func (f *rateFixture) recheck(v api.JobVerdict) *answered {
+	time.Sleep(time.Duration(v.RetryAfterMillis) * time.Millisecond)
+	return f.call("GET", v.Path(), "", api.JobHeader, v.Recheck)
+}
+
+func TestR48OnlyARenewalAfterTheRefusalCounts(t *testing.T) {
+	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+		for _, home := range []string{"jobs", f.remote} {
+			secret := f.call("POST", "/v1/leases", `{"ttl":"1h","namespace":"`+home+`"}`).header.Get("Lockd-Lease")
+			keepalive := "/v1/leases/" + secret + "/keepalive"
+			f.post(acquirePath, `{"lease":"`+secret+`"}`)
+			f.post(keepalive, `{"ttl":"30s"}`)
+
+			v := f.call("POST", acquirePath, "", hourlyJob...).wantVerdict(api.VerdictPending)
+			v = f.recheck(v).wantVerdict(api.VerdictPending)
+			f.post(keepalive, "")
+			f.recheck(v).wantVerdict(api.VerdictBusy)
+
+			v = f.call("POST", acquirePath, "", hourlyJob...).wantVerdict(api.VerdictPending)
+			time.Sleep(30 * time.Second)
+			f.recheck(v).wantVerdict(api.VerdictSilent)
+			f.post(nightlyPath+"/release?exit_status=3", `{"lease":"`+secret+`"}`)
+			f.recheck(v).wantVerdict(api.VerdictFailed)
+		}
+	})
+}
+
+func TestVerdictOnAMultilockNeedsAllLocks(t *testing.T) {
+	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+		locks := `{"ttl":"1h","locks":[{"namespace":"jobs","lock":"nightly"},{"namespace":"` + f.remote + `","lock":"b"}]}`
+		grant := f.post(multiAcquire, locks)
+		f.call("POST", multiAcquire, locks, hourlyJob...).wantVerdict(api.VerdictBusy)
+		f.post(multiRelease, grant)
+		f.post(acquirePath, `{"ttl":"1h"}`)
+		if v := f.call("POST", multiAcquire, locks, hourlyJob...).wantVerdict(api.VerdictQueued); v.Lock != "b" {
+			t.Errorf("the verdict names %v, want the free lock", v.LockName)
+		}
+	})
+}
+
+func TestVerdictNeedsAValidHeader(t *testing.T) {
+	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+		anyOf := `{"any":true,"locks":[{"namespace":"jobs","lock":"nightly"}]}`
+		f.call("POST", acquirePath, "", api.JobHeader, "1h").wantInvalid(api.JobHeader)
+		f.call("POST", multiAcquire, anyOf, hourlyJob...).wantInvalid(api.JobHeader)
+		f.call("GET", nightlyPath+"?consistency=stale", "", hourlyJob...).wantInvalid(api.JobHeader)
+		f.call("POST", acquirePath, "", hourlyJob...).wantStatus(http.StatusOK) // so none of them has taken the lock
+		for _, a := range []*answered{f.call("POST", acquirePath, ""), f.call("GET", nightlyPath, "")} {
+			if strings.Contains(a.text, `"job"`) {
+				t.Errorf("a response without the header is %s", a.text)
+			}
+		}
+	})
+}
+
+func TestVerdictHidesWhatTheHistoryHides(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ops, opsToken := tokenFor(1, "ops", "force:jobs", "lock:jobs")
+		job, jobToken := tokenFor(2, "job", "lock:jobs/nightly")
+		f := newRealFixture(t, guard.Quotas{}, func(n *sharding.Node) Service {
+			return clusterWithPolicy{n, policyOf(opsToken, jobToken)}
+		})
+		secret := f.call("POST", acquirePath, "", bearer(job)...).header.Get("Lockd-Lease")
+		force := `{"reason":"it hangs: ` + secret + `","lock_delay":"1h"}`
+		f.call("POST", nightlyPath+"/force-release", force, bearer(ops)...).wantStatus(http.StatusOK)
+		for token, want := range map[string]string{ops: "taken away by ops: it hangs", job: "taken away: it hangs"} {
+			v := f.call("POST", acquirePath, "", append(bearer(token), hourlyJob...)...).wantVerdict(api.VerdictFailed)
+			if !strings.Contains(v.Detail, want) || strings.Contains(v.Detail, secret) {
+				t.Errorf("the verdict says %q, want %q and no secret", v.Detail, want)
+			}
+		}
+	})
+}
