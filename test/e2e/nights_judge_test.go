@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"lockd/api"
 )
@@ -43,6 +44,9 @@ func judgeRuns(t *testing.T, n night, played playedNight) {
 // judgeLateHosts checks that no host takes a failed run or a silent holder for a run that stands for its own.
 func judgeLateHosts(t *testing.T, n night, played playedNight) {
 	t.Helper()
+	if r := played.restart; r != nil && (r.status != 1 || !strings.Contains(r.output, "may still be working")) {
+		t.Errorf("the restart after the crash reports %+v, want the status 1 and the dead run", *r)
+	}
 	var want string
 	switch {
 	case played.wasHolderSilent:
@@ -57,6 +61,30 @@ func judgeLateHosts(t *testing.T, n night, played playedNight) {
 			t.Errorf("a late host reports %+v, want the status 1 and %q", exit, want)
 		}
 	}
+}
+
+// judgeFrozenHosts checks that no host takes a freeze for a run.
+func judgeFrozenHosts(t *testing.T, exits []hostExit, starts []string) {
+	t.Helper()
+	if len(starts) > 0 {
+		t.Errorf("the job has run on %v during a freeze", starts)
+	}
+	for _, exit := range exits {
+		if exit.status != 1 || !strings.Contains(exit.output, freezeOwner) || !strings.Contains(exit.output, "until") {
+			t.Errorf("a host reports %+v, want the status 1, the owner of the freeze and its end", exit)
+		}
+	}
+}
+
+// judgeEndOfFreeze checks that a freeze which was taken away is in the history, but is no failed run.
+func (s *jobSite) judgeEndOfFreeze(endedAt time.Time) {
+	s.t.Helper()
+	if last := s.history().Holds[0]; last.Owner != freezeOwner || !last.NoRun {
+		s.t.Errorf("the history ends with %+v, want the freeze, which is no run", last)
+	}
+	const series = "lockd_lock_last_run_succeeded"
+	s.prometheus.await(fmt.Sprintf("%s == 1 and timestamp(%[1]s) > %d", series, endedAt.Unix()+2))
+	s.prometheus.await(`absent(ALERTS{alertname="LockdJobRunFailed"})`)
 }
 
 // newHolds returns the holds that have ended between two reads of a history.

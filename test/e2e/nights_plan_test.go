@@ -49,7 +49,22 @@ const (
 	fails     jobFate = "fails"
 	hangs     jobFate = "hangs"
 	losesHost jobFate = "loses its host"
+	crashes   jobFate = "crashes at its start, and is restarted"
+
+	// In these nights the job must not run, and each host has to say why.
+	meetsLongLease jobFate = "meets a freeze of weeks"
+	meetsDayLease  jobFate = "meets a freeze of a day"
+	meetsReader    jobFate = "meets a reader"
 )
+
+// freezes has the acquire that keeps the job out, for each fate with one.
+var freezes = map[jobFate]map[string]string{
+	meetsLongLease: {"owner": freezeOwner, "ttl": "14d"},
+	meetsDayLease:  {"owner": freezeOwner, "ttl": "1d"},
+	meetsReader:    {"owner": freezeOwner, "ttl": "5m", "mode": "shared"},
+}
+
+const freezeOwner = "ann: migration"
 
 type night struct {
 	winner scheduler // its two hosts race, and the others start while the job runs
@@ -73,7 +88,7 @@ const (
 // hold returns the night's equivalent of the manual's hour. The hosts wait for the cluster for half of it. It is
 // shorter if the test has to sit through it, unless an outage must fit into it.
 func (n night) hold() time.Duration {
-	isAwaited := n.fault == longOutage || n.fate == hangs || n.fate == losesHost
+	isAwaited := n.fault == longOutage || n.fate == hangs || n.fate == losesHost || n.fate == crashes
 	if isAwaited && n.fault != shortOutage && !n.hasOutageAfterStart() {
 		return 24 * time.Second
 	}
@@ -89,7 +104,7 @@ func planNights(random *rand.Rand) []night {
 	}
 	// The failures come first, because after a success their alert has to wait for a day.
 	return []night{
-		{cronLine, noFault, losesHost},
+		{goLibrary, noFault, crashes},
 		{curlScript, deadLeader, fails},
 		{anyScheduler, shortOutage, succeeds},
 		{cronLine, midOutage, succeeds},
@@ -97,6 +112,8 @@ func planNights(random *rand.Rand) []night {
 		{pythonLibrary, noFault, succeeds},
 		{asyncioLibrary, noFault, succeeds},
 		{jsLibrary, noFault, succeeds},
+		{anyScheduler, noFault, meetsLongLease},
+		{anyScheduler, noFault, meetsDayLease},
 	}
 }
 
@@ -120,8 +137,13 @@ func planMonth(random *rand.Rand) (nights []night) {
 		for _, fate := range fates[1:] {
 			nights = append(nights, night{s, noFault, fate})
 		}
+		nights = append(nights, night{s, noFault, crashes})
 		nights = append(nights, night{s, faults[random.IntN(len(faults))], fates[random.IntN(len(fates))]})
 	}
 	random.Shuffle(len(nights), func(i, j int) { nights[i], nights[j] = nights[j], nights[i] })
+	// A freeze follows a success, so that an alert about a failed run would be a false one.
+	for _, fate := range []jobFate{meetsLongLease, meetsDayLease, meetsReader} {
+		nights = append(nights, night{anyScheduler, noFault, succeeds}, night{anyScheduler, noFault, fate})
+	}
 	return nights
 }

@@ -167,9 +167,13 @@ func (s *jobSite) skipDay(n night) {
 		s.t.Errorf("the lock stays closed for %v, which is more than the hold", closedFor)
 	}
 	if closedFor > 0 {
-		s.askAsAdmin(s.Nodes[0], lockclient.Request{
-			Method: "POST", Path: lockPath("jobs", "nightly") + "/force-release",
-			Body: map[string]string{"reason": "the day is over", "lock_delay": "0s"},
-		}).RequireStatus(s.t, 200)
+		s.post("/force-release", map[string]string{"reason": "the day is over", "lock_delay": "0s"})
 	}
+}
+
+// post sends a request about the job's lock, which must succeed.
+func (s *jobSite) post(path string, body map[string]string) {
+	s.t.Helper()
+	request := lockclient.Request{Method: "POST", Path: lockPath("jobs", "nightly") + path, Body: body}
+	s.askAsAdmin(s.Nodes[0], request).RequireStatus(s.t, 200)
 }

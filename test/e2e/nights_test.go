@@ -21,6 +21,10 @@ func TestMonthOfNights(t *testing.T) {
 	site := startJobSite(t, random)
 	for i, n := range planNights(random) {
 		t.Logf("night %d: %v", i+1, n)
+		if freezes[n.fate] != nil {
+			site.playFreeze(n)
+			continue
+		}
 		before := site.history()
 		played := site.play(n)
 		after := site.awaitEndOfHold()
@@ -41,6 +45,7 @@ type playedNight struct {
 	winner              scheduler
 	exits               []hostExit
 	lateExits           []hostExit // of hosts that were started again after the run
+	restart             *hostExit  // of the winner, right after its crash
 	wasClusterInTime    bool
 	wasHolderSilent     bool // for longer than its TTL, at the leader that served the late hosts
 }
@@ -90,11 +95,14 @@ func (s *jobSite) playStart(n night, hosts []*jobHost) (wasInTime bool) {
 func (s *jobSite) playRun(n night, winner *jobHost, played *playedNight) {
 	played.winner = winner.scheduler
 	losers := slices.DeleteFunc(slices.Clone(s.hosts), func(h *jobHost) bool { return h == winner })
+	if n.fate == crashes {
+		played.restart = s.crashAndRestart(winner)
+	}
 	proc.Eventually(s.t, proc.Patience, "the other hosts exit, or run the job too", func() bool {
 		return !slices.ContainsFunc(losers, (*jobHost).isRunning) || len(s.readRecord("start")) > 1
 	})
 	if n.fault == midOutage || n.fate == losesHost {
-		// In a job's first seconds, the TTL is still the hold.
+		// After a fault at the start, the job may have begun before its TTL has reached lockd.
 		s.awaitHolder("the job has its own TTL", func(h api.Holder) bool {
 			return h.TTLMillis == nightlyTTL.Milliseconds()
 		})
@@ -107,7 +115,7 @@ func (s *jobSite) playRun(n night, winner *jobHost, played *playedNight) {
 	if n.fate == hangs {
 		return // its time limit was the end of its hold, so a host that starts now may run the job
 	}
-	awaitsSilence := n.fate == losesHost && !n.hasOutageAfterStart()
+	awaitsSilence := n.fate == crashes || n.fate == losesHost && !n.hasOutageAfterStart()
 	var term uint64
 	if awaitsSilence {
 		term = s.term()
@@ -120,6 +128,23 @@ func (s *jobSite) playRun(n night, winner *jobHost, played *playedNight) {
 	// Keepalives are not logged, so a new leader does not know of the silence. Leaders also change without a fault, when
 	// the cluster spreads them over nodes that have returned.
 	played.wasHolderSilent = awaitsSilence && s.term() == term
+}
+
+// crashAndRestart kills a host whose job has just started, and starts it again as a service manager would.
+func (s *jobSite) crashAndRestart(h *jobHost) *hostExit {
+	h.loseHost()
+	h.start()
+	return new(h.awaitExit())
+}
+
+// playFreeze starts all hosts behind a holder that is no run, and then takes its lock away. It follows a success.
+func (s *jobSite) playFreeze(n night) {
+	s.prepareHosts(n)
+	s.post("/acquire", freezes[n.fate])
+	startHosts(s.hosts)
+	judgeFrozenHosts(s.t, awaitExits(s.hosts), s.readRecord("start"))
+	s.post("/force-release", map[string]string{"reason": "the migration is over", "lock_delay": "0s"})
+	s.judgeEndOfFreeze(time.Now())
 }
 
 // playEnd lets the job end, after or during the night's outage. It reports whether the cluster was back in time.
