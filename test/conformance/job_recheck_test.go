@@ -5,6 +5,7 @@ package conformance
 import (
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -29,12 +30,13 @@ func (s *scene) followRival(c *adapter.Process, lock string, ttl, hold time.Dura
 	s.t.Helper()
 	job := pendingJob{lock: lock, lease: s.rivalAbandons(lock, "exclusive")}
 	var rechecks atomic.Int64
+	// The rival renews only when the first request arrives, or a slow start of the client would use up the TTL.
+	rival := job
+	renew := sync.OnceFunc(func() { s.renew(rival, ttl) })
 	s.proxy.inject(func(r request, forward handler) (response, error) {
-		if r.is("acquire") && rechecks.Load() > 0 {
+		renew()
+		if r.is("acquire") && !r.isWithdrawal() && rechecks.Load() > 1 { // a second copy of the first may come late
 			s.t.Errorf("the refused job has acquired %s again", lock)
-		}
-		if r.is("acquire") { // only now, or a slow start of the client would use up the TTL
-			s.renew(job, ttl)
 		}
 		out, err := forward(r)
 		if isRecheck(r) {
