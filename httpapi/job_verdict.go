@@ -48,7 +48,7 @@ type judgedRefusal struct {
 
 func (e *judgedRefusal) Unwrap() error { return e.error }
 
-// withVerdict adds the verdict to the refusal of an acquire, and returns other errors as they are.
+// withVerdict adds the verdict to the refusal of an acquire (R48), and returns other errors as they are.
 func (x *requestContext) withVerdict(
 	ctx context.Context, q jobverdict.Query, locks []*leasepb.LockRequest, err error,
 ) error {

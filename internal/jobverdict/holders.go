@@ -109,7 +109,7 @@ func (l *lockCase) describeOutsider(h *leasepb.Holder) api.JobVerdict {
 }
 
 // judgeExclusiveHolder finds out whether a holder is alive. Its last sign of life proves nothing, because the caller
-// may be its own restart, a second after the crash. Only a renewal that follows the refusal does.
+// may be its own restart, a second after the crash. Only a renewal that follows the refusal does (R48).
 func (l *lockCase) judgeExclusiveHolder(h *leasepb.Holder) api.JobVerdict {
 	ttl, silence := millis(h.TtlMs), millis(h.GetHeardMs())
 	if ttl > 0 && silence > ttl {
