@@ -9,21 +9,18 @@ import (
 	"time"
 
 	"lockd/api"
-	"lockd/internal/hostleases"
+	"lockd/internal/jobtext"
 	"lockd/internal/longlease"
 )
 
 // maxUnmonitoredJobs keeps names such as tasks/4711 from scrolling the monitored jobs off the screen.
 const maxUnmonitoredJobs = 20
 
-// plainFailureReason is what lockd run reports if it knows no more than the exit status.
-const plainFailureReason = "the command failed"
-
 // compareJobs orders jobs by how much they need attention.
 func compareJobs(a, b api.Job) int {
 	order := cmp.Compare(jobSection(&a), jobSection(&b))
 	if order == 0 && !a.Monitored {
-		order = lastRunEnd(&b).Compare(lastRunEnd(&a))
+		order = lastActivity(&b).Compare(lastActivity(&a))
 	}
 	return cmp.Or(order, strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Lock, b.Lock))
 }
@@ -42,11 +39,15 @@ func jobSection(j *api.Job) int {
 	return 4
 }
 
-func lastRunEnd(j *api.Job) time.Time {
-	if j.LastRun == nil {
-		return time.Time{}
+// lastActivity returns the end of the last run, or the start of a first run that has not ended.
+func lastActivity(j *api.Job) time.Time {
+	if j.LastRun != nil {
+		return j.LastRun.EndedAt.Time
 	}
-	return j.LastRun.EndedAt.Time
+	if len(j.Holders) > 0 {
+		return j.Holders[0].AcquiredAt.Time
+	}
+	return time.Time{}
 }
 
 // noMonitoredJobsText says what was searched, because other commands take a single word for a lock.
@@ -90,11 +91,9 @@ func writeUnmonitoredJobs(out io.Writer, jobs []api.Job, now time.Time) {
 func runsText(j *api.Job, now time.Time) string {
 	var parts []string
 	if j.LastRun != nil {
-		run := *j.LastRun
-		run.Reason, run.ForcedBy = "", "" // so that the host and the length come first
-		parts = append(parts, run.DescribeEnd()+placeOf(run.Owner)+", after "+formatRoughly(run.Duration()))
-		if !run.Succeeded() && j.LastRun.Reason != "" && j.LastRun.Reason != plainFailureReason {
-			parts = append(parts, shortReason(j.LastRun.Reason))
+		parts = append(parts, formatRoughly(now.Sub(j.LastRun.EndedAt.Time))+" ago: "+jobtext.Run(*j.LastRun))
+		if reason := jobtext.Reason(*j.LastRun); reason != "" {
+			parts = append(parts, reason)
 		}
 	}
 	if j.Detail != "" {
@@ -102,7 +101,7 @@ func runsText(j *api.Job, now time.Time) string {
 	}
 	if len(j.Holders) > 0 {
 		h := &j.Holders[0]
-		text := "now held" + placeOf(h.Owner) + " for " + formatRoughly(now.Sub(h.AcquiredAt.Time))
+		text := "now held" + jobtext.Place(h.Owner) + " for " + formatRoughly(now.Sub(h.AcquiredAt.Time))
 		if slices.ContainsFunc(j.Holders, api.Holder.HasLongLease) {
 			text = "now " + longlease.HeldBy(now, j.Holders)
 		} else if h.IsSilent() {
@@ -116,37 +115,4 @@ func runsText(j *api.Job, now time.Time) string {
 	return strings.Join(parts, "; ")
 }
 
-// shortReason cuts a reason that is too long for a list. lockd history has all of it.
-func shortReason(reason string) string {
-	const maxRunes = 60
-	if runes := []rune(reason); len(runes) > maxRunes {
-		return string(runes[:maxRunes]) + "..."
-	}
-	return reason
-}
-
-// placeOf returns " on HOST", or else as much as an owner's text says.
-func placeOf(owner string) string {
-	if owner == "" {
-		return ""
-	}
-	if host := hostleases.HostOf(owner); host != "" {
-		return " on " + host
-	}
-	return " (" + owner + ")"
-}
-
-// formatRoughly returns a time in one unit, rounded down. It counts hours for three days, so that the age of a daily
-// job can be compared with a limit such as 26h.
-func formatRoughly(d time.Duration) string {
-	const day = 24 * time.Hour
-	switch {
-	case d < 2*time.Minute:
-		return fmt.Sprintf("%ds", max(d, 0)/time.Second) // a node's clock may be ahead
-	case d < 2*time.Hour:
-		return fmt.Sprintf("%dm", d/time.Minute)
-	case d < 3*day:
-		return fmt.Sprintf("%dh", d/time.Hour)
-	}
-	return fmt.Sprintf("%dd", d/day)
-}
+func formatRoughly(d time.Duration) string { return jobtext.Roughly(d) }

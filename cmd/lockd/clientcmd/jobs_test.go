@@ -41,11 +41,11 @@ func TestJobsTable(t *testing.T) {
 	var out strings.Builder
 	writeJobs(&out, jobs, now)
 	const want = `JOB  STATE      LAST-SUCCESS   OVERDUE-AFTER  LAST-RUN
-j/3  failed     25h ago        26h            failed with status 3 on web-2, after 4m; a long story
+j/3  failed     25h ago        26h            60s ago: failed with status 3 on web-2, after 4m; a long story
 j/1  overdue    none recorded  26h            no status
 j/2  overdue    9d ago         26h            now held on web-1 for 3h, and by 1 more
 j/4  succeeded  9h ago         26h            now held for 60m, but probably dead
-j/0  succeeded  0s ago         26h            succeeded on web-2, after 4m
+j/0  succeeded  0s ago         26h            60s ago: succeeded on web-2, after 4m
 `
 	if out.String() != want {
 		t.Errorf("got\n%swant\n%s", &out, want)
@@ -61,11 +61,12 @@ func TestUnmonitoredJobsAreCutAfterTheFailedAndRecent(t *testing.T) {
 		})
 	}
 	jobs[7].State = api.JobFailed
+	jobs[8].LastRun, jobs[8].Holders = nil, []api.Holder{{AcquiredAt: api.Time{Time: time.Now()}}}
 	slices.SortFunc(jobs, compareJobs)
 	var out strings.Builder
 	writeUnmonitoredJobs(&out, jobs, time.Now())
 	lines := strings.Split(out.String(), "\n")
-	for i, want := range map[int]string{3: "tasks/7 ", 4: "tasks/2999 ", 23: "and 2980 more"} {
+	for i, want := range map[int]string{3: "tasks/7 ", 4: "tasks/8 ", 5: "tasks/2999 ", 23: "and 2980 more"} {
 		if !strings.HasPrefix(lines[i], want) {
 			t.Errorf("line %d is %q, want %q", i, lines[i], want)
 		}
