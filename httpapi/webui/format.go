@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"lockd/api"
+	"lockd/internal/jobtext"
 )
 
 // visibleText returns a text in which invisible characters are written as their code
@@ -78,6 +79,9 @@ func (m moment) Machine() string { return m.UTC().Format("2006-01-02T15:04:05Z")
 // Elapsed returns the time since then in words.
 func (m moment) Elapsed() string { return durationInWords(time.Since(m.Time)) }
 
+// Roughly returns the time since then as lockd jobs does, such as "3h".
+func (m moment) Roughly() string { return jobtext.Roughly(time.Since(m.Time)) }
+
 // lastSign is the last sign of life of a client, for the template "sign".
 //
 // A holder promises only to renew its lease within the TTL. The libraries and lockd run do so after a third of it, but
@@ -91,7 +95,7 @@ type lastSign struct {
 	IsSilent bool
 	// IsOverdue: the whole TTL has passed. The lease still exists if it had a longer TTL before, as for a minimum hold.
 	IsOverdue bool
-	// LongEnd is set, and nothing else, for a long lease. Nobody is expected to renew it, so its silence means nothing.
+	// LongEnd is set, and nothing else, for a freeze. Nobody is expected to renew it, so its silence means nothing.
 	LongEnd *leaseEnd
 }
 
@@ -115,24 +119,32 @@ func lastSignOfLease(l api.LeaseState) (*lastSign, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the TTL of the lease: %w", err)
 	}
-	return newLastSign(l.HeardMillis, ttl.Milliseconds(), l.ExpiresInMillis), nil
+	return newLastSign(api.Holder{
+		Owner: l.Owner, HeardMillis: l.HeardMillis, TTLMillis: ttl.Milliseconds(), ExpiresInMillis: l.ExpiresInMillis,
+	}), nil
 }
 
 // lastSignOf is lastSignOfLease for a holder in the list of waits.
 func lastSignOf(h api.WaitHolder) *lastSign {
-	return newLastSign(h.HeardMillis, h.TTLMillis, h.ExpiresInMillis)
+	return newLastSign(api.Holder{
+		Owner: h.Owner, HeardMillis: h.HeardMillis, TTLMillis: h.TTLMillis, ExpiresInMillis: h.ExpiresInMillis,
+	})
 }
 
-func newLastSign(heardMillis *int64, ttlMillis, expiresInMillis int64) *lastSign {
-	if end := endOfLongLease(ttlMillis, expiresInMillis); end != nil {
+func newLastSign(h api.Holder) *lastSign {
+	if end := endOfFreeze(h); end != nil {
 		return &lastSign{LongEnd: end}
 	}
-	if heardMillis == nil {
+	if h.HeardMillis == nil {
 		return nil
 	}
-	return &lastSign{
-		Moment: millisAgo(*heardMillis), IsSilent: *heardMillis > ttlMillis/2, IsOverdue: *heardMillis > ttlMillis,
-	}
+	heard := *h.HeardMillis
+	return &lastSign{Moment: millisAgo(heard), IsSilent: heard > h.TTLMillis/2, IsOverdue: heard > h.TTLMillis}
+}
+
+// containsFold reports whether text contains part, in any case.
+func containsFold(text, part string) bool {
+	return strings.Contains(strings.ToLower(text), strings.ToLower(part))
 }
 
 // countdown is a time that is left, for the template "left".

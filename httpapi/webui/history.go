@@ -17,6 +17,9 @@ type historyPanel struct {
 	Absence string // why the history cannot be shown, "" if it can
 	// LastSuccess is set only if that hold is no longer among Holds.
 	LastSuccess *moment
+
+	holds []api.Hold // as they were read
+	err   error
 }
 
 // pastHold is a hold with its bar. The policy of the pages forbids inline styles, so sizes are attributes of SVG.
@@ -39,12 +42,15 @@ var (
 	outcomeExpired   = outcome{"expired", "expired", "M2.5 1.5h7l-7 9h7z"}
 	outcomeForced    = outcome{"forced", "taken away", "M6 11V1.5M2 5l4-4 4 4"}
 	outcomeReleased  = outcome{"released", "released", "M3 6h6"}
+	outcomeNoRun     = outcome{"no-run", "without a run", "M4 2v8M8 2v8"}
 
-	outcomes = []outcome{outcomeSucceeded, outcomeFailed, outcomeExpired, outcomeForced, outcomeReleased}
+	outcomes = []outcome{outcomeSucceeded, outcomeFailed, outcomeExpired, outcomeForced, outcomeReleased, outcomeNoRun}
 )
 
 func outcomeOf(h *api.Hold) outcome {
 	switch {
+	case h.NoRun:
+		return outcomeNoRun
 	case h.End == api.HoldForced:
 		return outcomeForced
 	case h.End == api.HoldExpired:
@@ -93,12 +99,13 @@ func (c restCaller) readHistory(name api.LockName) (history api.LockHistory, err
 func (c restCaller) readHistoryPanel(name api.LockName) historyPanel {
 	history, err := c.readHistory(name)
 	if err != nil {
-		return historyPanel{Absence: asSentence("the history cannot be read: " + err.Error())}
+		return historyPanel{Absence: asSentence("the history cannot be read: " + err.Error()), err: err}
 	}
 	return newHistoryPanel(&history)
 }
 
 func newHistoryPanel(history *api.LockHistory) (panel historyPanel) {
+	panel.holds = history.Holds
 	longest := time.Second
 	for _, h := range history.Holds {
 		longest = max(longest, h.Duration())

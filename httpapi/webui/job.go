@@ -3,15 +3,17 @@ package webui
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"lockd/api"
+	"lockd/internal/jobtext"
 )
 
-// stripRuns is the number of runs in a strip. The lock's page has all that are remembered.
-const stripRuns = 14
-
 // job is a row in a table of jobs.
-type job struct{ *api.Job }
+type job struct {
+	*api.Job
+	Timeline *timeline // nil until addTimelines
+}
 
 func (j job) severity() int {
 	switch {
@@ -31,25 +33,26 @@ func (j job) Last() *pastHold {
 	return &pastHold{Hold: *j.LastRun, Outcome: outcomeOf(j.LastRun)}
 }
 
-// Strip returns the ends of the last runs, the oldest first.
-func (j job) Strip() (strip []outcome) {
-	for _, end := range slices.Backward(j.RecentRuns[:min(len(j.RecentRuns), stripRuns)]) {
-		shown := outcome{Name: end} // a later release may have more ends
-		if i := slices.IndexFunc(outcomes, func(o outcome) bool { return o.Class == end }); i >= 0 {
-			shown = outcomes[i]
-		}
-		strip = append(strip, shown)
+// LastInWords returns the last run in the words of lockd jobs, or "" if none is remembered.
+func (j job) LastInWords() string {
+	if j.LastRun == nil {
+		return ""
 	}
-	return strip
+	return strings.TrimSuffix(jobtext.Run(*j.LastRun)+"; "+jobtext.Reason(*j.LastRun), "; ")
 }
 
-// StripInWords is the strip for people who cannot see it.
-func (j job) StripInWords() string {
-	var names []string
-	for _, o := range slices.Backward(j.Strip()) {
-		names = append(names, o.Name)
+// Holder returns the holder that the row names: a silent one, or else a freeze, or else the oldest. It can be nil.
+func (j job) Holder() *api.Holder {
+	if len(j.Holders) == 0 {
+		return nil
 	}
-	return "Newest first: " + strings.Join(names, ", ")
+	if j.HasSilentHolder() {
+		return &j.Holders[slices.IndexFunc(j.Holders, api.Holder.IsSilent)]
+	}
+	if frozen := firstFreeze(j.Holders); frozen != nil {
+		return frozen
+	}
+	return &j.Holders[0]
 }
 
 // resultPanel leads the page of a lock.
@@ -64,6 +67,7 @@ type resultPanel struct {
 func (c restCaller) readResultPanel(l *api.LockState, history historyPanel) *resultPanel {
 	j, err := c.readJob(l.LockName)
 	if j != nil && (!l.Held || j.InTrouble()) {
+		j.Timeline = newTimeline(j.Job, history.holds, history.err, time.Now())
 		return &resultPanel{Job: j, Last: j.Last()}
 	}
 	if l.Held || len(history.Holds) == 0 {

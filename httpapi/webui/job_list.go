@@ -92,7 +92,7 @@ func (c restCaller) readOtherJobs(search, after string) (list jobList) {
 func (c restCaller) readJob(name api.LockName) (j *job, err error) {
 	err = c.readJobs(url.Values{"namespace": {name.Namespace}, "lock": {name.Lock}}, func(found *api.JobPage) bool {
 		if len(found.Jobs) > 0 {
-			j = &job{&found.Jobs[0]}
+			j = &job{Job: &found.Jobs[0]}
 		}
 		return j == nil
 	})
@@ -101,7 +101,7 @@ func (c restCaller) readJob(name api.LockName) (j *job, err error) {
 
 func (l *jobList) add(jobs []api.Job, next string) {
 	for i := range jobs {
-		l.Jobs = append(l.Jobs, job{&jobs[i]})
+		l.Jobs = append(l.Jobs, job{Job: &jobs[i]})
 	}
 	l.Next = next
 }

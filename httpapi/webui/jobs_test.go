@@ -80,8 +80,12 @@ func TestPagesNameTheSickJobsAmongMany(t *testing.T) {
 	sick := slices.Concat(names[api.JobFailed], names[api.JobOverdue])
 	page := pageAt(t, f, "/ui/")
 	mustContain(t, page, `"health bad"><strong>Jobs in trouble`, "60 of 600 monitored jobs in trouble")
-	if got := linkedJobs(page); !slices.Equal(got, sick) {
-		t.Errorf("the start page names %v, want %v", got, sick)
+	if got := linkedJobs(page); !slices.Equal(got, sick[:50]) {
+		t.Errorf("the start page names %v, want %v", got, sick[:50])
+	}
+	mustContain(t, page, `href="./jobs?show=trouble">and 10 more jobs`)
+	if got := linkedJobs(pageAt(t, f, "/ui/jobs?show=trouble")); !slices.Equal(got, sick) {
+		t.Errorf("the jobs in trouble are %v, want %v", got, sick)
 	}
 
 	var listed []string
@@ -139,17 +143,37 @@ func TestStartPageBoundsItsWorkOnJobs(t *testing.T) {
 	})
 }
 
+func TestJobsInTroubleArePaged(t *testing.T) {
+	f := newFakeREST(t)
+	for i := range 130 {
+		f.addJob(fmt.Sprintf("job-%03d", i), api.JobOverdue, "1h")
+	}
+	f.addJob("well", api.JobSucceeded, "1h")
+	mustContain(t, pageAt(t, f, "/ui/jobs?show=trouble"), `href="./jobs?search=&amp;show=trouble&amp;skip=100"`)
+	page := pageAt(t, f, "/ui/jobs?show=trouble&skip=100")
+	mustContain(t, page, "101 to 130 of 130", "job-100", "job-129")
+	mustLack(t, page, "job-099", "cron/well", "See further jobs")
+	mustContain(t, pageAt(t, f, "/ui/jobs?show=trouble&skip=200"), "1 to 100 of 130")
+	for _, query := range []string{"skip=-1", "skip=x", "show=all"} {
+		if response, _ := visit(t, f, httptest.NewRequest("GET", "/ui/jobs?"+query, nil)); response.Code != 400 {
+			t.Errorf("%s: status %d", query, response.Code)
+		}
+	}
+}
+
 func TestJobRow(t *testing.T) {
 	f := newFakeREST(t)
-	j := f.addJob("billing", api.JobFailed, "26h")
-	j.LastRun, j.LastSuccessAt = &fiveNights()[0], api.Time{Time: time.Now().Add(-25 * time.Hour)}
-	j.RecentRuns = append([]string{"failed", "forced", "expired"}, slices.Repeat([]string{"succeeded"}, 29)...)
+	j, now := f.addJob("billing", api.JobFailed, "26h"), time.Now()
+	run := runEndedAt(now.Add(-3*time.Hour), 3)
+	run.Owner, run.Reason = "ann@web-2: report, process 7", "no disk"
+	j.LastRun, j.LastSuccessAt = &run, api.Time{Time: now.Add(-25 * time.Hour)}
 	j.Holders, j.HoldersCount = f.lock.Holders, 2
-	_, row, _ := strings.Cut(pageAt(t, f, "/ui/jobs"), `<tr class="trouble">`)
-	mustBeInOrder(t, row, "Newest first: failed, taken away, expired, succeeded", "run succeeded", "run expired",
-		"run forced", "run failed", "25 hours", "26h", "status 123: late", "web-2", "2 h 0 min", "alice", "(1 of 2)")
-	if got := strings.Count(row, `<i class="run`); got != stripRuns {
-		t.Errorf("the strip has %d runs", got)
+	j.Holders[0].Owner = "run-job 12 on web-3"
+	for _, path := range []string{"/ui/", "/ui/jobs", "/ui/locks?search=bill"} {
+		_, row, _ := strings.Cut(pageAt(t, f, path), `<tr class="trouble">`)
+		mustBeInOrder(t, row, "Newest first: failed 3h ago", ">26h<", ">25h ago<", ">3h ago<",
+			"held for 26m<bdi> on web-3<", "(1 of 2)", "failed with status 3 on web-2, after 4m; no disk")
+		mustLack(t, row, "process 7")
 	}
 }
 

@@ -32,6 +32,9 @@ type holder struct {
 	Next  *api.Waiter     // who gets the lock after this holder; nil if nobody waits
 }
 
+// FreezeEnd returns nil unless the holder is a freeze.
+func (h holder) FreezeEnd() *leaseEnd { return endOfFreeze(h.Holder) }
+
 // notice is the result of a request.
 type notice struct {
 	Class string // "good" or "bad", for the style sheet
@@ -114,6 +117,9 @@ func (c *lockContent) news() string {
 	}
 	if len(c.Holders) == 0 {
 		return "The lock is free."
+	}
+	if isFreeze(c.Holders[0].Holder) {
+		return "Frozen by " + ownerName(c.Holders[0].Owner, c.Holders[0].LeaseID) + "."
 	}
 	return "Held by " + ownerName(c.Holders[0].Owner, c.Holders[0].LeaseID) + "."
 }

@@ -4,31 +4,12 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
-	"time"
 
 	"lockd/api"
 )
 
 // longLeasesOnStartPage is the number of rows above the link to the whole list.
 const longLeasesOnStartPage = 10
-
-// leaseEnd is when a long lease expires, for the template "long lease".
-type leaseEnd struct {
-	Left countdown // zero if it is not known
-	At   moment
-}
-
-// endOfLongLease returns nil for an ordinary lease, whose end moves with each keepalive.
-func endOfLongLease(ttlMillis, expiresInMillis int64) *leaseEnd {
-	if !api.IsLongTTL(time.Duration(ttlMillis) * time.Millisecond) {
-		return nil
-	}
-	left := remainingTime(expiresInMillis)
-	return &leaseEnd{Left: left, At: moment{time.Now().Add(left.Duration)}}
-}
-
-// Date returns the end to the minute.
-func (e *leaseEnd) Date() string { return e.At.UTC().Format("2006-01-02 15:04 UTC") }
 
 // firstLongHolder returns nil if no holder is known to have a long lease.
 func firstLongHolder(holders []api.Holder) *api.Holder {
@@ -42,9 +23,12 @@ func firstLongHolder(holders []api.Holder) *api.Holder {
 type longLeaseList struct {
 	Leases []*foundLease // the oldest hold first
 	More   string        // the link to further ones, "" if there are none
+	// MayLackDayLeases is set unless all leases were examined.
+	MayLackDayLeases bool
 }
 
-func (c restCaller) readLongLeases(after string) (*longLeaseList, error) {
+// readLongLeases adds the freezes of a day to the first page. It calls monitored only if it has not seen all leases.
+func (c restCaller) readLongLeases(after string, mayScan bool, monitored func() jobList) (*longLeaseList, error) {
 	var found api.LeasePage
 	query := url.Values{"long": {"true"}, "after": {after}, "limit": {strconv.Itoa(leasesPerPage)}}
 	if err := c.get("/v1/leases", query, &found); err != nil {
@@ -53,6 +37,16 @@ func (c restCaller) readLongLeases(after string) (*longLeaseList, error) {
 	list := new(longLeaseList)
 	for _, l := range found.Leases {
 		list.Leases = append(list.Leases, &foundLease{l})
+	}
+	if after == "" {
+		if !mayScan {
+			list.MayLackDayLeases = true
+		} else if err := list.scanForDayLeases(c); err != nil {
+			return nil, err
+		}
+	}
+	if list.MayLackDayLeases {
+		list.addDayLeasesOf(monitored().Jobs)
 	}
 	slices.SortStableFunc(list.Leases, func(a, b *foundLease) int { return a.HeldSince().Compare(b.HeldSince().Time) })
 	if found.Next != "" {
@@ -71,12 +65,12 @@ func (l *foundLease) HeldSince() (oldest moment) {
 	return oldest
 }
 
-func (c *nowContent) addLongLeases(rest restCaller) {
+func (c *nowContent) addLongLeases(rest restCaller, activity *api.Activity) {
 	if len(c.Scan.MissingGroups) > 0 { // the list needs every group, and waiting for it would delay the page
 		c.LongProblem = c.Problem
 		return
 	}
-	list, err := rest.readLongLeases("")
+	list, err := rest.readLongLeases("", !isTooLargeToScan(activity), func() jobList { return c.Jobs })
 	if err != nil {
 		c.LongProblem = err.Error()
 		return

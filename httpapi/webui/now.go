@@ -17,6 +17,7 @@ type nowContent struct {
 	Health   health
 	Troubles []capacity.Trouble
 	Jobs     jobList // the monitored ones
+	Sick     sickJobs
 	Activity activityPanel
 	Scan     *waitscan.Result
 	Rows     []*awaitedLock
@@ -38,10 +39,11 @@ func (p *pages) showNow(w http.ResponseWriter, r *http.Request) {
 	}
 	sortNodes(cluster.Nodes)
 	content := nowContent{Health: healthOf(&cluster), Troubles: capacity.Troubles(cluster.Tables)}
-	content.Jobs = rest.readMonitoredJobs("")
+	content.addJobs(rest)
 	content.addWaits(rest)
-	content.addLongLeases(rest)
-	if activity, absence := rest.readActivity(); activity != nil {
+	activity, absence := rest.readActivity()
+	content.addLongLeases(rest, activity)
+	if activity != nil {
 		content.Activity = newActivityPanel(activity, cluster.Node)
 	} else {
 		content.Activity.Absence = absence

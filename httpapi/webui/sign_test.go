@@ -40,8 +40,9 @@ func TestSilenceIsJudgedByTheTTL(t *testing.T) {
 }
 
 // A lease can have 10,000 locks, and the page shows 25 holders at each refresh.
-func TestNowReadsNoOrdinaryLease(t *testing.T) {
+func TestNowReadsNoOrdinaryLeaseAmongManyLocks(t *testing.T) {
 	f := newFakeREST(t)
+	f.activity.Current.HeldLocks = 10_000
 	rest := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.Path, "/v1/leases") && !r.URL.Query().Has("long") {
 			t.Errorf("the page reads %s", r.URL)

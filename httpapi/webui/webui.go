@@ -24,6 +24,7 @@ import (
 
 	"lockd/api"
 	"lockd/internal/hostleases"
+	"lockd/internal/jobtext"
 )
 
 //go:embed assets
@@ -110,7 +111,8 @@ func parsePages() map[string]*template.Template {
 		"ago": millisAgo, "since": elapsedSince, "left": remainingTime, "short": shorten,
 		"sentence": asSentence, "group": groupName, "count": countedNoun,
 		"leaseSign": lastSignOfLease, "hostOf": hostleases.HostOf, "hostPath": hostPath,
-		"longEnd": endOfLongLease, "firstLongHolder": firstLongHolder,
+		"freezeEnd": endOfFreeze, "firstFreeze": firstFreeze, "firstLongHolder": firstLongHolder,
+		"place": jobtext.Place,
 	}
 	layout := template.Must(template.New("layout.html").Funcs(functions).
 		ParseFS(pageFiles, "pages/layout.html", "pages/parts.html", "pages/history.html", "pages/job_parts.html"))

@@ -6,6 +6,7 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 // fakeREST answers like the REST API of a cluster with one lock.
 type fakeREST struct {
 	t     *testing.T
+	mu    sync.Mutex // the pages read histories concurrently
 	lock  api.LockState
 	lease api.LeaseState
 	waits api.Waits
@@ -33,6 +35,8 @@ type fakeREST struct {
 }
 
 func (f *fakeREST) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	f.requests = append(f.requests, r)
 	if f.refusal != nil {
 		w.WriteHeader(f.refusal.Status)

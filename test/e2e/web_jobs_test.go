@@ -17,12 +17,19 @@ func TestWebPagesShowJobsOnAPhone(t *testing.T) {
 	startJob(t, c, "--meta overdue_after=1ms jobs/cleanup", "working").wantLine("working").finish(0)
 	startJob(t, c, "tasks/4711", "working; exit 3").wantLine("working").finish(3)
 
+	lockd(t, "acquire", "--addr", c.Nodes[0].URL, "--ttl", "1d", "--owner", "Ann: migration", "deploy/Production")
+
 	tab := browser.OpenTab(t)
 	tab.SetScreen(360, 700, "light")
 	for _, page := range []struct{ path, text, jobs string }{
 		{"", "Jobs in trouble", "jobs/billing,jobs/cleanup"},
 		{"jobs", "2 of 3 monitored jobs in trouble", "jobs/billing,jobs/cleanup,jobs/backup,tasks/4711"},
+		{"jobs?show=trouble", "In trouble", "jobs/billing,jobs/cleanup"},
 		{"locks?search=LEAN", "overdue", "jobs/cleanup"},
+		{"", "Ann: migration", "jobs/billing,jobs/cleanup"},
+		{"locks?search=DEPLOY/prod", "lease for a day", ""},
+		{"locks?search=ann:+MIG", "deploy/Production", ""},
+		{"locks/deploy/Production", "End the freeze safely", ""},
 		{"locks/jobs/billing", "Last run failed with status 3", ""},
 	} {
 		tab.Open(c.Nodes[0].URL + "/ui/" + page.path)
@@ -34,5 +41,22 @@ func TestWebPagesShowJobsOnAPhone(t *testing.T) {
 		if tab.Eval("String(document.documentElement.scrollWidth > innerWidth)") != "false" {
 			t.Errorf("/ui/%s is wider than the screen", page.path)
 		}
+	}
+}
+
+func TestJobTakesOneLineOnADesktop(t *testing.T) {
+	t.Parallel()
+	url := serveSampleJobs(t, sampleJobs())
+	tab := browser.OpenTab(t)
+	tab.SetScreen(1280, 800, "light")
+	tab.Open(url + "/ui/jobs")
+	tab.AwaitText("monitored jobs in trouble")
+	const lowRows = "[...document.querySelectorAll('.jobs tbody tr')].filter(row => row.offsetHeight < 36)"
+	if got := tab.Eval("String(" + lowRows + ".length)"); got != "60" {
+		t.Errorf("%s of 60 jobs take one line", got)
+	}
+	tab.SetScreen(360, 700, "dark")
+	if tab.Eval("String(document.documentElement.scrollWidth > innerWidth)") != "false" {
+		t.Error("the page is wider than a phone")
 	}
 }

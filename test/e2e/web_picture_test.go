@@ -5,7 +5,6 @@ package e2e
 import (
 	"bytes"
 	"flag"
-	"fmt"
 	"image"
 	"image/color"
 	"image/draw"
@@ -16,38 +15,21 @@ import (
 	"strconv"
 	"testing"
 
-	"lockd/internal/testing/proc"
 	"lockd/test/internal/browser"
 )
 
 // This makes the picture of the README, and logs the table above it:
 //
-//	go test -v -tags browser ./test/e2e -run TestJobsPageShowsRealRuns -picture "$PWD/docs/web-page.png"
+//	go test -v -tags browser ./test/e2e -run TestPictureOfJobs -picture "$PWD/docs/web-page.png"
 var picturePath = flag.String("picture", "", "write a screenshot of the jobs page to this file")
 
-func TestJobsPageShowsRealRuns(t *testing.T) {
+func TestPictureOfJobs(t *testing.T) {
 	t.Parallel()
-	c := proc.StartCluster(t, proc.Options{NodeCount: 1})
-	for _, job := range []struct {
-		name, overdueAfter string
-		statuses           []int
-	}{
-		{"db/vacuum", "1s", []int{0, 1, 0, 0}},
-		{"backup/postgres", "26h", []int{0, 0, 0, 1, 0, 0, 0, 0}},
-		{"billing/invoices", "2h", []int{0, 0, 0, 0, 0, 0, 3, 3}},
-		{"certs/renew", "8d", []int{0, 0, 0}},
-	} {
-		for i, status := range job.statuses {
-			flags := fmt.Sprintf("--owner web-%d --meta overdue_after=%s %s", i%3+1, job.overdueAfter, job.name)
-			startJob(t, c, flags, fmt.Sprintf("working; exit %d", status)).wantLine("working").finish(status)
-		}
-	}
-	running := startJob(t, c, "--owner web-3 backup/postgres", "working").wantLine("working")
-
+	url := serveSampleJobs(t, sampleJobs()[:4])
 	tab := browser.OpenTab(t)
 	tab.SetScreen(1080, 600, "light")
-	tab.Open(c.Nodes[0].URL + "/ui/jobs")
-	for _, text := range []string{"2 of 4 monitored jobs in trouble", "failed with status 3", "held by web-3"} {
+	tab.Open(url + "/ui/jobs")
+	for _, text := range []string{"2 of 4 monitored jobs in trouble", "failed with status 3", "held for 10m on db-1"} {
 		tab.AwaitText(text)
 	}
 	if *picturePath != "" {
@@ -57,9 +39,8 @@ func TestJobsPageShowsRealRuns(t *testing.T) {
 			t.Fatal(err)
 		}
 		writePicture(t, tab.Screenshot(), height+8)
-		t.Log("lockd jobs\n" + lockd(t, "jobs", "--addr", c.Nodes[0].URL))
+		t.Log("lockd jobs\n" + lockd(t, "jobs", "--addr", url))
 	}
-	running.finish(0)
 }
 
 // writePicture writes the top of a screenshot. It keeps the 256 most frequent colors, which more than halves the size.
