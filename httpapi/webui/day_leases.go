@@ -10,7 +10,8 @@ import (
 )
 
 // A freeze whose TTL is exactly a day is an ordinary lease, which no index finds, and reading a million leases at each
-// refresh is too much. So the pages look for such freezes in one page of leases, and among the holders of monitored jobs.
+// refresh is too much. So the pages look for such freezes in one page of leases, and among the holders of monitored
+// jobs.
 
 // maxScannedLocks bounds the held locks of a cluster whose start page reads a page of leases, with all their locks.
 const maxScannedLocks = 5000

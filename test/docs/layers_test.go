@@ -17,7 +17,7 @@ var layers = [][]string{
 	{"cmd/lockd/clientcmd"},
 	{"bench/load", "consulapi", "httpapi", "httpapi/webui", "internal/listener", "sharding"},
 	{"sharding/datagroup", "sharding/systemgroup"},
-	{"sharding/routing"},
+	{"internal/jobtext", "sharding/routing"},
 	{"httpapi/guard", "httpapi/internal/reopen", "httpapi/internal/waitscan", "internal/hostleases", "sharding/ring"},
 	{"client", "cmd/lockd/cli", "consensus", "internal/capacity", "internal/jobverdict", "internal/oidc", "metrics"},
 	{"consensus/transport"},

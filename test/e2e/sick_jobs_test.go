@@ -247,23 +247,36 @@ func (f *jobFleet) checkList() {
 
 func (f *jobFleet) checkStartPage() {
 	f.t.Helper()
-	named, want := make(map[api.LockName]bool), make(map[api.LockName]bool)
-	for _, link := range regexp.MustCompile(`locks/(team-\d+)/(job-\d+)`).FindAllStringSubmatch(f.readStartPage(), -1) {
-		named[api.LockName{Namespace: link[1], Lock: link[2]}] = true
-	}
+	want := make(map[api.LockName]bool)
 	for name, health := range f.jobs {
 		if health.state() != api.JobSucceeded {
 			want[name] = true
 		}
 	}
+	named := f.jobsOnPage("")
+	if len(named) != min(len(want), 50) {
+		f.t.Errorf("the start page names %d of %d jobs in trouble", len(named), len(want))
+	}
+	for skip := 0; len(want) > 50 && skip < len(want); skip += 100 {
+		maps.Copy(named, f.jobsOnPage(fmt.Sprint("jobs?show=trouble&skip=", skip)))
+	}
 	if !maps.Equal(named, want) {
-		f.t.Errorf("the start page names %v, want %v", named, want)
+		f.t.Errorf("the pages name %v, want %v", named, want)
 	}
 }
 
-func (f *jobFleet) readStartPage() string {
+func (f *jobFleet) jobsOnPage(path string) map[api.LockName]bool {
 	f.t.Helper()
-	request, err := http.NewRequestWithContext(f.t.Context(), "GET", f.firstRunningNode().URL+"/ui/", nil)
+	named := make(map[api.LockName]bool)
+	for _, link := range regexp.MustCompile(`locks/(team-\d+)/(job-\d+)`).FindAllStringSubmatch(f.readPage(path), -1) {
+		named[api.LockName{Namespace: link[1], Lock: link[2]}] = true
+	}
+	return named
+}
+
+func (f *jobFleet) readPage(path string) string {
+	f.t.Helper()
+	request, err := http.NewRequestWithContext(f.t.Context(), "GET", f.firstRunningNode().URL+"/ui/"+path, nil)
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -275,7 +288,7 @@ func (f *jobFleet) readStartPage() string {
 	defer response.Body.Close()
 	page, err := io.ReadAll(response.Body)
 	if err != nil || response.StatusCode != http.StatusOK {
-		f.t.Fatalf("the start page: %s, %v\n%s", response.Status, err, page)
+		f.t.Fatalf("/ui/%s: %s, %v\n%s", path, response.Status, err, page)
 	}
 	return string(page)
 }
