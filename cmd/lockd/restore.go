@@ -122,6 +122,7 @@ func (r *restoreOptions) restoreCluster(ctx context.Context, stdout, stderr io.W
 	r.printGrantPause(stdout, restored.RestoreSummary)
 	r.printLeaseRules(stdout, restored.RestoreSummary)
 	printLongLeases(stdout, restored.RestoreSummary)
+	r.printJobRules(stdout)
 	printTokenRules(stdout, restored.RestoreSummary)
 	printLeaseKeyRules(stdout, restored.RestoreSummary)
 	fmt.Fprintln(stdout, "The cluster has a new id. Change LOCKD_CLUSTER_ID wherever it is set, or those clients "+
@@ -150,6 +151,17 @@ func (r *restoreOptions) printLeaseRules(stdout io.Writer, restored sharding.Res
 	fmt.Fprintf(stdout, "Warning: %d leases stay renewable. A client that acquired a lock after the backup is not told "+
 		"that it has lost it, so the lock can have two holders. To prevent that, restore again with --closed-for and "+
 		"without --keep-leases.\n", renewable)
+}
+
+// printJobRules warns even if the source has no jobs, because the first run of one may be among what it lacks.
+func (r *restoreOptions) printJobRules(stdout io.Writer) {
+	lost := "runs after the backup are missing"
+	if len(r.dataDirs) > 0 {
+		lost = "runs that the directories lack are missing"
+	}
+	fmt.Fprintf(stdout, "Warning: %s from lockd jobs, the histories and the alerts. A job can show as failed or "+
+		"overdue although it is done, or as succeeded although it has failed. Do not repeat a job on that evidence: "+
+		"check its own log first.\n", lost)
 }
 
 // printTokenRules shows the time from which the tokens are derived, because only the operator can tell that a
