@@ -9,7 +9,8 @@ import (
 )
 
 // MetadataOverdueAfter is the key in a lock's metadata for the longest acceptable time since a job's last success, such
-// as "26h". The job is monitored once such a hold has ended, until one with the value OverdueNever ends.
+// as "26h". The job is monitored once such a hold has ended, until one with the value OverdueNever ends. A first
+// run that takes longer than that time makes the job monitored and overdue even before it ends.
 const MetadataOverdueAfter = "overdue_after"
 
 // OverdueNever is the value of MetadataOverdueAfter that retires a job.
@@ -29,7 +30,8 @@ func (p *JobPage) HasRecentEviction(now time.Time) bool {
 	return now.Sub(p.LastEvictedAt.Time) < 24*time.Hour
 }
 
-// JobState sums up the runs of a job that have ended. A run in progress does not change it.
+// JobState sums up the runs of a job that have ended. A run in progress changes it only if it is the job's first run
+// with MetadataOverdueAfter, and is overdue.
 type JobState string
 
 // The values of Job.State. A job has the first that applies.
@@ -37,17 +39,21 @@ const (
 	JobFailed    JobState = "failed"  // the last run has failed, has expired or was forced
 	JobOverdue   JobState = "overdue" // the job is monitored, and has no recent success
 	JobSucceeded JobState = "succeeded"
+	// JobRunning replaces the others while a job that has never reported a status is in its first run, and not overdue.
+	JobRunning JobState = "running"
 )
 
-// Job is a lock that is monitored, or whose holder has reported an exit status.
+// Job is a lock that is monitored, has a holder with MetadataOverdueAfter, or whose holder has reported an exit status.
 type Job struct {
 	LockName
 	State JobState `json:"state"`
-	// Detail says, for people, that OverdueAfter is no time, or that the job has never reported a status.
+	// Detail says, for people, that OverdueAfter is no time, that a time is in the future, or that the job is in its
+	// first run or has never reported a status.
 	Detail       string `json:"detail,omitzero"`
 	Monitored    bool   `json:"monitored"`
 	OverdueAfter string `json:"overdue_after,omitzero"` // as the job has sent it
-	// LastRun is the last hold that had an exit status, has expired or was forced. It is nil if none is remembered.
+	// LastRun is the last hold that had an exit status, has expired or was forced, except those with NoRun. It is nil
+	// if none is remembered.
 	LastRun       *Hold `json:"last_run,omitzero"`
 	LastSuccessAt Time  `json:"last_success_at,omitzero"`
 	// RecentRuns says how each remembered run has ended, the newest first: "succeeded", "failed", HoldExpired or

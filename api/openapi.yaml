@@ -392,6 +392,8 @@ paths:
         A job is a lock that is monitored, or whose holder has reported an `exit_status`. It is monitored once a hold
         with the metadata `overdue_after` (or `overdue-after`) has ended, until one with the value `never` ends. The
         metadata of the acquire counts, not that of the lease. Jobs that the history has forgotten are not listed.
+        A lock that is not monitored yet is also listed while such a hold lasts, and counts as monitored once the hold
+        is overdue.
 
         A caller sees the jobs that it may read, and gets 403 if it names any other namespace or lock. The response is
         503 if a group that may have some of the jobs does not respond, and 404 if a node is too old to monitor jobs.
@@ -2263,22 +2265,28 @@ components:
         next: {$ref: "#/components/schemas/Next"}
     Job:
       type: object
-      description: A run is a hold that had an `exit_status`, has expired, or was forced.
+      description: A run is a hold that had an `exit_status`, has expired, or was forced, unless it has `no_run`.
       required: [namespace, lock, state, monitored, recent_runs, holders, holders_count]
       properties:
         namespace: {$ref: "#/components/schemas/NamespaceName"}
         lock: {$ref: "#/components/schemas/LockName"}
         state:
           type: string
-          enum: [failed, overdue, succeeded]
+          enum: [failed, overdue, succeeded, running]
           description: |
             `failed` if the last run did not end with status 0. Otherwise `overdue` if the job is monitored and has no
             success within `overdue_after`, by the responding node's clock, or if that value is not a positive time.
-            A run in progress does not change the state.
+            A success more than an hour in the future does not count.
+
+            A run in progress changes the state only if it has `overdue_after` and the job is not monitored yet. The job
+            is `overdue` once that time has passed since the grant. Until then, it is `running` if it has never
+            reported a status.
         detail:
           type: string
-          description: Says, for people, that `overdue_after` is not a time or that no status was ever reported.
-        monitored: {type: boolean}
+          description: |
+            Says, for people, that `overdue_after` is not a time, that a run is dated in the future, that the first run
+            has not ended, or that no status was ever reported.
+        monitored: {type: boolean, description: "True once a hold with `overdue_after` has ended or is overdue."}
         overdue_after: {type: string, description: "As the job has sent it, cut to 32 bytes.", examples: [26h, 8d]}
         last_run: {$ref: "#/components/schemas/PastHold", description: Absent if none is remembered.}
         last_success_at: {$ref: "#/components/schemas/Time", description: The end of the last run with status 0.}

@@ -48,6 +48,9 @@ func (a *jsonWriter) writeHold(h *leasepb.PastHold, seesForcers bool) {
 	if h.ForcedBy != "" && seesForcers {
 		a.writeString("forced_by", h.ForcedBy)
 	}
+	if h.NoRun {
+		a.writeBool("no_run", true)
+	}
 }
 
 // forcedEnding names the caller of a forced release for the history. It is nil for a caller without a name.

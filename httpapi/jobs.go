@@ -7,6 +7,7 @@ import (
 
 	"lockd/api"
 	"lockd/internal/access"
+	"lockd/internal/overdue"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )
@@ -32,13 +33,15 @@ func (s *Server) getJobs(x *requestContext, r *http.Request) error {
 		lastEvictedMs = max(lastEvictedMs, page.LastEvictedMs)
 		return page.Jobs, page.Next, err
 	}
+	now := time.Now()
 	jobs, next, err := readVisiblePage(x, o.After, o.Limit, read, func(v *leasepb.JobView) (string, bool) {
-		return v.Lock.Namespace + "/" + v.Lock.Lock, x.caller.MayRead(v.Lock.Namespace, v.Lock.Lock)
+		isWanted := !o.MonitoredOnly || countsAsMonitored(v, now)
+		return v.Lock.Namespace + "/" + v.Lock.Lock, isWanted && x.caller.MayRead(v.Lock.Namespace, v.Lock.Lock)
 	})
 	if err != nil {
 		return err
 	}
-	a, now := x.response.beginDocument(), time.Now()
+	a := x.response.beginDocument()
 	writeObjects(a, "jobs", jobs, func(v *leasepb.JobView) {
 		a.writeJob(v, now, x.seesForcers(v.Lock.Namespace, v.Lock.Lock))
 	})
@@ -89,10 +92,10 @@ var runOutcomeNames = map[leasepb.RunOutcome]string{
 func (a *jsonWriter) writeJob(v *leasepb.JobView, now time.Time, seesForcers bool) {
 	a.writeLockName(v.Lock.Namespace, v.Lock.Lock)
 	a.writeString("state", string(jobState(v, now)))
-	if detail := jobDetail(v); detail != "" {
+	if detail := jobDetail(v, now); detail != "" {
 		a.writeString("detail", detail)
 	}
-	a.writeBool("monitored", v.IsMonitored)
+	a.writeBool("monitored", countsAsMonitored(v, now))
 	if v.OverdueAfter != "" {
 		a.writeString("overdue_after", v.OverdueAfter)
 	}
@@ -112,28 +115,47 @@ func (a *jsonWriter) writeJob(v *leasepb.JobView, now time.Time, seesForcers boo
 	a.writeHolders(v.Lock)
 }
 
+// countsAsMonitored includes a job in its first run only once that is overdue, because callers take every monitored job
+// that has not succeeded for one in trouble.
+func countsAsMonitored(v *leasepb.JobView, now time.Time) bool {
+	return v.IsMonitored || isFirstRunOverdue(v, now)
+}
+
+func isFirstRunOverdue(v *leasepb.JobView, now time.Time) bool {
+	return v.FirstRunSinceUnixMs != nil && overdue.Since(time.UnixMilli(*v.FirstRunSinceUnixMs), v.OverdueAfter, now)
+}
+
 func jobState(v *leasepb.JobView, now time.Time) api.JobState {
-	if v.LastRunFailed {
+	switch {
+	case isFirstRunOverdue(v, now):
+		return api.JobOverdue
+	case v.FirstRunSinceUnixMs != nil && !v.HasReportedStatus:
+		return api.JobRunning
+	case v.LastRunFailed:
 		return api.JobFailed
-	}
-	if !v.IsMonitored {
+	case !v.IsMonitored:
 		return api.JobSucceeded
-	}
-	limit, err := api.ParseOverdueAfter(v.OverdueAfter)
-	if err != nil || v.LastSuccessUnixMs == 0 || now.Sub(time.UnixMilli(v.LastSuccessUnixMs)) > limit {
+	case v.LastSuccessUnixMs == 0 || overdue.Since(time.UnixMilli(v.LastSuccessUnixMs), v.OverdueAfter, now):
 		return api.JobOverdue
 	}
 	return api.JobSucceeded
 }
 
-// jobDetail names the mistakes in a job's setup that keep it overdue, however often it runs.
-func jobDetail(v *leasepb.JobView) string {
-	var mistakes []string
-	if _, err := api.ParseOverdueAfter(v.OverdueAfter); v.IsMonitored && err != nil {
-		mistakes = append(mistakes, err.Error())
+// jobDetail names what the state and the last run do not explain, such as the mistakes that keep a job overdue however
+// often it runs.
+func jobDetail(v *leasepb.JobView, now time.Time) string {
+	var details []string
+	isFirstRun := v.FirstRunSinceUnixMs != nil
+	if _, err := api.ParseOverdueAfter(v.OverdueAfter); (v.IsMonitored || isFirstRun) && err != nil {
+		details = append(details, err.Error())
 	}
-	if !v.HasReportedStatus {
-		mistakes = append(mistakes, "it has never reported an exit status")
+	if isFirstRun {
+		details = append(details, "its first run with overdue_after has not ended")
+	} else if !v.HasReportedStatus {
+		details = append(details, "it has never reported an exit status")
 	}
-	return strings.Join(mistakes, "; ")
+	if overdue.IsInFuture(time.UnixMilli(max(v.LastSuccessUnixMs, v.GetFirstRunSinceUnixMs())), now) {
+		details = append(details, "a run is dated in the future, so check the nodes' clocks")
+	}
+	return strings.Join(details, "; ")
 }

@@ -16,6 +16,7 @@ import (
 	"lockd/api"
 	"lockd/httpapi/guard"
 	"lockd/lease"
+	"lockd/lease/leasepb"
 	"lockd/sharding"
 )
 
@@ -76,11 +77,11 @@ func TestStateOfAJobFollowsItsRuns(t *testing.T) {
 		time.Sleep(9 * time.Second)
 		succeededAt := want("in time", api.JobSucceeded, "").LastSuccessAt
 		time.Sleep(2 * time.Second)
-		f.post(acquirePath, `{"owner":"web-1","ttl":"1s"}`)
+		f.post(acquirePath, `{"owner":"web-1","ttl":"1s","metadata":{"overdue_after":"10s"}}`)
 		if j := want("while it runs late", api.JobOverdue, ""); j.HoldersCount != 1 || j.Holders[0].TTLMillis != 1000 {
 			t.Errorf("the holders are %+v", j.Holders)
 		}
-		f.post(acquirePath, `{"wait":"1m"}`)
+		f.post(acquirePath, `{"wait":"1m","metadata":{"overdue_after":"10s"}}`)
 		want("after an expiry", api.JobFailed, "")
 		f.post(nightlyPath+"/force-release", `{"reason":"it hangs","lock_delay":"0s"}`)
 		f.runJob("jobs/nightly", `"owner":"web-2"`, "exit_status=3")
@@ -282,6 +283,116 @@ func TestJobListShowsASilentHolder(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		if j := f.jobs("")[0]; j.State != api.JobSucceeded || !j.InTrouble() {
 			t.Errorf("got %+v", j)
+		}
+	})
+}
+
+func TestJobThatHangsInItsFirstRunBecomesOverdue(t *testing.T) {
+	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+		f.runJob("jobs/b-monitored", overdueInADay, "exit_status=0")
+		f.runJob("jobs/c-known", "", "exit_status=0")
+		hang := func(name, overdueAfter string) string {
+			body := `{"ttl":"1h","metadata":{"overdue_after":"` + overdueAfter + `"}}`
+			return f.call("POST", pathOfJob(name)+"/acquire", body).wantStatus(http.StatusOK)
+		}
+		all := []string{"jobs/a-new", "jobs/b-monitored", "jobs/c-known", "jobs/d-bad", "jobs/e-new", f.remote + "/new"}
+		grant := hang(all[0], "10s")
+		for _, name := range []string{all[1], all[2], all[4], all[5]} {
+			hang(name, "10s")
+		}
+		hang(all[3], "soon")
+		hang("jobs/retires", "never")
+		want := func(monitored []string, states ...api.JobState) {
+			t.Helper()
+			for _, limit := range []string{"1", "2", "100"} {
+				f.wantJobs("limit="+limit, all)
+				f.wantJobs("namespace=jobs&limit="+limit, all[:5])
+				f.wantJobs("contains=NEW&limit="+limit, []string{all[0], all[4], all[5]})
+				f.wantJobs("monitored=true&limit="+limit, monitored)
+			}
+			for i, state := range states {
+				_, lock, _ := strings.Cut(all[i], "/")
+				jobs := f.jobs("namespace=jobs&lock=" + lock)
+				if len(jobs) != 1 || jobs[0].State != state || jobs[0].InTrouble() != (state == api.JobOverdue) {
+					t.Errorf("%s is %+v, want %s", all[i], jobs, state)
+				}
+			}
+		}
+		time.Sleep(9 * time.Second)
+		want([]string{all[1], all[3]}, api.JobRunning, api.JobSucceeded, api.JobSucceeded, api.JobOverdue)
+		time.Sleep(2 * time.Second)
+		want(all, api.JobOverdue, api.JobSucceeded, api.JobOverdue, api.JobOverdue)
+		j := f.jobs("")[0]
+		if !j.LastSuccessAt.IsZero() || j.LastRun != nil || j.OverdueAfter != "10s" || j.HoldersCount != 1 ||
+			!strings.Contains(j.Detail, "first run") {
+			t.Errorf("the job is %+v", j)
+		}
+		f.call("POST", pathOfJob(all[0])+"/release?exit_status=0", grant).wantStatus(http.StatusOK)
+		want(all, api.JobSucceeded)
+	})
+}
+
+func TestRunThatIsDatedInTheFutureIsOverdue(t *testing.T) {
+	now := time.Now()
+	for lead, isOverdue := range map[time.Duration]bool{59 * time.Minute: false, 61 * time.Minute: true} {
+		at := now.Add(lead).UnixMilli()
+		for _, v := range []*leasepb.JobView{
+			{OverdueAfter: "8d", IsMonitored: true, HasReportedStatus: true, LastSuccessUnixMs: at},
+			{OverdueAfter: "8d", FirstRunSinceUnixMs: &at},
+		} {
+			state, detail := jobState(v, now), jobDetail(v, now)
+			if (state == api.JobOverdue) != isOverdue || strings.Contains(detail, "future") != isOverdue {
+				t.Errorf("%v ahead, {%v} is %s: %q", lead, v, state, detail)
+			}
+		}
+	}
+}
+
+// The jobs are not monitored, so only the lease shows that the hold is a freeze.
+func TestLongLeaseIsNoRunInAnyGroup(t *testing.T) {
+	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+		both := func(lock string) string {
+			return fmt.Sprintf(`"locks":[{"namespace":"jobs","lock":%q},{"namespace":%q,"lock":%[1]q}]`, lock, f.remote)
+		}
+		newLease := func() string {
+			var l struct {
+				Lease string `json:"lease"`
+			}
+			body := f.call("POST", "/v1/leases", `{"namespace":"jobs","ttl":"14d"}`).wantStatus(http.StatusCreated)
+			if err := json.Unmarshal([]byte(body), &l); err != nil {
+				t.Fatal(err)
+			}
+			return `"lease":"` + l.Lease + `"`
+		}
+		for lock, freeze := range map[string]func(lock string){
+			"registered": func(lock string) {
+				lease := newLease()
+				for _, namespace := range []string{"jobs", f.remote} {
+					f.call("POST", pathOfJob(namespace+"/"+lock)+"/acquire", "{"+lease+"}").wantStatus(http.StatusOK)
+				}
+			},
+			"prepared": func(lock string) {
+				f.call("POST", "/v1/multilock/acquire", "{"+newLease()+","+both(lock)+"}").wantStatus(http.StatusOK)
+			},
+			"one-shot": func(lock string) {
+				f.call("POST", "/v1/multilock/acquire", `{"ttl":"14d",`+both(lock)+"}").wantStatus(http.StatusOK)
+			},
+		} {
+			f.runJob("jobs/"+lock, "", "exit_status=0")
+			f.runJob(f.remote+"/"+lock, "", "exit_status=0")
+			freeze(lock)
+			for _, namespace := range []string{f.remote, "jobs"} {
+				path := pathOfJob(namespace + "/" + lock)
+				f.call("POST", path+"/force-release", `{"reason":"the holidays are over"}`).wantStatus(http.StatusOK)
+				var history api.LockHistory
+				if err := json.Unmarshal([]byte(f.call("GET", path+"/history", "").text), &history); err != nil {
+					t.Fatal(err)
+				}
+				job := f.jobs("namespace=" + namespace + "&lock=" + lock)[0]
+				if h := history.Holds; len(h) != 2 || !h[0].NoRun || h[1].NoRun || job.State != api.JobSucceeded {
+					t.Errorf("%s/%s is %s, with the holds %+v", namespace, lock, job.State, h)
+				}
+			}
 		}
 	})
 }

@@ -229,6 +229,7 @@ type acquireContext struct {
 	// transactionID is set for a Prepare.
 	transactionID TransactionID
 	leaseStays    bool // see leasepb.Prepare
+	leaseIsLong   bool
 }
 
 // findHeldLocks fills applyScratch.requestedLocks and finds the locks that the lease
@@ -313,6 +314,7 @@ func (s *State) leaseForAcquire(a *acquireContext) *lease {
 	case a.transactionID != (TransactionID{}):
 		l := s.createRemoteLease(a.id)
 		l.staysIdle = a.leaseStays
+		s.noteLongAtHome(l, a.leaseIsLong)
 		return l
 	}
 	l := s.createLease(a.id, a.cmd.Locks[0].Namespace, a.cmd.OneShot)

@@ -193,6 +193,7 @@ func writeFormat(t *testing.T) {
 		"acquire jobs/long1 long1 oneshot ttl=2160h",
 		"ttl long1 ttl=336h promised=2000h",
 		"checkpoint long1 left=1900h",
+		"acquire jobs/long2 long2 ns=far here ticket=900 number=10 long=yes",
 		"activate 101 coming chunks=2",
 		"purge 100 leaving",
 		// A complete staged range, and a frozen one.
@@ -289,6 +290,9 @@ func writeHistoryFormat(t *testing.T) {
 		"release jobs/retired a",
 		"acquire jobs/cut a metakey=overdue_after meta=" + strings.Repeat("é", 20),
 		"release jobs/cut a status=0",
+		// A freeze, which is no run.
+		"acquire jobs/recurs g oneshot ttl=336h",
+		"expire g",
 	} {
 		s.command(line)
 	}

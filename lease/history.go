@@ -67,7 +67,7 @@ func (r endReport) leaseMessage() *leasepb.Ending {
 }
 
 // recordEnd adds the event for the end of a hold, and records the hold in the lock's history.
-func (s *State) recordEnd(p *lockEntry, how endCause) {
+func (s *State) recordEnd(l *lease, p *lockEntry, how endCause) {
 	s.recordEvent(how.eventType, p, how.reason)
 	event, report := &s.outcome.Events[len(s.outcome.Events)-1], how.report
 	event.HasExitStatus, event.ExitStatus = report.hasStatus, report.exitStatus
@@ -81,6 +81,7 @@ func (s *State) recordEnd(p *lockEntry, how endCause) {
 	h := &lockhistory.Hold{
 		Token: p.token, Owner: p.owner, AcquiredAtMs: p.grantedAtMillis, EndedAtMs: event.AtUnixMs,
 		HasStatus: report.hasStatus, ExitStatus: report.exitStatus, Reason: report.reason,
+		IsNoRun: !report.hasStatus && s.isFreeze(l, p),
 	}
 	switch how.eventType {
 	case leasepb.EventType_EVENT_EXPIRED:
@@ -138,7 +139,7 @@ func holdMessage(h *lockhistory.Hold) *leasepb.PastHold {
 	m := &leasepb.PastHold{
 		Token: h.Token, Owner: h.Owner, AcquiredAtUnixMs: h.AcquiredAtMs, EndedAtUnixMs: h.EndedAtMs,
 		End: endEventType(h.End == lockhistory.Expired, h.End == lockhistory.Forced), Reason: h.Reason,
-		ForcedBy: h.ForcedBy,
+		ForcedBy: h.ForcedBy, NoRun: h.IsNoRun,
 	}
 	if h.HasStatus {
 		m.ExitStatus = new(uint32(h.ExitStatus))
@@ -250,7 +251,7 @@ func codeHistory(l *lockhistory.Lock, c *snapshotCodec) {
 		codeSigned(c, &h.AcquiredAtMs)
 		codeSigned(c, &h.EndedAtMs)
 		codeNumber(c, &h.End)
-		c.codeFlags(&h.HasStatus)
+		c.codeFlags(&h.HasStatus, &h.IsNoRun) // the last one since format 11
 		codeNumber(c, &h.ExitStatus)
 		c.codeText(&h.Reason)
 		c.codeText(&h.ForcedBy)

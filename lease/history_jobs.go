@@ -8,12 +8,17 @@ const JobsFormat = uint64(oldNoMonitoredJobs) + 1
 // monitoredJobsBudget is the share of one of the four default groups. It is part of the data format.
 const monitoredJobsBudget = lockhistory.ClusterBudget / 4
 
-// monitoringOf returns what a holder's metadata says about its job. If it has both spellings of the key, the one with
-// the underscore counts.
-func (s *State) monitoringOf(p *lockEntry) (m lockhistory.Monitoring) {
+// monitoringOf returns what the end of a hold says about the monitoring of its job.
+func (s *State) monitoringOf(p *lockEntry) lockhistory.Monitoring {
 	if s.followsOldRule(oldNoMonitoredJobs) {
-		return m
+		return lockhistory.Monitoring{}
 	}
+	return p.monitoring()
+}
+
+// monitoring returns what a holder's metadata says about its job. If it has both spellings of the key, the one with
+// the underscore counts.
+func (p *lockEntry) monitoring() (m lockhistory.Monitoring) {
 	for _, pair := range p.metadata {
 		switch pair.key {
 		case "overdue_after":
@@ -23,6 +28,20 @@ func (s *State) monitoringOf(p *lockEntry) (m lockhistory.Monitoring) {
 		}
 	}
 	return m
+}
+
+// isFreeze reports whether a holder that ends without an exit status has only kept the job out. No program renews a
+// long lease, and the runs of a monitored job send overdue_after.
+func (s *State) isFreeze(l *lease, p *lockEntry) bool {
+	if s.followsOldRule(oldFreezesAreRuns) {
+		return false
+	}
+	return l.isLong() || p.monitoring() == lockhistory.Monitoring{} && s.isMonitored(historyName(p.lock))
+}
+
+func (s *State) isMonitored(name lockhistory.Name) bool {
+	l := s.history.Find(name)
+	return l != nil && l.IsMonitored
 }
 
 // MonitoredJobs returns the group's monitored jobs in O(1). The result never changes, so any goroutine may read it. It

@@ -2,6 +2,7 @@ package lease
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 )
 
@@ -69,5 +70,70 @@ func TestMonitoredJobsSurviveInAGroupWithLittleOfTheRing(t *testing.T) {
 	}
 	if got := s.state.MonitoredJobs().Len(); got != 100 {
 		t.Errorf("%d of 100 jobs are left", got)
+	}
+}
+
+func TestFreezeIsNoRun(t *testing.T) {
+	const long, overdue = " ttl=336h", " meta=26h metakey=overdue_after"
+	for name, c := range map[string]struct {
+		firstRun, hold, end string
+		isNoRun, fails      bool
+	}{
+		"a long lease expires":              {"", long, "expire b", true, false},
+		"a long lease is taken":             {"", long, "force jobs/x reason=over", true, false},
+		"a long lease is ended by force":    {"", long, "end b forced reason=over", true, false},
+		"a long lease is released":          {"", long, "release jobs/x b delay=1s", true, false},
+		"a long lease with the key":         {overdue, long + overdue, "expire b", true, false},
+		"a long lease reports a failure":    {overdue, long, "release jobs/x b status=1", false, true},
+		"a day is not long":                 {"", " ttl=24h", "expire b", false, true},
+		"a monitored job without the key":   {overdue, "", "expire b", true, false},
+		"a manual run reports a failure":    {overdue, "", "release jobs/x b status=1", false, true},
+		"a monitored job's own run expires": {overdue, overdue, "expire b", false, true},
+		"a retiring run expires":            {overdue, " meta=never metakey=overdue_after", "expire b", false, true},
+	} {
+		for _, format := range []uint64{uint64(oldFreezesAreRuns), Format} {
+			s := formatScript{newScript(t), format}
+			s.do("own all", "acquire jobs/x a oneshot"+c.firstRun, "release jobs/x a status=0")
+			s.do("acquire jobs/x b oneshot"+c.hold, c.end, "snapshot")
+			isNoRun, fails := c.isNoRun, c.fails
+			if format != Format {
+				isNoRun, fails = false, c.fails || !strings.HasPrefix(c.end, "release")
+			}
+			holds := s.state.History("jobs", "x").Holds
+			jobs, _, _ := s.state.Jobs(JobListOptions{Limit: 1})
+			if len(holds) != 2 || holds[0].NoRun != isNoRun || jobs[0].LastRunFailed != fails {
+				t.Errorf("%s, format %d: the holds are %v, and the job is %v", name, format, holds, jobs[0])
+			}
+			if !fails && (len(jobs[0].RecentRuns) != 1 || jobs[0].LastRun.GetToken() != holds[1].Token) {
+				t.Errorf("%s, format %d: the freeze is among the runs of %v", name, format, jobs[0])
+			}
+		}
+	}
+}
+
+func TestRemoteLeaseKnowsThatItIsLong(t *testing.T) {
+	for name, lines := range map[string][]string{
+		"from its registration": {"acquire jobs/x a ns=far here ticket=900 number=7 long=yes"},
+		"from a Prepare":        {"prepare 1 jobs/x a ns=far long=yes", "finish commit 1 jobs a locks=jobs/x:1 decision=1"},
+		"when its home leaves":  {"create a ns=far ttl=336h", "acquire jobs/x a", "freeze 100 far"},
+		"when its lock leaves": {
+			"create a ns=far ttl=336h", "acquire jobs/x a", "freeze 100 jobs", "export 100",
+			"group b", "own other", "import 100 jobs", "activate 100 jobs",
+		},
+	} {
+		for _, format := range []uint64{uint64(oldFreezesAreRuns), Format} {
+			s := formatScript{newScript(t), format}
+			if strings.HasPrefix(name, "when") {
+				s.do("own jobs,far")
+			} else {
+				s.do("own jobs")
+			}
+			s.do(lines...)
+			s.do("snapshot")
+			l := s.state.leaseRecord(s.leases["a"])
+			if l == nil || !l.isRemote || l.isLong() != (format == Format) {
+				t.Errorf("%s, format %d: the lease is %+v", name, format, l)
+			}
+		}
 	}
 }

@@ -17,7 +17,8 @@ const maxJobHolders = 10
 // JobListOptions selects jobs, in order of namespace and then of name. An empty filter selects all.
 type JobListOptions struct {
 	Namespace, Lock string
-	MonitoredOnly   bool
+	// MonitoredOnly also keeps the jobs in their first run, because only a clock can tell which of them are overdue.
+	MonitoredOnly bool
 	// Patterns apply before Contains, so that not even the duration of a search depends on whether a hidden name
 	// has the text.
 	Patterns []LockPattern
@@ -33,10 +34,11 @@ type JobPage struct {
 	LastEvictedMs int64  // the latest State.LastJobEvictionMs of these groups
 }
 
-// Jobs returns a page of the locks that are monitored or have reported an exit status, and the intents on them.
+// Jobs returns a page of the locks that are monitored, are in their first run or have reported an exit status, and the
+// intents on them.
 //
 // The history is in order of hash, so every page looks at all of it, or at all of one namespace. The history's budget
-// bounds that to about maxSearchedRecords in the whole cluster.
+// bounds that to about maxSearchedRecords in the whole cluster. First runs are read only until they could fill the page.
 func (s *State) Jobs(o JobListOptions) (jobs []*leasepb.JobView, more bool, met []Intent) {
 	size := 0
 	for _, l := range s.findJobs(o) {
@@ -51,30 +53,42 @@ func (s *State) Jobs(o JobListOptions) (jobs []*leasepb.JobView, more bool, met 
 	return jobs, false, met
 }
 
-// findJobs returns the jobs of this and all later pages, in order.
+// findJobs returns the jobs of this page, and at least one of the next, in order. One that has no history gets an empty
+// one.
 func (s *State) findJobs(o JobListOptions) (found []*lockhistory.Lock) {
 	ranges := s.activeRanges
 	if o.Namespace != "" {
 		hash := HashNamespace(o.Namespace)
 		ranges = hashRanges{{First: hash, Last: hash}}
 	}
-	var after lockhistory.Lock
+	var after lockhistory.Name
 	after.Namespace, after.Lock, _ = strings.Cut(o.After, "/")
 	text := strings.ToLower(o.Contains)
+	matches := func(name lockhistory.Name) bool {
+		return compareJobNames(name, after) > 0 && o.covers(name) &&
+			(text == "" || strings.Contains(strings.ToLower(name.Namespace+"/"+name.Lock), text))
+	}
 	for l := range s.historiesIn(ranges) {
-		isListed := l.IsMonitored || l.IsJob && !o.MonitoredOnly
-		if !isListed || compareJobs(l, &after) <= 0 || !o.covers(l.Name) {
-			continue
-		}
-		if text == "" || strings.Contains(strings.ToLower(l.Namespace+"/"+l.Lock), text) {
+		if (l.IsMonitored || l.IsJob && !o.MonitoredOnly) && matches(l.Name) {
 			found = append(found, l)
 		}
 	}
-	slices.SortFunc(found, compareJobs)
-	return found
+	first := slices.MaxFunc([]lockhistory.Name{after, {Namespace: o.Namespace, Lock: o.Lock}}, compareJobNames)
+	count := 0
+	for run := range s.firstRunsFrom(lockName{namespace: first.Namespace, lock: first.Lock}) {
+		if count > o.Limit || o.Namespace != "" && run.Namespace != o.Namespace {
+			break
+		}
+		if matches(run.Name) {
+			found = append(found, cmp.Or(s.history.Find(run.Name), &lockhistory.Lock{Name: run.Name}))
+			count++
+		}
+	}
+	slices.SortFunc(found, func(a, b *lockhistory.Lock) int { return compareJobNames(a.Name, b.Name) })
+	return slices.Compact(found) // a job that has reported a status before its first run was found twice
 }
 
-func compareJobs(a, b *lockhistory.Lock) int {
+func compareJobNames(a, b lockhistory.Name) int {
 	return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Lock, b.Lock))
 }
 
@@ -87,13 +101,17 @@ func (o *JobListOptions) covers(name lockhistory.Name) bool {
 }
 
 func (s *State) buildJobView(l *lockhistory.Lock) *leasepb.JobView {
+	name := lockName{namespace: l.Namespace, lock: l.Lock}
 	v := &leasepb.JobView{
-		Lock:              s.buildJobHolders(lockName{namespace: l.Namespace, lock: l.Lock}),
+		Lock:              s.buildJobHolders(name),
 		IsMonitored:       l.IsMonitored,
 		OverdueAfter:      l.OverdueAfter,
 		HasReportedStatus: l.IsJob,
 		LastRunFailed:     l.HasRun && !l.LastSucceeded,
 		LastSuccessUnixMs: l.LastSuccessMs,
+	}
+	if run, found := s.firstRunOf(name); found {
+		v.FirstRunSinceUnixMs, v.OverdueAfter = &run.AcquiredAtMs, run.OverdueAfter
 	}
 	if run := l.LastRun(); run != nil {
 		v.LastRun = holdMessage(run)

@@ -39,7 +39,7 @@ func TestRestoredJobIsStillMonitored(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		first := &State{replicatedState: part.replicatedState}
+		first := &State{replicatedState: part.replicatedState, derived: newDerivedState()}
 		jobs, _, _ := first.Jobs(JobListOptions{MonitoredOnly: true, Limit: 10})
 		if len(jobs) != 1 || jobs[0].OverdueAfter != "26h" || jobs[0].LastRun.GetExitStatus() != 3 {
 			t.Errorf("the jobs are %v", jobs)

@@ -113,6 +113,8 @@ type lease struct {
 	// keysAreWithLocks is set if the lease was created under RegistrationFormat or later, so that none of its
 	// acquires for one other namespace has a key in the home group.
 	keysAreWithLocks bool
+	// isLongAtHome is set for a remote lease, which has no TTL, if the lease is known to be long.
+	isLongAtHome bool
 	// remoteNamespaces are the namespaces of other groups in which the lease may hold
 	// locks (R11). For a remote lease, they are the namespaces of this group in which it
 	// was granted locks.

@@ -41,6 +41,7 @@ func (s *State) indexLockEntry(p *lockEntry, change int) {
 	if p.isGuest() {
 		changeIndex(s.derived.guestEntries, p, change)
 	}
+	s.indexJobHolder(p, change)
 }
 
 // namespaceLease is a lease that lists a namespace of another group.

@@ -21,3 +21,19 @@ func MaxValidityMillis(ttlMillis int64) int64 {
 	}
 	return ttlMillis
 }
+
+// isLong reports whether this group knows a lease to be long. A change of the TTL cannot change that.
+func (l *lease) isLong() bool { return l.isLongAtHome || IsLongTTL(l.ttlMillis) }
+
+// announcesLongLease reports whether the remote leases of a lease with this TTL are told that it is long.
+func (s *State) announcesLongLease(ttlMillis int64) bool {
+	return IsLongTTL(ttlMillis) && !s.followsOldRule(oldFreezesAreRuns)
+}
+
+// noteLongAtHome records what a command from the home group says about a mutable remote lease. The home group can
+// have a newer format than this one.
+func (s *State) noteLongAtHome(l *lease, isLong bool) {
+	if isLong && l.isRemote && !s.followsOldRule(oldFreezesAreRuns) {
+		l.isLongAtHome = true
+	}
+}

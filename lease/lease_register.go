@@ -72,6 +72,7 @@ func (s *State) registerRemoteLease(id ID, namespace string, r *leasepb.Registra
 	l = s.mutableLease(l)
 	l.isRegistered, l.owner, l.keysAreWithLocks = true, r.Owner, !r.MayHaveKeysAtHome
 	l.staysIdle = l.staysIdle || !r.OneShot
+	s.noteLongAtHome(l, r.IsLong)
 	s.listNamespace(l, namespace, r.Number)
 	s.noteRemoteRelease(l, namespace) // the acquire may be refused
 }
@@ -122,6 +123,7 @@ func (cmd register) apply(s *State) *leasepb.Result {
 	result := resultForLease(l)
 	result.Registration = &leasepb.Registration{
 		Ticket: cmd.Ticket, Owner: l.owner, OneShot: l.isOneShot, MayHaveKeysAtHome: !l.keysAreWithLocks,
+		IsLong: s.announcesLongLease(l.ttlMillis),
 	}
 	if s.ownsNamespace(cmd.Namespace) {
 		return result // a move has united the two

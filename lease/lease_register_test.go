@@ -16,8 +16,8 @@ import (
 //	confirm LOCK LEASE [token=N]          regained LOCK LEASE token=N
 //	keep LEASE locks=LOCK:TOKEN,...
 //
-// here sets ForLockGroup. The other options are the registration: of a one-shot lease with brief, and of a lease from
-// an earlier format with old.
+// here sets ForLockGroup. The other options are the registration: of a one-shot lease with brief, of a long lease with
+// long=yes, and of a lease from an earlier format with old.
 
 // addressToLockGroup applies the options for registration to an acquire.
 func (s *script) addressToLockGroup(c call, cmd *leasepb.Command, a *leasepb.Acquire) {
@@ -25,7 +25,7 @@ func (s *script) addressToLockGroup(c call, cmd *leasepb.Command, a *leasepb.Acq
 	if c.has("ticket") {
 		a.Registration = &leasepb.Registration{
 			Ticket: c.number("ticket", 0), Number: c.number("number", 0), Owner: c.option("of", ""),
-			OneShot: c.has("brief"), MayHaveKeysAtHome: c.has("old"),
+			OneShot: c.has("brief"), MayHaveKeysAtHome: c.has("old"), IsLong: c.has("long"),
 		}
 	}
 	if cmd.Key != nil {

@@ -165,7 +165,7 @@ func (s *State) removeHolder(le *lease, p *lockEntry, how endCause) {
 	s.countTouchedRecords(1)
 	s.derived.recordBytes -= p.sizeBytes()
 	s.indexLockEntry(p, unindexed)
-	s.recordEnd(p, how)
+	s.recordEnd(le, p, how)
 	s.scheduleRecheck(l)
 	s.noteRemoteRelease(le, p.lock.namespace)
 	if s.derived.holdDependencies.Len() > 0 {

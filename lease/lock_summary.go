@@ -39,7 +39,7 @@ func (s *State) SummarizeLock(namespace, name string) LockSummary {
 		summary.Owners = append(summary.Owners, p.owner)
 	}
 	for p := range l.holders.allEntries {
-		if _, isLong := s.derived.longLeaseIDs.Get(p.lease); !isLong {
+		if !s.leaseRecord(p.lease).isLong() {
 			summary.FirstGrantedAtUnixMs = p.grantedAtMillis
 			break
 		}

@@ -131,6 +131,7 @@ func (u *moveMerge) mergeLeases() {
 			own.uses = own.uses.plus(l.uses)
 			own.staysIdle = own.staysIdle || l.staysIdle
 			own.copyRegistration(l)
+			s.noteLongAtHome(own, l.isLong())
 			for f := range l.remoteNamespaces.all {
 				s.listNamespace(own, f.namespace, f.decisionNumber)
 				if f.isClosed && !s.followsOldRule(oldReopenedNamespace) {

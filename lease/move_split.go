@@ -247,6 +247,7 @@ func (c *moveSplit) moveHomeLeases() {
 			stays.remoteNamespaces = namespaceList{}.withNumber(c.decisionNumber, namespaces...)
 			l = &moved
 			stays.generation, stays.staysIdle = from.generation, from.mayStayIdle(l)
+			from.noteLongAtHome(stays, l.isLong())
 			from.leases.Set(stays)
 			from.indexLease(stays, indexed)
 		}
@@ -281,6 +282,7 @@ func (c *moveSplit) createRemoteLeases() {
 		}
 		goes.copyRegistration(l)
 		goes.staysIdle = c.stayingState.mayStayIdle(l)
+		c.movingState.noteLongAtHome(goes, l.isLong())
 		c.movingState.leases.Set(goes)
 		c.movingState.indexLease(goes, indexed)
 	}

@@ -186,6 +186,14 @@ const (
 	oldNoRaisedTTLs oldRule = 9
 )
 
+// The rules that ended with format 10.
+const (
+	// oldFreezesAreRuns: every hold that expires or is forced is a run, and a remote lease does not know that it is long.
+	oldFreezesAreRuns oldRule = 10
+	// oldNoFirstRuns: a job is not reported during its first run, which an older node would show as a success.
+	oldNoFirstRuns oldRule = 10
+)
+
 // followsOldRule reports whether the group's format is old enough for the rule to apply.
 func (s *replicatedState) followsOldRule(r oldRule) bool { return s.format <= uint64(r) }
 

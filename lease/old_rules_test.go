@@ -159,6 +159,15 @@ var oldRuleCases = []struct {
 	{"oldNoAny", 6, func(s formatScript) bool {
 		return s.result("acquire jobs/x,jobs/y a oneshot any").Code == leasepb.Code_INVALID
 	}},
+	{"oldFreezesAreRuns", 10, func(s formatScript) bool {
+		s.do("group c", "own all", "acquire jobs/x a oneshot ttl=336h", "expire a")
+		return !s.state.History("jobs", "x").Holds[0].NoRun
+	}},
+	{"oldNoFirstRuns", 10, func(s formatScript) bool {
+		s.do("acquire jobs/x a oneshot meta=26h metakey=overdue_after")
+		jobs, _, _ := s.state.Jobs(JobListOptions{Limit: 1})
+		return len(jobs) == 0 && s.state.FirstRuns() == nil
+	}},
 }
 
 // Each rule holds in the last format that had it, and not in the next one. test/upgrade gives these commands to the

@@ -846,6 +846,7 @@ func (s *script) buildTransaction(c call, cmd *leasepb.Command) {
 		}
 		a.Metadata = c.metadata()
 		cmd.Op = &leasepb.Command_Prepare{Prepare: &leasepb.Prepare{Transaction: transaction(0), Acquire: a, LeaseStays: c.has("stays")}}
+		cmd.GetPrepare().LeaseIsLong = c.has("long")
 	case "decide":
 		cmd.Term = c.number("term", 1)
 		verdict, ok := leasepb.Verdict_value["VERDICT_"+strings.ToUpper(c.arg(0))]

@@ -39,6 +39,7 @@ const (
 	recordInheritedRoom       // since format 7
 	recordHistory             // since format 9
 	recordEvictedJobs         // since format 10
+	recordLongAtHome          // since format 11
 )
 
 // codeRecords writes or reads all records of a snapshot.
@@ -175,6 +176,12 @@ func (l *lease) code(c *snapshotCodec) {
 		codeNumber(c, &l.raisedFromMillis)
 	}
 	c.endRecord()
+	if c.hasRecord(recordLongAtHome, l.isLongAtHome) {
+		if c.isReading {
+			l.isLongAtHome = true
+		}
+		c.endRecord()
+	}
 	codeSlice(c, recordLostLock, &l.lostLocks, (*lostLock).code)
 	if c.hasRecord(recordPartlyReleasedLease, l.endRecord != nil) {
 		allocated(c, &l.endRecord).code(c)

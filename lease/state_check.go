@@ -32,6 +32,7 @@ func (s *State) checkDerivedState() error {
 	requireSameItems(&c, "dependencies on held locks", is.holdDependencies, want.holdDependencies)
 	requireSameItems(&c, "waits of jobs", is.jobWaits, want.jobWaits)
 	requireSameItems(&c, "long leases", is.longLeaseIDs, want.longLeaseIDs)
+	requireSameItems(&c, "holders of jobs", is.jobHolders, want.jobHolders)
 	requireSameItems(&c, "new lanes", is.laneRetentions.unstarted, want.laneRetentions.unstarted)
 	requireSameItems(&c, "expiring lanes", is.laneRetentions.running, want.laneRetentions.running)
 	keys := s.keyRecords
@@ -123,7 +124,8 @@ func (c *stateChecker) checkLease(l *lease) {
 		c.require(s.ownsNamespace(f.namespace) == l.isRemote, "lease %v: namespace %s is on the wrong list of namespaces", l.id, f.namespace)
 		c.require(!l.isRemote || l.staysIdle || s.usesNamespace(l, f.namespace), "remote lease %v has no locks in namespace %s", l.id, f.namespace)
 	}
-	c.require(l.isRemote || !l.staysIdle && !l.isRegistered, "lease %v has its home here, and a flag of remote leases", l.id)
+	c.require(l.isRemote || !l.staysIdle && !l.isRegistered && !l.isLongAtHome,
+		"lease %v has its home here, and a flag of remote leases", l.id)
 	c.require(!l.isFenced || !l.isRemote, "remote lease %v is fenced", l.id)
 	if l.isRemote {
 		c.require(uses.total() > 0 || l.staysIdle && l.remoteNamespaces.len() > 0, "remote lease %v has no locks", l.id)

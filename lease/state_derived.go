@@ -22,6 +22,8 @@ type derivedState struct {
 	holdDependencies      *btree.BTreeG[holdDependency]
 	jobWaits              *btree.BTreeG[jobWait]
 	longLeaseIDs          *btree.BTreeG[ID]
+	jobHolders            *btree.BTreeG[*lockEntry] // see indexJobHolder
+	firstRuns             *FirstRuns                // a view of jobHolders; nil if it is outdated
 	leasesByMaker         leaseCounts
 	// These find the leases that use a namespace other than their home (lease_index.go).
 	guestEntries           *btree.BTreeG[*lockEntry]
@@ -57,6 +59,7 @@ func newDerivedState() derivedState {
 		holdDependencies:      newOrderedTree(lessHoldDependency),
 		jobWaits:              newOrderedTree(lessJobWait),
 		longLeaseIDs:          newOrderedTree(func(a, b ID) bool { return a.compare(&b) < 0 }),
+		jobHolders:            newOrderedTree(lessByLockAndToken),
 		leasesByMaker:         make(leaseCounts),
 
 		guestEntries:           newGuestIndex(),

@@ -251,6 +251,8 @@ type Transaction struct {
 	// OwnerOfLease reports that Owner is the owner of the lease, and OneShot that an acquire has
 	// made the lease.
 	OwnerOfLease, OneShot bool
+	// LeaseIsLong is for the field of the same name in a Prepare.
+	LeaseIsLong bool
 	// NamesOwner reports that a client has named Owner.
 	NamesOwner bool
 	// MayWaitForLocks reports whether the transaction may wait for locks that others
@@ -288,6 +290,7 @@ func (s *State) Transaction(id TransactionID) *Transaction {
 	if t.isPending() {
 		v.Tokens = make([]uint64, len(t.requestedLocks))
 		v.OneShot, v.NamesOwner = s.leaseRecord(t.lease).isOneShot, t.namesOwner
+		v.LeaseIsLong = s.announcesLongLease(s.leaseRecord(t.lease).ttlMillis)
 		v.Round = t.round
 	}
 	for i, w := range t.requestedLocks {

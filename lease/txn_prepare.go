@@ -158,7 +158,10 @@ func (cmd prepare) ownership(s *State) ownership {
 }
 
 func (cmd prepare) apply(s *State) *leasepb.Result {
-	a := acquireContext{cmd: cmd.Acquire, id: IDFromBytes(cmd.Acquire.Lease), transactionID: TransactionIDOf(cmd.Transaction), leaseStays: cmd.LeaseStays}
+	a := acquireContext{
+		cmd: cmd.Acquire, id: IDFromBytes(cmd.Acquire.Lease), transactionID: TransactionIDOf(cmd.Transaction),
+		leaseStays: cmd.LeaseStays, leaseIsLong: cmd.LeaseIsLong,
+	}
 	a.lease = s.liveLease(a.id)
 	if s.OwnsHash(a.id.HomeHash()) {
 		if t := s.transaction(a.transactionID); a.lease == nil || t == nil || !t.isPending() {

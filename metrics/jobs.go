@@ -1,13 +1,16 @@
 package metrics
 
 import (
+	"iter"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"lockd/api"
 	"lockd/internal/lockhistory"
+	"lockd/internal/overdue"
 )
 
 // maxJobsPerGroup bounds the monitored jobs that have series. A bound for each node would make the choice of jobs
@@ -21,13 +24,15 @@ type JobsSample struct {
 	// all groups add up to 1, the alerts take a missing job as retired.
 	RingRatio float64
 	Jobs      *lockhistory.MonitoredJobs
+	// FirstRuns yields those of the same moment, with each namespace's together. It may be nil.
+	FirstRuns iter.Seq[lockhistory.FirstRun]
 }
 
 // AddLocksAndJobs is AddNamedLocks that also adds the metrics of monitored jobs. The two share their gauges of the last
 // run, so call only one of these methods, once.
 func (m *Metrics) AddLocksAndJobs(locks func() []LockSample, jobs func() []JobsSample) {
 	m.registerer.MustRegister(scrapeCollector(func(out chan<- prometheus.Metric) {
-		runs := runsWriter{out: out, isWritten: make(map[api.LockName]bool)}
+		runs := runsWriter{out: out, isWritten: make(map[api.LockName]bool), hasFirstRun: make(map[api.LockName]bool)}
 		for _, s := range jobs() {
 			s.collect(runs)
 		}
@@ -41,9 +46,17 @@ func (m *Metrics) AddLocksAndJobs(locks func() []LockSample, jobs func() []JobsS
 }
 
 func (s *JobsSample) collect(runs runsWriter) {
-	chosen := chooseJobs(s.Jobs, maxJobsPerGroup)
+	chosen, leftOut := chooseJobs(s.Jobs.All(), namespaceOfJob, maxJobsPerGroup)
 	for _, job := range chosen {
 		runs.write(job.Namespace, job.Lock, &job.Runs)
+	}
+	if s.FirstRuns != nil {
+		// These get only the room that is left, so that a flood of them cannot clear the alert of a monitored job.
+		firstRuns, more := chooseJobs(s.FirstRuns, namespaceOfFirstRun, maxJobsPerGroup-len(chosen))
+		for _, run := range firstRuns {
+			runs.writeFirstRun(run, time.Now())
+		}
+		leftOut += more
 	}
 	w := sampleWriter{runs.out, prometheus.Labels{"group": groupLabel(s.Group)}}
 	w.gauge("lockd_group_ring_ratio",
@@ -51,7 +64,7 @@ func (s *JobsSample) collect(runs runsWriter) {
 			"Leader only.", s.RingRatio)
 	w.gauge("lockd_jobs_left_out",
 		"Monitored jobs beyond the number for which a group exports series. Leader only.",
-		float64(s.Jobs.Len()-len(chosen)))
+		float64(leftOut))
 	w.counter("lockd_jobs_evicted_total",
 		"Monitored jobs that the group's history has forgotten for lack of room. A new leader continues the count. "+
 			"Leader only.", s.Jobs.Evicted)
@@ -59,12 +72,16 @@ func (s *JobsSample) collect(runs runsWriter) {
 
 // chooseJobs returns at most limit jobs. The namespaces take turns, so only the largest ones lose any. Each gives its
 // jobs in order of name, so that every scrape and every leader chooses the same.
-func chooseJobs(jobs *lockhistory.MonitoredJobs, limit int) []*lockhistory.Lock {
-	var rounds [][]*lockhistory.Lock // rounds[i] has the ith job of each namespace
-	round, namespace := 0, ""
-	for job := range jobs.All() {
-		if job.Namespace != namespace {
-			round, namespace = 0, job.Namespace
+func chooseJobs[Job any](jobs iter.Seq[Job], namespaceOf func(Job) string, limit int) (chosen []Job, leftOut int) {
+	var rounds [][]Job // rounds[i] has the ith job of each namespace
+	round, namespace, count := 0, "", 0
+	for job := range jobs {
+		count++
+		if namespaceOf(job) != namespace {
+			round, namespace = 0, namespaceOf(job)
+		}
+		if round == limit {
+			continue
 		}
 		if round == len(rounds) {
 			rounds = append(rounds, nil)
@@ -72,9 +89,14 @@ func chooseJobs(jobs *lockhistory.MonitoredJobs, limit int) []*lockhistory.Lock 
 		rounds[round] = append(rounds[round], job)
 		round++
 	}
-	chosen := slices.Concat(rounds...)
-	return chosen[:min(len(chosen), limit)]
+	chosen = slices.Concat(rounds...)
+	chosen = chosen[:min(len(chosen), limit)]
+	return chosen, count - len(chosen)
 }
+
+func namespaceOfJob(job *lockhistory.Lock) string { return job.Namespace }
+
+func namespaceOfFirstRun(run lockhistory.FirstRun) string { return run.Namespace }
 
 // These are built once, because a scrape can have thousands of series of each.
 var (
@@ -83,13 +105,16 @@ var (
 			"remembered. Absent until all nodes have a version that records the history. Leader only.")
 	lastRunSucceededDesc = newLockDesc("lockd_lock_last_run_succeeded",
 		"1 if a monitored job's or named lock's last run had the exit status 0; 0 if it had another, expired or was "+
-			"forced. A release without a status is no run. Absent before the first run. Leader only.")
+			"forced. A freeze or a release without a status is no run. Absent before the first run. Leader only.")
 	lastRunDurationDesc = newLockDesc("lockd_lock_last_run_duration_seconds",
 		"Length of a monitored job's or named lock's last run that had an exit status. Absent before the first. "+
 			"Leader only.")
 	overdueAfterDesc = newLockDesc("lockd_lock_overdue_after_seconds",
 		"Longest acceptable time since a monitored job's last success, or 0 if its overdue_after is not a valid time. "+
 			"Leader only.")
+	firstRunOverdueDesc = newLockDesc("lockd_lock_first_run_overdue",
+		"1 if the first run of a job that is not monitored yet has lasted longer than its overdue_after, else 0. "+
+			"Also 1 if that value is not a valid time. Absent once the run has ended. Leader only.")
 )
 
 func newLockDesc(name, help string) *prometheus.Desc {
@@ -101,10 +126,27 @@ func newLockDesc(name, help string) *prometheus.Desc {
 type runsWriter struct {
 	out       chan<- prometheus.Metric
 	isWritten map[api.LockName]bool
+	// hasFirstRun is apart from isWritten, because a named lock in its first run has both kinds of gauges.
+	hasFirstRun map[api.LockName]bool
+}
+
+func seriesName(namespace, lock string) api.LockName {
+	return api.LockName{Namespace: namespace, Lock: strings.ToValidUTF8(lock, "\uFFFD")}
+}
+
+// writeFirstRun sends none of the gauges of a monitored job, in which a missing success would count as overdue.
+func (w runsWriter) writeFirstRun(run lockhistory.FirstRun, now time.Time) {
+	name := seriesName(run.Namespace, run.Lock)
+	if w.hasFirstRun[name] {
+		return
+	}
+	w.hasFirstRun[name] = true
+	value := boolToFloat(overdue.Since(time.UnixMilli(run.AcquiredAtMs), run.OverdueAfter, now))
+	w.out <- prometheus.MustNewConstMetric(firstRunOverdueDesc, prometheus.GaugeValue, value, name.Namespace, name.Lock)
 }
 
 func (w runsWriter) write(namespace, lock string, runs *lockhistory.Runs) {
-	name := api.LockName{Namespace: namespace, Lock: strings.ToValidUTF8(lock, "\uFFFD")}
+	name := seriesName(namespace, lock)
 	if w.isWritten[name] {
 		return
 	}

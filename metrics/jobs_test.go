@@ -5,8 +5,10 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -83,6 +85,41 @@ func TestJobsWithoutSeriesAreCounted(t *testing.T) {
 	})
 }
 
+func firstRun(lock string, age time.Duration, overdueAfter string) lockhistory.FirstRun {
+	name := lockhistory.Name{Namespace: "new", Lock: lock}
+	return lockhistory.FirstRun{Name: name, AcquiredAtMs: time.Now().Add(-age).UnixMilli(), OverdueAfter: overdueAfter}
+}
+
+func TestFirstRunHasOneSeries(t *testing.T) {
+	sample := JobsSample{Group: 1, Jobs: lockhistory.New().MonitoredJobs(), FirstRuns: slices.Values([]lockhistory.FirstRun{
+		firstRun("bad", 0, "soon"), firstRun("hangs", 27*time.Hour, "26h"), firstRun("works", time.Hour, "26h"),
+	})}
+	moved := sample
+	moved.Group = 2
+	named := []LockSample{{Namespace: "new", Lock: "works", Runs: &lockhistory.Runs{}}}
+	requireInScrape(t, jobsPage(named, sample, moved), map[string]int{
+		`lockd_lock_first_run_overdue{lock="bad",namespace="new"} 1`:   1,
+		`lockd_lock_first_run_overdue{lock="hangs",namespace="new"} 1`: 1,
+		`lockd_lock_first_run_overdue{lock="works",namespace="new"} 0`: 1,
+
+		`lockd_lock_last_`:                 1, // of the named lock
+		`lockd_lock_overdue_after_seconds`: 0,
+	})
+}
+
+func TestFirstRunsGetTheRoomThatIsLeft(t *testing.T) {
+	runs := []lockhistory.FirstRun{firstRun("a", 0, "1h"), firstRun("b", 0, "1h"), firstRun("c", 0, "1h")}
+	for monitored, exported := range map[int]int{1999: 1, 2000: 0} {
+		jobs := tableOfJobs(map[string]int{"a": monitored}).MonitoredJobs()
+		requireInScrape(t, jobsPage(nil, JobsSample{Group: 1, Jobs: jobs, FirstRuns: slices.Values(runs)}), map[string]int{
+			`lockd_lock_overdue_after_seconds`: monitored,
+			`lockd_lock_first_run_overdue`:     exported,
+
+			fmt.Sprint(`lockd_jobs_left_out{group="1"} `, len(runs)-exported): 1,
+		})
+	}
+}
+
 func TestOnlyTheLargestNamespacesLoseJobs(t *testing.T) {
 	type counts = map[string]int
 	for _, tt := range []struct{ jobs, want counts }{
@@ -92,7 +129,8 @@ func TestOnlyTheLargestNamespacesLoseJobs(t *testing.T) {
 		{counts{"a": 50, "b": 2, "c": 20}, counts{"a": 4, "b": 2, "c": 4}},
 	} {
 		got := counts{}
-		for _, job := range chooseJobs(tableOfJobs(tt.jobs).MonitoredJobs(), 10) {
+		chosen, _ := chooseJobs(tableOfJobs(tt.jobs).MonitoredJobs().All(), namespaceOfJob, 10)
+		for _, job := range chosen {
 			got[job.Namespace]++
 		}
 		if !maps.Equal(got, tt.want) {

@@ -32,15 +32,17 @@ type Hold struct {
 	// ExitStatus counts only with HasStatus. A holder can report it with its release.
 	HasStatus  bool
 	ExitStatus uint8
-	Reason     string // of the holder, or of whoever has forced the lock
-	ForcedBy   string
+	// IsNoRun marks a hold without a status that only kept the job out, such as a freeze.
+	IsNoRun  bool
+	Reason   string // of the holder, or of whoever has forced the lock
+	ForcedBy string
 }
 
 // HasSucceeded reports whether the holder has reported the exit status 0.
 func (h *Hold) HasSucceeded() bool { return h.HasStatus && h.ExitStatus == 0 }
 
 // IsRun reports whether the hold shows how some work went. A release without a status does not.
-func (h *Hold) IsRun() bool { return h.HasStatus || h.End != Released }
+func (h *Hold) IsRun() bool { return !h.IsNoRun && (h.HasStatus || h.End != Released) }
 
 func (h *Hold) size() int64 { return holdBytes + int64(len(h.Owner)+len(h.Reason)+len(h.ForcedBy)) }
 
@@ -50,8 +52,7 @@ type Name struct {
 	Namespace, Lock string
 }
 
-// Runs sums up all runs of a lock, including those that are no longer among its holds. A run is a hold that had an exit
-// status, has expired, or was forced.
+// Runs sums up all runs of a lock, including those that are no longer among its holds. See Hold.IsRun.
 type Runs struct {
 	// LastSuccessMs is the end of the last hold that has succeeded, or 0.
 	LastSuccessMs int64

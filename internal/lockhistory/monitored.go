@@ -26,3 +26,16 @@ func (m *MonitoredJobs) Len() int { return m.locks.Len() }
 
 // All yields the jobs in order of hash, namespace and name.
 func (m *MonitoredJobs) All() iter.Seq[*Lock] { return m.locks.Scan }
+
+// Has reports whether a lock is among the jobs.
+func (m *MonitoredJobs) Has(name Name) bool {
+	_, found := m.locks.Get(&Lock{Name: name})
+	return found
+}
+
+// FirstRun is a current holder that will make its lock a monitored job when it ends. No Table knows it yet.
+type FirstRun struct {
+	Name
+	AcquiredAtMs int64
+	OverdueAfter string // as in Runs
+}

@@ -2704,6 +2704,7 @@ type Registration struct {
 	Owner             string                 `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`    // of the lease
 	OneShot           bool                   `protobuf:"varint,4,opt,name=one_shot,json=oneShot,proto3" json:"one_shot,omitempty"`
 	MayHaveKeysAtHome bool                   `protobuf:"varint,5,opt,name=may_have_keys_at_home,json=mayHaveKeysAtHome,proto3" json:"may_have_keys_at_home,omitempty"` // the lease is older than format 6
+	IsLong            bool                   `protobuf:"varint,6,opt,name=is_long,json=isLong,proto3" json:"is_long,omitempty"`                                        // the lease is long; since format 11
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -2769,6 +2770,13 @@ func (x *Registration) GetOneShot() bool {
 func (x *Registration) GetMayHaveKeysAtHome() bool {
 	if x != nil {
 		return x.MayHaveKeysAtHome
+	}
+	return false
+}
+
+func (x *Registration) GetIsLong() bool {
+	if x != nil {
+		return x.IsLong
 	}
 	return false
 }
@@ -3583,6 +3591,7 @@ type Prepare struct {
 	WaitForIntents bool `protobuf:"varint,3,opt,name=wait_for_intents,json=waitForIntents,proto3" json:"wait_for_intents,omitempty"`
 	// The group keeps the remote lease when it has no locks left; since format 4.
 	LeaseStays    bool `protobuf:"varint,4,opt,name=lease_stays,json=leaseStays,proto3" json:"lease_stays,omitempty"`
+	LeaseIsLong   bool `protobuf:"varint,5,opt,name=lease_is_long,json=leaseIsLong,proto3" json:"lease_is_long,omitempty"` // since format 11
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3641,6 +3650,13 @@ func (x *Prepare) GetWaitForIntents() bool {
 func (x *Prepare) GetLeaseStays() bool {
 	if x != nil {
 		return x.LeaseStays
+	}
+	return false
+}
+
+func (x *Prepare) GetLeaseIsLong() bool {
+	if x != nil {
+		return x.LeaseIsLong
 	}
 	return false
 }
@@ -7646,7 +7662,7 @@ func (x *PastHold) GetNoRun() bool {
 	return false
 }
 
-// JobView is a lock that is monitored, or whose holder has reported an exit status.
+// JobView is a lock that is monitored, is in its first run, or whose holder has reported an exit status.
 type JobView struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Lock              *LockView              `protobuf:"bytes,1,opt,name=lock,proto3" json:"lock,omitempty"` // only the name, the oldest holders, and the count of all
@@ -7657,8 +7673,10 @@ type JobView struct {
 	LastRun           *PastHold              `protobuf:"bytes,6,opt,name=last_run,json=lastRun,proto3" json:"last_run,omitempty"`
 	LastSuccessUnixMs int64                  `protobuf:"varint,7,opt,name=last_success_unix_ms,json=lastSuccessUnixMs,proto3" json:"last_success_unix_ms,omitempty"`              // 0: none
 	RecentRuns        []RunOutcome           `protobuf:"varint,8,rep,packed,name=recent_runs,json=recentRuns,proto3,enum=lockd.lease.v1.RunOutcome" json:"recent_runs,omitempty"` // the newest first
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The time of the grant, if the job is in its first run. overdue_after is then that of the holder. Since format 11.
+	FirstRunSinceUnixMs *int64 `protobuf:"varint,9,opt,name=first_run_since_unix_ms,json=firstRunSinceUnixMs,proto3,oneof" json:"first_run_since_unix_ms,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *JobView) Reset() {
@@ -7745,6 +7763,13 @@ func (x *JobView) GetRecentRuns() []RunOutcome {
 		return x.RecentRuns
 	}
 	return nil
+}
+
+func (x *JobView) GetFirstRunSinceUnixMs() int64 {
+	if x != nil && x.FirstRunSinceUnixMs != nil {
+		return *x.FirstRunSinceUnixMs
+	}
+	return 0
 }
 
 var File_lease_proto protoreflect.FileDescriptor
@@ -7917,13 +7942,14 @@ const file_lease_proto_rawDesc = "" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x16\n" +
 	"\x06ticket\x18\x03 \x01(\x04R\x06ticket\x120\n" +
-	"\x03key\x18\x04 \x01(\v2\x1e.lockd.lease.v1.IdempotencyKeyR\x03key\"\xa1\x01\n" +
+	"\x03key\x18\x04 \x01(\v2\x1e.lockd.lease.v1.IdempotencyKeyR\x03key\"\xba\x01\n" +
 	"\fRegistration\x12\x16\n" +
 	"\x06ticket\x18\x01 \x01(\x04R\x06ticket\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x14\n" +
 	"\x05owner\x18\x03 \x01(\tR\x05owner\x12\x19\n" +
 	"\bone_shot\x18\x04 \x01(\bR\aoneShot\x120\n" +
-	"\x15may_have_keys_at_home\x18\x05 \x01(\bR\x11mayHaveKeysAtHome\"V\n" +
+	"\x15may_have_keys_at_home\x18\x05 \x01(\bR\x11mayHaveKeysAtHome\x12\x17\n" +
+	"\ais_long\x18\x06 \x01(\bR\x06isLong\"V\n" +
 	"\x0fForgetLostLocks\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12-\n" +
 	"\x06grants\x18\x02 \x03(\v2\x15.lockd.lease.v1.GrantR\x06grants\"Q\n" +
@@ -7993,13 +8019,14 @@ const file_lease_proto_rawDesc = "" +
 	"\x0eends_something\x18\f \x01(\bR\rendsSomething\"D\n" +
 	"\rTransactionID\x12\x1b\n" +
 	"\thome_hash\x18\x01 \x01(\x06R\bhomeHash\x12\x16\n" +
-	"\x06number\x18\x02 \x01(\x04R\x06number\"\xc8\x01\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\"\xec\x01\n" +
 	"\aPrepare\x12?\n" +
 	"\vtransaction\x18\x01 \x01(\v2\x1d.lockd.lease.v1.TransactionIDR\vtransaction\x121\n" +
 	"\aacquire\x18\x02 \x01(\v2\x17.lockd.lease.v1.AcquireR\aacquire\x12(\n" +
 	"\x10wait_for_intents\x18\x03 \x01(\bR\x0ewaitForIntents\x12\x1f\n" +
 	"\vlease_stays\x18\x04 \x01(\bR\n" +
-	"leaseStays\"\xa0\x01\n" +
+	"leaseStays\x12\"\n" +
+	"\rlease_is_long\x18\x05 \x01(\bR\vleaseIsLong\"\xa0\x01\n" +
 	"\fPreparedLock\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04lock\x18\x02 \x01(\tR\x04lock\x12\x14\n" +
@@ -8367,7 +8394,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x06reason\x18\a \x01(\tR\x06reason\x12\x1b\n" +
 	"\tforced_by\x18\b \x01(\tR\bforcedBy\x12\x15\n" +
 	"\x06no_run\x18\t \x01(\bR\x05noRunB\x0e\n" +
-	"\f_exit_status\"\xfa\x02\n" +
+	"\f_exit_status\"\xd1\x03\n" +
 	"\aJobView\x12,\n" +
 	"\x04lock\x18\x01 \x01(\v2\x18.lockd.lease.v1.LockViewR\x04lock\x12!\n" +
 	"\fis_monitored\x18\x02 \x01(\bR\visMonitored\x12#\n" +
@@ -8377,7 +8404,9 @@ const file_lease_proto_rawDesc = "" +
 	"\blast_run\x18\x06 \x01(\v2\x18.lockd.lease.v1.PastHoldR\alastRun\x12/\n" +
 	"\x14last_success_unix_ms\x18\a \x01(\x03R\x11lastSuccessUnixMs\x12;\n" +
 	"\vrecent_runs\x18\b \x03(\x0e2\x1a.lockd.lease.v1.RunOutcomeR\n" +
-	"recentRuns*<\n" +
+	"recentRuns\x129\n" +
+	"\x17first_run_since_unix_ms\x18\t \x01(\x03H\x00R\x13firstRunSinceUnixMs\x88\x01\x01B\x1a\n" +
+	"\x18_first_run_since_unix_ms*<\n" +
 	"\x04Mode\x12\x12\n" +
 	"\x0eMODE_EXCLUSIVE\x10\x00\x12\x0f\n" +
 	"\vMODE_SHARED\x10\x01\x12\x0f\n" +
@@ -8772,6 +8801,7 @@ func file_lease_proto_init() {
 	file_lease_proto_msgTypes[77].OneofWrappers = []any{}
 	file_lease_proto_msgTypes[78].OneofWrappers = []any{}
 	file_lease_proto_msgTypes[80].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[81].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -66,7 +66,8 @@ type Shard struct {
 	// Other goroutines read it.
 	lockSummaries []atomic.Pointer[lease.LockSummary]
 	// jobsSample is the result of JobsSample.
-	jobsSample atomic.Pointer[metrics.JobsSample]
+	jobsSample       atomic.Pointer[metrics.JobsSample]
+	sampledFirstRuns *lease.FirstRuns // in jobsSample
 	// lastLedTerm is the last term that this replica has led since the process started, or 0.
 	lastLedTerm uint64
 	// hasNewFormat is the result of HasNewFormat.

@@ -311,6 +311,7 @@ func (d *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time
 	l := d.leader
 	cmd := &leasepb.Command{AtUnixMs: l.shard.requests.WallClock().UnixMilli(), Op: &leasepb.Command_Prepare{Prepare: &leasepb.Prepare{
 		Transaction: d.transaction.ID.Message(), WaitForIntents: waitForIntents, LeaseStays: !d.transaction.OneShot,
+		LeaseIsLong: d.transaction.LeaseIsLong,
 		Acquire: &leasepb.Acquire{
 			Lease: d.transaction.Lease[:], Locks: p.locks, WaitMs: queueWait.Milliseconds(), Attempt: l.shard.requests.NewAttempt(),
 			Owner: d.transaction.Owner, OwnerOfLease: d.transaction.OwnerOfLease, Metadata: d.transaction.Metadata,

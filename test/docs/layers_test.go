@@ -22,7 +22,7 @@ var layers = [][]string{
 	{"client", "cmd/lockd/cli", "consensus", "internal/capacity", "internal/jobverdict", "internal/oidc", "metrics"},
 	{"consensus/transport"},
 	{"internal/cmdline", "internal/founding", "internal/scheduled", "httpapi/internal/leasemakers"},
-	{"consensus/storage", "internal/longlease"},
+	{"consensus/storage", "internal/longlease", "internal/overdue"},
 	{
 		"api", "client/fence", "client/python", "cmd/lockd/datadir", "internal/access", "internal/audit",
 		"internal/misconfig", "internal/pki", "internal/source", "internal/supervisor", "lease",

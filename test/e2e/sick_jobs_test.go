@@ -72,7 +72,7 @@ func fleetJob(i int) api.LockName {
 	return api.LockName{Namespace: fmt.Sprint("team-", i%7), Lock: fmt.Sprint("job-", i)}
 }
 
-// addJob plays the past of a job. Six in 150 are in trouble, and three more only look so.
+// addJob plays the past of a job. Six in 150 are in trouble, and four more only look so.
 func (f *jobFleet) addJob(i int) {
 	const success, failure, noStatus = "?exit_status=0", "?exit_status=3", ""
 	name := fleetJob(i)
@@ -90,7 +90,7 @@ func (f *jobFleet) addJob(i int) {
 		health = jobHealth{hasFailed: true, isOverdue: true}
 	case 3: // has lost its host
 		f.run(name, "26h", success)
-		f.post(name.Path()+"/acquire", m{"ttl": "1s"})
+		f.post(name.Path()+"/acquire", m{"ttl": "1s", "metadata": m{"overdue_after": "26h"}})
 		health.hasFailed = true
 	case 4:
 		f.run(name, "26h", noStatus)
@@ -108,6 +108,9 @@ func (f *jobFleet) addJob(i int) {
 		f.run(name, "1s", failure)
 		f.run(name, api.OverdueNever, noStatus)
 		return
+	case 9: // was frozen
+		f.run(name, "26h", success)
+		f.post(name.Path()+"/acquire", m{"ttl": "1s"})
 	default:
 		f.run(name, "26h", success)
 	}

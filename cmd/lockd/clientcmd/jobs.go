@@ -19,13 +19,14 @@ import (
 
 const jobsHelp = `List jobs, beginning with the monitored ones in trouble. A job is a lock that is monitored, or whose
 holder has reported an exit status, as lockd run does. It is monitored once a run with metadata such
-as --meta overdue_after=26h has ended. Its state is the first of these that applies:
+as --meta overdue_after=26h has ended or is overdue. Its state is the first that applies:
 
+    running    it has never reported a status, and its first run is not overdue yet
     failed     the last run has failed, has expired or was taken away
     overdue    it is monitored, and has no success within overdue_after, or that value is no time
     succeeded  the last run has succeeded
 
-A run in progress changes no state, and neither does a state change this command's exit status. Of
+Later runs change the state only when they end. No state changes this command's exit status. Of
 the jobs that are not monitored, the table has 20: failed ones first, and then the most recent.
 --output json has all. For a namespace called retire or help, add a slash.`
 
