@@ -20,7 +20,7 @@ groups:
           max by (job, cluster, namespace, lock) (lockd_lock_hold_seconds)
           or lock:lockd_lock_hold_seconds:last and lock:lockd_lock_grants_total:named
 
-      # The next two rules look back a day for their own results, so that they also outlast a stop of Prometheus. That
+      # The next three rules look back a day for their own results, so that they also outlast a stop of Prometheus. That
       # would be costly for all monitored jobs, so they take only named locks. A job that lockd's history has forgotten
       # looks like one that has never run, so what Prometheus remembers comes first.
       - record: lock:lockd_lock_last_success_timestamp_seconds:last
@@ -33,6 +33,15 @@ groups:
             and on (job, cluster) cluster:up:outage
           or max by (job, cluster, namespace, lock) (lockd_lock_last_success_timestamp_seconds)
             and lock:lockd_lock_grants_total:named
+      # The time since the last success. It stands still while no leader reports the job, which may be succeeding. It is
+      # infinite for a success more than an hour ahead, which is from a wrong clock.
+      - record: lock:lockd_lock_last_success_timestamp_seconds:age
+        expr: |
+          (time() - lock:lockd_lock_last_success_timestamp_seconds:last >= -3600
+            or lock:lockd_lock_last_success_timestamp_seconds:last + Inf)
+            and on (job, cluster, namespace, lock) lockd_lock_last_success_timestamp_seconds
+          or last_over_time(lock:lockd_lock_last_success_timestamp_seconds:age[1d])
+            and lock:lockd_lock_last_success_timestamp_seconds:last
       # 1 for a job that has never run, and so has not failed.
       - record: lock:lockd_lock_last_run_succeeded:last
         expr: |
@@ -48,11 +57,13 @@ groups:
           or lock:lockd_lock_grants_total:frequent and on (job, cluster) cluster:up:outage
 
       # Exists for a lock that nobody has acquired or held for 25h, and has been listed for that long. A node that
-      # restarts can lose a grant before it is scraped, so a holder also counts as a run. For a job with another
-      # period, copy this rule and its alert, and replace every 25h in them.
+      # restarts can lose a grant before it is scraped, so a holder also counts as a run. It cannot begin to exist
+      # while no node reports the lock. For a job with another period, copy this rule and its alert, and replace every
+      # 25h in them.
       - record: lock:lockd_lock_grants_total:none25h
         expr: |
           lock:lockd_lock_grants_total:named and last_over_time(lock:lockd_lock_grants_total:named[1d] offset 25h)
+          and on (job, cluster, namespace, lock) (lockd_lock_grants_total or lock:lockd_lock_grants_total:none25h)
           unless sum by (job, cluster, namespace, lock) (increase(lockd_lock_grants_total[25h])) > 0
           unless max by (job, cluster, namespace, lock) (max_over_time(lockd_lock_holders[25h])) > 0
 
@@ -81,14 +92,14 @@ groups:
       # delay is at least 10 minutes.
       - alert: LockdJobNotSucceeded
         expr: |
-          time() - (lock:lockd_lock_last_success_timestamp_seconds:last{namespace="jobs", lock="nightly"}
-            or on () vector(0)) > 25 * 3600
+          (lock:lockd_lock_last_success_timestamp_seconds:age{namespace="jobs", lock="nightly"}
+            or on () vector(time())) > 25 * 3600
         for: 10m
         # An unreported lock has no labels, so only this one keeps the copies of the alert apart.
         labels: {severity: ticket, name: jobs/nightly}
         annotations:
           summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}{{ with $labels.lock }}The job {{ $labels.namespace }}/{{ . }} has not succeeded{{ else }}lockd does not report a job that an alert names{{ end }}"
-          description: "{{ if not $labels.lock }}Compare the name in this alert's rule with --metrics-locks.{{ else if gt $value 1e9 }}No success is recorded for it.{{ else }}Its last success was {{ $value | humanizeDuration }} ago.{{ end }}"
+          description: "{{ if not $labels.lock }}Compare the name in this alert's rule with --metrics-locks.{{ else if gt $value 1e18 }}Its last success is dated in the future. Check the clocks of the nodes and of Prometheus.{{ else if gt $value 1e9 }}No success is recorded for it.{{ else }}Its last success was {{ $value | humanizeDuration }} ago.{{ end }}"
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdjobnotsucceeded"
 
       - alert: LockdJobFailed

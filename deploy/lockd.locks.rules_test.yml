@@ -141,6 +141,9 @@ tests:
       - {series: 'up{job="lockd",cluster="down-since-hour-2",instance="n1"}', values: "1x59 0x780"}
       - series: 'lockd_lock_grants_total{job="lockd",cluster="down-since-hour-2",instance="n1",namespace="jobs",lock="nightly"}'
         values: "0x29 1x29 stale"
+      - {series: 'up{job="lockd",cluster="missed-then-down",instance="n1"}', values: "1x799 0x40"}
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="missed-then-down",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "0x799 stale"
     promql_expr_test:
       - expr: count by (cluster) (count_over_time(ALERTS{alertname="LockdJobNotRun",alertstate="firing"}[25h]))
         eval_time: 25h
@@ -149,12 +152,12 @@ tests:
         exp_samples:
           - {labels: '{cluster="never-runs"}', value: 1}
           - {labels: '{cluster="missed"}', value: 1}
-          - {labels: '{cluster="down-since-hour-2"}', value: 1}
+          - {labels: '{cluster="missed-then-down"}', value: 1}
       - expr: count by (cluster) (ALERTS{alertname="LockdJobNotRun",alertstate="firing"})
         eval_time: 28h
         exp_samples:
           - {labels: '{cluster="never-runs"}', value: 1}
-          - {labels: '{cluster="down-since-hour-2"}', value: 1}
+          - {labels: '{cluster="missed-then-down"}', value: 1}
 
   # The tests begin at the Unix time 0, so earlier successes are negative. They count the evaluations at which an alert
   # fires, which shows any gap.
@@ -177,12 +180,21 @@ tests:
         values: "-89940x7 stale"
       - series: 'lockd_lock_grants_total{job="lockd",cluster="late-then-down",instance="n1",namespace="jobs",lock="nightly"}'
         values: "0x7 stale"
-      # It becomes overdue in minute 20, when all nodes are down.
+      # Its limit passes in minute 20, when no node is scraped. It may have succeeded since.
       - {series: 'up{job="lockd",cluster="down-then-late",instance="n1"}', values: "1x2 0x17"}
       - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="down-then-late",instance="n1",namespace="jobs",lock="nightly"}'
         values: "-88860x2 stale"
       - series: 'lockd_lock_grants_total{job="lockd",cluster="down-then-late",instance="n1",namespace="jobs",lock="nightly"}'
         values: "0x2 stale"
+      # The clock of the last success was ahead by a month, or by less than an hour.
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="far-ahead",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "2592000x20"
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="far-ahead",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "0x20"
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="just-ahead",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "3500+120x20"
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="just-ahead",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "0x20"
       - {series: 'up{job="lockd",cluster="good-then-down",instance="n1"}', values: "1x2 0x17"}
       - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="good-then-down",instance="n1",namespace="jobs",lock="nightly"}'
         values: "-60x2 stale"
@@ -199,7 +211,7 @@ tests:
         exp_samples:
           - {labels: '{cluster="election"}', value: 12}
           - {labels: '{cluster="late-then-down"}', value: 15}
-          - {labels: '{cluster="down-then-late"}', value: 6}
+          - {labels: '{cluster="far-ahead"}', value: 16}
 
   - name: the last success of a forgotten job is remembered
     interval: 2m

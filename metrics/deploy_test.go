@@ -98,7 +98,7 @@ func TestEveryRuleKeepsClustersApart(t *testing.T) {
 	const acrossClusters = `and on (job, instance) last_over_time(up{job=~"(.+/)?lockd", cluster!=""}`
 	const acrossJobs = `and on (namespace, instance) last_over_time(up{job=~".+/lockd"}`
 	// A name that no cluster reports belongs to none.
-	const inNoCluster = `or on () vector(0)`
+	const inNoCluster = `or on () vector(time())`
 	exceptions := strings.NewReplacer(acrossClusters, "", acrossJobs, "", inNoCluster, "")
 	for _, r := range readRules(t, rulesFile, examplesFile) {
 		for _, match := range dropsLabels.FindAllStringSubmatch(exceptions.Replace(r.Expr), -1) {

@@ -567,21 +567,35 @@ spec:
             min by (job, cluster, namespace, lock) (lockd_lock_last_run_succeeded and lockd_lock_overdue_after_seconds)
             or lock:lockd_lock_last_run_succeeded:monitored and on (job, cluster) cluster:up:targets
               unless on (job, cluster) sum by (job, cluster) (max by (job, cluster, group) (lockd_group_ring_ratio)) == 1
-
-        # The value is the time since the last success, or 0 if the job's limit is not a valid time.
-        - alert: LockdJobOverdue
+        - record: lock:lockd_lock_first_run_overdue:last
           expr: |
-            lock:lockd_lock_overdue_after_seconds:monitored == 0
-            or time() - (lock:lockd_lock_last_success_timestamp_seconds:monitored == 0)
-            or time() - lock:lockd_lock_last_success_timestamp_seconds:monitored
-              > lock:lockd_lock_overdue_after_seconds:monitored
+            max by (job, cluster, namespace, lock) (lockd_lock_first_run_overdue)
+            or lock:lockd_lock_first_run_overdue:last and on (job, cluster) cluster:up:targets
+              unless on (job, cluster) sum by (job, cluster) (max by (job, cluster, group) (lockd_group_ring_ratio)) == 1
+
+        # Exists for an overdue job. The value is the time since the last success, or 0 if the job's limit is not a valid
+        # time. A success more than an hour ahead is from a wrong clock, and would hide a job that has stopped. A job that
+        # no leader reports may be succeeding, so it can stay overdue, but not become so.
+        - record: lock:lockd_lock_last_success_timestamp_seconds:overdue
+          expr: |
+            (lock:lockd_lock_overdue_after_seconds:monitored == 0
+              or time() - (lock:lockd_lock_last_success_timestamp_seconds:monitored == 0)
+              or time() - lock:lockd_lock_last_success_timestamp_seconds:monitored < -3600
+              or time() - lock:lockd_lock_last_success_timestamp_seconds:monitored
+                > lock:lockd_lock_overdue_after_seconds:monitored)
+            and (lock:lockd_lock_last_success_timestamp_seconds:overdue
+              or max by (job, cluster, namespace, lock) (lockd_lock_last_success_timestamp_seconds)
+                == lock:lockd_lock_last_success_timestamp_seconds:monitored)
+        # The value is -1 for a first run.
+        - alert: LockdJobOverdue
+          expr: lock:lockd_lock_last_success_timestamp_seconds:overdue or -(lock:lockd_lock_first_run_overdue:last == 1)
           for: 1m
           labels:
             severity: ticket
             namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}The job {{ $labels.namespace }}/{{ $labels.lock }} is overdue"
-            description: "{{ if not $value }}Its overdue_after is not a time such as 26h or 8d.{{ else if gt $value 1e9 }}No success is recorded for it.{{ else }}Its last success was {{ $value | humanizeDuration }} ago.{{ end }}"
+            description: "{{ if not $value }}Its overdue_after is not a time such as 26h or 8d.{{ else if eq $value -1.0 }}Its first run has not ended within its overdue_after, or that is not a time.{{ else if lt $value 0.0 }}Its last success is dated in the future. Check the clocks of the nodes and of Prometheus.{{ else if gt $value 1e9 }}No success is recorded for it.{{ else }}Its last success was {{ $value | humanizeDuration }} ago.{{ end }}"
             runbook_url: "{{ $externalURL }}/user/runbook.html#lockdjoboverdue"
 
         - alert: LockdJobRunFailed

@@ -179,25 +179,103 @@ tests:
           - {labels: '{alertname="LockdJobOverdue"}', value: 20}
           - {labels: '{alertname="LockdJobRunFailed"}', value: 20}
 
-  - name: a job becomes overdue in minute 11 of a total outage
+  - name: a job whose limit passes in minute 11 is not overdue until it is scraped again, in minute 15
     interval: 1m
     input_series:
       - series: 'up{job="lockd",instance="n1"}'
-        values: "1x2 0x17"
+        values: "1x2 0x11 1x5"
       - series: 'lockd_group_ring_ratio{job="lockd",instance="n1",group="1"}'
-        values: "1x2 stale"
+        values: "1x2 stale _x11 1x5"
       - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",instance="n1",namespace="jobs",lock="a"}'
-        values: "-3000x2 stale"
+        values: "-3000x2 stale _x11 -3000x5"
       - series: 'lockd_lock_last_run_succeeded{job="lockd",instance="n1",namespace="jobs",lock="a"}'
-        values: "0x2 stale"
+        values: "0x2 stale _x11 0x5"
       - series: 'lockd_lock_overdue_after_seconds{job="lockd",instance="n1",namespace="jobs",lock="a"}'
-        values: "3600x2 stale"
+        values: "3600x2 stale _x11 3600x5"
     promql_expr_test:
       - expr: sum by (alertname) (count_over_time(ALERTS{alertname=~"LockdJob.*",alertstate="firing"}[2d]))
         eval_time: 20m
         exp_samples:
-          - {labels: '{alertname="LockdJobOverdue"}', value: 9}
+          - {labels: '{alertname="LockdJobOverdue"}', value: 5}
           - {labels: '{alertname="LockdJobRunFailed"}', value: 20}
+
+  - name: a job keeps succeeding while the scrapes fail
+    interval: 1m
+    input_series:
+      - series: 'up{job="lockd",instance="n1"}'
+        values: "1x2 0x11 1x5"
+      - series: 'lockd_group_ring_ratio{job="lockd",instance="n1",group="1"}'
+        values: "1x2 stale _x11 1x5"
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",instance="n1",namespace="jobs",lock="a"}'
+        values: "1+60x2 stale _x11 890+60x5"
+      - series: 'lockd_lock_overdue_after_seconds{job="lockd",instance="n1",namespace="jobs",lock="a"}'
+        values: "120x2 stale _x11 120x5"
+    promql_expr_test:
+      - expr: sum by (lock) (count_over_time(ALERTS{alertname=~"LockdJob.*",alertstate="firing"}[2d]))
+        eval_time: 20m
+
+  - name: a success more than an hour in the future fires
+    interval: 1m
+    input_series:
+      - series: 'up{job="lockd",instance="n1"}'
+        values: "1x20"
+      - series: 'lockd_group_ring_ratio{job="lockd",instance="n1",group="1"}'
+        values: "1x20"
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",instance="n1",namespace="jobs",lock="far"}'
+        values: "2592000x20"
+      - series: 'lockd_lock_overdue_after_seconds{job="lockd",instance="n1",namespace="jobs",lock="far"}'
+        values: "3600x20"
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",instance="n1",namespace="jobs",lock="near"}'
+        values: "3500+60x20"
+      - series: 'lockd_lock_overdue_after_seconds{job="lockd",instance="n1",namespace="jobs",lock="near"}'
+        values: "3600x20"
+    promql_expr_test:
+      - expr: sum by (lock) (count_over_time(ALERTS{alertname=~"LockdJob.*",alertstate="firing"}[2d]))
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{lock="far"}', value: 20}
+    alert_rule_test:
+      - alertname: LockdJobOverdue
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: lockd, namespace: jobs, lock: far}
+            exp_annotations:
+              summary: The job jobs/far is overdue
+              description: Its last success is dated in the future. Check the clocks of the nodes and of Prometheus.
+              runbook_url: /user/runbook.html#lockdjoboverdue
+
+  - name: first runs are overdue from minute 3, through an outage, and one succeeds in minute 15
+    interval: 1m
+    input_series:
+      - series: 'up{job="lockd",instance="n1"}'
+        values: "1x5 0x3 1x10"
+      - series: 'lockd_group_ring_ratio{job="lockd",instance="n1",group="1"}'
+        values: "1x5 stale _x3 1x10"
+      - series: 'lockd_lock_first_run_overdue{job="lockd",instance="n1",namespace="jobs",lock="hangs"}'
+        values: "0x2 1x2 stale _x3 1x10"
+      - series: 'lockd_lock_first_run_overdue{job="lockd",instance="n1",namespace="jobs",lock="in-time"}'
+        values: "0x5 stale _x3 0x10"
+      - series: 'lockd_lock_first_run_overdue{job="lockd",instance="n1",namespace="jobs",lock="ends"}'
+        values: "0x2 1x2 stale _x3 1x4 stale"
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",instance="n1",namespace="jobs",lock="ends"}'
+        values: "_x15 890x5"
+      - series: 'lockd_lock_overdue_after_seconds{job="lockd",instance="n1",namespace="jobs",lock="ends"}'
+        values: "_x15 3600x5"
+    promql_expr_test:
+      - expr: sum by (lock) (count_over_time(ALERTS{alertname=~"LockdJob.*",alertstate="firing"}[2d]))
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{lock="hangs"}', value: 17}
+          - {labels: '{lock="ends"}', value: 11}
+    alert_rule_test:
+      - alertname: LockdJobOverdue
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: lockd, namespace: jobs, lock: hangs}
+            exp_annotations:
+              summary: The job jobs/hangs is overdue
+              description: Its first run has not ended within its overdue_after, or that is not a time.
+              runbook_url: /user/runbook.html#lockdjoboverdue
 
   - name: a job is retired in minute 5, and an outage does not bring it back
     interval: 1m
