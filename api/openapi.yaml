@@ -13,9 +13,10 @@ info:
     A body may begin with a UTF-8 byte order mark.
 
     The keepalives and releases of a lock and of a multi-lock also accept a *grant* as their body: the response to the
-    acquire, unchanged, which they know by its `lease_id`. Only its `lease`, locks and tokens count. Other fields, such
-    as its `ttl`, are ignored, unless they look like a misplaced option: their name begins with `lock` or contains
-    `delay`. A release may add `lock_delay`, `exit_status` and `reason`, or have them in the query.
+    acquire, unchanged, which they know by its `lease_id`. Only its `lease`, locks and tokens count. Other fields are
+    ignored, unless they look like a misplaced option: their name begins with `lock` or contains `delay`. Its `ttl`
+    changes nothing, so a keepalive refuses one that is neither the lease's TTL nor written as in a response.
+    A release may add `lock_delay`, `exit_status` and `reason`, or have them in the query.
     On the route of one lock, the grant of another gets 400.
 
     Names are compared byte by byte: `é` as one character (U+00E9) and as `e` with an accent (U+0065 U+0301) are two
@@ -2728,7 +2729,7 @@ components:
           description: |
             The TTL from now on. By default, the TTL stays as it is. A shorter one never ends the lease before the
             time of an earlier response, nor a long lease before its current end. A change from a day or less to more
-            than a day, or back, is refused.
+            than a day, or back, is refused. A long lease's current TTL needs no unit `d` here.
     KeepaliveRequest:
       type: object
       required: [leases]

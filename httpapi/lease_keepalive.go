@@ -13,7 +13,7 @@ import (
 
 // changeTTLRequest is the body of a keepalive, which may give the lease another TTL.
 type changeTTLRequest struct {
-	TTL leaseTTL `json:"ttl"`
+	TTL keepaliveTTL `json:"ttl"`
 }
 
 func (s *Server) renewLease(x *requestContext, r *http.Request, req *changeTTLRequest) error {
@@ -30,9 +30,9 @@ type renewal struct {
 	newSecret string // "" if the client has the right one
 }
 
-// renewBySecret renews one lease. Unless ttl is 0, it becomes the lease's TTL. The renewal may decide some checks.
+// renewBySecret renews one lease. It may change the lease's TTL. The renewal may decide some checks.
 func (s *Server) renewBySecret(
-	x *requestContext, r *http.Request, secret string, ttl leaseTTL, checks []*lease.LockCheck,
+	x *requestContext, r *http.Request, secret string, ttl keepaliveTTL, checks []*lease.LockCheck,
 ) (renewal, error) {
 	secrets, err := s.loadLeaseProofs(r.Context())
 	if err != nil {
@@ -42,8 +42,11 @@ func (s *Server) renewBySecret(
 	if err != nil {
 		return renewal{}, err
 	}
-	if ttl > 0 {
-		millis := roundUpToMillis(ttl)
+	if err := s.checkRepeatedTTL(r.Context(), id, ttl); err != nil {
+		return renewal{}, err
+	}
+	if ttl.isChange() {
+		millis := roundUpToMillis(ttl.duration)
 		if err := x.authorizeTTL(r, id, millis); err != nil {
 			return renewal{}, err
 		}
@@ -57,7 +60,7 @@ func (s *Server) renewBySecret(
 	} else {
 		renewed = s.service.Keepalive(r.Context(), []lease.ID{id})[0]
 	}
-	if ttl > 0 && matchesType[*api.UnavailableError](renewed.Err) {
+	if ttl.isChange() && matchesType[*api.UnavailableError](renewed.Err) {
 		return renewal{}, api.ErrOutcomeUnknown // the TTL has changed
 	}
 	if renewed.Err != nil {

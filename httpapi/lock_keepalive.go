@@ -27,9 +27,9 @@ const (
 )
 
 type lockKeepaliveRequest struct {
-	Lease *plainText `json:"lease"`
-	Token number     `json:"token"`
-	TTL   leaseTTL   `json:"ttl"`
+	Lease *plainText   `json:"lease"`
+	Token number       `json:"token"`
+	TTL   keepaliveTTL `json:"ttl"`
 }
 
 func (s *Server) renewLock(x *requestContext, r *http.Request, req *lockKeepaliveRequest) error {
@@ -40,9 +40,9 @@ func (s *Server) renewLock(x *requestContext, r *http.Request, req *lockKeepaliv
 }
 
 type multilockKeepaliveRequest struct {
-	Lease *plainText  `json:"lease"`
-	Locks []lockToken `json:"locks"`
-	TTL   leaseTTL    `json:"ttl"`
+	Lease *plainText   `json:"lease"`
+	Locks []lockToken  `json:"locks"`
+	TTL   keepaliveTTL `json:"ttl"`
 }
 
 func (s *Server) renewMultilock(x *requestContext, r *http.Request, req *multilockKeepaliveRequest) error {

@@ -24,12 +24,12 @@ type ignoredMember struct{}
 func (*ignoredMember) UnmarshalJSONFrom(d *jsontext.Decoder) error { return d.SkipValue() }
 
 // returnedGrant has the members that count in the responses to both acquires. All others are ignored, so that a later
-// release can add members to a grant, and this node still takes it back. That includes ttl, or an old grant would undo
-// a later change of the TTL.
+// release can add members to a grant, and this node still takes it back.
 type returnedGrant struct {
 	Lease   *plainText  `json:"lease"`
 	LeaseID plainText   `json:"lease_id"`
 	Grants  []lockToken `json:"grants"`
+	TTL     returnedTTL `json:"ttl"`
 	lockToken
 	grantDetails
 	Others map[string]ignoredMember `json:",embed"`
@@ -40,7 +40,6 @@ type grantDetails struct {
 	Mode       ignoredMember `json:"mode"`
 	Permits    ignoredMember `json:"permits"`
 	Owner      ignoredMember `json:"owner"`
-	TTL        ignoredMember `json:"ttl"`
 	ExpiresIn  ignoredMember `json:"expires_in_ms"`
 	Waited     ignoredMember `json:"waited_ms"`
 	AcquiredAt ignoredMember `json:"acquired_at"`
@@ -226,15 +225,15 @@ func multilockReleaseOfGrant(_ *requestContext, g *grantToRelease) (*multilockRe
 
 func keepaliveOfGrant(x *requestContext, g *returnedGrant) (*lockKeepaliveRequest, error) {
 	token, err := g.tokenOfPathLock(x)
-	return &lockKeepaliveRequest{Lease: g.Lease, Token: token}, err
+	return &lockKeepaliveRequest{Lease: g.Lease, Token: token, TTL: g.TTL.repeated}, err
 }
 
 func multilockKeepaliveOfGrant(_ *requestContext, g *returnedGrant) (*multilockKeepaliveRequest, error) {
 	if g.isNewLease() {
-		return &multilockKeepaliveRequest{Lease: g.Lease}, g.check()
+		return &multilockKeepaliveRequest{Lease: g.Lease, TTL: g.TTL.repeated}, g.check()
 	}
 	locks, err := g.namedLocks()
-	return &multilockKeepaliveRequest{Lease: g.Lease, Locks: locks}, err
+	return &multilockKeepaliveRequest{Lease: g.Lease, Locks: locks, TTL: g.TTL.repeated}, err
 }
 
 // revocationOfLease refuses the grant of a lock, whose lease may have other locks.
