@@ -29,6 +29,10 @@ func printLongLeases(stdout io.Writer, restored sharding.RestoreSummary) {
 			locks = cli.SanitizeText(strings.Join(names, ", "))
 		}
 		ttl := longlease.FormatTTL(time.Duration(l.TtlMs) * time.Millisecond)
+		if l.PromisedMs > l.TtlMs {
+			left := longlease.FormatSpan(time.Duration(l.PromisedMs) * time.Millisecond)
+			ttl += " but " + left + " left of an earlier one"
+		}
 		fmt.Fprintf(stdout, "  %v of %q, TTL %v, holds %s\n", lease.IDFromBytes(l.Lease), l.Owner, ttl, locks)
 	}
 	if restored.LeaseKeyGrace > 0 {

@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/url"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -233,7 +234,7 @@ func (c *leasesCall) endLease(ctx context.Context) error {
 		return err
 	}
 	// Without a lock-delay, the lease's group computes it as it ends the lease. The delay that we have read is only
-	// for the output: it is too short if the holder raises its TTL meanwhile.
+	// for the output.
 	body := &api.ForceReleaseRequest{Reason: c.reason}
 	var lockDelay time.Duration
 	if c.now {
@@ -241,7 +242,7 @@ func (c *leasesCall) endLease(ctx context.Context) error {
 	} else if lockDelay, err = l.SafeLockDelay(); err != nil {
 		return err
 	}
-	ended := endedLease{LeaseID: l.LeaseID, Owner: l.Owner, LockDelay: lockDelay.String()}
+	ended := endedLease{LeaseID: l.LeaseID, Owner: l.Owner}
 	request := client.Request{
 		Method: http.MethodPost, Path: path + "/force-release", IdempotencyKey: rand.Text(), Body: body,
 	}
@@ -250,6 +251,12 @@ func (c *leasesCall) endLease(ctx context.Context) error {
 	} else if err != nil {
 		return err
 	}
+	// A lock that is not exclusive may show the lock-delay of another holder.
+	isOwn := func(g api.LeaseLock) bool { return g.Mode == api.Exclusive && g.Lock != "" }
+	if i := slices.IndexFunc(l.Locks, isOwn); i >= 0 {
+		lockDelay = c.appliedLockDelay(ctx, l.Locks[i].LockName, lockDelay)
+	}
+	ended.LockDelay = lockDelay.String()
 	return c.print(ended, func(out io.Writer) {
 		effect := describeTaken(ended.Count(), lockDelay)
 		if len(l.Waiting) > 0 {

@@ -7,29 +7,45 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
+	"time"
 
 	"lockd/api"
 	"lockd/client"
+	"lockd/internal/longlease"
 )
 
 // Proxies log URLs, so a lease's secret is sent in the body. It is in the path only after a node has responded that it
 // lacks the route. A proxy's own error page has no code, and so does not count as that response.
 
-// renewLease returns the result of a renewal, also as text. Lost locks are in the result, and are no error.
-func (c *call) renewLease(ctx context.Context, secret string) (api.KeepaliveResult, json.RawMessage, error) {
+// renewLease returns the result of a renewal, also as text. Lost locks are in the result, and are no error. Unless ttl
+// is 0, it becomes the lease's TTL.
+func (c *call) renewLease(ctx context.Context, secret string, ttl time.Duration) (
+	api.KeepaliveResult, json.RawMessage, error,
+) {
+	if ttl != 0 {
+		return c.renewAlone(ctx, secret, longlease.FormatTTL(ttl))
+	}
 	result, text, err := c.renewInBatch(ctx, secret)
 	if err != nil || result.Code == "" {
 		return result, text, err
 	}
 	// A batch reports only the code of a failure. A request for one lease gets the explanation, and is retried at other
 	// nodes.
-	result = api.KeepaliveResult{}
+	return c.renewAlone(ctx, secret, "")
+}
+
+func (c *call) renewAlone(ctx context.Context, secret, ttl string) (api.KeepaliveResult, json.RawMessage, error) {
+	var result api.KeepaliveResult
 	renew := client.Request{
-		Method: http.MethodPost, Path: "/v1/multilock/keepalive", Body: api.MultilockKeepaliveRequest{Lease: secret},
+		Method: http.MethodPost, Path: "/v1/multilock/keepalive",
+		Body: api.MultilockKeepaliveRequest{Lease: secret, TTL: ttl},
 	}
-	text, err = c.ask(ctx, renew, &result)
+	text, err := c.ask(ctx, renew, &result)
 	if hasCode(err, "not_found") {
 		renew.Path, renew.Body = secretPath(secret)+"/keepalive", nil
+		if ttl != "" {
+			renew.Body = map[string]string{"ttl": ttl}
+		}
 		text, err = c.ask(ctx, renew, &result)
 	}
 	if !hasCode(err, api.NotHolder) {

@@ -8,7 +8,6 @@ import (
 	"io"
 	"net/url"
 	"os"
-	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -50,11 +49,19 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 	c.bindFlags(f)
 	printLease := f.Bool("print-lease", false,
 		"print the lease instead of its TTL; the lease changes when the cluster's lease key is rotated")
+	ttl := f.Duration("ttl", 0,
+		"change the TTL to this `time`; a shorter one does not end the lease before its current end, "+
+			"and none turns an ordinary lease into a long one or back")
+	cli.RefuseZero(f, "ttl", "leave the flag out to keep the TTL")
 	return c.withLease(func(ctx context.Context, secret string) error {
+		if *ttl != 0 && (*ttl < time.Second || *ttl > api.MaxLongTTL) {
+			return cli.Usagef("--ttl %s is not from 1s to %s",
+				longlease.FormatTTL(*ttl), longlease.FormatTTL(api.MaxLongTTL))
+		}
 		if c.output == "json" {
 			c.WarnUnused(`the JSON has "lease" if the lease has changed`, "print-lease")
 		}
-		renewed, text, err := c.renewLease(ctx, secret)
+		renewed, text, err := c.renewLease(ctx, secret, *ttl)
 		if hasCode(err, api.LeaseNotFound) {
 			return c.explainUnrenewable(ctx, secret, err)
 		}
@@ -73,9 +80,11 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 			if renewed.Lease != "" {
 				fmt.Fprintf(c.Stderr, "lockd keepalive: the cluster has a new lease key, and will refuse the lease in %s: get the new one with --print-lease\n", leaseVariable)
 			}
-			fmt.Fprintln(out, describeRenewal(terms.TTL, renewed.Validity))
-			if longlease.IsLong(&terms) {
-				c.writeHeldLocks(ctx, out, secret)
+			validFor := time.Duration(renewed.ExpiresInMillis) * time.Millisecond
+			if ttl, err := time.ParseDuration(terms.TTL); err == nil && api.IsLongTTL(ttl) {
+				c.writeLongRenewal(ctx, out, secret, ttl, validFor)
+			} else {
+				fmt.Fprintf(out, "renewed for %v\n", validFor)
 			}
 		})
 		if err == nil && len(renewed.Lost) > 0 {
@@ -89,14 +98,23 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 	})
 }
 
-// writeHeldLocks names the locks of a lease, so that a person notices the renewal of the wrong one.
-func (c *call) writeHeldLocks(ctx context.Context, out io.Writer, secret string) {
-	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
-	defer cancel()
-	var l api.Lease
-	if err := c.read(ctx, "/v1/leases/"+url.PathEscape(leaseID(secret)), &l); err != nil {
+// writeLongRenewal tells the end of a long lease from the much shorter time for which its renewal permits work. Only a
+// read has that end, which an earlier, longer TTL may set. It also names the locks, so that a person notices the
+// renewal of the wrong lease.
+func (c *call) writeLongRenewal(ctx context.Context, out io.Writer, secret string, ttl, validFor time.Duration) {
+	l, err := c.readOwnLease(ctx, secret)
+	left := time.Duration(l.ExpiresInMillis) * time.Millisecond
+	end := longlease.FormatEnd(time.Now(), max(ttl, left))
+	if left <= 0 {
+		end += " or later"
+	}
+	fmt.Fprintf(out, "renewed until %s; work may rely on it for %v\n", end, validFor)
+	if err != nil {
 		fmt.Fprintln(out, "its locks cannot be read:", cli.SanitizeText(err.Error()))
 		return
+	}
+	if left > ttl+time.Minute {
+		fmt.Fprintf(out, "its TTL is %s, but it keeps the end of an earlier, longer one\n", longlease.FormatTTL(ttl))
 	}
 	for _, held := range l.Locks {
 		if held.Lock != "" { // else the caller may not read it
@@ -105,30 +123,25 @@ func (c *call) writeHeldLocks(ctx context.Context, out io.Writer, secret string)
 	}
 }
 
+// readOwnLease reads the lease of a secret, only to improve a message. That fails if the lease has ended, or the caller
+// may not see it.
+func (c *call) readOwnLease(ctx context.Context, secret string) (l api.Lease, err error) {
+	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
+	defer cancel()
+	err = c.read(ctx, "/v1/leases/"+url.PathEscape(leaseID(secret)), &l)
+	return l, err
+}
+
 // explainUnrenewable returns the error for a lease that a keepalive did not find. A long lease may still hold its locks
 // for weeks, so its owner must not conclude that they are free.
 func (c *call) explainUnrenewable(ctx context.Context, secret string, refusal error) error {
-	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
-	defer cancel()
-	id, _, _ := strings.Cut(secret, ".")
-	var l api.LeaseState
-	// The read fails if the lease has ended, or the caller may not see it. There is nothing to add then.
-	if err := c.read(ctx, "/v1/leases/"+url.PathEscape(id), &l); err != nil || !longlease.IsLong(&l) {
+	l, err := c.readOwnLease(ctx, secret)
+	if err != nil || !longlease.IsLong(&l.LeaseState) {
 		return refusal
 	}
 	return fmt.Errorf("the lease cannot be renewed, so start no work under it, but it still exists as %s. "+
 		`If a restore has fenced it, let a new "lockd acquire" wait for its locks, `+
 		`and only then end it with "lockd release" from a second terminal. `+
 		`If the secret is damaged or its lease key was rotated, use "lockd leases end %s"`,
-		longlease.Describe(time.Now(), l.ExpiresInMillis), id)
-}
-
-// describeRenewal tells the end of a long lease from the much shorter time for which its renewal permits work.
-func describeRenewal(ttlText string, v api.Validity) string {
-	validFor := time.Duration(v.ExpiresInMillis) * time.Millisecond
-	if ttl, err := time.ParseDuration(ttlText); err == nil && api.IsLongTTL(ttl) {
-		return fmt.Sprintf("renewed until %s; work may rely on it for %v",
-			longlease.FormatEnd(time.Now(), ttl), validFor)
-	}
-	return fmt.Sprintf("renewed for %v", validFor)
+		longlease.Describe(time.Now(), l.ExpiresInMillis), leaseID(secret))
 }

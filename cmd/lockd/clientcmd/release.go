@@ -17,6 +17,7 @@ import (
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/cmdline"
+	"lockd/internal/longlease"
 )
 
 // maxLockDelay is the greatest lock-delay of a release.
@@ -51,17 +52,38 @@ func releaseCommand(f *pflag.FlagSet) cli.RunFunc {
 			if err != nil {
 				cmdline.Warnf(c.Stderr, "--exit-status: %v", err)
 			}
-			return c.releaseAndRevoke(ctx, secret, *delay, &ended)
+			return c.explainUnreleased(ctx, secret, c.releaseAndRevoke(ctx, secret, *delay, &ended))
 		}
 		if *delay > 0 {
-			return c.releaseAndRevoke(ctx, secret, *delay, nil)
+			return c.explainUnreleased(ctx, secret, c.releaseAndRevoke(ctx, secret, *delay, nil))
 		}
 		text, err := c.revokeLease(ctx, secret, nil)
 		if err != nil {
-			return err
+			return c.explainUnreleased(ctx, secret, err)
 		}
 		return c.print(text, func(io.Writer) {})
 	})
+}
+
+// explainUnreleased returns the error of a release, which may be nil. A node responds to a wrong secret as to a lease
+// that has ended, from which its owner would conclude that the locks are free.
+func (c *call) explainUnreleased(ctx context.Context, secret string, releaseErr error) error {
+	if !hasCode(releaseErr, api.LeaseNotFound) {
+		return releaseErr
+	}
+	l, err := c.readOwnLease(ctx, secret)
+	if err != nil {
+		return releaseErr
+	}
+	state := "still exists"
+	if longlease.IsLong(&l.LeaseState) {
+		state += " as " + longlease.Describe(time.Now(), l.ExpiresInMillis)
+	}
+	if len(l.Locks) > 0 && l.Locks[0].Lock != "" { // else the caller may not read it
+		state += ", and holds " + summarizeLocks(l.Locks)
+	}
+	return fmt.Errorf(`nothing was released: the lease %s. The secret in %s is damaged, or its lease key was rotated; `+
+		`use "lockd leases end %s"`, state, leaseVariable, leaseID(secret))
 }
 
 // releaseAndRevoke releases all locks of a lease with a lock-delay, an outcome or both, which a revocation cannot

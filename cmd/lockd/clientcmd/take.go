@@ -18,7 +18,12 @@ import (
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/cmdline"
+	"lockd/internal/longlease"
 )
+
+// renewalInterval is how much of the default TTL a living holder uses up. A lock-delay that exceeds the rest of a lease
+// by less is not worth a warning.
+const renewalInterval = client.DefaultTTL / 3
 
 // takeCall is a call of lockd take.
 type takeCall struct {
@@ -65,18 +70,31 @@ func (c *takeCall) takeLock(ctx context.Context) error {
 		return c.openLock(ctx, l.Holders)
 	}
 	taken := 0
+	var lastEnd, lastOpening time.Duration // of the leases if nobody renews them, and of the lock-delays
+	isEndUnknown := false
 	for _, h := range l.Holders {
 		if c.token != 0 && h.Token != c.token {
 			continue
 		}
-		lockDelay, err := c.takeFrom(ctx, &h)
+		lockDelay, left, err := c.takeFrom(ctx, &h)
 		if err != nil {
 			return err
 		}
+		if taken == 0 && !isClosed { // a lock shows only its oldest lock-delay
+			if applied := c.appliedLockDelay(ctx, name, lockDelay); applied != lockDelay {
+				lockDelay, left = applied, 0 // the lease has been renewed
+			}
+		}
 		taken++
+		isEndUnknown = isEndUnknown || left <= 0
+		lastEnd, lastOpening = max(lastEnd, left), max(lastOpening, lockDelay)
 		if err := c.printTaken(&h, lockDelay); err != nil {
 			return err
 		}
+	}
+	if !isEndUnknown && lastOpening-lastEnd > renewalInterval {
+		cmdline.Warnf(c.Stderr, `without a renewal, the lease would have ended in %s; `+
+			`if the lock's holders have stopped, "lockd take --now" opens it`, longlease.FormatSpan(lastEnd))
 	}
 	switch {
 	case taken > 0:
@@ -141,18 +159,39 @@ func describeLockDelay(lockDelay time.Duration) string {
 	return fmt.Sprintf("others can have the lock in %v", lockDelay.Round(time.Second))
 }
 
-// takeFrom takes the lock from one holder, and returns for how long it stays closed.
-func (c *takeCall) takeFrom(ctx context.Context, h *api.Holder) (lockDelay time.Duration, err error) {
+// takeFrom takes the lock from one holder. It returns the lock-delay that it has requested, and the time that the
+// holder's lease had left, or 0 if that is unknown.
+func (c *takeCall) takeFrom(ctx context.Context, h *api.Holder) (lockDelay, left time.Duration, err error) {
 	if !c.now {
 		var lease api.LeaseState
 		if err := c.read(ctx, "/v1/leases/"+url.PathEscape(h.LeaseID), &lease); err != nil {
-			return 0, err
+			return 0, 0, err
 		}
 		if lockDelay, err = lease.SafeLockDelay(); err != nil {
-			return 0, err
+			return 0, 0, err
 		}
+		left = time.Duration(lease.ExpiresInMillis) * time.Millisecond
 	}
-	return lockDelay, c.forceRelease(ctx, h.Token, lockDelay)
+	return lockDelay, left, c.forceRelease(ctx, h.Token, lockDelay)
+}
+
+// appliedLockDelay returns for how long a forced release has closed a lock. That is longer than expected if the holder
+// has raised its TTL since its lease was read (R14).
+func (c *call) appliedLockDelay(ctx context.Context, name api.LockName, expected time.Duration) time.Duration {
+	if expected == 0 {
+		return 0
+	}
+	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
+	defer cancel()
+	var l api.LockState
+	if _, err := c.ask(ctx, client.Request{Lock: name}, &l); err != nil {
+		cmdline.Warnf(c.Stderr, "%s may stay closed for longer, but cannot be read: %v", fullName(name), err)
+		return expected
+	}
+	if closedFor := time.Duration(l.ClosedForMillis) * time.Millisecond; closedFor > expected+time.Second {
+		return closedFor.Round(time.Second)
+	}
+	return expected
 }
 
 func (c *takeCall) forceRelease(ctx context.Context, token uint64, lockDelay time.Duration) error {

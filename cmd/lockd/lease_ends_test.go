@@ -1,0 +1,100 @@
+package main
+
+import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"lockd/client/lockdtest"
+	"lockd/cmd/lockd/cli"
+	"lockd/internal/testing/proc"
+)
+
+// proxyTo returns the address of a proxy that calls fault before it forwards a request.
+func proxyTo(t *testing.T, addr string, fault proxyFault) string {
+	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: addr})
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !fault(w, r) {
+			forward.ServeHTTP(w, r)
+		}
+	}))
+	t.Cleanup(proxy.Close)
+	return proxy.URL
+}
+
+func TestShortenedLeaseIsShownWithItsRealEnd(t *testing.T) {
+	dir := t.TempDir()
+	node := start(t, io.Discard, "--data-dir", filepath.Join(dir, "old"))
+	t.Setenv("LOCKD_LEASE", strings.TrimSpace(mustRun(t, "acquire", "--ttl=14d", "--addr", node.url, "a")))
+	if out := mustRun(t, "keepalive", "--ttl=21d", "--addr", node.url); !strings.Contains(out, "(in 21d)") ||
+		strings.Contains(out, "earlier") {
+		t.Errorf("after a longer TTL: %s", out)
+	}
+	requireTexts(t, mustRun(t, "keepalive", "--ttl=48h", "--addr", node.url), "(in 21d)", "its TTL is 2d")
+	requireTexts(t, mustRun(t, "keepalive", "--addr", node.url), "(in 21d)")
+	wantOutput(t, node.url, "keepalive --ttl=1h", cli.ExitFailed, "a lease is long from its creation")
+	wantOutput(t, node.url, "keepalive --ttl=91d", cli.ExitUsage, "91d is not from 1s to 90d")
+	node.stop()
+	out := mustRun(t, "restore", "--from-data-dir", filepath.Join(dir, "old"), "--data-dir", filepath.Join(dir, "new"))
+	requireTexts(t, out, "TTL 2d but 21d left of an earlier one")
+}
+
+func TestKeepaliveWithATTLReportsALoss(t *testing.T) {
+	addr := lockdtest.Start(t).Addr()
+	t.Setenv("LOCKD_LEASE", strings.TrimSpace(mustRun(t, "acquire", "--ttl=5m", "--addr", addr, "a", "b")))
+	wantOutput(t, addr, "keepalive --ttl=10m --output=json", cli.ExitOK, `"ttl": "600s"`)
+	mustRun(t, "take", "--now", "--reason=urgent", "--addr", addr, "a")
+	wantOutput(t, addr, "keepalive --ttl=20m", cli.ExitFailed, "default/a was taken away: urgent")
+}
+
+func TestReleaseWithAWrongSecretSaysThatTheLeaseLives(t *testing.T) {
+	addr := lockdtest.Start(t).Addr()
+	secret := strings.TrimSpace(mustRun(t, "acquire", "--ttl=14d", "--addr", addr, "a"))
+	id, _, _ := strings.Cut(secret, ".")
+	_, otherProof, _ := strings.Cut(strings.TrimSpace(mustRun(t, "acquire", "--addr", addr, "b")), ".")
+	t.Setenv("LOCKD_LEASE", id+"."+otherProof)
+	for _, command := range []string{"release", "release --exit-status=0", "release --lock-delay=1s"} {
+		wantOutput(t, addr, command, cli.ExitFailed, `still exists .*\(in 14d\), and holds default/a.*leases end `+id)
+	}
+	t.Setenv("LOCKD_LEASE", secret)
+	mustRun(t, "release", "--addr", addr)
+	if status, _, stderr := lockd(t, "release", "--addr", addr); status == cli.ExitOK || strings.Contains(stderr, "still") {
+		t.Errorf("after the release: status %d, %s", status, stderr)
+	}
+}
+
+func TestForcedReleasesPrintTheDelayOfARaisedTTL(t *testing.T) {
+	t.Parallel()
+	addr := lockdtest.Start(t).Addr()
+	for lock, command := range map[string]string{"a": "take a", "b": "leases end ID"} {
+		secret := strings.TrimSpace(mustRun(t, "acquire", "--ttl=5m", "--addr", addr, lock))
+		proxy := proxyTo(t, addr, func(_ http.ResponseWriter, r *http.Request) bool {
+			if strings.HasSuffix(r.URL.Path, "/force-release") {
+				proc.PostJSON("http://"+addr, "/v1/leases/"+secret+"/keepalive", map[string]any{"ttl": "10h"})
+			}
+			return false
+		})
+		command = strings.Replace(command, "ID", secret, 1) + " --reason=stuck --ignore-leader-hints"
+		wantOutput(t, proxy, command, cli.ExitOK, ` in (10h0m0s|9h5\S+)\n$`)
+	}
+}
+
+func TestTakeMentionsNowIfTheLeaseWouldHaveEndedSooner(t *testing.T) {
+	t.Parallel()
+	addr := lockdtest.Start(t).Addr()
+	for lock, tt := range map[string]struct{ lease, want string }{
+		"old":     {`{"ttl":"3600s","expires_in_ms":60000}`, `would have ended in 1m0s.*--now`},
+		"long":    {`{"ttl":"1209600s","expires_in_ms":60000}`, `would have ended in 1m0s.*--now`},
+		"renewed": {`{"ttl":"3600s","expires_in_ms":3599000}`, `^taken .* in 1h0m0s\n$`},
+		"unknown": {`{"ttl":"3600s"}`, `^taken .* in 1h0m0s\n$`},
+	} {
+		id, _, _ := strings.Cut(mustRun(t, "acquire", "--ttl=1h", "--addr", addr, lock), ".")
+		proxy := proxyTo(t, addr, respondOnce("/v1/leases/"+id, http.StatusOK, tt.lease))
+		wantOutput(t, proxy, "take --reason=x --ignore-leader-hints "+lock, cli.ExitOK, tt.want)
+	}
+}
