@@ -86,7 +86,7 @@ func (l *lockList) patternWarnings() (warnings []string) {
 	for _, name := range *l {
 		if strings.Contains(name, "*") {
 			warnings = append(warnings, fmt.Sprintf("metrics-locks: %q is taken as the name of one lock, not as a "+
-				"pattern; jobs that run with --meta overdue_after=TIME have metrics without this setting", name))
+				"pattern; jobs that run with --overdue-after TIME have metrics without this setting", name))
 		}
 	}
 	return warnings

@@ -17,6 +17,7 @@ import (
 var walkValues = map[string]string{
 	"output": "json", "meta": "a=b", "permits": "2 --limit=3", "held-exit": "7 --no-wait", "addr": "ftp://127.0.0.1",
 	"exclusive": "true --shared", "accept-data-loss": "false", "access enable --yes": "false",
+	"overdue-after": "26h",
 }
 
 // readBySource has the commands and flags whose effect does not show in one short exchange with a node. Other tests

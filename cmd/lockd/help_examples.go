@@ -13,7 +13,7 @@ lockd run jobs/report -- ./report`,
 # Wait up to 10 minutes for the lock.
 lockd run -w 10m jobs/report -- ./report
 # Run once, even if several hosts start the job within an hour. Stop a run that hangs.
-lockd run --hold 1h --max-time 1h -q --meta overdue_after=26h jobs/nightly -- ./report
+lockd run --hold 1h --max-time 1h -q --overdue-after 26h jobs/nightly -- ./report
 # Run at most three at a time.
 lockd run --limit 3 downloads -- ./download
 # Acquire any free GPU, or any free phone.
@@ -40,6 +40,8 @@ lockd acquire --no-wait --output json jobs/report`,
 	"lockd keepalive": `
 # Stop the script if the lease has expired or a lock was taken away.
 lockd keepalive || exit
+# Let a freeze last for three weeks from now.
+lockd keepalive --ttl 21d
 # Pick up the new lease after a lease key rotation.
 lease=$(lockd keepalive --print-lease) || exit
 LOCKD_LEASE=$lease`,

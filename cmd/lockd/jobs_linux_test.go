@@ -1,6 +1,7 @@
 package main
 
 import (
+	"strings"
 	"testing"
 
 	"lockd/cmd/lockd/cli"
@@ -45,5 +46,35 @@ func TestCommandsWarnOfOverdueAfter(t *testing.T) {
 		"lockd run f -- lockd run --meta overdue_after=1h f -- true": "no effect: this run borrows default/f",
 	} {
 		wantText(t, script, h.run(cli.ExitOK, script), want)
+	}
+}
+
+func TestRunAcceptsOverdueAfter(t *testing.T) {
+	h := newRecipeHost(t)
+	h.run(0, "lockd run --overdue-after 26h --meta team=pay jobs/a -- true")
+	wantText(t, "jobs", h.run(0, "lockd jobs --output json"), `"overdue_after": "26h"`)
+	for flags, want := range map[string]string{
+		"--overdue-after 26": "neither a time with a unit",
+		"--overdue-after=":   "neither a time with a unit",
+		"--overdue_after 1h": "the nearest known is --overdue-after",
+
+		"--overdue-after 1h --meta overdue-after=2h": "give only one",
+	} {
+		wantText(t, flags, h.run(125, "lockd run "+flags+" jobs/a -- true"), want)
+	}
+	h.run(0, "lockd run --overdue-after never jobs/a -- true")
+	wantText(t, "jobs", h.run(0, "lockd jobs"), "no monitored jobs")
+}
+
+func TestEmptyListPointsToTheDefaultNamespace(t *testing.T) {
+	h := newRecipeHost(t)
+	h.run(0, "for name in nightly both both/a; do lockd run $name -- true && lockd acquire --ttl 1h $name; done")
+	for _, command := range []string{"lockd jobs", "lockd locks", "lockd jobs --output json"} {
+		wantText(t, command, h.run(0, command+" nightly"), ` default/nightly"`)
+		for _, arg := range []string{"both", "night", "nightly/", ""} {
+			if out := h.run(0, command+" "+arg); strings.Contains(out, "you may mean") {
+				t.Errorf("%s %s: %s", command, arg, out)
+			}
+		}
 	}
 }

@@ -111,7 +111,7 @@ func TestJobsWarnOfAnEvictionForADay(t *testing.T) {
 }
 
 func TestJobsFlagPointsToMetadata(t *testing.T) {
-	_, _, stderr := lockd(t, "run", "--overdue-after", "26h", "a", "--", "true")
+	_, _, stderr := lockd(t, "acquire", "--overdue-after", "26h", "a")
 	if !strings.Contains(stderr, "write --meta overdue_after=TIME") {
 		t.Errorf("got %q", stderr)
 	}

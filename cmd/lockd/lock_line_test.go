@@ -36,6 +36,14 @@ func TestLinesThatSeemToMeanSomethingElse(t *testing.T) {
 		{"acquire c -- job 1", "the locks c, job, 1; to run a command, write: lockd run c -- job 1\n"},
 		{"acquire d true", "write: lockd run d -- true\n"},
 		{"acquire -- e f", ""},
+		{"run --meta a=1 b=2 g -- true", "b=... is the name of a lock"},
+		{"run g --meta=a=1 b=2 -- true", "b=... is the name of a lock"},
+		{"run --meta a=1 -q b=2 g -- true", ""},
+		{"run --meta overdueAfter=26h g -- true", `"overdueAfter" does not monitor the job`},
+		{"run --meta overdue_afer=never g -- true", "does not monitor the job"},
+		{"run --meta overdue=8d g -- true", "does not monitor the job"},
+		{"run --meta overdue=yes,after=5m g -- true", ""},
+		{"run --meta overdue=8d --overdue-after 8d g -- true", ""},
 	} {
 		var stderr bytes.Buffer
 		cmd := lockdProcess(node, strings.Fields(tt.line)...)

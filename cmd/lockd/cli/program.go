@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -141,7 +142,8 @@ func ExplainFlagError(cmd *cobra.Command, err error) error {
 	if letters, _, _ := strings.Cut(unknown.GetSpecifiedShortnames(), "="); letters != "" {
 		return Usagef("unknown flag -%s%s", name, DidYouMean(letters, "--", known))
 	}
-	if (name == "overdue-after" || name == "overdue_after") && cmd.Flags().Lookup("meta") != nil {
+	hasOnlyMeta := slices.Contains(known, "meta") && !slices.Contains(known, "overdue-after")
+	if (name == "overdue-after" || name == "overdue_after") && hasOnlyMeta {
 		return Usagef("unknown flag --%s; write --meta overdue_after=TIME", name)
 	}
 	if name == "json" && cmd.Flags().Lookup("output") != nil {

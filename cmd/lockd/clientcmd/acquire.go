@@ -32,10 +32,11 @@ func acquireCommand(f *pflag.FlagSet) cli.RunFunc {
 		if err := cmp.Or(checkLimits(line, line.Args), o.check(line.Args), checkOutput(line)); err != nil {
 			return err
 		}
+		o.isAtTerminal = cli.IsTerminal(line.Stderr)
 		o.warnOfSlips(line, line.Args)
 		out.Call = line
 		report := func(text string) { fmt.Fprintf(line.Stderr, "lockd acquire: %s\n", cli.SanitizeText(text)) }
-		if o.heldExit == 0 && cli.IsTerminal(line.Stderr) { // whoever writes the script sees it, and cron sends no mail
+		if o.heldExit == 0 && o.isAtTerminal { // whoever writes the script sees it, and cron sends no mail
 			report(`warning: with --held-exit 0, a refusal also exits with 0; ` +
 				`check for the lease before you continue: [ -n "$LOCKD_LEASE" ] || exit 0`)
 		}
@@ -58,12 +59,21 @@ func acquireCommand(f *pflag.FlagSet) cli.RunFunc {
 		if err := cmp.Or(textErr, jsonErr); err != nil {
 			return errors.Join(err, l.Unlock()) // else the lease is lost
 		}
-		if cli.IsTerminal(line.Stderr) {
-			report("the lease ends at " + longlease.FormatEnd(time.Now(), o.ttl) +
-				`, unless "lockd keepalive" renews it`)
+		if o.isAtTerminal {
+			report(describeGrant(&grant, o.ttl))
 		}
 		return nil
 	}
+}
+
+// describeGrant names the locks in full, so that a person notices a word that has become one by mistake.
+func describeGrant(g *api.Grant, ttl time.Duration) string {
+	var names []string
+	for _, granted := range g.Grants {
+		names = append(names, fullName(granted.LockName))
+	}
+	return fmt.Sprintf(`the lease holds %s, and ends at %s, unless "lockd keepalive" renews it`,
+		strings.Join(names, ", "), longlease.FormatEnd(time.Now(), ttl))
 }
 
 // acquireError returns the error of a lockd acquire that did not get its locks. A refusal with the status 0 has no

@@ -107,6 +107,7 @@ func (o *holdOptions) run(ctx context.Context, line *cli.Call) error {
 	if isSamePipe(line.Stdout, line.Stderr) { // the program would take a message for a response
 		line.Stderr = io.Discard
 	}
+	o.isAtTerminal = cli.IsTerminal(line.Stderr)
 	messages := cli.NewLogWriter(line.Stderr, nil, nil) // many programs never read them
 	defer messages.Close()
 	line.Stderr = messages

@@ -18,8 +18,8 @@ import (
 )
 
 const jobsHelp = `List jobs, beginning with the monitored ones in trouble. A job is a lock that is monitored, or whose
-holder has reported an exit status, as lockd run does. It is monitored once a run with metadata such
-as --meta overdue_after=26h has ended or is overdue. Its state is the first that applies:
+holder has reported an exit status, as lockd run does. It is monitored once a run with a limit such
+as --overdue-after 26h has ended or is overdue. Its state is the first that applies:
 
     running    it has never reported a status, and its first run is not overdue yet
     failed     the last run has failed, has expired or was taken away
@@ -73,6 +73,9 @@ func (c *jobsCall) showJobs(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		if len(jobs.Jobs) == 0 {
+			c.pointToDefaultNamespace(ctx, "lockd jobs", c.hasJob)
+		}
 		return c.print(jobs, nil)
 	}
 	// The monitored jobs are printed before the others are read, of which there can be many pages.
@@ -94,6 +97,9 @@ func (c *jobsCall) showJobs(ctx context.Context) error {
 	all, err := list(url.Values{})
 	if err != nil {
 		return fmt.Errorf("list the jobs that are not monitored: %w", err)
+	}
+	if len(all.Jobs) == 0 {
+		c.pointToDefaultNamespace(ctx, "lockd jobs", c.hasJob)
 	}
 	writeUnmonitoredJobs(out, slices.DeleteFunc(all.Jobs, func(j api.Job) bool { return j.Monitored }), time.Now())
 	return nil

@@ -4,6 +4,7 @@ import (
 	"encoding/csv"
 	"errors"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -80,5 +81,40 @@ func splitPairs(text string) []string {
 	if slices.ContainsFunc(fields, isNoPair) || len(fields) == 1 && !isQuoted {
 		return []string{text}
 	}
-	return fields
+	return rejoinLinks(fields)
+}
+
+var (
+	linkPattern = regexp.MustCompile(`://|\?[\w.-]+=`)
+	// pairStart does not match the rest of a link, such as "813&view=open".
+	pairStart = regexp.MustCompile(`^\s*[\pL_][\pL\d_./: -]*=`)
+)
+
+// rejoinLinks gives a link back the fields after it that do not begin with a plausible key.
+func rejoinLinks(fields []string) (pairs []string) {
+	for _, field := range fields {
+		if last := len(pairs) - 1; last >= 0 && linkPattern.MatchString(pairs[last]) && !pairStart.MatchString(field) {
+			pairs[last] += "," + field
+		} else {
+			pairs = append(pairs, field)
+		}
+	}
+	return pairs
+}
+
+// metadataFlag is --meta. It notes the keys of the links that a comma has ended, which may have been a part of them.
+type metadataFlag struct {
+	*metadataValue
+	linksBeforeCommas *[]string
+}
+
+func (f metadataFlag) Set(text string) error {
+	pairs := splitPairs(text)
+	for _, pair := range pairs[:len(pairs)-1] {
+		isQuoted := strings.Contains(text, `"`+pair+`"`)
+		if key, value, _ := strings.Cut(pair, "="); linkPattern.MatchString(value) && !isQuoted {
+			*f.linksBeforeCommas = append(*f.linksBeforeCommas, key)
+		}
+	}
+	return f.metadataValue.Set(text)
 }

@@ -33,6 +33,7 @@ func (o *lockOptions) warnOfSlips(line *cli.Call, names []string) {
 	warnOfCommandWords(line, names)
 	warnOfQuotedList(line, names)
 	o.warnOfOverdueAfter(line, names)
+	o.warnOfMetadataSlips(line, names)
 }
 
 func warnOfFlagsBetween(line *cli.Call, names []string) {

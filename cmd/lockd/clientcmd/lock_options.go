@@ -37,6 +37,9 @@ type lockOptions struct {
 	isJob     bool          // see client.Options.ForJob
 
 	allowsLongLease bool // only for lockd acquire
+
+	isAtTerminal      bool     // a person reads standard error, and cron does not
+	linksBeforeCommas []string // see metadataFlag
 }
 
 func (o *lockOptions) bindFlags(f *pflag.FlagSet) {
@@ -61,7 +64,7 @@ func (o *lockOptions) bindFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.owner, "owner", "",
 		"`text` that identifies the holder to others (default the user and the host, and the command of lockd "+
 			"run)")
-	f.Var(&o.metadata, "meta",
+	f.Var(metadataFlag{&o.metadata, &o.linksBeforeCommas}, "meta",
 		"`key=value` metadata to show with the lock; can be repeated; overdue_after=26h monitors a job: see lockd jobs")
 	f.IntVarP(&o.heldExit, "held-exit", "E", exitHeld,
 		"exit `status` if the lock is held, or a later --latest takes over; 0 also suppresses the message")

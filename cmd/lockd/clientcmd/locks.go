@@ -47,6 +47,9 @@ func locksCommand(f *pflag.FlagSet) cli.RunFunc {
 			}
 			locks = append(locks, found.Locks...)
 		}
+		if len(locks) == 0 {
+			defer c.pointToDefaultNamespace(ctx, "lockd locks", c.hasLock)
+		}
 		if *onlyWaiting {
 			locks = slices.DeleteFunc(locks, func(l api.LockState) bool { return l.QueueLength == 0 })
 		}

@@ -10,14 +10,40 @@ import (
 	"lockd/internal/lockhistory"
 )
 
+// overdueAfterOf returns the value of overdue_after, in either spelling.
+func overdueAfterOf(metadata map[string]string) (value string, isSet bool) {
+	if value, isSet = metadata[api.MetadataOverdueAfter]; !isSet {
+		value, isSet = metadata["overdue-after"]
+	}
+	return value, isSet
+}
+
 // monitoringOf returns what the history will make of a hold with this metadata.
 func monitoringOf(metadata map[string]string) lockhistory.Monitoring {
-	for _, key := range []string{api.MetadataOverdueAfter, "overdue-after"} {
-		if value, isSet := metadata[key]; isSet {
-			return lockhistory.OverdueAfter(value)
-		}
+	if value, isSet := overdueAfterOf(metadata); isSet {
+		return lockhistory.OverdueAfter(value)
 	}
 	return lockhistory.Monitoring{}
+}
+
+func checkOverdueAfter(value string) error {
+	if value == api.OverdueNever {
+		return nil
+	}
+	_, err := api.ParseOverdueAfter(value)
+	return err
+}
+
+// addOverdueAfter adds the value of --overdue-after to the metadata.
+func (o *runOptions) addOverdueAfter() error {
+	if checkOverdueAfter(o.overdueAfter) != nil {
+		return cli.Usagef(`--overdue-after %q is neither a time with a unit, such as 26h or 8d, nor "never"`,
+			o.overdueAfter)
+	}
+	if other, isSet := overdueAfterOf(o.metadata); isSet && other != o.overdueAfter {
+		return cli.Usagef("--overdue-after and --meta overdue_after differ; give only one of them")
+	}
+	return o.metadata.Set(api.MetadataOverdueAfter + "=" + o.overdueAfter)
 }
 
 // warnOfOverdueAfter only warns, because a mistake in a job's monitoring must not keep the job from running.

@@ -31,6 +31,8 @@ type runOptions struct {
 	close     bool
 	script    string // of -c
 
+	overdueAfter string
+
 	hasReachedCommand bool // a run that ends before that leaves the rest of its hold to other hosts
 }
 
@@ -51,6 +53,9 @@ func runCommand(f *pflag.FlagSet) cli.RunFunc {
 	f.Var(&o.maxTime, "max-time",
 		"stop the command after this `time`, such as 2h, or in seconds; the wait for the lock does not count; "+
 			"default: no limit")
+	f.StringVar(&o.overdueAfter, "overdue-after", "",
+		"monitor the job: report it if it fails, or has no success for this `time`, such as 26h or 8d; "+
+			"never: stop monitoring it; see lockd jobs")
 	cli.RefuseZero(f, "max-time", "the command could not run; leave the flag out for no limit")
 	o.bindFlockFlags(f)
 	cmdline.RecordUses(f, "exclusive", "hold", "command")
@@ -81,8 +86,10 @@ func (o *runOptions) run(_ context.Context, line *cli.Call) error {
 	if s != nil {
 		return o.supervise(s, names, command, report)
 	}
+	o.isAtTerminal = cli.IsTerminal(line.Stderr)
 	line.Stderr = messages
-	o.warnOfSlips(line, names)                         // only here, or the supervisor would print the warnings again
+	o.warnOfSlips(line, names) // only here, or the supervisor would print the warnings again
+	o.warnOfShortTTL(line)
 	if _, err := resolveCommand(command); err != nil { // before the lock is taken
 		return o.exitError(failedStart(err))
 	}
@@ -119,9 +126,24 @@ func (o *runOptions) check(names []string, flags *pflag.FlagSet) error {
 	if err := o.checkMinHold(flags, "hold", o.hold); err != nil {
 		return err
 	}
+	if flags.Changed("overdue-after") {
+		if err := o.addOverdueAfter(); err != nil {
+			return err
+		}
+	}
 	mayBeRefused := o.noWait || o.maxWait.isSet
 	o.isJob = o.hold > 0 || mayBeRefused && o.explainsRefusals()
 	return o.lockOptions.check(names)
+}
+
+// warnOfShortTTL warns if a job may outlast its hold, after which only the default TTL carries it through an outage.
+// Such a job works, so cron must not get the warning.
+func (o *runOptions) warnOfShortTTL(line *cli.Call) {
+	outlastsHold := line.Flags.Changed("hold") && o.maxTime.Duration > max(o.hold, o.ttl)
+	if o.isAtTerminal && outlastsHold && !line.Flags.Changed("ttl") {
+		cmdline.Warnf(line.Stderr, "--max-time is above --hold, so an outage of half a minute after the hold "+
+			"would stop the job; add --ttl 10m")
+	}
 }
 
 // supervise takes the locks, runs the command and releases the locks when nothing is left
