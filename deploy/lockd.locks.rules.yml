@@ -99,7 +99,7 @@ groups:
         labels: {severity: ticket, name: jobs/nightly}
         annotations:
           summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}{{ with $labels.lock }}The job {{ $labels.namespace }}/{{ . }} has not succeeded{{ else }}lockd does not report a job that an alert names{{ end }}"
-          description: "{{ if not $labels.lock }}Compare the name in this alert's rule with --metrics-locks.{{ else if gt $value 1e18 }}Its last success is dated in the future. Check the clocks of the nodes and of Prometheus.{{ else if gt $value 1e9 }}No success is recorded for it.{{ else }}Its last success was {{ $value | humanizeDuration }} ago.{{ end }}"
+          description: "{{ if not $labels.lock }}Compare the name in this alert's rule with --metrics-locks.{{ else if gt $value 1e18 }}Its last success is dated in the future. Check the clocks of the nodes and of Prometheus.{{ else if gt $value 1e9 }}No success is recorded for it.{{ else }}At the last scrape, its last success was {{ $value | humanizeDuration }} ago.{{ end }}"
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdjobnotsucceeded"
 
       - alert: LockdJobFailed

@@ -21,7 +21,7 @@ tests:
           - exp_labels: {severity: ticket, name: jobs/nightly, job: lockd, namespace: jobs, lock: nightly}
             exp_annotations:
               summary: The job jobs/nightly has not succeeded
-              description: Its last success was 1d 2h 0m 0s ago.
+              description: At the last scrape, its last success was 1d 1h 10m 0s ago.
               runbook_url: /user/runbook.html#lockdjobnotsucceeded
     promql_expr_test:
       - expr: count(ALERTS{alertname="LockdJobFailed",alertstate="firing"})
