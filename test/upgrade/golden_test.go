@@ -80,6 +80,7 @@ var goldenChecksums = map[string]string{
 	"lease/testdata/formats/9.monitored_jobs.json.gz":            "467749987cd1fade15b5ea726acd2a0a",
 	"lease/testdata/formats/9.raised_ttl.json.gz":                "472c7e6fa12e4027caee448540a0130b",
 	"sharding/systemgroup/testdata/formats/9.ttl_bounds.json.gz": "b26a913e34900d5fcd83b57eead4c29e",
+	"lease/testdata/formats/10.freezes.json.gz":                  "2f0c1fc4ce9344d0ab6b8afafe5e94e5",
 	"lease/testdata/formats/10.history.log":                      "b387ff46f52b76c05f18e6d4e3926736",
 	"lease/testdata/formats/10.history.snapshot":                 "7d6deabc884d32bd61fd24575e09181d",
 	"lease/testdata/formats/10.log":                              "cc6656d4f73018194b5912e5655faca2",
