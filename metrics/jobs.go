@@ -25,7 +25,9 @@ type JobsSample struct {
 	RingRatio float64
 	Jobs      *lockhistory.MonitoredJobs
 	// FirstRuns yields those of the same moment, with each namespace's together. It may be nil.
-	FirstRuns iter.Seq[lockhistory.FirstRun]
+	FirstRuns interface {
+		All(yield func(lockhistory.FirstRun) bool)
+	}
 }
 
 // AddLocksAndJobs is AddNamedLocks that also adds the metrics of monitored jobs. The two share their gauges of the last
@@ -52,7 +54,7 @@ func (s *JobsSample) collect(runs runsWriter) {
 	}
 	if s.FirstRuns != nil {
 		// These get only the room that is left, so that a flood of them cannot clear the alert of a monitored job.
-		firstRuns, more := chooseJobs(s.FirstRuns, namespaceOfFirstRun, maxJobsPerGroup-len(chosen))
+		firstRuns, more := chooseJobs(s.FirstRuns.All, namespaceOfFirstRun, maxJobsPerGroup-len(chosen))
 		for _, run := range firstRuns {
 			runs.writeFirstRun(run, time.Now())
 		}

@@ -85,15 +85,19 @@ func TestJobsWithoutSeriesAreCounted(t *testing.T) {
 	})
 }
 
+type firstRunList []lockhistory.FirstRun
+
+func (l firstRunList) All(yield func(lockhistory.FirstRun) bool) { slices.Values(l)(yield) }
+
 func firstRun(lock string, age time.Duration, overdueAfter string) lockhistory.FirstRun {
 	name := lockhistory.Name{Namespace: "new", Lock: lock}
 	return lockhistory.FirstRun{Name: name, AcquiredAtMs: time.Now().Add(-age).UnixMilli(), OverdueAfter: overdueAfter}
 }
 
 func TestFirstRunHasOneSeries(t *testing.T) {
-	sample := JobsSample{Group: 1, Jobs: lockhistory.New().MonitoredJobs(), FirstRuns: slices.Values([]lockhistory.FirstRun{
+	sample := JobsSample{Group: 1, Jobs: lockhistory.New().MonitoredJobs(), FirstRuns: firstRunList{
 		firstRun("bad", 0, "soon"), firstRun("hangs", 27*time.Hour, "26h"), firstRun("works", time.Hour, "26h"),
-	})}
+	}}
 	moved := sample
 	moved.Group = 2
 	named := []LockSample{{Namespace: "new", Lock: "works", Runs: &lockhistory.Runs{}}}
@@ -108,10 +112,10 @@ func TestFirstRunHasOneSeries(t *testing.T) {
 }
 
 func TestFirstRunsGetTheRoomThatIsLeft(t *testing.T) {
-	runs := []lockhistory.FirstRun{firstRun("a", 0, "1h"), firstRun("b", 0, "1h"), firstRun("c", 0, "1h")}
+	runs := firstRunList{firstRun("a", 0, "1h"), firstRun("b", 0, "1h"), firstRun("c", 0, "1h")}
 	for monitored, exported := range map[int]int{1999: 1, 2000: 0} {
 		jobs := tableOfJobs(map[string]int{"a": monitored}).MonitoredJobs()
-		requireInScrape(t, jobsPage(nil, JobsSample{Group: 1, Jobs: jobs, FirstRuns: slices.Values(runs)}), map[string]int{
+		requireInScrape(t, jobsPage(nil, JobsSample{Group: 1, Jobs: jobs, FirstRuns: runs}), map[string]int{
 			`lockd_lock_overdue_after_seconds`: monitored,
 			`lockd_lock_first_run_overdue`:     exported,
 

@@ -2,7 +2,6 @@ package metrics
 
 import (
 	"os"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -49,7 +48,7 @@ func everything(tb testing.TB) *prometheus.Registry {
 			Runs: &lockhistory.Runs{HasRun: true, IsJob: true, IsMonitored: true, OverdueAfter: "26h"},
 		}}
 	}, func() []JobsSample {
-		firstRuns := slices.Values([]lockhistory.FirstRun{firstRun("new", time.Hour, "26h")})
+		firstRuns := firstRunList{firstRun("new", time.Hour, "26h")}
 		return []JobsSample{{Group: 1, RingRatio: 1, Jobs: lockhistory.New().MonitoredJobs(), FirstRuns: firstRuns}}
 	})
 	m.AddReplicaLag(func() []ReplicaLagSample { return []ReplicaLagSample{{Group: 1, Node: "n2", Entries: 4}} })

@@ -14,16 +14,15 @@ func (s *Shard) JobsSample() *metrics.JobsSample { return s.jobsSample.Load() }
 // observeJobs is called for each entry that a leader has applied.
 func (s *Shard) observeJobs(rangesChanged bool) {
 	last := s.jobsSample.Load()
-	if rangesChanged || last == nil || last.Jobs != s.State.MonitoredJobs() || s.sampledFirstRuns != s.State.FirstRuns() {
+	if rangesChanged || last == nil || last.Jobs != s.State.MonitoredJobs() || last.FirstRuns != s.State.FirstRuns() {
 		s.publishJobs()
 	}
 }
 
 func (s *Shard) publishJobs() {
-	s.sampledFirstRuns = s.State.FirstRuns()
 	s.jobsSample.Store(&metrics.JobsSample{
 		Group: uint64(s.id), RingRatio: ringRatio(s.State.ActiveRanges()), Jobs: s.State.MonitoredJobs(),
-		FirstRuns: s.sampledFirstRuns.All,
+		FirstRuns: s.State.FirstRuns(),
 	})
 }
 

@@ -26,11 +26,11 @@ func TestLeaderReportsJobsWithItsPartOfTheRing(t *testing.T) {
 		t.Error("a lock that is not monitored has cost a new sample")
 	}
 	r.do(r.acquireAgo(1, 0, &leasepb.MetadataPair{Key: "overdue_after", Value: "1h"}))
-	if runs := slices.Collect(r.s.JobsSample().FirstRuns); len(runs) != 1 || runs[0].Lock != "a" {
+	if runs := slices.Collect(r.s.JobsSample().FirstRuns.All); len(runs) != 1 || runs[0].Lock != "a" {
 		t.Errorf("the first runs are %v", runs)
 	}
 	r.release(1, "a")
-	if runs := slices.Collect(r.s.JobsSample().FirstRuns); len(runs) > 0 {
+	if runs := slices.Collect(r.s.JobsSample().FirstRuns.All); len(runs) > 0 {
 		t.Errorf("after the release, the first runs are %v", runs)
 	}
 	require(1, true)

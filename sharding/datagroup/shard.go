@@ -66,8 +66,7 @@ type Shard struct {
 	// Other goroutines read it.
 	lockSummaries []atomic.Pointer[lease.LockSummary]
 	// jobsSample is the result of JobsSample.
-	jobsSample       atomic.Pointer[metrics.JobsSample]
-	sampledFirstRuns *lease.FirstRuns // in jobsSample
+	jobsSample atomic.Pointer[metrics.JobsSample]
 	// lastLedTerm is the last term that this replica has led since the process started, or 0.
 	lastLedTerm uint64
 	// hasNewFormat is the result of HasNewFormat.
