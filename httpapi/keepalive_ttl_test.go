@@ -15,7 +15,9 @@ func TestKeepaliveRefusesAnEditedTTLInAGrant(t *testing.T) {
 	onOpenNode(t, func(t *testing.T, f *rateFixture) {
 		grant := f.post(acquirePath, `{"ttl":"14d"}`)
 		made := f.call("POST", "/v1/leases", `{"ttl":"14d"}`).text
-		for _, c := range [][2]string{{nightlyPath + "/keepalive", grant}, {multiKeepalive, grant}, {multiKeepalive, made}} {
+		for _, c := range [][2]string{
+			{nightlyPath + "/keepalive", grant}, {multiKeepalive, grant}, {multiKeepalive, made},
+		} {
 			route, body := c[0], c[1]
 			for _, edited := range []string{`"21d"`, `"504h"`, `"5m"`, `"3 weeks"`, `1814400`, `{}`} {
 				f.call("POST", route, withTTL(body, edited)).wantInvalid("ttl")

@@ -63,7 +63,8 @@ func TestReleaseWithAWrongSecretSaysThatTheLeaseLives(t *testing.T) {
 	}
 	t.Setenv("LOCKD_LEASE", secret)
 	mustRun(t, "release", "--addr", addr)
-	if status, _, stderr := lockd(t, "release", "--addr", addr); status == cli.ExitOK || strings.Contains(stderr, "still") {
+	status, _, stderr := lockd(t, "release", "--addr", addr)
+	if status == cli.ExitOK || strings.Contains(stderr, "still") {
 		t.Errorf("after the release: status %d, %s", status, stderr)
 	}
 }
