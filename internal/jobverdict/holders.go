@@ -114,7 +114,8 @@ func (l *lockCase) judgeExclusiveHolder(h *leasepb.Holder) api.JobVerdict {
 	ttl, silence := millis(h.TtlMs), millis(h.GetHeardMs())
 	if ttl > 0 && silence > ttl {
 		return l.verdictf(api.VerdictSilent, "%s is held by %q, which has been silent for %s, with a TTL of %s: "+
-			"it is dead or cut off, and may still be working", l.fullName(), ownerOf(h), formatSpan(silence), formatSpan(ttl))
+			"it is dead or cut off, and may still be working",
+			l.fullName(), ownerOf(h), formatSpan(silence), formatSpan(ttl))
 	}
 	l.follow(h)
 	earlier := l.query.renewal

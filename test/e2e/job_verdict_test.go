@@ -35,7 +35,8 @@ func TestR48ElectionIsNoRenewal(t *testing.T) {
 	}
 	var grant api.Grant
 	do(lockclient.Request{Method: "POST", Lock: name, Path: "/acquire", IdempotencyKey: "a", Body: m{"ttl": "1h"}}, &grant)
-	keepalive := lockclient.Request{Method: "POST", Lock: name, Path: "/keepalive", Body: m{"lease": grant.Lease, "ttl": "1m"}}
+	keepalive := lockclient.Request{Method: "POST", Lock: name, Path: "/keepalive"}
+	keepalive.Body = m{"lease": grant.Lease, "ttl": "1m"}
 	do(keepalive, nil)
 	recheck("the start", api.VerdictPending)
 

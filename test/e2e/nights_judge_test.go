@@ -70,7 +70,7 @@ func judgeFrozenHosts(t *testing.T, exits []hostExit, starts []string) {
 		t.Errorf("the job has run on %v during a freeze", starts)
 	}
 	for _, exit := range exits {
-		if exit.status != 1 || !strings.Contains(exit.output, freezeOwner) || !strings.Contains(exit.output, "until") {
+		if exit.status != 1 || !strings.Contains(exit.output, migrationOwner) || !strings.Contains(exit.output, "until") {
 			t.Errorf("a host reports %+v, want the status 1, the owner of the freeze and its end", exit)
 		}
 	}
@@ -79,7 +79,7 @@ func judgeFrozenHosts(t *testing.T, exits []hostExit, starts []string) {
 // judgeEndOfFreeze checks that a freeze which was taken away is in the history, but is no failed run.
 func (s *jobSite) judgeEndOfFreeze(endedAt time.Time) {
 	s.t.Helper()
-	if last := s.history().Holds[0]; last.Owner != freezeOwner || !last.NoRun {
+	if last := s.history().Holds[0]; last.Owner != migrationOwner || !last.NoRun {
 		s.t.Errorf("the history ends with %+v, want the freeze, which is no run", last)
 	}
 	const series = "lockd_lock_last_run_succeeded"

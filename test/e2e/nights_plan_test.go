@@ -59,12 +59,12 @@ const (
 
 // freezes has the acquire that keeps the job out, for each fate with one.
 var freezes = map[jobFate]map[string]string{
-	meetsLongLease: {"owner": freezeOwner, "ttl": "14d"},
-	meetsDayLease:  {"owner": freezeOwner, "ttl": "1d"},
-	meetsReader:    {"owner": freezeOwner, "ttl": "5m", "mode": "shared"},
+	meetsLongLease: {"owner": migrationOwner, "ttl": "14d"},
+	meetsDayLease:  {"owner": migrationOwner, "ttl": "1d"},
+	meetsReader:    {"owner": migrationOwner, "ttl": "5m", "mode": "shared"},
 }
 
-const freezeOwner = "ann: migration"
+const migrationOwner = "ann: migration"
 
 type night struct {
 	winner scheduler // its two hosts race, and the others start while the job runs
