@@ -60,7 +60,7 @@ func noMonitoredJobsText(namespace, prefix string) string {
 		text += fmt.Sprintf(" begin with %q", prefix)
 	}
 	return text + ", among those that you may read; " +
-		"a job is monitored once a run with --meta overdue_after=TIME has ended"
+		"a job is monitored once a run with --overdue-after TIME has ended or is overdue"
 }
 
 func writeJobs(out io.Writer, jobs []api.Job, now time.Time) {
