@@ -310,6 +310,8 @@ type LocksPage struct {
 	// Contains lets the page omit locks whose names lack this text. It can still have some, and with Contains
 	// its last lock need not be held.
 	Contains string
+	// IgnoreCase makes Contains a part of "namespace/lock" in any case.
+	IgnoreCase bool
 }
 
 // LastIndex as EventsRead.After starts a stream with the next event.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
+	"lockd/httpapi/internal/pagequery"
 	"lockd/internal/access"
 	"lockd/lease"
 	"lockd/lease/leasepb"
@@ -100,7 +101,7 @@ func (s *Server) getLease(x *requestContext, r *http.Request) error {
 func (s *Server) getLeases(x *requestContext, r *http.Request) error {
 	q := queryOf(r)
 	namespace, after, limit := q.Get("namespace"), q.text("after"), q.pageLimit()
-	filter := leaseFilter{owner: q.text("owner"), longOnly: q.isTrue("long")}
+	filter := leaseFilter{owner: q.text("owner"), longOnly: q.isTrue("long"), page: pagequery.Of(r.Context())}
 	if q.Has("namespace") { // else all
 		q.note(checkNamespace("namespace", namespace))
 	}
@@ -134,10 +135,19 @@ func (s *Server) readLeases(
 	if index, hasIndex := s.service.(LongLeaseService); hasIndex && filter.longOnly {
 		return index.ListLongLeases(r.Context(), namespace, after, limit)
 	}
+	pageSearch, hasPageSearch := s.service.(PageSearchService)
+	if hasPageSearch && filter.page.DayLeasesOnly {
+		return pageSearch.ListDayLeases(r.Context(), namespace, after, limit)
+	}
 	search, canSearch := s.service.(LeaseSearchService)
 	mayReadAll := x.caller.May(access.Need{Verb: access.Read})
-	if canSearch && mayReadAll && filter.owner != "" {
-		return search.ListLeasesOfOwner(r.Context(), filter.owner, namespace, after, limit)
+	if mayReadAll && filter.owner != "" {
+		if hasPageSearch && filter.page.IgnoreCase {
+			return pageSearch.ListLeasesOfOwnerInAnyCase(r.Context(), filter.owner, namespace, after, limit)
+		}
+		if canSearch && !filter.page.IgnoreCase {
+			return search.ListLeasesOfOwner(r.Context(), filter.owner, namespace, after, limit)
+		}
 	}
 	if !canSearch || mayReadAll {
 		return s.service.ListLeases(r.Context(), namespace, after, limit)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"lockd/api"
+	"lockd/httpapi/internal/pagequery"
 	"lockd/httpapi/internal/waitscan"
 	"lockd/internal/access"
 	"lockd/internal/jobverdict"
@@ -128,6 +129,7 @@ func (s *Server) getLocks(x *requestContext, r *http.Request) error {
 	q := queryOf(r)
 	page := api.LocksPage{Namespace: x.namespace, Prefix: q.text("prefix"), After: q.text("after"), HeldOnly: q.isTrue("held"), Limit: q.pageLimit()}
 	contains := q.text("contains")
+	page.IgnoreCase = pagequery.Of(r.Context()).IgnoreCase
 	if q.err != nil {
 		return q.err
 	}
@@ -142,7 +144,7 @@ func (s *Server) getLocks(x *requestContext, r *http.Request) error {
 		return s.service.ListLocks(r.Context(), page)
 	}, func(v *leasepb.LockView) (string, bool) {
 		return v.Lock, x.caller.MayRead(v.Namespace, v.Lock)
-	}, lockMatcher(contains, page.HeldOnly))
+	}, lockMatcher(contains, page.IgnoreCase, page.HeldOnly))
 	if err != nil {
 		return err
 	}

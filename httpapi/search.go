@@ -30,24 +30,38 @@ func readMatchingPage[T any](
 	return page, next, err
 }
 
+// textMatcher returns the test for whether a name or an owner contains text. It must fold case as the groups do.
+func textMatcher(text string, ignoreCase bool) func(string) bool {
+	if !ignoreCase {
+		return func(whole string) bool { return strings.Contains(whole, text) }
+	}
+	text = strings.ToLower(text)
+	return func(whole string) bool { return strings.Contains(strings.ToLower(whole), text) }
+}
+
 // ownerMatcher returns the test for a lease that filterLease has filtered, or nil if text is "".
-func ownerMatcher(text string) func(*leasepb.LeaseView) bool {
+func ownerMatcher(text string, ignoreCase bool) func(*leasepb.LeaseView) bool {
 	if text == "" {
 		return nil
 	}
-	hasOwner := func(g *leasepb.Grant) bool { return strings.Contains(g.Owner, text) }
+	matches := textMatcher(text, ignoreCase)
+	hasOwner := func(g *leasepb.Grant) bool { return matches(g.Owner) }
 	return func(v *leasepb.LeaseView) bool {
-		return strings.Contains(v.Owner, text) ||
-			slices.ContainsFunc(v.Locks, hasOwner) || slices.ContainsFunc(v.Waiting, hasOwner)
+		return matches(v.Owner) || slices.ContainsFunc(v.Locks, hasOwner) || slices.ContainsFunc(v.Waiting, hasOwner)
 	}
 }
 
 // lockMatcher returns the test for a lock, or nil if text is "".
-func lockMatcher(text string, heldOnly bool) func(*leasepb.LockView) bool {
+func lockMatcher(text string, ignoreCase, heldOnly bool) func(*leasepb.LockView) bool {
 	if text == "" {
 		return nil
 	}
+	matches := textMatcher(text, ignoreCase)
 	return func(v *leasepb.LockView) bool {
-		return strings.Contains(v.Lock, text) && (!heldOnly || len(v.Holders) > 0)
+		name := v.Lock
+		if ignoreCase {
+			name = v.Namespace + "/" + v.Lock
+		}
+		return matches(name) && (!heldOnly || len(v.Holders) > 0)
 	}
 }

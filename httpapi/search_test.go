@@ -61,6 +61,29 @@ func (s *searchedService) ListLeasesOfOwner(
 	return s.ListLeases(ctx, namespace, after, limit) // as a leader of an earlier release does
 }
 
+func (s *searchedService) ListLeasesOfOwnerInAnyCase(
+	ctx context.Context, text, namespace, after string, limit int,
+) ([]*leasepb.LeaseView, string, error) {
+	return s.ListLeasesOfOwner(ctx, "any case:"+text, namespace, after, limit)
+}
+
+// ListDayLeases returns a long lease too, as a leader of v0.7.0 does.
+func (s *searchedService) ListDayLeases(
+	context.Context, string, string, int,
+) (views []*leasepb.LeaseView, next string, err error) {
+	for i, l := range []struct {
+		namespace, owner string
+		days             int64
+	}{{"jobs", "for-a-day", 1}, {"jobs", "for-two-days", 2}, {"other", s.hiddenOwner, 1}} {
+		id := searchedID(i)
+		views = append(views, &leasepb.LeaseView{
+			Lease: id[:], Namespace: l.namespace, Owner: l.owner, TtlMs: l.days * api.MaxOrdinaryTTL.Milliseconds(),
+			Locks: []*leasepb.Grant{{Namespace: l.namespace, Lock: "a", Owner: l.owner, Token: 1}},
+		})
+	}
+	return views, "", nil
+}
+
 func (s *searchedService) ListLocks(_ context.Context, page api.LocksPage) ([]*leasepb.LockView, string, error) {
 	s.texts = append(s.texts, page.Contains)
 	free := &leasepb.LockView{Namespace: "jobs", Lock: "a-night-off"}
@@ -147,6 +170,44 @@ func TestLocksByPartOfName(t *testing.T) {
 		}
 		if strings.Join(got, " ") != tt.want || s.texts[0] != tt.sentText {
 			t.Errorf("%+v: found %v, and the group was asked for %q", tt, got, s.texts)
+		}
+	}
+}
+
+func TestOnlyPagesSearchInAnyCase(t *testing.T) {
+	for _, rule := range []string{"read", "read:jobs"} {
+		s, get := startSearched(t, rule, "Host-3")
+		finds := func(path, text string) bool { return strings.Contains(get(path), text) }
+		const owners = "/ui/locks?leases_after=&search="
+		if !finds("/ui/locks?search=JOB-2098.&leases_after="+searchedID(2000).String(), searchedID(2098).String()) {
+			t.Errorf("%s: the page does not find an owner in another case", rule)
+		}
+		if finds(owners+"hOST-3", "./leases/") != (rule == "read") {
+			t.Errorf("%s: the page is wrong about the owner in the other namespace", rule)
+		}
+		if slices.Contains(s.texts, "any case:hOST-3") != (rule == "read") || rule != "read" && len(s.texts) > 0 {
+			t.Errorf("%s: the groups were asked for %q", rule, s.texts)
+		}
+		const names = "/ui/locks?in=jobs&search=OBS/A-NIGHT"
+		if !finds(names, "a-night-off") || finds(names, "a-day") {
+			t.Errorf("%s: %s", rule, get(names))
+		}
+		if ids, _ := searchOwner(t, get, "owner=JOB-2"); len(ids) > 0 {
+			t.Errorf("%s: the API finds %v in another case", rule, ids)
+		}
+		if finds("/v1/namespaces/jobs/locks?contains=NIGHT", "night") {
+			t.Errorf("%s: the API finds a lock in another case", rule)
+		}
+	}
+}
+
+func TestPagesListTheDayLeasesThatTheirVisitorMayRead(t *testing.T) {
+	for _, rule := range []string{"read", "read:jobs"} {
+		_, get := startSearched(t, rule, "host-3")
+		page := get("/ui/locks?show=long")
+		if !strings.Contains(page, "for-a-day") || strings.Contains(page, "for-two-days") ||
+			strings.Contains(page, "host-3") != (rule == "read") {
+			t.Errorf("%s: %s", rule, page)
 		}
 	}
 }

@@ -102,6 +102,18 @@ type LeaseSearchService interface {
 	) (leases []*leasepb.LeaseView, next string, err error)
 }
 
+// PageSearchService finds leases for the web pages. With a Service that does not implement it, they read all leases.
+type PageSearchService interface {
+	// ListLeasesOfOwnerInAnyCase is ListLeasesOfOwner, but ignores case.
+	ListLeasesOfOwnerInAnyCase(
+		ctx context.Context, text, namespace, after string, limit int,
+	) (leases []*leasepb.LeaseView, next string, err error)
+	// ListDayLeases is ListLeases, but may omit leases whose TTL is not exactly a day.
+	ListDayLeases(
+		ctx context.Context, namespace, after string, limit int,
+	) (leases []*leasepb.LeaseView, next string, err error)
+}
+
 // HomeLeaseService finds the maker of a lease even while another group with locks of the lease is down. With a Service
 // that does not implement it, a request that has only a lease's secret may need all these groups.
 type HomeLeaseService interface {

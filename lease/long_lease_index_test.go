@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"slices"
 	"testing"
 
 	"lockd/lease/leasepb"
@@ -30,6 +31,34 @@ func TestLongLeasePageSkipsOtherLeases(t *testing.T) {
 	wantPage(s, ID{}, last, false)
 	if page, _ := s.LongLeasePage("other", ID{}, 1); len(page) > 0 {
 		t.Errorf("another namespace has %v", page)
+	}
+}
+
+func TestDayLeasePageFollowsTheTTL(t *testing.T) {
+	s := stateWithOwners(t)
+	first, _, last := createLeaseForDays(s, 101, 1), createLeaseForDays(s, 102, 2), createLeaseForDays(s, 103, 1)
+	want := func(s *State, ids ...ID) {
+		t.Helper()
+		page, more := s.DayLeasePage("", ID{}, 10)
+		got := convertAll(page, func(v *leasepb.LeaseView) ID { return IDFromBytes(v.Lease) })
+		if more || !slices.Equal(got, ids) {
+			t.Errorf("got %v and %t, want %v", got, more, ids)
+		}
+	}
+	changeTTL := func(id ID, millis int64) {
+		change := &leasepb.ChangeLease{Lease: id[:], TtlMs: millis}
+		s.Apply(1, 1, &leasepb.Command{Term: 1, Op: &leasepb.Command_ChangeLease{ChangeLease: change}})
+	}
+	before := s.CopyForScan()
+	changeTTL(first, maxOrdinaryTTLMillis-1)
+	want(s, last)
+	changeTTL(first, maxOrdinaryTTLMillis)
+	want(s, first, last)
+	s.Apply(1, 1, &leasepb.Command{Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: last[:]}}})
+	want(s, first)
+	want(before, first, last)
+	if err := s.checkDerivedState(); err != nil {
+		t.Error(err)
 	}
 }
 

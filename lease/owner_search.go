@@ -18,10 +18,28 @@ const maxSearchedRecords = 20_000
 // LeasesOfOwner is Leases for a search. The pages have every lease whose owner contains text, or that holds or waits
 // for a lock in any group under such an owner. They can have other leases too, so the caller must still filter them.
 func (s *State) LeasesOfOwner(text, namespace string, after ID, limit int) (leases []*leasepb.LeaseView, more bool) {
-	return s.searchOwners(text, namespace, after, limit, maxSearchedRecords)
+	return s.searchOwners(containsText(text), namespace, after, limit, maxSearchedRecords)
 }
 
-func (s *State) searchOwners(text, namespace string, after ID, limit, budget int) ([]*leasepb.LeaseView, bool) {
+// LeasesOfOwnerInAnyCase is LeasesOfOwner, but ignores case.
+func (s *State) LeasesOfOwnerInAnyCase(
+	text, namespace string, after ID, limit int,
+) (leases []*leasepb.LeaseView, more bool) {
+	return s.searchOwners(containsInAnyCase(text), namespace, after, limit, maxSearchedRecords)
+}
+
+func containsText(text string) func(string) bool {
+	return func(whole string) bool { return strings.Contains(whole, text) }
+}
+
+func containsInAnyCase(text string) func(string) bool {
+	text = strings.ToLower(text)
+	return func(whole string) bool { return strings.Contains(strings.ToLower(whole), text) }
+}
+
+func (s *State) searchOwners(
+	matches func(owner string) bool, namespace string, after ID, limit, budget int,
+) ([]*leasepb.LeaseView, bool) {
 	isCut := false
 	candidates := func(from ID) iter.Seq[*lease] {
 		return func(yield func(*lease) bool) {
@@ -35,7 +53,7 @@ func (s *State) searchOwners(text, namespace string, after ID, limit, budget int
 				}
 				budget -= l.uses.total()
 				isLast := budget <= 0
-				if (isLast || s.mayHaveOwner(l, text)) && !yield(l) {
+				if (isLast || s.mayHaveOwner(l, matches)) && !yield(l) {
 					return
 				}
 				if isLast {
@@ -49,14 +67,14 @@ func (s *State) searchOwners(text, namespace string, after ID, limit, budget int
 	return leases, more || isCut
 }
 
-// mayHaveOwner reports whether a lease uses an owner that contains text, or has requests whose owners only its view
+// mayHaveOwner reports whether a lease uses an owner that matches, or has requests whose owners only its view
 // or another group shows.
-func (s *State) mayHaveOwner(l *lease, text string) bool {
-	if strings.Contains(l.owner, text) || l.remoteNamespaces.len() > 0 || len(l.pendingTransactions) > 0 {
+func (s *State) mayHaveOwner(l *lease, matches func(owner string) bool) bool {
+	if matches(l.owner) || l.remoteNamespaces.len() > 0 || len(l.pendingTransactions) > 0 {
 		return true
 	}
 	for p := range s.lockEntriesOf(l.id, "") {
-		if strings.Contains(p.owner, text) {
+		if matches(p.owner) {
 			return true
 		}
 	}

@@ -54,7 +54,7 @@ func TestOwnerSearchAgreesWithAScan(t *testing.T) {
 				pages := 0
 				for after, more := (ID{}), true; more; pages++ {
 					var page []*leasepb.LeaseView
-					page, more = s.searchOwners(text, namespace, after, 3, budget)
+					page, more = s.searchOwners(containsText(text), namespace, after, 3, budget)
 					if len(page)-len(matching(page)) > 1 {
 						t.Fatalf("%q: a page has several leases that do not match: %v", text, page)
 					}
@@ -68,6 +68,27 @@ func TestOwnerSearchAgreesWithAScan(t *testing.T) {
 				if pages*budget < len(all) {
 					t.Errorf("%q: %d pages with budget %d have looked at %d leases", text, pages, budget, len(all))
 				}
+			}
+		}
+	}
+}
+
+func TestSearchesIgnoreCaseOnlyOnRequest(t *testing.T) {
+	s := stateWithOwners(t)
+	for _, text := range []string{"ci@host-3", "job@"} {
+		want, _ := s.LeasesOfOwner(text, "", ID{}, 100)
+		exact, _ := s.LeasesOfOwner(strings.ToUpper(text), "", ID{}, 100)
+		folded, _ := s.LeasesOfOwnerInAnyCase(strings.ToUpper(text), "", ID{}, 100)
+		if len(want) == 0 || len(exact) > 0 || len(folded) != len(want) {
+			t.Errorf("%q: %d leases; in capitals %d, and in any case %d", text, len(want), len(exact), len(folded))
+		}
+	}
+	s.Apply(1, 1, acquireCommand(createLeaseForDays(s, 101, 1), "Änderung", 0))
+	for _, text := range []string{"äNDER", "OBS/änd"} {
+		for ignoreCase, want := range map[bool]int{false: 0, true: 1} {
+			locks, _, _ := s.Locks(LockListOptions{Namespace: "jobs", Contains: text, IgnoreCase: ignoreCase, Limit: 9})
+			if len(locks) != want {
+				t.Errorf("%q with IgnoreCase %t: found %v", text, ignoreCase, locks)
 			}
 		}
 	}

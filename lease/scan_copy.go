@@ -11,6 +11,7 @@ func (s *State) CopyForScan() *State {
 			namespaces:             s.derived.namespaces.Copy(),
 			lockEntries:            s.derived.lockEntries.Copy(),
 			longLeaseIDs:           s.derived.longLeaseIDs.Copy(),
+			dayLeaseIDs:            s.derived.dayLeaseIDs.Copy(),
 			jobHolders:             s.derived.jobHolders.Copy(),
 			guestEntries:           s.derived.guestEntries.Copy(),
 			remoteNamespacesByName: s.derived.remoteNamespacesByName.Copy(),

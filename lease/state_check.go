@@ -32,6 +32,7 @@ func (s *State) checkDerivedState() error {
 	requireSameItems(&c, "dependencies on held locks", is.holdDependencies, want.holdDependencies)
 	requireSameItems(&c, "waits of jobs", is.jobWaits, want.jobWaits)
 	requireSameItems(&c, "long leases", is.longLeaseIDs, want.longLeaseIDs)
+	requireSameItems(&c, "leases of a day", is.dayLeaseIDs, want.dayLeaseIDs)
 	requireSameItems(&c, "holders of jobs", is.jobHolders, want.jobHolders)
 	requireSameItems(&c, "new lanes", is.laneRetentions.unstarted, want.laneRetentions.unstarted)
 	requireSameItems(&c, "expiring lanes", is.laneRetentions.running, want.laneRetentions.running)

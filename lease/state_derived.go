@@ -22,6 +22,7 @@ type derivedState struct {
 	holdDependencies      *btree.BTreeG[holdDependency]
 	jobWaits              *btree.BTreeG[jobWait]
 	longLeaseIDs          *btree.BTreeG[ID]
+	dayLeaseIDs           *btree.BTreeG[ID]
 	jobHolders            *btree.BTreeG[*lockEntry] // see indexJobHolder
 	firstRuns             *FirstRuns                // a view of jobHolders; nil if it is outdated
 	leasesByMaker         leaseCounts
@@ -59,6 +60,7 @@ func newDerivedState() derivedState {
 		holdDependencies:      newOrderedTree(lessHoldDependency),
 		jobWaits:              newOrderedTree(lessJobWait),
 		longLeaseIDs:          newOrderedTree(func(a, b ID) bool { return a.compare(&b) < 0 }),
+		dayLeaseIDs:           newOrderedTree(func(a, b ID) bool { return a.compare(&b) < 0 }),
 		jobHolders:            newOrderedTree(lessByLockAndToken),
 		leasesByMaker:         make(leaseCounts),
 

@@ -141,6 +141,16 @@ type LockListOptions struct {
 	// Contains selects the names with this text. The last lock of a page may then match neither Contains nor
 	// HeldOnly: see maxSearchedRecords.
 	Contains string
+	// IgnoreCase makes Contains a part of "namespace/lock" in any case, as in JobListOptions.
+	IgnoreCase bool
+}
+
+func (o LockListOptions) nameMatcher() func(lock string) bool {
+	if !o.IgnoreCase || o.Contains == "" {
+		return containsText(o.Contains)
+	}
+	matches := containsInAnyCase(o.Contains)
+	return func(lock string) bool { return matches(o.Namespace + "/" + lock) }
 }
 
 // Locks returns a page of locks, the StartAfter of the next page, "" on the last, and the
@@ -148,6 +158,7 @@ type LockListOptions struct {
 // transactions may be committed.
 func (s *State) Locks(page LockListOptions) (locks []*leasepb.LockView, next string, met []Intent) {
 	from := lockName{namespace: page.Namespace, lock: max(page.NamePrefix, page.StartAfter)}
+	matches := page.nameMatcher()
 	size, searched := 0, 0
 	for l := range itemsFrom(s.locks, &lockRecord{name: from}) {
 		if l.name.namespace != page.Namespace || !strings.HasPrefix(l.name.lock, page.NamePrefix) {
@@ -160,7 +171,7 @@ func (s *State) Locks(page LockListOptions) (locks []*leasepb.LockView, next str
 			searched++
 		}
 		endsSearch := searched >= maxSearchedRecords
-		if !endsSearch && !strings.Contains(l.name.lock, page.Contains) {
+		if !endsSearch && !matches(l.name.lock) {
 			continue
 		}
 		met = append(met, l.reservation()...)

@@ -215,7 +215,7 @@ func (r *Router) ListLocks(ctx context.Context, page api.LocksPage) (locks []*le
 	}
 	got, err := queryNamespace[*shardpb.Page](ctx, r, page.Namespace, &shardpb.LocksQuery{
 		Namespace: page.Namespace, Prefix: page.Prefix, After: page.After, HeldOnly: page.HeldOnly, Limit: int64(page.Limit),
-		Contains: page.Contains,
+		Contains: page.Contains, IgnoreCase: page.IgnoreCase,
 	})
 	if err != nil {
 		return nil, "", err
@@ -252,6 +252,14 @@ func (r *Router) ListLeasesOfOwner(
 	ctx context.Context, text, namespace, after string, limit int,
 ) (leases []*leasepb.LeaseView, next string, err error) {
 	return r.queryLeases(ctx, &shardpb.LeasesQuery{Namespace: namespace, Limit: int64(limit), Owner: text}, after)
+}
+
+// ListLeasesOfOwnerInAnyCase implements the PageSearchService of the REST API.
+func (r *Router) ListLeasesOfOwnerInAnyCase(
+	ctx context.Context, text, namespace, after string, limit int,
+) (leases []*leasepb.LeaseView, next string, err error) {
+	q := &shardpb.LeasesQuery{Namespace: namespace, Limit: int64(limit), Owner: text, IgnoreCase: true}
+	return r.queryLeases(ctx, q, after)
 }
 
 func (r *Router) queryLeases(

@@ -25,6 +25,7 @@ type nodeService interface {
 	httpapi.BatchService
 	httpapi.LeaseSearchService
 	httpapi.LongLeaseService
+	httpapi.PageSearchService
 	httpapi.HomeLeaseService
 	httpapi.LockKeepaliveService
 	httpapi.HistoryService

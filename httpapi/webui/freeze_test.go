@@ -3,11 +3,14 @@ package webui
 import (
 	"net/http"
 	"net/http/httptest"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"lockd/api"
+	"lockd/httpapi/internal/pagequery"
 )
 
 const dayMillis int64 = 86_400_000
@@ -53,38 +56,61 @@ func TestPagesOfAFreezeSpeakOfAFreeze(t *testing.T) {
 	}
 }
 
-func TestFreezesOfADayAreListedWithLongLeases(t *testing.T) {
+// serveDayLeases has a long lease of "bob", and a lease of a day for each owner, with its index as its id.
+func serveDayLeases(t *testing.T, owners ...string) http.Handler {
 	f := newFakeREST(t)
-	lease := func(owner, ttl string) api.Lease {
+	lease := func(id, owner, ttl string) api.Lease {
 		return api.Lease{
-			LeaseState: api.LeaseState{LeaseID: owner, Owner: owner, TTL: ttl, ExpiresInMillis: dayMillis},
+			LeaseState: api.LeaseState{LeaseID: id, Owner: owner, TTL: ttl, ExpiresInMillis: dayMillis},
 			Locks:      []api.LeaseLock{{LockName: f.lock.LockName, AcquiredAt: api.Time{Time: time.Now()}}},
 		}
 	}
-	all := api.LeasePage{Leases: []api.Lease{
-		lease("ann", "86400s"), lease("ordinary", "30s"), lease("run-job 7 on web-1", "86400s"),
-	}}
-	rest := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/v1/leases" && !r.URL.Query().Has("long") {
-			f.write(w, all)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Has("long") {
+			f.write(w, api.LeasePage{Leases: []api.Lease{lease("long", "bob", "172800s")}})
 			return
 		}
-		f.ServeHTTP(w, r)
-	})
-	for _, id := range []string{"ann", "eve", "eve"} {
-		f.addJob("of-"+id, api.JobSucceeded, "1h").Holders = []api.Holder{{LeaseID: id, TTLMillis: dayMillis}}
-	}
-	for _, path := range []string{"/ui/", "/ui/locks?show=long"} {
-		all.Next = ""
-		_, page := visit(t, rest, httptest.NewRequest("GET", path, nil))
-		mustBeInOrder(t, page, "Long leases", "./leases/ann", "24 hours</span> left")
-		mustLack(t, page, "ordinary", "run-job", "can be missing")
-
-		all.Next = "more"
-		_, page = visit(t, rest, httptest.NewRequest("GET", path, nil))
-		mustContain(t, page, "can be missing")
-		if strings.Count(page, "./leases/ann") != 1 || strings.Count(page, "./leases/eve") != 1 {
-			t.Errorf("%s does not list each freeze once: %s", path, page)
+		if !pagequery.Of(r.Context()).DayLeasesOnly {
+			f.ServeHTTP(w, r)
+			return
 		}
+		first := 0
+		if after, err := strconv.Atoi(r.URL.Query().Get("after")); err == nil {
+			first = after + 1
+		}
+		var page api.LeasePage
+		end := min(first+api.MaxPageItems, len(owners))
+		for i := first; i < end; i++ {
+			page.Leases = append(page.Leases, lease(strconv.Itoa(i), owners[i], "86400s"))
+		}
+		if end < len(owners) {
+			page.Next = strconv.Itoa(end - 1)
+		}
+		f.write(w, page)
+	})
+}
+
+func TestFreezesOfADayAreListedWithLongLeases(t *testing.T) {
+	rest := serveDayLeases(t, append(slices.Repeat([]string{"run-job 7 on web-1"}, 1500), "ann")...)
+	for _, path := range []string{"/ui/", "/ui/locks?show=long"} {
+		page := pageAt(t, rest, path)
+		mustBeInOrder(t, page, "Long leases", "./leases/long", "./leases/1500", "24 hours</span> left")
+		mustLack(t, page, "run-job", "further long leases")
+	}
+}
+
+func TestFreezesOfADayArePaged(t *testing.T) {
+	for owner, count := range map[string]int{
+		"eve": leasesPerPage, "run-job 7 on web-1": maxDayLeaseRequests * api.MaxPageItems,
+	} {
+		rest := serveDayLeases(t, append(slices.Repeat([]string{owner}, count), "ann")...)
+		cursor, last := "days_after="+strconv.Itoa(count-1), "./leases/"+strconv.Itoa(count)
+		page := pageAt(t, rest, "/ui/locks?show=long")
+		mustContain(t, page, "./leases/long", cursor+"&amp;show=long")
+		mustLack(t, page, last)
+
+		page = pageAt(t, rest, "/ui/locks?show=long&"+cursor)
+		mustContain(t, page, last)
+		mustLack(t, page, "./leases/long", "further long leases")
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"lockd/api"
+	"lockd/httpapi/internal/pagequery"
 	"lockd/internal/hostleases"
 )
 
@@ -41,23 +42,15 @@ func (c *locksContent) Hosts() (hosts []string) {
 	return hosts
 }
 
-// addLeases adds up to limit leases whose owners contain the search text. As in addLocksOf, the first request
-// ignores case.
+// addLeases adds up to limit leases whose owners contain the search text, in any case.
 func (c *locksContent) addLeases(rest restCaller, after string, limit int) error {
 	deadline := time.Now().Add(maxSearchTime)
-	for ignoresCase := true; ; ignoresCase = false {
+	rest = rest.with(pagequery.Options{IgnoreCase: true})
+	for {
 		var found api.LeasePage
 		query := url.Values{"owner": {c.Search}, "after": {after}, "limit": {strconv.Itoa(limit - len(c.Leases))}}
-		if ignoresCase {
-			query = url.Values{"after": {after}, "limit": {strconv.Itoa(api.MaxPageItems)}}
-		}
 		if err := rest.get("/v1/leases", query, &found); err != nil {
 			return err
-		}
-		if ignoresCase {
-			keepMatchingLeases(&found, c.Search, limit)
-		} else {
-			c.HasMatchedCase = true
 		}
 		for _, l := range found.Leases {
 			c.Leases = append(c.Leases, &foundLease{l})
@@ -69,17 +62,5 @@ func (c *locksContent) addLeases(rest restCaller, after string, limit int) error
 			c.MoreLeases = "./locks?" + url.Values{"search": {c.Search}, "leases_after": {after}}.Encode()
 			return nil
 		}
-	}
-}
-
-// keepMatchingLeases reduces a page to the first limit leases that use an owner which contains text, in any case.
-func keepMatchingLeases(page *api.LeasePage, text string, limit int) {
-	hasOwner := func(l api.LeaseLock) bool { return containsFold(l.Owner, text) }
-	page.Leases = slices.DeleteFunc(page.Leases, func(l api.Lease) bool {
-		isOnLock := slices.ContainsFunc(l.Locks, hasOwner) || slices.ContainsFunc(l.Waiting, hasOwner)
-		return !isOnLock && !containsFold(l.Owner, text)
-	})
-	if len(page.Leases) > limit {
-		page.Leases, page.Next = page.Leases[:limit], page.Leases[limit-1].LeaseID
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"lockd/api"
+	"lockd/httpapi/internal/pagequery"
 	"lockd/httpapi/internal/waitscan"
 )
 
@@ -30,8 +31,6 @@ type locksContent struct {
 	HeldInCluster int64
 	// IsIncomplete: there can be further locks that match, and no link leads to them.
 	IsIncomplete bool
-	// HasMatchedCase is set if a part of the search has found only texts in the same case.
-	HasMatchedCase bool
 	// Named is set if the search text is the name of a lock that Locks lacks. Its page may still have events.
 	Named *api.LockName
 	// Jobs is nil unless jobs match the search text, or could not be searched.
@@ -96,8 +95,7 @@ func (c *locksContent) search(rest restCaller, query url.Values) (err error) {
 	case c.Show == showAwaited:
 		return c.addAwaitedLocks(rest)
 	case c.Show == showLong:
-		monitored := func() jobList { return rest.readMonitoredJobs("") }
-		c.Long, err = rest.readLongLeases(query.Get("after"), true, monitored)
+		c.Long, err = rest.readLongLeases(query)
 		return err
 	case query.Has("leases_after"):
 		c.OnlyLeases = true
@@ -189,18 +187,12 @@ func (c *locksContent) addLocks(rest restCaller, deadline time.Time) error {
 
 // addLocksOf adds a page of locks, and a link to the next one. It sends at least one request, so that the link always
 // leads further.
-//
-// The API's search minds case. So the first request reads a full page of locks, which are compared here. Only further
-// requests leave the search to the API, which is many times faster.
 func (c *locksContent) addLocksOf(rest restCaller, page api.LocksPage, deadline time.Time) error {
-	for isFirst := true; ; isFirst = false {
-		ignoresCase := isFirst && page.Contains != ""
+	rest = rest.with(pagequery.Options{IgnoreCase: true})
+	for {
 		query := url.Values{"prefix": {page.Prefix}, "after": {page.After}, "limit": {strconv.Itoa(page.Limit)}}
-		if ignoresCase {
-			query.Set("limit", strconv.Itoa(api.MaxPageItems))
-		} else if page.Contains != "" {
+		if page.Contains != "" {
 			query.Set("contains", page.Contains)
-			c.HasMatchedCase = true
 		}
 		if c.Show == showHeld {
 			query.Set("held", "true")
@@ -208,9 +200,6 @@ func (c *locksContent) addLocksOf(rest restCaller, page api.LocksPage, deadline 
 		var found api.ListPage
 		if err := rest.get("/v1/namespaces/"+url.PathEscape(page.Namespace)+"/locks", query, &found); err != nil {
 			return err
-		}
-		if ignoresCase {
-			keepMatchingLocks(&found, page.Contains, page.Limit)
 		}
 		c.Locks = append(c.Locks, found.Locks...)
 		page.After, page.Limit = found.Next, page.Limit-len(found.Locks)
@@ -221,16 +210,6 @@ func (c *locksContent) addLocksOf(rest restCaller, page api.LocksPage, deadline 
 			c.More = append(c.More, c.linkTo(page))
 			return nil
 		}
-	}
-}
-
-// keepMatchingLocks reduces a page to the first limit locks whose full names contain text, in any case.
-func keepMatchingLocks(page *api.ListPage, text string, limit int) {
-	page.Locks = slices.DeleteFunc(page.Locks, func(l api.LockState) bool {
-		return !containsFold(l.Namespace+"/"+l.Lock, text)
-	})
-	if len(page.Locks) > limit {
-		page.Locks, page.Next = page.Locks[:limit], page.Locks[limit-1].Lock
 	}
 }
 

@@ -41,8 +41,8 @@ func (p *pages) showNow(w http.ResponseWriter, r *http.Request) {
 	content := nowContent{Health: healthOf(&cluster), Troubles: capacity.Troubles(cluster.Tables)}
 	content.addJobs(rest)
 	content.addWaits(rest)
+	content.addLongLeases(rest)
 	activity, absence := rest.readActivity()
-	content.addLongLeases(rest, activity)
 	if activity != nil {
 		content.Activity = newActivityPanel(activity, cluster.Node)
 	} else {

@@ -6,6 +6,8 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+
+	"lockd/httpapi/internal/pagequery"
 )
 
 func TestSilenceIsJudgedByTheTTL(t *testing.T) {
@@ -44,7 +46,8 @@ func TestNowReadsNoOrdinaryLeaseAmongManyLocks(t *testing.T) {
 	f := newFakeREST(t)
 	f.activity.Current.HeldLocks = 10_000
 	rest := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasPrefix(r.URL.Path, "/v1/leases") && !r.URL.Query().Has("long") {
+		isIndexed := r.URL.Query().Has("long") || pagequery.Of(r.Context()).DayLeasesOnly
+		if strings.HasPrefix(r.URL.Path, "/v1/leases") && !isIndexed {
 			t.Errorf("the page reads %s", r.URL)
 		}
 		f.ServeHTTP(w, r)

@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"lockd/api"
+	"lockd/httpapi/internal/pagequery"
 	"lockd/internal/hostleases"
 	"lockd/internal/jobtext"
 )
@@ -183,6 +184,12 @@ type restCaller struct {
 }
 
 func (p *pages) callerFor(r *http.Request) restCaller { return restCaller{p.rest, r} }
+
+// with returns a caller whose requests have these options.
+func (c restCaller) with(options pagequery.Options) restCaller {
+	c.visit = c.visit.WithContext(pagequery.With(c.visit.Context(), options))
+	return c
+}
 
 // restError is an answer of the REST API other than success.
 type restError struct{ api.Problem }

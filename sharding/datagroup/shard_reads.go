@@ -89,7 +89,7 @@ func (s *Shard) listLocks(now time.Duration, q *shardpb.LocksQuery) queryReply {
 	return s.startScan(now, q.Namespace, func(state *lease.State) (*shardpb.Page, []lease.Intent) {
 		locks, next, met := state.Locks(lease.LockListOptions{
 			Namespace: q.Namespace, NamePrefix: q.Prefix, StartAfter: q.After, HeldOnly: q.HeldOnly,
-			Limit: int(q.Limit), Contains: q.Contains,
+			Limit: int(q.Limit), Contains: q.Contains, IgnoreCase: q.IgnoreCase,
 		})
 		return &shardpb.Page{Locks: locks, More: next != ""}, met
 	})
@@ -114,8 +114,14 @@ func (s *Shard) listLeases(now time.Duration, q *shardpb.LeasesQuery) queryReply
 
 func findLeases(state *lease.State, q *shardpb.LeasesQuery) (leases []*leasepb.LeaseView, more bool) {
 	after := lease.IDFromBytes(q.After)
+	if q.DayOnly {
+		return state.DayLeasePage(q.Namespace, after, int(q.Limit))
+	}
 	if q.LongOnly {
 		return state.LongLeasePage(q.Namespace, after, int(q.Limit))
+	}
+	if q.Owner != "" && q.IgnoreCase {
+		return state.LeasesOfOwnerInAnyCase(q.Owner, q.Namespace, after, int(q.Limit))
 	}
 	if q.Owner != "" {
 		return state.LeasesOfOwner(q.Owner, q.Namespace, after, int(q.Limit))

@@ -2205,7 +2205,8 @@ type LocksQuery struct {
 	After         string                 `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
 	HeldOnly      bool                   `protobuf:"varint,4,opt,name=held_only,json=heldOnly,proto3" json:"held_only,omitempty"`
 	Limit         int64                  `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
-	Contains      string                 `protobuf:"bytes,6,opt,name=contains,proto3" json:"contains,omitempty"` // as in lease.LockListOptions.
+	Contains      string                 `protobuf:"bytes,6,opt,name=contains,proto3" json:"contains,omitempty"`                        // as in lease.LockListOptions.
+	IgnoreCase    bool                   `protobuf:"varint,7,opt,name=ignore_case,json=ignoreCase,proto3" json:"ignore_case,omitempty"` // as in lease.LockListOptions. A leader of v0.7.0 ignores it.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2282,6 +2283,13 @@ func (x *LocksQuery) GetContains() string {
 	return ""
 }
 
+func (x *LocksQuery) GetIgnoreCase() bool {
+	if x != nil {
+		return x.IgnoreCase
+	}
+	return false
+}
+
 type LeasesQuery struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"` // "": all leases of the group
@@ -2290,9 +2298,12 @@ type LeasesQuery struct {
 	// Only the lease with the longest TTL of the next thousands, and the last one of these.
 	LongestTtl bool `protobuf:"varint,4,opt,name=longest_ttl,json=longestTtl,proto3" json:"longest_ttl,omitempty"`
 	// If there are any, the group may omit leases that are unrelated to these locks.
-	Patterns      []*LockPattern `protobuf:"bytes,5,rep,name=patterns,proto3" json:"patterns,omitempty"`
-	Owner         string         `protobuf:"bytes,6,opt,name=owner,proto3" json:"owner,omitempty"`                        // as in lease.State.LeasesOfOwner; not with patterns.
-	LongOnly      bool           `protobuf:"varint,7,opt,name=long_only,json=longOnly,proto3" json:"long_only,omitempty"` // since format 10; not with patterns or owner.
+	Patterns   []*LockPattern `protobuf:"bytes,5,rep,name=patterns,proto3" json:"patterns,omitempty"`
+	Owner      string         `protobuf:"bytes,6,opt,name=owner,proto3" json:"owner,omitempty"`                              // as in lease.State.LeasesOfOwner; not with patterns.
+	LongOnly   bool           `protobuf:"varint,7,opt,name=long_only,json=longOnly,proto3" json:"long_only,omitempty"`       // since format 10; not with patterns or owner.
+	IgnoreCase bool           `protobuf:"varint,8,opt,name=ignore_case,json=ignoreCase,proto3" json:"ignore_case,omitempty"` // of owner. A leader of v0.7.0 ignores it.
+	// Only leases whose TTL is exactly a day; overrides long_only. A leader of v0.7.0 ignores it.
+	DayOnly       bool `protobuf:"varint,9,opt,name=day_only,json=dayOnly,proto3" json:"day_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2372,6 +2383,20 @@ func (x *LeasesQuery) GetOwner() string {
 func (x *LeasesQuery) GetLongOnly() bool {
 	if x != nil {
 		return x.LongOnly
+	}
+	return false
+}
+
+func (x *LeasesQuery) GetIgnoreCase() bool {
+	if x != nil {
+		return x.IgnoreCase
+	}
+	return false
+}
+
+func (x *LeasesQuery) GetDayOnly() bool {
+	if x != nil {
+		return x.DayOnly
 	}
 	return false
 }
@@ -9166,7 +9191,7 @@ const file_shard_proto_rawDesc = "" +
 	"times_only\x18\x02 \x01(\bR\ttimesOnly\"8\n" +
 	"\tChangeTTL\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x15\n" +
-	"\x06ttl_ms\x18\x02 \x01(\x03R\x05ttlMs\"\xa7\x01\n" +
+	"\x06ttl_ms\x18\x02 \x01(\x03R\x05ttlMs\"\xc8\x01\n" +
 	"\n" +
 	"LocksQuery\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
@@ -9174,7 +9199,9 @@ const file_shard_proto_rawDesc = "" +
 	"\x05after\x18\x03 \x01(\tR\x05after\x12\x1b\n" +
 	"\theld_only\x18\x04 \x01(\bR\bheldOnly\x12\x14\n" +
 	"\x05limit\x18\x05 \x01(\x03R\x05limit\x12\x1a\n" +
-	"\bcontains\x18\x06 \x01(\tR\bcontains\"\xe7\x01\n" +
+	"\bcontains\x18\x06 \x01(\tR\bcontains\x12\x1f\n" +
+	"\vignore_case\x18\a \x01(\bR\n" +
+	"ignoreCase\"\xa3\x02\n" +
 	"\vLeasesQuery\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\fR\x05after\x12\x14\n" +
@@ -9183,7 +9210,10 @@ const file_shard_proto_rawDesc = "" +
 	"longestTtl\x12:\n" +
 	"\bpatterns\x18\x05 \x03(\v2\x1e.lockd.sharding.v1.LockPatternR\bpatterns\x12\x14\n" +
 	"\x05owner\x18\x06 \x01(\tR\x05owner\x12\x1b\n" +
-	"\tlong_only\x18\a \x01(\bR\blongOnly\"\xe8\x01\n" +
+	"\tlong_only\x18\a \x01(\bR\blongOnly\x12\x1f\n" +
+	"\vignore_case\x18\b \x01(\bR\n" +
+	"ignoreCase\x12\x19\n" +
+	"\bday_only\x18\t \x01(\bR\adayOnly\"\xe8\x01\n" +
 	"\tJobsQuery\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04lock\x18\x02 \x01(\tR\x04lock\x12%\n" +
