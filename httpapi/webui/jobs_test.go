@@ -177,6 +177,22 @@ func TestJobRow(t *testing.T) {
 	}
 }
 
+func TestFirstRunIsInTroubleOnlyOnceItIsOverdue(t *testing.T) {
+	f := newFakeREST(t)
+	j := f.addJob("nightly", api.JobRunning, "26h")
+	j.Monitored, j.Holders, j.Detail = false, f.lock.Holders, "its first run with overdue_after has not ended"
+	page := pageAt(t, f, "/ui/jobs")
+	mustBeInOrder(t, page, "cron/nightly", ">running<", "No finished run", "held now", ">26h<", "held for 26m", j.Detail)
+	mustLack(t, page, `class="trouble"`)
+	mustLack(t, pageAt(t, f, "/ui/"), "Jobs in trouble", "cron/nightly")
+	mustLack(t, pageAt(t, f, "/ui/jobs?show=trouble"), "cron/nightly")
+	mustLack(t, pageAt(t, f, lockPage), `class="result"`)
+
+	j.State, j.Monitored = api.JobOverdue, true
+	mustBeInOrder(t, pageAt(t, f, "/ui/"), "Jobs in trouble", `class="trouble"`, ">overdue<", "held for 26m", j.Detail)
+	mustBeInOrder(t, pageAt(t, f, lockPage), "Last run", "Not recorded", ">overdue<", j.Detail)
+}
+
 func TestJobsShowUsersTextAsText(t *testing.T) {
 	const text = "\"><script>x</script>\u202e"
 	f := newFakeREST(t)

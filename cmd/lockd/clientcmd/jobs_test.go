@@ -52,6 +52,20 @@ j/0  succeeded  0s ago         26h            60s ago: succeeded on web-2, after
 	}
 }
 
+func TestJobInItsFirstRunIsListedAsRunning(t *testing.T) {
+	now := time.Now()
+	job := api.Job{
+		LockName: api.LockName{Namespace: "j", Lock: "new"}, State: api.JobRunning, OverdueAfter: "26h",
+		Holders: []api.Holder{{Owner: "ann@web-1", AcquiredAt: api.Time{Time: now.Add(-3 * time.Hour)}}},
+	}
+	var out strings.Builder
+	writeUnmonitoredJobs(&out, []api.Job{job}, now)
+	const want = "j/new  running  none recorded  26h            now held on web-1 for 3h\n"
+	if !strings.HasSuffix(out.String(), want) {
+		t.Errorf("got\n%swant\n%s", &out, want)
+	}
+}
+
 func TestUnmonitoredJobsAreCutAfterTheFailedAndRecent(t *testing.T) {
 	var jobs []api.Job
 	for i := range int64(3000) {
