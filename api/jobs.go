@@ -10,7 +10,7 @@ import (
 
 // MetadataOverdueAfter is the key in a lock's metadata for the longest acceptable time since a job's last success, such
 // as "26h". The job is monitored once such a hold has ended, until one with the value OverdueNever ends. A first
-// run that takes longer than that time makes the job monitored and overdue even before it ends.
+// run that takes longer than that time, or whose holder is silent, makes the job monitored even before it ends.
 const MetadataOverdueAfter = "overdue_after"
 
 // OverdueNever is the value of MetadataOverdueAfter that retires a job.
@@ -47,8 +47,8 @@ const (
 type Job struct {
 	LockName
 	State JobState `json:"state"`
-	// Detail says, for people, that OverdueAfter is no time, that a time is in the future, or that the job is in its
-	// first run or has never reported a status.
+	// Detail says, for people, that OverdueAfter is no time, that a time is in the future, that the job is in its
+	// first run or has never reported a status, or until when a forced release keeps its lock closed.
 	Detail       string `json:"detail,omitzero"`
 	Monitored    bool   `json:"monitored"`
 	OverdueAfter string `json:"overdue_after,omitzero"` // as the job has sent it

@@ -394,7 +394,7 @@ paths:
         with the metadata `overdue_after` (or `overdue-after`) has ended, until one with the value `never` ends. The
         metadata of the acquire counts, not that of the lease. Jobs that the history has forgotten are not listed.
         A lock that is not monitored yet is also listed while such a hold lasts, and counts as monitored once the hold
-        is overdue.
+        is overdue, or is exclusive and has been silent for its TTL.
 
         A caller sees the jobs that it may read, and gets 403 if it names any other namespace or lock. The response is
         503 if a group that may have some of the jobs does not respond, and 404 if a node is too old to monitor jobs.
@@ -2286,8 +2286,8 @@ components:
           type: string
           description: |
             Says, for people, that `overdue_after` is not a time, that a run is dated in the future, that the first run
-            has not ended, or that no status was ever reported.
-        monitored: {type: boolean, description: "True once a hold with `overdue_after` has ended or is overdue."}
+            has not ended, that no status was ever reported, or until when a forced release keeps the lock closed.
+        monitored: {type: boolean, description: "True once a hold with `overdue_after` has ended, is overdue or is silent."}
         overdue_after: {type: string, description: "As the job has sent it, cut to 32 bytes.", examples: [26h, 8d]}
         last_run: {$ref: "#/components/schemas/PastHold", description: Absent if none is remembered.}
         last_success_at: {$ref: "#/components/schemas/Time", description: The end of the last run with status 0.}

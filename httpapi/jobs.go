@@ -2,11 +2,13 @@ package httpapi
 
 import (
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
 	"lockd/api"
 	"lockd/internal/access"
+	"lockd/internal/longlease"
 	"lockd/internal/overdue"
 	"lockd/lease"
 	"lockd/lease/leasepb"
@@ -115,10 +117,16 @@ func (a *jsonWriter) writeJob(v *leasepb.JobView, now time.Time, seesForcers boo
 	a.writeHolders(v.Lock)
 }
 
-// countsAsMonitored includes a job in its first run only once that is overdue, because callers take every monitored job
-// that has not succeeded for one in trouble.
+// countsAsMonitored includes a job in its first run only once that is overdue or silent, because callers take every
+// monitored job that has not succeeded for one in trouble.
 func countsAsMonitored(v *leasepb.JobView, now time.Time) bool {
-	return v.IsMonitored || isFirstRunOverdue(v, now)
+	return v.IsMonitored || isFirstRunOverdue(v, now) || isFirstRunSilent(v)
+}
+
+func isFirstRunSilent(v *leasepb.JobView) bool {
+	return v.FirstRunSinceUnixMs != nil && slices.ContainsFunc(v.Lock.GetHolders(), func(h *leasepb.Holder) bool {
+		return h.Mode == leasepb.Mode_MODE_EXCLUSIVE && api.Holder{TTLMillis: h.TtlMs, HeardMillis: h.HeardMs}.IsSilent()
+	})
 }
 
 func isFirstRunOverdue(v *leasepb.JobView, now time.Time) bool {
@@ -145,6 +153,9 @@ func jobState(v *leasepb.JobView, now time.Time) api.JobState {
 // often it runs.
 func jobDetail(v *leasepb.JobView, now time.Time) string {
 	var details []string
+	if v.Lock.GetInLockDelay() {
+		details = append(details, describeForcedDelay(v.Lock, now))
+	}
 	isFirstRun := v.FirstRunSinceUnixMs != nil
 	if _, err := api.ParseOverdueAfter(v.OverdueAfter); (v.IsMonitored || isFirstRun) && err != nil {
 		details = append(details, err.Error())
@@ -158,4 +169,13 @@ func jobDetail(v *leasepb.JobView, now time.Time) string {
 		details = append(details, "a run is dated in the future, so check the nodes' clocks")
 	}
 	return strings.Join(details, "; ")
+}
+
+// describeForcedDelay explains the lock-delay of a job, which its view has only if its last hold was forced.
+func describeForcedDelay(v *leasepb.LockView, now time.Time) string {
+	if v.LockDelayLeftMs <= 0 {
+		return "closed for an unknown time, because its lock was taken away"
+	}
+	left := time.Duration(v.LockDelayLeftMs) * time.Millisecond
+	return "closed until " + longlease.FormatEnd(now.UTC(), left) + ", because its lock was taken away"
 }

@@ -287,6 +287,42 @@ func TestJobListShowsASilentHolder(t *testing.T) {
 	})
 }
 
+func TestFirstRunWithASilentHolderIsInTrouble(t *testing.T) {
+	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+		f.runJob("jobs/known", "", "exit_status=0")
+		for name, ttl := range map[string]string{"jobs/alive": "1m", "jobs/known": "5s", "jobs/new": "5s"} {
+			grant := f.call("POST", pathOfJob(name)+"/acquire", `{"ttl":"1h",`+overdueInADay+"}")
+			f.post("/v1/leases/"+grant.header.Get("Lockd-Lease")+"/keepalive", `{"ttl":"`+ttl+`"}`)
+		}
+		f.wantJobs("monitored=true", nil)
+		time.Sleep(10 * time.Second)
+		f.wantJobs("monitored=true", []string{"jobs/known", "jobs/new"})
+		for _, j := range f.jobs("") {
+			if j.InTrouble() == (j.Lock == "alive") {
+				t.Errorf("got %+v", j)
+			}
+		}
+	})
+}
+
+func TestJobSaysUntilWhenAForcedReleaseClosesIt(t *testing.T) {
+	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+		f.runJob("jobs/nightly", overdueInADay, "exit_status=0&lock_delay=5s")
+		wantDetail := func(want string) {
+			t.Helper()
+			if got := f.jobs("")[0].Detail; !strings.Contains(got, want) || want == "" && got != "" {
+				t.Errorf("got %q, want %q", got, want)
+			}
+		}
+		wantDetail("")
+		f.post(acquirePath, `{"ttl":"10s","wait":"1m"}`)
+		f.post(nightlyPath+"/force-release", `{"reason":"over","lock_delay":"20s"}`)
+		wantDetail("(in 20s), because its lock was taken away")
+		time.Sleep(30 * time.Second)
+		wantDetail("")
+	})
+}
+
 func TestJobThatHangsInItsFirstRunBecomesOverdue(t *testing.T) {
 	onOpenNode(t, func(t *testing.T, f *rateFixture) {
 		f.runJob("jobs/b-monitored", overdueInADay, "exit_status=0")

@@ -113,6 +113,9 @@ func (s *State) buildJobView(l *lockhistory.Lock) *leasepb.JobView {
 	if run, found := s.firstRunOf(name); found {
 		v.FirstRunSinceUnixMs, v.OverdueAfter = &run.AcquiredAtMs, run.OverdueAfter
 	}
+	if n := len(l.Holds); n > 0 && l.Holds[n-1].End == lockhistory.Forced {
+		s.addLockDelay(v.Lock, name)
+	}
 	if run := l.LastRun(); run != nil {
 		v.LastRun = holdMessage(run)
 	}
@@ -141,6 +144,13 @@ func (s *State) buildJobHolders(name lockName) *leasepb.LockView {
 		v.Holders = append(v.Holders, h)
 	}
 	return v
+}
+
+// addLockDelay adds a lock's oldest lock-delay to its view, if there is one.
+func (s *State) addLockDelay(v *leasepb.LockView, name lockName) {
+	if l := s.lockRecord(name); l != nil && len(l.lockDelays) > 0 {
+		v.InLockDelay, v.LockDelayLeftMs, v.LockDelayIndex = true, unknownMillis, l.lockDelays[0].index
+	}
 }
 
 func runOutcome(run *lockhistory.Hold) leasepb.RunOutcome {

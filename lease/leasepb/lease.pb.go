@@ -7665,7 +7665,7 @@ func (x *PastHold) GetNoRun() bool {
 // JobView is a lock that is monitored, is in its first run, or whose holder has reported an exit status.
 type JobView struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
-	Lock              *LockView              `protobuf:"bytes,1,opt,name=lock,proto3" json:"lock,omitempty"` // only the name, the oldest holders, and the count of all
+	Lock              *LockView              `protobuf:"bytes,1,opt,name=lock,proto3" json:"lock,omitempty"` // only the name, the oldest holders, their count, and a forced lock-delay
 	IsMonitored       bool                   `protobuf:"varint,2,opt,name=is_monitored,json=isMonitored,proto3" json:"is_monitored,omitempty"`
 	OverdueAfter      string                 `protobuf:"bytes,3,opt,name=overdue_after,json=overdueAfter,proto3" json:"overdue_after,omitempty"` // may be no time
 	HasReportedStatus bool                   `protobuf:"varint,4,opt,name=has_reported_status,json=hasReportedStatus,proto3" json:"has_reported_status,omitempty"`
