@@ -196,6 +196,8 @@ func testJobArguments(job example, run siteRunner) {
 			"--grace 1m30s":                "one unit",
 			"--hold 99999999999999999999h": "too long",
 			`--overdue-after "h`:           "--overdue-after needs",
+			"--wait=1s":                    "unknown option --wait;",
+			"--ttl=":                       "with a unit",
 			"--wait 1s":                    "unknown option",
 			"nightly":                      "NAMESPACE/NAME",
 			"jobs/a --ttl 1m":              "options must come before",
@@ -212,6 +214,15 @@ func testJobArguments(job example, run siteRunner) {
 		}
 		s.startJobAt("").wantFailure(125, "LOCKD_ADDR")
 		s.start("dash run-job --help").wantFailure(0, "--max-outage")
+	})
+	run("options-with-equals", func(s *exampleSite) {
+		command := job.command
+		for _, option := range []string{"--hold", "--max-time", "--overdue-after", "--grace"} {
+			command = replaceOnce(s.t, command, option+" ", option+"=")
+		}
+		s.start(command, "OPTIONS=--ttl=20s --max-outage=1m").wantSilentExit(0)
+		s.wantHistory("released 0")
+		s.wantClosed()
 	})
 	run("name with ?&%", func(s *exampleSite) {
 		s.start(job.command).wantSilentExit(0)
