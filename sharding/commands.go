@@ -95,8 +95,9 @@ func blocksRequest(v *leasepb.LockView, l *leasepb.LockRequest) bool {
 }
 
 var errTTLChangesKind = &api.InvalidError{
-	Field:  "ttl",
-	Reason: "cannot change from a day or less to more than a day, or back: a lease is long from its creation, or never",
+	Field: "ttl",
+	Reason: "cannot change from a day or less to more than a day, or back: a lease is long from its creation, " +
+		"or never; release it, and acquire again with the new TTL",
 }
 
 // ChangeTTL implements the Service of the REST API.

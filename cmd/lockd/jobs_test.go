@@ -99,7 +99,7 @@ func TestJobsWarnOfAnEvictionForADay(t *testing.T) {
 	t.Parallel()
 	for age, want := range map[time.Duration]string{
 		23 * time.Hour: `forgot monitored jobs .* 23h ago`,
-		25 * time.Hour: `^no monitored jobs, among those that you may read; .* has ended\n$`,
+		25 * time.Hour: `^no monitored jobs, among those that you may read; .* is in trouble\n$`,
 	} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			fmt.Fprintf(w, `{"jobs":[],"last_evicted_at":%q}`, time.Now().Add(-age).Format(time.RFC3339))
@@ -112,7 +112,7 @@ func TestJobsWarnOfAnEvictionForADay(t *testing.T) {
 
 func TestJobsFlagPointsToMetadata(t *testing.T) {
 	_, _, stderr := lockd(t, "acquire", "--overdue-after", "26h", "a")
-	if !strings.Contains(stderr, "write --meta overdue_after=TIME") {
+	if !strings.Contains(stderr, "write --meta overdue_after=TIME; a freeze needs neither") {
 		t.Errorf("got %q", stderr)
 	}
 }

@@ -35,9 +35,10 @@ func TestShortenedLeaseIsShownWithItsRealEnd(t *testing.T) {
 		strings.Contains(out, "earlier") {
 		t.Errorf("after a longer TTL: %s", out)
 	}
-	requireTexts(t, mustRun(t, "keepalive", "--ttl=48h", "--addr", node.url), "(in 21d)", "its TTL is 2d")
+	requireTexts(t, mustRun(t, "keepalive", "--ttl=48h", "--addr", node.url), "(in 21d)", "its TTL is 2d",
+		"lockd release")
 	requireTexts(t, mustRun(t, "keepalive", "--addr", node.url), "(in 21d)")
-	wantOutput(t, node.url, "keepalive --ttl=1h", cli.ExitFailed, "a lease is long from its creation")
+	wantOutput(t, node.url, "keepalive --ttl=1h", cli.ExitFailed, "long from its creation.*release it, and acquire again")
 	wantOutput(t, node.url, "keepalive --ttl=91d", cli.ExitUsage, "91d is not from 1s to 90d")
 	node.stop()
 	out := mustRun(t, "restore", "--from-data-dir", filepath.Join(dir, "old"), "--data-dir", filepath.Join(dir, "new"))
@@ -64,7 +65,7 @@ func TestReleaseWithAWrongSecretSaysThatTheLeaseLives(t *testing.T) {
 	t.Setenv("LOCKD_LEASE", secret)
 	mustRun(t, "release", "--addr", addr)
 	status, _, stderr := lockd(t, "release", "--addr", addr)
-	if status == cli.ExitOK || strings.Contains(stderr, "still") {
+	if status == cli.ExitOK || !strings.Contains(stderr, "nothing was released: it has expired") {
 		t.Errorf("after the release: status %d, %s", status, stderr)
 	}
 }
@@ -98,4 +99,29 @@ func TestTakeMentionsNowIfTheLeaseWouldHaveEndedSooner(t *testing.T) {
 		proxy := proxyTo(t, addr, respondOnce("/v1/leases/"+id, http.StatusOK, tt.lease))
 		wantOutput(t, proxy, "take --reason=x --ignore-leader-hints "+lock, cli.ExitOK, tt.want)
 	}
+}
+
+func TestKeepaliveExplainsAShorterTTL(t *testing.T) {
+	addr := lockdtest.Start(t).Addr()
+	t.Setenv("LOCKD_LEASE", strings.TrimSpace(mustRun(t, "acquire", "--ttl=1d", "--addr", addr, "a")))
+	const keptEnd = `^renewed for 2[34]h\S+\nits TTL is \S+, but it keeps .*"lockd release" ends it sooner\n`
+	wantOutput(t, addr, "keepalive --ttl=1d", cli.ExitOK, `^renewed for \S+\n$`)
+	wantOutput(t, addr, "keepalive --ttl=2d", cli.ExitFailed, "release it, and acquire again")
+	wantOutput(t, addr, "keepalive --ttl=12h", cli.ExitOK, keptEnd+`scheduled jobs now take this holder for a run.*\n$`)
+	wantOutput(t, addr, "keepalive --ttl=1h", cli.ExitOK, keptEnd+`$`)
+}
+
+func TestFreezeOfADayIsExplainedFromStartToEnd(t *testing.T) {
+	addr := lockdtest.Start(t).Addr()
+	t.Setenv("LOCKD_LEASE", strings.TrimSpace(mustRun(t, "acquire", "--meta=overdue_after=26h", "--addr", addr, "a")))
+	mustRun(t, "release", "--exit-status=0", "--addr", addr)
+	mustRun(t, "acquire", "--ttl=1d", "--owner=ann: pause", "--addr", addr, "a")
+	wantOutput(t, addr, "jobs", cli.ExitOK, `now held \(ann: pause\) for \S+, until .* \(in 2[34]h\S+\) unless`)
+	wantOutput(t, addr, "take a --reason=over", cli.ExitOK, `closed for a day.*--now`)
+	wantOutput(t, addr, "jobs", cli.ExitOK, `succeeded .*; closed until .* \(in 2[34]h\S+\), because its lock was taken`)
+	wantOutput(t, addr, "history a", cli.ExitOK, `no run; taken away: over\n.*\d +succeeded\n`)
+	wantOutput(t, addr, "status a", cli.ExitOK, `no run; taken away: over\n`)
+	mustRun(t, "take", "a", "--reason=over", "--now", "--addr", addr)
+	wantOutput(t, addr, "jobs", cli.ExitOK, `, after \S+\n$`)
+	wantOutput(t, addr, "take a --reason=over", cli.ExitFailed, "default/a is already free")
 }

@@ -144,7 +144,8 @@ func ExplainFlagError(cmd *cobra.Command, err error) error {
 	}
 	hasOnlyMeta := slices.Contains(known, "meta") && !slices.Contains(known, "overdue-after")
 	if (name == "overdue-after" || name == "overdue_after") && hasOnlyMeta {
-		return Usagef("unknown flag --%s; write --meta overdue_after=TIME", name)
+		return Usagef("unknown flag --%s; for a run of a job, write --meta overdue_after=TIME; a freeze needs neither",
+			name)
 	}
 	if name == "json" && cmd.Flags().Lookup("output") != nil {
 		return Usagef("unknown flag --json; write --output json")

@@ -29,6 +29,7 @@ NAMESPACE/LOCK, or LOCK in the namespace "default". The table begins with the cu
     released           it reported none
     expired            no renewal arrived in time
     taken away         by lockd take or lockd leases end; you see by whom if you may force the lock
+    no run             a freeze, which does not count as a run of a job, however it ended
 
 A lock keeps up to 32 entries, and the time of its last success. A plain release, which has no exit
 status, reason or lock-delay, is not recorded if it comes within a second of the grant.`
@@ -162,7 +163,7 @@ func writeHistory(out io.Writer, l *api.LockState, silences map[string]int64, hi
 		rows = append(rows, holdRow(&soFar, end))
 	}
 	for _, h := range history.Holds {
-		rows = append(rows, holdRow(&h, h.DescribeEnd()))
+		rows = append(rows, holdRow(&h, describePastHold(&h)))
 	}
 	notes := historyNotes(l, history)
 	if len(rows) == 0 {
@@ -200,7 +201,14 @@ func writeLastHold(out io.Writer, h *api.Hold) {
 		heading += " (" + unrecordedNote + ")"
 	}
 	fmt.Fprintf(out, "\n%s:\n", heading)
-	writeTable(out, holdHeadings, [][]string{holdRow(h, h.DescribeEnd())})
+	writeTable(out, holdHeadings, [][]string{holdRow(h, describePastHold(h))})
+}
+
+func describePastHold(h *api.Hold) string {
+	if h.NoRun {
+		return "no run; " + h.DescribeEnd()
+	}
+	return h.DescribeEnd()
 }
 
 func holdRow(h *api.Hold, end string) []string {

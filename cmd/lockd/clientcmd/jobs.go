@@ -19,7 +19,8 @@ import (
 
 const jobsHelp = `List jobs, beginning with the monitored ones in trouble. A job is a lock that is monitored, or whose
 holder has reported an exit status, as lockd run does. It is monitored once a run with a limit such
-as --overdue-after 26h has ended or is overdue. Its state is the first that applies:
+as --overdue-after 26h has ended, is overdue or is probably dead. Its state is the first that
+applies:
 
     running    it has never reported a status, and its first run is not overdue yet
     failed     the last run has failed, has expired or was taken away

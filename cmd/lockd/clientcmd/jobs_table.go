@@ -60,7 +60,7 @@ func noMonitoredJobsText(namespace, prefix string) string {
 		text += fmt.Sprintf(" begin with %q", prefix)
 	}
 	return text + ", among those that you may read; " +
-		"a job is monitored once a run with --overdue-after TIME has ended or is overdue"
+		"a job is monitored once a run with --overdue-after TIME has ended or is in trouble"
 }
 
 func writeJobs(out io.Writer, jobs []api.Job, now time.Time) {
@@ -106,6 +106,9 @@ func runsText(j *api.Job, now time.Time) string {
 			text = "now " + longlease.HeldBy(now, j.Holders)
 		} else if h.IsSilent() {
 			text += ", but probably dead"
+		} else if h.TTLMillis == api.MaxOrdinaryTTL.Milliseconds() && h.ExpiresInMillis > 0 {
+			left := time.Duration(h.ExpiresInMillis) * time.Millisecond
+			text += ", until " + longlease.FormatEnd(now, left) + " unless it is renewed"
 		}
 		if j.HoldersCount > 1 {
 			text += fmt.Sprintf(", and by %d more", j.HoldersCount-1)

@@ -110,6 +110,28 @@ func TestOverdueWarnings(t *testing.T) {
 	}
 }
 
+func TestFreezeWithOverdueAfterIsWarnedOfAtATerminal(t *testing.T) {
+	for _, tt := range []struct {
+		ttl                time.Duration
+		value              string
+		isAtTerminal, want bool
+	}{
+		{7 * api.MaxOrdinaryTTL, "2s", true, true},
+		{api.MaxOrdinaryTTL, "2s", true, true},
+		{api.MaxOrdinaryTTL, "2s", false, false},
+		{api.MaxOrdinaryTTL, "never", true, false},
+		{time.Hour, "2s", true, false},
+	} {
+		o := lockOptions{allowsLongLease: true, ttl: tt.ttl, isAtTerminal: tt.isAtTerminal}
+		if err := o.metadata.Set("overdue_after=" + tt.value); err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.Join(o.overdueWarnings([]string{"a"}), "\n"); strings.Contains(got, "freeze") != tt.want {
+			t.Errorf("%+v: got %q", tt, got)
+		}
+	}
+}
+
 func TestRetirementDoesNotPassForARun(t *testing.T) {
 	o := runOptions{lockOptions: lockOptions{isQuiet: true, heldExit: exitHeld}, hold: time.Hour}
 	owners := map[string]bool{"ann@web-1" + scheduled.RetireActivity: true, "ann@web-1: report": false}

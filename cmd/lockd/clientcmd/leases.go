@@ -61,6 +61,7 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 		if c.output == "json" {
 			c.WarnUnused(`the JSON has "lease" if the lease has changed`, "print-lease")
 		}
+		endsFreeze := *ttl != 0 && *ttl < api.MaxOrdinaryTTL && c.mayHaveTTLOfADay(ctx, secret)
 		renewed, text, err := c.renewLease(ctx, secret, *ttl)
 		if hasCode(err, api.LeaseNotFound) {
 			return c.explainUnrenewable(ctx, secret, err)
@@ -81,10 +82,18 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 				fmt.Fprintf(c.Stderr, "lockd keepalive: the cluster has a new lease key, and will refuse the lease in %s: get the new one with --print-lease\n", leaseVariable)
 			}
 			validFor := time.Duration(renewed.ExpiresInMillis) * time.Millisecond
-			if ttl, err := time.ParseDuration(terms.TTL); err == nil && api.IsLongTTL(ttl) {
+			ttl, err := time.ParseDuration(terms.TTL)
+			if err == nil && api.IsLongTTL(ttl) {
 				c.writeLongRenewal(ctx, out, secret, ttl, validFor)
-			} else {
-				fmt.Fprintf(out, "renewed for %v\n", validFor)
+				return
+			}
+			fmt.Fprintf(out, "renewed for %v\n", validFor)
+			if err == nil && validFor > ttl+time.Second {
+				writeKeptEnd(out, ttl)
+			}
+			if endsFreeze {
+				fmt.Fprintln(out, "scheduled jobs now take this holder for a run, and skip silently: "+
+					"only a TTL of a day or more is a freeze to them")
 			}
 		})
 		if err == nil && len(renewed.Lost) > 0 {
@@ -96,6 +105,22 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 		}
 		return err
 	})
+}
+
+// mayHaveTTLOfADay is also true if the lease cannot be read.
+func (c *call) mayHaveTTLOfADay(ctx context.Context, secret string) bool {
+	l, err := c.readOwnLease(ctx, secret)
+	if err != nil {
+		return true
+	}
+	ttl, err := time.ParseDuration(l.TTL)
+	return err != nil || ttl == api.MaxOrdinaryTTL
+}
+
+// writeKeptEnd explains why a lease outlasts its TTL.
+func writeKeptEnd(out io.Writer, ttl time.Duration) {
+	fmt.Fprintf(out, `its TTL is %s, but it keeps the end of an earlier, longer one; "lockd release" ends it sooner`+"\n",
+		longlease.FormatTTL(ttl))
 }
 
 // writeLongRenewal tells the end of a long lease from the much shorter time for which its renewal permits work. Only a
@@ -114,7 +139,7 @@ func (c *call) writeLongRenewal(ctx context.Context, out io.Writer, secret strin
 		return
 	}
 	if left > ttl+time.Minute {
-		fmt.Fprintf(out, "its TTL is %s, but it keeps the end of an earlier, longer one\n", longlease.FormatTTL(ttl))
+		writeKeptEnd(out, ttl)
 	}
 	for _, held := range l.Locks {
 		if held.Lock != "" { // else the caller may not read it

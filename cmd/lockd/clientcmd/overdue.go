@@ -64,6 +64,11 @@ func (o *lockOptions) overdueWarnings(names []string) (warnings []string) {
 	if other, isSet := o.metadata["overdue-after"]; isSet && lockhistory.OverdueAfter(other) != m {
 		warnings = append(warnings, "overdue-after has no effect beside overdue_after")
 	}
+	// Work under such a lease can be a real job, whose crontab must not send mail.
+	if o.isAtTerminal && o.allowsLongLease && o.ttl >= api.MaxOrdinaryTTL && m.Monitors() {
+		warnings = append(warnings, `overdue_after monitors the lock as a job, which only "lockd release `+
+			`--exit-status 0" keeps from being overdue; leave it out of a freeze, or undo it with "lockd jobs retire"`)
+	}
 	if len(names) > 1 {
 		reach := "all locks"
 		if o.anyOne {

@@ -68,11 +68,15 @@ func releaseCommand(f *pflag.FlagSet) cli.RunFunc {
 // explainUnreleased returns the error of a release, which may be nil. A node responds to a wrong secret as to a lease
 // that has ended, from which its owner would conclude that the locks are free.
 func (c *call) explainUnreleased(ctx context.Context, secret string, releaseErr error) error {
-	if !hasCode(releaseErr, api.LeaseNotFound) {
+	problem, isProblem := errors.AsType[*client.Error](releaseErr)
+	if !isProblem || problem.Code != api.LeaseNotFound {
 		return releaseErr
 	}
 	l, err := c.readOwnLease(ctx, secret)
 	if err != nil {
+		// The node advises a new lease, which is of no use to a caller that wants none.
+		problem.Detail = `lease not found, so nothing was released: it has expired, was released or taken away, ` +
+			`or its secret is wrong; "lockd history NAME" shows what became of its lock`
 		return releaseErr
 	}
 	state := "still exists"

@@ -3,7 +3,6 @@ package clientcmd
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -95,20 +94,23 @@ func (c *takeCall) takeLock(ctx context.Context) error {
 	if !isEndUnknown && lastOpening-lastEnd > renewalInterval {
 		cmdline.Warnf(c.Stderr, `without a renewal, the lease would have ended in %s; `+
 			`if the lock's holders have stopped, "lockd take --now" opens it`, longlease.FormatSpan(lastEnd))
+	} else if lastOpening >= api.MaxOrdinaryTTL {
+		cmdline.Warnf(c.Stderr, `the lock stays closed for a day; `+
+			`if its holders have stopped, or were only a freeze, "lockd take --now" opens it`)
 	}
 	switch {
 	case taken > 0:
 		return nil
 	case isClosed && c.token != 0:
 		// Even the lock's last token proves nothing: an earlier holder of a shared lock can have a delay too.
-		return errors.New("the lock has no such holder, and its lock-delay may protect another one; " +
-			"if all its current and former holders have stopped, use --now without --token")
+		return fmt.Errorf("%s has no such holder, and its lock-delay may protect another one; "+
+			"if all its current and former holders have stopped, use --now without --token", fullName(name))
 	case isClosed:
-		return errors.New("the lock has no holder, but is closed by a lock-delay; --now ends that")
+		return fmt.Errorf("%s has no holder, but is closed by a lock-delay; --now ends that", fullName(name))
 	case c.token == 0:
-		return errors.New("the lock is already free")
+		return fmt.Errorf("%s is already free", fullName(name))
 	}
-	return errors.New("the lock has no such holder; \"lockd status NAME\" shows its holders")
+	return fmt.Errorf(`%s has no such holder; "lockd status NAME" shows its holders`, fullName(name))
 }
 
 // openLock ends all lock-delays, which only a forced release without a token does. The same request evicts the
