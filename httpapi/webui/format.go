@@ -10,6 +10,7 @@ import (
 
 	"lockd/api"
 	"lockd/internal/jobtext"
+	"lockd/internal/longlease"
 )
 
 // visibleText returns a text in which invisible characters are written as their code
@@ -159,6 +160,25 @@ func (c countdown) Seconds() int64 { return int64((c.Duration + time.Second - 1)
 
 // Words returns the time in words.
 func (c countdown) Words() string { return durationInWords(time.Duration(c.Seconds()) * time.Second) }
+
+// shortTTL returns a TTL of the API, such as 43200s, exactly and as people type it: 12h.
+func shortTTL(text string) string {
+	ttl, err := time.ParseDuration(text)
+	if err != nil {
+		return text
+	}
+	if ttl == api.MaxOrdinaryTTL {
+		return "1d"
+	}
+	text = longlease.FormatTTL(ttl)
+	if strings.HasSuffix(text, "m0s") {
+		text = strings.TrimSuffix(text, "0s")
+	}
+	if strings.HasSuffix(text, "h0m") {
+		text = strings.TrimSuffix(text, "0m")
+	}
+	return text
+}
 
 func durationInWords(d time.Duration) string {
 	switch d = max(d, 0); {

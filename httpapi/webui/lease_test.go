@@ -156,3 +156,14 @@ func TestSearchLinksToWhatItHasNotSearched(t *testing.T) {
 		t.Errorf("the links are %+v", links)
 	}
 }
+
+func TestLeasePageShowsTheTTLAsPeopleTypeIt(t *testing.T) {
+	for ttl, want := range map[string]string{
+		"1.5s": "1.5s", "30s": "30s", "90s": "1m30s", "600s": "10m", "4200s": "1h10m", "43200s": "12h", "86400s": "1d",
+		"129600s": "1d12h", "1209600s": "14d",
+	} {
+		f := newLeaseREST(t)
+		f.whole.TTL = ttl
+		mustContain(t, pageAt(t, f, "/ui/leases/a1"), "<dt>TTL</dt><dd>"+want+"</dd>")
+	}
+}
