@@ -82,7 +82,7 @@ func TestForcedReleasesPrintTheDelayOfARaisedTTL(t *testing.T) {
 			return false
 		})
 		command = strings.Replace(command, "ID", secret, 1) + " --reason=stuck --ignore-leader-hints"
-		wantOutput(t, proxy, command, cli.ExitOK, ` in (10h0m0s|9h5\S+)\n$`)
+		wantOutput(t, proxy, command, cli.ExitOK, ` in (10h0m0s|9h5\S+)\n`)
 	}
 }
 
@@ -109,6 +109,7 @@ func TestKeepaliveExplainsAShorterTTL(t *testing.T) {
 	wantOutput(t, addr, "keepalive --ttl=2d", cli.ExitFailed, "release it, and acquire again")
 	wantOutput(t, addr, "keepalive --ttl=12h", cli.ExitOK, keptEnd+`scheduled jobs now take this holder for a run.*\n$`)
 	wantOutput(t, addr, "keepalive --ttl=1h", cli.ExitOK, keptEnd+`$`)
+	wantOutput(t, addr, "take a --reason=over", cli.ExitOK, `--now`)
 }
 
 func TestFreezeOfADayIsExplainedFromStartToEnd(t *testing.T) {
@@ -117,7 +118,7 @@ func TestFreezeOfADayIsExplainedFromStartToEnd(t *testing.T) {
 	mustRun(t, "release", "--exit-status=0", "--addr", addr)
 	mustRun(t, "acquire", "--ttl=1d", "--owner=ann: pause", "--addr", addr, "a")
 	wantOutput(t, addr, "jobs", cli.ExitOK, `now held \(ann: pause\) for \S+, until .* \(in 2[34]h\S+\) unless`)
-	wantOutput(t, addr, "take a --reason=over", cli.ExitOK, `closed for a day.*--now`)
+	wantOutput(t, addr, "take a --reason=over", cli.ExitOK, `only a freeze.*--now`)
 	wantOutput(t, addr, "jobs", cli.ExitOK, `succeeded .*; closed until .* \(in 2[34]h\S+\), because its lock was taken`)
 	wantOutput(t, addr, "history a", cli.ExitOK, `no run; taken away: over\n.*\d +succeeded\n`)
 	wantOutput(t, addr, "status a", cli.ExitOK, `no run; taken away: over\n`)

@@ -24,6 +24,9 @@ import (
 // by less is not worth a warning.
 const renewalInterval = client.DefaultTTL / 3
 
+// longClosure is the lock-delay above which the command says how to end it. A freeze of a day causes one of a day.
+const longClosure = time.Hour
+
 // takeCall is a call of lockd take.
 type takeCall struct {
 	call
@@ -94,9 +97,8 @@ func (c *takeCall) takeLock(ctx context.Context) error {
 	if !isEndUnknown && lastOpening-lastEnd > renewalInterval {
 		cmdline.Warnf(c.Stderr, `without a renewal, the lease would have ended in %s; `+
 			`if the lock's holders have stopped, "lockd take --now" opens it`, longlease.FormatSpan(lastEnd))
-	} else if lastOpening >= api.MaxOrdinaryTTL {
-		cmdline.Warnf(c.Stderr, `the lock stays closed for a day; `+
-			`if its holders have stopped, or were only a freeze, "lockd take --now" opens it`)
+	} else if lastOpening > longClosure {
+		cmdline.Warnf(c.Stderr, `if the lock's holders have stopped, or were only a freeze, "lockd take --now" opens it`)
 	}
 	switch {
 	case taken > 0:
