@@ -31,9 +31,9 @@ const (
 	VerdictPending Verdict = "pending" // a run seems to have the lock, but has not yet shown that it is alive
 
 	VerdictUnknown  Verdict = "unknown"  // the holder's lease or the end of the last run cannot be read
-	VerdictQueued   Verdict = "queued"   // no run has the lock, so every host is refused alike
+	VerdictQueued   Verdict = "queued"   // no run has all the locks, so every host is refused alike
 	VerdictOutdated Verdict = "outdated" // the lock is still closed after a run of an earlier period
 	VerdictFailed   Verdict = "failed"   // the run has failed, expired or was taken away
-	VerdictSilent   Verdict = "silent"   // the exclusive holder has not renewed its lease for longer than its TTL
+	VerdictSilent   Verdict = "silent"   // no holder has renewed its lease within its TTL
 	VerdictNoRun    Verdict = "no_run"   // a holder that does not run the job, such as a freeze, keeps it out
 )

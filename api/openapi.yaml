@@ -2468,12 +2468,12 @@ components:
             These are not:
 
             - `failed`: the run has failed, has expired or was taken away.
-            - `silent`: the exclusive holder has not renewed its lease for longer than its TTL.
+            - `silent`: no holder has renewed its lease within its TTL.
             - `no_run`: something else keeps the job out. That is a long lease, a lease of one day unless the job's own
               hold or TTL is a day, a holder in another mode, or the retirement of the job.
             - `outdated`: the lock is still closed after the run of an earlier period. That run has ended more than the
               hold ago, plus a margin of half the hold and at least ten seconds.
-            - `queued`: one of the job's locks is free, so no run has them all.
+            - `queued`: no run has all of the job's locks, because one is free, or two have different holders.
             - `unknown`: the holder's lease or the end of the last run cannot be read, or is not recorded.
         harmless: {type: boolean, description: "Another run stands for the refused one. Otherwise the job may be done on no host."}
         detail: {type: string, description: One sentence for people. It contains users' text.}

@@ -73,8 +73,8 @@ func describeHold(h *api.Hold) string {
 	if h.NoRun {
 		remark = ", and did not run the job"
 	}
-	return fmt.Sprintf("%q %s %s for %s (%s)%s", h.Owner, verb, h.AcquiredAt.UTC().Format(time.DateTime+" MST"),
-		formatSpan(h.Duration()), h.DescribeEnd(), remark)
+	return fmt.Sprintf("%s %s %s for %s (%s)%s", quoteOwner(h.Owner), verb,
+		h.AcquiredAt.UTC().Format(time.DateTime+" MST"), formatSpan(h.Duration()), h.DescribeEnd(), remark)
 }
 
 func (l *lockCase) describeOpening() string {

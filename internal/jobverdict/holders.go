@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"hash/crc32"
 	"slices"
+	"strconv"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -27,28 +28,44 @@ var modeNames = map[leasepb.Mode]string{
 }
 
 func (l *lockCase) judgeHolders(ctx context.Context) api.JobVerdict {
-	holders := l.view.Holders
-	isExclusive := holders[0].Mode == leasepb.Mode_MODE_EXCLUSIVE
-	if h := holders[0]; isExclusive && h.HeardMs == nil && l.query.isScheduled() && l.mayBeRun(h) {
+	runs := slices.DeleteFunc(slices.Clone(l.view.Holders), l.isOutsider)
+	// A freeze on one device of a pool leaves the others to the job's runs.
+	sharesWithRuns := l.query.Mode == leasepb.Mode_MODE_PERMIT && len(runs) > 0
+	if len(runs) < len(l.view.Holders) && !sharesWithRuns {
+		outsiders := slices.DeleteFunc(slices.Clone(l.view.Holders), l.mayBeRun)
+		return l.describeOutsider(slices.MaxFunc(outsiders, byEnd))
+	}
+	h := l.chooseRun(runs)
+	if !l.query.isScheduled() && h.Mode != leasepb.Mode_MODE_EXCLUSIVE {
+		return l.busy(h)
+	}
+	if l.query.isScheduled() && h.HeardMs == nil {
 		completed, err := l.withTimes(ctx, h)
 		if err != nil {
 			l.follow(h)
-			return l.withRecheck(l.verdictf(api.VerdictUnknown, "%s is held by %q, whose lease cannot be read: %v",
-				l.fullName(), ownerOf(h), err))
+			return l.withRecheck(l.verdictf(api.VerdictUnknown, "%s is held by %s, whose lease cannot be read: %v",
+				l.fullName(), quoteOwner(h.Owner), err))
 		}
-		holders = []*leasepb.Holder{completed}
+		if h = completed; l.isOutsider(h) {
+			return l.describeOutsider(h)
+		}
 	}
-	outsiders := slices.DeleteFunc(slices.Clone(holders), l.mayBeRun)
-	// A freeze on one device of a pool leaves the others to the job's runs.
-	sharesWithRuns := l.query.Mode == leasepb.Mode_MODE_PERMIT && len(outsiders) < len(holders)
-	if len(outsiders) > 0 && !sharesWithRuns {
-		return l.describeOutsider(slices.MaxFunc(outsiders, byEnd))
-	}
-	if !isExclusive {
-		return l.busy(holders[0])
-	}
-	return l.judgeExclusiveHolder(holders[0])
+	return l.judgeRun(h)
 }
+
+// chooseRun returns the holder that decides. Among permits or readers, one living run is enough. So it is a silent one
+// only if all are silent, and otherwise the one that is already followed, or was heard from last.
+func (l *lockCase) chooseRun(runs []*leasepb.Holder) *leasepb.Holder {
+	if living := slices.DeleteFunc(slices.Clone(runs), isSilent); len(living) > 0 {
+		runs = living
+	}
+	if i := slices.IndexFunc(runs, func(h *leasepb.Holder) bool { return h.Token == l.query.token }); i >= 0 {
+		return runs[i]
+	}
+	return slices.MinFunc(runs, func(a, b *leasepb.Holder) int { return cmp.Compare(a.GetHeardMs(), b.GetHeardMs()) })
+}
+
+func isSilent(h *leasepb.Holder) bool { return h.TtlMs > 0 && h.GetHeardMs() > h.TtlMs }
 
 // withTimes returns a copy of a holder with the times that only the home group of its lease knows.
 func (l *lockCase) withTimes(ctx context.Context, h *leasepb.Holder) (*leasepb.Holder, error) {
@@ -81,6 +98,8 @@ func (l *lockCase) mayBeRun(h *leasepb.Holder) bool {
 	return h.Mode == l.query.Mode && !isDayFreeze
 }
 
+func (l *lockCase) isOutsider(h *leasepb.Holder) bool { return !l.mayBeRun(h) }
+
 func isRetirement(h *leasepb.Holder) bool { return scheduled.IsRetirement(api.Holder{Owner: h.Owner}) }
 
 func byEnd(a, b *leasepb.Holder) int {
@@ -90,11 +109,11 @@ func byEnd(a, b *leasepb.Holder) int {
 func (l *lockCase) describeOutsider(h *leasepb.Holder) api.JobVerdict {
 	const noRun = ", which does not run the job"
 	if isRetirement(h) {
-		return l.verdictf(api.VerdictNoRun, "%s is held by %q"+noRun, l.fullName(), ownerOf(h))
+		return l.verdictf(api.VerdictNoRun, "%s is held by %s"+noRun, l.fullName(), quoteOwner(h.Owner))
 	}
 	if lease.IsLongTTL(h.TtlMs) {
-		v := l.verdictf(api.VerdictNoRun, "%s is held by %q with %s",
-			l.fullName(), ownerOf(h), longlease.Describe(now(), h.ExpiresInMs))
+		v := l.verdictf(api.VerdictNoRun, "%s is held by %s with %s",
+			l.fullName(), quoteOwner(h.Owner), longlease.Describe(now(), h.ExpiresInMs))
 		if l.query.isScheduled() {
 			v.Detail += noRun
 		}
@@ -104,18 +123,18 @@ func (l *lockCase) describeOutsider(h *leasepb.Holder) api.JobVerdict {
 	if h.ExpiresInMs > 0 {
 		end = "unless it is renewed, its lease lasts until " + longlease.FormatEnd(now(), millis(h.ExpiresInMs))
 	}
-	return l.verdictf(api.VerdictNoRun, "%s is held %s by %q"+noRun+"; %s",
-		l.fullName(), modeNames[h.Mode], ownerOf(h), end)
+	return l.verdictf(api.VerdictNoRun, "%s is held %s by %s"+noRun+"; %s",
+		l.fullName(), modeNames[h.Mode], quoteOwner(h.Owner), end)
 }
 
-// judgeExclusiveHolder finds out whether a holder is alive. Its last sign of life proves nothing, because the caller
+// judgeRun finds out whether a holder is alive. Its last sign of life proves nothing, because the caller
 // may be its own restart, a second after the crash. Only a renewal that follows the refusal does (R48).
-func (l *lockCase) judgeExclusiveHolder(h *leasepb.Holder) api.JobVerdict {
+func (l *lockCase) judgeRun(h *leasepb.Holder) api.JobVerdict {
 	ttl, silence := millis(h.TtlMs), millis(h.GetHeardMs())
-	if ttl > 0 && silence > ttl {
-		return l.verdictf(api.VerdictSilent, "%s is held by %q, which has been silent for %s, with a TTL of %s: "+
+	if isSilent(h) {
+		return l.verdictf(api.VerdictSilent, "%s is held by %s, which has been silent for %s, with a TTL of %s: "+
 			"it is dead or cut off, and may still be working",
-			l.fullName(), ownerOf(h), formatSpan(silence), formatSpan(ttl))
+			l.fullName(), quoteOwner(h.Owner), formatSpan(silence), formatSpan(ttl))
 	}
 	l.follow(h)
 	earlier := l.query.renewal
@@ -125,8 +144,8 @@ func (l *lockCase) judgeExclusiveHolder(h *leasepb.Holder) api.JobVerdict {
 	if !canFollow || hasRenewed {
 		return l.busy(h)
 	}
-	return l.withRecheck(l.verdictf(api.VerdictPending, "%s is held by %q, which has yet to show that it is alive",
-		l.fullName(), ownerOf(h)))
+	return l.withRecheck(l.verdictf(api.VerdictPending, "%s is held by %s, which has yet to show that it is alive",
+		l.fullName(), quoteOwner(h.Owner)))
 }
 
 // renewalOf returns a number that is not 0, and differs for each renewal. The mark itself would reveal a node's uptime.
@@ -135,7 +154,12 @@ func renewalOf(mark int64) uint64 {
 }
 
 func (l *lockCase) busy(h *leasepb.Holder) api.JobVerdict {
-	return l.verdictf(api.VerdictBusy, "%s is held by %q", l.fullName(), ownerOf(h))
+	return l.verdictf(api.VerdictBusy, "%s is held by %s", l.fullName(), quoteOwner(h.Owner))
 }
 
-func ownerOf(h *leasepb.Holder) string { return cmp.Or(h.Owner, lease.IDFromBytes(h.Lease).String()) }
+func quoteOwner(owner string) string {
+	if owner == "" {
+		return "a client without an owner"
+	}
+	return strconv.Quote(owner)
+}

@@ -102,6 +102,7 @@ func TestHoldersAreJudged(t *testing.T) {
 	permits, readers := Query{Hold: time.Hour, Mode: permit}, Query{Hold: time.Hour, Mode: shared}
 	dayLease := heldBy(holder("ann", exclusive, day))
 	reader, frozenPermit := holder("bob", shared, time.Minute), holder("ann", permit, 2*day)
+	deadPermit := holder("web-2", permit, time.Second/2)
 	const noRun = "does not run the job"
 	for name, test := range map[string]struct {
 		query  Query
@@ -122,7 +123,11 @@ func TestHoldersAreJudged(t *testing.T) {
 		"no hold, long lease":    {Query{}, heldBy(frozenPermit), api.VerdictNoRun, "a long lease until"},
 		"no hold, free":          {Query{}, free, api.VerdictBusy, ""},
 		"reader":                 {hourly, heldBy(reader), api.VerdictNoRun, `in shared mode by "bob"`},
-		"reader among readers":   {readers, heldBy(reader), api.VerdictBusy, ""},
+		"reader among readers":   {readers, heldBy(reader), api.VerdictPending, ""},
+		"all permits silent":     {permits, heldBy(deadPermit), api.VerdictSilent, "web-2"},
+		"one permit silent":      {permits, heldBy(deadPermit, holder("a", permit, time.Minute)), api.VerdictPending, `"a"`},
+		"no hold, silent permit": {Query{Mode: permit}, heldBy(deadPermit), api.VerdictBusy, ""},
+		"no owner":               {Query{}, heldBy(holder("", exclusive, day)), api.VerdictBusy, "without an owner"},
 		"writer before readers":  {readers, run(7, 100, 0), api.VerdictNoRun, noRun},
 		"a day":                  {hourly, dayLease, api.VerdictNoRun, "(in 24h0m0s)"},
 		"a day, as the hold":     {Query{Hold: day}, dayLease, api.VerdictBusy, ""},
@@ -219,7 +224,9 @@ func TestRechecks(t *testing.T) {
 			views{first, heldBy(&leasepb.Holder{Token: 8, TtlMs: 2 * day.Milliseconds()})}, []api.Hold{success},
 			api.VerdictDone,
 		},
-		"only an earlier success":  {views{first, free}, []api.Hold{ended(6, api.HoldReleased, new(0), 0)}, api.VerdictUnknown},
+		"only an earlier success": {
+			views{first, free}, []api.Hold{ended(6, api.HoldReleased, new(0), 0)}, api.VerdictUnknown,
+		},
 		"history down, then again": {views{first, closed, closed}, nil, api.VerdictUnknown},
 		"reserved, then granted":   {views{reserved, first, run(7, 200, 0)}, nil, api.VerdictBusy},
 		"reserved, then free":      {views{reserved, free}, nil, api.VerdictQueued},
@@ -256,6 +263,8 @@ func TestLeaseOfAnotherGroup(t *testing.T) {
 
 func TestRunNeedsAllLocks(t *testing.T) {
 	alive, silent := heldBy(holder("web-1", exclusive, time.Hour)), run(7, 100, time.Minute)
+	ofOtherLease := heldBy(holder("web-2", exclusive, time.Hour))
+	ofOtherLease.Holders[0].Lease = []byte{1}
 	type reads = []*leasepb.LockView
 	for name, test := range map[string]struct {
 		hold time.Duration
@@ -265,6 +274,7 @@ func TestRunNeedsAllLocks(t *testing.T) {
 		lock string // that decides, if it is not a
 	}{
 		"both held":            {time.Hour, alive, reads{alive}, api.VerdictBusy, ""},
+		"held apart":           {time.Hour, alive, reads{ofOtherLease}, api.VerdictQueued, "b"},
 		"second is free":       {time.Hour, alive, reads{free}, api.VerdictQueued, "b"},
 		"free without a hold":  {0, alive, reads{free}, api.VerdictBusy, ""},
 		"second is silent":     {time.Hour, alive, reads{silent}, api.VerdictSilent, "b"},

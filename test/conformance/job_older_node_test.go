@@ -29,7 +29,7 @@ func olderNodeAfterOtherRuns(s *scene) {
 	s.requireSkipped(c, s.lock+"-failed")
 }
 
-// Only an exclusive holder can be silent, and only if both its times are known.
+// To the client, only an exclusive holder can be silent, and only if both its times are known.
 func olderNodeWithSilentHolder(s *scene) {
 	jobBehindSilentHolder(s)
 	c := s.startClient(longTTL)

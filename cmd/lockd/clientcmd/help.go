@@ -67,6 +67,7 @@ With --quiet, a refusal prints nothing. But lockd run says why, and exits with 1
     - a long lease or lockd jobs retire holds the lock;
     - an exclusive holder has been silent for longer than its own TTL: it is dead or cut off, and
       may still be working;
+    - with --hold, all holders of a semaphore are silent;
     - with --hold, the holder has another mode, or a TTL of a day that this job does not have;
     - with --hold, the lock is still closed after the run of an earlier period;
     - with --hold, one of the named locks is taken, but another is free or cannot be read. A host
