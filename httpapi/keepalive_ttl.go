@@ -16,7 +16,7 @@ import (
 
 // keepaliveTTL is the ttl of a keepalive. It either becomes the lease's TTL, or may only repeat it.
 type keepaliveTTL struct {
-	duration time.Duration // 0 if none is given, or if it is no duration
+	duration time.Duration // 0 if none is given
 	// ifDifferent is nil for a TTL that may change the lease's. Otherwise it is the refusal of one that would.
 	ifDifferent error
 }
@@ -50,22 +50,22 @@ var (
 	errEditedGrantTTL = invalidField("ttl", `is not the lease's TTL, and a grant cannot change that; `+
 		`send only {"lease":"ID.PROOF","ttl":"21d"}, or use "lockd keepalive --ttl"`)
 
-	// uneditedTTL matches what writeDuration writes, which may be older than the lease's TTL, and the empty values.
-	uneditedTTL = regexp.MustCompile(`^("[0-9]+m?s"|""|null)$`)
+	// writtenByProgram matches what writeDuration writes, and Go's form such as "5m0s". It may be older than the lease's
+	// TTL.
+	writtenByProgram = regexp.MustCompile(`^"([0-9]+h)?([0-9]+m)?[0-9.]+m?s"$`)
 )
 
 // UnmarshalJSONFrom implements json.UnmarshalerFrom. It accepts any value, because a release must not fail over it.
+//
+// Only a duration in the API's own syntax counts as an edit. A client's type for durations may send the TTL back as
+// 300000, "PT5M" or 0, and a refusal would cost that holder its lock.
 func (t *returnedTTL) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	value, err := d.ReadValue()
-	if err != nil || uneditedTTL.Match(value) {
+	if err != nil || value.Kind() != '"' || writtenByProgram.Match(value) {
 		return err
 	}
-	t.repeated.ifDifferent = errEditedGrantTTL
-	if value.Kind() == '0' { // a client's own type has turned it into seconds
-		value = append(bytes.Clone(value), 's')
-	}
-	if ttl, err := literal.ParseDuration(string(bytes.Trim(value, `"`))); err == nil {
-		t.repeated.duration = ttl
+	if ttl, err := literal.ParseDuration(string(bytes.Trim(value, `"`))); err == nil && ttl != 0 {
+		t.repeated = keepaliveTTL{duration: ttl, ifDifferent: errEditedGrantTTL}
 	}
 	return nil
 }
