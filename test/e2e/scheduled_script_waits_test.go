@@ -38,6 +38,16 @@ func testJobRechecks(run siteRunner) {
 			s.require(err)
 		}), &rechecks
 	}
+	run("alive-while-leftovers-finish", func(s *exampleSite) {
+		const options = "OPTIONS=--grace 10m --ttl 9s"
+		command := scheduledExample(s.t).command
+		s.write("left", "")
+		first := s.start(command, options, `JOB=(sleep 1; echo yes >left; until [ -e "$DONE" ]; do sleep 0.1; done) &`)
+		proc.Eventually(s.t, proc.Patience, "only a leftover runs", func() bool { return s.read("left") == "yes\n" })
+		s.start(command, options).wantKeptOut("")
+		first.finish()
+		first.wantExit(0)
+	})
 	for name, tt := range map[string]struct {
 		status      int
 		body, cause string
