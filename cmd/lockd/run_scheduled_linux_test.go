@@ -39,6 +39,7 @@ func TestScheduledRunIsRefused(t *testing.T) {
 		"after a time limit":  {run + `--max-time 10ms $a -- sleep 600` + again, "1", "stopped after --max-time"},
 		"after a take": {`x=$(lockd acquire --ttl 1h $a); lockd take --reason hangs $a >/dev/null` + again,
 			"1", "(taken away: hangs)"},
+		"a run keeps its own TTL": {`lockd run $a -- lockd keepalive --ttl 5s; echo $?`, "2", "give --ttl to that run"},
 		"the second of two locks": {run + `$a -- false; lockd run --hold 1h -q $b $a -- true; echo $?`, "1", "failed"},
 		"the command's own 75":    {`lockd run -q $a -- sh -c 'exit 75'; echo $?`, "1", "would pass for a refusal"},
 		"-E 0 stays silent":       {run + `$a -- false; lockd run --hold 1h -E 0 $a -- true 2>&1; echo $?`, "0", ""},

@@ -58,6 +58,10 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 			return cli.Usagef("--ttl %s is not from 1s to %s",
 				longlease.FormatTTL(*ttl), longlease.FormatTTL(api.MaxLongTTL))
 		}
+		if *ttl != 0 && isRenewedByOuterRun(secret) {
+			return cli.Usagef(`--ttl cannot change the lease of a "lockd run", which would stop its command in a ` +
+				`shorter TTL; give --ttl to that run`)
+		}
 		if c.output == "json" {
 			c.WarnUnused(`the JSON has "lease" if the lease has changed`, "print-lease")
 		}

@@ -92,6 +92,7 @@ func (o *runOptions) exitRules(end runEnd) []exitRule {
 		{errors.Is(err, client.ErrLost), supervisor.StatusExpired, err},
 		{o.isOutranked(err), cli.ExitOK, nil}, // see reportOutranked
 		{o.isQuiet && explained.hidesFailure, exitAfterFailure, err},
+		{isMistake && o.isQuiet && o.hold > 0, exitAfterFailure, err}, // no other run does the job
 		{isMistake, o.heldExit, err},
 		{isRefusal(err) && o.hidesRefusals(), o.heldExit, nil},
 		{isRefusal(err), o.heldExit, err},

@@ -64,9 +64,12 @@ func TestRunExitStatus(t *testing.T) {
 		"held":            {"-E 9", held, 9, "is held"},
 		"held, quiet":     {"-q", held, 75, ""},
 		"held with -E 0":  {"-E 0", held, 0, ""},
-		"mistake":         {"-E 0", failedAcquire(errors.Join(client.ErrHeld, errNotBorrowable)), 0, "cannot use"},
-		"outranked":       {"--rank 1", superseded, 0, ""},
-		"superseded":      {"--latest", superseded, 75, `rank 2 of "ci"`},
+		"mistake of a job": {
+			"-q --hold 1h", failedAcquire(errors.Join(client.ErrHeld, errNotBorrowable)), 1, "cannot use",
+		},
+		"mistake":    {"-E 0", failedAcquire(errors.Join(client.ErrHeld, errNotBorrowable)), 0, "cannot use"},
+		"outranked":  {"--rank 1", superseded, 0, ""},
+		"superseded": {"--latest", superseded, 75, `rank 2 of "ci"`},
 	} {
 		o, err := parseRunOptions(t, test.flags)
 		if err != nil {

@@ -62,6 +62,14 @@ func inheritedRuns() ([]outerRun, error) {
 	return runs, nil
 }
 
+// isRenewedByOuterRun reports whether a lease belongs to a lockd run above this process.
+func isRenewedByOuterRun(secret string) bool {
+	runs, _ := inheritedRuns() // without them, the lease is not known to be a run's
+	return slices.ContainsFunc(runs, func(r outerRun) bool {
+		return len(r.Locks) > 0 && leaseID(r.Lease) == leaseID(secret) // that of lockd acquire has no Locks
+	})
+}
+
 // withInheritedLeases returns a context whose waits name the leases of the runs above this process, so that the
 // cluster can report deadlocks.
 func withInheritedLeases(ctx context.Context) context.Context {
