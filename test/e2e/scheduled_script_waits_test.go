@@ -44,7 +44,7 @@ func testJobRechecks(run siteRunner) {
 		s.write("left", "")
 		first := s.start(command, options, `JOB=(sleep 1; echo yes >left; until [ -e "$DONE" ]; do sleep 0.1; done) &`)
 		proc.Eventually(s.t, proc.Patience, "only a leftover runs", func() bool { return s.read("left") == "yes\n" })
-		s.start(command, options).wantKeptOut("")
+		s.start(command, options).wantSilentExit(75)
 		first.finish()
 		first.wantExit(0)
 	})
