@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"lockd/api"
 	"lockd/client"
 	"lockd/test/internal/adapter"
 )
@@ -113,7 +114,9 @@ func holdLosesOneLock(s *scene) {
 	command.HoldMillis = longTTL.Milliseconds()
 	call := s.startClient(shortTTL).Begin(command)
 	s.requireGrant(call, s.lock, s.other)
-	s.forceRelease(s.other)
+	// lockd run has changed the TTL already, and a delay of that TTL would be extended to the whole hold (R14).
+	body := api.ForceReleaseRequest{Reason: "the holder hangs", LockDelay: (shortTTL - time.Second).String()}
+	s.cluster.do(s.t, post(s.path(s.other)+"/force-release", body), nil)
 	s.requireStopsFirst(call, s.other)
 }
 
