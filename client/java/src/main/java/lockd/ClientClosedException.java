@@ -1,0 +1,10 @@
+package lockd;
+
+/** The client was closed before or during the call. */
+public final class ClientClosedException extends LockdException {
+    private static final long serialVersionUID = 1L;
+
+    ClientClosedException() {
+        super("client_closed", "the lockd client is closed");
+    }
+}

@@ -1,0 +1,109 @@
+package lockd;
+
+import java.io.FileInputStream;
+import java.io.IOException;
+import java.io.InputStream;
+import java.nio.charset.StandardCharsets;
+import java.util.function.LongSupplier;
+
+/**
+ * Milliseconds that nobody can set, and that continue while the machine sleeps, as leases do.
+ *
+ * <p>{@link System#nanoTime} stands still during a sleep, and Java cannot read {@code CLOCK_BOOTTIME}. Linux has that
+ * clock in {@code /proc/uptime}, so the time slept is the growth of its lead over {@code nanoTime}. Reading a file at
+ * each check would be slow, so it is read when the wall clock has jumped, as it does at a resume, and otherwise a few
+ * times a second. Without the file, each forward step of the wall clock counts as a sleep. That can cost a lock, but
+ * never keeps one for too long.
+ */
+final class Clock {
+    /** A time or a duration that is never reached. A few of them can be added without an overflow. */
+    static final long NEVER = Long.MAX_VALUE / 8;
+    /** The result of an uptime that cannot be read. */
+    static final long NO_UPTIME = -1;
+
+    private static final long NANOS_PER_MILLI = 1_000_000;
+    private static final long SAMPLE_INTERVAL_MS = 100;
+    /** Less is jitter, and within the margin of a deadline. */
+    private static final long MIN_STEP_MS = 20;
+    private static final long MAX_SAMPLE_WIDTH_MS = 2;
+
+    private final LongSupplier nanoTime;
+    private final LongSupplier wallMillis;
+    private final LongSupplier uptimeMillis;
+    private final long originNanos;
+
+    private volatile Sample last;
+    /** The greatest lead of the uptime so far, or null. An uptime is rounded down, so a lead is never too great. */
+    private Long uptimeLead;
+
+    private record Sample(long awakeMs, long wallLeadMs, long sleptMs) {
+    }
+
+    Clock() {
+        this(System::nanoTime, System::currentTimeMillis, Clock::readUptime);
+    }
+
+    Clock(LongSupplier nanoTime, LongSupplier wallMillis, LongSupplier uptimeMillis) {
+        this.nanoTime = nanoTime;
+        this.wallMillis = wallMillis;
+        this.uptimeMillis = uptimeMillis;
+        originNanos = nanoTime.getAsLong();
+        sample();
+    }
+
+    long now() {
+        Sample sample = last;
+        long awake = awakeMs();
+        long step = wallMillis.getAsLong() - awake - sample.wallLeadMs;
+        if (Math.abs(step) < MIN_STEP_MS && awake - sample.awakeMs < SAMPLE_INTERVAL_MS) {
+            return awake + sample.sleptMs;
+        }
+        sample = sample();
+        return sample.awakeMs + sample.sleptMs;
+    }
+
+    private synchronized Sample sample() {
+        long before;
+        long wall;
+        long uptime;
+        long awake;
+        int attempts = 0;
+        do { // a pause between the readings would look like a step
+            uptime = uptimeMillis.getAsLong();
+            before = awakeMs();
+            wall = wallMillis.getAsLong();
+            awake = awakeMs();
+        } while (awake - before > MAX_SAMPLE_WIDTH_MS && ++attempts < 10);
+        long slept = last == null ? 0 : last.sleptMs + sleptSinceLast(uptime, awake, wall - awake - last.wallLeadMs);
+        if (uptime != NO_UPTIME) {
+            uptimeLead = uptimeLead == null ? uptime - awake : Math.max(uptimeLead, uptime - awake);
+        }
+        last = new Sample(awake, wall - awake, slept);
+        return last;
+    }
+
+    private long sleptSinceLast(long uptime, long awake, long wallStep) {
+        if (uptime != NO_UPTIME && uptimeLead != null) {
+            return Math.max(uptime - awake - uptimeLead, 0);
+        }
+        long slept = wallStep >= MIN_STEP_MS ? wallStep : 0;
+        if (uptimeLead != null) { // the file is unreadable for now, as in a process without a free descriptor
+            uptimeLead += slept;
+        }
+        return slept;
+    }
+
+    private long awakeMs() {
+        return (nanoTime.getAsLong() - originNanos) / NANOS_PER_MILLI;
+    }
+
+    /** It uses a stream, because an interrupted thread cannot read from a channel. */
+    private static long readUptime() {
+        try (InputStream in = new FileInputStream("/proc/uptime")) {
+            String seconds = new String(in.readAllBytes(), StandardCharsets.US_ASCII).split(" ", 2)[0];
+            return Math.round(Double.parseDouble(seconds) * 1000);
+        } catch (IOException | NumberFormatException e) {
+            return NO_UPTIME;
+        }
+    }
+}

@@ -1,0 +1,125 @@
+package lockd;
+
+import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
+
+/** The locks that one acquire has got from the cluster, with their lease and their deadline. */
+final class Grant {
+    /** Others may get the locks this long after the deadline, beside the 2 % for the drift of clocks. */
+    private static final long MARGIN_MS = 100;
+    /** A holder that dies while its lease has the hold as its TTL looks alive for the whole hold. */
+    private static final long MAX_SHORTEN_DELAY_MS = 10_000;
+
+    /** Has only the name that was granted, if any one would do. */
+    final Want want;
+    final List<Wire.Granted> locks;
+    final boolean wasAny;
+    final Renewer.Progress renewal = new Renewer.Progress();
+    /** Those who must learn of a loss: the call that has acquired it, and its borrowers. */
+    final List<HeldLock> users = new CopyOnWriteArrayList<>();
+
+    /** The secret. It changes when the cluster's key is rotated. */
+    volatile String lease;
+    /** Until when the locks stay closed to others, even after their release. */
+    volatile long holdUntil;
+    /** For the release; null for none. */
+    volatile Report report;
+    /** False once the call that has acquired it has ended. Otherwise borrowers could pass it on for ever. */
+    volatile boolean isLending = true;
+    /** Guarded by {@link Lending}. */
+    int claimedNames;
+
+    private final Clock clock;
+    private volatile long deadline = -Clock.NEVER;
+    private volatile String loss;
+    private volatile boolean isLeaseGone;
+
+    /** How the work has ended. It repairs bad values, because an exception could skip the release. */
+    record Report(int status, String reason) {
+        /** A node cuts a reason much shorter, but only after it has removed secrets, which it must see whole. */
+        private static final int MAX_REASON_LENGTH = 1024;
+
+        Report {
+            status = status >= 0 && status <= 255 ? status : 255;
+            reason = reason == null || reason.isBlank() ? null
+                    : reason.substring(0, Math.min(reason.length(), MAX_REASON_LENGTH));
+        }
+    }
+
+    Grant(Clock clock, Want asked, Response<Wire.Acquired> response) {
+        this.clock = clock;
+        Wire.Acquired body = response.body();
+        locks = asked.grantedLocks(body);
+        wasAny = asked.isAny();
+        want = wasAny ? asked.withNames(List.of(locks.get(0).name())) : asked;
+        lease = body.lease();
+        long now = clock.now();
+        holdUntil = now + want.terms().holdMs;
+        extend(response.sentAt(), body.waitedMs() + body.expiresInMs());
+        if (deadline - now < ttlMs() * 2 / 3) {
+            renewal.dueAt = now;
+        }
+        renewal.hasLongTtl = want.terms().holdMs > ttlMs();
+        renewal.shortenAt = now + Math.min(ttlMs() / 3, MAX_SHORTEN_DELAY_MS);
+    }
+
+    long ttlMs() {
+        return want.terms().ttlMs;
+    }
+
+    /** Returns when the work must have been told to stop. */
+    long deadline() {
+        return deadline;
+    }
+
+    String leaseId() {
+        return lease.split("\\.", 2)[0];
+    }
+
+    List<Wire.Token> tokens() {
+        return locks.stream().map(lock -> new Wire.Token(lock.namespace(), lock.lock(), lock.token())).toList();
+    }
+
+    /** Returns whether a new grant has passed its deadline, or has no time for a keepalive while a retry would get more. */
+    boolean isTooLate(Wire.Acquired response) {
+        long leftMs = deadline - clock.now();
+        return leftMs <= 0 || leftMs < ttlMs() / 6 && response.expiresInMs() > ttlMs() / 2;
+    }
+
+    /** Applies the promise of a grant or a renewal. An earlier one holds in any case. */
+    synchronized void extend(long sentAt, long promisedMs) {
+        deadline = Math.max(deadline, sentAt + promisedMs * 98 / 100 - MARGIN_MS - Ticker.INTERVAL_MS);
+        // A third of the TTL after the lease was renewed, or soon if the response was late or promised little.
+        renewal.dueAt = Math.max(sentAt + Math.min(promisedMs, ttlMs()) - ttlMs() * 2 / 3, clock.now() + ttlMs() / 10);
+    }
+
+    /** Returns whether the locks are still held. If their deadline has passed, it loses them. */
+    boolean check() {
+        if (loss == null && clock.now() >= deadline) {
+            String failure = renewal.lastFailure;
+            lose("it was not renewed in time: " + (failure == null ? "the JVM or the machine was paused" : failure), true);
+        }
+        return loss == null;
+    }
+
+    void lose(String reason, boolean hasLeaseEnded) {
+        synchronized (this) {
+            if (loss != null) {
+                return;
+            }
+            isLeaseGone = hasLeaseEnded;
+            loss = "lost " + LockName.join(want.names()) + ": " + reason;
+        }
+        users.forEach(user -> user.stop(loss));
+    }
+
+    /** Returns the message of the loss, or null. */
+    String loss() {
+        return loss;
+    }
+
+    /** Returns whether there is nothing left to release. */
+    boolean isLeaseGone() {
+        return isLeaseGone;
+    }
+}

@@ -1,0 +1,13 @@
+package lockd;
+
+/**
+ * A scheduled job did not run, and no other run can be relied on either. The message says why: for example, the last
+ * run has failed, or a freeze has the lock. A holder that is dead or cut off may still be working.
+ */
+public final class JobBlockedException extends LockdException {
+    private static final long serialVersionUID = 1L;
+
+    JobBlockedException(String message) {
+        super("job_blocked", message);
+    }
+}

@@ -1,0 +1,131 @@
+package lockd;
+
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.Objects;
+import java.util.function.Supplier;
+import javax.net.ssl.SSLContext;
+import lockd.Settings.Setting;
+
+/** Configures a {@link LockdClient}. Each setting replaces the variable that its method names. */
+public final class LockdClientBuilder {
+    private static final long DEFAULT_TTL_MS = 30_000;
+
+    /** By variable. */
+    private final Map<String, Setting> settings = new HashMap<>();
+    private final Clock clock;
+    private String owner;
+    private long ttlMs = DEFAULT_TTL_MS;
+
+    LockdClientBuilder(Map<String, String> environment, Clock clock) {
+        this.clock = clock;
+        environment.forEach((name, value) -> {
+            if (name.startsWith("LOCKD_") && !Settings.clean(value).isEmpty()) {
+                settings.put(name, new Setting(value, name));
+            }
+        });
+    }
+
+    /**
+     * Sets the nodes, such as {@code https://n1.example.com:8080}, in place of {@code LOCKD_ADDR}. The default is
+     * {@code 127.0.0.1:8080}. Name each node or a balancer, because Java uses only the first IP address of a name.
+     */
+    public LockdClientBuilder addresses(String... addresses) {
+        return set("LOCKD_ADDR", String.join(",", List.of(addresses)), "addresses()");
+    }
+
+    /** Spreads clients over the addresses, in place of {@code LOCKD_SHUFFLE_ADDRS}. Otherwise all use the first. */
+    public LockdClientBuilder shuffleAddresses(boolean isShuffled) {
+        return set("LOCKD_SHUFFLE_ADDRS", String.valueOf(isShuffled), "shuffleAddresses()");
+    }
+
+    /** Refuses the responses of any other cluster, in place of {@code LOCKD_CLUSTER_ID}. */
+    public LockdClientBuilder clusterId(String id) {
+        return set("LOCKD_CLUSTER_ID", id, "clusterId()");
+    }
+
+    /** Sets an access token or a JWT, in place of {@code LOCKD_TOKEN} and {@code LOCKD_TOKEN_FILE}. */
+    public LockdClientBuilder token(String token) {
+        settings.remove("LOCKD_TOKEN_FILE");
+        return set(AccessToken.VARIABLE, token, "token()");
+    }
+
+    /** Sets a file with an access token or a JWT, in place of {@code LOCKD_TOKEN_FILE}. You may replace the file. */
+    public LockdClientBuilder tokenFile(Path file) {
+        return set("LOCKD_TOKEN_FILE", file.toString(), "tokenFile()");
+    }
+
+    /** Sets a PEM file with the nodes' CAs, in place of {@code LOCKD_CACERT}. You may replace the file. */
+    public LockdClientBuilder caFile(Path file) {
+        return set("LOCKD_CACERT", file.toString(), "caFile()");
+    }
+
+    /** Sets PEM files in place of {@code LOCKD_CLIENT_CERT} and {@code LOCKD_CLIENT_KEY}. You may replace the files. */
+    public LockdClientBuilder clientCertificate(Path certificate, Path key) {
+        set("LOCKD_CLIENT_CERT", certificate.toString(), "the certificate of clientCertificate()");
+        return set("LOCKD_CLIENT_KEY", key.toString(), "the key of clientCertificate()");
+    }
+
+    /** Sets the text that names this client to others. The default has the program and the host. */
+    public LockdClientBuilder owner(String text) {
+        owner = Checks.owner(text);
+        return this;
+    }
+
+    /** Sets for how long a lock outlives a crashed holder, from a second to a day. The default is 30 seconds. */
+    public LockdClientBuilder ttl(Duration ttl) {
+        ttlMs = Checks.ttl(ttl);
+        return this;
+    }
+
+    /**
+     * Returns the client. It sends no request yet.
+     *
+     * @throws IllegalArgumentException if a setting or one of its files is malformed
+     */
+    public LockdClient build() {
+        Threads threads = new Threads();
+        List<Address> addresses = parseAddresses();
+        var token = new AccessToken(settings.get("LOCKD_TOKEN_FILE"), settings.get(AccessToken.VARIABLE), clock, threads);
+        for (Address address : addresses) {
+            Checks.require(token.current().isEmpty() || address.isConfidential(),
+                    "the access token would reach " + address + " unencrypted: use an https:// address");
+        }
+        var cluster = new ClusterCheck(settings.get("LOCKD_CLUSTER_ID"), threads);
+        var nodes = new Nodes(addresses.stream().map(address -> new Node(address, threads)).toList(), clock);
+        var transport = new Transport(clock, threads, nodes, token, cluster, tlsFor(addresses, threads));
+        return new LockdClient(new Session(transport, owner == null ? Settings.defaultOwner() : owner, ttlMs));
+    }
+
+    private LockdClientBuilder set(String variable, String value, String source) {
+        settings.put(variable, new Setting(Objects.requireNonNull(value), source));
+        return this;
+    }
+
+    private List<Address> parseAddresses() {
+        Setting list = settings.getOrDefault("LOCKD_ADDR", new Setting("127.0.0.1:8080", "the default"));
+        List<Address> addresses = new ArrayList<>(Address.parseList(list));
+        Setting shuffle = settings.get("LOCKD_SHUFFLE_ADDRS");
+        String word = shuffle == null ? "" : Settings.clean(shuffle.value()).toLowerCase(Locale.ROOT);
+        if (List.of("1", "true", "yes", "on").contains(word)) {
+            Collections.shuffle(addresses);
+        }
+        return addresses;
+    }
+
+    private Supplier<SSLContext> tlsFor(List<Address> addresses, Threads threads) {
+        if (addresses.stream().noneMatch(Address::isTls)) {
+            SSLContext unused = TlsFiles.trustingNobody();
+            return () -> unused;
+        }
+        var files = new TlsFiles(
+                settings.get("LOCKD_CACERT"), settings.get("LOCKD_CLIENT_CERT"), settings.get("LOCKD_CLIENT_KEY"));
+        return new Reloading<>(files, clock, threads)::get;
+    }
+}

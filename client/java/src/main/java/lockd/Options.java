@@ -1,0 +1,162 @@
+package lockd;
+
+import java.time.Duration;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.function.Consumer;
+
+/**
+ * How a call acquires its locks. Options are immutable, so each method returns a copy, and threads can share them.
+ *
+ * <pre>{@code
+ * Options.waitFor(Duration.ofSeconds(5)).shared().ttl(Duration.ofMinutes(1))
+ * }</pre>
+ */
+public final class Options {
+    private static final int MAX_LIMIT = 1_000_000;
+    private static final long MAX_RANK = (1L << 53) - 1;
+    private static final Options DEFAULTS = new Options(new Terms());
+
+    /** Never changes after the constructor. */
+    final Terms terms;
+
+    private Options(Terms terms) {
+        this.terms = terms;
+    }
+
+    /** Returns the options of an exclusive lock for which the call waits without a limit. */
+    public static Options defaults() {
+        return DEFAULTS;
+    }
+
+    /**
+     * Returns options that limit the wait. If others still have the lock then, the call throws
+     * {@link LockHeldException}. With zero, it only tries the lock.
+     */
+    public static Options waitFor(Duration wait) {
+        long millis = Checks.millis("the wait", wait);
+        return DEFAULTS.with(t -> t.waitMs = millis);
+    }
+
+    /** Shares the lock with other readers. */
+    public Options shared() {
+        return withMode(Mode.SHARED, t -> { });
+    }
+
+    /** Acquires a permit of a semaphore that has this many. All callers must name the same limit. */
+    public Options limit(int limit) {
+        Checks.require(limit >= 1 && limit <= MAX_LIMIT, "the limit must be from 1 to " + MAX_LIMIT);
+        return withMode(Mode.PERMIT, t -> t.limit = limit);
+    }
+
+    /** Acquires a free one of these resources: see {@link HeldLock#resources()}. All callers must name the same list. */
+    public Options pool(List<String> resources) {
+        List<String> copy = List.copyOf(resources);
+        Checks.require(!copy.isEmpty() && !copy.contains("") && new HashSet<>(copy).size() == copy.size(),
+                "a pool needs at least one resource, and each must have its own name");
+        return withMode(Mode.PERMIT, t -> t.pool = copy);
+    }
+
+    /** Acquires this many permits or resources together, instead of one. It needs a limit or a pool. */
+    public Options permits(int permits) {
+        Checks.require(permits >= 1, "the number of permits must be at least 1");
+        return with(t -> t.permits = permits);
+    }
+
+    /** Numbers the permits, so that no two holders have the same {@link HeldLock#slots()}. It needs a limit. */
+    public Options slots() {
+        return with(t -> t.hasSlots = true);
+    }
+
+    /**
+     * Takes the place of an older call with this option that still waits for the lock, which then ends with
+     * {@link SupersededException}. It needs a single lock.
+     */
+    public Options supersede() {
+        return with(t -> t.supersedes = true);
+    }
+
+    /** Supersedes by a number, such as that of a build. The greatest rank of the last 24 hours wins. */
+    public Options rank(long rank) {
+        Checks.require(rank >= 1 && rank <= MAX_RANK, "the rank must be from 1 to " + MAX_RANK);
+        return supersede().with(t -> t.rank = rank);
+    }
+
+    /** Sets for how long the lock outlives a crashed holder, from a second to a day. It replaces the client's TTL. */
+    public Options ttl(Duration ttl) {
+        long millis = Checks.ttl(ttl);
+        return with(t -> t.ttlMs = millis);
+    }
+
+    /** Keeps others out for at least this time after the grant, even if the lock is released sooner. At most a day. */
+    public Options hold(Duration hold) {
+        long millis = Checks.hold(hold);
+        return with(t -> t.holdMs = millis);
+    }
+
+    /** Sets the text that names the holder to others. It replaces the client's owner. */
+    public Options owner(String owner) {
+        Checks.owner(owner);
+        return with(t -> t.owner = owner);
+    }
+
+    /** Publishes up to 4 KiB of keys and values with the lock. Everybody who may read the lock sees them. */
+    public Options metadata(Map<String, String> metadata) {
+        Map<String, String> copy = Checks.metadata(metadata);
+        return with(t -> t.metadata = copy);
+    }
+
+    /**
+     * Sets for how long after its wait the call keeps trying while no node serves it, instead of ten seconds. It also
+     * limits how long the release blocks; the client completes that in the background. A web server should set a short
+     * limit, at the price that calls can fail during an election.
+     */
+    public Options maxOutage(Duration maxOutage) {
+        long millis = Checks.positiveMillis("the limit for outages", maxOutage);
+        return with(t -> t.maxOutageMs = millis);
+    }
+
+    /**
+     * Borrows the lock without a request if an enclosing call of the same client holds it. A call is enclosed by the
+     * locks that its thread has acquired and not yet closed, or by those of {@link #inside}.
+     *
+     * <p>A borrower has the lender's token and shares its loss, and the lock is released after its last user. An
+     * exclusive call inside a shared one fails. Permits, pools, minimum holds, superseding calls, leaders and
+     * {@link LockdClient#lockAny} never borrow.
+     */
+    public Options reentrant() {
+        return with(t -> t.isReentrant = true);
+    }
+
+    /**
+     * Nests the call in a lock, whichever thread makes it. Use this in a task or coroutine that the lock's holder has
+     * started. An exclusive lock is lent to one {@link #reentrant} call at a time, so parallel calls take turns.
+     * Nothing stops the lender meanwhile: it must wait for those calls before it continues its own work.
+     */
+    public Options inside(HeldLock lock) {
+        Objects.requireNonNull(lock);
+        return with(t -> t.inside = lock);
+    }
+
+    /**
+     * Keeps the lock apart from the calling thread, for work that continues in another thread or in a coroutine.
+     * Otherwise the thread's next {@link #reentrant} call would borrow it. Closing the client releases such a lock
+     * without waiting for its user.
+     */
+    public Options detached() {
+        return with(t -> t.isDetached = true);
+    }
+
+    private Options withMode(Mode mode, Consumer<Terms> change) {
+        Checks.require(terms.mode == Mode.EXCLUSIVE, "give only one of shared, limit and pool");
+        return with(change.andThen(t -> t.mode = mode));
+    }
+
+    Options with(Consumer<Terms> change) {
+        Terms copy = terms.clone();
+        change.accept(copy);
+        return new Options(copy);
+    }
+}

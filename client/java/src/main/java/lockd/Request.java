@@ -1,0 +1,40 @@
+package lockd;
+
+import java.util.Map;
+import java.util.UUID;
+import java.util.function.Predicate;
+
+/**
+ * A request that is safe to send more than once. That is essential, because the HttpClient retries by itself: a GET,
+ * a connection that was refused, and under a system property of the application any request.
+ *
+ * @param path with the query
+ * @param namespace whose leader serves it best; null for a renewal, which has its own connections
+ * @param body JSON, or null for a GET
+ * @param waitMs for how long it lets the node wait
+ * @param isValid whether a successful response is the one for this request. Any other is retried.
+ */
+record Request<T>(
+        String path, String namespace, Map<String, String> headers, String body, long waitMs,
+        Class<T> type, Predicate<T> isValid) {
+
+    static <T> Request<T> renewal(String path, Object body, Class<T> type, Predicate<T> isValid) {
+        return new Request<>(path, null, Map.of(), Wire.JSON.toJson(body), 0, type, isValid);
+    }
+
+    static String newKey() {
+        return UUID.randomUUID().toString();
+    }
+
+    /** Returns the request that withdraws this acquire. */
+    Request<Void> withdrawal() {
+        String cancel = path + (path.contains("?") ? "&" : "?") + "cancel=true";
+        return new Request<>(cancel, namespace, headers, body, 0, Void.class, none -> true);
+    }
+
+    /** The default would show the secret of a lease. */
+    @Override
+    public String toString() {
+        return path;
+    }
+}

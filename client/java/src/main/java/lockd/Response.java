@@ -1,0 +1,20 @@
+package lockd;
+
+/**
+ * The outcome of one request to one node.
+ *
+ * @param sentAt is before the request and any retry of it by the HttpClient, so a deadline can count from it
+ * @param body null after a failure
+ * @param failure null after a success
+ */
+record Response<T>(Node node, long sentAt, T body, Failure failure) {
+    /** Returns whether a node has carried the request out or refused it. */
+    boolean isServed() {
+        return failure == null || !failure.isRetryable();
+    }
+
+    @Override
+    public String toString() {
+        return "a response of " + node;
+    }
+}

@@ -1,0 +1,70 @@
+package lockd;
+
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
+
+/** The parts of one client, from its construction until it is closed. */
+final class Session {
+    /** For how long closing waits for the work under locks to stop, and for their releases. */
+    private static final long CLOSE_TIMEOUT_MS = 15_000;
+    private static final int MAX_PARALLEL_RELEASES = 32;
+
+    final String owner;
+    final long ttlMs;
+    final Transport transport;
+    final Clock clock;
+    final Threads threads;
+    final Lifecycle lifecycle = new Lifecycle();
+    final OutageWarnings outages;
+    final Renewer renewer;
+    final Acquirer acquirer;
+    final Lending lending;
+    /** Those that have not been closed. */
+    final Set<HeldLock> locks = ConcurrentHashMap.newKeySet();
+
+    Session(Transport transport, String owner, long ttlMs) {
+        this.owner = owner;
+        this.ttlMs = ttlMs;
+        this.transport = transport;
+        clock = transport.clock;
+        threads = transport.threads;
+        outages = new OutageWarnings(clock, threads);
+        renewer = new Renewer(this);
+        acquirer = new Acquirer(this);
+        lending = new Lending(this);
+    }
+
+    /** See {@link LockdClient#close}. A second caller waits for the first. */
+    synchronized void close() {
+        if (transport.isClosed()) {
+            return;
+        }
+        long endsAt = clock.now() + CLOSE_TIMEOUT_MS;
+        lifecycle.stopAll();
+        releaseUnattendedLocks(endsAt);
+        Waits.uninterruptibly(endsAt - clock.now(), lifecycle::awaitIdle);
+        List<String> left = locks.stream().map(HeldLock::name).limit(10).toList();
+        if (!left.isEmpty()) {
+            threads.warn("the client is closed, but the work under these locks has not stopped, so they stay held "
+                    + "until their TTL is over: " + String.join(", ", left));
+        }
+        transport.close();
+        threads.close();
+    }
+
+    private void releaseUnattendedLocks(long endsAt) {
+        Semaphore room = new Semaphore(MAX_PARALLEL_RELEASES);
+        for (HeldLock lock : locks) {
+            if (lock.isUsedByAnotherThread()) {
+                continue;
+            }
+            if (!Waits.uninterruptibly(endsAt - clock.now(), ms -> room.tryAcquire(ms, TimeUnit.MILLISECONDS))) {
+                return;
+            }
+            lock.closeInBackground().whenComplete((none, error) -> room.release());
+        }
+    }
+}
