@@ -1,0 +1,258 @@
+import com.google.gson.FieldNamingPolicy;
+import com.google.gson.Gson;
+import com.google.gson.GsonBuilder;
+import java.io.BufferedReader;
+import java.io.FileDescriptor;
+import java.io.FileOutputStream;
+import java.io.IOException;
+import java.io.InputStreamReader;
+import java.io.PrintStream;
+import java.nio.charset.StandardCharsets;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.LinkedBlockingQueue;
+import lockd.HeldLock;
+import lockd.Holder;
+import lockd.JobBlockedException;
+import lockd.JobOptions;
+import lockd.LockHeldException;
+import lockd.LockLostException;
+import lockd.LockState;
+import lockd.LockdClient;
+import lockd.Options;
+import lockd.SupersededException;
+
+/** The adapter of the Java client. docs/design/testing.md specifies the protocol. Each call has its own thread. */
+public final class JavaAdapter {
+    private static final Gson JSON =
+            new GsonBuilder().setFieldNamingPolicy(FieldNamingPolicy.LOWER_CASE_WITH_UNDERSCORES).create();
+    private static final PrintStream OUT =
+            new PrintStream(new FileOutputStream(FileDescriptor.out), true, StandardCharsets.UTF_8);
+
+    private static final Map<Integer, LockdClient> CLIENTS = new ConcurrentHashMap<>();
+    /** The calls that are not done. */
+    private static final Map<Integer, JavaAdapter> CALLS = new ConcurrentHashMap<>();
+    /** The locks of the calls that enclose others. */
+    private static final Map<Integer, HeldLock> BLOCKS = new ConcurrentHashMap<>();
+
+    private final Command command;
+    private final Thread thread = new Thread(this::run);
+    private final BlockingQueue<String> operations = new LinkedBlockingQueue<>();
+    private List<Long> holderTokens;
+
+    private record Command(
+            int id, String op, List<String> locks, int client, boolean encloses, int inside, boolean shared,
+            boolean reentrant, boolean any, Long waitMs, int limit, List<String> pool, int permits, boolean supersede,
+            long rank, String owner, long ttlMs, Map<String, String> metadata, long holdMs, Integer exitStatus,
+            String reason, boolean bare, boolean brief, boolean retryable, long maxOutageMs, String ending,
+            String errorText) {
+    }
+
+    /** The error of a job's function. */
+    private static final class JobException extends Exception {
+        private static final long serialVersionUID = 1L;
+
+        JobException(String text) {
+            super(text);
+        }
+    }
+
+    /** Its panic. */
+    private static final class JobError extends Error {
+        private static final long serialVersionUID = 1L;
+
+        JobError(String text) {
+            super(text);
+        }
+    }
+
+    /** Ends a watch. */
+    private static final class FoundException extends RuntimeException {
+        private static final long serialVersionUID = 1L;
+    }
+
+    private JavaAdapter(Command command) {
+        this.command = command;
+    }
+
+    /** Carries out the commands of its input. */
+    public static void main(String[] args) throws IOException {
+        OUT.println(JSON.toJson(Map.of("event", "ready")));
+        var input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
+        for (String line = input.readLine(); line != null; line = input.readLine()) {
+            dispatch(JSON.fromJson(line, Command.class));
+        }
+        Runtime.getRuntime().halt(0);
+    }
+
+    private static void dispatch(Command command) {
+        JavaAdapter call = CALLS.get(command.id());
+        if (!List.of("check", "release", "cancel").contains(command.op())) {
+            call = new JavaAdapter(command);
+            CALLS.put(command.id(), call);
+            call.thread.start();
+        } else if (call != null && "cancel".equals(command.op())) {
+            call.thread.interrupt();
+        } else if (call != null) {
+            call.operations.add(command.op());
+        }
+    }
+
+    /** The first call creates its client, and so reports a bad setting. */
+    private LockdClient client() {
+        return CLIENTS.computeIfAbsent(command.client(), number -> {
+            var builder = LockdClient.builder()
+                    .owner(System.getenv("ADAPTER_OWNER"))
+                    .ttl(Duration.ofMillis(Long.parseLong(System.getenv("ADAPTER_TTL_MS"))));
+            String token = System.getenv("ADAPTER_TOKEN");
+            return (token == null ? builder : builder.token(token)).build();
+        });
+    }
+
+    private void emit(String event, Map<String, Object> fields) {
+        Map<String, Object> all = new HashMap<>(fields);
+        all.put("id", command.id());
+        all.put("event", event);
+        OUT.println(JSON.toJson(all));
+    }
+
+    private void run() {
+        try {
+            emit("done", Map.of("outcome", call(), "tokens", holderTokens == null ? List.of() : holderTokens));
+        } catch (Exception | JobError e) {
+            emit("done", Map.of("outcome", outcomeOf(e), "error", e.toString()));
+        }
+        CALLS.remove(command.id());
+    }
+
+    private static String outcomeOf(Throwable error) {
+        Map<Class<?>, String> outcomes = Map.of(
+                LockHeldException.class, "refused", SupersededException.class, "superseded",
+                JobBlockedException.class, "blocked", LockLostException.class, "lost",
+                JobException.class, "raised", JobError.class, "raised");
+        return outcomes.getOrDefault(error.getClass(), "failed");
+    }
+
+    private String call() throws JobException, InterruptedException {
+        switch (command.op()) {
+            case "acquire" -> hold();
+            case "job" -> {
+                return client().runJob(command.locks().get(0), jobOptions(), this::runJob) ? "ok" : "skipped";
+            }
+            case "state" -> holderTokens = tokensOf(client().state(command.locks().get(0)));
+            case "lead" -> client().lead(command.locks().get(0), options(), this::lead);
+            case "watch" -> watch();
+            case "close" -> client().close();
+            default -> throw new IllegalArgumentException("unknown operation " + command.op());
+        }
+        return "ok";
+    }
+
+    private Options options() {
+        Options o = command.waitMs() == null ? Options.defaults() : Options.waitFor(Duration.ofMillis(command.waitMs()));
+        o = command.shared() ? o.shared() : o;
+        o = command.limit() > 0 ? o.limit(command.limit()).slots() : o;
+        o = command.pool() != null ? o.pool(command.pool()) : o;
+        o = command.permits() > 0 ? o.permits(command.permits()) : o;
+        o = command.supersede() ? o.supersede() : o;
+        o = command.rank() > 0 ? o.rank(command.rank()) : o;
+        o = command.owner() != null ? o.owner(command.owner()) : o;
+        o = command.metadata() != null ? o.metadata(command.metadata()) : o;
+        o = command.ttlMs() > 0 ? o.ttl(Duration.ofMillis(command.ttlMs())) : o;
+        o = command.holdMs() > 0 ? o.hold(Duration.ofMillis(command.holdMs())) : o;
+        o = command.maxOutageMs() > 0 ? o.maxOutage(Duration.ofMillis(command.maxOutageMs())) : o;
+        o = command.reentrant() ? o.reentrant() : o;
+        return command.inside() > 0 ? o.inside(BLOCKS.get(command.inside())) : o;
+    }
+
+    private JobOptions jobOptions() {
+        JobOptions o = JobOptions.hold(Duration.ofMillis(command.holdMs()));
+        o = command.owner() != null ? o.owner(command.owner()) : o;
+        o = command.metadata() != null ? o.metadata(command.metadata()) : o;
+        o = command.ttlMs() > 0 ? o.ttl(Duration.ofMillis(command.ttlMs())) : o;
+        o = command.maxOutageMs() > 0 ? o.maxOutage(Duration.ofMillis(command.maxOutageMs())) : o;
+        return command.retryable() ? o.retryable() : o;
+    }
+
+    private void hold() throws InterruptedException {
+        List<String> names = command.locks();
+        HeldLock acquired = command.any() ? client().lockAny(names, options()) : client().lockAll(names, options());
+        if (!command.bare()) {
+            acquired.run(this::work);
+            return;
+        }
+        try (HeldLock lock = acquired) {
+            lock.onLoss(loss -> operations.add("lost"));
+            work(lock);
+        }
+    }
+
+    /** Responds to checks until the release, or until the client says to stop. It leaves an interrupt set. */
+    private void work(HeldLock lock) {
+        reportGrant(lock);
+        String operation;
+        try {
+            for (operation = operations.take(); "check".equals(operation); operation = operations.take()) {
+                emit("checked", Map.of("held", lock.isHeld()));
+            }
+        } catch (InterruptedException e) {
+            operation = "lost";
+            Thread.currentThread().interrupt();
+        }
+        if ("lost".equals(operation)) {
+            emit("lost", Map.of());
+        }
+        if (command.exitStatus() != null) {
+            lock.report(command.exitStatus(), command.reason() == null ? "" : command.reason());
+        }
+    }
+
+    private void reportGrant(HeldLock lock) {
+        if (command.encloses()) {
+            BLOCKS.put(command.id(), lock);
+        }
+        emit("granted", Map.of("tokens", lock.tokens(), "slots", lock.slots(), "resources", lock.resources()));
+    }
+
+    private void runJob(HeldLock lock) throws JobException, InterruptedException {
+        work(lock);
+        switch (command.ending()) {
+            case "error" -> throw new JobException(command.errorText());
+            case "panic" -> throw new JobError(command.errorText());
+            case "stop" -> Thread.sleep(Long.MAX_VALUE);
+            case "refusal" -> client().lock(command.locks().get(1), Options.waitFor(Duration.ZERO)).close();
+            default -> { }
+        }
+    }
+
+    private void lead(HeldLock lock) throws InterruptedException {
+        if (command.encloses()) {
+            reportGrant(lock);
+        }
+        if (!command.brief()) {
+            Thread.sleep(Long.MAX_VALUE);
+        }
+    }
+
+    private void watch() throws InterruptedException {
+        try {
+            client().watch(command.locks().get(0), state -> {
+                if (state.holders().stream().anyMatch(holder -> holder.metadata().equals(command.metadata()))) {
+                    holderTokens = tokensOf(state);
+                    throw new FoundException();
+                }
+            });
+        } catch (FoundException e) {
+            return;
+        }
+        throw new IllegalStateException("the watch has ended without the holder");
+    }
+
+    private static List<Long> tokensOf(LockState state) {
+        return state.holders().stream().map(Holder::token).toList();
+    }
+}
