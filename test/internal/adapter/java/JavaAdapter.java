@@ -153,7 +153,8 @@ public final class JavaAdapter {
     }
 
     private Options options() {
-        Options o = command.waitMs() == null ? Options.defaults() : Options.waitFor(Duration.ofMillis(command.waitMs()));
+        Options o = command.waitMs() == null
+                ? Options.defaults() : Options.waitFor(Duration.ofMillis(command.waitMs()));
         o = command.shared() ? o.shared() : o;
         o = command.limit() > 0 ? o.limit(command.limit()).slots() : o;
         o = command.pool() != null ? o.pool(command.pool()) : o;

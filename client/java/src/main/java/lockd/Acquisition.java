@@ -166,8 +166,8 @@ final class Acquisition {
     }
 
     /**
-     * Ends a wait whose last requests were late or got no response. Others may have the lock, or it may be free, or this
-     * key may have it. So the key is withdrawn, and a try finds out.
+     * Ends a wait whose last requests were late or got no response. Others may have the lock, or it may be free, or
+     * this key may have it. So the key is withdrawn, and a try finds out.
      */
     private void endWithTry() throws InterruptedException {
         isInDoubt = true;
@@ -248,7 +248,7 @@ final class Acquisition {
                 && holders.stream().anyMatch(holder -> want.terms().owner.equals(holder.owner()));
     }
 
-    /** The key stands for a grant that has ended before its response arrived, or for a wait that an operator has ended. */
+    /** The key stands for a grant that has ended before its response arrived, or a wait that an operator ended. */
     private void handleEndedGrant(Failure failure) {
         if (failure.problem().forced()) {
             throw new LockLostException(want.action() + ": " + failure.detail());

@@ -21,7 +21,8 @@ final class Campaign {
     Campaign(Session session, String name, Options options) {
         Terms terms = options.terms;
         Checks.require(terms.waitMs == Clock.NEVER && terms.mode == Mode.EXCLUSIVE && terms.holdMs == 0
-                && !terms.supersedes, "a leader has an exclusive lock, without a limit of its wait, a hold or supersede");
+                && !terms.supersedes,
+                "a leader has an exclusive lock, without a limit of its wait, a hold or supersede");
         this.session = session;
         want = Want.of(session, List.of(name), false, options.metadata(asCandidate(terms.metadata)));
     }

@@ -4,7 +4,7 @@ import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.Map;
 
-/** Checks of arguments, with the limits of the nodes. An error does not show a text, which may be a misplaced secret. */
+/** Checks of arguments, with the limits of the nodes. An error shows no text, which may be a misplaced secret. */
 final class Checks {
     static final int MAX_METADATA_BYTES = 4096;
 

@@ -31,7 +31,8 @@ final class ClusterCheck {
      * Returns the failure that replaces a response, or null if the response counts.
      *
      * @param id that the response names, or ""
-     * @param isInconclusive whether it is an error that says nothing about a lock. Proxies and starting nodes know no id.
+     * @param isInconclusive whether it is an error that says nothing about a lock. Proxies and starting nodes know
+     *     no id.
      */
     Failure check(Node node, String id, boolean isInconclusive) {
         if (wanted.isEmpty()) {

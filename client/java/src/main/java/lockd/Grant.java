@@ -1,6 +1,7 @@
 package lockd;
 
 import java.util.List;
+import java.util.Objects;
 import java.util.concurrent.CopyOnWriteArrayList;
 
 /** The locks that one acquire has got from the cluster, with their lease and their deadline. */
@@ -80,7 +81,7 @@ final class Grant {
         return locks.stream().map(lock -> new Wire.Token(lock.namespace(), lock.lock(), lock.token())).toList();
     }
 
-    /** Returns whether a new grant has passed its deadline, or has no time for a keepalive while a retry would get more. */
+    /** Returns whether a new grant is past its deadline, or has no time for a keepalive but a retry would get more. */
     boolean isTooLate(Wire.Acquired response) {
         long leftMs = deadline - clock.now();
         return leftMs <= 0 || leftMs < ttlMs() / 6 && response.expiresInMs() > ttlMs() / 2;
@@ -96,8 +97,8 @@ final class Grant {
     /** Returns whether the locks are still held. If their deadline has passed, it loses them. */
     boolean check() {
         if (loss == null && clock.now() >= deadline) {
-            String failure = renewal.lastFailure;
-            lose("it was not renewed in time: " + (failure == null ? "the JVM or the machine was paused" : failure), true);
+            String why = Objects.requireNonNullElse(renewal.lastFailure, "the JVM or the machine was paused");
+            lose("it was not renewed in time: " + why, true);
         }
         return loss == null;
     }

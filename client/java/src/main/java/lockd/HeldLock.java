@@ -92,14 +92,15 @@ public final class HeldLock implements AutoCloseable {
         return grants.get(0).leaseId();
     }
 
-    /** Returns whether the work may continue. It reads only a clock, and is right even just after a pause of the JVM. */
+    /** Returns whether the work may continue. It reads only a clock, and is right even just after a JVM pause. */
     public boolean isHeld() {
         return !isClosed && whyStopped() == null;
     }
 
     /** Throws {@link LockLostException} unless {@link #isHeld}. */
     public void check() {
-        String reason = isClosed ? Objects.requireNonNullElse(stopReason, names() + " has been released") : whyStopped();
+        String reason = isClosed
+                ? Objects.requireNonNullElse(stopReason, names() + " has been released") : whyStopped();
         if (reason != null) {
             throw new LockLostException(reason);
         }

@@ -47,7 +47,7 @@ final class Job {
         }
     }
 
-    /** A failure that the task has reported itself is kept. An exception's message is not, as it can contain secrets. */
+    /** A failure that the task has reported is kept. An exception's message is not, as it can contain secrets. */
     private <E extends Exception> void runAndReport(HeldLock lock, LockTask<E> task) throws E, InterruptedException {
         lock.report(0);
         try {
@@ -68,7 +68,8 @@ final class Job {
             reportFailure(lock, whyStopped(lock));
             throw new InterruptedException("job " + name + " was interrupted");
         } else if (lock.own.report.status() != 0) {
-            throw new LockdException("job_failed", "job " + name + " has reported the status " + lock.own.report.status());
+            throw new LockdException("job_failed",
+                    "job " + name + " has reported the status " + lock.own.report.status());
         }
     }
 
@@ -82,12 +83,13 @@ final class Job {
         }
     }
 
-    /** Returns only if another run stands for this one (R48). It never acquires again, which could run the job twice. */
+    /** Returns only if another run stands for this one (R48). Acquiring again could run the job twice. */
     private void checkOtherRun(LockHeldException refusal) throws InterruptedException {
         Wire.Verdict verdict = refusal.verdict();
         if (verdict == null) {
             throw new LockdException("no_verdict", refusal.getMessage() + "; the refusal does not say whether another "
-                    + "run stands for this one: a job needs nodes of v0.8.0 or later, and a proxy that passes Lockd-Job");
+                    + "run stands for this one: a job needs nodes of v0.8.0 or later, and a proxy that passes "
+                    + "Lockd-Job");
         }
         while (verdict.recheck() != null) {
             session.lifecycle.sleep(Math.max(verdict.retryAfterMs(), MIN_RECHECK_PAUSE_MS));

@@ -55,7 +55,7 @@ public final class JobOptions {
         return withMaxOutage(Checks.positiveMillis("the limit for outages", maxOutage));
     }
 
-    /** See {@link Options#ttl}. Set ten minutes if the job can outlast its hold, or a brief outage costs it the lock. */
+    /** See {@link Options#ttl}. Set ten minutes if the job can outlast its hold, or a brief outage costs the lock. */
     public JobOptions ttl(Duration ttl) {
         return new JobOptions(options.ttl(ttl));
     }

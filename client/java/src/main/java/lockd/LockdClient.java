@@ -59,8 +59,9 @@ public final class LockdClient implements AutoCloseable {
 
     /** Is {@link #lock} with an empty result for a busy lock. It waits only if the options limit the wait. */
     public Optional<HeldLock> tryLock(String name, Options options) throws InterruptedException {
+        Options limited = options.terms.waitMs == Clock.NEVER ? options.with(t -> t.waitMs = 0) : options;
         try {
-            return Optional.of(lock(name, options.terms.waitMs == Clock.NEVER ? options.with(t -> t.waitMs = 0) : options));
+            return Optional.of(lock(name, limited));
         } catch (LockHeldException e) {
             return Optional.empty();
         }

@@ -92,7 +92,8 @@ public final class LockdClientBuilder {
     public LockdClient build() {
         Threads threads = new Threads();
         List<Address> addresses = parseAddresses();
-        var token = new AccessToken(settings.get("LOCKD_TOKEN_FILE"), settings.get(AccessToken.VARIABLE), clock, threads);
+        var token = new AccessToken(
+                settings.get("LOCKD_TOKEN_FILE"), settings.get(AccessToken.VARIABLE), clock, threads);
         for (Address address : addresses) {
             Checks.require(token.current().isEmpty() || address.isConfidential(),
                     "the access token would reach " + address + " unencrypted: use an https:// address");

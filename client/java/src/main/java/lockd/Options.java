@@ -51,7 +51,7 @@ public final class Options {
         return withMode(Mode.PERMIT, t -> t.limit = limit);
     }
 
-    /** Acquires a free one of these resources: see {@link HeldLock#resources()}. All callers must name the same list. */
+    /** Acquires one of these resources: see {@link HeldLock#resources()}. All callers must name the same list. */
     public Options pool(List<String> resources) {
         List<String> copy = List.copyOf(resources);
         Checks.require(!copy.isEmpty() && !copy.contains("") && new HashSet<>(copy).size() == copy.size(),

@@ -13,7 +13,7 @@ import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import lockd.Settings.Setting;
 
-/** Reads the key of a client certificate. The JDK knows only PKCS #8, but many tools write the older RSA and EC forms. */
+/** Reads the key of a client certificate. The JDK knows only PKCS #8, but many tools write older RSA and EC forms. */
 final class PemKey {
     private static final Pattern KEY = Pattern.compile("-----BEGIN (RSA |EC )?PRIVATE KEY-----([^-]*)-----END");
 
@@ -64,11 +64,12 @@ final class PemKey {
     }
 
     private static boolean isPair(PrivateKey key, PublicKey certified) throws GeneralSecurityException {
-        Signature signature = Signature.getInstance(switch (key.getAlgorithm()) {
+        String algorithm = switch (key.getAlgorithm()) {
             case "RSA" -> "SHA256withRSA";
             case "EC" -> "SHA256withECDSA";
             default -> key.getAlgorithm();
-        });
+        };
+        Signature signature = Signature.getInstance(algorithm);
         signature.initSign(key);
         signature.update(VERSION_0); // any bytes will do
         byte[] signed = signature.sign();

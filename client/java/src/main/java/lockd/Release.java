@@ -31,7 +31,7 @@ final class Release {
         timeoutMs = Math.min(Math.max(grant.deadline() - beganAt, MIN_TIMEOUT_MS), MAX_TIMEOUT_MS);
     }
 
-    /** Blocks for at most the call's limit for outages. It works in an interrupted thread, and leaves that interrupted. */
+    /** Blocks for at most the call's limit for outages. It works in an interrupted thread, which stays so. */
     void run() {
         long maxOutageMs = grant.want.terms().maxOutageMs;
         if (maxOutageMs > timeoutMs && grant.loss() == null) {
@@ -70,9 +70,9 @@ final class Release {
     }
 
     /**
-     * A release that is sent into an outage can wait in a socket or in a leader's log. It is then applied minutes later,
-     * and its lock-delay lengthens the hold by those minutes. A keepalive can wait for the cluster without that harm.
-     * Its outcome does not matter, because the release reveals a loss too.
+     * A release that is sent into an outage can wait in a socket or in a leader's log. It is then applied minutes
+     * later, and its lock-delay lengthens the hold by those minutes. A keepalive can wait for the cluster without that
+     * harm. Its outcome does not matter, because the release reveals a loss too.
      */
     private void awaitCluster(long endsAt) throws InterruptedException {
         if (grant.holdUntil <= beganAt) {
@@ -113,13 +113,15 @@ final class Release {
         Map<String, String> key = Map.of("Idempotency-Key", Request.newKey());
         Wire.Token first = locks.get(0);
         boolean isSingle = locks.size() == 1;
-        String path = isSingle ? new LockName(first.namespace(), first.lock()).path("/release") : "/v1/multilock/release";
+        String path = isSingle
+                ? new LockName(first.namespace(), first.lock()).path("/release") : "/v1/multilock/release";
         Grant.Report told = grant.report;
         Grant.Report report = grant.loss() != null && told != null && told.status() == 0 ? LOSS_REPORT : told;
         return () -> {
             var body = new Wire.Release(grant.lease, isSingle ? first.token() : null, isSingle ? null : locks,
                     lockDelay(), report == null ? null : report.status(), report == null ? null : report.reason());
-            return new Request<>(path, first.namespace(), key, Wire.JSON.toJson(body), 0, Wire.Released.class, r -> true);
+            return new Request<>(path, first.namespace(), key, Wire.JSON.toJson(body), 0, Wire.Released.class,
+                    response -> true);
         };
     }
 
@@ -145,8 +147,8 @@ final class Release {
         if (failure == null && Wire.listOf(response.body().notHeld()).isEmpty()) {
             return;
         }
-        // After the deadline, the lease may simply have expired while the release was being retried. After a long retry,
-        // the cluster may have forgotten the key of a copy that succeeded.
+        // After the deadline, the lease may simply have expired while the release was being retried. After a long
+        // retry, the cluster may have forgotten the key of a copy that succeeded.
         long now = session.clock.now();
         if (now < grant.deadline() && now - firstSentAt < Attempts.MAX_UNCONFIRMED_MS) {
             grant.lose("it was taken away before its release", true);

@@ -14,9 +14,9 @@ import java.util.concurrent.atomic.AtomicInteger;
 /**
  * Renews the grants of a client in batches, and loses those that it cannot keep.
  *
- * <p>Each grant has the time and the node of its next keepalive. Sending one plans the next, at another node, in case no
- * response comes. No keepalive is cancelled for that, because a late success is as good as any: a deadline counts from
- * the time at which its request was sent. The deadlines are watched by another thread, which sends nothing.
+ * <p>Each grant has the time and the node of its next keepalive. Sending one plans the next, at another node, in case
+ * no response comes. No keepalive is cancelled for that, because a late success is as good as any: a deadline counts
+ * from the time at which its request was sent. The deadlines are watched by another thread, which sends nothing.
  */
 final class Renewer {
     private static final int MAX_BATCH = 1000;
@@ -169,7 +169,8 @@ final class Renewer {
         }
         List<Wire.Loss> lost = Wire.listOf(result.lost());
         if ("lease_not_found".equals(result.code())) {
-            grant.lose("it expired while this machine was paused, was taken away, or released by another process", true);
+            grant.lose("it expired while this machine was paused, was taken away, or released by another process",
+                    true);
         } else if (result.code() != null) {
             return result.code();
         } else if (!lost.isEmpty() || result.lostCount() > 0) {

@@ -42,7 +42,7 @@ final class TlsFiles implements Supplier<SSLContext> {
         this.key = key;
     }
 
-    /** Returns a context for plain HTTP. An HttpClient needs one, and the default takes long to load the system's CAs. */
+    /** Returns a context for plain HTTP. An HttpClient needs one, and the default is slow to load the system's CAs. */
     static SSLContext trustingNobody() {
         try {
             SSLContext context = SSLContext.getInstance("TLS");

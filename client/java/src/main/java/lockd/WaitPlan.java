@@ -4,9 +4,9 @@ package lockd;
  * Divides a wait into overlapping requests. All have the same wait, because a retry must have the same body.
  *
  * <p>A caller that freezes or loses power closes no connection, so its last request can still be granted, and that
- * grant blocks the others for a TTL. No request therefore waits much longer than the TTL (R47). Requests overlap by more
- * than half, so the place in the queue survives an interruption that swallows one of them. The last request is sent so
- * that it ends with the whole wait, and no grant can follow its refusal.
+ * grant blocks the others for a TTL. No request therefore waits much longer than the TTL (R47). Requests overlap by
+ * more than half, so the place in the queue survives an interruption that swallows one of them. The last request is
+ * sent so that it ends with the whole wait, and no grant can follow its refusal.
  *
  * @param end of the whole wait
  * @param requestWaitMs 0 for a try

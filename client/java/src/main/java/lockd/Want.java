@@ -118,7 +118,8 @@ record Want(List<LockName> names, boolean isAny, Terms terms) {
             headers.put("Lockd-Job", "hold=" + Wire.duration(terms.holdMs));
         }
         String path = isSingle ? names.get(0).path("/acquire") : "/v1/multilock/acquire";
-        return new Request<>(path, namespace(), headers, Wire.JSON.toJson(body), waitMs, Wire.Acquired.class, this::isMet);
+        return new Request<>(path, namespace(), headers, Wire.JSON.toJson(body), waitMs, Wire.Acquired.class,
+                this::isMet);
     }
 
     private JsonArray locks() {
