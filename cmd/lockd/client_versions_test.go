@@ -12,6 +12,7 @@ func TestClientPackagesHaveTheVersionOfTheBinary(t *testing.T) {
 	for path, want := range map[string]string{
 		"package.json":                        `"version": "` + number + `"`,
 		"client/js/package.json":              `"version": "` + number + `"`,
+		"client/java/pom.xml":                 "<version>" + strings.Replace(number, "-dev", "-SNAPSHOT", 1) + "</version>",
 		"client/python/src/lockd/__init__.py": `__version__ = "` + strings.Replace(number, "-dev", ".dev0", 1) + `"`,
 	} {
 		if !strings.Contains(manual.Read(t, path), want) {
