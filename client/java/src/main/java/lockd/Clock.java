@@ -35,6 +35,8 @@ final class Clock {
     private volatile Sample last;
     /** The greatest lead of the uptime so far, or null. An uptime is rounded down, so a lead is never too great. */
     private Long uptimeLead;
+    /** The steps of the wall clock that have counted as a sleep since the uptime was last read. */
+    private long guessedMs;
 
     private record Sample(long awakeMs, long wallLeadMs, long sleptMs) {
     }
@@ -77,6 +79,7 @@ final class Clock {
         long slept = last == null ? 0 : last.sleptMs + sleptSinceLast(uptime, awake, wall - awake - last.wallLeadMs);
         if (uptime != NO_UPTIME) {
             uptimeLead = uptimeLead == null ? uptime - awake : Math.max(uptimeLead, uptime - awake);
+            guessedMs = 0;
         }
         last = new Sample(awake, wall - awake, slept);
         return last;
@@ -84,12 +87,10 @@ final class Clock {
 
     private long sleptSinceLast(long uptime, long awake, long wallStep) {
         if (uptime != NO_UPTIME && uptimeLead != null) {
-            return Math.max(uptime - awake - uptimeLead, 0);
+            return Math.max(uptime - awake - uptimeLead - guessedMs, 0);
         }
         long slept = wallStep >= MIN_STEP_MS ? wallStep : 0;
-        if (uptimeLead != null) { // the file is unreadable for now, as in a process without a free descriptor
-            uptimeLead += slept;
-        }
+        guessedMs += slept; // the file may be unreadable only for now, as in a process without a free descriptor
         return slept;
     }
 
