@@ -37,6 +37,8 @@ final class Callback {
             isRunning = false;
             if (ownsInterrupt) {
                 Thread.interrupted();
+            } else if (isStopped) { // the call ends with the loss, even if the task has thrown for the other interrupt
+                thread.interrupt();
             }
         }
         if (enclosing == null) {
