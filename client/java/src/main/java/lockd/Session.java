@@ -37,14 +37,21 @@ final class Session {
         lending = new Lending(this);
     }
 
-    /** See {@link LockdClient#close}. A second caller waits for the first. */
-    synchronized void close() {
+    /** See {@link LockdClient#close}. A second caller releases its own locks, for which the first is waiting. */
+    void close() {
         if (transport.isClosed()) {
             return;
         }
         long endsAt = clock.now() + CLOSE_TIMEOUT_MS;
         lifecycle.stopAll();
         releaseUnattendedLocks(endsAt);
+        finishClosing(endsAt);
+    }
+
+    private synchronized void finishClosing(long endsAt) {
+        if (transport.isClosed()) {
+            return;
+        }
         Waits.uninterruptibly(endsAt - clock.now(), lifecycle::awaitIdle);
         List<String> left = locks.stream().map(HeldLock::name).limit(10).toList();
         if (!left.isEmpty()) {
