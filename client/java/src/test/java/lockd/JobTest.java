@@ -1,0 +1,34 @@
+package lockd;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertSame;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assertions.fail;
+
+import java.io.IOException;
+import java.time.Duration;
+import org.junit.jupiter.api.Test;
+
+class JobTest extends Fixture {
+    private static final JobOptions OPTIONS = JobOptions.hold(Duration.ofMinutes(1));
+
+    @Test
+    void refusalWithoutAVerdictAsksForNewerNodes() {
+        node.on("acquire", call -> FakeNode.problem(409, "lock_held"));
+        LockdException error = assertThrows(LockdException.class, () -> client.runJob("a", OPTIONS, lock -> fail()));
+        assertEquals("no_verdict", error.code());
+        assertTrue(error.getMessage().contains("v0.8.0"), error::getMessage);
+    }
+
+    @Test
+    void checkedExceptionReachesTheCallerAndOnlyItsClassTheNode() {
+        IOException failure = new IOException("a password");
+        assertSame(failure, assertThrows(IOException.class, () -> client.runJob("a", OPTIONS, lock -> {
+            throw failure;
+        })));
+        Wire.Release release = Wire.JSON.fromJson(node.calls("release").get(0).body(), Wire.Release.class);
+        assertEquals(1, release.exitStatus());
+        assertEquals("java.io.IOException", release.reason());
+    }
+}

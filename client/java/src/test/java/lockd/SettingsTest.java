@@ -1,0 +1,108 @@
+package lockd;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.nio.charset.Charset;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+
+class SettingsTest extends Fixture {
+    @TempDir
+    Path directory;
+
+    private static List<String> bases(String list) {
+        return Address.parseList(new Settings.Setting(list, "the list")).stream().map(Address::base).toList();
+    }
+
+    private void connect(Map<String, String> environment) {
+        client.close();
+        client = builder(environment).addresses(node.address()).build();
+    }
+
+    private String sentAuthorization() throws InterruptedException {
+        node.calls.clear();
+        client.lock("a").close();
+        return node.calls("release").get(0).caller();
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {
+        "a:1,https://b:2", " a:1 , https://b:2/ ,\r\n", "\"a:1,https://b:2\"", "'a:1', 'https://b:2'",
+        "\ufeffHTTP://A:1,https://user:password@b:2,a:1",
+    })
+    void addressesAsPeopleWriteThem(String list) {
+        assertEquals(List.of("http://a:1", "https://b:2"), bases(list));
+    }
+
+    @Test
+    void addressesWithIpv6OrAPath() {
+        assertEquals(List.of("http://[::1]:8080", "https://a/lockd"), bases("[::1]:8080,https://a/lockd/"));
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {",", "a:1 b:2", "a:port", "a:65536", "ftp://a", "https://", "a_b:1", "::1", "a:1#b"})
+    void malformedAddresses(String list) {
+        assertThrows(IllegalArgumentException.class, () -> bases(list));
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"lockd_abc", " lockd_abc\r\n", "\"lockd_abc\"", "Bearer lockd_abc", "'bearer lockd_abc'"})
+    void tokensAsPeoplePasteThem(String token) throws Exception {
+        connect(Map.of("LOCKD_TOKEN", token));
+        assertEquals("Bearer lockd_abc", sentAuthorization());
+    }
+
+    @Test
+    void fencingTokensOfAnEnclosingRunAreNoAccessToken() throws Exception {
+        connect(Map.of("LOCKD_TOKEN", "17,4"));
+        assertNull(sentAuthorization());
+    }
+
+    @Test
+    void tokenNeedsTlsOutsideLoopback() {
+        LockdClientBuilder builder = builder(Map.of("LOCKD_TOKEN", "lockd_abc")).addresses("lockd.invalid:8080");
+        assertTrue(assertThrows(IllegalArgumentException.class, builder::build).getMessage().contains("https://"));
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"UTF-8", "UTF-16LE", "UTF-16BE"})
+    void tokenFilesAsWindowsSavesThem(String charset) throws Exception {
+        Path file = Files.writeString(directory.resolve("token"), "\ufefflockd_abc\r\n", Charset.forName(charset));
+        connect(Map.of("LOCKD_TOKEN_FILE", file.toString(), "LOCKD_TOKEN", "lockd_other"));
+        assertEquals("Bearer lockd_abc", sentAuthorization());
+    }
+
+    @Test
+    void replacedTokenFile() throws Exception {
+        Path file = Files.writeString(directory.resolve("token"), "lockd_first");
+        connect(Map.of("LOCKD_TOKEN_FILE", file.toString()));
+        Files.writeString(file, "");
+        sleepMachine(Duration.ofSeconds(2));
+        assertEquals("Bearer lockd_first", sentAuthorization());
+        await(() -> log.toString().contains("the previous content stays in use"));
+        Files.writeString(file, "lockd_second");
+        sleepMachine(Duration.ofSeconds(2));
+        assertEquals("Bearer lockd_second", sentAuthorization());
+    }
+
+    @Test
+    void refusedTokenIsRetriedOnlyIfItsFileHasChanged() throws Exception {
+        Path file = Files.writeString(directory.resolve("token"), "lockd_first");
+        connect(Map.of("LOCKD_TOKEN_FILE", file.toString()));
+        node.on("acquire",
+                call -> call.caller().endsWith("second") ? node.grant(call) : FakeNode.problem(401, "unauthorized"));
+        assertEquals("unauthorized", assertThrows(LockdException.class, () -> client.lock("a")).code());
+        Files.writeString(file, "lockd_second");
+        assertEquals("Bearer lockd_second", sentAuthorization());
+    }
+}
