@@ -123,7 +123,16 @@ func namespacesAcrossGroups(h *harness, s measuredServer, count int) (namespaces
 // goClient is the serviceClient of lockd.
 type goClient struct {
 	*client.Client
+	options       client.Options
 	reportsStatus bool
+}
+
+func newWorkloadClient(s measuredServer, w lockWorkload) goClient {
+	c := goClient{Client: s.newGoClient(s.secret), reportsStatus: w.isRecorded}
+	if w.isOrdinary {
+		c.options.Owner = "ordinary" // a batch carries only calls with the client's own owner
+	}
+	return c
 }
 
 func (c goClient) newLocker(context.Context) (locker, error) { return c.lock, nil }
@@ -133,7 +142,7 @@ func (c goClient) lock(ctx context.Context, names []string) (grant, error) {
 	for i, name := range names {
 		wants[i] = client.Exclusive(name)
 	}
-	lock, err := c.Lock(ctx, wants...)
+	lock, err := c.LockWith(ctx, c.options, wants...)
 	if err != nil {
 		return grant{}, err
 	}

@@ -35,7 +35,8 @@ type options struct {
 	updatesPages                     bool
 	workDir, profileDir              string
 	lockd, baseline, etcd, redis     string // paths of binaries
-	python                           string
+	python, java                     string
+	javaWarmup                       time.Duration
 	memoryLocks                      int
 	scale                            scaleOptions
 
@@ -63,7 +64,7 @@ func parseFlags() (o options) {
 	flag.DurationVar(&o.duration, "duration", 2*time.Second, "`time` measured each time")
 	flag.DurationVar(&o.warmup, "warmup", time.Second, "`time` of warm-up before each measurement")
 	flag.StringVar(&o.onlyMeasurements, "only", "",
-		"`list` of measurements, such as pair/256,hot,memory,scale; default: all but memory and scale")
+		"`list` of measurements, such as pair/256,hot,memory; default: all but java, ordinary, memory and scale")
 	flag.BoolVar(&o.minimalClient, "minimal-client", false,
 		"measure the servers alone: a minimal HTTP client, a no-op server, multi-locks and cluster sizes")
 	flag.BoolVar(&o.isOpen, "open", false, "measure all servers without TLS, tokens and passwords")
@@ -76,6 +77,8 @@ func parseFlags() (o options) {
 	flag.StringVar(&o.etcd, "etcd", installed("etcd"), "`path` of etcd's binary; empty: etcd is not measured")
 	flag.StringVar(&o.redis, "redis", installed("redis-server"), "`path` of redis-server; empty: Redis is not measured")
 	flag.StringVar(&o.python, "python", installed("python3"), "`path` of Python; empty: its clients are not measured")
+	flag.StringVar(&o.java, "java", installed("java"), "`path` of java, for the measurement java")
+	flag.DurationVar(&o.javaWarmup, "java-warmup", time.Minute, "`time` of warm-up for the JVM, before its first round")
 	flag.DurationVar(&o.memoryDuration, "memory-duration", 10*time.Minute, "`time` of the measurement memory")
 	flag.IntVar(&o.memoryLocks, "memory-locks", 200_000, "`number` of held locks of the measurement memory")
 	flag.Float64Var(&o.scale.share, "scale-share", 0.1, "`share` of a core for each node of the measurement scale")
@@ -100,8 +103,8 @@ func (o options) validate() error {
 	switch {
 	case o.rounds < 1 || o.nodes < 1 || o.scale.groups < 1 || o.scale.goroutines < 1:
 		return errors.New("--rounds, --nodes, --scale-groups and --scale-goroutines must be at least 1")
-	case o.duration <= 0 || o.warmup < 0 || o.namespaces < 0:
-		return errors.New("--duration must be above 0, and --warmup and --namespaces at least 0")
+	case o.duration <= 0 || o.warmup < 0 || o.javaWarmup < 0 || o.namespaces < 0:
+		return errors.New("--duration must be above 0, and --warmup, --java-warmup and --namespaces at least 0")
 	case o.memoryLocks < 1:
 		return errors.New("--memory-locks must be at least 1")
 	case o.memoryDuration < time.Second:
@@ -120,7 +123,9 @@ func (o options) validate() error {
 
 // writeVersions names the other programs of the comparison, and fails if one of them does not run.
 func (o options) writeVersions(out io.Writer) error {
-	programs := []struct{ flag, path string }{{"etcd", o.etcd}, {"redis", o.redis}, {"python", o.python}}
+	programs := []struct{ flag, path string }{
+		{"etcd", o.etcd}, {"redis", o.redis}, {"python", o.python}, {"java", o.java},
+	}
 	for _, p := range programs {
 		version := "not measured; name its binary with --" + p.flag
 		if p.path != "" {

@@ -87,6 +87,11 @@ func (m measurement) isPython() bool {
 	return w.isPython
 }
 
+func (m measurement) isJava() bool {
+	w, _ := findLockWorkload(m.workload)
+	return w.isJava
+}
+
 func (m measurement) String() string { return m.workload + "/" + strconv.Itoa(m.clients) }
 
 // defaultMeasurements returns those of a run without --only. Measurements that a goal compares follow each other, so
@@ -114,6 +119,15 @@ func defaultMeasurements(minimalClient bool) []measurement {
 	}
 }
 
+// optionalMeasurements returns those that run only if --only names them.
+func (o options) optionalMeasurements() []measurement {
+	return []measurement{
+		newMeasurement(javaWorkload, 64, o.minimalClient), newMeasurement(ordinaryWorkload, 64, o.minimalClient),
+		newMeasurement(memoryWorkload, 256, o.minimalClient),
+		newMeasurement(scaleWorkload, o.scale.goroutines, o.minimalClient),
+	}
+}
+
 func newMeasurement(workload string, clients int, minimalClient bool) measurement {
 	m := measurement{workload, clients, []string{lockdName, baselineName}}
 	// The minimal client runs the workloads of lockd bench, of which only pair is the same as here.
@@ -124,7 +138,7 @@ func newMeasurement(workload string, clients int, minimalClient bool) measuremen
 		}
 	}
 	switch workload {
-	case memoryWorkload:
+	case memoryWorkload, javaWorkload, ordinaryWorkload:
 		m.servers = []string{lockdName}
 	case quietWorkload, restartWorkload:
 		m.servers = append(m.servers, etcdName)
@@ -149,10 +163,9 @@ func newMeasurement(workload string, clients int, minimalClient bool) measuremen
 func selectMeasurements(o options) (chosen []measurement, err error) {
 	usual := defaultMeasurements(o.minimalClient)
 	if o.onlyMeasurements == "" {
-		return slices.DeleteFunc(usual, func(m measurement) bool { return o.lacksPython(m.workload) }), nil
+		return slices.DeleteFunc(usual, func(m measurement) bool { return o.missingFlag(m.workload) != "" }), nil
 	}
-	usual = append(usual, newMeasurement(memoryWorkload, 256, o.minimalClient),
-		newMeasurement(scaleWorkload, o.scale.goroutines, o.minimalClient))
+	usual = append(usual, o.optionalMeasurements()...)
 	for item := range strings.SplitSeq(o.onlyMeasurements, ",") {
 		workload, count, hasCount := strings.Cut(item, "/")
 		if err := o.checkWorkload(workload); err != nil {
@@ -174,9 +187,15 @@ func selectMeasurements(o options) (chosen []measurement, err error) {
 	return chosen, nil
 }
 
-func (o options) lacksPython(workload string) bool {
-	w, _ := findLockWorkload(workload)
-	return w.isPython && o.python == ""
+// missingFlag returns the flag for a program that the workload needs and lacks, or "".
+func (o options) missingFlag(workload string) string {
+	switch w, _ := findLockWorkload(workload); {
+	case w.isPython && o.python == "":
+		return "--python"
+	case w.isJava && o.java == "":
+		return "--java"
+	}
+	return ""
 }
 
 func (o options) checkWorkload(workload string) error {
@@ -191,8 +210,8 @@ func (o options) checkWorkload(workload string) error {
 		return fmt.Errorf("%q is no workload; choose from %s", workload, strings.Join(names, ", "))
 	case o.minimalClient:
 		return fmt.Errorf("%q cannot run with --minimal-client", workload)
-	case o.lacksPython(workload):
-		return fmt.Errorf("%q needs --python", workload)
+	case o.missingFlag(workload) != "":
+		return fmt.Errorf("%q needs %s", workload, o.missingFlag(workload))
 	}
 	return nil
 }
@@ -257,6 +276,9 @@ func (r *measurementResult) measureServer(
 	if s.name == etcdName {
 		s.addrs = etcdLeaderFirst(h, s)
 		defer compactEtcd(ctx, h, s)
+	}
+	if m.isJava() && o.round == 0 {
+		o.warmup += o.javaWarmup
 	}
 	_, hasWorkers := findLockWorkload(m.workload)
 	// Capped nodes need warm connections most: the TLS handshakes of a cold start can overload them for a whole round.

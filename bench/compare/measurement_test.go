@@ -83,10 +83,22 @@ func TestSelection(t *testing.T) {
 			t.Errorf("%q selects %s, %v; want %s", list, got, err, want)
 		}
 	}
-	for _, list := range []string{"multilock", "nothing/1", "pair/x", "pair/0", "failover-separate/2", "python"} {
+	for _, list := range []string{
+		"multilock", "nothing/1", "pair/x", "pair/0", "failover-separate/2", "python", "java",
+	} {
 		if _, err := selectMeasurements(options{onlyMeasurements: list}); err == nil {
 			t.Errorf("%q is accepted", list)
 		}
+	}
+}
+
+func TestJavaHasOneClientOfOneCluster(t *testing.T) {
+	selected, err := selectMeasurements(options{onlyMeasurements: "java", java: "java"})
+	if err != nil || fmt.Sprint(selected) != "[java/64]" || !slices.Equal(selected[0].servers, []string{lockdName}) {
+		t.Errorf("got %#v and %v", selected, err)
+	}
+	if _, err := selectMeasurements(options{onlyMeasurements: "java-separate/2", java: "java"}); err == nil {
+		t.Error("separate Java clients are accepted")
 	}
 }
 

@@ -80,9 +80,10 @@ func TestGoals(t *testing.T) {
 // Each goal must use measurements that the command makes. Otherwise it is never checked.
 func TestGoalsAreMeasured(t *testing.T) {
 	for _, minimalClient := range []bool{false, true} {
-		made := map[string][]string{scaleWorkload: newMeasurement(scaleWorkload, 1, minimalClient).servers}
-		for _, m := range defaultMeasurements(minimalClient) {
-			made[m.String()] = m.servers
+		made := map[string][]string{}
+		optional := options{minimalClient: minimalClient}.optionalMeasurements()
+		for _, m := range slices.Concat(defaultMeasurements(minimalClient), optional) {
+			made[m.String()], made[m.workload] = m.servers, m.servers
 		}
 		for _, g := range goalsFor(minimalClient) {
 			for _, v := range []measuredValue{g.numerator, g.denominator} {

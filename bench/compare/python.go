@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -85,7 +84,7 @@ func (o options) omitEtcdWithoutLibrary(out io.Writer, todo []measurement) error
 type pythonClient struct {
 	cmd    *exec.Cmd
 	input  io.WriteCloser
-	output *bufio.Reader
+	output io.Reader
 }
 
 // pythonProgramFor returns the program for a server, and its environment.
@@ -117,21 +116,13 @@ func startPythonClient(ctx context.Context, python string, s measuredServer) (*p
 	if err != nil {
 		return nil, err
 	}
-	return &pythonClient{cmd, input, bufio.NewReader(output)}, cmd.Start()
+	return &pythonClient{cmd, input, output}, cmd.Start()
 }
 
-func (c *pythonClient) newLocker(context.Context) (locker, error) { return c.lockAndRelease, nil }
-
-// lockAndRelease runs a whole pair, so that it costs only one exchange with the process. The grant is thus over when
-// it is returned, which suits only locks that no other worker wants.
-func (c *pythonClient) lockAndRelease(_ context.Context, names []string) (grant, error) {
-	if _, err := fmt.Fprintln(c.input, names[0]); err != nil {
-		return grant{}, fmt.Errorf("write to the Python process: %w", err)
-	}
-	if _, err := c.output.ReadSlice('\n'); err != nil {
-		return grant{}, fmt.Errorf("read from the Python process: %w", err)
-	}
-	return grant{release: func() error { return nil }}, nil
+func (c *pythonClient) newLocker(context.Context) (locker, error) {
+	return remoteLocker("Python", c.input, c.output), nil
 }
+
+func (c *pythonClient) processID() int { return c.cmd.Process.Pid }
 
 func (c *pythonClient) Close() error { return errors.Join(c.input.Close(), c.cmd.Wait()) }

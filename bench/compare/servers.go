@@ -21,6 +21,7 @@ type measuredServer struct {
 	cluster    *proc.Cluster        // nil for other services than lockd
 	etcdNodes  map[string]*etcdNode // by address
 	isProfiled bool                 // the nodes are from buildWithProfiler
+	java       *javaProcess         // a client of this cluster, if a measurement needs it
 
 	// These are empty with --open. The secrets are tokens or passwords: that of the workers, and that for the set-up.
 	ca                  *certificateAuthority
@@ -40,6 +41,9 @@ func startServers(h *harness, o options, todo []measurement) (all []measuredServ
 		return slices.ContainsFunc(todo, func(m measurement) bool { return slices.Contains(m.servers, name) })
 	}
 	all = append(all, startCluster(h, o, lockdName, o.lockd))
+	if slices.ContainsFunc(todo, measurement.isJava) {
+		all[0].java = startJava(h, o.java, all[0])
+	}
 	if isNeeded(baselineName) && o.baseline != "" {
 		all = append(all, startCluster(h, o, baselineName, o.baseline))
 	}

@@ -102,6 +102,8 @@ func (r *workerRound) newClient(ctx context.Context) (serviceClient, error) {
 	switch s := r.server; {
 	case r.runner.isPython:
 		return startPythonClient(ctx, r.python, s)
+	case r.runner.isJava:
+		return &javaClient{process: s.java}, nil
 	case s.name == etcdName && r.runner.usesGateway:
 		return newGatewayClient(s, r.runner.lockWorkload), nil
 	case s.name == etcdName:
@@ -111,7 +113,7 @@ func (r *workerRound) newClient(ctx context.Context) (serviceClient, error) {
 	case r.runner.isRenewal, r.runner.isLikeCurl:
 		return newRESTClient(s, r.runner.lockWorkload), nil
 	default:
-		return goClient{Client: s.newGoClient(s.secret), reportsStatus: r.runner.isRecorded}, nil
+		return newWorkloadClient(s, r.runner.lockWorkload), nil
 	}
 }
 
@@ -194,19 +196,19 @@ func (r *workerRound) measure(ctx context.Context, config load.Config, lockers [
 			return nil
 		})
 	}
-	// Python's processes are observed like servers, and then counted as the client.
+	// The processes of clients are observed like servers, and then counted as the client.
 	serverCount := len(config.ServerPIDs)
 	for _, c := range r.clients {
-		if python, ok := c.(*pythonClient); ok {
-			config.ServerPIDs = append(slices.Clip(config.ServerPIDs), python.cmd.Process.Pid)
+		if process, ok := c.(clientProcess); ok {
+			config.ServerPIDs = append(slices.Clip(config.ServerPIDs), process.processID())
 		}
 	}
 	report, err := load.MeasurePairs(ctx, config, workers)
 	if err := cmp.Or(context.Cause(ctx), err); err != nil {
 		return nil, err
 	}
-	for _, python := range report.Servers[serverCount:] {
-		report.ClientCPUSeconds += python.CPUSeconds
+	for _, process := range report.Servers[serverCount:] {
+		report.ClientCPUSeconds += process.CPUSeconds
 	}
 	report.Servers = report.Servers[:serverCount]
 	return report, nil

@@ -28,6 +28,7 @@ type lockWorkload struct {
 	holdTime     time.Duration
 	isSeparate   bool // each worker has its own client
 	isPython     bool // the clients are Python processes
+	isJava       bool // the workers are threads of one Java client
 	// isHandOff excludes Redis. Without a queue, the worker that releases the lock would mostly get it again.
 	isHandOff bool
 	// isLockdOnly excludes etcd and Redis, because the hold would give all services the same rate.
@@ -42,24 +43,34 @@ type lockWorkload struct {
 	isLikeCurl bool
 	// isRecorded adds an exit status to lockd's releases, so that each pair becomes an entry in the history.
 	isRecorded bool
+	// isOrdinary keeps the Go clients from using batches, which they do even for a lone call.
+	isOrdinary bool
 }
 
 // curlWorkload is the only one of lockWorkloads whose result is a cost.
 const curlWorkload = "curl"
 
+// These two are compared with each other instead of with other servers.
+const (
+	javaWorkload     = "java"
+	ordinaryWorkload = "ordinary"
+)
+
 var lockWorkloads = map[string]lockWorkload{
-	"pair":     {locksPerPair: 1},
-	"hot":      {locksPerPair: 1, commonLocks: 1000, holdTime: time.Millisecond},
-	"contend":  {locksPerPair: 1, commonLocks: 1, isHandOff: true},
-	"multi":    {locksPerPair: 3},
-	"transfer": {locksPerPair: 2, commonLocks: 1000, holdTime: time.Millisecond},
-	"hold":     {locksPerPair: 3, holdTime: 500 * time.Millisecond, isLockdOnly: true},
-	"python":   {locksPerPair: 1, isSeparate: true, isPython: true},
+	"pair":       {locksPerPair: 1},
+	"hot":        {locksPerPair: 1, commonLocks: 1000, holdTime: time.Millisecond},
+	"contend":    {locksPerPair: 1, commonLocks: 1, isHandOff: true},
+	"multi":      {locksPerPair: 3},
+	"transfer":   {locksPerPair: 2, commonLocks: 1000, holdTime: time.Millisecond},
+	"hold":       {locksPerPair: 3, holdTime: 500 * time.Millisecond, isLockdOnly: true},
+	"python":     {locksPerPair: 1, isSeparate: true, isPython: true},
+	javaWorkload: {locksPerPair: 1, isJava: true},
 
 	"multi-same":      {locksPerPair: 3, isOneNamespace: true},
 	"grant-keepalive": {locksPerPair: 1, isSeparate: true, isRenewal: true},
 	"json-keepalive":  {locksPerPair: 1, isSeparate: true, isRenewal: true, usesGateway: true},
 	"recorded":        {locksPerPair: 1, isRecorded: true},
+	ordinaryWorkload:  {locksPerPair: 1, isSeparate: true, isOrdinary: true},
 	curlWorkload:      {locksPerPair: 1, isSeparate: true, isLikeCurl: true, usesGateway: true},
 }
 
@@ -70,6 +81,9 @@ const separateSuffix = "-separate"
 func findLockWorkload(name string) (w lockWorkload, found bool) {
 	name, isSeparate := strings.CutSuffix(name, separateSuffix)
 	w, found = lockWorkloads[name]
+	if isSeparate && w.isJava { // its process has only one client
+		return lockWorkload{}, false
+	}
 	w.isSeparate = w.isSeparate || isSeparate
 	return w, found
 }
