@@ -100,8 +100,8 @@ class SettingsTest extends Fixture {
         Path file = Files.writeString(directory.resolve("token"), "lockd_first");
         connect(Map.of("LOCKD_TOKEN_FILE", file.toString()));
         node.on("acquire",
-                call -> call.caller().endsWith("second") ? node.grant(call) : FakeNode.problem(401, "unauthorized"));
-        assertEquals("unauthorized", assertThrows(LockdException.class, () -> client.lock("a")).code());
+                call -> call.caller().endsWith("second") ? node.grant(call) : FakeNode.problem(401, "unauthenticated"));
+        assertEquals("unauthenticated", assertThrows(LockdException.class, () -> client.lock("a")).code());
         Files.writeString(file, "lockd_second");
         assertEquals("Bearer lockd_second", sentAuthorization());
     }

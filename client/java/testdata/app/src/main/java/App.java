@@ -1,0 +1,22 @@
+import java.time.Duration;
+import lockd.HeldLock;
+import lockd.JobOptions;
+import lockd.LockdClient;
+import lockd.LockdException;
+
+/** Takes a lock and runs a job, with the settings in the environment. The argument is a namespace. */
+public final class App {
+    public static void main(String[] arguments) throws InterruptedException {
+        String name = arguments[0] + "/report";
+        try (LockdClient client = LockdClient.fromEnvironment()) {
+            try (HeldLock lock = client.lock(name)) {
+                System.out.println("holder: " + (client.state(name).holders().get(0).token() == lock.token()));
+            }
+            System.out.println("released: " + !client.state(name).isHeld());
+            JobOptions options = JobOptions.hold(Duration.ofMinutes(1));
+            System.out.println("job: " + client.runJob(arguments[0] + "/job", options, HeldLock::check));
+        } catch (LockdException e) {
+            System.out.println("refused: " + e.code());
+        }
+    }
+}
