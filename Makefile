@@ -1,12 +1,12 @@
 # The build tags of tests; docs/design/testing.md describes them.
-TAGS := slow,soak,python,tools,root,docker,promtool,chaos,curl,upgrade,browser,systemd,conformance,wine
+TAGS := slow,soak,python,tools,root,docker,promtool,chaos,curl,upgrade,browser,systemd,conformance,wine,maven
 
 # The Go modules. Suites with dependencies of their own have their own.
 MODULES := . $(patsubst %/go.mod,%,$(wildcard bench/*/go.mod test/*/go.mod))
 
 # FOR sets the length of soak, sim and lifetime, such as FOR=1h. STEPS="a b" selects steps of ci and soak.
 
-.PHONY: run test generate docs lint lint-windows lint-scripts ci soak sim lifetime
+.PHONY: run test generate docs lint lint-windows lint-scripts lint-java test-java ci soak sim lifetime
 
 run:
 	go run ./cmd/lockd
@@ -54,6 +54,14 @@ lint-scripts:
 	/usr/bin/tsc --strict --project client/js --typeRoots /opt/node-types
 	/usr/bin/tsc --strict --noEmit --allowJs --checkJs --skipLibCheck --target es2022 --lib es2022 --module commonjs \
 		--typeRoots /opt/node-types test/internal/adapter/*.js
+
+lint-java:
+	checkstyle -c client/java/checkstyle.xml $$(find $(wildcard */) -name '*.java' -not -path '*/target/*')
+
+# The JUnit tests, with Debian's packages in place of Maven Central. TEST=CloseTest selects a class.
+test-java:
+	mvn --batch-mode --no-transfer-progress -f client/java --settings client/java/debian-settings.xml \
+		-Dmaven.repo.local="$(CURDIR)/client/java/target/repository" $(if $(TEST),-Dtest='$(TEST)') test
 
 ci:
 	.ci/run $(STEPS)

@@ -60,7 +60,7 @@ finish() {
   exit 0
 }
 
-# install_tools installs the Debian packages whose commands or Python modules are missing.
+# install_tools installs the Debian packages whose commands, Python modules or Java libraries are missing.
 install_tools() {
   local tool missing=()
   for tool in protoc:protobuf-compiler promtool:prometheus make:make curl:curl openssl:openssl python3:python3 \
@@ -69,11 +69,16 @@ install_tools() {
     jq:jq shellcheck:shellcheck docker:docker.io docker-compose:docker-compose node:nodejs npm:npm \
     /usr/bin/tsc:node-typescript /usr/bin/eslint:eslint /usr/bin/gunicorn:gunicorn uwsgi-core:uwsgi-core \
     uwsgi_python3:uwsgi-plugin-python3 strace:strace pkill:procps ansible-playbook:ansible-core php:php-cli ruby:ruby \
-    javac:default-jdk-headless prometheus-alertmanager:prometheus-alertmanager unzip:unzip busybox:busybox; do
+    javac:default-jdk-headless prometheus-alertmanager:prometheus-alertmanager unzip:unzip busybox:busybox \
+    mvn:maven checkstyle:checkstyle; do
     command -v "${tool%:*}" >/dev/null || missing+=("${tool#*:}")
   done
   for tool in consul tooz gevent fastapi uvicorn celery; do
     [ -d "/usr/lib/python3/dist-packages/$tool" ] || missing+=("python3-$tool")
+  done
+  for tool in libmaven-{compiler,install,jar,javadoc,resources,source}-plugin-java libsurefire-java junit5 \
+    libgoogle-gson-java; do
+    [ "$(dpkg-query -Wf '${db:Status-Status}' "$tool" 2>/dev/null)" = installed ] || missing+=("$tool")
   done
   python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
   if [ ${#missing[@]} -gt 0 ]; then
