@@ -15,8 +15,18 @@ final class Lending {
         this.session = session;
     }
 
-    /** Decides again after each wait, because the lenders may have ended meanwhile. */
+    /** Closing waits for the whole call, or it could miss a grant that has no HeldLock yet. */
     HeldLock lock(Want want) throws InterruptedException {
+        Lifecycle.Work work = session.lifecycle.begin(() -> { });
+        try {
+            return borrowOrAcquire(want);
+        } finally {
+            work.end();
+        }
+    }
+
+    /** Decides again after each wait, because the lenders may have ended meanwhile. */
+    private HeldLock borrowOrAcquire(Want want) throws InterruptedException {
         Terms terms = want.terms();
         long end = session.clock.now() + terms.waitMs;
         boolean mayBorrow = terms.mode != Mode.PERMIT && !want.isAny() && terms.holdMs == 0 && !terms.supersedes
@@ -40,7 +50,12 @@ final class Lending {
     /** Is {@link #lock} for a call that never borrows. */
     HeldLock lockAtCluster(Want want) throws InterruptedException {
         Scope around = Scope.around(want.terms());
-        return hold(want, acquire(want, session.clock.now() + want.terms().waitMs, around), List.of(), around);
+        Lifecycle.Work work = session.lifecycle.begin(() -> { });
+        try {
+            return hold(want, acquire(want, session.clock.now() + want.terms().waitMs, around), List.of(), around);
+        } finally {
+            work.end();
+        }
     }
 
     /** Ends claims, and returns the grants that nobody uses any more. */

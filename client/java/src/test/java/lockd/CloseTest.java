@@ -72,6 +72,24 @@ class CloseTest extends Fixture {
         assertFailsWith(LockLostException.class, task);
     }
 
+    /** The monitor stops a call that has its grant from the cluster, but no HeldLock yet. */
+    @Test
+    void waitsForACallThatHasJustGotItsGrant() throws Exception {
+        Options shared = Options.defaults().shared().detached();
+        HeldLock outer = client.lock("a", shared);
+        Thread closer = new Thread(client::close, THREAD_NAME);
+        synchronized (outer.scope.session.lending) {
+            inThread(() -> client.lockAll(List.of("a", "b"), shared.reentrant().inside(outer)));
+            await(() -> Thread.getAllStackTraces().values().stream()
+                    .anyMatch(stack -> stack.length > 0 && "awaitTurn".equals(stack[0].getMethodName())));
+            outer.close();
+            closer.start();
+            await(() -> closer.getState() == Thread.State.TIMED_WAITING || !closer.isAlive());
+        }
+        closer.join();
+        assertEquals(List.of("a", "b"), node.locks("release"));
+    }
+
     @Test
     void worksInAListener() throws Exception {
         Future<Void> task = runInThread("other", lock -> awaitInterrupt());
