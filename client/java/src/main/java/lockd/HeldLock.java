@@ -5,6 +5,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
 
 /**
@@ -25,6 +26,7 @@ public final class HeldLock implements AutoCloseable {
     /** Not the object itself, on which the application may synchronize. */
     private final Object monitor = new Object();
     private final List<Consumer<LockLostException>> listeners = new ArrayList<>(0);
+    private final AtomicBoolean wasCloseCalled = new AtomicBoolean();
 
     private volatile Lifecycle.Work work;
     /** The thread that is expected to close it, or null. */
@@ -187,9 +189,12 @@ public final class HeldLock implements AutoCloseable {
      */
     @Override
     public void close() {
-        List<Grant> unused = end();
-        if (unused == null) {
+        if (wasCloseCalled.getAndSet(true)) {
             return;
+        }
+        List<Grant> unused = end();
+        if (unused == null) { // closing the client has released it, while the work may have continued
+            throw new LockLostException(Objects.requireNonNullElse(stopReason, names() + " has been released"));
         }
         String loss = grants.stream().map(Grant::loss).filter(Objects::nonNull).findFirst().orElse(null);
         try {
