@@ -79,7 +79,7 @@ type leaderExample struct{ name, command, program, lock string }
 // libraryLeaders returns the leaders of the page about the clients. Those that have a follower run it beside them,
 // where it must not keep the program alive.
 func libraryLeaders(t *testing.T) []leaderExample {
-	blocks := blockTexts(t, 6, manual.Blocks(t, "docs/clients.md", "A leader"))
+	blocks := blockTexts(t, 8, manual.Blocks(t, "docs/clients.md", "A leader")) // test/e2e runs the last two, in Java
 	golang, python, pythonFollower := blocks[0], blocks[1], blocks[2]
 	asyncio, js, jsFollower := blocks[3], blocks[4], blocks[5]
 	fill := func(program, example string) string { return strings.Replace(program, "EXAMPLE", example, 1) }

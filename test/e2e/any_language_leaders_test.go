@@ -19,9 +19,8 @@ func TestHoldLeadersHandOver(t *testing.T) {
 		example
 		file, wait, loop, leaderLoop string
 	}{
-		{examples[0], "Nightly.java", `"-w", "30m"`, "while (Report.hasMore()) {", loops[0].Text()},
-		{examples[1], "nightly.php", `'-w', '30m'`, "while (Report::hasMore()) {", loops[1].Text()},
-		{examples[2], "nightly.rb", `"-w", "30m"`, "while Report.more?", "while true"},
+		{examples[0], "nightly.php", `'-w', '30m'`, "while (Report::hasMore()) {", loops[0].Text()},
+		{examples[1], "nightly.rb", `"-w", "30m"`, "while Report.more?", "while true"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()

@@ -48,21 +48,6 @@ echo "$LOCKD_FENCING_TOKEN" >>log
 sleep 600 & wait
 `
 
-const javaWork = `
-class Report {
-    static boolean hasWorked;
-    static boolean hasMore() { return !hasWorked || !new java.io.File(System.getenv("DONE")).exists(); }
-    static void writeNext(long token) throws Exception {
-        hasWorked = true;
-        try (var log = new java.io.FileOutputStream("log", true)) {
-            log.write((token + "\n").getBytes());
-            Thread.sleep(Long.parseLong(System.getenv("STEP_MS")));
-            log.write((token + "\n").getBytes());
-        }
-    }
-}
-`
-
 const phpWork = `
 class Report {
     static bool $hasWorked = false;
@@ -117,19 +102,17 @@ func playbookExample(t *testing.T, ttl, limit string) example {
 
 func holdExamples(t *testing.T) []example {
 	blocks := manual.Blocks(t, "docs/any-language.md", "lockd hold")
-	if len(blocks) != 5 {
-		t.Fatalf("the section has %d examples, want Java, PHP, Ruby, and two loops for leaders", len(blocks))
+	if len(blocks) != 3 {
+		t.Fatalf("the section has %d examples, want PHP, Ruby, and a loop for leaders", len(blocks))
 	}
 	source := func(i int) string {
 		return replaceOnce(t, replaceOnce(t, blocks[i].Text(), "30s", "12s"), "jobs/report", "jobs/@NAME@")
 	}
 	return []example{
-		{name: "java", command: "java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC Nightly.java", lock: "jobs/$NAME",
-			files: map[string]string{"Nightly.java": source(0) + javaWork}},
 		{name: "php", command: "php nightly.php", lock: "jobs/$NAME",
-			files: map[string]string{"nightly.php": source(1) + phpWork}},
+			files: map[string]string{"nightly.php": source(0) + phpWork}},
 		{name: "ruby", command: "ruby nightly.rb", lock: "jobs/$NAME",
-			files: map[string]string{"nightly.rb": rubyWork + source(2)}},
+			files: map[string]string{"nightly.rb": rubyWork + source(1)}},
 	}
 }
 
@@ -233,7 +216,7 @@ func TestHoldExamplesBesideChildren(t *testing.T) {
 	t.Parallel()
 	c := startExampleCluster(t)
 	examples := holdExamples(t)
-	php, ruby := examples[1], examples[2]
+	php, ruby := examples[0], examples[1]
 	for _, tt := range []struct {
 		example
 		file, step string // step is the first statement of the work
@@ -287,9 +270,8 @@ func TestHoldExamplesReportAFailure(t *testing.T) {
 		example
 		file, step, failure string
 	}{
-		{examples[0], "Nightly.java", "hasWorked = true;", "if (token > 0) throw new Exception();"},
-		{examples[1], "nightly.php", "self::$hasWorked = true;", "throw new Exception();"},
-		{examples[2], "nightly.rb", "@has_worked = true", "raise"},
+		{examples[0], "nightly.php", "self::$hasWorked = true;", "throw new Exception();"},
+		{examples[1], "nightly.rb", "@has_worked = true", "raise"},
 	} {
 		s := c.newSite(t, tt.example, "fails")
 		s.edit(tt.file, tt.step, tt.failure)
