@@ -53,6 +53,9 @@ func TestConformance(t *testing.T) {
 		}
 	}
 	st := stage{startOpenCluster(t), startSecuredCluster(t)}
+	if java, ok := clients[string(adapter.Java)]; ok {
+		clients[string(adapter.Java)] = st.shareJavaClasses(t, java)
+	}
 
 	// Scenarios mostly wait, so all run at the same time. t.Parallel would allow only one for each CPU.
 	var running sync.WaitGroup

@@ -18,23 +18,29 @@ import (
 
 // A scenario is one rule for a client, such as those of docs/any-language.md, as its users would notice it.
 type scenario struct {
-	name           string
-	run            func(*scene)
-	isSecured      bool // it needs the secured cluster
-	isForLibraries bool // it does not apply to lockd run and lockd hold
-	isForScripts   bool // it applies only to the libraries for Python and JavaScript
-	isLong         bool // it waits for longer than all others take, so it starts first
+	name            string
+	run             func(*scene)
+	isSecured       bool // it needs the secured cluster
+	isForLibraries  bool // it does not apply to lockd run and lockd hold
+	isForOlderNodes bool // it needs the fallbacks for nodes of earlier releases
+	isLong          bool // it waits for longer than all others take, so it starts first
 
-	only adapter.Client // if set, no other client has what it needs
+	only []adapter.Client // if set, no other client has what it needs
 }
+
+var (
+	withGenerators = []adapter.Client{adapter.Python, adapter.Asyncio, adapter.JavaScript}
+	// librariesExceptGo are those in which a job can report by itself, and an acquire has a limit for outages.
+	librariesExceptGo = []adapter.Client{adapter.Python, adapter.Asyncio, adapter.JavaScript, adapter.Java}
+)
 
 // appliesTo reports whether a client has what the scenario needs. A custom client counts as a library.
 func (sc scenario) appliesTo(c adapter.Client) bool {
 	switch {
-	case sc.only != "":
-		return c == sc.only
-	case sc.isForScripts:
-		return c == adapter.Python || c == adapter.Asyncio || c == adapter.JavaScript
+	case sc.isForOlderNodes && !c.SupportsOlderNodes():
+		return false
+	case sc.only != nil:
+		return slices.Contains(sc.only, c)
 	case sc.isForLibraries:
 		return c != adapter.Run && c != adapter.Hold
 	}
@@ -66,7 +72,7 @@ var scenarios = []scenario{
 	{name: "cancelled-as-granted", run: cancelledAsGranted},
 	{name: "cancelled-behind-proxy", run: cancelledBehindProxy},
 	{name: "cancelled-before-arrival", run: cancelledBeforeArrival},
-	{name: "cancelled-at-older-node", run: cancelledAtOlderNode},
+	{name: "cancelled-at-older-node", run: cancelledAtOlderNode, isForOlderNodes: true},
 	{name: "closed-during-wait", run: closedDuringWait},
 	{name: "proxy-times-out", run: proxyTimesOut},
 	{name: "one-address-left", run: oneAddressLeft},
@@ -75,13 +81,13 @@ var scenarios = []scenario{
 	{name: "nested-borrowing", run: nestedBorrowing, isForLibraries: true},
 	{name: "nested-lifetime", run: nestedLifetime, isForLibraries: true},
 	{name: "nested-limits", run: nestedLimits, isForLibraries: true},
-	{name: "nested-mutexes", run: nestedMutexes, only: adapter.Python},
-	{name: "nested-runs", run: nestedRuns, only: adapter.Run},
+	{name: "nested-mutexes", run: nestedMutexes, only: []adapter.Client{adapter.Python}},
+	{name: "nested-runs", run: nestedRuns, only: []adapter.Client{adapter.Run}},
 	{name: "decoding-proxy", run: decodingProxy},
 	{name: "any", run: anyOne},
 	{name: "any-is-shuffled", run: anyIsShuffled},
 	{name: "any-cancelled", run: anyCancelled},
-	{name: "any-at-older-node", run: anyAtOlderNode},
+	{name: "any-at-older-node", run: anyAtOlderNode, isForOlderNodes: true},
 	{name: "slots", run: slots},
 	{name: "pool", run: pool},
 	{name: "superseded", run: superseded},
@@ -92,19 +98,19 @@ var scenarios = []scenario{
 	{name: "wait-ends-after-retry", run: waitEndsAfterRetry},
 	{name: "crowd", run: crowd, isForLibraries: true},
 	{name: "many-waits-at-frozen-node", run: manyWaitsAtFrozenNode, isForLibraries: true},
-	{name: "short-limit-at-hung-node", run: shortLimitAtHungNode, isForScripts: true},
+	{name: "short-limit-at-hung-node", run: shortLimitAtHungNode, only: librariesExceptGo},
 	{name: "slow-node", run: slowNode},
 	{name: "outage", run: outage},
 	{name: "own-terms", run: ownTerms},
 	{name: "hold", run: hold},
 	{name: "hold-after-crash", run: holdAfterCrash, isForLibraries: true},
-	{name: "hold-at-older-node", run: holdAtOlderNode},
+	{name: "hold-at-older-node", run: holdAtOlderNode, isForOlderNodes: true},
 	{name: "hold-loses-one-lock", run: holdLosesOneLock},
 	{name: "release-names-tokens", run: releaseNamesTokens},
 	{name: "report", run: report},
 	{name: "report-of-library", run: reportOfLibrary, isForLibraries: true},
-	{name: "report-at-older-node", run: reportAtOlderNode},
-	{name: "report-during-upgrade", run: reportDuringUpgrade},
+	{name: "report-at-older-node", run: reportAtOlderNode, isForOlderNodes: true},
+	{name: "report-during-upgrade", run: reportDuringUpgrade, isForOlderNodes: true},
 	{name: "report-after-loss", run: reportAfterLoss},
 	{name: "bare-report-after-loss", run: bareReportAfterLoss, isForLibraries: true},
 	{name: "job-runs-once", run: jobRunsOnce},
@@ -112,8 +118,8 @@ var scenarios = []scenario{
 	{name: "job-needs-hold", run: jobNeedsHold, isForLibraries: true},
 	{name: "job-fails", run: jobFails},
 	{name: "job-passes-on-refusal", run: jobPassesOnRefusal, isForLibraries: true},
-	{name: "job-reports-itself", run: jobReportsItself, isForScripts: true},
-	{name: "job-returns-generator", run: jobReturnsGenerator, isForScripts: true},
+	{name: "job-reports-itself", run: jobReportsItself, only: librariesExceptGo},
+	{name: "job-returns-generator", run: jobReturnsGenerator, only: withGenerators},
 	{name: "job-retryable", run: jobRetryable},
 	{name: "job-cancelled", run: jobCancelled},
 	{name: "job-returns-when-cancelled", run: jobReturnsWhenCancelled, isForLibraries: true},
@@ -136,13 +142,13 @@ var scenarios = []scenario{
 	{name: "job-recheck-cancelled", run: jobRecheckCancelled},
 	{name: "job-outage-after-grant", run: jobOutageAfterGrant},
 	{name: "job-cancelled-before-start", run: jobCancelledBeforeStart},
-	{name: "job-at-older-node", run: withoutVerdicts(jobAtOlderNode)},
-	{name: "job-older-node-after-runs", run: withoutVerdicts(olderNodeAfterOtherRuns)},
-	{name: "job-older-node-silent-holder", run: withoutVerdicts(olderNodeWithSilentHolder)},
-	{name: "job-older-node-waiter", run: withoutVerdicts(olderNodeWithWaiter)},
-	{name: "job-older-node-long-lease", run: withoutVerdicts(olderNodeWithLongLease)},
-	{name: "job-older-node-retirement", run: withoutVerdicts(jobBehindRetirement)},
-	{name: "job-older-node-no-history", run: withoutVerdicts(jobWithoutHistory)},
+	{name: "job-at-older-node", run: withoutVerdicts(jobAtOlderNode), isForOlderNodes: true},
+	{name: "job-older-node-after-runs", run: withoutVerdicts(olderNodeAfterOtherRuns), isForOlderNodes: true},
+	{name: "job-older-node-silent-holder", run: withoutVerdicts(olderNodeWithSilentHolder), isForOlderNodes: true},
+	{name: "job-older-node-waiter", run: withoutVerdicts(olderNodeWithWaiter), isForOlderNodes: true},
+	{name: "job-older-node-long-lease", run: withoutVerdicts(olderNodeWithLongLease), isForOlderNodes: true},
+	{name: "job-older-node-retirement", run: withoutVerdicts(jobBehindRetirement), isForOlderNodes: true},
+	{name: "job-older-node-no-history", run: withoutVerdicts(jobWithoutHistory), isForOlderNodes: true},
 	{name: "job-outage-at-start", run: jobOutageAtStart},
 	{name: "job-outage-hides-grant", run: jobOutageHidesGrant},
 	{name: "job-forgotten-key", run: jobForgottenKey, isLong: true},

@@ -26,6 +26,9 @@ func TestCurrentClientsAtAnOlderNode(t *testing.T) {
 	const ttl = 9 * time.Second // the first renewal is after a third of it
 	holds := make(map[adapter.Client]*adapter.Call)
 	for _, client := range adapter.Clients {
+		if !client.SupportsOlderNodes() {
+			continue
+		}
 		command := adapter.Acquire(0, "holds/"+string(client))
 		command.HoldMillis = time.Hour.Milliseconds()
 		options := adapter.Options{CommandLine: client.CommandLine(t), Addrs: c.NodeURLs(), Owner: "job", TTL: ttl}

@@ -3,8 +3,10 @@ package adapter
 import (
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"sync"
 
+	"lockd/internal/testing/javaclient"
 	"lockd/internal/testing/proc"
 )
 
@@ -19,14 +21,18 @@ const (
 	Python     Client = "python"
 	Asyncio    Client = "asyncio"
 	JavaScript Client = "javascript"
+	Java       Client = "java"
 )
 
 // Clients lists all clients.
-var Clients = []Client{Run, Hold, Go, Python, Asyncio, JavaScript}
+var Clients = []Client{Run, Hold, Go, Python, Asyncio, JavaScript, Java}
 
 // Libraries lists the clients that programs import. Only their adapters have OpLead, OpWatch and TokenVariable.
 // They and Run have OpJob.
-var Libraries = []Client{Go, Python, Asyncio, JavaScript}
+var Libraries = []Client{Go, Python, Asyncio, JavaScript, Java}
+
+// SupportsOlderNodes reports whether the client has fallbacks for the nodes of earlier releases.
+func (c Client) SupportsOlderNodes() bool { return c != Java }
 
 // CommandLine returns the command that starts the client's adapter. Arguments that are appended to the one of Run or
 // Hold become flags of that command. TestMain must call proc.RemoveBinary.
@@ -49,9 +55,17 @@ func (c Client) CommandLine(t proc.T) []string {
 		return append(python, filepath.Join(dir, "asyncio_adapter.py"))
 	case JavaScript:
 		return []string{"node", filepath.Join(dir, "javascript_adapter.js")}
+	case Java:
+		return slices.Insert(javaclient.CommandLine(t, filepath.Join(dir, "java/JavaAdapter.java")), 1, javaFlags...)
 	}
 	t.Fatalf("no client %q", c)
 	return nil
+}
+
+// javaFlags suit a JVM that runs beside a hundred others. It starts with a small heap, and compiles only hot code. Its
+// own warnings would go to stdout, among the events.
+var javaFlags = []string{
+	"-Xms8m", "-Xmn4m", "-Xmx256m", "-XX:CompileThresholdScaling=10", "-Xlog:disable", "-Xlog:all=warning:stderr",
 }
 
 var repositoryRoot = sync.OnceValues(proc.RepositoryRoot)
