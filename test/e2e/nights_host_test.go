@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"testing"
 
+	"lockd/internal/testing/javaclient"
 	"lockd/internal/testing/manual"
 	"lockd/internal/testing/proc"
 )
@@ -25,9 +26,15 @@ func installLibraries(t *testing.T, site string) {
 	programs := filepath.Join(manual.Root(t), "test/e2e/testdata/nights")
 	// The go command caches the binaries that it runs, but links those of go build each time.
 	command(t, "go", "run", "-exec", "cp", filepath.Join(programs, "host.go"), filepath.Join(site, "go-host"))
-	node, err := exec.LookPath("node")
+	// The launcher reads the rest of its command line from a file.
+	javaArgs := javaclient.CommandLine(t, filepath.Join(programs, "Host.java"))[1:]
+	writeText(t, filepath.Join(site, "java-host"), `"`+strings.Join(javaArgs, `" "`)+`"`)
+	node, nodeErr := exec.LookPath("node")
+	java, javaErr := exec.LookPath("java")
 	if err := errors.Join(
-		err,
+		nodeErr,
+		javaErr,
+		os.Symlink(java, filepath.Join(site, "java")),
 		os.Symlink(node, filepath.Join(site, "node")),
 		os.Symlink(programs, filepath.Join(site, "programs")),
 		os.Symlink(filepath.Join(manual.Root(t), "client/python"), filepath.Join(site, "python")),
@@ -41,6 +48,7 @@ var libraryCommands = map[scheduler]string{
 	pythonLibrary:  `PYTHONPATH=$SITE/python python3 -B "$SITE/programs/host.py"`,
 	asyncioLibrary: `PYTHONPATH=$SITE/python python3 -B "$SITE/programs/host_asyncio.py"`,
 	jsLibrary:      `"$SITE/node" "$SITE/programs/host.js"`,
+	javaLibrary:    `"$SITE/java" "@$SITE/java-host"`,
 }
 
 // jobHost is a home directory as in the manual. Its processes are those of one session.

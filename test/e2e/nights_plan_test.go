@@ -22,12 +22,13 @@ const (
 	pythonLibrary  scheduler = "Python"
 	asyncioLibrary scheduler = "asyncio"
 	jsLibrary      scheduler = "JavaScript"
+	javaLibrary    scheduler = "Java"
 
 	// anyScheduler as the winner of a night lets all hosts race.
 	anyScheduler scheduler = ""
 )
 
-var schedulers = []scheduler{cronLine, curlScript, goLibrary, pythonLibrary, asyncioLibrary, jsLibrary}
+var schedulers = []scheduler{cronLine, curlScript, goLibrary, pythonLibrary, asyncioLibrary, jsLibrary, javaLibrary}
 
 // clusterFault is what happens to the cluster in a night.
 type clusterFault string
@@ -112,6 +113,7 @@ func planNights(random *rand.Rand) []night {
 		{pythonLibrary, noFault, succeeds},
 		{asyncioLibrary, noFault, succeeds},
 		{jsLibrary, noFault, succeeds},
+		{javaLibrary, noFault, succeeds},
 		{anyScheduler, noFault, meetsLongLease},
 		{anyScheduler, noFault, meetsDayLease},
 	}
