@@ -76,7 +76,7 @@ func TestWebPagesShowDeadHoldersWithAHold(t *testing.T) {
 	for _, client := range adapter.Libraries {
 		t.Run(string(client), func(t *testing.T) {
 			t.Parallel()
-			name := string(client)
+			name := string(client) + "-job" // or the search for the owner java would find javascript too
 			holder := adapter.Start(t, adapter.Options{
 				CommandLine: client.CommandLine(t), Addrs: []string{n.URL}, Owner: name, TTL: 6 * time.Second,
 			})
