@@ -21,7 +21,7 @@ import (
 )
 
 // Two services share a lock, a semaphore and a leader through a killed node, a paused node and a paused JVM.
-func TestJavaServicesNeverOverlap(t *testing.T) {
+func TestJavaFaultsCauseNoOverlap(t *testing.T) {
 	t.Parallel()
 	const ttl = 4 * time.Second
 	c := proc.StartCluster(t, proc.Options{NodeArgs: []string{"--groups", "1"}})
@@ -57,7 +57,9 @@ func TestJavaServicesNeverOverlap(t *testing.T) {
 	a.signal(syscall.SIGCONT)
 	store.awaitTurns("after the pause", "a", "b")
 	for _, turn := range store.stalledTurns() {
-		writes := slices.DeleteFunc(store.allWrites()[before:], func(w serviceWrite) bool { return w.serviceTurn != turn })
+		writes := slices.DeleteFunc(store.allWrites()[before:], func(w serviceWrite) bool {
+			return w.serviceTurn != turn
+		})
 		if want := []serviceWrite{{serviceTurn: turn}}; !slices.Equal(writes, want) {
 			t.Errorf("after the pause: %+v, want one failed check and a refused write for %+v", writes, turn)
 		}
@@ -89,7 +91,7 @@ func (s *serviceStore) awaitTurns(when string, services ...string) {
 }
 
 // One client keeps 10,000 locks through the death of the leader to which it talks, and needs no threads for them.
-func TestJavaClientKeepsManyLocks(t *testing.T) {
+func TestJavaFaultsCostNoneOfManyLocks(t *testing.T) {
 	t.Parallel()
 	const count, ttl = 10_000, 30 * time.Second
 	c := proc.StartCluster(t, proc.Options{NodeArgs: []string{"--groups", "1"}})
