@@ -150,6 +150,14 @@ func TestPHPWebRequest(t *testing.T) {
 			t.Log(err)
 		}
 	}, 503, 0, "released 1")
+	run("taken-away", "", func(w http.ResponseWriter, r *http.Request, node http.Handler, kind string, _ int) {
+		if kind != "release" {
+			node.ServeHTTP(w, r)
+			return
+		}
+		node.ServeHTTP(httptest.NewRecorder(), r)
+		w.WriteHeader(http.StatusNotFound) // as for a lease that an operator has ended
+	}, 503, 1, "released 0")
 	run("outage", "", func(w http.ResponseWriter, _ *http.Request, _ http.Handler, _ string, _ int) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}, 503, 0)
