@@ -30,7 +30,7 @@ func javaPageProgram(t *testing.T) string {
 		}
 	}
 	var source strings.Builder
-	for line := range strings.Lines(manual.Read(t, "test/e2e/testdata/ClientsPage.java")) {
+	for line := range strings.Lines(manual.Read(t, "test/e2e/testdata/ClientsPage.java.template")) {
 		if heading, isExample := strings.CutPrefix(strings.TrimSpace(line), "// PAGE: "); isExample {
 			if len(examples[heading]) == 0 {
 				t.Fatalf("%s has too few Java examples under %q", page, heading)

@@ -35,7 +35,7 @@ public final class Service {
     /** Starts the workers. */
     public static void main(String[] args) throws IOException {
         Service service = new Service(args[0], Duration.ofSeconds(Long.parseLong(args[1])), args[2]);
-        Options permit = Options.defaults().limit(2).slots();
+        Options permit = Options.defaults().semaphore(2).slots();
         Worker withPermit = () -> service.takeTurns("shop/printers", permit, lock -> "slot" + lock.slots().get(0));
         start(() -> service.takeTurns("shop/ledger", Options.defaults(), lock -> "lock"));
         start(withPermit);

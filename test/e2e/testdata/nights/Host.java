@@ -14,7 +14,7 @@ public final class Host {
 
     /** Runs the job, unless another host does. */
     public static void main(String[] args) throws IOException, InterruptedException {
-        JobOptions options = JobOptions.hold(Duration.ofSeconds(Long.parseLong(args[0])))
+        JobOptions options = JobOptions.ofHold(Duration.ofSeconds(Long.parseLong(args[0])))
                 .ttl(Duration.ofSeconds(Long.parseLong(args[1])))
                 .metadata(Map.of("overdue_after", args[2]));
         System.exit(LockdClient.fromEnvironment().runJob("jobs/nightly", options, Host::report) ? 0 : SKIPPED);

@@ -154,9 +154,9 @@ public final class JavaAdapter {
 
     private Options options() {
         Options o = command.waitMs() == null
-                ? Options.defaults() : Options.waitFor(Duration.ofMillis(command.waitMs()));
+                ? Options.defaults() : Options.ofWait(Duration.ofMillis(command.waitMs()));
         o = command.shared() ? o.shared() : o;
-        o = command.limit() > 0 ? o.limit(command.limit()).slots() : o;
+        o = command.limit() > 0 ? o.semaphore(command.limit()).slots() : o;
         o = command.pool() != null ? o.pool(command.pool()) : o;
         o = command.permits() > 0 ? o.permits(command.permits()) : o;
         o = command.supersede() ? o.supersede() : o;
@@ -171,7 +171,7 @@ public final class JavaAdapter {
     }
 
     private JobOptions jobOptions() {
-        JobOptions o = JobOptions.hold(Duration.ofMillis(command.holdMs()));
+        JobOptions o = JobOptions.ofHold(Duration.ofMillis(command.holdMs()));
         o = command.owner() != null ? o.owner(command.owner()) : o;
         o = command.metadata() != null ? o.metadata(command.metadata()) : o;
         o = command.ttlMs() > 0 ? o.ttl(Duration.ofMillis(command.ttlMs())) : o;
@@ -225,7 +225,7 @@ public final class JavaAdapter {
             case "error" -> throw new JobException(command.errorText());
             case "panic" -> throw new JobError(command.errorText());
             case "stop" -> Thread.sleep(Long.MAX_VALUE);
-            case "refusal" -> client().lock(command.locks().get(1), Options.waitFor(Duration.ZERO)).close();
+            case "refusal" -> client().lock(command.locks().get(1), Options.ofWait(Duration.ZERO)).close();
             default -> { }
         }
     }

@@ -55,7 +55,7 @@ final class Acquisition {
         this.session = session;
         this.want = want;
         this.heldLeases = heldLeases;
-        giveUpAt = end + want.maxOutageAtStartMs();
+        giveUpAt = end + Math.max(want.maxOutageAtStartMs(), session.transport.isWarm ? 0 : Attempts.TIMEOUT_MS);
         hedgeDelayMs = Math.min(Attempts.HEDGE_DELAY_MS, want.maxOutageAtStartMs() / 2);
         servedAt = session.clock.now();
         confirmedAt = servedAt;
@@ -301,13 +301,14 @@ final class Acquisition {
             return;
         }
         long timeoutMs = want.terms().holdMs > 0 ? KEY_LIFETIME_MS : WITHDRAW_TIMEOUT_MS;
-        Retry<Void> withdrawal = Retry.start(session, () -> "cancel the wait to " + want.action(),
+        Retry<Void> withdrawal = Retry.start(session, () -> "withdraw the request to " + want.action(),
                 request(plan.requestWaitMs()).withdrawal(), session.clock.now() + timeoutMs);
         Lifecycle.Work work = session.lifecycle.begin(
                 () -> withdrawal.endBy(session.clock.now() + WITHDRAW_TIMEOUT_MS));
         withdrawal.result.thenAccept(response -> {
             if (response == null) {
-                session.outages.warn(() -> withdrawal.error().getMessage() + "; a grant would stay for its TTL");
+                session.outages.warn(() -> "could not " + withdrawal.error().getMessage()
+                        + "; if a node has granted it, the lock stays held until its TTL is over");
             }
             settled.complete(null);
             work.end();

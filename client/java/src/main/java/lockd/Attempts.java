@@ -123,10 +123,13 @@ final class Attempts<T> {
         return foreignInRow >= Math.max(MAX_FOREIGN_IN_ROW, transport.nodes.all.size() + 1);
     }
 
-    /** Returns "", or the failures as text that continues a message. */
+    /** Returns "", or what is known of each node as text that continues a message. */
     synchronized String explain() {
-        return failures.isEmpty() ? "" : failures.entrySet().stream()
-                .map(entry -> entry.getKey() + ": " + entry.getValue().failure().detail())
+        Map<Node, String> details = new LinkedHashMap<>();
+        failures.forEach((node, noted) -> details.put(node, noted.failure().detail()));
+        open.forEach(attempt -> details.putIfAbsent(attempt.node(), "no response yet"));
+        return details.isEmpty() ? "" : details.entrySet().stream()
+                .map(entry -> entry.getKey() + ": " + entry.getValue())
                 .collect(Collectors.joining("; ", ": ", ""));
     }
 

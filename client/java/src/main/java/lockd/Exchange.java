@@ -24,6 +24,8 @@ final class Exchange<T> {
     private static final int MAX_BODY_BYTES = 16 << 20;
     private static final int NO_CONTENT = 204;
     private static final int UNAUTHORIZED = 401;
+    /** A node with TLS responds to plain HTTP with this text. */
+    private static final String WRONG_SCHEME = "HTTP request to an HTTPS server";
 
     private final Transport transport;
     private final Node node;
@@ -46,6 +48,9 @@ final class Exchange<T> {
         Future<?> timeout = transport.threads.timers.after(
                 timeoutMs, () -> fail(Failure.of(Failure.Kind.SILENT, "no response in time")));
         result.whenComplete((response, cancellation) -> timeout.cancel(false));
+        if (!transport.isWarm) {
+            result.thenRun(() -> transport.isWarm = true);
+        }
         node.dispatch(() -> {
             try {
                 send();
@@ -115,6 +120,8 @@ final class Exchange<T> {
         }
         if (isSuccess) {
             succeed(status, text);
+        } else if (problem == null && text.contains(WRONG_SCHEME)) {
+            fail(Failure.of(Failure.Kind.REFUSED, "this is an " + WRONG_SCHEME + ": use an https:// address"));
         } else {
             fail(Failure.ofStatus(status, problem, status == UNAUTHORIZED && transport.token.isStale(bearer)));
         }
@@ -158,7 +165,8 @@ final class Exchange<T> {
         String text = error.getClass().getSimpleName();
         for (Throwable cause = error; cause != null; cause = cause.getCause()) {
             if (cause instanceof CertPathBuilderException || cause instanceof CertPathValidatorException) {
-                return "its certificate is not trusted: name the file of the right CA in LOCKD_CACERT";
+                return "its certificate is not trusted: "
+                        + "name the file of the right authority in LOCKD_CACERT or caFile()";
             }
             if (cause instanceof UnresolvedAddressException) {
                 return "its name cannot be resolved";

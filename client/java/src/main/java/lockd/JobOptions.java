@@ -1,14 +1,13 @@
 package lockd;
 
 import java.time.Duration;
-import java.util.HashMap;
 import java.util.Map;
 
 /**
  * The options of {@link LockdClient#runJob}. They are immutable, so each method returns a copy.
  *
  * <pre>{@code
- * JobOptions.hold(Duration.ofHours(1)).overdueAfter(Duration.ofHours(26))
+ * JobOptions.ofHold(Duration.ofHours(1)).overdueAfter(Duration.ofHours(26))
  * }</pre>
  */
 public final class JobOptions {
@@ -25,8 +24,8 @@ public final class JobOptions {
      * Returns the options of a job that no host repeats for this long after its start, at most a day. Choose at least
      * twice the time between the first host's start and the last one's, and stay well below the job's period.
      */
-    public static JobOptions hold(Duration hold) {
-        Options options = Options.waitFor(Duration.ZERO).hold(hold).with(t -> t.isJob = true);
+    public static JobOptions ofHold(Duration hold) {
+        Options options = Options.ofWait(Duration.ZERO).hold(hold).with(t -> t.isJob = true);
         long maxOutageMs = Math.min(options.terms.holdMs / 2, MAX_DEFAULT_OUTAGE.toMillis());
         return new JobOptions(options).withMaxOutage(maxOutageMs);
     }
@@ -65,11 +64,9 @@ public final class JobOptions {
         return new JobOptions(options.owner(owner));
     }
 
-    /** Adds keys and values that are published with the lock. */
+    /** See {@link Options#metadata}. */
     public JobOptions metadata(Map<String, String> metadata) {
-        Map<String, String> all = new HashMap<>(options.terms.metadata);
-        all.putAll(metadata);
-        return new JobOptions(options.metadata(all));
+        return new JobOptions(options.metadata(metadata));
     }
 
     private JobOptions withMaxOutage(long millis) {

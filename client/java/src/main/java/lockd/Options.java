@@ -1,6 +1,7 @@
 package lockd;
 
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
@@ -11,11 +12,13 @@ import java.util.function.Consumer;
  * How a call acquires its locks. Options are immutable, so each method returns a copy, and threads can share them.
  *
  * <pre>{@code
- * Options.waitFor(Duration.ofSeconds(5)).shared().ttl(Duration.ofMinutes(1))
+ * Options.ofWait(Duration.ofSeconds(5)).shared().ttl(Duration.ofMinutes(1))
  * }</pre>
  */
 public final class Options {
     private static final int MAX_LIMIT = 1_000_000;
+    private static final int MAX_POOL_SIZE = 1024;
+    private static final int MAX_RESOURCE_BYTES = 128;
     private static final long MAX_RANK = (1L << 53) - 1;
     private static final Options DEFAULTS = new Options(new Terms());
 
@@ -31,13 +34,18 @@ public final class Options {
         return DEFAULTS;
     }
 
+    /** Returns the default options with {@link #waitFor}. */
+    public static Options ofWait(Duration wait) {
+        return DEFAULTS.waitFor(wait);
+    }
+
     /**
-     * Returns options that limit the wait. If others still have the lock then, the call throws
-     * {@link LockHeldException}. With zero, it only tries the lock.
+     * Limits the wait. If others still have the lock then, the call throws {@link LockHeldException}. With zero, it
+     * only tries the lock.
      */
-    public static Options waitFor(Duration wait) {
+    public Options waitFor(Duration wait) {
         long millis = Checks.millis("the wait", wait);
-        return DEFAULTS.with(t -> t.waitMs = millis);
+        return with(t -> t.waitMs = millis);
     }
 
     /** Shares the lock with other readers. */
@@ -46,7 +54,7 @@ public final class Options {
     }
 
     /** Acquires a permit of a semaphore that has this many. All callers must name the same limit. */
-    public Options limit(int limit) {
+    public Options semaphore(int limit) {
         Checks.require(limit >= 1 && limit <= MAX_LIMIT, "the limit must be from 1 to " + MAX_LIMIT);
         return withMode(Mode.PERMIT, t -> t.limit = limit);
     }
@@ -54,18 +62,23 @@ public final class Options {
     /** Acquires one of these resources: see {@link HeldLock#resources()}. All callers must name the same list. */
     public Options pool(List<String> resources) {
         List<String> copy = List.copyOf(resources);
-        Checks.require(!copy.isEmpty() && !copy.contains("") && new HashSet<>(copy).size() == copy.size(),
-                "a pool needs at least one resource, and each must have its own name");
+        Checks.require(!copy.isEmpty() && copy.size() <= MAX_POOL_SIZE && new HashSet<>(copy).size() == copy.size(),
+                "a pool needs from 1 to " + MAX_POOL_SIZE + " resources, and each must have its own name");
+        for (String name : copy) {
+            Checks.text("the name of a resource", name, MAX_RESOURCE_BYTES);
+            Checks.require(!name.isEmpty() && !name.contains(",") && name.equals(name.strip()),
+                    "the name of a resource must not be empty, and have no comma and no space at either end");
+        }
         return withMode(Mode.PERMIT, t -> t.pool = copy);
     }
 
-    /** Acquires this many permits or resources together, instead of one. It needs a limit or a pool. */
+    /** Acquires this many permits or resources together, instead of one. It needs a semaphore or a pool. */
     public Options permits(int permits) {
         Checks.require(permits >= 1, "the number of permits must be at least 1");
         return with(t -> t.permits = permits);
     }
 
-    /** Numbers the permits, so that no two holders have the same {@link HeldLock#slots()}. It needs a limit. */
+    /** Numbers the permits, so that no two holders have the same {@link HeldLock#slots()}. It needs a semaphore. */
     public Options slots() {
         return with(t -> t.hasSlots = true);
     }
@@ -102,16 +115,19 @@ public final class Options {
         return with(t -> t.owner = owner);
     }
 
-    /** Publishes up to 4 KiB of keys and values with the lock. Everybody who may read the lock sees them. */
+    /** Adds keys and values, up to 4 KiB in all. Everybody who may read the lock sees them. */
     public Options metadata(Map<String, String> metadata) {
-        Map<String, String> copy = Checks.metadata(metadata);
+        Map<String, String> all = new HashMap<>(terms.metadata);
+        all.putAll(metadata);
+        Map<String, String> copy = Checks.metadata(all);
         return with(t -> t.metadata = copy);
     }
 
     /**
      * Sets for how long after its wait the call keeps trying while no node serves it, instead of ten seconds. It also
      * limits how long the release blocks; the client completes that in the background. A web server should set a short
-     * limit, at the price that calls can fail during an election.
+     * limit, at the price that calls can fail during an election. A client's first call gets at least three seconds,
+     * because the JVM has yet to load TLS.
      */
     public Options maxOutage(Duration maxOutage) {
         long millis = Checks.positiveMillis("the limit for outages", maxOutage);
@@ -150,7 +166,7 @@ public final class Options {
     }
 
     private Options withMode(Mode mode, Consumer<Terms> change) {
-        Checks.require(terms.mode == Mode.EXCLUSIVE, "give only one of shared, limit and pool");
+        Checks.require(terms.mode == Mode.EXCLUSIVE, "give only one of shared, semaphore and pool");
         return with(change.andThen(t -> t.mode = mode));
     }
 

@@ -169,8 +169,7 @@ final class Renewer {
         }
         List<Wire.Loss> lost = Wire.listOf(result.lost());
         if ("lease_not_found".equals(result.code())) {
-            grant.lose("it expired while this machine was paused, was taken away, or released by another process",
-                    true);
+            grant.lose("it was taken away, or has expired while this machine was paused: see \"lockd history\"", true);
         } else if (result.code() != null) {
             return result.code();
         } else if (!lost.isEmpty() || result.lostCount() > 0) {

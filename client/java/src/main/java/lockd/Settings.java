@@ -49,12 +49,13 @@ final class Settings {
         return new String(bytes, isUtf16 ? StandardCharsets.UTF_16 : StandardCharsets.UTF_8).replace("\ufeff", "");
     }
 
-    /** Returns a text such as "billing.jar on web-1", in which lockd recognizes the host. It has no arguments. */
+    /** Returns a text such as "billing.jar 4711 on web-1", in which lockd recognizes the host. It has no arguments. */
     static String defaultOwner() {
         String command = System.getProperty("sun.java.command", "").split(" ", 2)[0];
         String program = command.substring(Math.max(command.lastIndexOf('/'), command.lastIndexOf('\\')) + 1);
         program = program.replaceAll("[^\\w.$-]", "");
-        return (program.isEmpty() ? "java" : program.substring(Math.max(program.length() - 100, 0))) + " on " + host();
+        program = program.isEmpty() ? "java" : program.substring(Math.max(program.length() - 100, 0));
+        return program + " " + ProcessHandle.current().pid() + " on " + host();
     }
 
     /** It tries the DNS last, which can take seconds. */

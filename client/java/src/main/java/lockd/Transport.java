@@ -15,6 +15,9 @@ final class Transport {
     final ClusterCheck cluster;
     final Supplier<SSLContext> tls;
 
+    /** Whether a request has completed. The first one loads the classes for HTTP and TLS, which can take a second. */
+    volatile boolean isWarm;
+
     private volatile boolean isClosed;
 
     Transport(

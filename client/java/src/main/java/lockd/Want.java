@@ -25,7 +25,7 @@ record Want(List<LockName> names, boolean isAny, Terms terms) {
 
     /** Checks the arguments of a call. */
     static Want of(Session session, List<String> texts, boolean isAny, Options options) {
-        Terms terms = options.terms.clone();
+        Terms terms = Objects.requireNonNull(options, "options").terms.clone();
         terms.ttlMs = terms.ttlMs == 0 ? session.ttlMs : terms.ttlMs;
         terms.owner = Objects.requireNonNullElse(terms.owner, session.owner);
         List<LockName> names = new ArrayList<>(texts.size());
@@ -56,7 +56,7 @@ record Want(List<LockName> names, boolean isAny, Terms terms) {
 
     private void checkPermits() {
         if (terms.mode != Mode.PERMIT) {
-            Checks.require(terms.permits == null && !terms.hasSlots, "permits and slots need a limit or a pool");
+            Checks.require(terms.permits == null && !terms.hasSlots, "permits and slots need a semaphore or a pool");
             return;
         }
         int permits = Objects.requireNonNullElse(terms.permits, 1);

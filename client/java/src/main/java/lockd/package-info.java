@@ -4,7 +4,7 @@
  * <pre>{@code
  * var client = LockdClient.fromEnvironment(); // once, for the whole program
  *
- * try (var lock = client.lock("accounts/" + name, Options.waitFor(Duration.ofSeconds(5)))) {
+ * try (var lock = client.lock("accounts/" + name, Options.ofWait(Duration.ofSeconds(5)))) {
  *     settle(name, lock.token());
  * }
  * }</pre>

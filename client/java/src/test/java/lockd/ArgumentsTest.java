@@ -3,6 +3,7 @@ package lockd;
 import static org.junit.jupiter.api.Assertions.assertAll;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
 import java.time.temporal.ChronoUnit;
@@ -16,7 +17,7 @@ import org.junit.jupiter.api.function.Executable;
 
 class ArgumentsTest extends Fixture {
     private static final Options OPTIONS = Options.defaults();
-    private static final JobOptions JOB = JobOptions.hold(Duration.ofHours(1));
+    private static final JobOptions JOB = JobOptions.ofHold(Duration.ofHours(1));
 
     private void assertRefused(Class<? extends Exception> type, Executable... calls) {
         assertAll(IntStream.range(0, calls.length).mapToObj(i -> () -> assertThrows(type, calls[i], "call " + i)));
@@ -37,19 +38,20 @@ class ArgumentsTest extends Fixture {
     @Test
     void badOptions() {
         assertRefused(IllegalArgumentException.class,
-                () -> Options.waitFor(Duration.ofNanos(-1)),
+                () -> Options.ofWait(Duration.ofNanos(-1)),
                 () -> OPTIONS.ttl(Duration.ofMillis(999)),
                 () -> OPTIONS.ttl(Duration.ofHours(25)),
                 () -> OPTIONS.hold(Duration.ZERO),
                 () -> OPTIONS.maxOutage(Duration.ZERO),
-                () -> OPTIONS.limit(0),
+                () -> OPTIONS.semaphore(0),
+                () -> OPTIONS.pool(List.of("a,b")),
                 () -> OPTIONS.permits(0),
                 () -> OPTIONS.rank(0),
-                () -> OPTIONS.shared().limit(2),
+                () -> OPTIONS.shared().semaphore(2),
                 () -> OPTIONS.pool(List.of("a", "a")),
                 () -> OPTIONS.owner("a".repeat(257)),
                 () -> OPTIONS.metadata(Map.of("a", "b".repeat(4096))),
-                () -> JobOptions.hold(Duration.ofHours(25)),
+                () -> JobOptions.ofHold(Duration.ofHours(25)),
                 () -> JOB.overdueAfter(Duration.ZERO));
     }
 
@@ -57,14 +59,14 @@ class ArgumentsTest extends Fixture {
     void badCombinations() {
         assertRefused(IllegalArgumentException.class,
                 () -> client.lock("a", OPTIONS.slots()),
-                () -> client.lock("a", OPTIONS.limit(2).permits(3)),
+                () -> client.lock("a", OPTIONS.semaphore(2).permits(3)),
                 () -> client.lockAll(List.of(), OPTIONS),
                 () -> client.lockAll(List.of("a", "default/a"), OPTIONS),
                 () -> client.lockAll(IntStream.range(0, 65).mapToObj(i -> "a" + i).toList(), OPTIONS),
                 () -> client.lockAll(List.of("a", "b"), OPTIONS.supersede()),
                 () -> client.lockAny(List.of("x/a", "y/a"), OPTIONS),
                 () -> client.lockAny(List.of("a", "b"), OPTIONS.shared()),
-                () -> client.lead("a", Options.waitFor(Duration.ofSeconds(1)), lock -> { }));
+                () -> client.lead("a", Options.ofWait(Duration.ofSeconds(1)), lock -> { }));
     }
 
     @Test
@@ -81,7 +83,19 @@ class ArgumentsTest extends Fixture {
     @Test
     void endlessDurationsDoNotOverflow() throws Exception {
         Duration forever = ChronoUnit.FOREVER.getDuration();
-        client.lock("a", Options.waitFor(forever).maxOutage(forever)).close();
+        client.lock("a", Options.ofWait(forever).maxOutage(forever)).close();
         assertEquals(List.of("a"), node.locks("release"));
+    }
+
+    @Test
+    void startOfTheClientIsNoOutage() throws InterruptedException {
+        try (HeldLock lock = client.lock("a", Options.ofWait(Duration.ZERO).maxOutage(Duration.ofMillis(2)))) {
+            assertTrue(lock.isHeld());
+        }
+    }
+
+    @Test
+    void waitKeepsTheOptionsBeforeIt() {
+        assertEquals(Mode.SHARED, OPTIONS.shared().waitFor(Duration.ZERO).terms.mode);
     }
 }

@@ -11,7 +11,7 @@ import java.time.Duration;
 import org.junit.jupiter.api.Test;
 
 class JobTest extends Fixture {
-    private static final JobOptions OPTIONS = JobOptions.hold(Duration.ofMinutes(1));
+    private static final JobOptions OPTIONS = JobOptions.ofHold(Duration.ofMinutes(1));
 
     @Test
     void refusalWithoutAVerdictAsksForNewerNodes() {

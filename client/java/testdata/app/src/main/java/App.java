@@ -13,7 +13,7 @@ public final class App {
                 System.out.println("holder: " + (client.state(name).holders().get(0).token() == lock.token()));
             }
             System.out.println("released: " + !client.state(name).isHeld());
-            JobOptions options = JobOptions.hold(Duration.ofMinutes(1));
+            JobOptions options = JobOptions.ofHold(Duration.ofMinutes(1));
             System.out.println("job: " + client.runJob(arguments[0] + "/job", options, HeldLock::check));
         } catch (LockdException e) {
             System.out.println("refused: " + e.code());
