@@ -85,7 +85,7 @@ paths:
         - {$ref: "#/components/parameters/IdempotencyKey"}
         - {$ref: "#/components/parameters/Cancel"}
         - {$ref: "#/components/parameters/Holding"}
-        - {$ref: "#/components/parameters/Job"}
+        - {$ref: "#/components/parameters/JobQuery"}
       requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/AcquireRequest"}}}}
       responses:
         "200":
@@ -333,7 +333,7 @@ paths:
           schema: {type: string, enum: [linearizable, stale], default: linearizable}
         - {name: index, in: query, description: The `index` of an earlier response., schema: {type: integer, format: int64, minimum: 0}}
         - {name: wait, in: query, description: "Needs `index`; at most 10m.", schema: {$ref: "#/components/schemas/Duration"}}
-        - {$ref: "#/components/parameters/Job"}
+        - {$ref: "#/components/parameters/JobQuery"}
         - {name: holders_after, in: query, description: The `holders_next` of the previous page., schema: {type: integer, format: int64, minimum: 0}}
       responses:
         "200":
@@ -742,7 +742,7 @@ paths:
         - {$ref: "#/components/parameters/IdempotencyKey"}
         - {$ref: "#/components/parameters/Cancel"}
         - {$ref: "#/components/parameters/Holding"}
-        - {$ref: "#/components/parameters/Job"}
+        - {$ref: "#/components/parameters/JobQuery"}
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/MultilockRequest"}}}}
       responses:
         "200":
@@ -1974,7 +1974,7 @@ components:
 
         They may differ between retries.
       schema: {type: string}
-    Job:
+    JobQuery:
       name: Lockd-Job
       in: header
       description: |
