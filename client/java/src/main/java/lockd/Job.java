@@ -7,6 +7,8 @@ final class Job {
     /** Bounds how long an outage delays a job that has its lock. */
     private static final long MAX_SHORTEN_WAIT_MS = 5000;
     private static final long MIN_RECHECK_PAUSE_MS = 50;
+    /** Stands while the task runs, because closing the lock or the client in it releases with the current report. */
+    private static final Grant.Report UNFINISHED = new Grant.Report(1, "the lock was released before the job ended");
 
     private final Session session;
     private final Want want;
@@ -49,7 +51,7 @@ final class Job {
 
     /** A failure that the task has reported is kept. An exception's message is not, as it can contain secrets. */
     private <E extends Exception> void runAndReport(HeldLock lock, LockTask<E> task) throws E, InterruptedException {
-        lock.report(0);
+        lock.own.report = UNFINISHED;
         try {
             task.run(lock);
         } catch (Throwable e) {
@@ -67,6 +69,8 @@ final class Job {
         } else if (Thread.interrupted()) {
             reportFailure(lock, whyStopped(lock));
             throw new InterruptedException("job " + name + " was interrupted");
+        } else if (lock.own.report == UNFINISHED) {
+            lock.report(0);
         } else if (lock.own.report.status() != 0) {
             throw new LockdException("job_failed",
                     "job " + name + " has reported the status " + lock.own.report.status());
@@ -78,7 +82,7 @@ final class Job {
     }
 
     private static void reportFailure(HeldLock lock, String reason) {
-        if (lock.own.report.status() == 0) {
+        if (lock.own.report == UNFINISHED || lock.own.report.status() == 0) {
             lock.report(1, reason);
         }
     }

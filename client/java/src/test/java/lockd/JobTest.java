@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.fail;
 
 import java.io.IOException;
 import java.time.Duration;
+import java.util.List;
 import org.junit.jupiter.api.Test;
 
 class JobTest extends Fixture {
@@ -30,5 +31,14 @@ class JobTest extends Fixture {
         Wire.Release release = Wire.JSON.fromJson(node.calls("release").get(0).body(), Wire.Release.class);
         assertEquals(1, release.exitStatus());
         assertEquals("java.io.IOException", release.reason());
+    }
+
+    @Test
+    void releaseInTheTaskRecordsNoSuccess() {
+        assertThrows(LockLostException.class, () -> client.runJob("a", OPTIONS, HeldLock::close));
+        assertThrows(LockLostException.class, () -> client.runJob("b", OPTIONS, lock -> client.close()));
+        assertEquals(List.of("a", "b"), node.locks("release"));
+        node.calls("release").forEach(
+                call -> assertEquals(1, Wire.JSON.fromJson(call.body(), Wire.Release.class).exitStatus()));
     }
 }
