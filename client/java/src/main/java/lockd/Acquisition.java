@@ -268,7 +268,7 @@ final class Acquisition {
         }
         List<Attempt<Wire.Acquired>> open = attempts.open();
         warnOfOutage(attempt, failure, open, now);
-        if (attempt == newest || open.size() < 2) {
+        if (attempt == newest || open.size() < 2 || failure.kind() == Failure.Kind.SILENT) {
             long pauseMs = attempts.pauseMs(failure);
             long retryAt = now + (open.isEmpty() ? pauseMs : Math.min(pauseMs, MAX_HANDOVER_PAUSE_MS));
             sendAt = attempt == newest ? retryAt : Math.min(sendAt, retryAt);

@@ -23,7 +23,23 @@ final class Callback {
         return callback;
     }
 
-    synchronized void interrupt() {
+    /**
+     * Does not block. Interrupting a thread closes the channel that it is using, and waits for that: for a file on a
+     * hung disk, without end. So another thread does it, and no other lock's loss is reported late.
+     */
+    void interrupt() {
+        if (thread == Thread.currentThread()) {
+            deliver();
+            return;
+        }
+        try {
+            Threads.newDaemon("lockd-interrupt", this::deliver).start();
+        } catch (OutOfMemoryError e) { // the process can have no more threads
+            deliver();
+        }
+    }
+
+    private synchronized void deliver() {
         if (isRunning) {
             isStopped = true;
             ownsInterrupt = !thread.isInterrupted(); // an interrupt from elsewhere is not ours to clear

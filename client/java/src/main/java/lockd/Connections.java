@@ -2,8 +2,10 @@ package lockd;
 
 import java.net.http.HttpClient;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.HashSet;
+import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import javax.net.ssl.SSLContext;
@@ -19,10 +21,17 @@ import javax.net.ssl.SSLContext;
 final class Connections {
     private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(10);
     private static final long EXIT_TIMEOUT_MS = 1000;
+    /** Just below the delay of a request's second copy, which thus gets a new connection. */
+    private static final long MAX_SILENCE_MS = 800;
+    /** Bounds the threads. A wait keeps its pool for up to a minute. */
+    private static final int MAX_DRAINING = 8;
+
+    /** Null for an IP address. The HttpClient resolves a name in the thread that sends, which can take seconds. */
+    private final Threads.Worker resolver;
+    /** The earlier pools that still have requests. */
+    private final List<Pool> draining = new ArrayList<>();
 
     private Pool current;
-    /** The previous pool while it has requests. There is at most one, which bounds the threads. */
-    private Pool draining;
     private boolean isClosed;
 
     /** One HttpClient. Its fields are guarded by the Connections. */
@@ -31,61 +40,94 @@ final class Connections {
         private final Thread selector;
         private final SSLContext tls;
         private int requests;
-        private boolean isSuspect;
+        /** An upper bound, because the node may have closed some. */
+        private int idleConnections;
+        /** When the first request was sent since the last response. */
+        private long silentSince = Clock.NEVER;
 
         private Pool(HttpClient client, Thread selector, SSLContext tls) {
             this.client = client;
             this.selector = selector;
             this.tls = tls;
         }
+
+        private boolean mayHaveDeadConnections(long now) {
+            return idleConnections > 0 && now - silentSince >= MAX_SILENCE_MS;
+        }
+    }
+
+    Connections(Address address, Threads threads) {
+        resolver = address.isIp() ? null : threads.new Worker(Threads.GROUP, "lockd-resolver");
+    }
+
+    /** Runs a task that sends a request, without blocking the caller. */
+    void dispatch(Runnable sending) {
+        if (resolver == null) {
+            sending.run();
+        } else {
+            resolver.execute(sending);
+        }
+    }
+
+    /** Opens the first pool before a request needs it. */
+    synchronized void prepare(SSLContext tls) {
+        current = open(tls);
     }
 
     /** Returns the pool for a request, which must be given back. */
-    synchronized Pool take(SSLContext tls) {
+    synchronized Pool take(SSLContext tls, long now) {
         if (isClosed) {
             throw new ClientClosedException();
         }
         if (current == null || !current.selector.isAlive()) {
             current = open(tls);
-        } else if ((current.isSuspect || current.tls != tls) && draining == null) {
-            Pool next = open(tls);
-            draining = current;
-            current = next;
-            closeIfDrained();
+        } else if ((current.mayHaveDeadConnections(now) || current.tls != tls) && draining.size() < MAX_DRAINING) {
+            Pool previous = current;
+            current = open(tls);
+            draining.add(previous);
+            closeIfDrained(previous);
         }
         current.requests++;
+        current.idleConnections = Math.max(current.idleConnections - 1, 0);
+        current.silentSince = Math.min(current.silentSince, now);
         return current;
     }
 
-    /** Ends a request. If it has timed out, the idle connections beside it may be dead too. */
-    synchronized void giveBack(Pool pool, boolean hasTimedOut) {
+    /** Ends a request. Only a whole response leaves its connection open. */
+    synchronized void giveBack(Pool pool, boolean hasWholeResponse) {
         pool.requests--;
-        pool.isSuspect |= hasTimedOut;
-        closeIfDrained();
+        if (hasWholeResponse) {
+            pool.idleConnections++;
+            pool.silentSince = Clock.NEVER;
+        }
+        closeIfDrained(pool);
     }
 
-    private void closeIfDrained() {
-        if (draining != null && draining.requests == 0) {
-            draining.selector.interrupt();
-            draining = null;
+    private void closeIfDrained(Pool pool) {
+        if (pool.requests == 0 && draining.remove(pool)) {
+            pool.selector.interrupt();
         }
     }
 
     /** Closes all connections, and waits briefly for their threads to exit. */
     void close() {
-        Pool[] pools;
+        List<Pool> pools;
         synchronized (this) {
             isClosed = true;
-            pools = new Pool[] {current, draining};
+            pools = new ArrayList<>(draining);
+            if (current != null) {
+                pools.add(current);
+            }
         }
         for (Pool pool : pools) {
-            if (pool != null) {
-                pool.selector.interrupt();
-                Waits.uninterruptibly(EXIT_TIMEOUT_MS, ms -> {
-                    pool.selector.join(Math.max(ms, 1));
-                    return true;
-                });
-            }
+            pool.selector.interrupt();
+            Waits.uninterruptibly(EXIT_TIMEOUT_MS, ms -> {
+                pool.selector.join(Math.max(ms, 1));
+                return true;
+            });
+        }
+        if (resolver != null) {
+            resolver.close();
         }
     }
 

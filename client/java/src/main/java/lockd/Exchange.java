@@ -30,6 +30,7 @@ final class Exchange<T> {
     private final Transport transport;
     private final Node node;
     private final Request<T> request;
+    private final Connections connections;
     private final long sentAt;
     private final CompletableFuture<Response<T>> result = new CompletableFuture<>();
     private final ByteArrayOutputStream body = new ByteArrayOutputStream(512);
@@ -41,6 +42,7 @@ final class Exchange<T> {
         this.transport = transport;
         this.node = node;
         this.request = request;
+        connections = request.namespace() == null ? node.renewals : node.calls;
         sentAt = transport.clock.now();
     }
 
@@ -51,7 +53,7 @@ final class Exchange<T> {
         if (!transport.isWarm) {
             result.thenRun(() -> transport.isWarm = true);
         }
-        node.dispatch(() -> {
+        connections.dispatch(() -> {
             try {
                 send();
             } catch (RuntimeException e) { // such as a process without a free descriptor
@@ -67,15 +69,14 @@ final class Exchange<T> {
         }
         bearer = transport.token.current();
         var http = transport.toHttp(node.address, request, bearer);
-        Connections connections = request.namespace() == null ? node.renewals : node.calls;
-        Connections.Pool pool = connections.take(transport.tls.get());
+        Connections.Pool pool = connections.take(transport.tls.get(), transport.clock.now());
         try {
             CompletableFuture<HttpResponse<Void>> sent = pool.client.sendAsync(
                     http, head -> HttpResponse.BodySubscribers.ofByteArrayConsumer(bytes -> receive(head, bytes)));
             sent.whenComplete((none, error) -> failWith(error));
             result.whenComplete((response, cancellation) -> finish(sent));
         } finally {
-            result.whenComplete((response, cancellation) -> connections.giveBack(pool, isSilent(response)));
+            result.whenComplete((response, cancellation) -> connections.giveBack(pool, hasWholeResponse));
         }
     }
 
@@ -86,10 +87,6 @@ final class Exchange<T> {
         } else {
             sent.cancel(true);
         }
-    }
-
-    private static boolean isSilent(Response<?> response) {
-        return response != null && response.failure() != null && response.failure().kind() == Failure.Kind.SILENT;
     }
 
     private void receive(HttpResponse.ResponseInfo head, Optional<byte[]> bytes) {

@@ -224,10 +224,10 @@ public final class HeldLock implements AutoCloseable {
                 return;
             }
             stopReason = reason;
+            listeners.forEach(this::notifyListener);
             if (callback != null) {
                 callback.interrupt();
             }
-            listeners.forEach(this::notifyListener);
         }
     }
 

@@ -131,6 +131,7 @@ public final class LockdClient implements AutoCloseable {
      * <p>Each lock first counts as lost, so that its work stops. A lock that another thread has acquired is released
      * when that thread closes it. After 15 seconds the client stops waiting for that, and such a lock expires. The
      * locks of the calling thread, and {@link Options#detached} ones, are released immediately: stop their work first.
+     * In a listener it only begins all this, and returns.
      */
     @Override
     public void close() {

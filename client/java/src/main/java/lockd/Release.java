@@ -38,9 +38,12 @@ final class Release {
             runPatiently(beganAt + maxOutageMs);
             return;
         }
-        CompletableFuture<Void> done = start();
-        long limitMs = maxOutageMs == 0 ? timeoutMs + Attempts.TIMEOUT_MS : maxOutageMs;
-        Waits.uninterruptibly(Math.min(limitMs, timeoutMs + Attempts.TIMEOUT_MS), ms -> Waits.await(done, ms));
+        long limitMs = Math.min(maxOutageMs == 0 ? Clock.NEVER : maxOutageMs, timeoutMs + Attempts.TIMEOUT_MS);
+        try (var visit = session.releases.visit(grant.locks.get(0).namespace())) {
+            Waits.uninterruptibly(Math.min(limitMs, timeoutMs) / 2, visit::awaitSeat);
+            CompletableFuture<Void> done = start();
+            Waits.uninterruptibly(beganAt + limitMs - session.clock.now(), ms -> Waits.await(done, ms));
+        }
     }
 
     /** Releases in the background. */

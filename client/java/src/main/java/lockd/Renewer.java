@@ -31,7 +31,7 @@ final class Renewer {
     private final Ticker deadlines;
     private final AtomicInteger ttlChanges = new AtomicInteger();
 
-    /** The state of one grant's renewals. What is not volatile belongs to the thread for timers. */
+    /** The state of one grant's renewals. What is not volatile belongs to the thread for renewals. */
     static final class Progress {
         volatile long dueAt;
         /** Why the last keepalive has not succeeded, or null. */
@@ -56,7 +56,7 @@ final class Renewer {
     Renewer(Session session) {
         this.session = session;
         nodes = session.transport.nodes;
-        renewals = new Ticker(session.threads.timers, grants, this::sendWhatIsDue);
+        renewals = new Ticker(session.threads.renewals, grants, this::sendWhatIsDue);
         deadlines = new Ticker(session.threads.deadlines, grants, () -> grants.removeIf(grant -> !grant.check()));
     }
 
@@ -128,8 +128,8 @@ final class Renewer {
                 response.results() != null && response.results().size() == batch.size()
                         && !response.results().contains(null));
         long timeoutMs = Math.min(Math.max(ttlMs / 3, MIN_TIMEOUT_MS), MAX_TIMEOUT_MS);
-        session.transport.send(node, request, timeoutMs)
-                .thenAccept(response -> session.threads.timers.execute(() -> handle(batch, ttlMs, retryAt, response)));
+        session.transport.send(node, request, timeoutMs).thenAccept(
+                response -> session.threads.renewals.execute(() -> handle(batch, ttlMs, retryAt, response)));
     }
 
     /** The keepalive has planned the next one for retryAt, by which a grant shows that none has been sent since. */

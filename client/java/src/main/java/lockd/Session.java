@@ -11,6 +11,7 @@ final class Session {
     /** For how long closing waits for the work under locks to stop, and for their releases. */
     private static final long CLOSE_TIMEOUT_MS = 15_000;
     private static final int MAX_PARALLEL_RELEASES = 32;
+    private static final int MAX_BLOCKING_RELEASES = 64;
 
     final String owner;
     final long ttlMs;
@@ -22,6 +23,8 @@ final class Session {
     final Renewer renewer;
     final Acquirer acquirer;
     final Lending lending;
+    /** By namespace. */
+    final Gates<String> releases = new Gates<>(MAX_BLOCKING_RELEASES);
     /** Those that have not been closed. */
     final Set<HeldLock> locks = ConcurrentHashMap.newKeySet();
 
@@ -44,6 +47,10 @@ final class Session {
         }
         long endsAt = clock.now() + CLOSE_TIMEOUT_MS;
         lifecycle.stopAll();
+        if (threads.events.isCurrent()) { // the work for which closing waits may stop only through a later listener
+            Threads.newDaemon("lockd-close", this::close).start();
+            return;
+        }
         releaseUnattendedLocks(endsAt);
         finishClosing(endsAt);
     }

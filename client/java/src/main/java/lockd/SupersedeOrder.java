@@ -23,8 +23,8 @@ final class SupersedeOrder {
     private static final class Call {
         private final Acquisition acquisition;
         private final CompletableFuture<Void> mayBegin = new CompletableFuture<>();
+        private final CompletableFuture<Void> over = new CompletableFuture<>();
         private volatile Call previous;
-        private volatile boolean isOver;
 
         Call(Acquisition acquisition) {
             this.acquisition = acquisition;
@@ -37,9 +37,6 @@ final class SupersedeOrder {
 
     Grant acquire(Want want, long end, String heldLeases) throws InterruptedException {
         Call call = new Call(new Acquisition(session, want, end, heldLeases));
-        if (want.terms().waitMs == 0) { // a try supersedes nothing
-            return call.acquisition.run(Acquirer.IMMEDIATELY);
-        }
         LockName name = want.names().get(0);
         Call previous = lastCalls.put(name, call);
         call.previous = previous;
@@ -54,7 +51,7 @@ final class SupersedeOrder {
             endOlderCalls(call, want);
             throw e;
         } finally {
-            call.isOver = true;
+            call.over.complete(null);
             call.acquisition.settled.runAfterBoth(call.mayBegin, () -> {
                 lastCalls.remove(name, call);
                 forgetEndedCalls(call);
@@ -64,11 +61,14 @@ final class SupersedeOrder {
 
     /** Returns a future that completes when no request of a call can count as new any more. */
     private CompletableFuture<?> order(Call call, Want want, long endsAt) {
-        if (call.isOver) {
+        if (call.over.isDone()) {
             return call.acquisition.settled;
         }
-        // Should the call end meanwhile, it withdraws its key, which covers this copy too.
-        return Retry.start(session, want::action, call.acquisition.request(COPY_WAIT_MS), endsAt).result;
+        var copy = Retry.start(session, want::action, call.acquisition.request(COPY_WAIT_MS), endsAt);
+        // A call that ends withdraws its key, but not for ever. A copy after that would be granted to nobody.
+        call.over.thenRun(() -> copy.result.complete(null));
+        return copy.result.thenCompose(
+                response -> call.over.isDone() ? call.acquisition.settled : Acquirer.IMMEDIATELY);
     }
 
     /**

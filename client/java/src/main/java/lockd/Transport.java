@@ -30,8 +30,7 @@ final class Transport {
         this.cluster = cluster;
         this.tls = tls;
         // The first HttpClient of a JVM takes long to load, which must not use up the limit of the first call.
-        Connections first = nodes.current().calls;
-        first.giveBack(first.take(tls.get()), false);
+        nodes.current().calls.prepare(tls.get());
     }
 
     /**

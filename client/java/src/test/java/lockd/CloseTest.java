@@ -91,16 +91,16 @@ class CloseTest extends Fixture {
     }
 
     @Test
-    void worksInAListener() throws Exception {
-        Future<Void> task = runInThread("other", lock -> awaitInterrupt());
-        CountDownLatch closed = new CountDownLatch(1);
-        HeldLock lock = client.lock("a", Options.defaults().detached());
-        lock.onLoss(loss -> {
-            client.close();
-            closed.countDown();
+    void inAListenerDelaysNoOtherListener() throws Exception {
+        Semaphore mayEnd = new Semaphore(0);
+        Future<Void> task = runInThread("other", lock -> {
+            lock.onLoss(loss -> mayEnd.release());
+            mayEnd.acquireUninterruptibly();
         });
+        HeldLock lock = client.lock("a", Options.defaults().detached());
+        lock.onLoss(loss -> client.close());
         lose(lock);
-        closed.await();
+        await(lock.scope.session.transport::isClosed);
         assertEquals(List.of("other"), node.locks("release"));
         assertFailsWith(LockLostException.class, task);
     }
