@@ -45,7 +45,7 @@ func TestScheduledRunIsRefused(t *testing.T) {
 		"-E 0 stays silent":       {run + `$a -- false; lockd run --hold 1h -E 0 $a -- true 2>&1; echo $?`, "0", ""},
 		"-q goes before -E 0":     {run + `$a -- false; lockd run --hold 1h -qE0 $a -- true; echo $?`, "1", "failed"},
 		"without -q": {run + `$a -- false; lockd run -n $a -- true 2>message; echo $?
-			grep -Ec '"web-1" ran at [-0-9]+ [0-9:]+ for .+ \(failed.*\); default/a[0-9]+ opens at [-0-9]+ [0-9:]+, in ' message`,
+			grep -Ec '"web-1" ran at [-0-9]+ [0-9:]+ UTC for .+ \(failed.*\); default/a[0-9]+ opens at .+ UTC \(in ' message`,
 			"75 1", ""},
 
 		"retryable failure": {run + `--retryable $a $b -- false` + again, "again 0", ""},
