@@ -36,6 +36,9 @@ func (s *Server) executeBatch(x *requestContext, r *http.Request, req *batchRequ
 	if err != nil {
 		return err
 	}
+	if _, isFrame := x.ResponseWriter.(*frameResponse); isFrame && batch.Lane == nil {
+		return errFrameWithoutLane
+	}
 	service, ok := s.service.(BatchService)
 	if !ok {
 		return lease.ErrNotBatchable

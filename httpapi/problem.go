@@ -121,8 +121,11 @@ func (x *requestContext) replyError(err error) {
 // closeIfCutOff is called with each error in a response, also of one operation among many (R39).
 func (x *requestContext) closeIfCutOff(err error) {
 	status := problemFor(err).statusCode
-	if status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout {
-		x.server.cfg.Links.CloseIfCutOff(x.clientContext, x.Header())
+	if status != http.StatusServiceUnavailable && status != http.StatusGatewayTimeout {
+		return
+	}
+	if x.server.cfg.Links.CloseIfCutOff(x.clientContext, x.Header()) {
+		x.server.batchStreams.endAll()
 	}
 }
 

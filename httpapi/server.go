@@ -97,6 +97,7 @@ type Server struct {
 	cachedProofs     atomic.Pointer[leaseProofs]
 	cachedClusterID  atomic.Pointer[[]string]
 	contextPool      sync.Pool
+	batchStreams     batchStreams
 
 	// servingContext ends when the process shuts down, and with it all waits, event
 	// streams and backups.
@@ -110,6 +111,7 @@ func New(cfg Config, svc Service) *Server {
 	s.callerWaits.shares = make(map[waitID]*quotaShare)
 	s.contextPool.New = func() any { return new(requestContext) }
 	s.servingContext, s.stopServing = context.WithCancel(context.Background())
+	s.batchStreams.serving = s.servingContext
 	guardConfig := cfg.Config
 	guardConfig.Quotas.AllWaits = 0 // the waitRoom enforces it
 	s.guard = guard.New(s.servingContext, guardConfig, svc)
@@ -126,9 +128,17 @@ func New(cfg Config, svc Service) *Server {
 }
 
 // Handler returns the handler of all routes.
-func (s *Server) Handler() http.Handler { return http.HandlerFunc(s.serveRequest) }
+func (s *Server) Handler() http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if asksForStream(r) {
+			s.serveUpgrade(w, r)
+		} else {
+			s.serveRequest(w, r)
+		}
+	})
+}
 
-// Drain ends all waits, event streams and backups, and makes later ones end at once.
+// Drain ends all waits, streams and backups, and makes later ones end at once.
 // Other requests are still answered.
 func (s *Server) Drain() { s.stopServing() }
 

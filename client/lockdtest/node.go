@@ -86,7 +86,8 @@ func Start(t testing.TB) *Node {
 		t.Fatal("lockdtest: ", errors.Join(err, store.Close()))
 	}
 	n := &Node{t: t, addr: rest.Addr().String(), service: service}
-	server := httpapi.NewHTTPServer(httpapi.New(httpapi.Config{ClusterID: service.ClusterID}, service))
+	restAPI := httpapi.New(httpapi.Config{ClusterID: service.ClusterID}, service)
+	server := httpapi.NewHTTPServer(restAPI)
 	server.Handler = ignoreAccessTokens(server.Handler)
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(&gatedListener{rest, &n.gate}) }) // ends with Shutdown
@@ -97,6 +98,7 @@ func Start(t testing.TB) *Node {
 			server.Close()
 		}
 		serving.Wait()
+		restAPI.CloseStreams()
 		if err := service.Close(); err != nil {
 			t.Error("lockdtest: close the node: ", err)
 		}

@@ -59,7 +59,8 @@ func (all clientListeners) closeAll() {
 // clientServer is an http.Server with its listener.
 type clientServer struct {
 	*http.Server
-	listener *listener.Listener
+	listener     *listener.Listener
+	closeStreams func() // nil if it has none
 }
 
 // clientServers are the servers of the REST API and, if it is configured, of Consul's API.
@@ -97,7 +98,7 @@ func newClientServers(
 			ConsulNamespace: c.ConsulNamespace,
 		},
 	}, service)
-	servers := clientServers{{Server: httpapi.NewHTTPServer(rest), listener: l[0]}}
+	servers := clientServers{{Server: httpapi.NewHTTPServer(rest), listener: l[0], closeStreams: rest.CloseStreams}}
 	if len(l) > 1 {
 		consul := consulapi.New(consulapi.Config{
 			Namespace: c.ConsulNamespace, Datacenter: c.ConsulDatacenter, NodeName: c.Name, Version: version,
@@ -128,7 +129,13 @@ func (servers clientServers) startAll(t *listener.TLS, fatal func(error)) {
 func (servers clientServers) shutDownAll(ctx context.Context) error {
 	var shutdowns errgroup.Group
 	for _, s := range servers {
-		shutdowns.Go(func() error { return s.Shutdown(ctx) })
+		shutdowns.Go(func() error {
+			err := s.Shutdown(ctx)
+			if s.closeStreams != nil {
+				s.closeStreams()
+			}
+			return err
+		})
 	}
 	return shutdowns.Wait()
 }

@@ -28,7 +28,7 @@ var layers = [][]string{
 		"internal/misconfig", "internal/pki", "internal/source", "internal/supervisor", "lease",
 	},
 	{
-		"httpapi/internal/pagequery",
+		"httpapi/internal/pagequery", "internal/batchstream",
 		"docs", "internal/boundedlog", "internal/formats", "internal/holding", "internal/links",
 		"internal/listener/handshake", "internal/literal", "internal/lockhistory",
 		"internal/overload", "internal/platform",
