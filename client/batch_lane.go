@@ -99,7 +99,9 @@ func (c *Client) newBatchRequest(sent *batch) *Request {
 	for i, call := range sent.calls {
 		body.Operations[i] = call.operation
 	}
-	return requestForBatch(body, sent.queue.leaderKey)
+	request := requestForBatch(body, sent.queue.leaderKey)
+	request.mayStream = c.HTTPClient == nil && !c.streamPolicy.isOff
+	return request
 }
 
 func requestForBatch(body *api.BatchRequest, leaderKey string) *Request {

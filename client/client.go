@@ -27,7 +27,8 @@
 //     by at most two TTLs and five seconds;
 //   - a crowd of calls for one lock needs only a few dozen connections, and never
 //     takes the one for renewals;
-//   - concurrent calls for single locks share requests, without waiting for a timer;
+//   - concurrent calls for single locks share requests, without waiting for a timer,
+//     and a busy client sends those over streams unless LOCKD_NO_STREAMS is 1;
 //   - each Lock has a lease of its own, which ends when the Lock is released,
 //     unless it has borrowed an enclosing lock.
 //
@@ -100,11 +101,12 @@ type Client struct {
 	NoLocalQueue bool
 	// HTTPClient sends the requests. It should have no Timeout, and follows no redirects.
 	// Nil stands for a client that fits, with the certificates of Credentials. Only that one
-	// treats each address of a DNS name as a node.
+	// treats each address of a DNS name as a node, and sends batches over streams.
 	HTTPClient *http.Client
 	// ObserveCall is called after each request to a node, from many goroutines at
 	// the same time, and should return soon. It may be nil. Probes of a leader's address are not reported, nor
 	// are batches at nodes that take none, or a request that is cancelled because another node was faster.
+	// A batch on a stream counts as a request.
 	ObserveCall func(Call)
 	// ObserveTokenExpiry is called, in the same way, after each answer that tells when the access
 	// token ends. Nodes tell that in its last 14 days.
@@ -127,6 +129,7 @@ type Client struct {
 	probes     backgroundCalls // of leader hints
 
 	lateKeepalives    lateKeepalives
+	streamPolicy      streamPolicy
 	contention        contention
 	crowd             *crowd
 	supersedeLines    supersedeLines
@@ -172,6 +175,7 @@ func New(addrs ...string) *Client {
 		ClusterID:   os.Getenv("LOCKD_CLUSTER_ID"),
 	}
 	c.IgnoreLeaderHints, c.ShuffleAddrs = ignoreLeaderHintsFromEnvironment(), isSwitchedOn("LOCKD_SHUFFLE_ADDRS")
+	c.streamPolicy.isOff = isSwitchedOn("LOCKD_NO_STREAMS")
 	if err != nil {
 		c.addrErr = fmt.Errorf("%s: %w", source, err)
 	}

@@ -47,6 +47,7 @@ type Request struct {
 	namespace  string       // whose leader is asked, "" if the request is about several
 	renewal    *renewal     // nil unless the request is a keepalive
 	httpClient *http.Client // nil for that of the node's pool
+	mayStream  bool         // it is a batch that doBatch sends
 }
 
 // Do sends a request for which Client has no method, and decodes the answer; nil ignores
@@ -160,7 +161,12 @@ func (c *Client) roundTrip(ctx context.Context, addr, path string, r *Request) (
 			return nil, fmt.Errorf("%w: %w", errNotSendable, err)
 		}
 	}
-	resp, err := httpClient.Do(req)
+	var resp *http.Response
+	if r.mayStream {
+		resp, err = c.doBatch(addr, req, raw)
+	} else {
+		resp, err = httpClient.Do(req)
+	}
 	if failed, ok := errors.AsType[*url.Error](err); ok {
 		err = failed.Err // its URL is too long for a message
 		if errors.As(err, new(x509.UnknownAuthorityError)) {

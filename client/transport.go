@@ -27,6 +27,10 @@ const (
 // hintPool is the key of the pool for all addresses that are not configured.
 const hintPool = ""
 
+// streamPoolKey returns the key of the pool whose connections become streams. They are apart from those for requests,
+// because a keepalive that adopts a pool must find a connection that it can use.
+func streamPoolKey(key string) string { return "streams to " + key }
+
 // transports are the default HTTP clients.
 type transports struct {
 	dial dialFunc // nil for the real network
@@ -46,11 +50,22 @@ type dialFunc func(ctx context.Context, network, addr string) (net.Conn, error)
 // connectionPool is an HTTP client that counts its connections.
 type connectionPool struct {
 	http.Client
-	open atomic.Int32
+	open         atomic.Int32
+	requestDueAt atomic.Int64 // see requestInterval; on the client's clock
+	streams      idleStreams  // of a pool with a key from streamPoolKey
 }
 
-// get returns the pool with a key from poolKey.
+// get returns the HTTP client of a pool.
 func (t *transports) get(credentials *Credentials, key string) (*http.Client, error) {
+	pool, err := t.pool(credentials, key)
+	if err != nil {
+		return nil, err
+	}
+	return &pool.Client, nil
+}
+
+// pool returns the pool with a key from poolKey.
+func (t *transports) pool(credentials *Credentials, key string) (*connectionPool, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if err := t.configure(credentials); err != nil {
@@ -59,7 +74,7 @@ func (t *transports) get(credentials *Credentials, key string) (*http.Client, er
 	if t.pools[key] == nil {
 		t.pools[key] = t.newPool(key)
 	}
-	return &t.pools[key].Client, nil
+	return t.pools[key], nil
 }
 
 // configure reads the credentials if that is due. t.mu is held.
@@ -114,6 +129,7 @@ func (t *transports) closeIdleOf(key string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.dropPool(key)
+	t.dropPool(streamPoolKey(key))
 }
 
 // dropPools calls dropPool for all pools. t.mu is held.
@@ -130,6 +146,7 @@ func (t *transports) dropPools(includesRenewals bool) {
 func (t *transports) dropPool(key string) {
 	if pool := t.pools[key]; pool != nil {
 		pool.CloseIdleConnections()
+		pool.streams.close()
 		delete(t.pools, key)
 	}
 }

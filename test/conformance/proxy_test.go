@@ -150,6 +150,7 @@ func (p *proxy) forward(r request) (response, error) {
 	}
 	out.Header = r.header.Clone()
 	out.Header.Del("Accept-Encoding")
+	out.Header.Del("Upgrade") // a stream would hide its batches from the scenario
 	if p.dropsJobHeader.Load() {
 		out.Header.Del(api.JobHeader)
 	}

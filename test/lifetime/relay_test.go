@@ -53,6 +53,7 @@ func (w *world) startRelay() *relay {
 			return
 		}
 		in.Body = io.NopCloser(bytes.NewReader(body))
+		in.Header.Del("Upgrade") // it could copy no batch of a stream
 		duplicate := requestCopy{sent: now(), request: client.Request{
 			Method: in.Method, Path: in.RequestURI, IdempotencyKey: in.Header.Get("Idempotency-Key"),
 			Body: json.RawMessage(body),
