@@ -41,12 +41,13 @@ func (l limit) withStretch(stretch float64) limit {
 // performanceGoals apply to measurements through the Go client.
 var performanceGoals = []performanceGoal{
 	rateGoal("own locks, one shared client", "pair/256", etcdName, atLeast(4).withStretch(6)),
-	rateGoal("own locks, 256 separate clients", "pair-separate/256", etcdName, atLeast(1.05).withStretch(1.7)),
+	rateGoal("own locks, 256 separate clients", "pair-separate/256", etcdName, atLeast(1.8).withStretch(2.5)),
+	rateGoal("own locks, one client", "pair/1", etcdName, atLeast(1.45)),
 	rateGoal("own locks, 8 Python processes", "python/8", etcdName, atLeast(1.15)),
 	{"own locks, 64 threads of one Java client, relative to 64 Go clients without batches",
 		operationRate("java/64", lockdName), operationRate("ordinary/64", lockdName), ratioOfMedians, atLeast(.7)},
 	rateGoal("hot locks, one shared client", "hot/256", etcdName, atLeast(2.5).withStretch(4)),
-	rateGoal("hot locks, 256 separate clients", "hot-separate/256", etcdName, atLeast(1.2)),
+	rateGoal("hot locks, 256 separate clients", "hot-separate/256", etcdName, atLeast(1.55)),
 	rateGoal("hand-offs among 16 clients", "contend-separate/16", etcdName, atLeast(3.5).withStretch(6)),
 	rateGoal("multi-locks in one namespace, one client", "multi-same/1", etcdName, atLeast(1.15)),
 	rateGoal("multi-locks in one namespace, 64 clients", "multi-same-separate/64", etcdName, atLeast(1.15)),
