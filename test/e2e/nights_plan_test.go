@@ -89,8 +89,14 @@ const (
 // hold returns the night's equivalent of the manual's hour. The hosts wait for the cluster for half of it. It is
 // shorter if the test has to sit through it, unless an outage must fit into it.
 func (n night) hold() time.Duration {
-	isAwaited := n.fault == longOutage || n.fate == hangs || n.fate == losesHost || n.fate == crashes
-	if isAwaited && n.fault != shortOutage && !n.hasOutageAfterStart() {
+	switch {
+	case n.fault == shortOutage || n.hasOutageAfterStart():
+		return 50 * time.Second
+	case n.fate == losesHost || n.fate == crashes:
+		// All hosts start twice, and wait for a silent holder, perhaps through an election. One that starts after the
+		// hold would rightly run the job.
+		return 45 * time.Second
+	case n.fault == longOutage || n.fate == hangs:
 		return 24 * time.Second
 	}
 	return 50 * time.Second
