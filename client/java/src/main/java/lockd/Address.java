@@ -1,5 +1,7 @@
 package lockd;
 
+import java.net.Inet6Address;
+import java.net.InetAddress;
 import java.net.URI;
 import java.net.URISyntaxException;
 import java.nio.charset.StandardCharsets;
@@ -74,6 +76,14 @@ record Address(String base, String host, String basicAuth) {
 
     boolean isIp() {
         return IP.matcher(host).matches();
+    }
+
+    /** Returns this address with an IP address in place of its name. */
+    Address withIp(InetAddress ip) {
+        String literal = ip instanceof Inet6Address ? "[" + ip.getHostAddress() + "]" : ip.getHostAddress();
+        int start = base.indexOf("://") + "://".length();
+        String url = base.substring(0, start) + literal + base.substring(start + host.length());
+        return new Address(url, literal, basicAuth);
     }
 
     /** Returns whether nobody on the network can read requests to this address. */

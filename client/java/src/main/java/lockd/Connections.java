@@ -8,6 +8,8 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
+import java.util.function.Consumer;
 import javax.net.ssl.SSLContext;
 
 /**
@@ -26,8 +28,9 @@ final class Connections {
     /** Bounds the threads. A wait keeps its pool for up to a minute. */
     private static final int MAX_DRAINING = 8;
 
-    /** Null for an IP address. The HttpClient resolves a name in the thread that sends, which can take seconds. */
-    private final Threads.Worker resolver;
+    private final Address address;
+    /** Null for an IP address. */
+    private final Resolver resolver;
     /** The earlier pools that still have requests. */
     private final List<Pool> draining = new ArrayList<>();
 
@@ -56,16 +59,17 @@ final class Connections {
         }
     }
 
-    Connections(Address address, Threads threads) {
-        resolver = address.isIp() ? null : threads.new Worker(Threads.GROUP, "lockd-resolver");
+    Connections(Address address, Resolver resolver) {
+        this.address = address;
+        this.resolver = resolver;
     }
 
-    /** Runs a task that sends a request, without blocking the caller. */
-    void dispatch(Runnable sending) {
+    /** Runs a task that sends a request to the given address, without blocking the caller. */
+    void dispatch(Consumer<Address> sending) {
         if (resolver == null) {
-            sending.run();
+            sending.accept(address);
         } else {
-            resolver.execute(sending);
+            resolver.dispatch(sending);
         }
     }
 
@@ -136,18 +140,18 @@ final class Connections {
      * interrupted. That thread is in the group of its creator. So the client is built in a thread of our own group,
      * where the new selector cannot be taken for one of the application.
      */
-    private static Pool open(SSLContext tls) {
-        return CompletableFuture.supplyAsync(() -> build(tls), task -> Threads.newDaemon("lockd-connect", task).start())
-                .join();
+    private Pool open(SSLContext tls) {
+        Executor inNewThread = task -> Threads.newDaemon("lockd-connect", task).start();
+        return CompletableFuture.supplyAsync(() -> build(address, tls), inNewThread).join();
     }
 
-    private static synchronized Pool build(SSLContext tls) {
+    private static synchronized Pool build(Address address, SSLContext tls) {
         Set<Thread> before = selectors();
         HttpClient client = HttpClient.newBuilder()
                 .version(HttpClient.Version.HTTP_1_1) // one dead connection must not hold all requests
                 .followRedirects(HttpClient.Redirect.NEVER) // they would take the credentials elsewhere
                 .connectTimeout(CONNECT_TIMEOUT)
-                .sslContext(tls)
+                .sslContext(address.isIp() ? tls : NamedTls.of(tls, address.host()))
                 .executor(Runnable::run) // nothing that it runs blocks; the default has a thread for each request
                 .build();
         Set<Thread> added = selectors();

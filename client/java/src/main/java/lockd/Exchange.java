@@ -53,9 +53,9 @@ final class Exchange<T> {
         if (!transport.isWarm) {
             result.thenRun(() -> transport.isWarm = true);
         }
-        connections.dispatch(() -> {
+        connections.dispatch(address -> {
             try {
-                send();
+                send(address);
             } catch (RuntimeException e) { // such as a process without a free descriptor
                 failWith(e);
             }
@@ -63,12 +63,12 @@ final class Exchange<T> {
         return result;
     }
 
-    private void send() {
+    private void send(Address address) {
         if (result.isDone()) {
             return;
         }
         bearer = transport.token.current();
-        var http = transport.toHttp(node.address, request, bearer);
+        var http = transport.toHttp(address, request, bearer);
         Connections.Pool pool = connections.take(transport.tls.get(), transport.clock.now());
         try {
             CompletableFuture<HttpResponse<Void>> sent = pool.client.sendAsync(

@@ -1,5 +1,7 @@
 package lockd;
 
+import java.util.concurrent.atomic.AtomicReference;
+
 /** One of the client's addresses. */
 final class Node {
     final Address address;
@@ -12,8 +14,9 @@ final class Node {
 
     Node(Address address, Threads threads) {
         this.address = address;
-        calls = new Connections(address, threads);
-        renewals = new Connections(address, threads);
+        AtomicReference<Address> lastKnown = new AtomicReference<>();
+        calls = new Connections(address, address.isIp() ? null : new Resolver(address, threads, lastKnown, false));
+        renewals = new Connections(address, address.isIp() ? null : new Resolver(address, threads, lastKnown, true));
     }
 
     void close() {

@@ -12,7 +12,7 @@ import java.util.Base64;
 import java.util.HexFormat;
 import javax.security.auth.x500.X500Principal;
 
-/** A new key with a self-signed certificate for 127.0.0.1, in PEM. The JDK has no public API to make certificates. */
+/** A new key with a self-signed certificate, in PEM. The JDK has no public API to make certificates. */
 final class Identity {
     private static final int SEQUENCE = 0x30;
     private static final int BIT_STRING = 0x03;
@@ -41,16 +41,25 @@ final class Identity {
         }
     }
 
+    /** The certificate is for 127.0.0.1. */
     Identity(String name, Kind kind) throws GeneralSecurityException {
+        this(name, kind, der(0x87, hex("7f000001")));
+    }
+
+    Identity(String name, Kind kind, String dnsName) throws GeneralSecurityException {
+        this(name, kind, der(0x82, ascii(dnsName)));
+    }
+
+    private Identity(String name, Kind kind, byte[] altName) throws GeneralSecurityException {
         KeyPairGenerator generator = KeyPairGenerator.getInstance(kind.algorithm);
         generator.initialize(kind.bits);
         keys = generator.generateKeyPair();
         byte[] version3AndSerial = hex("a003020102" + "020101");
         byte[] subject = new X500Principal("CN=" + name).getEncoded();
         byte[] validity = der(SEQUENCE, der(0x17, ascii("200101000000Z")), der(0x18, ascii("99991231235959Z")));
-        byte[] loopbackAsAltName = hex("a3133011300f0603551d110408300687047f000001");
+        byte[] altNames = der(SEQUENCE, hex("0603551d11"), der(0x04, der(SEQUENCE, altName)));
         byte[] content = der(SEQUENCE, version3AndSerial, hex(kind.identifier), subject, validity, subject,
-                keys.getPublic().getEncoded(), loopbackAsAltName);
+                keys.getPublic().getEncoded(), der(0xa3, der(SEQUENCE, altNames)));
         Signature signer = Signature.getInstance(kind.signature);
         signer.initSign(keys.getPrivate());
         signer.update(content);

@@ -1,0 +1,77 @@
+package lockd;
+
+import java.security.SecureRandom;
+import javax.net.ssl.KeyManager;
+import javax.net.ssl.SSLContext;
+import javax.net.ssl.SSLContextSpi;
+import javax.net.ssl.SSLEngine;
+import javax.net.ssl.SSLParameters;
+import javax.net.ssl.SSLServerSocketFactory;
+import javax.net.ssl.SSLSessionContext;
+import javax.net.ssl.SSLSocketFactory;
+import javax.net.ssl.TrustManager;
+
+/**
+ * TLS for one DNS name. The JDK checks a certificate against the host of the engine, which would be an IP address
+ * when the {@link Resolver} falls back to one.
+ */
+final class NamedTls extends SSLContextSpi {
+    private final SSLContext tls;
+    private final String name;
+
+    private NamedTls(SSLContext tls, String name) {
+        this.tls = tls;
+        this.name = name;
+    }
+
+    /** Returns a context like tls, whose connections require a certificate for the name wherever they lead. */
+    static SSLContext of(SSLContext tls, String name) {
+        return new SSLContext(new NamedTls(tls, name), tls.getProvider(), tls.getProtocol()) {
+        };
+    }
+
+    @Override
+    protected SSLEngine engineCreateSSLEngine(String host, int port) {
+        return tls.createSSLEngine(name, port);
+    }
+
+    @Override
+    protected SSLEngine engineCreateSSLEngine() {
+        return tls.createSSLEngine(name, -1);
+    }
+
+    @Override
+    protected void engineInit(KeyManager[] keys, TrustManager[] trust, SecureRandom random) {
+        throw new IllegalStateException("the context is initialized");
+    }
+
+    @Override
+    protected SSLSocketFactory engineGetSocketFactory() {
+        return tls.getSocketFactory();
+    }
+
+    @Override
+    protected SSLServerSocketFactory engineGetServerSocketFactory() {
+        return tls.getServerSocketFactory();
+    }
+
+    @Override
+    protected SSLSessionContext engineGetServerSessionContext() {
+        return tls.getServerSessionContext();
+    }
+
+    @Override
+    protected SSLSessionContext engineGetClientSessionContext() {
+        return tls.getClientSessionContext();
+    }
+
+    @Override
+    protected SSLParameters engineGetDefaultSSLParameters() {
+        return tls.getDefaultSSLParameters();
+    }
+
+    @Override
+    protected SSLParameters engineGetSupportedSSLParameters() {
+        return tls.getSupportedSSLParameters();
+    }
+}

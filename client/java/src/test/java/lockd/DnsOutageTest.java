@@ -1,0 +1,61 @@
+package lockd;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.Future;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
+import lockd.Identity.Kind;
+import lockd.Settings.Setting;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/** The client runs in a JVM of its own, in which a file stands for DNS. The node's certificate has no IP address. */
+class DnsOutageTest extends Fixture {
+    private static final String NAME = "lockd.example";
+
+    @ParameterizedTest
+    @ValueSource(strings = {"fails", "hangs"})
+    void onlyRenewalsUseTheLastAddressWhileDns(String outage, @TempDir Path directory) throws Exception {
+        Identity identity = new Identity("node", Kind.EC, NAME);
+        Path pem = Files.writeString(directory.resolve("identity"), identity.certificate + identity.pkcs8());
+        Path hosts = Files.writeString(directory.resolve("hosts"), "127.0.0.1 " + NAME + "\n");
+        Setting own = new Setting(pem.toString(), "own");
+        node.close();
+        node = FakeNode.withTls(new TlsFiles(own, own, own).get());
+
+        runJvm("-Djdk.net.hosts.file=" + hosts, "-Dsun.net.inetaddr.ttl=0", Program.class.getName(),
+                "https://" + node.address().replace("127.0.0.1", NAME), pem.toString(), hosts.toString(), outage);
+        assertEquals(List.of("a"), node.locks("acquire"));
+    }
+
+    /** Exits with 0 once its lock has been renewed during the outage. */
+    static final class Program extends Fixture {
+        public static void main(String[] arguments) throws Exception {
+            new Program().hold(arguments[0], Path.of(arguments[1]), Path.of(arguments[2]), arguments[3]);
+        }
+
+        private void hold(String address, Path pem, Path hosts, String outage) throws Exception {
+            client = builder(Map.of()).addresses(address).caFile(pem).clientCertificate(pem, pem).build();
+            HeldLock lock = client.lock("a");
+            Files.delete(hosts);
+            if (outage.equals("hangs")) { // nobody writes to the pipe
+                assertEquals(0, new ProcessBuilder("mkfifo", hosts.toString()).start().waitFor());
+            }
+
+            Duration halfTtl = Duration.ofMillis(FakeNode.TTL_MS / 2);
+            sleepMachine(halfTtl);
+            await(() -> lock.remaining().compareTo(halfTtl) > 0);
+
+            Future<HeldLock> other = inThread(() -> client.lock("b"));
+            assertThrows(TimeoutException.class, () -> other.get(1, TimeUnit.SECONDS));
+        }
+    }
+}
