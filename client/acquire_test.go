@@ -353,7 +353,7 @@ func TestLateGrantAnswer(t *testing.T) {
 	})
 }
 
-// The caller gives up while the answer with the grant is on its way, and the nodes have no withdrawals.
+// The caller gives up while the answer with the grant is on its way, and the nodes are slow and have no withdrawals.
 func TestGivingUpReleasesLateGrant(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -370,6 +370,7 @@ func TestGivingUpReleasesLateGrant(t *testing.T) {
 			case r.body != original.body:
 				return problem(http.StatusUnprocessableEntity, api.IdempotencyMismatch)
 			}
+			time.Sleep(2 * rejoinTimeout)
 			return grantFor(DefaultTTL)
 		}
 		if _, err := c.Lock(ctx, Exclusive("jobs/nightly")); !errors.Is(err, context.Canceled) || f.elapsed() != time.Second {

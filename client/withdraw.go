@@ -11,8 +11,7 @@ const (
 	// cleanupTimeout bounds the withdrawal of an acquisition. If that fails, a lock that
 	// it was granted is free again after its TTL.
 	cleanupTimeout = 5 * time.Second
-	// rejoinTimeout is how long a repeated request may take that should be answered
-	// at once.
+	// rejoinTimeout is how long the first retry of a request may take that should complete immediately.
 	rejoinTimeout = 250 * time.Millisecond
 	// placeTimeout is longer than a cluster keeps the place of a client that has
 	// disconnected.
@@ -90,14 +89,16 @@ func (a *acquisition) withdraw(ctx context.Context) error {
 // wait differs. Then the original request is repeated, which brings the grant.
 func (a *acquisition) findLateGrant(ctx context.Context) (*api.Grant, error) {
 	withoutWait, original := a.acquireRequest(0), a.acquireRequest(a.plan.requestWait)
+	patience := rejoinTimeout
 	for failures := 1; ; failures++ {
 		grant := &api.Grant{}
 		_, err := a.client.send(ctx, withoutWait, callTimeout, grant)
 		if codeOf(err) == api.IdempotencyMismatch {
 			// The request may also wait still: the cluster keeps its place for a moment. So
-			// this one must not wait for long.
+			// this one must not wait for long. The next gets more time, or a slow node would keep its grant.
 			rejoinCtx, cancel := context.WithCancel(ctx)
-			stop := time.AfterFunc(rejoinTimeout, cancel)
+			stop := time.AfterFunc(patience, cancel)
+			patience *= 4
 			_, err = a.client.send(rejoinCtx, original, callTimeout, grant)
 			stop.Stop()
 			cancel()

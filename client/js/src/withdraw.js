@@ -7,7 +7,7 @@ const { sendUntilServed, sendWithin } = require("./retry");
 const { sleep, withTimeout } = require("./signals");
 
 const WITHDRAW_TIMEOUT_MS = 5000;
-// How long a retry may take that gets an immediate response if there is a grant.
+// How long the first retry may take that gets an immediate response if there is a grant.
 const REJOIN_TIMEOUT_MS = 250;
 // Longer than the cluster keeps the place of a waiter that has disconnected.
 const PLACE_TIMEOUT_MS = 1500;
@@ -52,12 +52,13 @@ async function withdraw(transport, want, original, stop) {
  */
 async function findLateGrant(transport, original, signal) {
   const withoutWait = { ...original, body: { ...original.body, wait: "0s" } };
-  for (;;) {
+  // Each retry gets more time, or a slow node would keep its grant.
+  for (let patienceMs = REJOIN_TIMEOUT_MS; ; patienceMs *= 4) {
     const outcome = await sendUntilServed(transport, withoutWait, signal);
     if (outcome instanceof FailureLog || !outcome.failure || outcome.failure.code !== "idempotency_mismatch") {
       return outcome;
     }
-    const retry = await withTimeout(REJOIN_TIMEOUT_MS, signal, (brief) => sendUntilServed(transport, original, brief));
+    const retry = await withTimeout(patienceMs, signal, (brief) => sendUntilServed(transport, original, brief));
     if (!(retry instanceof FailureLog)) {
       return retry;
     }
