@@ -165,16 +165,22 @@ func (c *Client) sendBatchTo(ctx context.Context, node string, request *Request,
 		timeout = hintTimeout
 	}
 	body := api.BatchResults{Results: make([]api.BatchResult, 0, len(calls))}
-	sentAt, wasResent, err := c.sendTraced(ctx, node, request, timeout, &body)
+	send := c.sendTraced
+	if request.mayStream {
+		send = c.sendOnStream
+	}
+	sentAt, wasResent, err := send(ctx, node, request, timeout, &body)
 	switch {
 	case err != nil && ctx.Err() != nil:
 		err = &nodeError{node, errSilentNode} // the callers that still wait were not cancelled
 	case err == nil && !matchesCalls(body.Results, calls):
 		err = &Error{api.Problem{Status: http.StatusOK, Detail: "the response is not that of the batch"}}
 	}
-	return batchResponse{
+	response := batchResponse{
 		results: body.Results, err: err, node: node, sentAt: sentAt, answeredAt: c.clock(), wasResent: wasResent,
 	}
+	c.streamPolicy.noteResponse(&response)
+	return response
 }
 
 // matchesCalls reports whether each call has a result, and each grant a lease.

@@ -3,12 +3,14 @@ package client
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
-	"net/http/httptrace"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -16,12 +18,13 @@ import (
 )
 
 // A busy client upgrades connections to streams, on which a batch costs a write and a read: see package batchstream.
-// A stream only replaces http.Client.Do. So timeouts, hedges, hints, the check of the cluster and ObserveCall treat a
-// frame like a request, and a slow node costs a stream its connection no sooner than it would cost a request.
+// A frame has the timeout and the hedge of a request, so a slow node costs a stream its connection no sooner than it
+// would cost a request. Its response passes the same checks, and is reported to ObserveCall.
 
 const (
-	// A client is busy after busyBatches batches, each within busyInterval of the last.
-	busyBatches  = 8
+	// A client is busy after busyBatches batches, each within busyInterval of the last. So many frames save about what
+	// the handshake of a stream costs.
+	busyBatches  = 32
 	busyInterval = time.Second
 	// streamIdleTimeout is less than that of a node.
 	streamIdleTimeout = 20 * time.Second
@@ -30,6 +33,10 @@ const (
 	requestInterval = idleConnTimeout / 4
 	// streamPause is how long a client opens no stream after one was refused, or has failed.
 	streamPause = time.Minute
+	// After a batch that took slowBatch, a client opens no stream for slowPause. The node may be overloaded, and a
+	// handshake would cost it more than a stream saves for a while.
+	slowBatch = 200 * time.Millisecond
+	slowPause = time.Second
 )
 
 // streamPolicy decides when a client opens a stream.
@@ -43,13 +50,15 @@ type streamPolicy struct {
 	isOpening   bool
 }
 
-func (p *streamPolicy) noteBatch(now time.Duration) {
+// noteBatch reports whether the client is busy.
+func (p *streamPolicy) noteBatch(now time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if now-p.lastBatchAt > busyInterval {
 		p.streak = 0
 	}
 	p.streak, p.lastBatchAt = min(p.streak+1, busyBatches+1), now
+	return p.streak > busyBatches
 }
 
 // beginOpening reports whether a batch should open a stream, and must then call endOpening. Only one does so at a
@@ -57,7 +66,7 @@ func (p *streamPolicy) noteBatch(now time.Duration) {
 func (p *streamPolicy) beginOpening(now time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.isOpening || p.streak <= busyBatches || now < p.pausedUntil {
+	if p.isOpening || now < p.pausedUntil {
 		return false
 	}
 	p.isOpening = true
@@ -70,52 +79,97 @@ func (p *streamPolicy) endOpening() {
 	p.isOpening = false
 }
 
-func (p *streamPolicy) pause(now time.Duration) {
+func (p *streamPolicy) pauseUntil(end time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.pausedUntil = now + streamPause
+	p.pausedUntil = max(p.pausedUntil, end)
 }
 
-// doBatch is http.Client.Do for a batch with a lane. After trouble with a stream, it sends the batch again as a
+func (p *streamPolicy) noteResponse(r *batchResponse) {
+	if r.answeredAt-r.sentAt >= slowBatch {
+		p.pauseUntil(r.answeredAt + slowPause)
+	}
+}
+
+// sendOnStream is sendTraced for a batch with a lane. After trouble with a stream, it sends the batch again as a
 // request, which the lane makes safe (R31).
-func (c *Client) doBatch(node string, req *http.Request, body []byte) (*http.Response, error) {
-	now, key := c.clock(), c.poolKey(node)
-	c.streamPolicy.noteBatch(now)
-	pool, err := c.transports.pool(&c.Credentials, key)
-	if err != nil {
-		return nil, err
+func (c *Client) sendOnStream(
+	ctx context.Context, node string, r *Request, timeout time.Duration, answer any,
+) (sentAt time.Duration, wasResent bool, err error) {
+	sentAt = c.clock()
+	isBusy := c.streamPolicy.noteBatch(sentAt)
+	pool, err := c.transports.pool(&c.Credentials, streamPoolKey(c.poolKey(node)))
+	if err != nil || pool.takeDueRequest(sentAt) || !isBusy {
+		return c.sendTraced(ctx, node, r, timeout, answer) // which reports the error
 	}
-	if int64(now) >= pool.requestDueAt.Load() {
-		pool.requestDueAt.Store(int64(now + requestInterval))
-		return pool.Do(req)
+	token, tokenErr := c.accessToken()
+	wantedCluster, clusterErr := c.wantedCluster()
+	if tokenErr != nil || clusterErr != nil {
+		return c.sendTraced(ctx, node, r, timeout, answer) // likewise
 	}
-	upgraded, err := c.transports.pool(&c.Credentials, streamPoolKey(key))
-	if err != nil {
-		return nil, err
+	hintedCluster := c.nodes.clusterFor(node)
+	stream := pool.streams.take(streamKey{node, token, cmp.Or(wantedCluster, hintedCluster)})
+	if stream == nil {
+		request := *r
+		if request.opensStream = c.streamPolicy.beginOpening(sentAt); request.opensStream {
+			defer c.streamPolicy.endOpening()
+		}
+		return c.sendTraced(ctx, node, &request, timeout, answer)
 	}
-	var resp *http.Response
-	if stream := upgraded.streams.take(streamKeyOf(req)); stream != nil {
-		resp, err = stream.roundTrip(req, body)
-	} else if c.streamPolicy.beginOpening(now) {
-		resp, err = c.upgrade(upgraded, req, body)
-		c.streamPolicy.endOpening()
-	} else {
-		return pool.Do(req)
+
+	c.refreshNames(lookupInterval)
+	resp, err := stream.roundTrip(ctx, timeout, r.Body)
+	if err == nil {
+		resp, err = c.checkResponse(node, wantedCluster, resp)
+		status, err := c.readResponse(node, hintedCluster, r, resp, err, answer)
+		if foreign, _ := errors.AsType[foreignError](err); foreign.isRefusal {
+			err = unsentError{err}
+		}
+		return sentAt, false, c.noteOutcome(ctx, node, r, sentAt, status, err)
 	}
+	now := c.clock()
+	c.streamPolicy.pauseUntil(now + streamPause)
+	switch {
+	case ctx.Err() != nil:
+		return sentAt, false, c.noteOutcome(ctx, node, r, sentAt, 0, context.Cause(ctx))
+	case errors.Is(err, errSilentNode):
+		c.closeIdleConnectionsTo(node)
+		return sentAt, false, c.noteOutcome(ctx, node, r, sentAt, 0, err)
+	}
+	// A grant may be from the frame, so its time counts from then.
+	_, _, err = c.sendTraced(ctx, node, r, timeout-(now-sentAt), answer)
+	return sentAt, true, err
+}
+
+// takeDueRequest reports whether a batch should be sent as a request, because none was for requestInterval.
+func (p *connectionPool) takeDueRequest(now time.Duration) bool {
+	dueAt := p.requestDueAt.Load()
+	return int64(now) >= dueAt && p.requestDueAt.CompareAndSwap(dueAt, int64(now+requestInterval))
+}
+
+// doAndOpenStream is plain.Do for a batch with a lane, but keeps the connection as a stream if it can.
+func (c *Client) doAndOpenStream(
+	node string, plain *http.Client, req *http.Request, body []byte,
+) (*http.Response, error) {
+	resp, err := c.upgrade(node, req, body)
 	if err == nil {
 		return resp, nil
 	}
-	c.streamPolicy.pause(c.clock())
+	c.streamPolicy.pauseUntil(c.clock() + streamPause)
 	if err := context.Cause(req.Context()); err != nil {
 		return nil, err
 	}
-	return pool.Do(req)
+	return plain.Do(req)
 }
 
 var errUpgradeRefused = errors.New("a proxy has refused the upgrade")
 
 // upgrade sends a batch as a request that asks for a stream. It leaves req unused.
-func (c *Client) upgrade(pool *connectionPool, req *http.Request, body []byte) (*http.Response, error) {
+func (c *Client) upgrade(node string, req *http.Request, body []byte) (*http.Response, error) {
+	pool, err := c.transports.pool(&c.Credentials, streamPoolKey(c.poolKey(node)))
+	if err != nil {
+		return nil, err
+	}
 	asking := req.Clone(req.Context())
 	asking.Body = io.NopCloser(bytes.NewReader(body))
 	asking.Header.Set("Connection", "Upgrade")
@@ -127,10 +181,14 @@ func (c *Client) upgrade(pool *connectionPool, req *http.Request, body []byte) (
 	conn, isUpgraded := resp.Body.(io.ReadWriteCloser)
 	switch {
 	case isUpgraded:
-		stream := &batchStream{key: streamKeyOf(req), home: &pool.streams, conn: conn, reader: bufio.NewReader(conn)}
-		return stream.exchange(req, nil)
+		token := strings.TrimPrefix(req.Header.Get("Authorization"), "Bearer ")
+		stream := &batchStream{
+			key: streamKey{node, token, req.Header.Get(clusterHeader)}, request: &http.Request{Header: req.Header},
+			home: &pool.streams, conn: conn, reader: bufio.NewReader(conn),
+		}
+		return stream.exchange(req.Context(), callTimeout, nil)
 	case resp.StatusCode == http.StatusOK: // the node is older, or a proxy has dropped the headers
-		c.streamPolicy.pause(c.clock())
+		c.streamPolicy.pauseUntil(c.clock() + streamPause)
 	case resp.Header.Get(clusterHeader) == "":
 		resp.Body.Close()
 		return nil, errUpgradeRefused
@@ -140,46 +198,51 @@ func (c *Client) upgrade(pool *connectionPool, req *http.Request, body []byte) (
 
 // streamKey has what can differ between the requests of one pool. A stream has the headers of its upgrade for ever, so
 // a new access token needs a new stream.
-type streamKey struct{ host, path, authorization, cluster string }
-
-func streamKeyOf(req *http.Request) streamKey {
-	return streamKey{req.URL.Host, req.URL.Path, req.Header.Get("Authorization"), req.Header.Get(clusterHeader)}
-}
+type streamKey struct{ node, token, cluster string }
 
 // batchStream is an upgraded connection. It has one batch in flight, so that a stalled group delays no other.
 type batchStream struct {
-	key    streamKey
-	home   *idleStreams
-	conn   io.ReadWriteCloser
-	reader *bufio.Reader
-	frame  []byte
-	expiry *time.Timer // guarded by home.mu
+	key     streamKey
+	request *http.Request // with the headers of the upgrade
+	home    *idleStreams
+	conn    io.ReadWriteCloser
+	reader  *bufio.Reader
+	frame   []byte
+	content bytes.Buffer
+	timeout *time.Timer
+	expiry  *time.Timer // guarded by home.mu
 }
 
-// roundTrip sends the body of req as a frame.
-func (s *batchStream) roundTrip(req *http.Request, body []byte) (*http.Response, error) {
-	// By counting connections, sendTraced learns that a request after this frame is a second send.
-	if trace := httptrace.ContextClientTrace(req.Context()); trace != nil && trace.GotConn != nil {
-		trace.GotConn(httptrace.GotConnInfo{Reused: true})
+// roundTrip sends a body as a frame. It returns errSilentNode after the timeout.
+func (s *batchStream) roundTrip(ctx context.Context, timeout time.Duration, body any) (*http.Response, error) {
+	raw, err := json.Marshal(body)
+	if err != nil {
+		s.close()
+		return nil, err
 	}
-	s.frame = batchstream.AppendRequest(s.frame[:0], body)
-	return s.exchange(req, s.frame)
+	s.frame = batchstream.AppendRequest(s.frame[:0], raw)
+	return s.exchange(ctx, timeout, s.frame)
 }
 
 // exchange writes a frame, if any, and reads a response. The stream is then idle again, or closed.
-func (s *batchStream) exchange(req *http.Request, frame []byte) (*http.Response, error) {
-	stop := context.AfterFunc(req.Context(), s.close)
-	resp, err := s.writeAndRead(frame)
-	if stop() && err == nil && len(resp.Header["Connection"]) == 0 {
-		s.home.put(s)
+func (s *batchStream) exchange(ctx context.Context, timeout time.Duration, frame []byte) (*http.Response, error) {
+	if s.timeout == nil {
+		s.timeout = time.AfterFunc(timeout, s.close)
 	} else {
-		s.close()
+		s.timeout.Reset(timeout)
 	}
-	if err != nil {
-		return nil, err
+	stop := context.AfterFunc(ctx, s.close)
+	resp, err := s.writeAndRead(frame)
+	isInTime, isWanted := s.timeout.Stop(), stop()
+	if isInTime && isWanted && err == nil && len(resp.Header["Connection"]) == 0 {
+		s.home.put(s)
+		return resp, nil
 	}
-	resp.Request = req
-	return resp, nil
+	s.close()
+	if err != nil && !isInTime {
+		return nil, errSilentNode
+	}
+	return resp, err
 }
 
 func (s *batchStream) writeAndRead(frame []byte) (*http.Response, error) {
@@ -188,15 +251,16 @@ func (s *batchStream) writeAndRead(frame []byte) (*http.Response, error) {
 			return nil, err
 		}
 	}
-	var content bytes.Buffer
-	if err := batchstream.Read(s.reader, &content, maxResponseBytes); err != nil {
+	if err := batchstream.Read(s.reader, &s.content, maxResponseBytes); err != nil {
 		return nil, err
 	}
-	status, header, body, err := batchstream.ParseResponse(content.Bytes())
+	status, header, body, err := batchstream.ParseResponse(s.content.Bytes())
 	if err != nil {
 		return nil, err
 	}
-	return &http.Response{StatusCode: status, Header: header, Body: io.NopCloser(bytes.NewReader(body))}, nil
+	// The next batch may use the stream before this body is read.
+	ownBody := io.NopCloser(bytes.NewReader(bytes.Clone(body)))
+	return &http.Response{StatusCode: status, Header: header, Body: ownBody, Request: s.request}, nil
 }
 
 func (s *batchStream) close() { s.conn.Close() }

@@ -30,6 +30,7 @@ type streamNode struct {
 	streams    atomic.Int32 // that are open
 	dials      atomic.Int32
 	keepalives atomic.Int32
+	delay      atomic.Int64 // of each batch
 	// onUpgrade, if set, handles a request with the header Upgrade first. It reports whether it has responded.
 	onUpgrade func(http.ResponseWriter) bool
 	// onFrame, if set, is called before the response to a frame. If it returns false, the stream is closed instead.
@@ -130,6 +131,7 @@ func (n *streamNode) serveStream(w http.ResponseWriter, r *http.Request, respons
 }
 
 func (n *streamNode) apply(way string, r *http.Request, body []byte) []byte {
+	time.Sleep(time.Duration(n.delay.Load()))
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.batches = append(n.batches, sentBatch{way, r.Header.Get("Authorization"), string(body)})
@@ -206,6 +208,22 @@ func TestOnlyABusyClientHasAStream(t *testing.T) {
 		time.Sleep(streamIdleTimeout)
 		n.wantStreams(0)
 		n.warmUp(c)
+	})
+}
+
+// A fleet that shook hands again would deepen an overload.
+func TestSlowNodeGetsNoNewStream(t *testing.T) {
+	withStreams(t, func(c *Client, n *streamNode) {
+		n.delay.Store(int64(slowBatch))
+		n.warmUp(c)
+		n.cycle(c, 1)
+		n.delay.Store(0)
+		time.Sleep(slowPause / 2)
+		n.cycle(c, 1)
+		n.takeBatches("request request request request")
+		time.Sleep(slowPause / 2)
+		n.cycle(c, 1)
+		n.takeBatches("upgrade frame")
 	})
 }
 

@@ -44,10 +44,11 @@ type Request struct {
 	// Body is sent as JSON, and a json.RawMessage as it is. Nil sends none.
 	Body any
 
-	namespace  string       // whose leader is asked, "" if the request is about several
-	renewal    *renewal     // nil unless the request is a keepalive
-	httpClient *http.Client // nil for that of the node's pool
-	mayStream  bool         // it is a batch that doBatch sends
+	namespace   string       // whose leader is asked, "" if the request is about several
+	renewal     *renewal     // nil unless the request is a keepalive
+	httpClient  *http.Client // nil for that of the node's pool
+	mayStream   bool         // it is a batch that sendOnStream sends
+	opensStream bool         // its connection is to become a stream
 }
 
 // Do sends a request for which Client has no method, and decodes the answer; nil ignores
@@ -162,8 +163,8 @@ func (c *Client) roundTrip(ctx context.Context, addr, path string, r *Request) (
 		}
 	}
 	var resp *http.Response
-	if r.mayStream {
-		resp, err = c.doBatch(addr, req, raw)
+	if r.opensStream {
+		resp, err = c.doAndOpenStream(addr, httpClient, req, raw)
 	} else {
 		resp, err = httpClient.Do(req)
 	}
@@ -184,6 +185,11 @@ func (c *Client) roundTrip(ctx context.Context, addr, path string, r *Request) (
 	if err != nil {
 		return nil, err
 	}
+	return c.checkResponse(addr, cluster, resp)
+}
+
+// checkResponse returns a response as SendTo does. cluster is the result of wantedCluster.
+func (c *Client) checkResponse(addr, cluster string, resp *http.Response) (*http.Response, error) {
 	resp, failure := readFailure(resp)
 	if resp == nil {
 		return nil, failure
@@ -303,7 +309,7 @@ func (c *Client) sendTraced(
 	// A keepalive may still be sent in the background.
 	endedInHandshake := err != nil && status == 0 && hasBegunHandshake.Load() && connections.Load() == 0 &&
 		r.renewal == nil
-	now, wasResent := c.clock(), connections.Load() > 1
+	wasResent = connections.Load() > 1
 	failed, isNetworkError := errors.AsType[*net.OpError](err)
 	foreign, _ := errors.AsType[foreignError](err)
 	switch {
@@ -320,6 +326,18 @@ func (c *Client) sendTraced(
 		err = errSilentNode
 		c.closeIdleConnectionsTo(node)
 	}
+	return sentAt, wasResent, c.noteOutcome(ctx, node, r, sentAt, status, err)
+}
+
+// noteOutcome reports the end of a request to ObserveCall, and a failure to the list of nodes. It returns the error for
+// the sender. The status is 0 if no response has come.
+func (c *Client) noteOutcome(
+	ctx context.Context, node string, r *Request, sentAt time.Duration, status int, err error,
+) error {
+	if err == nil && c.ObserveCall == nil {
+		return nil
+	}
+	now := c.clock()
 	isUnusable := status == 0 || isForeign(err)
 	if err != nil && !c.nodes.isNamed(node) && !isFinalAtHint(r, err) {
 		isUnusable = isUnusable || codeOf(err) == "" || !isRetryable(err)
@@ -334,13 +352,13 @@ func (c *Client) sendTraced(
 		})
 	}
 	if err == nil || !isRetryable(err) {
-		return sentAt, wasResent, err
+		return err
 	}
 	if !errors.Is(ctx.Err(), context.Canceled) {
 		c.nodes.noteFailure(now, node, isUnusable)
 		c.refreshNames(minLookupInterval)
 	}
-	return sentAt, wasResent, &nodeError{node, err}
+	return &nodeError{node, err}
 }
 
 func (r *Request) publicPath() string {
@@ -375,6 +393,13 @@ func (c *Client) exchange(ctx context.Context, node string, r *Request, answer a
 		maps.Copy(request.Header, r.Header)
 	}
 	resp, err := c.SendTo(ctx, node, request)
+	return c.readResponse(node, cluster, r, resp, err, answer)
+}
+
+// readResponse decodes what SendTo has returned into answer. cluster is the one to which the node must belong, or "".
+func (c *Client) readResponse(
+	node, cluster string, r *Request, resp *http.Response, err error, answer any,
+) (status int, _ error) {
 	if resp == nil {
 		return 0, err
 	}

@@ -50,9 +50,11 @@ type dialFunc func(ctx context.Context, network, addr string) (net.Conn, error)
 // connectionPool is an HTTP client that counts its connections.
 type connectionPool struct {
 	http.Client
-	open         atomic.Int32
+	open atomic.Int32
+
+	// Only a pool with a key from streamPoolKey uses these.
+	streams      idleStreams
 	requestDueAt atomic.Int64 // see requestInterval; on the client's clock
-	streams      idleStreams  // of a pool with a key from streamPoolKey
 }
 
 // get returns the HTTP client of a pool.

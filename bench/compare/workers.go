@@ -25,6 +25,9 @@ type serviceClient interface {
 // maxParallelWarmUps limits the workers that connect at the same time, so that no TLS handshake times out.
 const maxParallelWarmUps = 32
 
+// warmUpPairs is how many pairs a separate client of lockd runs before a round, at least.
+const warmUpPairs = 20
+
 // workerRound is one round of a lockWorkload on one server. Its workers are goroutines of this process.
 type workerRound struct {
 	server  measuredServer
@@ -137,14 +140,19 @@ func (r *workerRound) connect(ctx context.Context, workers int) (lockers []locke
 }
 
 // warmUp opens the connections. A client of lockd learns the leader of a namespace from its first response, and
-// connects to it with a later request, so each namespace is visited twice.
+// connects to it with a later request, so each namespace is visited twice. It opens its streams only after some dozen
+// batches.
 func (r *workerRound) warmUp(ctx context.Context, lockers []locker) error {
 	var workers errgroup.Group
 	workers.SetLimit(maxParallelWarmUps)
 	for worker, lock := range lockers {
 		visits := r.warmUpNamespaces(worker)
+		times := 2
+		if r.runner.isSeparate && r.server.cluster != nil {
+			times = max(times, warmUpPairs/len(visits)+1)
+		}
 		workers.Go(func() error {
-			for _, namespace := range slices.Concat(visits, visits) {
+			for _, namespace := range slices.Repeat(visits, times) {
 				if err := lockAndRelease(ctx, lock, []string{fmt.Sprint(namespace, "/warm", worker)}, 0); err != nil {
 					return fmt.Errorf("warm up: %w", err)
 				}

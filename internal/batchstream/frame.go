@@ -68,6 +68,14 @@ func Read(r io.Reader, content *bytes.Buffer, limit int) error {
 		return ErrTooLarge
 	}
 	content.Reset()
+	if size <= int64(content.Available()) { // the usual case, which allocates nothing
+		room := content.AvailableBuffer()[:size]
+		if _, err := io.ReadFull(r, room); err != nil {
+			return err
+		}
+		_, err := content.Write(room)
+		return err
+	}
 	_, err := io.CopyN(content, r, size)
 	return err
 }
