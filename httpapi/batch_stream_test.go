@@ -14,9 +14,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"lockd/api"
 	"lockd/internal/batchstream"
 	"lockd/internal/links"
+	"lockd/internal/listener"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )
@@ -204,4 +207,28 @@ func TestStreamReportsItsStatesToTheListener(t *testing.T) {
 	if want := "new active hijacked active idle active idle closed"; strings.Join(got, " ") != want {
 		t.Errorf("got %v, want %s", got, want)
 	}
+}
+
+func TestFullListenerEvictsAnIdleStream(t *testing.T) {
+	const maxConns = 2
+	l, err := listener.Listen("127.0.0.1:0", maxConns, zerolog.Nop())
+	if err != nil {
+		t.Fatal(err)
+	}
+	n := prepare(t, new(fakeService))
+	n.http.Start()
+	n.http.URL = "http://" + l.Addr().String()
+	server, served := NewHTTPServer(n.server), make(chan error, 1)
+	go func() { served <- l.Serve(server, listener.NewTLS(new(listener.TLSFiles), nil, true)) }()
+	t.Cleanup(func() {
+		if err := errors.Join(server.Close(), <-served); !errors.Is(err, http.ErrServerClosed) {
+			t.Error(err)
+		}
+	})
+
+	oldest := n.openStream()
+	for range maxConns {
+		n.openStream().ask(lanedAcquire).wantCodes("ok")
+	}
+	oldest.wantClosed()
 }
