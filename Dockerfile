@@ -1,6 +1,6 @@
 # lockd as a static binary in an almost empty image. The builder stage needs a registry; a machine
 # without one builds the binary on the host and puts it into the last stage alone.
-FROM golang:1.26 AS build
+FROM golang:1.27.3 AS build
 # The image sets "local", which would ignore the patched toolchain that go.mod names.
 ENV GOTOOLCHAIN=auto
 WORKDIR /src

@@ -6,6 +6,9 @@ MODULES := . $(patsubst %/go.mod,%,$(wildcard bench/*/go.mod test/*/go.mod))
 
 # FOR sets the length of soak, sim and lifetime, such as FOR=1h. STEPS="a b" selects steps of ci and soak.
 
+# As in a release. The race detector needs cgo, so the scripts in .ci turn it on for that.
+export CGO_ENABLED := 0
+
 .PHONY: run test generate docs lint lint-windows lint-scripts lint-java test-java ci soak sim lifetime
 
 run:

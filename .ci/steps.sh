@@ -8,7 +8,7 @@ export RAPID_NOFAILFILE=true
 
 # The settings of a release. With any others, each dependency would be compiled once more for the package and the image.
 GOFLAGS="$(go env GOFLAGS) -trimpath"
-export GOFLAGS CGO_ENABLED=0
+export GOFLAGS CGO_ENABLED=0 GOTOOLCHAIN=auto
 
 logs=$(mktemp -d) || exit 1
 trap 'rm -rf "$logs"' EXIT

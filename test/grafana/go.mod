@@ -2,7 +2,7 @@ module grafanatest
 
 go 1.26.0
 
-toolchain go1.26.8
+toolchain go1.27.3
 
 require (
 	github.com/VictoriaMetrics/metricsql v0.87.5

@@ -2,7 +2,7 @@ module lockd/test/openapi
 
 go 1.26.0
 
-toolchain go1.26.8
+toolchain go1.27.3
 
 require (
 	github.com/getkin/kin-openapi v0.153.0
