@@ -1,15 +1,14 @@
 # Three nodes and a Prometheus that scrapes them, on one machine:
 #
-#   docker-compose up -d --build
+#   docker compose up -d --build
 #   curl -d '{"ttl":"60s"}' http://127.0.0.1:8081/v1/namespaces/jobs/locks/report/acquire
 #
 # REST of n1, n2, n3 is on 127.0.0.1:8081 to 8083, Prometheus with its alerts on 127.0.0.1:9090.
 # With "--profile grafana" before "up", Grafana shows a dashboard on 127.0.0.1:3000.
-version: "3.7"
 
 x-node: &node
   image: lockd:latest
-  build: .
+  pull_policy: never # n1 builds it; with several builders of one tag, Compose can fail
   restart: unless-stopped
   stop_grace_period: 15s
   environment: &env
@@ -23,6 +22,7 @@ x-node: &node
 services:
   n1:
     <<: *node
+    build: .
     hostname: n1
     environment: {<<: *env, LOCKD_NAME: n1, LOCKD_ADVERTISE_LISTEN: "n1:8080"}
     ports: ["127.0.0.1:8081:8080"]
@@ -40,7 +40,7 @@ services:
     ports: ["127.0.0.1:8083:8080"]
     volumes: ["n3:/data"]
   prometheus:
-    image: prom/prometheus:latest
+    image: prom/prometheus:v3.13.5
     command:
       - --config.file=/etc/prometheus/prometheus.yml
       - --storage.tsdb.path=/prometheus
@@ -53,10 +53,11 @@ services:
       - ./docs:/docs:ro
       - prometheus:/prometheus
   grafana:
-    image: grafana/grafana:latest
+    image: grafana/grafana:13.2.6
     profiles: [grafana]
     environment: # everybody on this machine may look, and there is no user who could log in
       GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /var/lib/grafana/dashboards/lockd.json
       GF_SECURITY_DISABLE_INITIAL_ADMIN_CREATION: "true"
     ports: ["127.0.0.1:3000:3000"]
     volumes:

@@ -31,7 +31,7 @@ var builtImages = map[string]bool{}
 
 const (
 	lockdImage      = "lockd:latest"
-	prometheusImage = "prom/prometheus:latest"
+	prometheusImage = "prom/prometheus:v3.13.5"
 )
 
 // run runs a command in the root of the repository and returns its output.
@@ -53,7 +53,9 @@ func startCluster(t *testing.T) []string {
 	buildLockdImage(t)
 	buildPrometheusImage(t)
 	// The Dockerfile's first stage needs a registry, so the images above take the place of --build.
-	up := strings.ReplaceAll(manual.Blocks(t, "docs/install.md", "Docker Compose")[0].Text(), "--build", "--no-build")
+	// Debian has only the older command.
+	up := strings.NewReplacer("docker compose", "docker-compose", "--build", "--no-build").
+		Replace(manual.Blocks(t, "docs/install.md", "Docker Compose")[0].Text())
 	run(t, "env", "COMPOSE_PROJECT_NAME="+project, "bash", "-ec", up)
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -185,6 +187,19 @@ func TestComposeProfileOfGrafana(t *testing.T) {
 	for _, m := range mounts {
 		if info, err := os.Stat(m[1]); err != nil || !info.Mode().IsRegular() {
 			t.Errorf("%s is mounted, and is no file: %v", m[1], err)
+		}
+	}
+}
+
+// Current Compose builds all services at once, and can refuse the second export of a tag.
+func TestComposeBuildsOneImageAndPinsTheOthers(t *testing.T) {
+	config := run(t, "docker-compose", "--profile", "grafana", "config")
+	if builds := strings.Count(config, "\n    build:"); builds != 1 {
+		t.Errorf("%d services build, want one", builds)
+	}
+	for _, m := range regexp.MustCompile(`(?m)^    image: (\S+)`).FindAllStringSubmatch(config, -1) {
+		if image := m[1]; image != lockdImage && !regexp.MustCompile(`:v?\d+\.\d+\.\d+$`).MatchString(image) {
+			t.Errorf("%s names no release", image)
 		}
 	}
 }
