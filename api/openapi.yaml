@@ -2222,7 +2222,7 @@ components:
         waited_ms: {$ref: "#/components/schemas/MillisWaited"}
         acquired_at: {$ref: "#/components/schemas/Time"}
         repeated: {$ref: "#/components/schemas/Repeated"}
-    Repeated: {type: boolean, const: true, description: "This request made no new grant: the lease had the locks already, or the Idempotency-Key was used before. Absent otherwise."}
+    Repeated: {type: boolean, description: "True if this request made no new grant: the lease had the locks already, or the Idempotency-Key was used before. Absent otherwise."}
     ReleaseDelay: {$ref: "#/components/schemas/Duration", description: "At most 24h. How long the lock stays closed to others after its release; of a `shared` or `permit` lock only the released part stays taken."}
     ExitStatus: {type: integer, format: int64, description: "How the holder's work ended; 0 is a success. Anything but a number from 0 to 255 is recorded as 255. Like `reason`, it is no part of an Idempotency-Key's request: a retry may differ, and the first report counts."}
     ReportReason: {type: string, description: "A holder's words about the end of its work, for everybody who may read the lock. The text is cut to 256 bytes, and control characters, invalid UTF-8 and lockd's secrets are replaced."}
@@ -2485,7 +2485,7 @@ components:
             Present if the verdict is not final. After `retry_after_ms`, read this lock with the value in the header
             `Lockd-Job`. Never acquire again instead. The rechecks end within about five minutes.
         retry_after_ms: {type: integer, format: int64, minimum: 1}
-    Reserved: {type: boolean, const: true, description: "A multi-lock that is not decided yet, or a forced release in progress, has reserved the lock: nobody else is granted it meanwhile. Absent otherwise."}
+    Reserved: {type: boolean, description: "True if a multi-lock that is not decided yet, or a forced release in progress, has reserved the lock: nobody else is granted it meanwhile. Absent otherwise."}
     LockPage:
       type: object
       required: [locks]
@@ -2815,7 +2815,7 @@ components:
         slots: {$ref: "#/components/schemas/Slots"}
         resources: {$ref: "#/components/schemas/Resources"}
         expires_in_ms: {$ref: "#/components/schemas/MillisValid"}
-        repeated: {type: boolean, const: true, description: An earlier request with this batch made the grant. Absent otherwise.}
+        repeated: {type: boolean, description: True if an earlier request with this batch made the grant. Absent otherwise.}
 
     MultilockRequest:
       type: object
@@ -3101,7 +3101,7 @@ components:
           maxItems: 100
           items: {$ref: "#/components/schemas/NodeName"}
           description: The nodes that never run again.
-        accept_data_loss: {type: boolean, enum: [true], description: All locks and leases of the group are lost.}
+        accept_data_loss: {type: boolean, description: Must be true. All locks and leases of the group are lost.}
         closed_for:
           type: string
           description: |

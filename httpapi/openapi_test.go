@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -33,7 +34,7 @@ type document struct {
 	compiler *jsonschema.Compiler
 }
 
-func readDocument(t *testing.T) *document {
+func readDocument(t testing.TB) *document {
 	t.Helper()
 	var root map[string]any
 	if err := yaml.Unmarshal(api.OpenAPI, &root); err != nil {
@@ -563,3 +564,11 @@ func TestRequestBodiesAreAsDocumented(t *testing.T) {
 // exampleIssuer has its keys with it, so that no test fetches them.
 const exampleIssuer = `{"url":"https://ci.example","audience":"lockd","jwks":{"keys":[{"kty":"EC","crv":"P-256",
 	"x":"OtJ1S3E2UyalOOEhIu1cnndp4BqFio-tdOFsDHyFJxk","y":"8sZJNI2RUJybh7Cp7kSfmOQ4uvCVUpulXFM5BPO5sd0"}]}}`
+
+// Generators turn a boolean constant into an enumeration, which ogen refuses and C# cannot compile.
+func TestSchemasHaveNoBooleanConstants(t *testing.T) {
+	_, schemas, _ := strings.Cut(string(api.OpenAPI), "\n  schemas:\n")
+	if found := regexp.MustCompile(`.*(const: |enum: \[)(true|false).*`).FindString(schemas); found != "" || schemas == "" {
+		t.Errorf("say it in the description instead: %s", found)
+	}
+}
