@@ -91,3 +91,14 @@ func TestClusterCheckFindsMistakes(t *testing.T) {
 		}
 	}
 }
+
+// $__rate_interval covers four times a panel's interval. Without one, Grafana assumes a scrape every 15 s, and a rate
+// is empty at the one scrape a minute that the manual allows.
+func TestRatesCoverTheSlowestScrapes(t *testing.T) {
+	for _, panel := range panelsOf(loadDashboard(t)) {
+		hasRate := strings.Contains(strings.Join(queriesOf(panel), " "), "$__rate_interval")
+		if hasRate && (panel.Interval == nil || *panel.Interval != "1m") {
+			t.Errorf("the panel %q needs the interval 1m", *panel.Title)
+		}
+	}
+}
