@@ -50,10 +50,12 @@ groups:
             or group by (job, cluster, namespace, lock) (lockd_lock_last_success_timestamp_seconds))
           and lock:lockd_lock_last_success_timestamp_seconds:last
 
-      # Exists for a lock that keeps changing hands. Two candidates that each restart every five minutes are enough.
+      # Exists for a lock that keeps changing hands. Two candidates that each restart every five minutes are enough, even
+      # if they do so together: the first range then has at least four grants, and the second at least one.
       - record: lock:lockd_lock_grants_total:frequent
         expr: |
-          sum by (job, cluster, namespace, lock) (increase(lockd_lock_grants_total[10m])) >= 4
+          sum by (job, cluster, namespace, lock) (increase(lockd_lock_grants_total[15m])) > 3.5
+            and sum by (job, cluster, namespace, lock) (increase(lockd_lock_grants_total[7m])) > 0
           or lock:lockd_lock_grants_total:frequent and on (job, cluster) cluster:up:outage
 
       # Exists for a lock that nobody has acquired or held for 25h, and has been listed for that long. A node that
@@ -76,14 +78,14 @@ groups:
           description: "No candidate has acquired {{ $labels.namespace }}/{{ $labels.lock }}, so its service has no leader."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdnobodyleads"
 
-      # A deployment hands the lock over a few times, which leaves the range above before the alert fires.
+      # A deployment hands the lock over a few times, which leaves the second range above before the alert fires.
       - alert: LockdLeaderCrashLoop
         expr: lock:lockd_lock_grants_total:frequent{namespace="services", lock="leader"}
         for: 10m
         labels: {severity: page}
         annotations:
           summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}No leader keeps {{ $labels.namespace }}/{{ $labels.lock }}"
-          description: "{{ $labels.namespace }}/{{ $labels.lock }} was granted about {{ $value | printf \"%.0f\" }} times within 10 minutes. Its leaders may crash after they start."
+          description: "{{ $labels.namespace }}/{{ $labels.lock }} was granted about {{ $value | printf \"%.0f\" }} times within 15 minutes. Its leaders may crash after they start."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdleadercrashloop"
 
       # The limit is in seconds: a little more than the job's period. A name that no cluster reports counts as a job

@@ -322,3 +322,20 @@ tests:
           - {labels: '{cluster="fast-then-down"}', value: 1}
       - expr: count_over_time(ALERTS{cluster="deployment",alertstate="firing"}[1h])
         eval_time: 40m
+
+  # No scrape falls on the edge of a range.
+  - name: two candidates each restart every five minutes
+    interval: 1m1ms
+    input_series:
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="in-turn",instance="n1",namespace="services",lock="leader"}'
+        values: "0 0 0 1 1 2 2 2 3 3 4 4 4 5 5 6 6 6 7 7 8 8 8 9 9 10 10 10 11 11 12 12 12 13 13 14 14 14 15 15 16 16"
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="together",instance="n1",namespace="services",lock="leader"}'
+        values: "0x4 2x4 4x4 6x4 8x4 10x4 12x4 14x4 16x4"
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="six-replicas",instance="n1",namespace="services",lock="leader"}'
+        values: "0+1x6 6x35"
+    promql_expr_test:
+      - expr: count by (cluster) (max_over_time(ALERTS{alertname="LockdLeaderCrashLoop",alertstate="firing"}[1h]))
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{cluster="in-turn"}', value: 1}
+          - {labels: '{cluster="together"}', value: 1}

@@ -316,7 +316,7 @@ tests:
       - {series: 'lockd_acquire_results_total{job="lockd",result="denied"}', values: "0 0 3x8"}
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
-        eval_time: 6m
+        eval_time: 5m
         exp_samples:
           - {labels: 'ALERTS{alertname="LockdCallersRefused",alertstate="firing",result="denied",severity="ticket",job="lockd"}', value: 1}
 

@@ -32,8 +32,10 @@ func TestPromtool(t *testing.T) {
 
 func runRuleTests(t *testing.T, file string) {
 	t.Helper()
-	if out, err := exec.Command("promtool", "test", "rules", file).CombinedOutput(); err != nil {
-		t.Errorf("promtool test rules: %v\n%s", err, out)
+	for ranges, path := range map[string]string{"as written": file, "open": withOpenRanges(t, file)} {
+		if out, err := exec.Command("promtool", "test", "rules", path).CombinedOutput(); err != nil {
+			t.Errorf("promtool test rules, with the ranges %s: %v\n%s", ranges, err, out)
+		}
 	}
 }
 
