@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"lockd/lease/leasepb"
 )
 
 func TestR40WaitsOfAlternatives(t *testing.T) {
@@ -83,5 +85,18 @@ func TestR40CheckFindsMalformedAlternatives(t *testing.T) {
 				t.Errorf("got %v, want a malformed alternative", err)
 			}
 		})
+	}
+}
+
+// The intent cannot make x available, so the try must not wait for its outcome.
+func TestTryForAnyLockIgnoresAnIntentThatChangesNothing(t *testing.T) {
+	s := formatScript{newScript(t), Format}
+	s.do("own jobs", "acquire jobs/x:shared reader oneshot", "acquire jobs/y writer oneshot",
+		"prepare 1 jobs/x:shared remote ns=far", "prepare 2 jobs/z remote ns=far")
+	if got := s.result("acquire jobs/x,jobs/y job oneshot any").Code; got != leasepb.Code_LOCK_HELD {
+		t.Errorf("behind a holder and an intent: got %v, want LOCK_HELD", got)
+	}
+	if got := s.result("acquire jobs/z,jobs/y job oneshot any").Code; got != leasepb.Code_RESERVED {
+		t.Errorf("behind only an intent: got %v, want RESERVED", got)
 	}
 }

@@ -131,7 +131,9 @@ func (d *mutationRun) tryMutant(ctx context.Context, m *mutant) (mutantOutcome, 
 		details = append(details, test.suite+": "+cmp.Or(failure, cmp.Or(test.name, "every test")+" passes"))
 	}
 	if outcome == outcomeSurvived && m.survivalReason != "" {
-		outcome, details = outcomeExplained, []string{m.survivalReason}
+		outcome, details = outcomeExplained, []string{"equivalent: " + m.survivalReason}
+	} else if outcome == outcomeSurvived {
+		details = append(details, "not known to be equivalent: add a test, or a line to survivors.md")
 	}
 	if m.sharedID == "" {
 		details = append(details, "own build")
