@@ -152,7 +152,18 @@ func Run(cfg Config) (r *Report, err error) {
 	s.checkQuiet()
 	s.checkFencedStores()
 	s.checkHistories()
+	s.countLongLeases()
 	return r, err
+}
+
+const longLeaseCounter = "requests that start or renew a long lease"
+
+func (s *Sim) countLongLeases() {
+	for _, op := range s.world.History.Operations() {
+		if op.LongTTL > 0 {
+			s.eventCounts[longLeaseCounter]++
+		}
+	}
 }
 
 func newSimulation(cfg Config) *Sim {
