@@ -50,8 +50,14 @@ var bodies = []struct {
 
 // FuzzBody decodes arbitrary bytes as each of these types. Accepted bytes must be one
 // strict JSON object according to another decoder, with known members only and no control
-// characters. Each refusal must have a reason.
+// characters. Each refusal must have a reason. Each input also goes to one of all the routes that take a body.
 func FuzzBody(f *testing.F) {
+	routes := routesWithBodies(f)
+	for i, r := range routes {
+		for _, seed := range []string{r.body, `{"unknown":1}`, r.body + r.body + "{"} {
+			f.Add(uint8(i), []byte(seed))
+		}
+	}
 	for i := range bodies {
 		for _, seed := range []string{
 			``, `{}`, `{"lease":"` + fakeLeaseSecret + `","token":42}`, `{"ttl":"30s","wait":"1m","owner":"\u00e4","mode":"permit","permits":2,"limit":3,"metadata":{"a":"b"}}`,
@@ -67,6 +73,7 @@ func FuzzBody(f *testing.F) {
 	}
 	x := newContext()
 	f.Fuzz(func(t *testing.T, kind uint8, body []byte) {
+		routes[int(kind)%len(routes)].checkBody(t, body)
 		b := bodies[int(kind)%len(bodies)]
 		req := b.make()
 		err := x.decodeBody(httptest.NewRequest("POST", "/", bytes.NewReader(body)), b.limit, req)
