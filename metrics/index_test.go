@@ -37,5 +37,5 @@ func TestGeneratedMetricIndex(t *testing.T) {
 		}
 		rows = append(rows, []string{"`" + name + "`", text})
 	}
-	manual.Generated(t, "docs/monitoring.md", "metrics", manual.Table(rows...))
+	manual.Generated(t, "docs/metrics.md", "metrics", manual.Table(rows...))
 }

@@ -61,9 +61,8 @@ git -C repository -c user.name=test -c user.email=test@example.com -c commit.gpg
 			t.Errorf("after %s: got %q", b.Text(), out)
 		}
 	}
-	const page = "docs/clients.md"
 	examples := pagePrelude
-	for _, b := range manual.Parse(page, manual.Read(t, page)) {
+	for _, b := range manual.LibraryExamples(t) {
 		if b.Language != "js" {
 			continue
 		}

@@ -13,8 +13,7 @@ import (
 
 // pageExamples returns the Python examples of the page: those for asyncio, or those for the blocking client.
 func pageExamples(t *testing.T, forAsyncio bool) []*manual.Block {
-	const page = "docs/clients.md"
-	return slices.DeleteFunc(manual.Parse(page, manual.Read(t, page)), func(b *manual.Block) bool {
+	return slices.DeleteFunc(manual.LibraryExamples(t), func(b *manual.Block) bool {
 		return b.Language != "python" || strings.Contains(b.Text(), "async def") != forAsyncio
 	})
 }
@@ -95,7 +94,7 @@ with socket.socket() as unreachable:
 
 func TestPageAsyncioJob(t *testing.T) {
 	t.Parallel()
-	blocks := manual.Blocks(t, "docs/clients.md", "A scheduled job")
+	blocks := manual.Blocks(t, "docs/jobs.md", "A job in a program")
 	i := slices.IndexFunc(blocks, func(b *manual.Block) bool { return strings.Contains(b.Text(), "async def") })
 	if i < 0 {
 		t.Fatal("the section has no example for asyncio")

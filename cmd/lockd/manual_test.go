@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -23,7 +24,21 @@ func TestConfigurationPageFileLoads(t *testing.T) {
 	}
 }
 
-// The manual has no list of the settings, so the help must have them all.
+func TestGeneratedSettings(t *testing.T) {
+	c, flags := defaultConfig(), pflag.NewFlagSet("serve", pflag.ContinueOnError)
+	c.bindFlags(flags)
+	flags.SortFlags = false
+	rows := [][]string{{"setting", "meaning"}}
+	flags.VisitAll(func(f *pflag.Flag) {
+		_, meaning := pflag.UnquoteUsage(f)
+		if !slices.Contains([]string{"", "0", "0s", "false"}, f.DefValue) {
+			meaning += "; default: `" + f.DefValue + "`"
+		}
+		rows = append(rows, []string{"`" + f.Name + "`", strings.NewReplacer(`\`, `\\`, "*", `\*`).Replace(meaning)})
+	})
+	manual.Generated(t, "docs/configuration.md", "settings", manual.Table(rows...))
+}
+
 func TestHelpListsEverySetting(t *testing.T) {
 	serve, _, err := program().Find([]string{"serve"})
 	if err != nil {

@@ -28,7 +28,7 @@ func (h *recipeHost) listLongLeases(query string) []api.Lease {
 func TestFreezeRecipe(t *testing.T) {
 	h := newRecipeHost(t)
 	h.writeFile("deploy", "#!/bin/sh\n")
-	blocks := blockTexts(t, 3, manual.Blocks(t, "docs/recipes.md", "Freeze deployments"))
+	blocks := blockTexts(t, 3, manual.Blocks(t, "docs/long-leases.md", "Freeze deployments"))
 	freeze, deploy, thaw := blocks[0], blocks[1], blocks[2]
 	h.run(0, "lockd acquire --ttl 24h --owner ordinary other")
 	for range 2 { // the second freeze finds the file of the first
@@ -50,7 +50,7 @@ func TestFreezeRecipe(t *testing.T) {
 
 func TestFreezeRecipeWithAnotherLock(t *testing.T) {
 	h := newRecipeHost(t)
-	freeze := blockTexts(t, 3, manual.Blocks(t, "docs/recipes.md", "Freeze deployments"))[0]
+	freeze := blockTexts(t, 3, manual.Blocks(t, "docs/long-leases.md", "Freeze deployments"))[0]
 	h.run(0, freeze)
 	other := strings.Replace(freeze, "production", "shop/eu", 1)
 	h.run(0, other)
@@ -63,7 +63,7 @@ func TestFreezeRecipeWithAnotherLock(t *testing.T) {
 func TestBookingRecipe(t *testing.T) {
 	h := newRecipeHost(t)
 	h.writeFile("deploy", "#!/bin/sh\necho deployed\n")
-	blocks := blockTexts(t, 3, manual.Blocks(t, "docs/recipes.md", "Book an environment"))
+	blocks := blockTexts(t, 3, manual.Blocks(t, "docs/long-leases.md", "Book an environment"))
 	book, ownerDeploys, otherDeploys := blocks[0], blocks[1], blocks[2]
 	for _, end := range []string{
 		"LOCKD_LEASE=$(cat staging.lease) lockd release", "lockd take staging --reason forgotten --now",
@@ -85,7 +85,7 @@ func TestRebootRecipe(t *testing.T) {
 	h.writeFile("drain-and-reboot", "#!/bin/sh\nbasename \"$PWD\" >> ../reboots\n")
 	h.writeFile("await-healthy", "#!/bin/sh\n[ ! -e broken ]\n")
 	h.run(0, "for host in a b; do mkdir $host && ln drain-and-reboot await-healthy $host; done")
-	blocks := blockTexts(t, 2, manual.Blocks(t, "docs/recipes.md", "Reboot one host at a time"))
+	blocks := blockTexts(t, 2, manual.Blocks(t, "docs/long-leases.md", "Reboot one host at a time"))
 	reboot, boot := blocks[0], blocks[1]
 	h.run(0, "cd a; "+reboot)
 	h.run(75, "cd a; "+reboot)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"strings"
 	"testing"
 
 	"lockd/client"
@@ -10,8 +11,9 @@ import (
 func TestFreeDeviceRecipe(t *testing.T) {
 	h := newRecipeHost(t)
 	h.writeFile("test", "#!/bin/sh\necho \"$*\"\n")
-	blocks := blockTexts(t, 3, manual.Blocks(t, "docs/recipes.md", "A free GPU or test device"))
-	job, repair := blocks[0], blocks[1]
+	blocks := blockTexts(t, 2, manual.Blocks(t, "docs/recipes.md", "A free GPU or test device"))
+	freeze := blockTexts(t, 3, manual.Blocks(t, "docs/long-leases.md", "Freeze deployments"))[0]
+	job, repair := blocks[0], strings.Replace(freeze, "lock=production", "lock=lab/pixel-7", 1)
 	other := patientClient(h.node)
 	if _, err := other.TryLock(t.Context(), client.Exclusive("lab/iphone-15")); err != nil {
 		t.Fatal(err)
@@ -24,7 +26,7 @@ func TestFreeDeviceRecipe(t *testing.T) {
 	if _, err := other.TryLock(t.Context(), client.Exclusive("lab/pixel-8")); err != nil {
 		t.Fatal(err)
 	}
-	h.run(0, "LOCKD_LEASE=$(cat pixel-7.lease) lockd release")
+	h.run(0, "LOCKD_LEASE=$(cat lab+pixel-7.lease) lockd release")
 	if output := h.run(0, job); output != "--device pixel-7\n" {
 		t.Errorf("after the repair: %q", output)
 	}
@@ -33,7 +35,7 @@ func TestFreeDeviceRecipe(t *testing.T) {
 func TestFreeGPURecipe(t *testing.T) {
 	h := newRecipeHost(t)
 	h.writeFile("train", "#!/bin/sh\necho \"gpu $CUDA_VISIBLE_DEVICES\"\n")
-	recipe := blockTexts(t, 3, manual.Blocks(t, "docs/recipes.md", "A free GPU or test device"))[2]
+	recipe := blockTexts(t, 2, manual.Blocks(t, "docs/recipes.md", "A free GPU or test device"))[1]
 	if output := h.run(0, recipe); output != "gpu 0\n" {
 		t.Errorf("alone: %q", output)
 	}

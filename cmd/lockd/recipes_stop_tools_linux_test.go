@@ -129,15 +129,15 @@ wait
 // TestRecipesStop stops the job of each recipe as its platform does, once in the queue and once while it runs.
 func TestRecipesStop(t *testing.T) {
 	t.Parallel()
-	const recipes, logins = "docs/recipes.md", "docs/security.md"
+	const jobs, recipes, logins = "docs/jobs.md", "docs/recipes.md", "docs/ci-logins.md"
 	const step, whole = `- run: (.*lockd run .*)`, `(?s)(.*)`
 	for _, tt := range []struct {
 		page, heading, pattern string
 		jobPlatform
 		lock string // "" if the job has a --hold, or several locks to choose from
 	}{
-		{recipes, "A cron job on one of several hosts", `\*  (lockd.*)`, cronOperator, ""},
-		{recipes, "A systemd timer on one of several hosts", `ExecStart=(.*)\nKillMode=mixed`, serviceManager, ""},
+		{jobs, "A cron job on one of several hosts", `\*  (lockd.*)`, cronOperator, ""},
+		{jobs, "A systemd timer on one of several hosts", `ExecStart=(.*)\nKillMode=mixed`, serviceManager, ""},
 		{recipes, "One deployment at a time", step, githubRunner, "production"},
 		{recipes, "Deploy only the newest commit", step, githubRunner, "production"},
 		{recipes, "Terraform and OpenTofu with any backend", whole, ctrlC, "terraform/prod"},

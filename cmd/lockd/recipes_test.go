@@ -18,7 +18,7 @@ import (
 	"lockd/internal/testing/manual"
 )
 
-// The tests below run the recipes of docs/recipes.md. Small scripts stand for the programs
+// The tests below run the recipes of the manual. Small scripts stand for the programs
 // that the recipes start.
 
 // blockTexts returns the texts of a recipe's blocks. The caller expects count of them, and runs each.
@@ -129,7 +129,7 @@ func (h *recipeHost) runOnTwoHosts(job string) {
 
 func TestCronRecipe(t *testing.T) {
 	job := regexp.MustCompile(`(?m)^[0-9*]+( [0-9*]+){4}  (.+)$`)
-	crontab := blockTexts(t, 1, manual.Blocks(t, "docs/recipes.md", "A cron job on one of several hosts"))[0]
+	crontab := blockTexts(t, 1, manual.Blocks(t, "docs/jobs.md", "A cron job on one of several hosts"))[0]
 	m := job.FindStringSubmatch(crontab)
 	if m == nil {
 		t.Fatal("the crontab has no job")
@@ -138,7 +138,7 @@ func TestCronRecipe(t *testing.T) {
 }
 
 func TestSecondLockRecipe(t *testing.T) {
-	job := blockTexts(t, 1, manual.Blocks(t, "docs/recipes.md", "A scheduled job that needs a second lock"))[0]
+	job := blockTexts(t, 1, manual.Blocks(t, "docs/jobs.md", "A scheduled job that needs a second lock"))[0]
 	h := newRecipeHost(t)
 	h.runOnTwoHosts(job)
 	h.wantFree("db/shop")
@@ -154,7 +154,7 @@ func TestSecondLockRecipe(t *testing.T) {
 }
 
 func TestSystemdRecipe(t *testing.T) {
-	units := blockTexts(t, 2, manual.Blocks(t, "docs/recipes.md", "A systemd timer on one of several hosts"))
+	units := blockTexts(t, 2, manual.Blocks(t, "docs/jobs.md", "A systemd timer on one of several hosts"))
 	h := newRecipeHost(t)
 	_, job, _ := strings.Cut(units[0], "\nExecStart=")
 	job, _, _ = strings.Cut(job, "\n")

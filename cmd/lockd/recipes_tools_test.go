@@ -23,7 +23,7 @@ import (
 // These recipes need bash, curl, jq, sqlite3 or systemd-analyze.
 
 func TestSystemdAcceptsTheRecipe(t *testing.T) {
-	units := blockTexts(t, 2, manual.Blocks(t, "docs/recipes.md", "A systemd timer on one of several hosts"))
+	units := blockTexts(t, 2, manual.Blocks(t, "docs/jobs.md", "A systemd timer on one of several hosts"))
 	h := newRecipeHost(t)
 	h.writeFile("report", "#!/bin/sh\n")
 	for i, name := range []string{"report.service", "report.timer"} {

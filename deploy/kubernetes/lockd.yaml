@@ -1,5 +1,5 @@
 # Three nodes that ask every caller for a token. They need a Secret with their certificates first:
-# docs/install.md has the commands.
+# docs/kubernetes.md has the commands.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -7,7 +7,7 @@ metadata:
   labels: {app.kubernetes.io/name: lockd}
 spec:
   serviceName: lockd-nodes
-  replicas: 3 # as many as LOCKD_CLUSTER has below; before you lower it, remove the nodes as in docs/install.md
+  replicas: 3 # as many as LOCKD_CLUSTER has below; before you lower it, remove the nodes as in docs/kubernetes.md
   podManagementPolicy: Parallel # no node is ready alone, and the first start needs all of them
   # A new pod is ready as soon as it reaches one peer, but the other may have its old address in a DNS cache for 30 s.
   # If the next pod stopped before that, the cluster would have no majority.

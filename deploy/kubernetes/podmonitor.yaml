@@ -1,5 +1,5 @@
 # Makes the Prometheus Operator scrape each node once. A ServiceMonitor would find each pod behind two Services, and
-# double all sums. docs/install.md has the commands for the token.
+# double all sums. docs/kubernetes.md has the commands for the token.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:

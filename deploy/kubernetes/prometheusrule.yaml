@@ -1,7 +1,7 @@
 # "make docs" generates this file from deploy/lockd.rules.yml.
 #
 # It needs the Prometheus Operator. Apply it once for each Prometheus, however many lockd clusters that scrapes: a
-# second copy would record the same time series. docs/install.md names the label that Prometheus may select it by.
+# second copy would record the same time series. docs/kubernetes.md names the label that Prometheus may select it by.
 #
 # An AlertmanagerConfig gets only the alerts of its own namespace. So alerts take that label from their job, which
 # podmonitor.yaml names NAMESPACE/lockd. LockdHoldersDie and the alerts of single jobs keep lockd's namespace.

@@ -1,4 +1,4 @@
-# Restores a backup from standard input into a new volume for lockd-0. docs/install.md has the steps.
+# Restores a backup from standard input into a new volume for lockd-0. docs/kubernetes.md has the steps.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

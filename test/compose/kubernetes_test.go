@@ -45,7 +45,7 @@ func scrapePod(t *testing.T, dir, pod string) string {
 		e.Scheme+"://"+e.TLS.ServerName+":8080/metrics")
 }
 
-// installation is a cluster that a reader of docs/install.md operates.
+// installation is a cluster that a reader of docs/kubernetes.md operates.
 type installation struct {
 	kubernetes
 	// The blocks of the manual:
@@ -55,9 +55,9 @@ type installation struct {
 }
 
 // There is no Kubernetes on CI. Docker runs the pods with the same environment, names, user and
-// certificates, which the commands of docs/install.md make.
+// certificates, which the commands of docs/kubernetes.md make.
 func TestPodsOfKubernetes(t *testing.T) {
-	b := manual.Blocks(t, "docs/install.md", "Kubernetes")
+	b := manual.Blocks(t, "docs/kubernetes.md", "Kubernetes")
 	k := installation{
 		createCA: b[0].Text(), issueCertificates: b[1].Text(), apply: b[2].Text(), createTokens: b[3].Text(),
 		monitor: b[4].Text(), replaceVolume: b[5].Text(), shrink: b[6].Text(), restore: b[7].Text(),

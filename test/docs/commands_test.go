@@ -79,7 +79,7 @@ func (r *repository) checkGoCommand(verb string, args []string) error {
 		case isGoFlag && i+1 < len(args):
 			i++
 			goFlags[arg] = args[i]
-		case arg == "-v":
+		case arg == "-v", arg == "--help":
 		case strings.HasPrefix(arg, "-"):
 			ownFlags = append(ownFlags, strings.TrimLeft(arg, "-"))
 		case arg == "." || strings.HasPrefix(arg, "./"):
@@ -166,7 +166,9 @@ func firstGroups(re *regexp.Regexp, text string) (groups []string) {
 // passes silently if -run or a tag selects nothing, so check that the pages name what exists.
 func TestSuiteCommandsNameWhatExists(t *testing.T) {
 	r := readRepository(t)
-	for _, page := range []string{"docs/design/testing.md", "docs/performance.md"} {
+	for _, page := range []string{
+		"docs/design/testing.md", "docs/performance.md", "bench/README.md", "test/lifetime/README.md",
+	} {
 		checked := 0
 		for _, span := range firstGroups(inlineCode, r.files[page]) {
 			for _, command := range firstGroups(suiteCommand, span) {

@@ -59,3 +59,23 @@ func TestExamplesKeepSecretsOutOfURLs(t *testing.T) {
 		}
 	}
 }
+
+var (
+	// notForTheTerminal matches here-documents, quoted scripts, and subshells whose parentheses have lines of their own.
+	notForTheTerminal = regexp.MustCompile(`(?ms)<<'END'.*?^END$|'[^']*'|^\($.*?^\)$`)
+	endsTheShell      = regexp.MustCompile(`(?m)(^|[;&|$] *)(exit|exec|set -e)\b`)
+)
+
+// People paste a block into their terminal, unless it begins like a script.
+func TestPastedLinesLeaveTheTerminalOpen(t *testing.T) {
+	for page, text := range readDocuments(t) {
+		for _, b := range manual.Parse(page, text) {
+			if !b.IsShell() || strings.HasPrefix(b.Text(), "#!") {
+				continue
+			}
+			if found := endsTheShell.FindString(notForTheTerminal.ReplaceAllString(b.Text(), "")); found != "" {
+				t.Errorf("%s:%d: %q can close the reader's terminal", page, b.Line, found)
+			}
+		}
+	}
+}

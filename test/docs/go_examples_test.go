@@ -25,15 +25,14 @@ func TestGoClientPageShowsCodeThatRuns(t *testing.T) {
 	} {
 		tested.WriteString(withoutIndent(manual.Read(t, name)))
 	}
-	const page = "docs/clients.md"
 	examples := 0
-	for _, b := range manual.Parse(page, manual.Read(t, page)) {
+	for _, b := range manual.LibraryExamples(t) {
 		if b.Language != "go" {
 			continue
 		}
 		examples++
 		if !strings.Contains(tested.String(), withoutIndent(b.Text())) {
-			t.Errorf("%s:%d: no example or test has this code", page, b.Line)
+			t.Errorf("%s:%d: no example or test has this code", b.Page, b.Line)
 		}
 	}
 	if examples == 0 {

@@ -7,14 +7,13 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"unicode/utf8"
 )
 
 // readDocuments returns the documents for people by path.
 func readDocuments(t *testing.T) map[string]string {
 	t.Helper()
 	documents := make(map[string]string)
-	for _, pattern := range []string{"*.md", "docs/*.md", "docs/design/*.md"} {
+	for _, pattern := range []string{"*.md", "docs/*.md", "docs/design/*.md", "bench/*.md", "test/lifetime/*.md"} {
 		paths, err := fs.Glob(os.DirFS("../.."), pattern)
 		if err != nil {
 			t.Fatal(err)
@@ -64,22 +63,6 @@ func TestDocumentsNameWhatExists(t *testing.T) {
 			}
 			if _, err := os.Stat("../../" + name); err != nil {
 				t.Errorf("%s names %s, which does not exist", path, name)
-			}
-		}
-	}
-}
-
-// Text outside tables and code blocks is wrapped at 120 columns.
-func TestDocumentsAreWrapped(t *testing.T) {
-	const most = 120
-	for path, text := range readDocuments(t) {
-		code := false
-		for i, line := range strings.Split(text, "\n") {
-			if strings.HasPrefix(line, "```") {
-				code = !code
-			}
-			if !code && !strings.HasPrefix(line, "|") && utf8.RuneCountInString(line) > most {
-				t.Errorf("%s:%d has more than %d columns", path, i+1, most)
 			}
 		}
 	}

@@ -93,7 +93,9 @@ var runCommand = regexp.MustCompile(`(lockd run [^\n` + "`" + `]*?) -- `)
 // readRecipes returns the command of the leader, and a script for each other recipe. Their hour lasts 5 s.
 func (l *alertLab) readRecipes() (leader string, jobs []string) {
 	local := strings.NewReplacer("--hold 1h", "--hold 5s", `"1h"`, `"5s"`, "http://127.0.0.1:8080/v1", "$API")
-	for _, page := range []string{"docs/recipes.md", "docs/getting-started.md", "docs/any-language.md"} {
+	for _, page := range []string{
+		"docs/recipes.md", "docs/jobs.md", "docs/long-leases.md", "docs/getting-started.md", "docs/any-language.md",
+	} {
 		for _, block := range manual.Parse(page, manual.Read(l.t, page)) {
 			text := local.Replace(block.Text())
 			if block.Language == "sh" && strings.Contains(text, "/acquire") {

@@ -84,6 +84,40 @@ func TestAlertsOfTheOperatorAreRouted(t *testing.T) {
 	p.await(`absent(ALERTS{alertname="LockdAllNodesMissing"})`)
 }
 
+// A second job that fails must not hide in the notification of the first.
+func TestEachJobHasItsOwnGroupOfAlerts(t *testing.T) {
+	t.Parallel()
+	var mu sync.Mutex
+	got := make(map[string]bool)
+	webhook := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		var notification struct {
+			Receiver    string
+			GroupLabels map[string]string
+		}
+		if err := json.NewDecoder(r.Body).Decode(&notification); err != nil {
+			t.Error(err)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		got[notification.Receiver+" "+notification.GroupLabels["namespace"]+"/"+notification.GroupLabels["lock"]] = true
+	}))
+	t.Cleanup(webhook.Close)
+	alert := func(name, severity, namespace, lock string) m {
+		return m{"labels": m{"alertname": name, "severity": severity, "job": "lockd", "namespace": namespace, "lock": lock}}
+	}
+	proc.PostJSON("http://"+startAlertmanager(t, webhook.URL), "/api/v2/alerts", []m{
+		alert("LockdJobRunFailed", "ticket", "a", "nightly"),
+		alert("LockdJobRunFailed", "ticket", "b", "nightly"),
+		alert("LockdNobodyLeads", "page", "a", "leader"),
+	}).RequireStatus(t, http.StatusOK)
+	want := map[string]bool{"tickets a/nightly": true, "tickets b/nightly": true, "pager a/leader": true}
+	proc.Eventually(t, proc.Patience, fmt.Sprint("the notifications are ", want), func() bool {
+		mu.Lock()
+		defer mu.Unlock()
+		return maps.Equal(got, want)
+	})
+}
+
 // scrapeConfigOfPodMonitor returns what the Operator makes of the PodMonitor in a namespace, whose only pod is down.
 func scrapeConfigOfPodMonitor(t *testing.T, namespace string) m {
 	var monitor struct {

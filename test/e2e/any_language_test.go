@@ -91,7 +91,7 @@ func scriptExample(t *testing.T) example {
 
 // playbookExample has the given TTL and limit for its step.
 func playbookExample(t *testing.T, ttl, limit string) example {
-	playbook := manual.Blocks(t, "docs/any-language.md", "Ansible")[0].Text()
+	playbook := manual.Read(t, "docs/examples/playbook.yml")
 	playbook = replaceOnce(t, replaceOnce(t, playbook, "ttl: 10m", "ttl: "+ttl), "KILL 5m", "KILL "+limit)
 	return example{name: "ansible", lock: "hosts/$NAME", hasOneAddress: true,
 		command: `env ANSIBLE_REMOTE_TEMP="$SITE" ANSIBLE_PIPELINING=1 LC_ALL=C.UTF-8 ` +
@@ -101,18 +101,14 @@ func playbookExample(t *testing.T, ttl, limit string) example {
 }
 
 func holdExamples(t *testing.T) []example {
-	blocks := manual.Blocks(t, "docs/any-language.md", "lockd hold")
-	if len(blocks) != 3 {
-		t.Fatalf("the section has %d examples, want PHP, Ruby, and a loop for leaders", len(blocks))
-	}
-	source := func(i int) string {
-		return replaceOnce(t, replaceOnce(t, blocks[i].Text(), "30s", "12s"), "jobs/report", "jobs/@NAME@")
+	source := func(file string) string {
+		return replaceOnce(t, replaceOnce(t, manual.Read(t, file), "30s", "12s"), "jobs/report", "jobs/@NAME@")
 	}
 	return []example{
 		{name: "php", command: "php nightly.php", lock: "jobs/$NAME",
-			files: map[string]string{"nightly.php": source(0) + phpWork}},
+			files: map[string]string{"nightly.php": source("docs/examples/hold.php") + phpWork}},
 		{name: "ruby", command: "ruby nightly.rb", lock: "jobs/$NAME",
-			files: map[string]string{"nightly.rb": rubyWork + source(1)}},
+			files: map[string]string{"nightly.rb": rubyWork + source("docs/examples/hold.rb")}},
 	}
 }
 

@@ -80,7 +80,7 @@ func startPHPPage(s *exampleSite, fault frontFault) string {
 func TestPHPWebRequest(t *testing.T) {
 	t.Parallel()
 	c := startExampleCluster(t)
-	source := manual.Blocks(t, "docs/any-language.md", "A web request in PHP")[0].Text()
+	source := manual.Read(t, "docs/examples/web-request.php")
 	source = replaceOnce(t, source, "namespaces/accounts", "namespaces/jobs")
 	source = replaceOnce(t, source, "return (float)", "return ($GLOBALS['paused'] ?? 0) + (float)")
 	source = replaceOnce(t, source, "now() + 5,", "now() + $_POST['patience'],") // a busy machine is no outage

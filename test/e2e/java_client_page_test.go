@@ -21,9 +21,8 @@ import (
 // javaPageProgram returns a source file with all Java examples of the page about the clients. In its template, a line
 // with only "// PAGE: heading" stands for the next example under that heading.
 func javaPageProgram(t *testing.T) string {
-	const page = "docs/clients.md"
 	examples := make(map[string][]string) // by heading
-	for _, b := range manual.Parse(page, manual.Read(t, page)) {
+	for _, b := range manual.LibraryExamples(t) {
 		if b.Language == "java" {
 			heading := b.Headings[len(b.Headings)-1]
 			examples[heading] = append(examples[heading], b.Text())
@@ -33,7 +32,7 @@ func javaPageProgram(t *testing.T) string {
 	for line := range strings.Lines(manual.Read(t, "test/e2e/testdata/ClientsPage.java.template")) {
 		if heading, isExample := strings.CutPrefix(strings.TrimSpace(line), "// PAGE: "); isExample {
 			if len(examples[heading]) == 0 {
-				t.Fatalf("%s has too few Java examples under %q", page, heading)
+				t.Fatalf("the manual has too few Java examples under %q", heading)
 			}
 			line, examples[heading] = examples[heading][0], examples[heading][1:]
 		}
@@ -41,7 +40,7 @@ func javaPageProgram(t *testing.T) string {
 	}
 	for heading, left := range examples {
 		if len(left) > 0 {
-			t.Fatalf("%s has a Java example under %q that does not run", page, heading)
+			t.Fatalf("a Java example under %q does not run", heading)
 		}
 	}
 	// A busy machine is no outage.

@@ -44,7 +44,7 @@ func writeRecipeFile(t *testing.T, shell *manual.Shell, name, text string) {
 
 func TestJWTPageGitHubActions(t *testing.T) {
 	t.Parallel()
-	blocks := manual.Blocks(t, "docs/security.md", "GitHub Actions")
+	blocks := manual.Blocks(t, "docs/ci-logins.md", "GitHub Actions")
 	issuer := testissuer.New(t)
 	runner := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") != "Bearer request-token" {
@@ -87,7 +87,7 @@ func TestJWTPageGitHubActions(t *testing.T) {
 
 func TestJWTPageKubernetes(t *testing.T) {
 	t.Parallel()
-	blocks := manual.Blocks(t, "docs/security.md", "Kubernetes")
+	blocks := manual.Blocks(t, "docs/ci-logins.md", "Kubernetes")
 	issuer := testissuer.New(t)
 	shell := newRecipeShell(t, issuer)
 	shell.Script(fmt.Sprintf(`kubectl() {

@@ -10,10 +10,9 @@ import (
 	"lockd/internal/testing/manual"
 )
 
-// test/packaging follows the rest of docs/operations.md, with the Debian package.
 func TestBenchOnALocalCluster(t *testing.T) {
 	t.Parallel()
-	b := manual.Blocks(t, "docs/operations.md", "Measure")
+	b := manual.Blocks(t, "bench/README.md", "Load your own cluster")
 	start, bench := b[0], b[1]
 	ports := []int{8081, 8082, 8083}
 	nodes := newLocalNodes(t, ports,

@@ -157,7 +157,7 @@ func (s *site) requireJobIsSkipped(t *testing.T) {
 }
 
 func (s *site) monitorAndBackUp(t *testing.T) {
-	b := manual.Blocks(t, "docs/getting-started.md", "6. Monitor the cluster")
+	b := manual.Blocks(t, "docs/monitoring.md", "Scrape the nodes")
 	s.n1.enter(b[0])
 	s.n1.copyTo(s.host1, "lockd-metrics", "/etc/prometheus")
 	// This machine's Prometheus runs in the container's network, and reads the container's files.
@@ -188,7 +188,7 @@ func (s *site) monitorAndBackUp(t *testing.T) {
 		return string(page)
 	})
 
-	b = manual.Blocks(t, "docs/getting-started.md", "7. Schedule a backup")
+	b = manual.Blocks(t, "docs/operations.md", "Schedule a backup")
 	s.n1.enter(b[0])
 	s.n1.copyTo(s.host1, "lockd-backup", "/root")
 	s.host1.run("sh", "-c", "cd ~/lockd-backup; touch -d '40 days ago' old.zip token; touch -d '1 day ago' recent.zip")

@@ -13,14 +13,14 @@ import (
 )
 
 func TestExitStatusesAreDocumented(t *testing.T) {
-	_, section, _ := strings.Cut(manual.Read(t, "docs/command-line.md"), "\n## Exit statuses\n")
+	_, section, _ := strings.Cut(manual.Read(t, "docs/run.md"), "\n## Exit statuses\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	onPage := regexp.MustCompile(`\d+`).FindAllString(section, -1)
 	for _, status := range []int{
 		cli.ExitOK, cli.ExitFailed, cli.ExitUsage, exitHeld, supervisor.StatusExpired, exitRunFailed,
 	} {
 		if !slices.Contains(onPage, strconv.Itoa(status)) {
-			t.Errorf("docs/command-line.md lacks the exit status %d", status)
+			t.Errorf("docs/run.md lacks the exit status %d", status)
 		}
 	}
 	for _, status := range []int{

@@ -1,4 +1,4 @@
-"""What the two Python adapters share. docs/design/testing.md specifies the protocol."""
+"""What the two Python adapters share. README.md specifies the protocol."""
 
 from __future__ import annotations
 

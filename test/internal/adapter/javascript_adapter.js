@@ -1,4 +1,4 @@
-// The adapter of the JavaScript client. docs/design/testing.md specifies the protocol.
+// The adapter of the JavaScript client. README.md specifies the protocol.
 "use strict";
 
 const { AsyncResource } = require("async_hooks");

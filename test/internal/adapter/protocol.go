@@ -2,7 +2,7 @@
 //
 // An adapter is a small program around a client object. It reads a Command from each line of its input, makes the
 // calls that a user of that client would make, and writes an Event for everything that the client reports. It has no
-// rules of its own: no retries, no deadlines and no cleanup. docs/design/testing.md specifies the protocol.
+// rules of its own: no retries, no deadlines and no cleanup. README.md specifies the protocol.
 package adapter
 
 // The environment variables that configure an adapter's client, besides those that the client reads itself.

@@ -26,7 +26,7 @@ import lockd.LockdClient;
 import lockd.Options;
 import lockd.SupersededException;
 
-/** The adapter of the Java client. docs/design/testing.md specifies the protocol. Each call has its own thread. */
+/** The adapter of the Java client. ../README.md specifies the protocol. Each call has its own thread. */
 public final class JavaAdapter {
     private static final Gson JSON =
             new GsonBuilder().setFieldNamingPolicy(FieldNamingPolicy.LOWER_CASE_WITH_UNDERSCORES).create();
