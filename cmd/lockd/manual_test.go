@@ -31,7 +31,7 @@ func TestGeneratedSettings(t *testing.T) {
 	rows := [][]string{{"setting", "meaning"}}
 	flags.VisitAll(func(f *pflag.Flag) {
 		_, meaning := pflag.UnquoteUsage(f)
-		if !slices.Contains([]string{"", "0", "0s", "false"}, f.DefValue) {
+		if !slices.Contains([]string{"", "0", "0s", "false", "[]"}, f.DefValue) {
 			meaning += "; default: `" + f.DefValue + "`"
 		}
 		rows = append(rows, []string{"`" + f.Name + "`", strings.NewReplacer(`\`, `\\`, "*", `\*`).Replace(meaning)})

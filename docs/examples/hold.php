@@ -1,6 +1,6 @@
 <?php
-// Holds a lock through lockd hold. Add your own Report, whose steps need five seconds at most.
-// Choose a TTL of at least three times your longest step, or no step may fit.
+// Holds a lock through lockd hold. Add your own class Report, with hasMore() and writeNext($token).
+// A step may need five seconds at most. Choose a TTL of at least three times your longest step, or no step may fit.
 
 function readHeld($output): array {
     $line = (string) fgets($output);

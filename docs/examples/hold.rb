@@ -1,5 +1,5 @@
-# Holds a lock through lockd hold. Add your own Report, whose steps need five seconds at most.
-# Choose a TTL of at least three times your longest step, or no step may fit.
+# Holds a lock through lockd hold. Add your own module Report, with more? and write_next(token).
+# A step may need five seconds at most. Choose a TTL of at least three times your longest step, or no step may fit.
 
 def now_ms = Process.clock_gettime(Process::CLOCK_MONOTONIC, :millisecond)
 
