@@ -9,6 +9,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"net/http/httptrace"
 	"slices"
 	"strings"
 	"sync"
@@ -33,6 +34,8 @@ const (
 	requestInterval = idleConnTimeout / 4
 	// streamPause is how long a client opens no stream after one was refused, or has failed.
 	streamPause = time.Minute
+	// briefPause takes its place if the node is not at fault, or only slow to accept a connection.
+	briefPause = 10 * time.Second
 	// After a batch that took slowBatch, a client opens no stream for slowPause. The node may be overloaded, and a
 	// handshake would cost it more than a stream saves for a while.
 	slowBatch = 200 * time.Millisecond
@@ -108,11 +111,15 @@ func (c *Client) sendOnStream(
 		return c.sendTraced(ctx, node, r, timeout, answer) // likewise
 	}
 	hintedCluster := c.nodes.clusterFor(node)
-	stream := pool.streams.take(streamKey{node, token, cmp.Or(wantedCluster, hintedCluster)})
+	key := streamKey{node, token, cmp.Or(wantedCluster, hintedCluster)}
+	stream := pool.streams.take(key)
 	if stream == nil {
 		request := *r
 		if request.opensStream = c.streamPolicy.beginOpening(sentAt); request.opensStream {
 			defer c.streamPolicy.endOpening()
+		}
+		if pool.streams.closeOutdated(key) { // a token that changes for each batch must not cost a handshake each time
+			c.streamPolicy.pauseUntil(sentAt + briefPause)
 		}
 		return c.sendTraced(ctx, node, &request, timeout, answer)
 	}
@@ -128,11 +135,12 @@ func (c *Client) sendOnStream(
 		return sentAt, false, c.noteOutcome(ctx, node, r, sentAt, status, err)
 	}
 	now := c.clock()
-	c.streamPolicy.pauseUntil(now + streamPause)
-	switch {
-	case ctx.Err() != nil:
+	if ctx.Err() != nil {
+		c.streamPolicy.pauseUntil(now + briefPause)
 		return sentAt, false, c.noteOutcome(ctx, node, r, sentAt, 0, context.Cause(ctx))
-	case errors.Is(err, errSilentNode):
+	}
+	c.streamPolicy.pauseUntil(now + streamPause)
+	if errors.Is(err, errSilentNode) {
 		c.closeIdleConnectionsTo(node)
 		return sentAt, false, c.noteOutcome(ctx, node, r, sentAt, 0, err)
 	}
@@ -151,18 +159,30 @@ func (p *connectionPool) takeDueRequest(now time.Duration) bool {
 func (c *Client) doAndOpenStream(
 	node string, plain *http.Client, req *http.Request, body []byte,
 ) (*http.Response, error) {
-	resp, err := c.upgrade(node, req, body)
+	// The batch does not wait long for the new connection. Its hedge would overtake it, and then close the others.
+	ctx, cancel := context.WithCancelCause(req.Context())
+	patience := time.AfterFunc(slowBatch, func() { cancel(errSlowToConnect) })
+	defer patience.Stop()
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { patience.Stop() }})
+	resp, err := c.upgrade(node, req.WithContext(ctx), body)
 	if err == nil {
 		return resp, nil
 	}
-	c.streamPolicy.pauseUntil(c.clock() + streamPause)
+	pause := streamPause
+	if ctx.Err() != nil {
+		pause = briefPause
+	}
+	c.streamPolicy.pauseUntil(c.clock() + pause)
 	if err := context.Cause(req.Context()); err != nil {
 		return nil, err
 	}
 	return plain.Do(req)
 }
 
-var errUpgradeRefused = errors.New("a proxy has refused the upgrade")
+var (
+	errUpgradeRefused = errors.New("a proxy has refused the upgrade")
+	errSlowToConnect  = errors.New("the connection for a stream is not ready in time")
+)
 
 // upgrade sends a batch as a request that asks for a stream. It leaves req unused.
 func (c *Client) upgrade(node string, req *http.Request, body []byte) (*http.Response, error) {
@@ -283,6 +303,22 @@ func (idle *idleStreams) take(key streamKey) *batchStream {
 		}
 	}
 	return nil
+}
+
+// closeOutdated closes the streams to the node of a key that have another key. It reports whether there were any.
+func (idle *idleStreams) closeOutdated(key streamKey) bool {
+	idle.mu.Lock()
+	defer idle.mu.Unlock()
+	before := len(idle.streams)
+	idle.streams = slices.DeleteFunc(idle.streams, func(s *batchStream) bool {
+		if s.key.node != key.node || s.key == key {
+			return false
+		}
+		s.expiry.Stop()
+		s.close()
+		return true
+	})
+	return len(idle.streams) < before
 }
 
 func (idle *idleStreams) put(s *batchStream) {

@@ -3,6 +3,9 @@ package client
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,6 +18,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -31,6 +35,8 @@ type streamNode struct {
 	dials      atomic.Int32
 	keepalives atomic.Int32
 	delay      atomic.Int64 // of each batch
+	// onDial, if set, returns the error of each new connection.
+	onDial func(context.Context) error
 	// onUpgrade, if set, handles a request with the header Upgrade first. It reports whether it has responded.
 	onUpgrade func(http.ResponseWriter) bool
 	// onFrame, if set, is called before the response to a frame. If it returns false, the stream is closed instead.
@@ -54,8 +60,11 @@ func withStreams(t *testing.T, test func(c *Client, n *streamNode)) {
 		})
 		c, began := New("127.0.0.1:1"), time.Now()
 		c.Credentials, c.ClusterID, c.clock = Credentials{}, "", func() time.Duration { return time.Since(began) }
-		c.transports.dial = func(context.Context, string, string) (net.Conn, error) {
+		c.transports.dial = func(ctx context.Context, _, _ string) (net.Conn, error) {
 			n.dials.Add(1)
+			if n.onDial != nil {
+				return nil, n.onDial(ctx)
+			}
 			near, far := net.Pipe()
 			n.conns <- far
 			return near, nil
@@ -353,5 +362,67 @@ func TestKeepaliveOfABusyClientNeedsNoNewConnection(t *testing.T) {
 		if err := l.Unlock(); err != nil {
 			t.Error(err)
 		}
+	})
+}
+
+func TestBusyHolderKeepsItsLockAtANodeThatAcceptsNoConnections(t *testing.T) {
+	for name, onDial := range map[string]func(context.Context) error{
+		"hangs": func(ctx context.Context) error {
+			sleep(ctx, dialTimeout)
+			return &net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded}
+		},
+		"refuses": func(context.Context) error { return &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withStreams(t, func(c *Client, n *streamNode) {
+				l := take(n.t, c, "a/held")
+				n.onDial = onDial
+				n.delay.Store(int64(17 * time.Millisecond)) // the only connection is in use when the keepalive is due
+				ctx, cancel := context.WithTimeout(n.t.Context(), 2*DefaultTTL)
+				defer cancel()
+				// The calls fail once keepalives have taken their connection.
+				for other, err := c.TryLock(ctx, Exclusive("a/x")); err == nil && other.Unlock() == nil; {
+					other, err = c.TryLock(ctx, Exclusive("a/x"))
+				}
+				<-ctx.Done()
+				if err := context.Cause(l.Context()); err != nil {
+					t.Error(err)
+				}
+				n.onDial = nil
+			})
+		})
+	}
+}
+
+func TestFailureAfterABrokenUpgradeLeavesDoubt(t *testing.T) {
+	withStreams(t, func(c *Client, n *streamNode) {
+		n.warmUp(c)
+		n.onUpgrade = func(http.ResponseWriter) bool {
+			n.onDial = func(context.Context) error {
+				return &tls.CertificateVerificationError{Err: x509.UnknownAuthorityError{}}
+			}
+			c.transports.pools[c.nodes.named[0]].CloseIdleConnections()
+			panic(http.ErrAbortHandler)
+		}
+		request := requestForBatch(&api.BatchRequest{Lane: "lane", Sequence: 1}, "a")
+		request.mayStream = true
+		if r := c.sendBatchTo(n.t.Context(), c.nodes.named[0], request, nil); r.err == nil || !r.leavesDoubt() {
+			t.Errorf("got %+v", r)
+		}
+		n.takeBatches("upgrade")
+	})
+}
+
+type randomTokens struct{}
+
+func (randomTokens) AccessToken() string { return rand.Text() }
+
+func TestTokenThatAlwaysChangesOpensFewStreams(t *testing.T) {
+	withStreams(t, func(c *Client, n *streamNode) {
+		c.Credentials.AccessTokenSource = randomTokens{}
+		n.warmUp(c)
+		n.cycle(c, 3)
+		n.takeBatches("upgrade upgrade request request request request")
+		n.wantStreams(0)
 	})
 }

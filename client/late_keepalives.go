@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http/httptrace"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -71,8 +72,13 @@ func (c *Client) exchangeKeepalive(ctx context.Context, node string, r *Request,
 		defer close(open.done)
 		defer cancel()
 		var got keepaliveOutcome
-		got.status, got.err = c.exchange(requestCtx, node, &request, &got.body)
-		c.transports.putReserved(conn, got.status != 0)
+		var hadConn atomic.Bool
+		trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { hadConn.Store(true) }}
+		got.status, got.err = c.exchange(httptrace.WithClientTrace(requestCtx, trace), node, &request, &got.body)
+		// An adopted connection may still have had a call, so that the keepalive dialled. If the node refuses new
+		// connections, the retry needs that one.
+		isRefused := !hadConn.Load() && requestCtx.Err() == nil
+		c.transports.putReserved(conn, got.status != 0 || isRefused)
 		select {
 		case outcomes <- got:
 		case <-isLate:

@@ -310,12 +310,13 @@ func (c *Client) sendTraced(
 	endedInHandshake := err != nil && status == 0 && hasBegunHandshake.Load() && connections.Load() == 0 &&
 		r.renewal == nil
 	wasResent = connections.Load() > 1
+	mayHaveUpgraded := r.opensStream && connections.Load() > 0 // the error may be that of the request after it
 	failed, isNetworkError := errors.AsType[*net.OpError](err)
 	foreign, _ := errors.AsType[foreignError](err)
 	switch {
 	case isNetworkError && failed.Op == "dial" && connections.Load() == 0,
 		foreign.isRefusal && !wasResent,
-		isCertificateError(err) && !usedOldConn.Load():
+		isCertificateError(err) && !usedOldConn.Load() && !mayHaveUpgraded:
 		err = unsentError{err}
 	case endedInHandshake && errors.Is(err, context.DeadlineExceeded):
 		// No connection is idle, and closing them would cancel the handshake, which the next request can use.

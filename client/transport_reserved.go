@@ -61,13 +61,13 @@ func (t *transports) adoptPool(node string) *connectionPool {
 	return pool
 }
 
-// putReserved keeps a connection for the next keepalive if it has delivered a response, and otherwise closes it.
-func (t *transports) putReserved(conn *reservedConnection, hasResponded bool) {
+// putReserved keeps a connection for the next keepalive if it is not under suspicion, and otherwise closes it.
+func (t *transports) putReserved(conn *reservedConnection, isSound bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r := &t.reserved
 	r.inUse--
-	if !hasResponded || conn.epoch != r.epoch {
+	if !isSound || conn.epoch != r.epoch {
 		conn.CloseIdleConnections()
 		return
 	}
