@@ -7,6 +7,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"os/exec"
 	"slices"
@@ -122,6 +123,7 @@ func upgradeWithHolders(t *testing.T, c *cluster) {
 		proc.Eventually(t, 2*patience, "a round of short holds", func() bool { return shortHolds.Load() >= goal })
 	}
 	for _, n := range c.Nodes {
+		n.Args = append(n.Args, "--zone", "zone-of-"+n.Name) // zones take effect with the new format
 		c.restart(current, n)
 		c.awaitRegistration(n)
 		l.awaitProgress()
@@ -129,6 +131,11 @@ func upgradeWithHolders(t *testing.T, c *cluster) {
 	}
 	c.awaitFormat(lease.Format)
 	awaitAllHolders()
+	proc.Eventually(t, patience, "each node has its zone", func() bool {
+		lacksZone := func(node object) bool { return node["zone"] != fmt.Sprint("zone-of-", node["name"]) }
+		nodes := objects(c.must(get("/v1/cluster")).Body["nodes"])
+		return len(nodes) == len(c.Nodes) && !slices.ContainsFunc(nodes, lacksZone)
+	})
 	l.stop()
 }
 
