@@ -1,3 +1,5 @@
+//go:build tools || slow
+
 package main
 
 import (
