@@ -91,4 +91,9 @@ var exceptions = []exception{
 		differences: []string{"problem .code value not_implemented: present -> removed"},
 		reason:      "No request fails with this error any more.",
 	},
+	{
+		subject: "openapi", releases: []string{"v0.2.0", "4852690", "v0.3.0", "v0.4.0", "v0.5.0", "v0.6.0", "v0.7.0"},
+		differences: []string{"POST /v1/cluster/groups/{group}/reset request .accept_data_loss value true: present -> removed"},
+		reason:      "The field is a plain boolean, which generators can compile. Nodes still accept only true.",
+	},
 }
