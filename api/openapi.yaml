@@ -2769,6 +2769,7 @@ components:
         metadata: {$ref: "#/components/schemas/Metadata"}
         operations: {type: array, minItems: 1, maxItems: 256, items: {$ref: "#/components/schemas/BatchOperation"}}
     BatchOperation:
+      x-ogen-name: BatchItem # its name for the operation batch is BatchOperation
       type: object
       description: |
         An acquire needs `lock`, and may have `mode`, `permits`, `limit`, `slots` and `pool`. A release needs `lock` and
@@ -3262,6 +3263,7 @@ components:
     CallerName: {type: string, minLength: 1, maxLength: 256}
     TokenID: {type: string, pattern: "^[0-9a-v]{8}$", description: The public part of a token.}
     AccessToken:
+      x-ogen-name: AccessTokenInfo # its name for the security scheme is AccessToken
       type: object
       required: [id, name, rules, expires_at, made_by]
       properties:
