@@ -98,9 +98,11 @@ func TestJavaFaultsCostNoneOfManyLocks(t *testing.T) {
 	leader := func() *proc.Node { return c.AwaitLeader(c.Nodes[0].URL, "many") }
 	first := leader()
 	program := startJavaProgram(t, c, first, "ManyLocks.java", fmt.Sprint(ttl.Seconds()))
-	hold := func(want int) (left time.Duration, threads int) {
+	type threadCounts struct{ live, peak int }
+	hold := func(want int) (left time.Duration, threads threadCounts) {
 		var held, leftMillis int
-		if _, err := fmt.Sscan(program.exchange(fmt.Sprint(want)), &held, &leftMillis, &threads); err != nil {
+		response := program.exchange(fmt.Sprint(want))
+		if _, err := fmt.Sscan(response, &held, &leftMillis, &threads.live, &threads.peak); err != nil {
 			t.Fatal(err)
 		}
 		if held != want {
@@ -108,7 +110,7 @@ func TestJavaFaultsCostNoneOfManyLocks(t *testing.T) {
 		}
 		return time.Duration(leftMillis) * time.Millisecond, threads
 	}
-	_, threadsForOne := hold(1)
+	_, forOne := hold(1)
 	for n := count / 10; n <= count; n += count / 10 { // each step has its own patience
 		hold(n)
 	}
@@ -131,11 +133,17 @@ func TestJavaFaultsCostNoneOfManyLocks(t *testing.T) {
 		time.Sleep(soak.Size(0, 2*ttl))
 	}
 
-	// The client starts a thread for its warnings, and up to two for each node, when it first needs them.
-	_, threads := hold(count)
-	t.Logf("%d threads with one lock, and at most %d with all", threadsForOne, threads)
-	if most := threadsForOne + 1 + 2*len(c.Nodes); threads > most {
-		t.Errorf("the JVM has had %d threads, want at most %d", threads, most)
+	// The client keeps a thread for its warnings, and up to two for each node, from when it first needs them.
+	most := forOne.live + 1 + 2*len(c.Nodes)
+	var forAll threadCounts
+	proc.Eventually(t, proc.Patience, fmt.Sprintf("the JVM has at most %d threads", most), func() bool {
+		_, forAll = hold(count)
+		return forAll.live <= most
+	})
+	t.Logf("threads with one lock: %+v; with all: %+v", forOne, forAll)
+	// A few more exist briefly during a fault: they open or drain connections, or report one that has failed.
+	if forAll.peak > count/100 {
+		t.Errorf("the JVM has had %d threads, want at most %d", forAll.peak, count/100)
 	}
 }
 

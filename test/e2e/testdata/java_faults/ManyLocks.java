@@ -16,8 +16,8 @@ import lockd.Options;
 
 /**
  * Holds many locks with one client, whose TTL in seconds is the argument. Each line of its input says how many it must
- * have. It responds with the number that it still holds, the least time in milliseconds that one of them has left, and
- * the most threads that it has had since it last acquired a lock.
+ * have. It responds with the number that it still holds, the least time in milliseconds that one of them has left, the
+ * number of its threads, and the most that it has had since it last acquired a lock.
  */
 public final class ManyLocks {
     private static final int CALLERS = 32;
@@ -39,7 +39,8 @@ public final class ManyLocks {
             }
             long held = LOCKS.stream().filter(HeldLock::isHeld).count();
             long leftMs = LOCKS.stream().mapToLong(lock -> lock.remaining().toMillis()).min().orElseThrow();
-            System.out.println(held + " " + leftMs + " " + THREADS.getPeakThreadCount());
+            System.out.println(held + " " + leftMs + " " + THREADS.getThreadCount() + " "
+                    + THREADS.getPeakThreadCount());
         }
     }
 
