@@ -3,6 +3,7 @@
 package upgrade
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -141,6 +142,9 @@ func (k groupKind) possibleIn(t *testing.T, v version, logs []recording.Log) (ke
 				if d := cmd.GetDropRemoteLease(); v.format <= format2.format && d.GetLockDelayMs() > 0 && !d.Expired {
 					continue // only an expiry had a lock-delay
 				}
+				if v.format < v070.format && lease.IsLongTTL(requestedTTL(cmd)) {
+					continue // its nodes refused a TTL above a day
+				}
 			case *shardpb.SystemCommand:
 				// In v0.2.0, only a restore set this bound, and it made a cluster of one node.
 				if b := cmd.GetBootstrap(); v == v020 && len(b.GetNodes()) > 1 {
@@ -153,6 +157,16 @@ func (k groupKind) possibleIn(t *testing.T, v version, logs []recording.Log) (ke
 		kept = append(kept, recording.Log{Entries: entries})
 	}
 	return kept
+}
+
+// requestedTTL returns the TTL in milliseconds that a command gives to a lease, or 0.
+func requestedTTL(cmd *leasepb.Command) int64 {
+	return cmp.Or(
+		cmd.GetCreateLease().GetNew().GetTtlMs(),
+		cmd.GetAcquire().GetOneShot().GetTtlMs(),
+		cmd.GetBatch().GetNewLease().GetTtlMs(),
+		cmd.GetChangeLease().GetTtlMs(),
+	)
 }
 
 func (k groupKind) decode(t *testing.T, e recording.Entry) proto.Message {
