@@ -111,3 +111,26 @@ func TestR2DiskHoldsMessages(t *testing.T) {
 		t.Errorf("returned %v", returned)
 	}
 }
+
+// A heartbeat replaces only the earlier one to the same peer that waits for the same write.
+func TestHeartbeatReplacesOnlyItsLike(t *testing.T) {
+	d := durabilityTracker{}
+	for i, m := range []raftpb.Message{
+		{Type: raftpb.MsgHeartbeat, To: 2}, // waits for an earlier write
+		{Type: raftpb.MsgHeartbeat, To: 2},
+		{Type: raftpb.MsgHeartbeat, To: 3},
+		{Type: raftpb.MsgApp, To: 2},
+		{Type: raftpb.MsgHeartbeat, To: 2},
+	} {
+		if i < 2 {
+			d.submitWrite(0, storage.GroupWrite{}, true, nil)
+		}
+		m.Index = uint64(i)
+		d.holdMessage(m)
+	}
+	var sent []uint64
+	d.completeWrites(2, func(m raftpb.Message) { sent = append(sent, m.Index) })
+	if want := []uint64{0, 2, 3, 4}; !slices.Equal(sent, want) {
+		t.Errorf("sent the messages %d, want %d", sent, want)
+	}
+}

@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"testing"
 
@@ -70,6 +71,52 @@ func TestSnapshotComesAfterEarlierMemberChanges(t *testing.T) {
 	if c := three.rawNode.Status().Config; len(c.Learners) != 0 || len(c.Voters.IDs()) != 3 {
 		t.Errorf("raft has the members %v, the group %+v", c, three.Status())
 	}
+}
+
+// One Ready can have a snapshot and a membership change behind it. raft takes Advance to mean that the change is
+// applied, and could then campaign with the earlier members (R21).
+func TestChangeBehindASnapshotHoldsItsReady(t *testing.T) {
+	n := startTestNet(t, 3, 1000)
+	n.elect(1)
+	n.drop = isolate(3)
+	for i := range 2 * keptEntries {
+		n.mustPropose(1, fmt.Sprint("early ", i))
+	}
+	var snapshot *raftpb.Message
+	n.drop = func(m raftpb.Message) bool {
+		if m.Type == raftpb.MsgSnap {
+			snapshot = &m
+		}
+		return m.Type == raftpb.MsgSnap
+	}
+	n.settle(func() bool { return snapshot != nil }, "the leader sends a snapshot to node 3")
+	n.copySnapshot(n.nodes[1], n.nodes[3], *snapshot)
+	n.drop = isolate(3)
+	for i := range 3 {
+		n.mustPropose(1, fmt.Sprint("late ", i))
+	}
+	n.mustChange(1, addLearner(4))
+	meta, added := snapshot.Snapshot.Metadata, n.nodes[1].r.applied.Index
+	entries, err := n.nodes[1].r.log.Entries(meta.Index+1, added+1, math.MaxUint64)
+	n.must(err)
+	appended := raftpb.Message{
+		Type: raftpb.MsgApp, From: snapshot.From, To: snapshot.To, Term: snapshot.Term,
+		Index: meta.Index, LogTerm: meta.Term, Entries: entries, Commit: added,
+	}
+
+	three := n.nodes[3].r
+	three.config.ReplayBounds.AppliedPerTurn = 1
+	n.nodes[3].busy = true // it applies one entry for each event
+	n.turn(3, func(r *Replica) { r.handleMessages(n.now, []raftpb.Message{*snapshot, appended}) })
+	n.files(n.nodes[3])
+	if three.applied.Index < meta.Index || !hasConfChange(three.ready.unappliedEntries) {
+		t.Fatalf("node 3 has applied up to %d, want a place from %d and before %d", three.applied.Index, meta.Index, added)
+	}
+	if applied := three.rawNode.Status().Applied; applied >= added {
+		t.Errorf("raft takes entry %d as applied, but node 3 is at %d", applied, three.applied.Index)
+	}
+	n.drop, n.nodes[3].busy = nil, false
+	n.settle(n.caughtUp(1, 3), "node 3 catches up")
 }
 
 // raft panics if it applies a change that does not fit the members, such as leaving a joint configuration that the
