@@ -22,13 +22,20 @@ func TestR38RefusalAgreesWithApply(t *testing.T) {
 		"end b":                          true,
 		"force far/x reason=stuck key=k": true,
 		"lost far delay=1m":              false,
+
+		"batch l 1 0,acquire,far/x,c":  true,
+		"batch l 1 0,acquire,jobs/x,c": false,
 	} {
 		s := formatScript{newScript(t), Format}
 		s.do("group b", "own far", "create b ns=far", "group a", "own jobs", "create a")
 		cmd := s.build(parseCall(t, line))
 		refusal := s.state.RefuseMisrouted(cmd)
 		applied := s.applied(1, cmd).Result
-		if (refusal != nil) != want || (applied.Code == leasepb.Code_WRONG_GROUP) != want {
+		code := applied.Code
+		if cmd.GetBatch() != nil {
+			code = applied.Outcomes[0].Code
+		}
+		if (refusal != nil) != want || (code == leasepb.Code_WRONG_GROUP) != want {
 			t.Errorf("%s: refused with {%v}, applied with {%v}; want WRONG_GROUP: %t", line, refusal, applied, want)
 		}
 	}

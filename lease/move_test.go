@@ -558,3 +558,35 @@ snapshot
 		t.Error(got)
 	}
 }
+
+// withHalfAnImport returns a group that has received the first of a move's two chunks.
+func withHalfAnImport(t *testing.T) *State {
+	s := formatScript{newScript(t), Format}
+	s.do("own jobs", "acquire jobs/x a oneshot", "freeze 1 jobs", "export 1", "group b", "own far",
+		"import 1 jobs part=1/2")
+	if err := s.state.Check(); err != nil || len(s.state.stagedRanges) != 1 {
+		t.Fatalf("%d staged ranges: %v", len(s.state.stagedRanges), err)
+	}
+	return s.state
+}
+
+func TestCheckSeesMalformedImports(t *testing.T) {
+	for name, damage := range map[string]func(*stagedRange){
+		"nothing received":         func(g *stagedRange) { g.chunkCount, g.chunks = 0, nil },
+		"a chunk is missing":       func(g *stagedRange) { g.chunks = nil },
+		"chunks after the last":    func(g *stagedRange) { g.isComplete = true },
+		"chunks before the stream": func(g *stagedRange) { g.stream.id = 1 },
+	} {
+		s := withHalfAnImport(t)
+		if damage(s.stagedRanges[0]); s.Check() == nil {
+			t.Errorf("%s: Check passes", name)
+		}
+	}
+}
+
+// A restore must fail rather than continue without the content of a range.
+func TestHalfAnImportCannotBeKept(t *testing.T) {
+	if err := withHalfAnImport(t).keepRanges(wholeHashSpace); err == nil {
+		t.Error("keepRanges succeeds")
+	}
+}

@@ -122,3 +122,20 @@ func TestOneEntryEndsOneLeaseWithManyNamespaces(t *testing.T) {
 		t.Errorf("%d Drops, want %d", len(drops), len(names))
 	}
 }
+
+func TestRepeatedDropAckDoesNotHideTheNext(t *testing.T) {
+	id := numberedLease(0)
+	s, names := withManyNamespaces(2)
+	s.runAsEntry(func() { endLease{&leasepb.EndLease{Lease: id[:]}}.apply(s) })
+	if s.endedLease(id) == nil {
+		t.Fatal("the lease awaits no acknowledgements")
+	}
+	var acks []*leasepb.RemoteLeaseDroppedAck
+	for _, namespace := range []string{names[0], names[0], names[1]} {
+		acks = append(acks, &leasepb.RemoteLeaseDroppedAck{Lease: id[:], Namespace: namespace})
+	}
+	s.runAsEntry(func() { remoteLeasesDropped{&leasepb.RemoteLeasesDropped{Acks: acks}}.apply(s) })
+	if e := s.endedLease(id); e != nil {
+		t.Errorf("the lease still awaits %d acknowledgements", e.unacknowledged.len())
+	}
+}

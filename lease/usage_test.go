@@ -81,3 +81,11 @@ func TestUsageOfLocksIncludesTheKeysInTheirRoom(t *testing.T) {
 	}
 	requireFullOfKeys(t, g.apply("", acquireCommand(id, "x", 0)))
 }
+
+func TestUsageWithoutAQuotaIsThatOfTheLargestGroup(t *testing.T) {
+	g := newSmallGroup(1, 0)
+	g.apply("key", acquireCommand(numberedLease(0), "x", 0))
+	if got, want := g.Usage(0), g.Usage(MaxGroupBytes); got != want || got.Locks == 0 {
+		t.Errorf("usage %+v, want %+v", got, want)
+	}
+}
