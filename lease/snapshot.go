@@ -94,6 +94,8 @@ func DecodeSnapshot(r io.Reader) (*State, error) {
 func (c *snapshotCodec) deriveState(s *State) {
 	if c.err == nil {
 		c.fail(s.deriveInRecords())
+	}
+	if c.err == nil { // the indexes rely on what deriveInRecords has checked
 		s.deriveIndexes()
 		c.fail(s.deriveLeaseCounts())
 	}

@@ -191,6 +191,9 @@ func (s *State) deriveInRecords() error {
 }
 
 func (s *State) deriveQueueEntries(r *queuedRequest) error {
+	if len(r.requestedLocks) == 0 {
+		return fmt.Errorf("request %d is for no lock", r.arrivalNumber)
+	}
 	for i := range r.requestedLocks {
 		w := &r.requestedLocks[i]
 		l := s.lockRecord(w.lock)
