@@ -25,7 +25,9 @@ type route struct {
 const nginxConfig = `daemon off;
 master_process off;
 pid nginx.pid;
-events {}
+events {
+	worker_connections 4096; # the crowds need 960 for their waiters alone
+}
 http {
 	access_log off;
 	client_body_temp_path body;
