@@ -2447,7 +2447,7 @@ components:
         queue_length: {type: integer, format: int64, minimum: 0}
         closed_for_ms: {type: integer, format: int64, minimum: 0, description: While a lock-delay runs.}
         rank: {$ref: "#/components/schemas/Rank", description: "The greatest one that the lock remembers; absent if it has none."}
-        last_token: {$ref: "#/components/schemas/Index", description: Never below the last token granted; of a free lock it may be higher.}
+        last_token: {$ref: "#/components/schemas/Index", description: Never below the last token granted. It may be higher unless the lock is held exclusively.}
         index: {$ref: "#/components/schemas/Index"}
         job: {$ref: "#/components/schemas/JobVerdict"}
     JobVerdict:

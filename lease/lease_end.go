@@ -171,10 +171,15 @@ func (s *State) endLockEntries(l *lease, namespace string, how endCause) {
 	}
 	for _, x := range intents {
 		s.resolveIntent(l, x, false, nil)
-		if how.lockDelayMillis > 0 && !x.alreadyHeld {
-			// The home group may have committed the transaction, and the client may use
-			// the lock, although Finish has not arrived here. The lock must therefore not
-			// open at once (R14).
+		if x.alreadyHeld {
+			continue
+		}
+		// The home group may have committed the transaction, and the client may use the lock, although Finish has not
+		// arrived here. The token therefore counts as granted (S6), and a lock-delay applies as for a holder (R14).
+		if !s.followsOldRule(oldUncountedIntents) {
+			s.mutableLock(x.lock).lastToken = x.token
+		}
+		if how.lockDelayMillis > 0 {
 			s.nextNumber()
 			s.startLockDelay(s.mutableLock(x.lock), &x.lockEntry, how.lockDelayMillis)
 		}

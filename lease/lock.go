@@ -41,7 +41,7 @@ type lockRecord struct {
 	name    lockName
 	holders entryList  // in order of token
 	queue   *waitQueue // nil if no request waits
-	// lastToken is the last token that was granted. If the record was deleted and created
+	// lastToken is the last token that was granted, or may have been. If the record was deleted and created
 	// again, lastToken is a number that is not below that token.
 	lastToken uint64
 	// intent is set while a transaction has reserved the lock.

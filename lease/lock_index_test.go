@@ -93,3 +93,16 @@ func TestIndexIsTheLocksOwn(t *testing.T) {
 		t.Errorf("at the end of its lock-delay a lock was\n%v and is\n%v", closed, now)
 	}
 }
+
+// S6: the home group may have committed, and given the client the token of an intent whose Finish never arrives.
+func TestLastTokenCoversTheIntentOfAnEndedLease(t *testing.T) {
+	for _, end := range []string{"lost far delay=1m", "drop jobs a expired delay=1s", "drop jobs a"} {
+		s := formatScript{newScript(t), Format}
+		s.do("own jobs", "acquire jobs/x:shared reader oneshot") // keeps the lock's record
+		token := s.result("prepare 1 jobs/x:shared a ns=far").Grants[0].Token
+		s.do(end)
+		if got := s.state.Lock("jobs", "x").LastToken; got != token {
+			t.Errorf("after %q, the last token is %d, want %d", end, got, token)
+		}
+	}
+}

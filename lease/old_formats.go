@@ -192,6 +192,8 @@ const (
 	oldFreezesAreRuns oldRule = 10
 	// oldNoFirstRuns: a job is not reported during its first run, which an older node would show as a success.
 	oldNoFirstRuns oldRule = 10
+	// oldUncountedIntents: when a lease ends, the token of its intent does not become the lock's last token.
+	oldUncountedIntents oldRule = 10
 )
 
 // followsOldRule reports whether the group's format is old enough for the rule to apply.

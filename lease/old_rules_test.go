@@ -168,6 +168,11 @@ var oldRuleCases = []struct {
 		jobs, _, _ := s.state.Jobs(JobListOptions{Limit: 1})
 		return len(jobs) == 0 && s.state.FirstRuns() == nil
 	}},
+	{"oldUncountedIntents", 10, func(s formatScript) bool {
+		token := s.result("prepare 1 jobs/x a ns=far").Grants[0].Token
+		s.do("lost far delay=1m")
+		return s.state.Lock("jobs", "x").LastToken < token
+	}},
 }
 
 // Each rule holds in the last format that had it, and not in the next one. test/upgrade gives these commands to the

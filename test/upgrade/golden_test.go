@@ -89,6 +89,7 @@ var goldenChecksums = map[string]string{
 	"sharding/systemgroup/testdata/formats/10.log":               "279d1c7422fa85b25976236c319b70f5",
 	"sharding/systemgroup/testdata/formats/10.snapshot":          "0df99a0697a1e6eb078f42f795f8ebc9",
 	"sharding/systemgroup/testdata/formats/10.tests.json.gz":     "721891dc646f53cb7900aeb1a7ce8c76",
+	"lease/testdata/formats/10.ended_intents.json.gz":            "47df2b480d04d093d64da8b186a78a9d",
 }
 
 func TestGoldenFilesAreUnchanged(t *testing.T) {
