@@ -90,6 +90,14 @@ var goldenChecksums = map[string]string{
 	"sharding/systemgroup/testdata/formats/10.snapshot":          "0df99a0697a1e6eb078f42f795f8ebc9",
 	"sharding/systemgroup/testdata/formats/10.tests.json.gz":     "721891dc646f53cb7900aeb1a7ce8c76",
 	"lease/testdata/formats/10.ended_intents.json.gz":            "47df2b480d04d093d64da8b186a78a9d",
+	"lease/testdata/formats/11.history.log":                      "bf36548b8f3b21575ab04660810919bc",
+	"lease/testdata/formats/11.history.snapshot":                 "77bfd123c6c5e1f63d27f1923aee8282",
+	"lease/testdata/formats/11.log":                              "312fb17d34eb3ece189d9fe6fdc17267",
+	"lease/testdata/formats/11.snapshot":                         "66acb4417cdfa8f177511fd8035c54f4",
+	"lease/testdata/formats/11.tests.json.gz":                    "8923adf6d2fcd9f2a43bb08047b3c9da",
+	"sharding/systemgroup/testdata/formats/11.log":               "357630bd14614b5cee69a68d5111b13f",
+	"sharding/systemgroup/testdata/formats/11.snapshot":          "13ce2a25a97fddab63df19c8adfe6a7e",
+	"sharding/systemgroup/testdata/formats/11.tests.json.gz":     "6660614860fbfa567116bb49be6c0754",
 }
 
 func TestGoldenFilesAreUnchanged(t *testing.T) {
