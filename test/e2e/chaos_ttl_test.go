@@ -39,10 +39,11 @@ func TestChaosDeadClientsThroughRollingRestart(t *testing.T) {
 }
 
 // Each crash adds the time since the last checkpoint, up to half a TTL. The first leader is killed just before its
-// checkpoint and the others just after theirs, so that all crashes together add little more than that.
+// checkpoint and the others just after theirs, so that all crashes together add little more than that. There is
+// one group, because a kill cannot follow the checkpoints of several that a node began to lead at different times.
 func TestChaosDeadClientsThroughKilledLeaders(t *testing.T) {
 	parallelUnlessTimed(t)
-	c := proc.StartCluster(t, proc.Options{})
+	c := proc.StartCluster(t, proc.Options{NodeArgs: []string{"--groups", "1"}})
 	blocked := leaveLocks(t, c)
 	blocked.waitFor(deadClientTTL/2 - time.Second)
 	for !blocked.areFree() {
