@@ -27,6 +27,20 @@ func TestLateChangeIsRefused(t *testing.T) {
 	late.want(t, "the same change, based on the present members", nil)
 }
 
+// interceptSnapshot runs the network until a snapshot is sent, and returns that message. From the call on, the network
+// delivers everything but snapshots.
+func (n *testNet) interceptSnapshot() raftpb.Message {
+	var snapshot *raftpb.Message
+	n.drop = func(m raftpb.Message) bool {
+		if m.Type == raftpb.MsgSnap {
+			snapshot = &m
+		}
+		return m.Type == raftpb.MsgSnap
+	}
+	n.settle(func() bool { return snapshot != nil }, "the leader sends a snapshot")
+	return *snapshot
+}
+
 // A snapshot replaces raft's configuration at once, and the state machine's only when it is
 // installed. If a replica applied an earlier membership change in between, raft would
 // count the votes of other members than the group has (R21).
@@ -48,14 +62,7 @@ func TestSnapshotComesAfterEarlierMemberChanges(t *testing.T) {
 	n.replay = ReplayBounds{CachedLogBytes: 200, CommittedBytes: 400, AppliedPerTurn: 1}
 	n.start(n.nodes[3])
 	n.nodes[3].busy = true // it applies one entry for each event
-	var snapshot *raftpb.Message
-	n.drop = func(m raftpb.Message) bool {
-		if m.Type == raftpb.MsgSnap {
-			snapshot = &m
-		}
-		return m.Type == raftpb.MsgSnap
-	}
-	n.settle(func() bool { return snapshot != nil }, "the leader sends a snapshot to node 3")
+	snapshot := n.interceptSnapshot()
 	three := n.nodes[3].r
 	for three.ready.held == nil && three.applied.Index < added {
 		n.turn(3, nil)
@@ -64,8 +71,8 @@ func TestSnapshotComesAfterEarlierMemberChanges(t *testing.T) {
 		t.Fatal("node 3 has applied the change: this tests nothing")
 	}
 	n.drop = nil
-	n.copySnapshot(n.nodes[1], n.nodes[3], *snapshot)
-	n.turn(3, func(r *Replica) { r.handleMessages(n.now, []raftpb.Message{*snapshot}) })
+	n.copySnapshot(n.nodes[1], n.nodes[3], snapshot)
+	n.turn(3, func(r *Replica) { r.handleMessages(n.now, []raftpb.Message{snapshot}) })
 	n.nodes[3].busy = false
 	n.settle(n.caughtUp(1, 3), "node 3 catches up")
 	if c := three.rawNode.Status().Config; len(c.Learners) != 0 || len(c.Voters.IDs()) != 3 {
@@ -82,15 +89,8 @@ func TestChangeBehindASnapshotHoldsItsReady(t *testing.T) {
 	for i := range 2 * keptEntries {
 		n.mustPropose(1, fmt.Sprint("early ", i))
 	}
-	var snapshot *raftpb.Message
-	n.drop = func(m raftpb.Message) bool {
-		if m.Type == raftpb.MsgSnap {
-			snapshot = &m
-		}
-		return m.Type == raftpb.MsgSnap
-	}
-	n.settle(func() bool { return snapshot != nil }, "the leader sends a snapshot to node 3")
-	n.copySnapshot(n.nodes[1], n.nodes[3], *snapshot)
+	snapshot := n.interceptSnapshot()
+	n.copySnapshot(n.nodes[1], n.nodes[3], snapshot)
 	n.drop = isolate(3)
 	for i := range 3 {
 		n.mustPropose(1, fmt.Sprint("late ", i))
@@ -107,7 +107,7 @@ func TestChangeBehindASnapshotHoldsItsReady(t *testing.T) {
 	three := n.nodes[3].r
 	three.config.ReplayBounds.AppliedPerTurn = 1
 	n.nodes[3].busy = true // it applies one entry for each event
-	n.turn(3, func(r *Replica) { r.handleMessages(n.now, []raftpb.Message{*snapshot, appended}) })
+	n.turn(3, func(r *Replica) { r.handleMessages(n.now, []raftpb.Message{snapshot, appended}) })
 	n.files(n.nodes[3])
 	if three.applied.Index < meta.Index || !hasConfChange(three.ready.unappliedEntries) {
 		t.Fatalf("node 3 has applied up to %d, want a place from %d and before %d", three.applied.Index, meta.Index, added)
