@@ -2,6 +2,7 @@ package lease
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -24,6 +25,27 @@ func TestPageOfJobsIsBounded(t *testing.T) {
 	}
 	if l := jobs[0].Lock; len(l.Holders) != maxJobHolders || l.HoldersCount != holderCount {
 		t.Errorf("a job lists %d of %d holders", len(l.Holders), l.HoldersCount)
+	}
+}
+
+func TestJobsAreFoundByAPartOfTheirName(t *testing.T) {
+	s := newScript(t)
+	s.runJob("jobs/Backup", 1)
+	s.runJob("jobs/report", 1)
+	for text, want := range map[string][]string{
+		"":       {"Backup", "report"},
+		"S/bACK": {"Backup"},
+		"port":   {"report"},
+		"other":  nil,
+	} {
+		jobs, _, _ := s.state.CopyForScan().Jobs(JobListOptions{Contains: text, Limit: 10})
+		var got []string
+		for _, job := range jobs {
+			got = append(got, job.Lock.Lock)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%q finds %q, want %q", text, got, want)
+		}
 	}
 }
 

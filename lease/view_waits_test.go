@@ -1,6 +1,8 @@
 package lease
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
@@ -86,5 +88,43 @@ func TestWaitsNameTheMultilockThatReservedALock(t *testing.T) {
 	queued := waitsByLease(s, WaitListOptions{Limit: 10, HoldersOnly: true}, count)[multilock]
 	if queued.GetLock() != "held" || queued.Queue[0].TransactionNumber != transaction.Number {
 		t.Errorf("the multi-lock's own wait is %v", queued)
+	}
+}
+
+func TestListOfWaitsHasAGreatestSize(t *testing.T) {
+	const holders, waiters = 100, 200
+	s := loaded(0, 0)
+	for i := range holders + waiters {
+		cmd := acquireCommand(numberedLease(i), "a", 1000)
+		if i < holders {
+			cmd.GetAcquire().Locks[0].Mode, cmd.GetAcquire().Owner = modeShared, strings.Repeat("o", 250)
+		}
+		s.Apply(1, 1, createCommand(numberedLease(i)))
+		s.Apply(1, 1, cmd)
+	}
+	waits, more := s.Waits(WaitListOptions{Limit: waiters, MaxHolders: holders})
+	if len(waits) == 0 || len(waits) == waiters || !more {
+		t.Errorf("%d of %d waits are listed, and more: %v", len(waits), waiters, more)
+	}
+}
+
+// None of these waits is listed, because their leases hold nothing. A search that gives up must say so.
+func TestSearchForWaitsIsBounded(t *testing.T) {
+	const locks = 100
+	s := loaded(0, 0)
+	request := func(i int) {
+		s.Apply(1, 1, createCommand(numberedLease(i)))
+		s.Apply(1, 1, acquireCommand(numberedLease(i), fmt.Sprint(i%locks), 1000))
+	}
+	for i := range locks + maxScannedWaits {
+		request(i)
+	}
+	options := WaitListOptions{Limit: 10, HoldersOnly: true}
+	if waits, more := s.Waits(options); len(waits) != 0 || more {
+		t.Errorf("at the bound, %d waits are listed, and more: %v", len(waits), more)
+	}
+	request(locks + maxScannedWaits)
+	if waits, more := s.Waits(options); len(waits) != 0 || !more {
+		t.Errorf("past the bound, %d waits are listed, and more: %v", len(waits), more)
 	}
 }
