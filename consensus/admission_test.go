@@ -148,3 +148,26 @@ func TestR35KeepalivePrecedesOtherQueries(t *testing.T) {
 		t.Errorf("further turns answered only %q", answered)
 	}
 }
+
+func TestR35ConfirmedQueriesCountTowardsTheBound(t *testing.T) {
+	n, leader := newBoundedNet(t)
+	leader.busy = true
+	refused := 0
+	read := Query{MachineQuery: "read", Done: func(_ any, err error) {
+		if errors.Is(err, ErrOverloaded) {
+			refused++
+		} else {
+			n.now += testTick // each query uses up a turn
+		}
+	}}
+	n.turn(1, func(r *Replica) { r.handleQueries(n.now, slices.Repeat([]Query{read}, 20)) })
+	n.deliver()
+	confirmed := len(leader.r.pendingReads.confirmedQueries)
+	if confirmed == 0 {
+		t.Fatal("no confirmed query waits: this tests nothing")
+	}
+	n.turn(1, func(r *Replica) { r.handleQueries(n.now, slices.Repeat([]Query{read}, maxQueuedRequests)) })
+	if refused != confirmed {
+		t.Errorf("%d queries were refused, want one for each of the %d confirmed ones", refused, confirmed)
+	}
+}

@@ -679,6 +679,27 @@ func TestReplicaIsAddedAndRemovedRepeatedly(t *testing.T) {
 	}
 }
 
+func TestLeaderForgetsTheAnswersOfARemovedMember(t *testing.T) {
+	n := startTestNet(t, 3, 1000)
+	n.elect(1)
+	n.tick()
+	n.deliver()
+	contacts := &n.nodes[1].r.contacts
+	remembered := func() (response, caughtUp bool) {
+		_, response = contacts.lastResponseAt[3]
+		_, caughtUp = contacts.caughtUpAt[3]
+		return response, caughtUp
+	}
+	if response, caughtUp := remembered(); !response || !caughtUp {
+		t.Fatal("node 3 has not answered: this tests nothing")
+	}
+	n.drop = isolate(3)
+	n.mustChange(1, remove(3))
+	if response, caughtUp := remembered(); response || caughtUp {
+		t.Errorf("the leader remembers that node 3 has answered: %v, and had caught up: %v", response, caughtUp)
+	}
+}
+
 func TestStopAnswersChanges(t *testing.T) {
 	n := newTestNet(t, 3)
 	n.elect(1)
