@@ -13,7 +13,7 @@ import (
 )
 
 // lastRelease is the commit with which the cluster begins its life.
-const lastRelease = "8c900efe"
+const lastRelease = "950f2cb9"
 
 var (
 	seedFlag     = flag.Uint64("lifetime.seed", soak.Seed(1), "seed of the faults and the users")
