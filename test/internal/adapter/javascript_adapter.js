@@ -14,9 +14,10 @@ const { Client, JobBlockedError, LockHeldError, LockLostError, SupersededError }
 /** @typedef {{retryable?: boolean, max_outage_ms?: number, ending?: string, error_text?: string}} Job */
 /** @typedef {{shared?: boolean, rank?: number}} Mode */
 /** @typedef {{client?: number, encloses?: boolean, inside?: number, reentrant?: boolean}} Nesting */
-/** @typedef {Call & Terms & Mode & LeaseTerms & Report & Job & Nesting} Command */
+/** @typedef {{lender?: number, twice?: boolean, lingers?: boolean}} Borrowing */
+/** @typedef {Call & Terms & Mode & LeaseTerms & Report & Job & Nesting & Borrowing} Command */
 
-/** The error of a job's function. */
+/** The error of a job's function, or of a block. */
 class JobError extends Error {}
 
 /**
@@ -26,8 +27,8 @@ class JobError extends Error {}
 const attempts = new Map();
 
 /**
- * The asynchronous context of each call that encloses others.
- * @type {Map<number | undefined, AsyncResource>}
+ * The asynchronous context and the lock of each call that encloses others.
+ * @type {Map<number | undefined, {context: AsyncResource, lock: import("../../../client/js").Lock}>}
  */
 const blocks = new Map();
 
@@ -58,11 +59,24 @@ function emit(id, event, fields) {
  * @param {Command} command
  * @param {import("../../../client/js").Lock} lock
  */
-function reportGrant({ id, encloses }, { tokens, slots, resources }) {
+function reportGrant({ id, encloses }, lock) {
+  const { tokens, slots, resources } = lock;
   if (encloses) {
-    blocks.set(id, new AsyncResource("block"));
+    blocks.set(id, { context: new AsyncResource("block"), lock });
   }
   emit(id, "granted", { tokens, slots, resources });
+}
+
+/**
+ * @param {number} id
+ * @returns {import("../../../client/js").Lock}
+ */
+function lockOf(id) {
+  const block = blocks.get(id);
+  if (!block) {
+    throw new Error(`the call ${id} encloses nothing`);
+  }
+  return block.lock;
 }
 
 /** @param {Command} command */
@@ -81,14 +95,24 @@ async function hold(command) {
     waitMs: command.wait_ms, ttlMs: command.ttl_ms, holdMs: command.hold_ms, any: command.any, rank: command.rank,
     mode: command.shared ? "shared" : undefined,
     ...(command.reentrant && { reentrant: true }), // a release without this option refuses even its name
+    ...(command.lender !== undefined && { inside: lockOf(command.lender), reentrant: undefined }),
   };
-  if (command.bare) {
+  /** @type {(block: (lock: import("../../../client/js").Lock) => Promise<void>) => Promise<void>} */
+  const withLock = async (block) => {
+    if (!command.bare) {
+      return clientOf(command).request(locks, options, block);
+    }
     const lock = await clientOf(command).acquire(locks, options);
+    return block(lock).finally(() => lock[Symbol.asyncDispose]());
+  };
+  /** @type {(lock: import("../../../client/js").Lock) => Promise<void>} */
+  const innermost = async (lock) => {
     await work(command, ops, lock);
-    await lock[Symbol.asyncDispose]();
-  } else {
-    await clientOf(command).request(locks, options, (lock) => work(command, ops, lock));
-  }
+    if (command.ending === "error") {
+      throw new JobError(command.error_text);
+    }
+  };
+  await withLock(command.twice ? () => withLock(innermost) : innermost);
 }
 
 /**
@@ -101,12 +125,16 @@ async function work(command, ops, lock) {
   const { id } = command;
   reportGrant(command, lock);
   ops.check = () => emit(id, "checked", { held: !lock.signal.aborted });
+  const released = new Promise((resolve) => (ops.release = () => resolve(false)));
   const isLost = await new Promise((resolve) => {
-    ops.release = () => resolve(false);
+    released.then(resolve);
     lock.signal.addEventListener("abort", () => resolve(true));
   });
   if (isLost) {
     emit(id, "lost");
+  }
+  if (isLost && command.lingers) {
+    await released;
   }
   if (command.exit_status !== undefined) {
     lock.report(command.exit_status, command.reason);
@@ -214,7 +242,7 @@ function dispatch(command) {
   if (["acquire", "job", "state", "lead", "watch", "close"].includes(command.op)) {
     const block = blocks.get(command.inside);
     if (block) {
-      block.runInAsyncScope(call, undefined, command);
+      block.context.runInAsyncScope(call, undefined, command);
     } else {
       call(command);
     }
