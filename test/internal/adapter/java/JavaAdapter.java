@@ -22,6 +22,7 @@ import lockd.JobOptions;
 import lockd.LockHeldException;
 import lockd.LockLostException;
 import lockd.LockState;
+import lockd.LockTask;
 import lockd.LockdClient;
 import lockd.Options;
 import lockd.SupersededException;
@@ -49,10 +50,10 @@ public final class JavaAdapter {
             boolean reentrant, boolean any, Long waitMs, int limit, List<String> pool, int permits, boolean supersede,
             long rank, String owner, long ttlMs, Map<String, String> metadata, long holdMs, Integer exitStatus,
             String reason, boolean bare, boolean brief, boolean retryable, long maxOutageMs, String ending,
-            String errorText) {
+            String errorText, int lender, boolean twice, boolean lingers) {
     }
 
-    /** The error of a job's function. */
+    /** The error of a job's function, or of a block. */
     private static final class JobException extends Exception {
         private static final long serialVersionUID = 1L;
 
@@ -139,7 +140,7 @@ public final class JavaAdapter {
 
     private String call() throws JobException, InterruptedException {
         switch (command.op()) {
-            case "acquire" -> hold();
+            case "acquire" -> hold(command.twice() ? outer -> hold(this::workAndEnd) : this::workAndEnd);
             case "job" -> {
                 return client().runJob(command.locks().get(0), jobOptions(), this::runJob) ? "ok" : "skipped";
             }
@@ -167,6 +168,9 @@ public final class JavaAdapter {
         o = command.holdMs() > 0 ? o.hold(Duration.ofMillis(command.holdMs())) : o;
         o = command.maxOutageMs() > 0 ? o.maxOutage(Duration.ofMillis(command.maxOutageMs())) : o;
         o = command.reentrant() ? o.reentrant() : o;
+        if (command.lender() > 0) { // a thread inherits no context, so the field inside then has nothing to choose
+            return o.reentrant().inside(BLOCKS.get(command.lender()));
+        }
         return command.inside() > 0 ? o.inside(BLOCKS.get(command.inside())) : o;
     }
 
@@ -179,36 +183,58 @@ public final class JavaAdapter {
         return command.retryable() ? o.retryable() : o;
     }
 
-    private void hold() throws InterruptedException {
+    private void hold(LockTask<JobException> block) throws JobException, InterruptedException {
         List<String> names = command.locks();
         HeldLock acquired = command.any() ? client().lockAny(names, options()) : client().lockAll(names, options());
         if (!command.bare()) {
-            acquired.run(this::work);
+            acquired.run(block);
             return;
         }
         try (HeldLock lock = acquired) {
             lock.onLoss(loss -> operations.add("lost"));
-            work(lock);
+            block.run(lock);
         }
     }
 
-    /** Responds to checks until the release, or until the client says to stop. It leaves an interrupt set. */
+    private void workAndEnd(HeldLock lock) throws JobException {
+        work(lock);
+        if ("error".equals(command.ending())) {
+            throw new JobException(command.errorText());
+        }
+    }
+
+    /** Works until the release, or until the client says to stop, unless it lingers. It leaves an interrupt set. */
     private void work(HeldLock lock) {
         reportGrant(lock);
-        String operation;
-        try {
-            for (operation = operations.take(); "check".equals(operation); operation = operations.take()) {
-                emit("checked", Map.of("held", lock.isHeld()));
-            }
-        } catch (InterruptedException e) {
-            operation = "lost";
-            Thread.currentThread().interrupt();
-        }
-        if ("lost".equals(operation)) {
+        if ("lost".equals(respondToChecks(lock))) {
             emit("lost", Map.of());
+            if (command.lingers()) {
+                linger(lock);
+            }
         }
         if (command.exitStatus() != null) {
             lock.report(command.exitStatus(), command.reason() == null ? "" : command.reason());
+        }
+    }
+
+    /** With the field twice, each of the two locks reports the loss. */
+    private void linger(HeldLock lock) {
+        do {
+            Thread.interrupted();
+        } while (!"release".equals(respondToChecks(lock)));
+    }
+
+    /** Returns the first other operation. An interrupt counts as "lost", and stays set. */
+    private String respondToChecks(HeldLock lock) {
+        try {
+            String operation;
+            for (operation = operations.take(); "check".equals(operation); operation = operations.take()) {
+                emit("checked", Map.of("held", lock.isHeld()));
+            }
+            return operation;
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+            return "lost";
         }
     }
 
