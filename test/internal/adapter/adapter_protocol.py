@@ -16,10 +16,11 @@ TOKEN = os.environ.get("ADAPTER_TOKEN")
 CALLS = ("acquire", "job", "state", "lead", "watch", "close")
 
 _blocks: dict[int, contextvars.Context] = {}  # of the calls with "encloses"
+_locks: dict[int, object] = {}  # of the same calls
 
 
 class JobError(Exception):
-    """The error of a job's function."""
+    """The error of a job's function, or of a block."""
 
 
 def read_commands() -> Iterator[dict[str, Any]]:
@@ -30,11 +31,12 @@ def read_commands() -> Iterator[dict[str, Any]]:
     os._exit(0)
 
 
-def report_grant(command: dict[str, Any], tokens: list[int], **fields: object) -> None:
+def report_grant(command: dict[str, Any], lock: Any, **fields: object) -> None:
     """Write the event of a grant. The caller must be in its block, which later calls may need."""
     if command.get("encloses"):
         _blocks[command["id"]] = contextvars.copy_context()
-    emit(command["id"], "granted", tokens=tokens, **fields)
+        _locks[command["id"]] = lock
+    emit(command["id"], "granted", tokens=lock.tokens, **fields)
 
 
 def context_of(command: dict[str, Any]) -> contextvars.Context:
@@ -46,6 +48,8 @@ def options_of(command: dict[str, Any]) -> dict[str, Any]:
     """Return the keyword arguments of Client.lock for an acquire."""
     names = ("any", "limit", "pool", "permits", "supersede", "rank", "shared", "reentrant", "owner", "metadata")
     options = {name: command[name] for name in names if name in command}
+    if "lender" in command:
+        options.update(inside=_locks[command["lender"]], reentrant=False)
     durations = ("wait", "ttl", "hold", "max_outage")
     times = {name: command[name + "_ms"] / 1000 for name in durations if name + "_ms" in command}
     return dict(options, **times, slots="limit" in command)
@@ -56,6 +60,12 @@ def job_options_of(command: dict[str, Any]) -> dict[str, Any]:
     options = {name: command[name] for name in ("retryable", "owner", "metadata") if name in command}
     times = {name: command[name + "_ms"] / 1000 for name in ("ttl", "hold", "max_outage") if name + "_ms" in command}
     return dict(options, **times)
+
+
+def end_block(command: dict[str, Any]) -> None:
+    """Raise the error with which the work of an acquire ends, if there is one."""
+    if command.get("ending") == "error":
+        raise JobError(command.get("error_text"))
 
 
 def end_job(command: dict[str, Any]) -> object:

@@ -15,8 +15,8 @@ from typing import Any
 
 import lockd
 from adapter_protocol import (
-    CALLS, OWNER, TOKEN, TTL, context_of, emit, emit_failure, end_job, ends_watch, holders_of, job_options_of,
-    options_of, read_commands, report_grant,
+    CALLS, OWNER, TOKEN, TTL, context_of, emit, emit_failure, end_block, end_job, ends_watch, holders_of,
+    job_options_of, options_of, read_commands, report_grant,
 )
 
 
@@ -89,7 +89,7 @@ class Adapter:
     def _lead(self, command: dict[str, Any]) -> None:
         def lead(lock: lockd.Lock) -> None:
             if command.get("encloses"):
-                report_grant(command, lock.tokens)
+                report_grant(command, lock)
             lock.wait_lost(0 if command.get("brief") else None)
 
         self._client(command).lead(command["locks"][0], lead, metadata=command.get("metadata"))
@@ -101,11 +101,13 @@ class Adapter:
                 lock = self._lock_for(command)
                 self._work(command, lock)
                 lock.release()
+                end_block(command)
             elif "mutexes" in command:
                 self._hold_mutexes(command)
             else:
-                with self._lock_for(command) as lock:
-                    self._work(command, lock)
+                outer = self._lock_for(command, is_outer=True) if command.get("twice") else contextlib.nullcontext()
+                with outer, self._lock_for(command) as lock:
+                    self._work_in_block(command, lock)
         finally:
             self._forget(call)
 
@@ -113,7 +115,11 @@ class Adapter:
         with contextlib.ExitStack() as blocks:
             for _ in range(command["mutexes"]):
                 lock = blocks.enter_context(self._client(command).mutex(*command["locks"], **options_of(command)))
-            self._work(command, lock)
+            self._work_in_block(command, lock)
+
+    def _work_in_block(self, command: dict[str, Any], lock: lockd.Lock) -> None:
+        if self._work(command, lock):
+            end_block(command)
 
     def _run_job(self, command: dict[str, Any]) -> bool:
         call, options = command["id"], job_options_of(command)
@@ -138,18 +144,24 @@ class Adapter:
             self._is_main_waiting = False
             self._main_call = None
 
-    def _work(self, command: dict[str, Any], lock: lockd.Lock) -> None:
-        call = command["id"]
+    def _work(self, command: dict[str, Any], lock: lockd.Lock) -> bool:
+        """Serve the commands for a lock until the work ends. Return False if it was told of a loss."""
+        call, is_told = command["id"], False
         self._last_lock = lock
-        report_grant(command, lock.tokens, slots=lock.slots, resources=lock.resources)
-        while (op := self._ops[call].get()) == "check":
-            emit(call, "checked", held=not lock.lost)
-        if op == "lost":
+        report_grant(command, lock, slots=lock.slots, resources=lock.resources)
+        while (op := self._ops[call].get()) != "release":
+            if op == "check":
+                emit(call, "checked", held=not lock.lost)
+                continue
+            is_told = True
             emit(call, "lost")
+            if not command.get("lingers"):
+                break
         if "exit_status" in command:
             lock.report(command["exit_status"], command.get("reason"))
+        return not is_told
 
-    def _lock_for(self, command: dict[str, Any]) -> lockd.Lock:
+    def _lock_for(self, command: dict[str, Any], is_outer: bool = False) -> lockd.Lock:
         if command.get("reuse") and self._last_lock:
             return self._last_lock
         call = command["id"]
@@ -157,7 +169,8 @@ class Adapter:
         if call == self._main_call:
             self._is_main_waiting = True
         try:
-            return client.lock(*command["locks"], on_lost=lambda _: ops.put("lost"), **options_of(command))
+            on_lost = None if is_outer else lambda _: ops.put("lost")
+            return client.lock(*command["locks"], on_lost=on_lost, **options_of(command))
         finally:
             if call == self._main_call:
                 self._is_main_waiting = False
