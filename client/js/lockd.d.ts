@@ -65,21 +65,36 @@ export interface RequestOptions {
   /** Reject with a LockHeldError after waiting for this long. 0 does not wait. Default: no limit. */
   waitMs?: number;
   /**
-   * Inside the callback of the same lock and client, borrows that lock instead of waiting for it at the cluster.
-   * Elsewhere it changes nothing, and a lock from `acquire` has no callback, so it lends nothing.
+   * The lock that encloses this call, from a callback or from `acquire`. The call borrows its names from that lock
+   * instead of waiting for them at the cluster, or else from the lock that this one was taken `inside`, and so on. Only
+   * the same client lends. With null, undefined or a lock that was released normally, the call is an ordinary one, so
+   * one function serves callers with and without the lock. If the lock that would lend is lost, the call rejects with
+   * that LockLostError, also while it waits, and even after that lock's call has ended.
    *
    * An exclusive holder or borrower lends each name to one call at a time, in the order of their arrival, so parallel
    * calls exclude each other. The lender is not excluded, and must await them. `signal`, `ifAvailable` and `waitMs`
-   * apply to the wait for that turn. A borrower has the lender's token and loss. Its `owner`, `metadata`, `ttlMs` and
-   * `report` have no effect on borrowed names. When the outermost callback settles, nothing more is lent, and the lock
-   * is released after its last borrower.
+   * apply to the wait for that turn. Pass the innermost lock: a borrower that names its own lender again waits for
+   * itself, with a warning.
+   *
+   * A borrower has the lender's token and loss. Its `owner`, `metadata`, `ttlMs` and `report` have no effect on
+   * borrowed names. Each call lends until it ends, and the lock is released after its last user. If borrowers keep
+   * outliving their lenders, as in a loop that restarts itself, further calls first give their lender time to end.
    *
    * The call rejects with a LockdError if it is exclusive inside a shared lock, or if it needs an exclusive lock lent
    * and has further names. A call with `limit`, `pool`, `any`, `holdMs`, `supersede` or `rank` never borrows, and a
    * permit never lends.
    *
-   * Without this option, a shared call inside a shared lock borrows it if the cluster refuses it a grant of its own.
-   * Any other wait for an enclosing lock warns that it may wait for itself.
+   * Even without this option, a shared call in the callback of a shared lock borrows it if the cluster refuses it a
+   * grant of its own. Any other wait for an enclosing lock warns that it may wait for itself.
+   */
+  inside?: Lock | null;
+  /**
+   * Like `inside`, which it excludes, but borrows from any running callback in whose asynchronous context the call is
+   * made. A lost lock fails the call only until its callback has settled.
+   *
+   * @deprecated Use `inside`. Unrelated work can inherit a callback's context, and then runs inside an exclusive lock
+   * beside its holder: for example, all later events of a connection or a worker that the callback has started. The
+   * client warns when it first lends an exclusive lock in this way.
    */
   reentrant?: boolean;
   /** Makes the lock a semaphore with this many permits. All clients must name the same limit. */
@@ -277,7 +292,7 @@ export class Client {
   /**
    * Waits for the lock, runs the callback, and releases the lock after the callback has settled. Settles as the
    * callback did, but rejects with a LockLostError if the lock was not held to the end. For calls inside the callback,
-   * see `RequestOptions.reentrant`.
+   * see `RequestOptions.inside`.
    */
   request<T>(names: Names, callback: (lock: Lock) => T): Promise<Awaited<T>>;
   request<T>(
@@ -348,7 +363,7 @@ export class LockdError extends Error {
 /** Others held the lock until `waitMs` was over. */
 export class LockHeldError extends LockdError {
   constructor(message: string, holders?: Holder[], closedForMs?: number, reserved?: boolean);
-  /** Empty during a lock-delay, and if a `reentrant` call did not get its turn. */
+  /** Empty during a lock-delay, and if a nested call did not get its turn. */
   readonly holders: Holder[];
   /** The rest of a lock-delay, or 0. */
   readonly closedForMs: number;

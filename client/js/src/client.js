@@ -3,7 +3,9 @@
 const { LockHeldError } = require("./errors");
 const { checkJob, runJob } = require("./job");
 const { lead } = require("./lead");
-const { CLIENT_OPTIONS, LEAD_OPTIONS, REQUEST_OPTIONS, STATE_OPTIONS, checkOptions } = require("./options");
+const {
+  CLIENT_OPTIONS, LEAD_OPTIONS, REQUEST_OPTIONS, STATE_OPTIONS, checkOptions, namedBlockOf,
+} = require("./options");
 const { LOSS_REPORT } = require("./report");
 const { runInScope } = require("./scope");
 const { Session } = require("./session");
@@ -35,8 +37,8 @@ class Client {
     const [options, callback] = splitArguments(optionsOrCallback, lastArgument);
     // The declarations require a callback that accepts null if the lock may be unavailable.
     const call = /** @type {(lock: Lock | null) => T} */ (callback);
-    return await runWithGrant(this[SESSION], names, options, async (grant) => {
-      return grant ? runInScope(this[SESSION], grant, () => call(grant.toLock())) : call(null);
+    return await runWithGrant(this[SESSION], names, options, async (block) => {
+      return block ? runInScope(block, call) : call(null);
     });
   }
 
@@ -51,7 +53,8 @@ class Client {
       if ([options, ...rest].some((argument) => typeof argument === "function")) {
         throw new TypeError("acquire takes no callback: use request");
       }
-      const released = runWithGrant(this[SESSION], names, options, (grant) => grant ? new Promise((finish) => {
+      const released = runWithGrant(this[SESSION], names, options, (block) => block ? new Promise((finish) => {
+        const grant = block.holder;
         // The client cannot know when the work has stopped, so after close() or a loss it releases what is left.
         grant.work.addEventListener("abort", () => {
           if (grant.lost) { // the caller's own report would come too late
@@ -60,10 +63,11 @@ class Client {
           finish(undefined);
         });
         const release = async () => {
+          block.end();
           finish(undefined);
           await released;
         };
-        resolve(grant.toLock({ release, [ASYNC_DISPOSE]: release }));
+        resolve(block.toLock({ release, [ASYNC_DISPOSE]: release }));
       }) : resolve(null));
       released.catch(reject); // after the grant, release() reports it
     });
@@ -141,22 +145,23 @@ class Client {
  * @param {Session} session
  * @param {import("../lockd").Names} names
  * @param {import("../lockd").RequestOptions} options
- * @param {(grant: import("./lock").Holder | null) => T} callback gets null if ifAvailable finds a lock held
+ * @param {(block: import("./block").Block | null) => T} callback gets null if ifAvailable finds a lock held
  * @returns {Promise<Awaited<T>>}
  */
 function runWithGrant(session, names, options, callback) {
   checkOptions(options, REQUEST_OPTIONS);
+  const inside = namedBlockOf(options);
   return session.run(options.signal, /** @returns {Promise<Awaited<T>>} */ async (signal) => {
     let grant;
     try {
-      grant = await session.acquireOrBorrow(names, options, signal);
+      grant = await session.acquireOrBorrow(names, options, inside, signal);
     } catch (error) {
       if (options.ifAvailable && error instanceof LockHeldError && !signal.aborted) {
         return await callback(null);
       }
       throw error;
     }
-    return await session.hold(grant, callback, signal);
+    return await session.hold(grant, callback, signal, inside);
   });
 }
 

@@ -5,7 +5,7 @@ const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
 const { LockLostError } = require("./errors");
 const { FailureLog } = require("./failure");
-const { Lending } = require("./lending");
+const { Claim, dismiss, giveBack } = require("./lending");
 const { newLock } = require("./lock");
 const { fullName } = require("./options");
 
@@ -78,8 +78,8 @@ class Grant {
     this.work = new Cancellation();
     /** @type {AbortSignal | null} That of the callback, which is made only if it is used. */
     this.signal = null;
-    /** @type {Lending | null} Is made only if there are nested calls. */
-    this.lending = null;
+    /** @type {import("./lending").Claims | null} Are made only if there are nested calls. */
+    this.roots = null;
     /** @type {Set<import("./loan").Loan> | null} The running calls that use the grant as part of a loan. */
     this.loans = null;
     /** @type {Promise<void> | null} The release, once the last user has begun it. */
@@ -171,7 +171,9 @@ class Grant {
     const error = this.lost || new LockLostError(`lost ${this.want.names.join(", ")}: ${reason}`);
     this.lost = error;
     this.isLeaseGone = isLeaseGone;
-    this.lending?.close();
+    if (this.roots) {
+      dismiss([...this.roots.values()]);
+    }
     this.loans?.forEach((loan) => loan.lose(error));
     this.work.abort(error);
   }
@@ -180,7 +182,9 @@ class Grant {
   finish() {
     this.check(now());
     this.isFinished = true;
-    this.lending?.close();
+    if (this.roots) {
+      giveBack([...this.roots.values()]);
+    }
     this.work.abort();
   }
 
@@ -200,14 +204,12 @@ class Grant {
 
   /** What nested calls can borrow. */
   get claims() {
-    if (!this.lending) {
-      const tokens = new Map(this.locks.map((lock) => [fullName(lock), lock.token]));
-      this.lending = new Lending(this, tokens, this.want.mode);
-      if (this.lost || this.isFinished) {
-        this.lending.close();
-      }
-    }
-    return this.lending.roots;
+    this.roots = this.roots || new Map(this.locks.map((lock) => {
+      const root = new Claim(this, fullName(lock), lock.token, this.want.mode, null);
+      root.hasEnded = this.isFinished;
+      return [root.name, root];
+    }));
+    return this.roots;
   }
 
   /** @param {import("./loan").Loan} loan */

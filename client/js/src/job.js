@@ -64,6 +64,7 @@ function checkJob(name, options, job) {
 async function runJob(session, name, options, job, signal) {
   const { holdMs, owner, ttlMs, metadata, retryable = false } = options;
   const terms = { holdMs, owner, ttlMs, metadata, waitMs: 0, isJob: true, maxOutageMs: maxOutageOf(options) };
+  /** @type {Grant} */
   let grant;
   try {
     grant = await session.acquire([name], terms, signal);
@@ -75,13 +76,13 @@ async function runJob(session, name, options, job, signal) {
     return false;
   }
   link(signal, grant.work);
-  await session.hold(grant, async (held) => {
-    if (held.hasLongTTL) { // a job that died with the hold as its TTL would look alive
-      const { want } = held;
-      await session.renewerFor(want.ttlMs).shortenWithin(held, Math.min(want.ttlMs / 6, MAX_START_DELAY_MS));
-      checkMayStart(held);
+  await session.hold(grant, async (block) => {
+    if (grant.hasLongTTL) { // a job that died with the hold as its TTL would look alive
+      const { want } = grant;
+      await session.renewerFor(want.ttlMs).shortenWithin(grant, Math.min(want.ttlMs / 6, MAX_START_DELAY_MS));
+      checkMayStart(grant);
     }
-    await runAndReport(session, held, job, retryable);
+    await runAndReport(block, grant, job, retryable);
   }, signal);
   return true;
 }
@@ -101,15 +102,15 @@ function checkMayStart(grant) {
 
 /**
  * Runs the job, and prepares the grant for its release. A failure that the job has reported itself is kept.
- * @param {import("./session").Session} session
+ * @param {import("./block").Block} block
  * @param {Grant} grant
  * @param {Job} job
  * @param {boolean} isRetryable
  */
-async function runAndReport(session, grant, job, isRetryable) {
+async function runAndReport(block, grant, job, isRetryable) {
   let hasReturned = false;
   try {
-    const result = await runInScope(session, grant, () => job(grant.toLock()));
+    const result = await runInScope(block, job);
     hasReturned = true;
     grant.work.throwIfAborted(); // a job that is told to stop may return with half of its work done
     if (types.isGeneratorObject(result)) {

@@ -49,10 +49,10 @@ async function lead(session, name, options, callback, signal) {
       const { owner, ttlMs, metadata } = options;
       grant = await session.acquire([name], { owner, ttlMs, metadata: candidateMetadata(metadata) }, term);
       link(term, grant.work);
-      await session.hold(grant, async (held) => {
+      await session.hold(grant, async (block) => {
         const began = now();
         try {
-          await runInScope(session, held, () => callback(held.toLock()));
+          await runInScope(block, callback);
         } finally {
           briefTerms = now() - began < BRIEF_TERM_MS ? briefTerms + 1 : 0;
         }

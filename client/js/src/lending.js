@@ -6,67 +6,88 @@
 // call that got the grant from the cluster, and the children of a claim belong to the calls that have borrowed it:
 //
 //   request("a")                       root: has the grant
-//     request("a", reentrant)          has the root's turn
-//       request("a", reentrant)        has its parent's turn
-//       request("a", reentrant)        waits for its parent's turn
-//     request("a", reentrant)          waits for the root's turn
+//     request("a", inside)             has the root's turn
+//       request("a", inside)           has its parent's turn
+//       request("a", inside)           waits for its parent's turn
+//     request("a", inside)             waits for the root's turn
 //
 // A shared claim has any number of children. An exclusive claim has one at a time, and the others wait for their turn.
 // A child stays in the tree until it has ended and has no children itself. So the exclusive claims of a tree form one
 // path, in which each call encloses the next, and calls that run in parallel exclude each other at any depth.
 //
-// A tree grows only until its root ends or is lost. Otherwise borrowers could pass a lock on for ever, and starve the
-// waiters at the cluster.
+// A claim lends until it ends or its grant is lost, even after its root has ended.
+
+const { TurnQueue } = require("./turn-queue");
 
 /** @typedef {import("../lockd").Mode} Mode */
 /** @typedef {Map<string, Claim>} Claims Of one call, by full name. */
 
-/** What the trees of one grant have in common. */
-class Lending {
-  /**
-   * @param {import("./grant").Grant} grant is not used here
-   * @param {Map<string, number>} tokens by full name
-   * @param {Mode} mode
-   */
-  constructor(grant, tokens, mode) {
-    this.grant = grant;
-    /** @type {Claims} */
-    this.roots = new Map([...tokens].map(([name, token]) => [name, new Claim(this, name, token, mode, null)]));
-    /** @type {Set<Turn>} Those that wait anywhere in the trees. */
-    this.turns = new Set();
-    this.isClosed = false;
-  }
+// A loop that restarts itself from inside its block would pass the lock on for ever, and starve the waiters at the
+// cluster. Only waiting tells such a block from one that waits for its nested call. So once the root has ended, a call
+// first gives its lender time to end. The time grows with the lender's generation: the number of claims, from it up to
+// the root, that have outlived their own lender. The usual background task has generation 1, and lends immediately.
+const FIRST_PAUSED_GENERATION = 2;
+const FIRST_PAUSE_MS = 10;
+const PAUSE_FACTOR = 10;
+const MAX_PAUSE_MS = 60000;
 
-  /** Stops lending. Those who have borrowed already keep their claims. */
-  close() {
-    this.isClosed = true;
-    dismiss(this.turns);
-  }
-}
+let claimCount = 0;
+let turnCount = 0;
 
 /** The right of one call to one name. */
 class Claim {
   /**
-   * @param {Lending} lending
+   * @param {import("./grant").Grant} grant
    * @param {string} name
    * @param {number} token
    * @param {Mode} mode of the call, which for a borrower may be weaker than the mode of the grant
    * @param {Claim | null} parent
    */
-  constructor(lending, name, token, mode, parent) {
-    this.lending = lending;
+  constructor(grant, name, token, mode, parent) {
+    this.id = claimCount++;
+    this.grant = grant;
     this.name = name;
     this.token = token;
     this.mode = mode;
     this.parent = parent;
     this.childCount = 0;
     this.hasEnded = false;
-    /** @type {Set<Turn>} The oldest first. At a shared claim, they wait only for their other names. */
-    this.queue = new Set();
+    this.hasEndedBeforeParent = false;
+    this.queue = new TurnQueue();
+    /** @type {Set<Turn>} Also at a shared claim, where they wait only for their other names. */
+    this.turns = new Set();
+    /** @type {Set<() => void>} Are called when the claim's block ends or is lost. */
+    this.watchers = new Set();
   }
 
   get canLend() {
-    return this.mode !== "permit" && !this.hasEnded && !this.lending.isClosed;
+    return !this.hasEnded && !this.grant.lost;
+  }
+
+  /** How long a call waits for this claim to end before it borrows. */
+  get pauseMs() {
+    if (!this.grant.isFinished) {
+      return 0;
+    }
+    let generation = 0;
+    for (let claim = /** @type {Claim} */ (this); claim.parent; claim = claim.parent) {
+      generation += claim.parent.hasEnded && !claim.hasEndedBeforeParent ? 1 : 0;
+    }
+    const steps = generation - FIRST_PAUSED_GENERATION;
+    return steps < 0 ? 0 : Math.min(FIRST_PAUSE_MS * PAUSE_FACTOR ** steps, MAX_PAUSE_MS);
+  }
+
+  /**
+   * Reports whether this claim keeps others from borrowing from a lender, because it has borrowed from it at any depth.
+   * @param {Claim} lender
+   * @returns {boolean}
+   */
+  hasTurnOf(lender) {
+    let ancestor = this.parent;
+    while (ancestor && ancestor !== lender) {
+      ancestor = ancestor.parent;
+    }
+    return ancestor !== null && lender.mode === "exclusive";
   }
 
   /**
@@ -75,7 +96,7 @@ class Claim {
    */
   addChild(mode) {
     this.childCount++;
-    return new Claim(this.lending, this.name, this.token, mode, this);
+    return new Claim(this.grant, this.name, this.token, mode, this);
   }
 
   /**
@@ -84,6 +105,7 @@ class Claim {
    */
   prune() {
     this.hasEnded = true;
+    this.hasEndedBeforeParent = !this.parent?.hasEnded;
     /** @type {Claim} */
     let claim = this;
     while (claim.parent && claim.hasEnded && claim.childCount === 0) {
@@ -95,11 +117,8 @@ class Claim {
 
   /** Lends the claim to the first in its queue who can begin, if it is free. */
   admitNext() {
-    for (const turn of this.queue) {
-      if (this.childCount > 0) {
-        return;
-      }
-      turn.beginIfDue();
+    if (this.childCount === 0) {
+      this.queue.findDue()?.begin();
     }
   }
 }
@@ -118,26 +137,25 @@ class Claim {
  */
 
 /**
- * @param {Set<string>} names
+ * @param {number} nameCount
  * @param {Mode} mode
- * @param {boolean} isReentrant
- * @param {Claims[]} enclosing the innermost first
+ * @param {boolean} isAsking whether the call has asked to borrow from these lenders
+ * @param {Claim[]} lenders at most one for each name
  * @returns {Decision}
  */
-function decide(names, mode, isReentrant, enclosing) {
-  const lenders = [...names].flatMap((name) => enclosing.find((claims) => claims.get(name)?.canLend)?.get(name) ?? []);
+function decide(nameCount, mode, isAsking, lenders) {
   const shared = lenders.filter((lender) => lender.mode === "shared");
   const areAllShared = shared.length === lenders.length;
   if (lenders.length === 0) {
     return { action: "acquire", lenders };
   }
-  if (!isReentrant) {
+  if (!isAsking) {
     return mode === "shared" && areAllShared ? { action: "try", lenders } : { action: "acquire", lenders: [] };
   }
   if (mode === "exclusive" && shared.length > 0) {
     return { action: "upgrade", lenders: shared };
   }
-  return { action: areAllShared || lenders.length === names.size ? "borrow" : "overlap", lenders };
+  return { action: areAllShared || lenders.length === nameCount ? "borrow" : "overlap", lenders };
 }
 
 /**
@@ -155,26 +173,38 @@ class Turn {
    *   the constructor returns.
    */
   constructor(lenders, mode, innermost, onEnd) {
+    this.number = turnCount++;
     this.lenders = lenders;
     this.exclusive = lenders.filter((lender) => lender.mode === "exclusive");
     this.mode = mode;
     this.innermost = innermost;
     this.onEnd = onEnd;
-    for (const lender of lenders) {
-      lender.queue.add(this);
-      lender.lending.turns.add(this);
-    }
+    /** Is the same for all turns that wait at the same claims, and may overtake at the same ones. */
+    this.needs = this.exclusive.map((lender) => `${lender.id}:${this.mayOvertakeAt(lender)}`).sort().join();
+    lenders.forEach((lender) => lender.turns.add(this));
+    this.exclusive.forEach((lender) => lender.queue.add(this, this.mayOvertakeAt(lender)));
     this.beginIfDue();
   }
 
+  /** @returns {boolean} */
+  isDue() {
+    return this.exclusive.every((lender) => {
+      return lender.childCount === 0 && (lender.queue.first === this || this.mayOvertakeAt(lender));
+    });
+  }
+
   beginIfDue() {
-    if (this.exclusive.every((lender) => lender.childCount === 0 && this.isNextAt(lender))) {
-      this.leaveQueues();
-      this.onEnd(this.lenders.map((lender) => lender.addChild(this.mode)));
+    if (this.isDue()) {
+      this.begin();
     }
   }
 
-  /** Gives up the wait, if it has not ended. */
+  begin() {
+    this.leaveQueues();
+    this.onEnd(this.lenders.map((lender) => lender.addChild(this.mode)));
+  }
+
+  /** Gives up the wait, which must not have ended. */
   cancel() {
     this.leaveQueues();
     this.admitOthers();
@@ -183,43 +213,45 @@ class Turn {
   /**
    * @private
    * @param {Claim} lender
+   * @returns {boolean}
    */
-  isNextAt(lender) {
-    const [first] = lender.queue;
-    return first === this || this.innermost.get(lender.name) !== lender;
+  mayOvertakeAt(lender) {
+    return this.innermost.get(lender.name) !== lender;
   }
 
   leaveQueues() {
-    for (const lender of this.lenders) {
-      lender.queue.delete(this);
-      lender.lending.turns.delete(this);
-    }
+    this.lenders.forEach((lender) => lender.turns.delete(this));
+    this.exclusive.forEach((lender) => lender.queue.delete(this));
   }
 
+  /** A turn that leaves frees no claim, so it helps only those who become the first. */
   admitOthers() {
-    this.exclusive.forEach((lender) => lender.admitNext());
+    this.exclusive.forEach((lender) => lender.queue.first?.beginIfDue());
   }
 }
 
 /**
- * Ends the claims of a borrower. Those who wait to borrow from it must look for a lender further out.
+ * Ends the claims of a call. Those who wait to borrow from it must look for a lender further out.
  * @param {Claim[]} claims
  */
 function giveBack(claims) {
   const remaining = claims.map((claim) => claim.prune());
-  dismiss(new Set(claims.flatMap((claim) => [...claim.queue])));
+  dismiss(claims);
   remaining.forEach((claim) => claim.admitNext());
 }
 
 /**
- * Ends waits without a loan. All leave their queues first, so that none is admitted because another has left.
- * @param {Set<Turn>} turns
+ * Ends the waits at some claims without a loan. All leave their queues first, so that none is admitted because another
+ * has left.
+ * @param {Claim[]} claims
  */
-function dismiss(turns) {
-  const dismissed = [...turns];
+function dismiss(claims) {
+  const turns = new Set(claims.flatMap((claim) => [...claim.turns]));
+  const dismissed = [...turns].sort((a, b) => a.number - b.number);
   dismissed.forEach((turn) => turn.leaveQueues());
   dismissed.forEach((turn) => turn.onEnd(null));
   dismissed.forEach((turn) => turn.admitOthers());
+  claims.forEach((claim) => claim.watchers.forEach((watcher) => watcher()));
 }
 
-module.exports = { Claim, Lending, Turn, decide, giveBack };
+module.exports = { Claim, Turn, decide, dismiss, giveBack };

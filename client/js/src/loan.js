@@ -2,7 +2,7 @@
 
 const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
-const { giveBack } = require("./lending");
+const { dismiss, giveBack } = require("./lending");
 const { newLock } = require("./lock");
 const { fullName } = require("./options");
 const { LOSS_REPORT } = require("./report");
@@ -22,7 +22,7 @@ class Loan {
     /** @type {import("./lending").Claims} Also those of `own`. */
     this.claims = new Map(borrowed.map((claim) => [claim.name, claim]));
     /** All that the call uses. */
-    this.grants = [...new Set(borrowed.map((claim) => claim.lending.grant))];
+    this.grants = [...new Set(borrowed.map((claim) => claim.grant))];
     /** @type {Grant | null} For the names that are not borrowed. */
     this.own = null;
     /** @type {import("./errors").LockLostError | null} */
@@ -59,6 +59,7 @@ class Loan {
   /** @param {import("./errors").LockLostError} error of one of the grants */
   lose(error) {
     this.lost = this.lost || error;
+    dismiss([...this.claims.values()]);
     this.work.abort(this.lost);
   }
 

@@ -1,21 +1,25 @@
 "use strict";
 
-// Calls inside the callback of a lock. lending.js has the rules, and this file carries them out.
+// Calls inside a lock. scope.js and lending.js have the rules, and this file carries them out.
 
+const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
 const { LockdError, LockHeldError } = require("./errors");
-const { Turn, decide } = require("./lending");
+const { Turn } = require("./lending");
 const { Loan } = require("./loan");
 const { fullName } = require("./options");
 const { tryInTurn } = require("./queue");
-const { heldLeases } = require("./scope");
-const { withTimeout } = require("./signals");
+const { link, sleep, withTimeout } = require("./signals");
 
 /** @typedef {import("./cancellation").Signal} Signal */
 /** @typedef {import("./grant").Grant} Grant */
 /** @typedef {import("./grant").Want} Want */
 /** @typedef {import("./lending").Claim} Claim */
 /** @typedef {import("./scope").Scope} Scope */
+
+const DEPRECATION = "borrowing an exclusive lock through the asynchronous context, as the option reentrant does, is " +
+  "deprecated, because unrelated work can inherit that context and then runs inside the lock beside its holder; " +
+  "pass the enclosing lock as the option inside instead";
 
 /**
  * Reports whether a call asks for nothing that an enclosing grant cannot give it.
@@ -31,53 +35,64 @@ class NestedCall {
   /**
    * @param {import("./session").Session} session
    * @param {Want} want
-   * @param {Scope[]} scopes the outermost first
+   * @param {Scope} scope
    * @param {Signal} signal of this call alone; it rejects the wait with its reason
    */
-  constructor(session, want, scopes, signal) {
+  constructor(session, want, scope, signal) {
     this.session = session;
     this.want = want;
-    this.scopes = scopes;
+    this.scope = scope;
     this.signal = signal;
     this.end = now() + want.waitMs;
     this.action = `lock ${want.names.join(", ")}`;
+    /** @type {Claim[]} The lenders that the call has given time to end. */
+    this.pausedFor = [];
+  }
+
+  /**
+   * Rejects with the loss of a lock that the call has asked to borrow. A new grant would have a new token, with which
+   * the work that was begun under the lost lock would pass the fence.
+   * @returns {Promise<Grant | Loan>}
+   */
+  async run() {
+    const holder = await this.obtain().catch((error) => {
+      throw (error instanceof LockHeldError && this.scope.loss) || error;
+    });
+    const { loss } = this.scope;
+    if (loss) {
+      await this.session.finish(holder, this.signal);
+      throw loss;
+    }
+    return holder;
   }
 
   /**
    * Decides again after each wait, because the lenders may have ended meanwhile. A free turn is taken before this
    * returns, so a call borrows even if the enclosing callback does not await it.
-   * @param {boolean} isReentrant
+   * @private
    * @returns {Promise<Grant | Loan>}
    */
-  async run(isReentrant) {
-    const names = new Set(this.want.locks.map(fullName));
-    for (let hasTried = false; ; hasTried = true) {
+  async obtain() {
+    const names = [...new Set(this.want.locks.map(fullName))];
+    for (let hasTried = false; ;) {
       this.signal.throwIfAborted();
-      const enclosing = this.enclosingClaims();
-      const { action, lenders } = decide(names, this.want.mode, isReentrant, enclosing);
+      const { action, lenders } = this.scope.decide(names, this.want.mode);
+      const { loss } = this.scope;
+      if (loss) {
+        throw loss;
+      }
       if (action === "acquire") {
         return this.acquire(this.want, this.signal);
       }
       if (action === "upgrade" || action === "overlap") {
         throw this.misuse(action, lenders);
       }
-      const result = await (action === "try" && !hasTried ? this.tryWhole() : this.borrow(lenders, enclosing[0]));
+      const result = await (action === "try" && !hasTried ? this.tryWhole() : this.borrow(lenders));
       if (result) {
         return result;
       }
+      hasTried = hasTried || action === "try";
     }
-  }
-
-  /**
-   * @private
-   * @returns {import("./lending").Claims[]} the innermost first; those of other clients are empty
-   */
-  enclosingClaims() {
-    const time = now();
-    return this.scopes.filter((scope) => scope.isOpen).reverse().map(({ session, holder }) => {
-      holder.check(time); // a lock that is past its deadline stops lending
-      return session === this.session ? holder.claims : new Map();
-    });
   }
 
   /** @private */
@@ -92,8 +107,8 @@ class NestedCall {
    * @returns {Promise<Grant>}
    */
   acquire(want, signal) {
-    const current = { ...want, waitMs: this.leftMs, heldLeases: heldLeases(this.scopes) };
-    return this.session.acquireAtCluster(current, this.scopes, signal);
+    const current = { ...want, waitMs: this.leftMs, heldLeases: this.scope.heldLeases };
+    return this.session.acquireAtCluster(current, this.scope, signal);
   }
 
   /**
@@ -114,36 +129,65 @@ class NestedCall {
   /**
    * @private
    * @param {Claim[]} lenders
-   * @param {import("./lending").Claims} innermost
-   * @returns {Promise<Loan | null>} null if a lender has stopped lending
+   * @returns {Promise<Loan | null>} null if the call must decide again
    */
-  async borrow(lenders, innermost) {
+  async borrow(lenders) {
+    const pauseMs = Math.max(...lenders.map((lender) => this.pausedFor.includes(lender) ? 0 : lender.pauseMs));
+    if (pauseMs > 0) {
+      await this.pause(lenders, pauseMs);
+      return null;
+    }
     const lent = new Set(lenders.map((lender) => lender.name));
     if (this.want.locks.some((lock) => !lent.has(fullName(lock)))) {
       return this.borrowWithRest(lenders, lent);
     }
-    const loan = await withTimeout(this.leftMs, this.signal, (bounded) => this.awaitTurn(lenders, innermost, bounded));
+    if (this.want.waitMs > 0) {
+      this.warnOfOwnTurn(lenders);
+    }
+    const loan = await withTimeout(this.leftMs, this.signal, (bounded) => this.awaitTurn(lenders, bounded));
+    if (loan) {
+      this.warnOfDeprecation(lenders);
+    }
     // A loan needs no I/O, so a loop of borrowers would otherwise keep the event loop from renewing the lock.
     await new Promise((resolve) => setImmediate(resolve));
     return loan;
   }
 
   /**
+   * Gives the lenders time to end; lending.js says why. It returns early if one ends or is lost.
    * @private
    * @param {Claim[]} lenders
-   * @param {import("./lending").Claims} innermost
+   * @param {number} pauseMs
+   */
+  async pause(lenders, pauseMs) {
+    const { leftMs } = this;
+    const isCutShort = leftMs > 0 && await this.watch(lenders, (wait) => wait.abort(), async (signal) => {
+      await sleep(Math.min(pauseMs, leftMs), signal);
+      return signal.aborted;
+    });
+    if (isCutShort) {
+      return;
+    }
+    if (leftMs < pauseMs) {
+      throw this.refusal("held by an enclosing call that has outlived its lender");
+    }
+    this.pausedFor.push(...lenders);
+  }
+
+  /**
+   * @private
+   * @param {Claim[]} lenders
    * @param {Signal} bounded aborts at the end of the wait, or with the call
    * @returns {Promise<Loan | null>}
    */
-  awaitTurn(lenders, innermost, bounded) {
+  awaitTurn(lenders, bounded) {
     return new Promise((resolve, reject) => {
       const refuse = () => {
         turn.cancel();
-        const refusal = new LockHeldError(`${this.action}: lent to another call inside the enclosing one`);
-        reject(this.signal.aborted ? this.signal.reason : refusal);
+        reject(this.refusal("lent to another call inside the enclosing one"));
       };
       let isWaiting = true;
-      const turn = new Turn(lenders, this.want.mode, innermost, (claims) => {
+      const turn = new Turn(lenders, this.want.mode, this.scope.innermostClaims, (claims) => {
         isWaiting = false;
         resolve(claims && new Loan(this.want, claims)); // from this moment, the lenders' grants are not released
       });
@@ -167,15 +211,78 @@ class NestedCall {
     const { names, locks, mode } = this.want;
     const isRest = (/** @type {unknown} */ _, /** @type {number} */ i) => !lent.has(fullName(locks[i]));
     const rest = { ...this.want, names: names.filter(isRest), locks: locks.filter(isRest) };
-    const own = await this.acquire(rest, this.signal);
-    lenders.forEach((lender) => lender.lending.grant.check(now()));
+    const stopIfLost = (/** @type {Cancellation} */ wait) => this.scope.loss && wait.abort(this.scope.loss);
+    const own = await this.watch(lenders, stopIfLost, (signal) => this.acquire(rest, signal));
+    lenders.forEach((lender) => lender.grant.check(now()));
     if (!lenders.every((lender) => lender.canLend)) {
       await this.session.finish(own, this.signal);
       return null;
     }
     const loan = new Loan(this.want, lenders.map((lender) => lender.addChild(mode)));
     loan.addOwn(own);
+    this.warnOfDeprecation(lenders);
     return loan;
+  }
+
+  /**
+   * Runs a wait with a signal that aborts with the call's, or when `onChange` aborts it.
+   * @private
+   * @template T
+   * @param {Claim[]} lenders
+   * @param {(wait: Cancellation) => void} onChange is called when the block of a lender ends or is lost
+   * @param {(signal: Signal) => Promise<T>} work
+   * @returns {Promise<T>}
+   */
+  async watch(lenders, onChange, work) {
+    const wait = new Cancellation();
+    const unlink = link(this.signal, wait);
+    const watcher = () => onChange(wait);
+    lenders.forEach((lender) => lender.watchers.add(watcher));
+    try {
+      return await work(wait);
+    } finally {
+      lenders.forEach((lender) => lender.watchers.delete(watcher));
+      unlink();
+    }
+  }
+
+  /**
+   * Warns if the call waits for a turn that an inherited block has. Nothing shows whether that block awaits the call.
+   * @private
+   * @param {Claim[]} lenders
+   */
+  warnOfOwnTurn(lenders) {
+    for (const lender of lenders) {
+      const block = this.scope.blockWithTurnOf(lender);
+      if (block && !block.hasWarnedOfTurn) {
+        block.hasWarnedOfTurn = true;
+        const problem = "an enclosing call has borrowed it from the same lock, so this call may wait for itself";
+        const advice = "pass the lock of the innermost callback as the option inside";
+        this.session.warn(new LockdError(`lock ${lender.name}: ${problem}; ${advice}`));
+      }
+    }
+  }
+
+  /**
+   * Warns once for each client if an exclusive grant was lent to a call that has not named its lender.
+   * @private
+   * @param {Claim[]} lenders
+   */
+  warnOfDeprecation(lenders) {
+    const unnamed = lenders.find((lender) => lender.grant.want.mode === "exclusive" && !this.scope.isNamed(lender));
+    if (unnamed && !this.session.hasWarnedOfDeprecation) {
+      this.session.hasWarnedOfDeprecation = true;
+      this.session.warn(new LockdError(`lock ${unnamed.name}: ${DEPRECATION}`));
+    }
+  }
+
+  /**
+   * @private
+   * @param {string} why the call could not borrow
+   * @returns {unknown} the error of a call whose wait has ended
+   */
+  refusal(why) {
+    return this.signal.aborted ? this.signal.reason : new LockHeldError(`${this.action}: ${why}`);
   }
 
   /**
@@ -198,23 +305,23 @@ class NestedCall {
  * Warns if a call is about to wait at the cluster for a name that an enclosing call holds. It is no error, because a
  * task that the enclosing call does not await may rightly queue.
  * @param {Want} want
- * @param {Scope[]} scopes the outermost first
+ * @param {Scope} scope
  * @param {(warning: LockdError) => void} warn
  */
-function warnOfSelfWait(want, scopes, warn) {
-  if (scopes.length === 0 || want.waitMs === 0 || want.anyOrder) {
+function warnOfSelfWait(want, scope, warn) {
+  if (scope.isEmpty || want.waitMs === 0 || want.anyOrder) {
     return;
   }
   const time = now();
-  const blocking = scopes.filter(({ isOpen, holder }) => {
+  const blocking = scope.openBlocks.filter(({ holder }) => {
     const areBothPermits = want.mode === "permit" && holder.want.mode === "permit";
-    return isOpen && !areBothPermits && holder.check(time);
-  }).reverse();
+    return !areBothPermits && holder.check(time);
+  });
   for (const name of want.locks.map(fullName)) {
-    const scope = blocking.find(({ holder }) => holder.claims.has(name));
-    if (scope && !scope.warnedNames?.has(name)) {
-      scope.warnedNames = (scope.warnedNames || new Set()).add(name);
-      const advice = "see the option reentrant";
+    const block = blocking.find(({ holder }) => holder.claims.has(name));
+    if (block && !block.warnedNames?.has(name)) {
+      block.warnedNames = (block.warnedNames || new Set()).add(name);
+      const advice = "see the option inside";
       warn(new LockdError(`lock ${name}: an enclosing call holds it, so this call may wait for itself; ${advice}`));
     }
   }

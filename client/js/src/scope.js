@@ -1,61 +1,162 @@
 "use strict";
 
-// The callback of a lock runs in a scope, as does all that it starts. A call in that scope may borrow the lock. If it
-// waits at the cluster, it names the lease of the lock, so that the cluster can report deadlocks.
+// The blocks that enclose a call. It may borrow their locks. If it waits at the cluster, it names their leases, so that
+// the cluster can report deadlocks.
+//
+// A call *names* a block with the option inside, and with it the block that this one has named, and so on. It
+// *inherits* the blocks in whose asynchronous context it runs. That does not prove that they wait for the call: a
+// connection that was opened in a callback runs all its later events in that context, whichever request they serve.
 
 const { AsyncLocalStorage } = require("node:async_hooks");
+const { decide } = require("./lending");
 
-/**
- * @typedef {object} Scope
- * @property {import("./session").Session} session
- * @property {import("./lock").Holder} holder
- * @property {boolean} isOpen
- * @property {Set<string> | null} warnedNames see warnOfSelfWait
- */
+/** @typedef {import("./block").Block} Block */
+/** @typedef {import("./lending").Claim} Claim */
 
 // The most that one request may name.
 const MAX_LEASES = 16;
 
-/** @type {AsyncLocalStorage<Scope[]>} The outermost first. */
+/** @type {AsyncLocalStorage<Block[]>} The innermost first. */
 const storage = new AsyncLocalStorage();
 let openCount = 0;
 
-/** @returns {Scope[]} those of the caller, the outermost first */
-function openScopes() {
-  return (storage.getStore() || []).filter((scope) => scope.isOpen);
+/** @type {(block: Block) => boolean} */
+const isOpen = (block) => block.isOpen;
+
+/** @returns {Block[]} the open ones of the caller, the innermost first */
+function inheritedBlocks() {
+  return (storage.getStore() || []).filter(isOpen);
 }
 
 /**
+ * Runs the callback of a block, so that all that it starts inherits the block.
  * @template T
- * @param {import("./session").Session} session
- * @param {import("./lock").Holder} holder
- * @param {() => T} callback
+ * @param {Block} block
+ * @param {(lock: import("../lockd").Lock) => T} callback
  * @returns {Promise<Awaited<T>>}
  */
-async function runInScope(session, holder, callback) {
-  /** @type {Scope} */
-  const scope = { session, holder, isOpen: true, warnedNames: null };
+async function runInScope(block, callback) {
   openCount++;
   try {
-    return await storage.run([...openScopes(), scope], callback);
+    return await storage.run([block, ...inheritedBlocks()], callback, block.toLock());
   } finally {
-    scope.isOpen = false; // timers of the callback outlive it
+    block.end(); // timers of the callback outlive it
     if (--openCount === 0) {
       storage.disable(); // it can slow down every await of the process
     }
   }
 }
 
-/**
- * @param {Scope[]} scopes
- * @returns {string} the value of the header Lockd-Holding for a call in these scopes
- */
-function heldLeases(scopes) {
-  if (scopes.length === 0) {
-    return "";
+/** The enclosing blocks of one call. Each list has the innermost first. */
+class Scope {
+  /**
+   * Must be called in the context of the call.
+   * @param {import("./session").Session} session
+   * @param {Block | null} inside
+   * @param {boolean} isReentrant
+   */
+  constructor(session, inside, isReentrant) {
+    this.session = session;
+    this.isReentrant = isReentrant;
+    this.named = inside ? inside.chain() : [];
+    this.inherited = inheritedBlocks();
+    /** @type {Set<Block> | null} Those that the call has asked for a name. It shares their loss until it begins. */
+    this.asked = null;
   }
-  const grants = scopes.filter((scope) => scope.isOpen).flatMap((scope) => scope.holder.grants);
-  return [...new Set(grants)].slice(-MAX_LEASES).map((grant) => grant.lease.split(".")[0]).join(",");
+
+  get isEmpty() {
+    return this.named.length === 0 && this.inherited.length === 0;
+  }
+
+  get openBlocks() {
+    return [...this.named, ...this.inherited].filter(isOpen);
+  }
+
+  /** The value of the header Lockd-Holding. */
+  get heldLeases() {
+    if (this.isEmpty) {
+      return "";
+    }
+    const grants = this.openBlocks.reverse().flatMap((block) => block.holder.grants);
+    return [...new Set(grants)].slice(-MAX_LEASES).map((grant) => grant.lease.split(".")[0]).join(",");
+  }
+
+  /** The loss that fails the call, if any. */
+  get loss() {
+    return [...this.asked || []].map((block) => block.loss).find(Boolean) || null;
+  }
+
+  /** The claims of the innermost open block. An inherited one counts too, because that changes only who goes first. */
+  get innermostClaims() {
+    const inherited = this.inherited.find(isOpen);
+    const block = inherited && !this.named.includes(inherited) ? inherited : this.openBlocks[0];
+    return block.holder.claims;
+  }
+
+  /**
+   * Finds the lenders of this moment. The decision is void if there is a `loss` afterwards.
+   * @param {string[]} names full ones, each once
+   * @param {import("../lockd").Mode} mode
+   * @returns {import("./lending").Decision}
+   */
+  decide(names, mode) {
+    const open = this.inherited.filter(isOpen);
+    const inherited = names.map((name) => this.findLender(open, name, this.isReentrant));
+    const named = names.map((name) => this.findLender(this.named, name, true));
+    if (!named.some(Boolean)) {
+      return decide(names.length, mode, this.isReentrant, inherited.flatMap((lender) => lender || []));
+    }
+    // A shared block lends to a shared call in its context in any case. If it has the turn of the named lender, the
+    // call would otherwise wait for itself.
+    const lenders = named.flatMap((lender, i) => {
+      const shared = mode === "shared" && inherited[i]?.mode === "shared" ? inherited[i] : null;
+      return (shared && (!lender || shared.hasTurnOf(lender)) ? shared : lender) || [];
+    });
+    return decide(names.length, mode, true, lenders);
+  }
+
+  /**
+   * @private
+   * @param {Block[]} blocks
+   * @param {string} name
+   * @param {boolean} isAsking whether the call has asked these blocks to lend, so that a lost one ends the search
+   * @returns {Claim | null}
+   */
+  findLender(blocks, name, isAsking) {
+    for (const block of blocks) {
+      const claim = block.claimFor(this.session, name);
+      if (!claim) {
+        continue;
+      }
+      const { loss } = block; // a lock that is past its deadline stops lending
+      if (isAsking) {
+        this.asked = (this.asked || new Set()).add(block);
+      }
+      if (isAsking && loss) {
+        return null;
+      }
+      if (block.isOpen && claim.canLend) {
+        return claim;
+      }
+    }
+    return null;
+  }
+
+  /**
+   * @param {Claim} lender
+   * @returns {boolean}
+   */
+  isNamed(lender) {
+    return this.named.some((block) => block.claimFor(this.session, lender.name) === lender);
+  }
+
+  /**
+   * @param {Claim} lender
+   * @returns {Block | undefined} an open, inherited block that has the lender's turn
+   */
+  blockWithTurnOf(lender) {
+    return this.inherited.find((block) => block.isOpen && block.claimFor(this.session, lender.name)?.hasTurnOf(lender));
+  }
 }
 
-module.exports = { heldLeases, openScopes, runInScope };
+module.exports = { Scope, runInScope };

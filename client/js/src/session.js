@@ -5,6 +5,7 @@ const os = require("node:os");
 const path = require("node:path");
 const { parseAddresses } = require("./addresses");
 const { shuffled } = require("./any");
+const { Block } = require("./block");
 const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
 const { ClusterCheck } = require("./cluster");
@@ -20,7 +21,7 @@ const { OutageWarnings } = require("./outage");
 const { acquireInTurn } = require("./queue");
 const { release } = require("./release");
 const { Renewer } = require("./renewer");
-const { heldLeases, openScopes } = require("./scope");
+const { Scope } = require("./scope");
 const { isSwitchedOn } = require("./settings");
 const { link } = require("./signals");
 const { SupersedeOrder } = require("./supersede");
@@ -30,7 +31,6 @@ const { Transport } = require("./transport");
 /** @typedef {import("./grant").Grant} Grant */
 /** @typedef {import("./grant").Want} Want */
 /** @typedef {import("./lock").Holder} Holder */
-/** @typedef {import("./scope").Scope} Scope */
 /** @typedef {import("../lockd").RequestOptions & {isJob?: boolean, maxOutageMs?: number}} Options */
 
 const DEFAULT_TTL_MS = 30000;
@@ -70,6 +70,7 @@ class Session {
     this.tasks = new Set();
     /** @type {Promise<void> | null} */
     this.closing = null;
+    this.hasWarnedOfDeprecation = false;
   }
 
   /**
@@ -117,33 +118,34 @@ class Session {
    * @returns {Promise<Grant>} for hold
    */
   acquire(names, options, signal) {
-    const scopes = openScopes();
-    return this.acquireAtCluster(this.buildWant(names, options, scopes), scopes, signal);
+    const scope = new Scope(this, null, false);
+    return this.acquireAtCluster(this.buildWant(names, options, scope), scope, signal);
   }
 
   /**
    * @param {import("../lockd").Names} names
    * @param {Options} options
+   * @param {Block | null} inside
    * @param {Signal} signal
    * @returns {Promise<Holder>} for hold
    */
-  acquireOrBorrow(names, options, signal) {
-    const scopes = openScopes();
-    const want = this.buildWant(names, options, scopes);
-    if (scopes.length > 0 && mayBorrow(want)) {
-      return new NestedCall(this, want, scopes, signal).run(Boolean(options.reentrant));
+  acquireOrBorrow(names, options, inside, signal) {
+    const scope = new Scope(this, inside, Boolean(options.reentrant));
+    const want = this.buildWant(names, options, scope);
+    if (!scope.isEmpty && mayBorrow(want)) {
+      return new NestedCall(this, want, scope, signal).run();
     }
-    return this.acquireAtCluster(want, scopes, signal);
+    return this.acquireAtCluster(want, scope, signal);
   }
 
   /**
    * @param {Want} want
-   * @param {Scope[]} scopes
+   * @param {Scope} scope
    * @param {Signal} signal
    * @returns {Promise<Grant>}
    */
-  acquireAtCluster(want, scopes, signal) {
-    warnOfSelfWait(want, scopes, this.warn);
+  acquireAtCluster(want, scope, signal) {
+    warnOfSelfWait(want, scope, this.warn);
     return want.supersede ? this.supersedeOrder.acquire(want, signal) : acquireInTurn(this.environment, want, signal);
   }
 
@@ -151,10 +153,10 @@ class Session {
    * @private
    * @param {import("../lockd").Names} nameOrNames
    * @param {Options} options
-   * @param {Scope[]} scopes
+   * @param {Scope} scope
    * @returns {Want}
    */
-  buildWant(nameOrNames, options, scopes) {
+  buildWant(nameOrNames, options, scope) {
     const names = [nameOrNames].flat();
     if (names.length === 0) {
       throw new TypeError("no lock is named");
@@ -178,7 +180,7 @@ class Session {
       // Copies, because retries must have the same body.
       pool: pool && [...pool],
       metadata: metadata && { ...metadata },
-      heldLeases: heldLeases(scopes),
+      heldLeases: scope.heldLeases,
     };
     return options.any ? shuffled(want) : want;
   }
@@ -198,15 +200,16 @@ class Session {
 
   /**
    * Keeps the locks of a call until the callback has settled, and then releases those that nobody else uses.
-   * @template {Holder} H
    * @template T
-   * @param {H} holder
-   * @param {(holder: H) => T} callback
+   * @param {Holder} holder
+   * @param {(block: Block) => T} callback
    * @param {Signal} signal of the call: if it has aborted, the callback does not run
+   * @param {Block | null} [inside]
    * @returns {Promise<Awaited<T>>}
    */
-  async hold(holder, callback, signal) {
-    const own = holder instanceof Loan ? holder.own : /** @type {Grant} */ (holder);
+  async hold(holder, callback, signal, inside = null) {
+    const block = new Block(this, holder, inside);
+    const own = holder instanceof Loan ? holder.own : holder;
     if (own) {
       this.renewerFor(own.want.ttlMs).add(own);
     }
@@ -221,11 +224,13 @@ class Session {
       if (own) {
         own.holdUntil = now() + own.want.holdMs;
       }
-      result = { status: "fulfilled", value: await callback(holder) };
+      result = { status: "fulfilled", value: await callback(block) };
     } catch (reason) {
       result = { status: "rejected", reason };
     }
+    block.end();
     const lost = await this.finish(holder, signal);
+    block.outcome = { loss: lost };
     if (lost) {
       const cause = result.status === "rejected" ? result.reason : lost;
       throw cause === lost ? cause : new LockLostError(lost.message, cause);

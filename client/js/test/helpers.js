@@ -3,6 +3,7 @@
 // js_test.go starts the nodes, and describes them in the variables that begin with TEST_.
 
 const assert = require("node:assert/strict");
+const { AsyncResource } = require("node:async_hooks");
 const { execFile } = require("node:child_process");
 const { randomUUID } = require("node:crypto");
 const { once } = require("node:events");
@@ -54,6 +55,23 @@ function hold(client, names, options = {}) {
     }));
     done.catch(reject);
   });
+}
+
+/** Like hold, and `inside(call)` runs a function in the scope of the callback, also after that has ended. */
+function enter(client, names, options = {}) {
+  return new Promise((resolve, reject) => {
+    const done = client.request(names, options, (lock) => new Promise((finish) => {
+      const scope = new AsyncResource("test");
+      lock.signal.addEventListener("abort", () => finish());
+      resolve({ lock, done, release: () => (finish(), done), inside: (call) => scope.runInAsyncScope(call) });
+    }));
+    done.catch(reject);
+  });
+}
+
+function newWarnedClient(t, options) {
+  const warnings = [];
+  return [newClient(t, { ...options, onWarning: (warning) => warnings.push(warning.message) }), warnings];
 }
 
 async function isFree(client, name) {
@@ -135,6 +153,6 @@ async function runProgram(source) {
 }
 
 module.exports = {
-  ADDR, aborted, forceRelease, hold, isFree, listen, newClient, newName, reportsOf, runProgram, startProxy, until,
-  untilQueued, withVariables, writeFile,
+  ADDR, aborted, enter, forceRelease, hold, isFree, listen, newClient, newName, newWarnedClient, reportsOf, runProgram,
+  startProxy, until, untilQueued, withVariables, writeFile,
 };

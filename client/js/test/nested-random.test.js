@@ -10,6 +10,7 @@ const { setImmediate: nextTurn } = require("node:timers/promises");
 const { Client, LockHeldError } = require("..");
 const { now } = require("../src/clock");
 const { Failure } = require("../src/failure");
+const { Claim } = require("../src/lending");
 const { Transport } = require("../src/transport");
 
 const ROUNDS = 300;
@@ -31,6 +32,7 @@ class Round {
     this.random = random;
     this.client = new Client({ addrs: "127.0.0.1:1", ttlMs: 600000, onWarning() {} });
     this.awaitsAll = random(2) === 0;
+    this.namesLenders = random(2) === 0;
     this.running = new Set();
     this.pending = [];
     this.problems = [];
@@ -108,7 +110,7 @@ class Round {
       this.pause().then(() => stop.abort());
     }
     const options = {
-      reentrant: true,
+      ...(this.namesLenders ? { inside: parent.lock } : { reentrant: true }),
       mode: this.random(4) === 0 ? "shared" : mode,
       signal: stop.signal,
       waitMs: this.random(8) === 0 ? 0 : undefined,
@@ -129,6 +131,7 @@ test("parallel calls at any depth exclude each other, and the release follows th
   const random = newRandom(seed);
   let round;
   let borrowers = 0;
+  t.mock.getter(Claim.prototype, "pauseMs", () => 0); // a timer would take the schedule out of the seed's hands
   t.mock.method(Transport.prototype, "send", async (node, request) => round.respond(node, request));
   for (let i = 0; i < ROUNDS; i++) {
     round = new Round(random);

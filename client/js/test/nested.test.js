@@ -1,33 +1,16 @@
 "use strict";
 
 const assert = require("node:assert/strict");
-const { AsyncResource } = require("node:async_hooks");
 const { test } = require("node:test");
 const { ClientClosedError, LockHeldError, LockLostError } = require("..");
 const {
-  aborted, forceRelease, isFree, newClient, newName, reportsOf, runProgram, startProxy, until, untilQueued,
+  aborted, enter, forceRelease, isFree, newClient, newName, newWarnedClient, reportsOf, runProgram, startProxy, until,
+  untilQueued,
 } = require("./helpers");
 
 const REENTRANT = { reentrant: true };
 const SHARED = { mode: "shared" };
 const tokenOf = (lock) => lock && lock.token;
-
-/** Like hold, and `inside(call)` runs a function in the scope of the callback, also after that has ended. */
-function enter(client, names, options = {}) {
-  return new Promise((resolve, reject) => {
-    const done = client.request(names, options, (lock) => new Promise((finish) => {
-      const scope = new AsyncResource("test");
-      lock.signal.addEventListener("abort", () => finish());
-      resolve({ lock, done, release: () => (finish(), done), inside: (call) => scope.runInAsyncScope(call) });
-    }));
-    done.catch(reject);
-  });
-}
-
-function newWarnedClient(t) {
-  const warnings = [];
-  return [newClient(t, { onWarning: (warning) => warnings.push(warning.message) }), warnings];
-}
 
 test("a shared call has its own grant, and borrows only if a writer waits", async (t) => {
   const [[client, warnings], writer, name, other] = [newWarnedClient(t), newClient(t), newName(), newName()];
@@ -170,7 +153,7 @@ test("a wait for an enclosing lock warns once, and still waits", async (t) => {
   }
 });
 
-test("a borrower outlasts its lender, which stops lending, and whose report is sent", async (t) => {
+test("a borrower outlasts its lender, whose report is sent, and still lends", async (t) => {
   let keepalives = 0;
   const addrs = await startProxy(t, ({ url }) => void (keepalives += url.endsWith("/keepalive") ? 1 : 0));
   const [client, name] = [newClient(t, { addrs, ttlMs: 6000, onWarning() {} }), newName()];
@@ -181,7 +164,8 @@ test("a borrower outlasts its lender, which stops lending, and whose report is s
   borrower.lock.report(2, "inner");
   await outer.release();
   await untilQueued(client, name, 1);
-  assert.equal(await borrower.inside(() => client.request(name, { ...REENTRANT, ifAvailable: true }, tokenOf)), null);
+  const attempt = () => client.request(name, { ...REENTRANT, ifAvailable: true }, tokenOf);
+  assert.deepEqual([await borrower.inside(attempt), await outer.inside(attempt)], [outer.lock.token, null]);
   const before = keepalives;
   await until(() => keepalives >= before + 2);
   assert.deepEqual([outer.lock.signal.aborted, borrower.lock.signal.aborted], [true, false]);
@@ -190,16 +174,17 @@ test("a borrower outlasts its lender, which stops lending, and whose report is s
   assert.deepEqual(await reportsOf(name), [[1, "outer"]]);
 });
 
-test("a loss reaches all borrowers, and a lost lock lends nothing", async (t) => {
+test("a loss reaches all borrowers, and those who wait for their turn", async (t) => {
   const [client, name] = [newClient(t, { ttlMs: 6000 }), newName()];
-  await assert.rejects(client.request(name, async (outer) => {
+  await assert.rejects(client.request(name, async () => {
     const child = await enter(client, name, REENTRANT);
     const grandchild = await child.inside(() => client.acquire(name, REENTRANT));
-    const waiter = client.request(name, REENTRANT, tokenOf);
+    const waiter = assert.rejects(client.request(name, REENTRANT, assert.fail), LockLostError);
     await forceRelease(name);
     await assert.rejects(child.done, LockLostError);
     await assert.rejects(grandchild.release(), LockLostError);
-    assert.ok(grandchild.signal.reason instanceof LockLostError && await waiter > outer.token);
+    assert.ok(grandchild.signal.reason instanceof LockLostError);
+    await waiter;
   }), (error) => error instanceof LockLostError && error.cause === undefined);
 });
 
@@ -216,7 +201,7 @@ test("a borrower learns of a loss after its lender has ended", async (t) => {
 test("a borrower's signal reports the loss while the event loop is blocked", async () => {
   const output = await runProgram(`
     const client = new Client({ ttlMs: 600000 });
-    const lock = await client.request("${newName()}", ({ name }) => client.acquire(name, { reentrant: true }));
+    const lock = await client.request("${newName()}", (inside) => client.acquire(inside.name, { inside }));
     const os = require("node:os");
     const { uptime } = os;
     const before = lock.signal.aborted;

@@ -1,0 +1,105 @@
+"use strict";
+
+// A call that asks to borrow a lost lock must not get a new grant, whose token would pass the fence.
+
+const assert = require("node:assert/strict");
+const { test } = require("node:test");
+const { LockLostError } = require("..");
+const {
+  aborted, enter, forceRelease, hold, isFree, newClient, newName, runProgram, until, untilQueued,
+} = require("./helpers");
+
+const QUICK = { ttlMs: 6000, onWarning() {} };
+const tokenOf = (lock) => lock.token;
+
+async function lose(lock, name = lock.name) {
+  await forceRelease(name);
+  await aborted(lock.signal);
+}
+
+/** Runs checks in a callback whose lock has been lost. Their failure would be only the cause of the call's error. */
+async function inLostBlock(client, names, check) {
+  const call = client.request(names, async (lock) => {
+    await lose(lock);
+    await check(lock);
+  });
+  await assert.rejects(call, (error) => {
+    assert.ifError(error.cause);
+    return error instanceof LockLostError;
+  });
+}
+
+test("inside a lost lock, only the calls that ask to borrow it fail", async (t) => {
+  const [client, other, name] = [newClient(t, QUICK), newClient(t, QUICK), newName()];
+  let retry, lost;
+  await inLostBlock(client, name, async (outer) => {
+    const isTheLoss = (error) => error === outer.signal.reason;
+    for (const options of [{ reentrant: true }, { inside: outer }, { inside: outer, ifAvailable: true }]) {
+      await assert.rejects(client.request(name, options, assert.fail), isTheLoss);
+      await assert.rejects(client.acquire([newName(), name], options), isTheLoss);
+      assert.ok(await client.request(newName(), options, tokenOf));
+      assert.ok(await other.request(name, options, tokenOf) > outer.token);
+    }
+    assert.ok(await client.request(name, { inside: outer, any: true }, tokenOf) > outer.token);
+    await client.request(name, async (healthy) => {
+      assert.equal(await client.request(name, { reentrant: true }, tokenOf), healthy.token);
+    });
+    lost = outer;
+    retry = await enter(client, newName(), { inside: outer });
+  });
+  assert.ok(await retry.inside(() => client.request(name, { reentrant: true }, tokenOf)) > lost.token);
+  await assert.rejects(client.request(name, { inside: lost }, assert.fail), LockLostError);
+  await retry.release();
+  await assert.rejects(client.request(name, { inside: retry.lock }, assert.fail), LockLostError);
+});
+
+test("a loss that only the release has revealed fails the calls that name the lock", async (t) => {
+  const [client, name] = [newClient(t), newName()];
+  const lock = await client.acquire(name);
+  await forceRelease(name);
+  await assert.rejects(lock.release(), LockLostError);
+  await assert.rejects(client.request(name, { inside: lock }, assert.fail), LockLostError);
+});
+
+test("a nested call checks the deadline of its lender", async () => {
+  const output = await runProgram(`
+    const client = new Client({ ttlMs: 600000 });
+    await client.request("${newName()}", async (inside) => {
+      const os = require("node:os");
+      const { uptime } = os;
+      os.uptime = () => uptime() + 600;
+      await client.request(inside.name, { inside, ifAvailable: true }, () => {}).catch(({ code }) => console.log(code));
+    }).catch(({ code }) => console.log(code));`);
+  assert.equal(output, "lock_lost\nlock_lost");
+});
+
+test("a call that waits for its other names fails with its lender's loss, and leaves their queue", async (t) => {
+  const [client, writer, name, other] = [newClient(t, QUICK), newClient(t), newName(), newName()];
+  await hold(writer, other);
+  const outer = await enter(client, name, { mode: "shared" });
+  const call = outer.inside(() => client.request([name, other], { mode: "shared", reentrant: true }, assert.fail));
+  await untilQueued(writer, other, 1);
+  await Promise.all([assert.rejects(call, LockLostError), forceRelease(name)]);
+  await untilQueued(writer, other, 0);
+});
+
+test("a call releases its other names if its lender's release reveals a loss", async (t) => {
+  const [client, writer, name, other] = [newClient(t), newClient(t), newName(), newName()];
+  const [blocker, inside] = [await hold(writer, other), await client.acquire(name, { mode: "shared" })];
+  const call = assert.rejects(client.request([name, other], { mode: "shared", inside }, assert.fail), LockLostError);
+  await untilQueued(writer, other, 1);
+  await forceRelease(name);
+  await assert.rejects(inside.release(), LockLostError);
+  await Promise.all([blocker.release(), call]);
+  await until(async () => await isFree(writer, other) && isFree(writer, name));
+});
+
+test("a waiter fails when its lender is lost through another of its grants", async (t) => {
+  const [client, a, b] = [newClient(t, QUICK), newName(), newName()];
+  const second = await client.acquire(b, { inside: await client.acquire(a) });
+  const call = client.request([a, b], { inside: second }, async (inside) => {
+    await client.acquire(a, { inside });
+    await Promise.all([assert.rejects(client.request(a, { inside }, assert.fail), LockLostError), forceRelease(b)]);
+  });
+  await assert.rejects(call, (error) => error instanceof LockLostError && error.cause === undefined);
+});
