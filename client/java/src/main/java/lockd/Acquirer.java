@@ -30,7 +30,7 @@ final class Acquirer {
     /**
      * Waits until a time, or tries the locks if that has passed.
      *
-     * @param heldLeases see {@link Scope#heldLeases}
+     * @param heldLeases see {@link Chain#heldLeases}
      */
     Grant acquire(Want want, long end, String heldLeases) throws InterruptedException {
         if (want.terms().waitMs == 0) { // a try supersedes nothing

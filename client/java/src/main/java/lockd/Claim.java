@@ -1,10 +1,7 @@
 package lockd;
 
-import java.util.ArrayDeque;
-import java.util.Deque;
-
 /**
- * The right of one call to one name. Its mutable fields are guarded by {@link Lending}.
+ * The right of one call to one name. It changes only under the lock of {@link Turns}.
  *
  * <p>The claims on one name of one grant form a tree. Its root belongs to the call that got the grant from the cluster,
  * and the children of a claim belong to the calls that have borrowed it. A shared claim has any number of children. An
@@ -17,27 +14,55 @@ final class Claim {
     final LockName name;
     /** Of the call, which for a borrower may be weaker than that of the grant. */
     final Mode mode;
-    /** The calls that wait to borrow it, the oldest first. */
-    final Deque<Object> turns = new ArrayDeque<>(0);
+
+    /** The calls that wait for it. Made for the first of them. */
+    Turns.Queue queue;
 
     private final Claim parent;
-    private int children;
+    private final Claim root;
+    private volatile int children;
     private volatile boolean hasEnded;
+    private boolean hasEndedBeforeParent;
 
     Claim(Grant grant, Wire.Granted lock, Mode mode, Claim parent) {
         this.grant = grant;
         this.lock = lock;
         this.mode = mode;
         this.parent = parent;
+        root = parent == null ? this : parent.root;
         name = lock.name();
     }
 
     boolean canLend() {
-        return mode != Mode.PERMIT && !hasEnded && grant.isLending && grant.check();
+        return !hasEnded && grant.check();
+    }
+
+    boolean isRoot() {
+        return parent == null;
     }
 
     boolean isLent() {
         return children > 0;
+    }
+
+    /** Returns whether it is another claim, or has borrowed from that at any depth. */
+    boolean isWithin(Claim other) {
+        Claim claim = this;
+        while (claim != null && claim != other) {
+            claim = claim.parent;
+        }
+        return claim != null;
+    }
+
+    /** Returns how many claims from this one up to the root have outlived their lenders, or 0 while the root lasts. */
+    int generation() {
+        int generation = 0;
+        for (Claim claim = this; root.hasEnded && claim.parent != null; claim = claim.parent) {
+            if (claim.parent.hasEnded && !claim.hasEndedBeforeParent) {
+                generation++;
+            }
+        }
+        return generation;
     }
 
     Claim lend(Mode borrowerMode) {
@@ -45,18 +70,17 @@ final class Claim {
         return new Claim(grant, lock, borrowerMode, this);
     }
 
-    /** Ends the claim, and returns whether that has ended the last use of the grant. */
-    boolean end() {
+    /** Ends the claim, and returns the innermost one that stays in the tree. It returns null if none does. */
+    Claim end() {
+        hasEndedBeforeParent = parent != null && !parent.hasEnded;
         hasEnded = true;
-        if (parent == null) {
-            grant.isLending = false;
-        }
-        for (Claim claim = this; claim.hasEnded && claim.children == 0; claim = claim.parent) {
-            if (claim.parent == null) {
-                return --grant.claimedNames == 0;
+        Claim claim = this;
+        while (claim != null && claim.hasEnded && claim.children == 0) {
+            claim = claim.parent;
+            if (claim != null) {
+                claim.children--;
             }
-            claim.parent.children--;
         }
-        return false;
+        return claim;
     }
 }

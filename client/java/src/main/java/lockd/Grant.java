@@ -2,7 +2,8 @@ package lockd;
 
 import java.util.List;
 import java.util.Objects;
-import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 
 /** The locks that one acquire has got from the cluster, with their lease and their deadline. */
 final class Grant {
@@ -17,7 +18,7 @@ final class Grant {
     final boolean wasAny;
     final Renewer.Progress renewal = new Renewer.Progress();
     /** Those who must learn of a loss: the call that has acquired it, and its borrowers. */
-    final List<HeldLock> users = new CopyOnWriteArrayList<>();
+    final Set<HeldLock> users = ConcurrentHashMap.newKeySet(1);
 
     /** The secret. It changes when the cluster's key is rotated. */
     volatile String lease;
@@ -25,9 +26,7 @@ final class Grant {
     volatile long holdUntil;
     /** For the release; null for none. */
     volatile Report report;
-    /** False once the call that has acquired it has ended. Otherwise borrowers could pass it on for ever. */
-    volatile boolean isLending = true;
-    /** Guarded by {@link Lending}. */
+    /** Guarded by {@link Turns}. */
     int claimedNames;
 
     private final Clock clock;
@@ -52,7 +51,7 @@ final class Grant {
         Wire.Acquired body = response.body();
         locks = asked.grantedLocks(body);
         wasAny = asked.isAny();
-        want = wasAny ? asked.withNames(List.of(locks.get(0).name())) : asked;
+        want = (wasAny ? asked.withNames(List.of(locks.get(0).name())) : asked).withoutInside();
         lease = body.lease();
         long now = clock.now();
         holdUntil = now + want.terms().holdMs;

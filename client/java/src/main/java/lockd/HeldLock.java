@@ -18,6 +18,8 @@ import java.util.function.Consumer;
  */
 public final class HeldLock implements AutoCloseable {
     final Scope scope;
+    /** Begins with its own scope. */
+    final Chain chain;
     /** Null if all names are borrowed. */
     final Grant own;
 
@@ -29,25 +31,24 @@ public final class HeldLock implements AutoCloseable {
     private final AtomicBoolean wasCloseCalled = new AtomicBoolean();
 
     private volatile Lifecycle.Work work;
-    /** The thread that is expected to close it, or null. */
-    private volatile Thread user;
     /** Why the work must stop, or null. */
     private volatile String stopReason;
     private volatile boolean isClosed;
     private Callback callback;
 
-    private HeldLock(Scope scope, Grant own) {
-        this.scope = scope;
+    private HeldLock(Chain chain, Grant own) {
+        this.chain = chain;
         this.own = own;
+        scope = chain.scope;
         session = scope.session;
         grants = scope.claims.size() == 1
                 ? List.of(scope.claims.get(0).grant)
                 : scope.claims.stream().map(claim -> claim.grant).distinct().toList();
     }
 
-    static HeldLock open(Scope scope, Grant own, Terms terms) {
-        HeldLock lock = new HeldLock(scope, own);
-        lock.user = terms.isDetached ? null : Thread.currentThread();
+    static HeldLock open(Chain chain, Grant own, Terms terms) {
+        HeldLock lock = new HeldLock(chain, own);
+        lock.scope.user = terms.isDetached ? null : Thread.currentThread();
         lock.grants.forEach(grant -> grant.users.add(lock));
         lock.work = lock.session.lifecycle.begin(() -> lock.stop("lost " + lock.names() + ": the client is closing"));
         lock.session.locks.add(lock);
@@ -55,8 +56,8 @@ public final class HeldLock implements AutoCloseable {
             lock.abandon();
             throw new ClientClosedException();
         }
-        if (!terms.isDetached && terms.inside == null) {
-            Scope.enter(scope);
+        if (!terms.isDetached) {
+            Chain.enter(chain);
         }
         return lock;
     }
@@ -162,7 +163,7 @@ public final class HeldLock implements AutoCloseable {
     public <T, E extends Exception> T call(LockFunction<T, E> function) throws E, InterruptedException {
         Callback running = beginCallback();
         try (HeldLock lock = this) {
-            Scope outer = Scope.enter(scope);
+            Chain outer = Chain.enter(chain);
             try {
                 check();
                 T result = function.apply(lock);
@@ -175,7 +176,7 @@ public final class HeldLock implements AutoCloseable {
                 throw (LockLostException) new LockLostException(stopReason).initCause(e);
             } finally {
                 running.end();
-                Scope.enter(outer);
+                Chain.enter(outer);
             }
         }
     }
@@ -203,6 +204,7 @@ public final class HeldLock implements AutoCloseable {
                 loss = loss == null ? grant.loss() : loss;
             }
         } finally {
+            scope.settle(loss);
             work.end();
         }
         if (loss != null) {
@@ -219,6 +221,7 @@ public final class HeldLock implements AutoCloseable {
 
     /** Tells the work to stop. It does not block, and runs no code of the application. */
     void stop(String reason) {
+        session.threads.timers.execute(() -> session.turns.wake(scope.claims));
         synchronized (monitor) {
             if (stopReason != null || isClosed) {
                 return;
@@ -234,7 +237,7 @@ public final class HeldLock implements AutoCloseable {
     /** Returns why the work must stop, or null. */
     String whyStopped() {
         for (Grant grant : grants) {
-            if (!isClosed && !grant.check()) {
+            if (!isClosed && !grant.check() && stopReason == null) {
                 stop(grant.loss());
             }
         }
@@ -242,6 +245,7 @@ public final class HeldLock implements AutoCloseable {
     }
 
     boolean isUsedByAnotherThread() {
+        Thread user = scope.user;
         return user != null && user != Thread.currentThread();
     }
 
@@ -260,6 +264,7 @@ public final class HeldLock implements AutoCloseable {
             return Acquirer.IMMEDIATELY;
         }
         var releases = unused.stream().map(grant -> new Release(session, grant).start()).toList();
+        scope.settle(null);
         work.end();
         return CompletableFuture.allOf(releases.toArray(new CompletableFuture<?>[0]));
     }
@@ -274,9 +279,10 @@ public final class HeldLock implements AutoCloseable {
             isClosed = true;
         }
         scope.end();
+        Chain.leaveClosed();
         grants.forEach(grant -> grant.users.remove(this));
         session.locks.remove(this);
-        return session.lending.giveBack(scope.claims);
+        return session.turns.giveBack(scope.claims);
     }
 
     private Callback beginCallback() {
@@ -284,7 +290,7 @@ public final class HeldLock implements AutoCloseable {
             if (callback != null) {
                 throw new IllegalStateException(names() + " can run only one task, because that closes it");
             }
-            user = Thread.currentThread();
+            scope.user = Thread.currentThread();
             callback = Callback.begin();
             return callback;
         }

@@ -2,13 +2,13 @@ package lockd;
 
 import java.util.ArrayList;
 import java.util.Comparator;
+import java.util.HashSet;
 import java.util.List;
+import java.util.Objects;
+import java.util.Set;
 
-/** Gets a call its locks, from the calls that enclose it or from the cluster. Its monitor guards all claims. */
+/** Gets a call its locks, from the calls that enclose it or from the cluster. */
 final class Lending {
-    /** How soon a call that waits for its turn notices a loss, or that the client is closing. */
-    private static final long POLL_MS = 50;
-
     private final Session session;
 
     Lending(Session session) {
@@ -31,16 +31,19 @@ final class Lending {
         long end = session.clock.now() + terms.waitMs;
         boolean mayBorrow = terms.mode != Mode.PERMIT && !want.isAny() && terms.holdMs == 0 && !terms.supersedes
                 && (terms.isReentrant || terms.mode == Mode.SHARED);
+        Set<Lender> pausedFor = new HashSet<>();
         for (boolean hasTried = false; ; hasTried = true) {
-            Scope around = Scope.around(terms);
-            List<Claim> lenders = mayBorrow ? lendersOf(want, around) : List.of();
-            boolean areAllShared = lenders.stream().allMatch(lender -> lender.mode == Mode.SHARED);
+            Chain around = Chain.around(terms);
+            List<Lender> lenders = mayBorrow ? Lender.of(session, want) : List.of();
+            checkLoss(lossOf(want, lenders));
+            boolean areAllShared = lenders.stream().allMatch(lender -> lender.claim().mode == Mode.SHARED);
             if (lenders.isEmpty() || !terms.isReentrant && !areAllShared) {
                 return hold(want, acquire(want, end, around), List.of(), around);
             }
             checkBorrowing(want, lenders, areAllShared);
             // Without the option, a shared call borrows only if a queued writer would make it wait for itself.
-            HeldLock lock = terms.isReentrant || hasTried ? borrow(want, lenders, end, around) : tryOwn(want, around);
+            HeldLock lock = terms.isReentrant || hasTried
+                    ? awaitLenders(want, lenders, end, around, pausedFor) : tryOwn(want, around);
             if (lock != null) {
                 return lock;
             }
@@ -49,7 +52,7 @@ final class Lending {
 
     /** Is {@link #lock} for a call that never borrows. */
     HeldLock lockAtCluster(Want want) throws InterruptedException {
-        Scope around = Scope.around(want.terms());
+        Chain around = Chain.around(want.terms());
         Lifecycle.Work work = session.lifecycle.begin(() -> { });
         try {
             return hold(want, acquire(want, session.clock.now() + want.terms().waitMs, around), List.of(), around);
@@ -58,35 +61,24 @@ final class Lending {
         }
     }
 
-    /** Ends claims, and returns the grants that nobody uses any more. */
-    synchronized List<Grant> giveBack(List<Claim> claims) {
-        List<Grant> unused = new ArrayList<>(1);
-        for (Claim claim : claims) {
-            if (claim.end()) {
-                unused.add(claim.grant);
-            }
+    /** Returns the loss with which a call must fail, or null. */
+    private static String lossOf(Want want, List<Lender> lenders) {
+        if (!want.terms().isReentrant) {
+            return null;
         }
-        notifyAll();
-        return unused;
+        return lenders.stream().map(lender -> lender.scope().loss()).filter(Objects::nonNull).findFirst().orElse(null);
     }
 
-    private List<Claim> lendersOf(Want want, Scope around) {
-        List<Claim> lenders = new ArrayList<>();
-        for (LockName name : want.names()) {
-            Scope scope = Scope.find(around, s -> {
-                Claim claim = s.claimOn(name);
-                return s.session == session && claim != null && claim.canLend();
-            });
-            if (scope != null) {
-                lenders.add(scope.claimOn(name));
-            }
+    private static void checkLoss(String loss) {
+        if (loss != null) {
+            throw new LockLostException(loss);
         }
-        return lenders;
     }
 
-    private static void checkBorrowing(Want want, List<Claim> lenders, boolean areAllShared) {
-        String lent = LockName.join(lenders.stream().map(lender -> lender.name).toList());
-        if (want.terms().mode == Mode.EXCLUSIVE && lenders.stream().anyMatch(lender -> lender.mode == Mode.SHARED)) {
+    private static void checkBorrowing(Want want, List<Lender> lenders, boolean areAllShared) {
+        String lent = LockName.join(lenders.stream().map(lender -> lender.claim().name).toList());
+        boolean isAnyShared = lenders.stream().anyMatch(lender -> lender.claim().mode == Mode.SHARED);
+        if (want.terms().mode == Mode.EXCLUSIVE && isAnyShared) {
             throw new IllegalStateException(want.action() + ": an enclosing call holds " + lent
                     + " in shared mode, and a nested call cannot upgrade it: take it exclusively there");
         }
@@ -97,30 +89,30 @@ final class Lending {
         }
     }
 
-    private Grant acquire(Want want, long end, Scope around) throws InterruptedException {
+    private Grant acquire(Want want, long end, Chain around) throws InterruptedException {
         if (around == null) {
             return session.acquirer.acquire(want, end, "");
         }
         if (end > session.clock.now() && !want.isAny()) {
             want.names().forEach(name -> warnOfSelfWait(name, want.terms().mode, around));
         }
-        return session.acquirer.acquire(want, end, Scope.heldLeases(around));
+        return session.acquirer.acquire(want, end, Chain.heldLeases(around));
     }
 
     /** It is no error, because a task that the enclosing call does not wait for may rightly queue. */
-    private void warnOfSelfWait(LockName name, Mode mode, Scope around) {
-        Scope blocking = Scope.find(around, scope -> {
+    private void warnOfSelfWait(LockName name, Mode mode, Chain around) {
+        Scope blocking = Chain.findOpen(around, scope -> {
             Claim claim = scope.claimOn(name);
             return claim != null && (mode != Mode.PERMIT || claim.mode != Mode.PERMIT) && claim.grant.check();
         });
         if (blocking != null && blocking.isFirstWarning(name)) {
             session.threads.warn("lock " + name + ": an enclosing call holds it, so this call may wait for itself; "
-                    + "see Options.reentrant");
+                    + "see Options.reentrant and Options.inside");
         }
     }
 
     /** Returns null if the cluster refuses. */
-    private HeldLock tryOwn(Want want, Scope around) throws InterruptedException {
+    private HeldLock tryOwn(Want want, Chain around) throws InterruptedException {
         try {
             return hold(want, session.acquirer.acquire(want, session.clock.now(), ""), List.of(), around);
         } catch (LockHeldException e) {
@@ -128,17 +120,57 @@ final class Lending {
         }
     }
 
+    /** Returns null if a lender has ended normally. A loss during the wait fails the call, however the wait ends. */
+    private HeldLock awaitLenders(Want want, List<Lender> lenders, long end, Chain around, Set<Lender> pausedFor)
+            throws InterruptedException {
+        HeldLock lock;
+        try {
+            lock = pause(want, lenders, end, pausedFor) ? borrow(want, lenders, end, around) : null;
+        } catch (LockHeldException e) {
+            checkLoss(lossOf(want, lenders));
+            throw e;
+        }
+        String loss = lossOf(want, lenders);
+        if (loss != null && lock != null) {
+            lock.abandon();
+        }
+        checkLoss(loss);
+        return lock;
+    }
+
+    /** Gives lenders time to end, once each, if {@link Turns#pauseMs} says so. Returns whether they still lend. */
+    private boolean pause(Want want, List<Lender> lenders, long end, Set<Lender> pausedFor)
+            throws InterruptedException {
+        long longestMs = 0;
+        for (Lender lender : lenders) {
+            long pauseMs = session.turns.pauseMs(lender);
+            if (pauseMs > 0 && pausedFor.add(lender)) {
+                longestMs = Math.max(longestMs, pauseMs);
+            }
+        }
+        if (longestMs == 0) {
+            return true;
+        }
+        long pauseEnd = session.clock.now() + longestMs;
+        boolean doAllLend = session.turns.pause(want.terms(), lenders, Math.min(pauseEnd, end));
+        if (doAllLend && end < pauseEnd) {
+            String problem = ": held by an enclosing call that has outlived its own lender, and lends after a pause";
+            throw new LockHeldException(want.action() + problem, List.of(), null);
+        }
+        return doAllLend;
+    }
+
     /**
      * Returns null if a lender has stopped lending. The names without a lender are acquired first. A call that borrowed
      * first could keep a lender's grant for ever, while it waits behind a writer that needs that grant too.
      */
-    private HeldLock borrow(Want want, List<Claim> lenders, long end, Scope around) throws InterruptedException {
+    private HeldLock borrow(Want want, List<Lender> lenders, long end, Chain around) throws InterruptedException {
         List<LockName> rest = new ArrayList<>(want.names());
-        lenders.forEach(lender -> rest.remove(lender.name));
+        lenders.forEach(lender -> rest.remove(lender.claim().name));
         Grant own = rest.isEmpty() ? null : acquire(want.withNames(rest), end, around);
         List<Claim> borrowed = List.of();
         try {
-            borrowed = awaitTurn(want, lenders, end, around);
+            borrowed = session.turns.borrow(want, lenders, Chain.findOpen(around, scope -> true), end);
         } finally {
             if (borrowed.isEmpty() && own != null) {
                 new Release(session, own).run();
@@ -147,50 +179,18 @@ final class Lending {
         return borrowed.isEmpty() ? null : hold(want, own, borrowed, around);
     }
 
-    /** Borrows all names together. It returns none if a lender has stopped lending. */
-    private synchronized List<Claim> awaitTurn(Want want, List<Claim> lenders, long end, Scope around)
-            throws InterruptedException {
-        Object turn = new Object();
-        lenders.forEach(lender -> lender.turns.add(turn));
-        try {
-            while (lenders.stream().allMatch(Claim::canLend)) {
-                session.lifecycle.checkOpen();
-                if (lenders.stream().allMatch(lender -> isDue(turn, lender, around))) {
-                    return lenders.stream().map(lender -> lender.lend(want.terms().mode)).toList();
-                }
-                long leftMs = end - session.clock.now();
-                if (leftMs <= 0) {
-                    String problem = ": lent to another call inside the enclosing one";
-                    throw new LockHeldException(want.action() + problem, List.of(), null);
-                }
-                wait(Math.min(leftMs, POLL_MS));
-            }
-            return List.of();
-        } finally {
-            lenders.forEach(lender -> lender.turns.remove(turn));
-            notifyAll();
-        }
-    }
-
-    /**
-     * The first in a queue keeps a free name from later calls while it waits for its other names. The exception is a
-     * call that holds a further lock inside the lender. The first may be waiting for that lock, so both would wait for
-     * ever.
-     */
-    private static boolean isDue(Object turn, Claim lender, Scope innermost) {
-        boolean mayPass = innermost.claimOn(lender.name) != lender;
-        return lender.mode == Mode.SHARED || !lender.isLent() && (lender.turns.peek() == turn || mayPass);
-    }
-
     /** Returns the lock for a grant, which may be null, and some borrowed claims. */
-    private HeldLock hold(Want want, Grant own, List<Claim> borrowed, Scope around) {
+    private HeldLock hold(Want want, Grant own, List<Claim> borrowed, Chain around) {
+        Terms terms = want.terms();
         List<Claim> claims = new ArrayList<>(borrowed);
         if (own != null) {
             own.claimedNames = own.locks.size();
-            own.locks.forEach(lock -> claims.add(new Claim(own, lock, want.terms().mode, null)));
+            own.locks.forEach(lock -> claims.add(new Claim(own, lock, terms.mode, null)));
             session.renewer.add(own);
         }
         claims.sort(Comparator.comparingInt(claim -> want.names().indexOf(claim.name)));
-        return HeldLock.open(new Scope(session, claims, around), own, want.terms());
+        // A coroutine is inside the lock that it names, and not inside those of the thread that happens to run it.
+        Chain enclosing = terms.isDetached && terms.inside != null ? terms.inside.chain : around;
+        return HeldLock.open(new Chain(new Scope(session, claims), enclosing), own, terms);
     }
 }

@@ -141,6 +141,9 @@ public final class Options {
      * <p>A borrower has the lender's token and shares its loss, and the lock is released after its last user. An
      * exclusive call inside a shared one fails. Permits, pools, minimum holds, superseding calls, leaders and
      * {@link LockdClient#lockAny} never borrow.
+     *
+     * <p>If the enclosing lock is lost, the call throws {@link LockLostException}, also while it waits for its turn.
+     * Once that lock is closed, the call acquires as usual, unless it names the lost lock with {@link #inside}.
      */
     public Options reentrant() {
         return with(t -> t.isReentrant = true);
@@ -150,6 +153,13 @@ public final class Options {
      * Nests the call in a lock, whichever thread makes it. Use this in a task or coroutine that the lock's holder has
      * started. An exclusive lock is lent to one {@link #reentrant} call at a time, so parallel calls take turns.
      * Nothing stops the lender meanwhile: it must wait for those calls before it continues its own work.
+     *
+     * <p>A reentrant call borrows from that lock or the locks around it, and fails if the lender was lost, even after
+     * it was closed. If the calling thread has already borrowed from there, the call borrows from that thread's lock.
+     *
+     * <p>Like any lock, the new one encloses the calls of its thread until it is closed. <b>So a coroutine needs
+     * {@link #detached} too</b>, and so does a lock that is handed to another thread. Otherwise unrelated work in the
+     * calling thread could borrow it.
      */
     public Options inside(HeldLock lock) {
         Objects.requireNonNull(lock);
@@ -158,8 +168,9 @@ public final class Options {
 
     /**
      * Keeps the lock apart from the calling thread, for work that continues in another thread or in a coroutine.
-     * Otherwise the thread's next {@link #reentrant} call would borrow it. Closing the client releases such a lock
-     * without waiting for its user.
+     * Otherwise the thread's next {@link #reentrant} call would borrow it. That is also true of a lock that is taken
+     * with {@link #inside}, so a coroutine needs both options. Closing the client releases a detached lock without
+     * waiting for its user.
      */
     public Options detached() {
         return with(t -> t.isDetached = true);

@@ -3,19 +3,15 @@ package lockd;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import java.lang.ref.WeakReference;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 
-/** The fake node grants a lock twice, so a new token shows that a call has not borrowed. */
-class ReentrancyTest extends Fixture {
-    private static final Options REENTRANT = Options.defaults().reentrant();
-
-    private long tokenOf(Options options) throws InterruptedException {
-        return client.lock("a", options).call(HeldLock::token);
-    }
-
+/** From which lock a nested call borrows. */
+class ReentrancyTest extends NestedFixture {
     @Test
     void threadBorrowsItsLockAndTheLastUserReleases() throws Exception {
         HeldLock outer = client.lock("a");
@@ -51,6 +47,99 @@ class ReentrancyTest extends Fixture {
         HeldLock lock = client.lock("a");
         inThread(() -> lock.call(HeldLock::token)).get();
         assertNotEquals(lock.token(), tokenOf(REENTRANT));
+    }
+
+    @Test
+    void lockTakenInsideEnclosesItsThreadUntilItIsClosed() throws Exception {
+        HeldLock outer = detached("a");
+        try (HeldLock inner = client.lock("a", REENTRANT.inside(outer))) {
+            assertEquals(inner.token(), tokenOf(TRY));
+        }
+        assertNull(Chain.ofThread());
+        assertNotEquals(outer.token(), tokenOf(TRY));
+    }
+
+    @Test
+    void lockTakenInsideHidesNoLockOfItsThread() throws Exception {
+        HeldLock outer = detached("a");
+        HeldLock own = client.lock("b");
+        try (HeldLock inner = client.lock("c", Options.defaults().inside(outer))) {
+            assertEquals(outer.token(), tokenOf(TRY));
+            assertEquals(own.token(), client.lock("b", TRY).call(HeldLock::token));
+            assertEquals(own.token(), inThread(() -> client.lock("b", TRY.inside(inner)).call(HeldLock::token)).get());
+        }
+        assertEquals(own.token(), client.lock("b", TRY).call(HeldLock::token));
+        assertNotEquals(outer.token(), tokenOf(TRY));
+    }
+
+    @Test
+    void namedLockDoesNotEncloseTheThreadAfterAnotherHasClosedTheInnerOne() throws Exception {
+        HeldLock outer = detached("a");
+        HeldLock inner = client.lock("a", REENTRANT.inside(outer));
+        inThread(() -> inner.call(HeldLock::token)).get();
+        assertNotEquals(outer.token(), tokenOf(TRY));
+    }
+
+    @Test
+    void coroutineThatIsDetachedLendsNothingToItsThread() throws Exception {
+        HeldLock outer = detached("a");
+        borrow(outer);
+        assertNotEquals(outer.token(), tokenOf(TRY));
+        assertThrows(LockHeldException.class, () -> tokenOf(TRY.inside(outer)));
+    }
+
+    @Test
+    void callThatNamesALockDoesNotBorrowAnUnrelatedOneOfItsThread() throws Exception {
+        HeldLock named = detached("b");
+        HeldLock own = client.lock("a");
+        assertNotEquals(own.token(), tokenOf(TRY.inside(named)));
+    }
+
+    @Test
+    void borrowerThatNamesTheOuterLockBorrowsFromItself() throws Exception {
+        HeldLock outer = detached("a");
+        Options named = TRY.inside(outer);
+        client.lock("a", named).run(first -> client.lock("a", named).run(second -> {
+            assertEquals(outer.token(), tokenOf(named));
+            assertFailsWith(LockHeldException.class, inThread(() -> tokenOf(named)));
+        }));
+    }
+
+    @Test
+    void borrowerBorrowsFromItselfAfterTheLocksThatItNamesHaveEnded() throws Exception {
+        HeldLock outer = detached("a");
+        HeldLock further = client.lock("b", DETACHED.inside(outer));
+        try (HeldLock inner = client.lock("a", TRY.inside(further))) {
+            further.close();
+            outer.close();
+            assertEquals(inner.token(), tokenOf(TRY.inside(further)));
+            assertEquals(inner.token(), tokenOf(TRY.inside(outer)));
+        }
+    }
+
+    @Test
+    void locksAroundAClosedOneStillLend() throws Exception {
+        HeldLock outer = detached("a");
+        HeldLock inner = borrow(outer);
+        inner.close();
+        assertEquals(outer.token(), tokenOf(TRY.inside(inner)));
+        outer.close();
+        assertNotEquals(outer.token(), tokenOf(TRY.inside(inner)));
+    }
+
+    @Test
+    void loopThatPassesEachLockOnDoesNotKeepThem() throws Exception {
+        HeldLock lock = detached("a");
+        WeakReference<Scope> first = new WeakReference<>(lock.scope);
+        for (int round = 0; round < 4; round++) {
+            lock.close();
+            lock = borrow(lock);
+        }
+        await(() -> {
+            System.gc();
+            return first.get() == null;
+        });
+        lock.close();
     }
 
     @Test
