@@ -54,8 +54,14 @@ type stubbornRun struct {
 
 func startStubbornRun(t *testing.T, flags, script string) *stubbornRun {
 	t.Helper()
+	return startStubbornRunWith(t, strings.Fields("run nightly "+flags), script)
+}
+
+// startStubbornRunWith takes all arguments of lockd up to the "--" before the command.
+func startStubbornRunWith(t *testing.T, args []string, script string) *stubbornRun {
+	t.Helper()
 	r := &stubbornRun{t: t, node: lockdtest.Start(t)}
-	args := append(strings.Fields("run nightly "+flags), "--", "sh", "-c", stubbornCommand+script)
+	args = append(args, "--", "sh", "-c", stubbornCommand+script)
 	r.watchdog = lockdProcess(r.node, args...)
 	line := waitForLine(t, startWithOutput(t, r.watchdog), "processes")
 	_, err := fmt.Sscanf(line, "processes %d %d %d %d", &r.supervisor, &r.processes[0], &r.processes[1], &r.processes[2])

@@ -24,6 +24,10 @@ type descendants struct {
 	ended   chan syscall.WaitStatus // has a value when the first process has ended
 	allGone chan struct{}           // closed when none is left
 	report  func(text string)
+	first   int
+
+	ownSupervisor *permission   // of the first process if this one is its watchdog, else nil
+	killingSince  time.Duration // the first killOnce, on permissionClock, or 0
 
 	mu       sync.Mutex
 	reported map[int]bool // processes that report has got a message about
@@ -65,14 +69,14 @@ func startDescendants(
 	}
 	d := &descendants{
 		ended: make(chan syscall.WaitStatus, 1), allGone: make(chan struct{}), report: report, reported: make(map[int]bool),
-		hints: hints,
+		first: cmd.Process.Pid, hints: hints,
 	}
 	if !isSubreaper {
 		d.lineage = newLineage(syscall.Getpid(), hints.job, earlier)
 		d.lineage.addGroup(cmd.Process.Pid)
 		go d.track()
 	}
-	go d.reap(cmd.Process.Pid, onStop)
+	go d.reap(onStop)
 	return d, nil
 }
 
@@ -99,7 +103,7 @@ func startWithShell(cmd *exec.Cmd) error {
 
 // reap collects the exit statuses of all children, and of the orphans that become
 // children, until there are none.
-func (d *descendants) reap(first int, onStop func(stopped bool)) {
+func (d *descendants) reap(onStop func(stopped bool)) {
 	defer close(d.allGone)
 	for {
 		var status syscall.WaitStatus
@@ -110,7 +114,7 @@ func (d *descendants) reap(first int, onStop func(stopped bool)) {
 				time.Sleep(trackInterval)
 			}
 			return
-		case id != first:
+		case id != d.first:
 		case status.Stopped(), status.Continued():
 			onStop(!isContinued(status))
 		default:
@@ -185,11 +189,13 @@ func (d *descendants) listAllLocked() (all []process, ok bool) {
 func hasMembers(group int) bool { return !errors.Is(syscall.Kill(-group, 0), syscall.ESRCH) }
 
 // askToExit lets all processes clean up. A stopped process gets the first signal after the second.
-func (d *descendants) askToExit() { d.signal(syscall.SIGTERM, syscall.SIGCONT) }
+func (d *descendants) askToExit() { d.signal(d.list(), syscall.SIGTERM, syscall.SIGCONT) }
 
-// killOnce kills the processes that exist now.
+// killOnce kills the processes that exist now, except for supervisors that still have time to release their locks.
 func (d *descendants) killOnce() {
-	d.signal(syscall.SIGKILL)
+	spared, doomed := d.spareSupervisors(d.list(), readClock())
+	d.signal(doomed, syscall.SIGKILL)
+	continueIfAlone(spared, doomed)
 	if d.lineage == nil {
 		return
 	}
@@ -198,13 +204,14 @@ func (d *descendants) killOnce() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for group := range d.lineage.groups {
-		_ = syscall.Kill(-group, syscall.SIGKILL)
+		if !slices.ContainsFunc(spared, func(p process) bool { return p.group == group }) {
+			_ = syscall.Kill(-group, syscall.SIGKILL)
+		}
 	}
 }
 
-// signal sends signals to all processes.
-func (d *descendants) signal(signals ...syscall.Signal) {
-	for _, p := range d.list() {
+func (d *descendants) signal(processes []process, signals ...syscall.Signal) {
+	for _, p := range processes {
 		for _, signal := range signals {
 			if err := syscall.Kill(p.id, signal); errors.Is(err, syscall.EPERM) {
 				d.reportOnce(p.id, fmt.Sprintf(

@@ -31,6 +31,7 @@ type sharedMemory struct {
 	witness     atomic.Int64     // the watchdog's idle process, or 0
 	interrupt   atomic.Int32     // the first signal that stops a job which the watchdog has received, or 0
 	newGroup    atomic.Int64     // the command's own process group until the watchdog has read it, or 0
+	state       atomic.Int32     // see revoke
 }
 
 // newPermission returns an unlimited permission, and the file with which another process
@@ -62,6 +63,11 @@ func openPermission(file *os.File) (permission, error) {
 	return permission{(*sharedMemory)(unsafe.Pointer(&memory[0]))}, nil
 }
 
+// unmap frees the memory of openPermission.
+func (p permission) unmap() {
+	_ = unix.Munmap(unsafe.Slice((*byte)(unsafe.Pointer(p.sharedMemory)), permissionSize)) // it is a whole mapping
+}
+
 // interruptedBy returns the signal that has told the job to stop, even if that has not been forwarded yet, or 0.
 // Ctrl-C and systemd signal the command directly, so it can exit before the watchdog has woken up. The witness has its
 // copy by then, and the watchdog stores its own before it replaces the witness. Hence the order of the two reads.
@@ -80,10 +86,10 @@ func (p permission) isLent() bool {
 	return p.sharers.Load() > 0
 }
 
-// revokeUnlessLent ends the permission for nested supervisors, and reports whether none of them can have a command.
+// endUnlessLent ends the permission for nested supervisors, and reports whether none of them can have a command.
 // A nested supervisor first borrows and then reads the permission. This function does the reverse, so at least one of
 // the two sees the other.
-func (p permission) revokeUnlessLent() bool {
+func (p permission) endUnlessLent() bool {
 	if p.isLent() {
 		return false
 	}

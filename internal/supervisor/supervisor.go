@@ -153,31 +153,42 @@ func (s *Supervisor) Run(cmd *exec.Cmd, limits Limits) (status int, outcome Outc
 }
 
 func (s *Supervisor) runUntilGone(cmd *exec.Cmd, limits Limits) (status int, outcome Outcome, err error) {
-	// If this process is stopped from here on, the watchdog kills it when the time is over.
+	// If this process is stopped from here on, the watchdog kills the command when the time is over.
 	if _, left := s.updatePermission(limits); left.untilKill <= 0 {
 		limits.OnExpiry(0)
 		return StatusExpired, expiredOutcome, nil
 	}
 	var isStopped atomic.Bool
-	d, err := s.start(cmd, limits.Report, func(stopped bool) {
+	onStop := func(stopped bool) {
 		isStopped.Store(stopped)
 		s.stopJob(stopped)
-	})
+	}
+	var d *descendants
+	if !s.permission.startUnlessRevoked(func() { d, err = s.start(cmd, limits.Report, onStop) }) {
+		if s.permission.state.Load() == stateRevokedByWatchdog {
+			limits.OnExpiry(0)
+			return StatusExpired, expiredOutcome, nil
+		}
+		killed := SignalError{syscall.SIGKILL}.Outcome()
+		return killed.Status, killed, nil
+	}
 	if err != nil {
 		return 0, Outcome{}, err
 	}
 	r := newRun(limits, d, readClock())
 	for {
-		if r.mayLeaveDaemons() && s.permission.interruptedBy() == 0 && s.permission.revokeUnlessLent() {
+		if s.mayLeaveDaemons(r) && s.permission.endUnlessLent() {
 			return r.exitStatus(), r.outcome(0), nil
 		}
 		if r.passStopAt != unlimited && s.mayStopHaveReachedAll() {
 			r.passStopAt = unlimited
 		}
 		now, left := s.updatePermission(limits)
+		s.obeyRevocation(r)
 		pause := min(r.endIfDue(now, left), r.checkOwnersIfDue(now))
 		select {
 		case <-r.allGone:
+			s.obeyRevocation(r)
 			status := r.exitStatus()
 			if r.status.Signaled() {
 				s.permission.fatalSignal.Store(int64(r.status.Signal()))
@@ -195,6 +206,11 @@ func (s *Supervisor) runUntilGone(cmd *exec.Cmd, limits Limits) (status int, out
 		case <-time.After(pause):
 		}
 	}
+}
+
+// mayLeaveDaemons adds to run.mayLeaveDaemons the stops that came from outside, which the run may not have seen yet.
+func (s *Supervisor) mayLeaveDaemons(r *run) bool {
+	return r.mayLeaveDaemons() && s.permission.interruptedBy() == 0 && !s.permission.isRevoked()
 }
 
 // start starts the command with the signal dispositions that this process was started with.

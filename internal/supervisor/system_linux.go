@@ -91,12 +91,20 @@ func openSharedFileOfAncestor(ancestor, descriptor int) (*os.File, error) {
 		}
 		id = stat.PPID
 	}
-	path := fmt.Sprintf("/proc/%d/fd/%d", ancestor, descriptor)
+	return openSharedFile(ancestor, descriptor)
+}
+
+// sharedFilePath begins the path that /proc shows for a newSharedFile.
+const sharedFilePath = "/memfd:lockd-run"
+
+// openSharedFile opens the newSharedFile of another process.
+func openSharedFile(process, descriptor int) (*os.File, error) {
+	path := fmt.Sprintf("/proc/%d/fd/%d", process, descriptor)
 	target, err := os.Readlink(path)
 	if err != nil {
 		return nil, err
 	}
-	if !strings.HasPrefix(target, "/memfd:lockd-run") {
+	if !strings.HasPrefix(target, sharedFilePath) {
 		return nil, errNotADescendant
 	}
 	return os.OpenFile(path, os.O_RDWR, 0)

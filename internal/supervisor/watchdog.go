@@ -101,7 +101,7 @@ type watchdog struct {
 func (w *watchdog) killIfDue(remaining time.Duration) (pause time.Duration, isKilled bool) {
 	if remaining <= 0 {
 		w.kill()
-		// The supervisor was killed too, possibly before it could report the loss.
+		// The supervisor may have been killed too, before it could report the loss.
 		w.report(w.locks + ": the lock is lost, so the command was killed; " +
 			"unless an earlier message names another cause, this process or its machine was paused")
 		return 0, true
@@ -145,5 +145,6 @@ func startSupervisor(locks string, report func(string)) (*watchdog, error) {
 	if err != nil {
 		return nil, errors.Join(err, forward.Close())
 	}
+	d.ownSupervisor = &permission
 	return &watchdog{d, locks, permission, forward}, nil
 }
