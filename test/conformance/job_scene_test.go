@@ -107,11 +107,6 @@ func (s *scene) requireFailureRecorded(lock string) {
 		return len(history.Holds) > 0
 	})
 	last := history.Holds[0]
-	// The watchdog of lockd run cannot tell a slow supervisor from a frozen one, and kills it with the command. Nobody
-	// then releases the lock, and its expiry is the failed run.
-	if last.End == api.HoldExpired && strings.Contains(s.stderr.String(), "the lock is lost, so the command was killed") {
-		return
-	}
 	if last.ExitStatus == nil || *last.ExitStatus == 0 {
 		s.t.Fatalf("%s was %s with %s, want a failure", lock, last.End, describeStatus(last.ExitStatus))
 	}
