@@ -67,7 +67,7 @@ func (s *searchedService) ListLeasesOfOwnerInAnyCase(
 	return s.ListLeasesOfOwner(ctx, "any case:"+text, namespace, after, limit)
 }
 
-// ListDayLeases returns a long lease too, as a leader of v0.7.0 does.
+// ListDayLeases returns a long lease too, which the interface allows.
 func (s *searchedService) ListDayLeases(
 	context.Context, string, string, int,
 ) (views []*leasepb.LeaseView, next string, err error) {

@@ -213,7 +213,7 @@ func (s *State) LeaseTimes(id ID) (*leasepb.LeaseView, bool) {
 // The renewal mark in a view of a holder or a lease is the time of the last keepalive, on the clock of the leader that
 // received it. It has no meaning except that two renewals have different marks. These values stand for no renewal.
 const (
-	RenewalUnknown  = 0  // the view is not from the leader of the lease's home group, or from one of v0.7.0
+	RenewalUnknown  = 0  // the view is not from the leader of the lease's home group
 	RenewalNotHeard = -1 // no keepalive has reached this leader yet
 )
 

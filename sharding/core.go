@@ -285,8 +285,7 @@ func (c *Core) NewIntroduction(me *shardpb.Node) *routing.LeaderRequest {
 	hasAddresses := known.Listen == me.Listen && known.PeerListen == me.PeerListen
 	hasVersion := known.Version == me.Version && known.Format == me.Format
 	hasIdentity := known.Store == me.Store && string(known.Authority) == string(me.Authority)
-	hasZone := known.Zone == me.Zone || t.ClusterFormat < systemgroup.ZonesFormat
-	if hasAddresses && hasVersion && hasIdentity && hasZone && !known.RemovalCancelled {
+	if hasAddresses && hasVersion && hasIdentity && known.Zone == me.Zone && !known.RemovalCancelled {
 		return nil
 	}
 	return c.NewLeaderRequest(routing.SystemGroup, &routing.QueryRequest{Command: shardpb.MustMarshal(&shardpb.SystemCommand{

@@ -37,7 +37,7 @@ type homeViews map[lease.ID]*leasepb.LeaseView
 
 // withHolderTimes returns the locks of a read with the missing times of their holders. A home that does not respond in
 // time, or is busy with other reads, leaves them unknown.
-func (r *Router) withHolderTimes(ctx context.Context, locks []*leasepb.LockView, read leaseReader) []*leasepb.LockView {
+func (r *Router) withHolderTimes(ctx context.Context, locks []*leasepb.LockView) []*leasepb.LockView {
 	ids := leasesWithoutTimes(locks, maxHomeQueries)
 	if len(ids) == 0 {
 		return locks
@@ -51,7 +51,7 @@ func (r *Router) withHolderTimes(ctx context.Context, locks []*leasepb.LockView,
 		idsByGroup[group] = append(idsByGroup[group], id)
 	}
 	parts := mapParallel(slices.Collect(maps.Keys(idsByGroup)), func(group consensus.GroupID) homeViews {
-		return r.homeQueries.read(ctx, group, idsByGroup[group], read)
+		return r.homeQueries.read(ctx, group, idsByGroup[group], r.readLeaseTimes)
 	})
 	homes := make(homeViews, len(ids))
 	for _, part := range parts {
@@ -67,7 +67,7 @@ func (r *Router) withBlockerTimes(ctx context.Context, locks []*leasepb.LockView
 	if len(ids) == 0 {
 		return locks
 	}
-	return readHomes(ctx, ids, r.readLeaseEnd).complete(locks)
+	return readHomes(ctx, ids, r.readLeaseTimes).complete(locks)
 }
 
 // homeQueryLimits keep many readers of a lock with many holders from delaying keepalives and heartbeats (R35). Each
@@ -145,21 +145,6 @@ func leasesWithoutTimes(locks []*leasepb.LockView, limit int) (ids []lease.ID) {
 		}
 	}
 	return ids
-}
-
-// readLeaseEnd returns at least the TTL and the remaining time of a lease. It tries a confirmation first, because
-// a node of v0.7.0 responds to readLeaseTimes with all locks of the lease. But the confirmation of a long lease has
-// only the hour, and a fenced lease gets none.
-func (r *Router) readLeaseEnd(ctx context.Context, id lease.ID) (*leasepb.LeaseView, error) {
-	j := &routing.QueryRequest{Query: &shardpb.ConfirmLeaseQuery{Lease: id[:]}}
-	confirmed, err := awaitAnswer[*leasepb.Result](ctx, r, r.core.NewRequestByHash(id.HomeHash(), j), j)
-	if err != nil {
-		return nil, err
-	}
-	if lease.IsLongTTL(confirmed.TtlMs) || confirmed.Code != leasepb.Code_OK {
-		return r.readLeaseTimes(ctx, id)
-	}
-	return &leasepb.LeaseView{TtlMs: confirmed.TtlMs, ExpiresInMs: confirmed.ExpiresInMs}, nil
 }
 
 // readLeaseTimes returns the TTL, the lock-delay, the remaining time and the last sign of life of a lease, without its

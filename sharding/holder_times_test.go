@@ -48,29 +48,19 @@ func TestR35ReadsShareALimitAtEachHome(t *testing.T) {
 
 func TestRefusalFetchesOnlyTheTimesOfALease(t *testing.T) {
 	const twoWeeks, hour = 14 * 24 * 3600_000, 3600_000
-	for name, confirmation := range map[string]*leasepb.Result{
-		"long":   {TtlMs: twoWeeks, ExpiresInMs: hour},
-		"fenced": {Code: leasepb.Code_LEASE_NOT_FOUND},
-	} {
-		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
-			w.leads(here, 5)
-			home := &answering{world: w, query: func(q any) any {
-				read, isRead := q.(*shardpb.LeaseQuery)
-				if !isRead {
-					return confirmation
-				}
-				if !read.TimesOnly {
-					t.Error("the whole lease was requested")
-				}
-				return &leasepb.LeaseView{TtlMs: twoWeeks, ExpiresInMs: twoWeeks - hour}
-			}}
-			w.router.core.LocalReplica = func(consensus.GroupID) routing.GroupClient { return home }
-			id := lease.NewID("jobs", [12]byte{1})
-			locks := []*leasepb.LockView{{Holders: []*leasepb.Holder{{Lease: id[:]}}}}
-			if h := w.router.withBlockerTimes(t.Context(), locks)[0].Holders[0]; h.ExpiresInMs != twoWeeks-hour {
-				t.Errorf("the holder is %v", h)
-			}
-		})
+	w := newWorld(t)
+	w.leads(here, 5)
+	home := &answering{world: w, query: func(q any) any {
+		if read, _ := q.(*shardpb.LeaseQuery); !read.GetTimesOnly() {
+			t.Errorf("the home got the query %T %[1]v, want one for the times only", q)
+		}
+		return &leasepb.LeaseView{TtlMs: twoWeeks, ExpiresInMs: twoWeeks - hour, HeardMs: new(int64(hour))}
+	}}
+	w.router.core.LocalReplica = func(consensus.GroupID) routing.GroupClient { return home }
+	id := lease.NewID("jobs", [12]byte{1})
+	locks := []*leasepb.LockView{{Holders: []*leasepb.Holder{{Lease: id[:]}}}}
+	h := w.router.withBlockerTimes(t.Context(), locks)[0].Holders[0]
+	if h.TtlMs != twoWeeks || h.ExpiresInMs != twoWeeks-hour || h.GetHeardMs() != hour {
+		t.Errorf("the holder is %v", h)
 	}
 }

@@ -30,7 +30,7 @@ func (r *Router) ListJobs(ctx context.Context, o lease.JobListOptions) (lease.Jo
 	for i, job := range jobs {
 		locks[i] = job.Lock
 	}
-	for i, lock := range r.withHolderTimes(ctx, locks, r.readLeaseEnd) {
+	for i, lock := range r.withHolderTimes(ctx, locks) {
 		jobs[i].Lock = lock
 	}
 	merged := lease.JobPage{Jobs: jobs}

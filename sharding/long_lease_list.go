@@ -18,7 +18,5 @@ func (r *Router) ListLongLeases(
 func (r *Router) ListDayLeases(
 	ctx context.Context, namespace, after string, limit int,
 ) (leases []*leasepb.LeaseView, next string, err error) {
-	// A leader of v0.7.0 ignores DayOnly. Without LongOnly, it would return all its leases at each refresh of a page.
-	q := &shardpb.LeasesQuery{Namespace: namespace, Limit: int64(limit), DayOnly: true, LongOnly: true}
-	return r.queryLeases(ctx, q, after)
+	return r.queryLeases(ctx, &shardpb.LeasesQuery{Namespace: namespace, Limit: int64(limit), DayOnly: true}, after)
 }

@@ -46,7 +46,7 @@ func (r *Router) ReadLock(ctx context.Context, read api.LockRead) (*leasepb.Lock
 	// The check of one grant shows no times, and must not wait for other groups.
 	isCheck := read.Token != 0 || read.Lease != lease.ID{}
 	if err == nil && !isCheck && !read.Stale {
-		v = r.withHolderTimes(ctx, []*leasepb.LockView{v}, r.readLeaseEnd)[0]
+		v = r.withHolderTimes(ctx, []*leasepb.LockView{v})[0]
 	}
 	return v, -1, err
 }
@@ -223,7 +223,7 @@ func (r *Router) ListLocks(ctx context.Context, page api.LocksPage) (locks []*le
 	if got.More && len(got.Locks) > 0 {
 		next = got.Locks[len(got.Locks)-1].Lock
 	}
-	return r.withHolderTimes(ctx, got.Locks, r.readLeaseEnd), next, nil
+	return r.withHolderTimes(ctx, got.Locks), next, nil
 }
 
 // ListLeases implements the Service of the REST API. Without a namespace, it merges the

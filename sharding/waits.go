@@ -37,7 +37,7 @@ func (r *Router) ListWaits(ctx context.Context, limit int) (v api.Waits, more bo
 	waits := sortDistinct(all.Locks, waitOrder)
 	more = all.More || len(waits) > limit
 	waits = waits[:min(len(waits), limit)]
-	waits = r.withHolderTimes(ctx, waits, r.readLeaseTimes) // with the last signs of life
+	waits = r.withHolderTimes(ctx, waits)
 	now := r.core.WallClock().UnixMilli()
 	for _, w := range waits {
 		v.Waits = append(v.Waits, waitOf(w, now))

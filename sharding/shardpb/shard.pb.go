@@ -2095,7 +2095,7 @@ func (x *HistoryQuery) GetLock() string {
 type LeaseQuery struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Lease []byte                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
-	// The response needs only the lease's TTL, lock-delay and times. A node of v0.7.0 still sends the whole lease.
+	// The response needs only the lease's TTL, lock-delay and times.
 	TimesOnly     bool `protobuf:"varint,2,opt,name=times_only,json=timesOnly,proto3" json:"times_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2206,7 +2206,7 @@ type LocksQuery struct {
 	HeldOnly      bool                   `protobuf:"varint,4,opt,name=held_only,json=heldOnly,proto3" json:"held_only,omitempty"`
 	Limit         int64                  `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
 	Contains      string                 `protobuf:"bytes,6,opt,name=contains,proto3" json:"contains,omitempty"`                        // as in lease.LockListOptions.
-	IgnoreCase    bool                   `protobuf:"varint,7,opt,name=ignore_case,json=ignoreCase,proto3" json:"ignore_case,omitempty"` // as in lease.LockListOptions. A leader of v0.7.0 ignores it.
+	IgnoreCase    bool                   `protobuf:"varint,7,opt,name=ignore_case,json=ignoreCase,proto3" json:"ignore_case,omitempty"` // as in lease.LockListOptions
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2301,8 +2301,8 @@ type LeasesQuery struct {
 	Patterns   []*LockPattern `protobuf:"bytes,5,rep,name=patterns,proto3" json:"patterns,omitempty"`
 	Owner      string         `protobuf:"bytes,6,opt,name=owner,proto3" json:"owner,omitempty"`                              // as in lease.State.LeasesOfOwner; not with patterns.
 	LongOnly   bool           `protobuf:"varint,7,opt,name=long_only,json=longOnly,proto3" json:"long_only,omitempty"`       // since format 10; not with patterns or owner.
-	IgnoreCase bool           `protobuf:"varint,8,opt,name=ignore_case,json=ignoreCase,proto3" json:"ignore_case,omitempty"` // of owner. A leader of v0.7.0 ignores it.
-	// Only leases whose TTL is exactly a day; overrides long_only. A leader of v0.7.0 ignores it.
+	IgnoreCase bool           `protobuf:"varint,8,opt,name=ignore_case,json=ignoreCase,proto3" json:"ignore_case,omitempty"` // of owner
+	// Only leases whose TTL is exactly a day; overrides long_only.
 	DayOnly       bool `protobuf:"varint,9,opt,name=day_only,json=dayOnly,proto3" json:"day_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7621,7 +7621,7 @@ func (x *SystemApplied) GetFirst() *FirstAttempt {
 // ChangesQuery requests the changes and moves from the system group's leader.
 type ChangesQuery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	WithSilences  bool                   `protobuf:"varint,1,opt,name=with_silences,json=withSilences,proto3" json:"with_silences,omitempty"` // they cost the leader a placement; v0.7.0 ignores this
+	WithSilences  bool                   `protobuf:"varint,1,opt,name=with_silences,json=withSilences,proto3" json:"with_silences,omitempty"` // they cost the leader a placement
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7814,7 +7814,7 @@ type JoinRequest struct {
 	Node          *Node                  `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	OldestFormat  uint64                 `protobuf:"varint,2,opt,name=oldest_format,json=oldestFormat,proto3" json:"oldest_format,omitempty"` // as in AddNode
 	Invitation    string                 `protobuf:"bytes,3,opt,name=invitation,proto3" json:"invitation,omitempty"`
-	Rejoin        *Rejoin                `protobuf:"bytes,4,opt,name=rejoin,proto3" json:"rejoin,omitempty"` // v0.7.0 ignores it, and refuses the name
+	Rejoin        *Rejoin                `protobuf:"bytes,4,opt,name=rejoin,proto3" json:"rejoin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

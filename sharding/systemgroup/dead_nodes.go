@@ -46,7 +46,7 @@ func (o *clusterController) reasonToKeep(n *shardpb.Node) string {
 		return !hasReturned || o.now-at >= o.system.config.RemoveAfter
 	}
 	switch {
-	case o.isRemovalDeclined(n):
+	case n.RemovalCancelled:
 		return "its removal was cancelled"
 	case len(up) < needed:
 		return fmt.Sprintf("fewer than %d active nodes are up", needed)
@@ -56,17 +56,6 @@ func (o *clusterController) reasonToKeep(n *shardpb.Node) string {
 		return "its zone has been back for less than --remove-after"
 	}
 	return ""
-}
-
-// isRemovalDeclined reports whether an operator has cancelled the last removal of a node, which has not returned since.
-func (o *clusterController) isRemovalDeclined(n *shardpb.Node) bool {
-	if !o.system.followsOldRule(oldUnmarkedCancels) {
-		return n.RemovalCancelled
-	}
-	// A dead node of v0.7.0 holds the format back, and only the last changes are known.
-	return o.isDeclined(o.system.lastChange(func(c *shardpb.Change) bool {
-		return c.Node == n.Id && c.Kind == shardpb.ChangeKind_CHANGE_REMOVE_NODE
-	}))
 }
 
 // describeSilences lists the nodes that did not respond when the controller last looked.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"lockd/internal/formats"
 	"lockd/sharding/shardpb"
 )
 
@@ -80,31 +81,27 @@ func TestFirstNodeOfAReturningZoneGetsNobodyRemoved(t *testing.T) {
 }
 
 func TestCancelledRemovalStaysCancelled(t *testing.T) {
-	for _, format := range []uint64{uint64(oldUnmarkedCancels), uint64(oldUnmarkedCancels) + 1} {
-		c := newRealm(t, 4, "n1", "n2", "n3", "n4")
-		c.setFormat(format)
-		c.sys.config.ReplaceAfter, c.sys.config.RemoveAfter, c.down = 10*time.Second, 30*time.Second, []uint64{4}
-		c.leadAllGroupsBy(1)
-		c.runUntil(time.Minute, func() bool { return pendingRemoval(c.sys.State, c.sys.findNode(4)) != nil })
-		c.cancel(c.sys.currentChange().Id)
-		c.run()
-		if !oldUnmarkedCancels.appliesTo(format) {
-			for range MaxFinishedChanges { // the cluster forgets the change itself
-				c.ask(&shardpb.Change{Kind: shardpb.ChangeKind_CHANGE_SET_WEIGHT, Name: "n1", Number: 1})
-			}
-		}
-		c.sys.StopLeading()
-		c.sys.StartLeading(c.now, c.sys.term+1)
-		c.idle(2 * time.Minute)
-		if step := c.nextStepOf(4); !strings.Contains(step, "its removal was cancelled") {
-			t.Fatalf("format %d: next step %q after %v", format, step, c.sys.lastChange(ChangesReplicas))
-		}
-
-		c.down = nil
-		c.register(4, "")
-		c.idle(time.Minute)
-		c.down = []uint64{4}
-		c.leadAllGroupsBy(1)
-		c.runUntil(2*time.Minute, func() bool { return c.sys.findNode(4) == nil })
+	c := newRealm(t, 4, "n1", "n2", "n3", "n4")
+	c.setFormat(formats.Oldest)
+	c.sys.config.ReplaceAfter, c.sys.config.RemoveAfter, c.down = 10*time.Second, 30*time.Second, []uint64{4}
+	c.leadAllGroupsBy(1)
+	c.runUntil(time.Minute, func() bool { return pendingRemoval(c.sys.State, c.sys.findNode(4)) != nil })
+	c.cancel(c.sys.currentChange().Id)
+	c.run()
+	for range MaxFinishedChanges { // the cluster forgets the change itself
+		c.ask(&shardpb.Change{Kind: shardpb.ChangeKind_CHANGE_SET_WEIGHT, Name: "n1", Number: 1})
 	}
+	c.sys.StopLeading()
+	c.sys.StartLeading(c.now, c.sys.term+1)
+	c.idle(2 * time.Minute)
+	if step := c.nextStepOf(4); !strings.Contains(step, "its removal was cancelled") {
+		t.Fatalf("next step %q after %v", step, c.sys.lastChange(ChangesReplicas))
+	}
+
+	c.down = nil
+	c.register(4, "")
+	c.idle(time.Minute)
+	c.down = []uint64{4}
+	c.leadAllGroupsBy(1)
+	c.runUntil(2*time.Minute, func() bool { return c.sys.findNode(4) == nil })
 }

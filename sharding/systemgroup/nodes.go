@@ -169,8 +169,8 @@ func (s *StateMachine) admitNode(index uint64, a *shardpb.AddNode, at int64) *sh
 // ZonesFormat is the first format that stores the zones of nodes.
 const ZonesFormat = 11
 
-// storedZone returns the zone to store for a node that joins or registers. It is empty while the replicas of an
-// earlier release would drop it. The node registers again when the format is raised.
+// storedZone returns the zone to store for a node that joins or registers. It is empty in the formats before
+// ZonesFormat. The node registers again when the format is raised.
 func (s *StateMachine) storedZone(n *shardpb.Node) string {
 	if s.followsOldRule(oldNoZones) {
 		return ""

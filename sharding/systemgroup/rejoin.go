@@ -75,7 +75,7 @@ func (o *clusterController) findDisplaceable(q *shardpb.VacateQuery) (*shardpb.N
 			"give this node another --name", old.Name, old.PeerListen)}
 	case o.changeHostState()(old.Id) != ring.HostReplaceable:
 		return nil, mustWait("the member %s does not count as down yet", old.Name)
-	case o.isRemovalDeclined(old):
+	case old.RemovalCancelled:
 		return nil, mustWait("the removal of the member %[1]s was cancelled: start it with its old data, "+
 			`or run "lockd cluster remove %[1]s --force"`, old.Name)
 	case q.Member != 0 && q.Member != old.Id:

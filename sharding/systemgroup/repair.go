@@ -212,13 +212,8 @@ func (s *StateMachine) wasLastRepairCancelled() bool {
 // isRepairDeclined tells whether an operator has cancelled the last repair of a node, and the node
 // has neither fallen silent nor returned since.
 func (o *clusterController) isRepairDeclined(node uint64) bool {
-	return o.isDeclined(o.system.lastChange(func(c *shardpb.Change) bool { return c.Node == node && isRepair(c) }))
-}
-
-// isDeclined reports whether a change was cancelled, and its node has neither fallen silent nor returned since it was
-// requested. c may be nil.
-func (o *clusterController) isDeclined(c *shardpb.Change) bool {
-	return c != nil && c.State == shardpb.ChangeState_CHANGE_CANCELLED && c.Id > o.liveness.changedAt[c.Node]
+	c := o.system.lastChange(func(c *shardpb.Change) bool { return c.Node == node && isRepair(c) })
+	return c != nil && c.State == shardpb.ChangeState_CHANGE_CANCELLED && c.Id > o.liveness.changedAt[node]
 }
 
 // lastChange returns the newest change that matches, or nil.
