@@ -92,7 +92,7 @@ async def main():
 func TestAsyncioRefusesOldModule(t *testing.T) {
 	t.Parallel()
 	p := startAsyncioNode(t).start(t, `
-del lockd._warn_if_cut
+del lockd._named_scopes
 lockd.__file__ = "lib/lockd.py"
 try:
     import lockd_asyncio

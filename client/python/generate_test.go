@@ -28,7 +28,7 @@ var moduleOrder = []string{
 	"clock", "threads", "loop", "runtime", "gates", "engine", "job",
 	"messages", "responses", "retry", "call", "state",
 	"want", "wait", "wait_plan", "acquisition", "withdrawal", "release", "unlock", "keepers", "renewer",
-	"holding", "grant", "loan", "lending", "nested",
+	"claims", "scopes", "holding", "grant", "loan", "lending", "borrowers", "nested",
 	"scheduled", "verdict", "verdict_fallback", "request", "connections", "process",
 }
 

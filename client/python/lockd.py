@@ -62,7 +62,7 @@ import types
 import urllib.parse
 import uuid
 import weakref
-from typing import Any, Callable, Generator, Iterator, Mapping, NamedTuple, Sequence
+from typing import Any, Callable, Generator, Iterable, Iterator, Mapping, NamedTuple, Sequence
 
 __all__ = ["Client", "ClientClosed", "JobBlocked", "Lock", "LockdError", "LockHeld", "LockLost", "Mutex", "Superseded"]
 __version__ = "0.9.0.dev0"
@@ -100,6 +100,11 @@ _MIN_PAUSE = 0.05  # between retries; see _pause_after
 _HANDOVER_PAUSE = 0.2  # between retries once the successor of a waiting request is due
 _MAX_HELD_LEASES = 16  # that one request may name
 _MAX_ENCLOSING_LOCKS = 256  # that a context remembers, and so can borrow from
+# A loop that restarts itself from inside its block would borrow, and so keep the lock, for ever. Only waiting tells it
+# from a block that waits for the call. So once the outermost block has ended, and two blocks of a chain have outlived
+# their lenders, a call first gives its lender this long to end, and ten times as long for each further such block.
+_FIRST_LENDING_PAUSE = 0.01
+_MAX_LENDING_PAUSE = 60
 _MAX_LISTED_HOLDERS = 10000  # in the result of state and watch
 _MAX_TTL = 24 * 3600
 _MAX_KEEPALIVE_LEASES = 1000
@@ -134,6 +139,7 @@ _MAX_SELECTED = 512
 _MAX_SELECTED_FOR_CALLS = 480
 _MAX_SELECTED_FOR_WAITS = 448
 _MAX_RESPONSE_BYTES = 16 << 20
+_NOT_GIVEN = ...  # the default of an argument for which None is a value
 
 
 # ---- errors.py: The exceptions.
@@ -380,7 +386,7 @@ class Client:
         slots: bool = False, pool: "Sequence[str] | None" = None, supersede: bool = False,
         ttl: "float | None" = None, owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None,
         hold: float = 0, any: bool = False, rank: "int | None" = None, max_outage: "float | None" = None,
-        reentrant: bool = False,
+        reentrant: bool = False, inside: "Lock | None" = _NOT_GIVEN,
     ):
         """Acquire a lock, or several at once, and return a Lock for a with statement.
 
@@ -413,22 +419,31 @@ class Client:
                  One node that hangs is no outage: another one is asked after half that time. With hold and
                  wait=0, an exclusive lock waits for the cluster for at most half the hold, or 10 seconds if that
                  is more.
-        reentrant borrows the lock from an enclosing with block of this client, without a request. That includes the
-                 blocks of threads and tasks whose context the caller has inherited. Each exclusive holder or borrower
-                 lends to one call at a time, and must wait for that call before it continues its own work. LockdError
-                 is raised for an exclusive lock inside a shared one, and if an enclosing exclusive lock covers only
-                 some of the names. Calls with limit, pool, any, hold, supersede or rank never borrow.
+        inside   is an enclosing Lock of this client, in any thread. The call borrows from it without a request, or
+                 from the blocks around it: those that it has named, and those of its own thread. With None, or if all
+                 of those were released normally, the call is an ordinary one. It excludes reentrant.
+        reentrant borrows the lock from an enclosing with block of this client in the caller's thread and task. It also
+                 borrows from other threads and tasks whose context the caller has inherited, but for an exclusive lock
+                 that is deprecated, and logs a warning: unrelated work, such as a server's next request, can inherit
+                 the context and then run beside the holder. Use inside there.
 
-        Without reentrant, a shared lock inside the same shared lock borrows if it would otherwise wait for a writer.
-        Any other wait for the lock of an enclosing block logs a warning. A borrower has the lender's token, and shares
-        its loss. Nothing is lent after the outermost block has ended, and the lock is released after its last user.
+        With either option, each exclusive holder or borrower lends to one call at a time, and must wait for that call
+        before it continues its own work. LockLost is raised if the lender was lost: with reentrant until its block
+        ends, and with inside also later. LockdError is raised for an exclusive lock inside a shared one, and if an
+        enclosing exclusive lock covers only some of the names. Calls with limit, pool, any, hold, supersede or rank
+        never borrow.
+
+        Without them, a shared lock inside the same shared lock borrows if it would otherwise wait for a writer. Any
+        other wait for the lock of an enclosing block logs a warning. A borrower has the lender's token, and shares its
+        loss. A block lends until it ends, and the lock is released after its last user. In a chain of blocks that
+        outlive their lenders, calls pause longer and longer before they borrow, so that a loop lets others in.
 
         The lock is held when this call returns. Later with statements take it again, on the same terms.
         """
         want = _Want(
             self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool, any=any,
             supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank, max_outage=max_outage,
-            reentrant=reentrant,
+            reentrant=reentrant, inside=_scopes_of_inside(inside),
         )
         use = _next_operation(sys._getframe().f_back)
         if use == "GET_AWAITABLE":  # with a method __await__ to refuse this, libraries would take a Lock for awaitable
@@ -444,9 +459,9 @@ class Client:
     ) -> "Mutex":
         """Return a Mutex, which acquires nothing until a with statement or a decorated function needs it.
 
-        reentrant lets a caller that holds the Mutex enter it again. It also borrows a lock of the same name from an
-        enclosing block, as lock does, but only if this thread and task have entered that block. The other arguments
-        are those of lock.
+        reentrant lets a caller that holds the Mutex enter it again, in turn with other borrowers. It also borrows a
+        lock of the same name from an enclosing block, as lock does, but only if this thread and task have entered that
+        block. The other arguments are those of lock, except for inside.
         """
         if not names:
             raise ValueError("a mutex needs the name of a lock")
@@ -802,13 +817,33 @@ def _enclosing_locks() -> "list[_Holding]":
     return [holding for holding in holdings if holding and holding._encloses() and holding._pid == os.getpid()]
 
 
-def _held_leases() -> str:
-    """Return the header that names the leases of the innermost blocks."""
-    ids = {g.lease_id: None for holding in _enclosing_locks() for g in holding._grants() if g._end_reason is None}
+def _held_leases(named: "Sequence[_Scope]") -> str:
+    """Return the header that names the leases of the innermost blocks, which are inherited or named."""
+    scopes = [*(holding._scope for holding in _enclosing_locks()), *named]
+    holdings = [scope.open_holding() for scope in scopes]
+    ids = {g.lease_id: None for holding in holdings if holding for g in holding._grants() if g._end_reason is None}
     return ",".join(list(ids)[-_MAX_HELD_LEASES:])
 
 
-def _enter_block(holding: "_Holding") -> None:
+def _named_scopes(holding: "_Holding") -> "tuple[_Scope, ...]":
+    """Return the blocks that a call names by giving a lock as inside, the outermost first."""
+    return (*_without_ended(holding._around), holding._scope)
+
+
+def _scopes_around(named: "Sequence[_Scope]") -> "tuple[_Scope, ...]":
+    """Return the blocks that are proven to be around a new one: those that it names, and the caller's own."""
+    holdings = _enclosing_locks()
+    if not holdings:
+        return tuple(named)
+    caller, suspended = _current_caller(), _suspended_locks(holdings)
+    own = [holding for holding in holdings if holding._caller == caller and holding not in suspended]
+    return (*_without_ended(scope for holding in own for scope in (*holding._around, holding._scope)), *named)
+
+
+def _enter_block(holding: "_Holding", is_running: "Callable[[], object] | None" = None) -> None:
+    """is_running reports whether the with statement still runs, if the lock can be released before its end."""
+    holding._around = _scopes_around(holding._want.inside)
+    holding._is_statement_running = is_running
     holding._caller = _current_caller()
     holding._generator = _generator_of_block(sys._getframe(1))
     _blocks.set(tuple(map(weakref.ref, [*_enclosing_locks(), holding][-_MAX_ENCLOSING_LOCKS:])))
@@ -868,6 +903,18 @@ def _call_if_alive(reference: weakref.WeakMethod, argument: object) -> None:
     method = reference()
     if method:
         method(argument)
+
+
+def _scopes_of_inside(inside: object) -> "tuple[_Scope, ...] | None":
+    """Check the option inside of Client.lock, and return the argument of _Want."""
+    if isinstance(inside, Lock):
+        return _named_scopes(inside._grant)
+    if inside is _NOT_GIVEN:
+        return None
+    if inside is not None:
+        kind = type(inside)
+        raise TypeError("inside must be a lockd.Lock or None, not %s.%s" % (kind.__module__, kind.__name__))
+    return ()
 
 
 class Lock:
@@ -948,7 +995,7 @@ class Lock:
             if grant.lost:
                 grant.release()  # what is left of several locks
                 grant.check()
-            _enter_block(grant)
+            _enter_block(grant, is_running)
         except BaseException:  # also KeyboardInterrupt
             if grant and not grant._is_released:
                 grant.abandon(has_worked=False)
@@ -959,6 +1006,7 @@ class Lock:
     @_WatchedExit
     def __exit__(self, exc_type, exc_value, traceback):
         grant = self._grant
+        grant._is_statement_running = None
         try:
             grant.release()
         except LockLost:
@@ -1080,7 +1128,7 @@ class Lock:
 
 # ---- mutex.py: Mutex, which Client.mutex returns.
 
-# Weak references to the _Entries that this context has made. _blocks will not do: it drops lost and outer grants.
+# Weak references to the _Entries that this context has made. _blocks will not do: it drops released and outer grants.
 _entries_of_context = contextvars.ContextVar("lockd mutex entries", default=())
 
 
@@ -1092,6 +1140,9 @@ class Mutex:
     A caller that already holds the Mutex gets a RuntimeError, unless the Mutex is reentrant. A caller is a thread
     with its task and its context of contextvars, because a server's pool runs many requests in one thread.
     A reentrant Mutex also borrows from the caller's other locks with its name, but never from another caller.
+
+    Entering again yields the same Lock, after any borrower of an exclusive one has ended. A thread that gives that
+    Lock as inside waits for the end of the inner block, unless it has that block's context.
 
     A with statement or an ExitStack releases its own Lock, in whichever thread it ends. After any other call of
     __exit__, the Locks that it could mean are kept until all their blocks have ended.
@@ -1122,11 +1173,13 @@ class Mutex:
                 raise RuntimeError("lock %s: another task holds the Mutex; use lockd_asyncio" % self._description)
         outer = self._own_entry()
         is_nested = outer is not None and outer.pid == os.getpid()  # a forked child holds nothing
+        turn = None
         if is_nested:
             if not self._is_reentrant:
                 raise RuntimeError("lock %s: this thread holds the Mutex, which is not reentrant" % self._description)
             lock = outer.lock
             lock.check()
+            turn = self._take_turn(outer, is_running)
             with self._client._changed:
                 others = [user for user in lock._grant._users if user() and user is not is_running]
                 lock._grant._users = others + [is_running]
@@ -1138,23 +1191,48 @@ class Mutex:
                 lock._abandon_if_unused()
                 raise
         entry = _Entry(lock, _block_owner(sys._getframe()), thread, task, is_running)
+        entry.turn = turn
         _entries_of_context.set((*(known for known in _entries_of_context.get() if known()), weakref.ref(entry)))
         with self._client._changed:
             self._entries.append(entry)
         return lock
+
+    def _take_turn(self, outer: "_Entry", is_running: "Callable[[], object]") -> "Lock | None":
+        """Borrow the lock of an entry for the block that enters again, so that no other borrower runs beside it."""
+        grant, caller = outer.lock._grant, _current_caller()
+        own = [h for h in _enclosing_locks() if h._caller == caller and set(h._want.names) & set(grant._want.names)]
+        if any(holding._want.mode != "exclusive" for holding in [grant, *own[-1:]]):
+            return None  # it has no turns
+        names = ["/".join(name) for name in grant._want.names]
+        lender = (outer.turn or outer.lock)._grant
+        want = _Want(self._client, names, wait=grant._want.wait, inside=_named_scopes(lender))
+        turn = Lock._take(self._client, want, None, True)
+        try:
+            outer.lock.check()  # if another thread has released it meanwhile, turn is a new grant
+            turn._enter(is_running)
+        except BaseException:
+            turn._abandon_if_unused()
+            raise
+        scope = grant._scope
+        scope.reentries = (*(reentry for reentry in scope.reentries if reentry.open_holding()), turn._grant._scope)
+        return turn
 
     @_WatchedExit
     def __exit__(self, exc_type: object, exc_value: object, traceback: object) -> None:
         owner = _block_owner(sys._getframe())
         with self._client._changed:
             before = {entry.lock for entry in self._entries if entry.lock}
+            turns = {entry.turn for entry in self._entries if entry.turn}
             candidates = self._record_exit(owner)
             self._drop_ended_blocks()
             unused = before - {entry.lock for entry in self._entries}
+            turns -= {entry.turn for entry in self._entries}
         with contextlib.ExitStack() as releases:  # all of them run, even if one raises
             for lock in unused:
                 # The loss of another block's lock is no error of this block.
                 releases.callback(lock.__exit__, exc_type if lock in candidates else LockLost, exc_value, traceback)
+            for turn in turns:  # these run first, and leave a loss to the Lock that the block has got
+                releases.callback(turn.__exit__, LockLost, exc_value, traceback)
         if exc_type is None:
             for lock in candidates - unused:
                 if len(candidates) == 1 or not lock._grant._is_released:
@@ -1217,6 +1295,7 @@ class _Entry:
     ) -> None:
         self.is_running = is_running  # see _WatchedExit
         self.lock = lock
+        self.turn = None  # the Lock with which a block that has entered again borrows lock
         self.owner = owner  # see _block_owner
         self.pid = os.getpid()
         self.thread = thread
@@ -2432,7 +2511,9 @@ class _Want:
         pool: "Sequence[str] | None" = None, supersede: bool = False, ttl: "float | None" = None,
         owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None, hold: float = 0,
         any: bool = False, rank: "int | None" = None, max_outage: "float | None" = None, reentrant: bool = False,
+        inside: "tuple[_Scope, ...] | None" = None,
     ) -> None:
+        """inside has the blocks that the option names, and is None if the option was not given at all."""
         self.names = [_parse_name(name) for name in names]
         if not isinstance(any, int):
             raise TypeError('any is True or False; give the locks as names: lock("lab/a", "lab/b", any=True)')
@@ -2473,7 +2554,10 @@ class _Want:
             raise ValueError("supersede needs a single lock")
         mode = "shared" if shared else "exclusive" if limit is None and pool is None else "permit"
         self.mode = mode
+        if reentrant and inside is not None:
+            raise ValueError("inside replaces reentrant: give only one of them")
         self.is_reentrant = reentrant
+        self.inside = inside or ()
         self.is_bound_to_caller = False  # it re-enters only the locks of its own thread and task
         # A request that the cluster would refuse must not succeed by borrowing.
         is_valid = limit is None and permits is None and len(set(self.names)) == len(self.names)
@@ -2630,7 +2714,8 @@ class _Wait(_CallerJob):
         self.wait = wait
         self.end = _clock() + wait
         self.user = user
-        self.held_leases = _held_leases()
+        self.held_leases = _held_leases(want.inside)
+        self.around = _scopes_around(want.inside)
         self.acquisition = None
         self.line = None
         self.is_counted = False  # in _Engine.waits
@@ -2816,6 +2901,8 @@ class _Wait(_CallerJob):
             self.acquisition.on_settled.append(self.leave_line)
         elif self.line:
             self.leave_line()
+        if outcome is self.grant:
+            self.grant._around = self.around
         if isinstance(outcome, LockdError):
             outcome.args = ("lock %s: %s" % (self.want.description, outcome),)
         super().finish(outcome)
@@ -3508,7 +3595,7 @@ class _Reaper(_Keeper):
                     grant.abandon(has_worked=True)
             elif grant._ends_with_users and not grant._is_in_use():
                 grant.abandon(has_worked=bool(grant._block_thread))
-        self.client._borrowers.wake()  # a signal's exception may have interrupted an earlier call
+        self.client._borrowers.wake_overdue()
         return math.inf
 
 
@@ -3650,6 +3737,109 @@ def _keepalive_results(answer: "dict | LockdError", count: int) -> "list[dict]":
     return results if is_valid else []
 
 
+# ---- claims.py: Records who has borrowed a lock from whom.
+
+class _Claim:
+    """One block's use of one name. The claims on a grant form a tree, which client._changed guards.
+
+    The tree has only the root and the open claims: one that ends hands its borrowers to its own lender. So the turn of
+    an exclusive claim is free when it has no borrowers, and a chain of blocks that outlive each other stays short.
+    """
+
+    __slots__ = ("lender", "borrowers", "is_ended", "_root", "_is_direct", "_outlived")
+
+    def __init__(self, lender: "_Claim | None" = None) -> None:
+        self.lender = lender
+        self.borrowers: "set[_Claim]" = set()
+        self.is_ended = False
+        self._root = lender and lender.root
+        self._is_direct = True  # the block from which it has borrowed is still open
+        self._outlived = 0  # how many blocks from here up to lender have outlived the block that lent to them
+        if lender:
+            lender.borrowers.add(self)
+
+    @property
+    def root(self) -> "_Claim":
+        """The claim of the block that has acquired the grant."""
+        return self._root or self
+
+    def end(self) -> "_Claim | None":
+        """Leave the tree, and return the lender. After an exception from a signal handler, it can be called again."""
+        self.is_ended, lender = True, self.lender
+        for borrower in list(self.borrowers):
+            borrower._outlived += borrower._is_direct
+            borrower._is_direct = False
+            if lender and borrower.lender is self:
+                borrower._outlived += self._outlived
+                borrower.lender = lender
+                lender.borrowers.add(borrower)
+        if lender:
+            self.borrowers.clear()
+            lender.borrowers.discard(self)
+            self.lender = None
+        return lender
+
+    def descends_from(self, other: "_Claim") -> bool:
+        claim = self.lender
+        while claim and claim is not other:
+            claim = claim.lender
+        return claim is other
+
+    def pause(self) -> float:
+        """Return for how many seconds a call lets this claim's block end, before it borrows from it."""
+        if not self.root.is_ended:
+            return 0
+        generation, claim = 0, self
+        while claim:
+            generation, claim = generation + claim._outlived, claim.lender
+        if generation < 2:
+            return 0
+        return min(_FIRST_LENDING_PAUSE * 10 ** min(generation - 2, 10), _MAX_LENDING_PAUSE)
+
+
+# ---- scopes.py: What nested calls know of a block, also after its end.
+
+class _Scope:
+    """Stands for a _Holding in the calls inside it.
+
+    It keeps neither the _Holding nor the blocks around it alive. Otherwise a loop that passes each lock to its next
+    round would keep all of them.
+    """
+
+    serials = itertools.count()
+
+    def __init__(self, holding: "_Holding") -> None:
+        self.holding = weakref.ref(holding)
+        self.client = holding._client
+        self.pid = holding._pid
+        self.mode = holding._want.mode
+        self.serial = next(self.serials)  # a borrower's is greater than its lender's
+        self.claims: "dict[tuple[str, str], _Claim]" = {}
+        self.loss: "str | None" = None  # why the lock was lost before the block had ended
+        self.reentries: "tuple[_Scope, ...]" = ()  # the blocks in which a Mutex was entered again with this lock
+
+    def open_holding(self) -> "_Holding | None":
+        holding = self.holding()
+        return holding if holding and holding._is_open() else None
+
+    def lender(self) -> "_Holding | None":
+        """Return the _Holding if it is open and held. This checks its deadline, so it may set loss."""
+        holding = self.open_holding()
+        return holding if holding and not holding.lost else None
+
+
+def _in_nesting_order(scopes: "Iterable[_Scope]") -> "tuple[_Scope, ...]":
+    """Return the scopes of this process without duplicates, the outermost first."""
+    pid = os.getpid()
+    return tuple(sorted({scope for scope in scopes if scope.pid == pid}, key=lambda scope: scope.serial))
+
+
+def _without_ended(scopes: "Iterable[_Scope]") -> "tuple[_Scope, ...]":
+    """Drop the blocks that have ended normally, which neither lend nor make a call fail."""
+    relevant = [scope for scope in set(scopes) if scope.open_holding() or scope.loss]
+    return _in_nesting_order(relevant)[-_MAX_ENCLOSING_LOCKS:]
+
+
 # ---- holding.py: What the holder of a grant has in common with a call that borrows it.
 
 class _Holding:
@@ -3677,6 +3867,9 @@ class _Holding:
         self._ends_with_users = False
         self._enter_by = math.inf  # when its renewals stop, unless the with statement that it is for has begun
         self._warned_names = ()  # for which a call inside it has waited
+        self._scope = _Scope(self)
+        self._around = ()  # the _Scopes of the blocks that are proven to be around its block
+        self._is_statement_running = None  # see _enter_block
 
     @property
     def lost(self) -> bool:
@@ -3753,9 +3946,13 @@ class _Holding:
     def _is_in_use(self) -> bool:
         return any(user() for user in self._users)
 
+    def _is_open(self) -> bool:
+        return not self._is_released and self._is_in_use()
+
     def _encloses(self) -> bool:
-        """Report whether it still counts for the calls inside its block."""
-        raise NotImplementedError
+        """Report whether it still counts for the calls inside its block. A loss does, even after an early release."""
+        is_running = self._is_statement_running
+        return self._is_open() or bool(self._scope.loss and is_running and is_running())
 
     def _grants(self) -> "Sequence[_Grant]":
         raise NotImplementedError
@@ -3763,17 +3960,23 @@ class _Holding:
     def _grant_of(self, name: "tuple[str, str]") -> "_Grant":
         raise NotImplementedError
 
-    def _lenders_of(self, name: "tuple[str, str]") -> "tuple[_Holding, ...]":
-        """Return all through whom a name has come from its grant, the outermost first."""
-        return ()
-
     # The methods below are called with client._changed.
 
     def _note_loss(self, reason: str) -> None:
         if self._end_reason is None:
             self._end_reason = reason
+            if self._is_in_use():  # otherwise its block has ended in time, and only borrowers have lost the lock
+                self._scope.loss = reason
+            self._client._borrowers.wake_watchers(self._scope)
             if self._on_lost and self._is_in_use():
                 self._plan_telling()
+
+    def _stop_lending(self) -> None:
+        """End its claims, and wake the calls that wait for it or for its turns."""
+        lenders = [claim.end() for claim in self._scope.claims.values()]
+        for lender in lenders:
+            self._client._borrowers.offer(lender)
+        self._client._borrowers.wake_watchers(self._scope)
 
     def _plan_telling(self) -> None:
         self._is_being_told = True
@@ -3790,6 +3993,7 @@ class _Grant(_Holding):
     def __init__(self, client, want, sent_at, grant, user):
         want = want.narrowed(grant)
         super().__init__(client, want, user)
+        self._scope.claims = {name: _Claim() for name in want.names}
         self.tokens = _tokens_of(grant)
         self.slots = [slot for g in grant.get("grants", [grant]) for slot in g.get("slots", [])]
         self.resources = [name for g in grant.get("grants", [grant]) for name in g.get("resources", [])]
@@ -3841,6 +4045,8 @@ class _Grant(_Holding):
             reason = lost_reason or (error if isinstance(error, LockLost) else None)
             if reason:
                 self._was_lost = True
+                if not self._is_left:
+                    self._scope.loss = str(reason)
                 on_done(LockLost("%s: %s" % (self._description, reason)))
             elif error:
                 unconfirmed = LockdError("release %s: no node has confirmed it: %s" % (self._description, error))
@@ -3852,6 +4058,7 @@ class _Grant(_Holding):
         def let_go() -> None:
             self._client._releasing.add(self)
             self._client._held.discard(self)
+            self._stop_lending()
             self._client._changed.notify_all()
 
         def send() -> None:
@@ -3905,9 +4112,6 @@ class _Grant(_Holding):
         except RuntimeError as e:  # the lock was lost a while ago, and the system allows no more threads
             on_done(e)
 
-    def _encloses(self) -> bool:
-        return self._end_reason is None and not self._is_left
-
     def _grants(self) -> "Sequence[_Grant]":
         return (self,)
 
@@ -3925,7 +4129,7 @@ class _Grant(_Holding):
 
     def _leave(self) -> None:
         self._is_left, self._users = True, []
-        self._client._borrowers.wake()
+        self._stop_lending()
         self._client._changed.notify_all()
 
     def _is_needed(self, now: float) -> bool:
@@ -3974,7 +4178,6 @@ class _Grant(_Holding):
             self._client._held.discard(self)
             for holding in (self, *self._loans):
                 holding._note_loss(reason)
-            self._client._borrowers.wake()
             self._client._changed.notify_all()
 
 
@@ -3992,7 +4195,7 @@ class _Loan(_Holding):
         """The caller has client._changed."""
         super().__init__(client, want, user)
         self.slots, self.resources = [], []
-        self._lenders = {name: (*lender._lenders_of(name), lender) for name, lender in lenders.items()}
+        self._scope.claims = {name: _Claim(lender._scope.claims[name]) for name, lender in lenders.items()}
         self._sources = {name: lender._grant_of(name) for name, lender in lenders.items()}
         self._own = None  # the _Grant of the names that were not borrowed
         self._due = []  # the grants whose release it has begun
@@ -4003,6 +4206,7 @@ class _Loan(_Holding):
         """Take over the grant of the other names. The caller has client._changed."""
         self._own, grant._users = grant, []
         self._sources = {**self._sources, **dict.fromkeys(grant._want.names, grant)}
+        self._scope.claims.update(grant._scope.claims)
         grant._add_loan(self)
         if grant._end_reason:
             self._note_loss(grant._end_reason)
@@ -4040,6 +4244,8 @@ class _Loan(_Holding):
                     return
             error = max(filter(None, outcomes), key=lambda error: isinstance(error, LockLost), default=None)
             self._was_lost = isinstance(error, LockLost)
+            if self._was_lost:
+                self._scope.loss = self._scope.loss or str(error)
             on_done(error)
 
         outcomes = []
@@ -4056,28 +4262,21 @@ class _Loan(_Holding):
                 grant.begin_release(collect)
         collect(loss)
 
-    def _encloses(self) -> bool:
-        # A lost one may still have a turn, for which a call inside it must not wait.
-        return not self._is_released and self._is_in_use()
-
     def _grants(self) -> "Sequence[_Grant]":
         return list(dict.fromkeys(self._sources.values()))
 
     def _grant_of(self, name: "tuple[str, str]") -> "_Grant":
         return self._sources[name]
 
-    def _lenders_of(self, name: "tuple[str, str]") -> "tuple[_Holding, ...]":
-        return self._lenders.get(name, ())
-
     # The methods below are called with client._changed.
 
     def _give_back(self) -> None:
         """Stop keeping the grants, and free the turns."""
+        self._stop_lending()
         if self._own:
             self._own._leave()
         for grant in self._grants():
             grant._loans.discard(self)
-        self._client._borrowers.wake()
         self._client._changed.notify_all()
 
     def _is_orphan(self, now: float) -> bool:
@@ -4087,18 +4286,99 @@ class _Loan(_Holding):
 
 # ---- lending.py: The rules by which a call borrows the locks of the calls that enclose it. All of them need client._changed.
 
-def _can_lend(lender: _Holding, name: "tuple[str, str]") -> bool:
-    """Nothing is lent after the outermost block has ended, so that borrowers cannot starve a writer."""
-    return not lender.lost and lender._is_in_use() and not lender._grant_of(name)._is_left
+class _Surroundings:
+    """The blocks around a call when it was made. It must be created in the caller's context, and needs no mutex then.
 
+    A block is named if it is the option inside, or proven to be around that one. Others are inherited with the
+    context, which does not prove that they wait for the call: a server's requests can inherit each other's contexts.
+    """
 
-def _find_lenders(client: Client, want: _Want, enclosing: "Sequence[_Holding]") -> "dict[tuple[str, str], _Holding]":
-    """Return the lender of each name that has one: the client's nearest enclosing lock that has not ended."""
-    if not want.may_borrow:
-        return {}
-    own = [holding for holding in enclosing if holding._client is client and holding._encloses()]
-    nearest = {name: holding for holding in own for name in holding._want.names if name in want.names}
-    return {name: h for name, h in nearest.items() if h._want.mode != "permit" and _can_lend(h, name)}
+    def __init__(self, client: Client, want: _Want) -> None:
+        self.client = client
+        self.want = want
+        self.caller = _current_caller()
+        holdings = _enclosing_locks()
+        inherited = [holding._scope for holding in holdings]
+        self.suspended = {h._scope for h in _suspended_locks(holdings)}  # the call may be unrelated to these
+        own = {holding._scope for holding in holdings if self.is_own(holding)}
+        # The call's option asks the blocks in asked to lend, but relies on none in doubtful. The outermost is first.
+        if want.inside:
+            self.named = self.named_scopes(inherited, own)
+            self.scopes = _in_nesting_order([*self.named, *inherited])
+            self.asked, self.doubtful = self.named, set()
+        else:
+            self.named, self.scopes = (), inherited
+            self.asked = inherited if want.is_reentrant else ()
+            self.doubtful = set(inherited) - own if want.is_bound_to_caller else self.suspended
+        self.innermost = next((scope for scope in reversed(self.scopes) if scope.open_holding()), None)
+
+    def named_scopes(self, inherited: "list[_Scope]", own: "set[_Scope]") -> "tuple[_Scope, ...]":
+        """Return the named blocks, and those that continue them, whose turn the call would wait for in vain."""
+        roots = {claim.root for scope in self.want.inside for claim in scope.claims.values()}
+        borrowers = [scope for scope in own if any(claim.root in roots for claim in scope.claims.values())]
+        reentries = {reentry for scope in self.want.inside for reentry in scope.reentries}.intersection(inherited)
+        return _in_nesting_order([*self.want.inside, *borrowers, *reentries])
+
+    def is_own(self, holding: _Holding) -> bool:
+        """Report whether the caller's own thread and task are in a block, which therefore waits for the call."""
+        return holding._caller == self.caller and holding._scope not in self.suspended
+
+    def is_proven(self, lender: _Holding) -> bool:
+        return self.is_own(lender) or lender._scope in self.named
+
+    def candidates(self, name: "tuple[str, str]", scopes: "Sequence[_Scope]") -> "Iterator[_Scope]":
+        """Yield those of the scopes that could lend a name, the innermost first."""
+        for scope in reversed(scopes if self.want.may_borrow else ()):
+            if scope.client is self.client and name in scope.claims and scope.mode != "permit":
+                yield scope
+
+    def asked_lenders(self) -> "dict[tuple[str, str], _Holding]":
+        """Return the lender of each name that the call's option borrows. Raise LockLost inside a lost block.
+
+        A new grant would give the work of that block a token that passes the fence, although its reads are stale.
+        """
+        lenders = {}
+        for name in self.want.names:
+            for scope in self.candidates(name, self.asked):
+                lender = scope.lender()
+                if lender:
+                    lenders[name] = lender
+                    break
+                if scope.loss and scope not in self.doubtful:
+                    raise LockLost("the enclosing lock %s was lost: %s" % ("/".join(name), scope.loss))
+        if any(lender._scope in self.doubtful for lender in lenders.values()):
+            return {}
+        if lenders and self.want.inside and self.want.mode == "shared":  # readers also lend through the context
+            for name, nearest in self.nearest_lenders().items():
+                if nearest._want.mode == "shared" and (name not in lenders or lenders[name]._want.mode != "shared"):
+                    lenders[name] = nearest
+        return lenders
+
+    def nearest_lenders(self) -> "dict[tuple[str, str], _Holding]":
+        """Return the innermost block that holds each name, whatever the call's options."""
+        lenders = {}
+        for name in self.want.names:
+            lender = next(filter(None, (scope.lender() for scope in self.candidates(name, self.scopes))), None)
+            if lender:
+                lenders[name] = lender
+        return lenders
+
+    def obstacles(self, want: _Want) -> "list[tuple[tuple[str, str], _Holding]]":
+        """Return the names for which a call may wait for itself, each with the nearest enclosing lock of any client."""
+        if want.is_any:
+            return []
+        held = [h for h in map(_Scope.open_holding, self.scopes) if h and h._end_reason is None]
+        nearest = {name: holding for holding in held for name in holding._want.names if name in want.names}
+        return [(name, h) for name, h in nearest.items() if not want.mode == h._want.mode == "permit"]
+
+    def turn_takers(self, lenders: "dict[tuple[str, str], _Holding]") -> "Iterator[tuple[tuple[str, str], _Holding]]":
+        """Yield the names whose turn is with a block that may wait for the call, each with that block."""
+        for name, lender in _turns_of(lenders).items():
+            for scope in self.candidates(name, [*self.scopes, *lender._scope.reentries]):
+                holding = scope.open_holding()
+                if holding and scope.claims[name].descends_from(lender._scope.claims[name]):
+                    yield name, holding
+                    break
 
 
 def _is_shared_inside_shared(want: _Want, holdings: "Sequence[_Holding]") -> bool:
@@ -4119,72 +4399,149 @@ def _check_reentry(want: _Want, lenders: "dict[tuple[str, str], _Holding]") -> N
             )
 
 
-def _turns_of(lenders: "dict[tuple[str, str], _Holding]") -> "set[tuple[tuple[str, str], _Holding]]":
+def _turns_of(lenders: "dict[tuple[str, str], _Holding]") -> "dict[tuple[str, str], _Holding]":
     """Return the names, each with its lender, that are lent to one call at a time."""
-    return {(name, lender) for name, lender in lenders.items() if lender._want.mode == "exclusive"}
+    return {name: lender for name, lender in lenders.items() if lender._want.mode == "exclusive"}
 
 
-def _is_turn_taken(name: "tuple[str, str]", lender: _Holding) -> bool:
-    """A turn is free again only when its borrower and all who have borrowed from that one have ended."""
-    return any(lender in loan._lenders_of(name) for loan in lender._grant_of(name)._loans)
+# ---- borrowers.py: The calls that wait for the blocks from which they borrow. All of this needs client._changed.
+
+class _Place(NamedTuple):
+    """What a call needs to borrow exclusive locks."""
+
+    number: int  # in the order of arrival
+    turns: "tuple[_Claim, ...]"  # the claims of its lenders, which must all be free together
+    in_order: "frozenset[_Claim]"  # those for which it lets earlier calls go first
 
 
-def _own_obstacles(want: _Want, enclosing: "Sequence[_Holding]") -> "list[tuple[tuple[str, str], _Holding]]":
-    """Return the names for which a call may wait for itself, each with the nearest enclosing lock of any client."""
-    if want.is_any:
-        return []
-    held = [h for h in enclosing if h._end_reason is None and h._encloses()]
-    nearest = {name: holding for holding in held for name in holding._want.names if name in want.names}
-    return [(name, h) for name, h in nearest.items() if not want.mode == h._want.mode == "permit"]
+class _TurnQueue:
+    """The calls that want the turn of one claim."""
 
+    def __init__(self) -> None:
+        self.calls: "dict[int, _NestedWait]" = {}  # by their numbers
+        self.numbers: "list[int]" = []  # a heap, which may still have those of calls that have left
+        # The calls that need not be first, and have last been stopped by this turn.
+        self.overtakers: "collections.OrderedDict[_NestedWait, None]" = collections.OrderedDict()
 
-def _turns_in_order(call: "_NestedWait", turns: set) -> set:
-    """Return the turns for which a call lets earlier ones go first.
+    def add(self, number: int, call: "_NestedWait") -> None:
+        if len(self.numbers) > 2 * len(self.calls):
+            self.numbers = sorted(self.calls)
+        self.calls[number] = call
+        heapq.heappush(self.numbers, number)
 
-    A call that holds a further lock inside the lender does not: an earlier one may want that lock too.
-    """
-    return {(name, lender) for name, lender in turns if lender is call.enclosing[-1]}
+    def first(self) -> "_NestedWait":
+        while self.numbers[0] not in self.calls:
+            heapq.heappop(self.numbers)
+        return self.calls[self.numbers[0]]
 
 
 class _Borrowers:
-    """The calls of a client that wait for turns. The first that came gets all of its turns together."""
+    """The calls of a client that wait for lenders. The first that came gets all of its turns together.
+
+    A free turn is offered to one call, and the end of a block concerns only the calls that wait for that block. So
+    the work for each call does not grow with their number. Waking a call only submits, so any thread may do it.
+    """
 
     def __init__(self) -> None:
-        self.turns = {}  # by _NestedWait, the oldest first
-        self.woken = set()  # calls that are about to look again
+        self.numbers = itertools.count()
+        self.turns: "dict[_NestedWait, _Place]" = {}
+        self.queues: "dict[_Claim, _TurnQueue]" = {}
+        self.lenders: "dict[_NestedWait, set[_Scope]]" = {}  # whose end or loss wakes the call
+        self.watchers: "dict[_Scope, dict[_NestedWait, None]]" = {}  # the reverse, in the order of arrival
+        self.woken: "set[_NestedWait]" = set()  # calls that are about to look again
+        self.has_warned_of_inheritance = False
 
-    def take_turns(self, call: "_NestedWait", turns: set) -> bool:
-        """Report whether a call may borrow now. Otherwise it joins the queue, or keeps its place there."""
-        self.woken.discard(call)
-        has_new_lenders = self.turns.get(call, turns) != turns
-        self.turns[call] = turns
-        in_order = _turns_in_order(call, turns)
-        first = next((other for other, wanted in self.turns.items() if not in_order.isdisjoint(wanted)), call)
-        is_free = first is call and not any(_is_turn_taken(*turn) for turn in turns)
-        if is_free:
-            del self.turns[call]
-        if has_new_lenders:
-            self.wake()
-        return is_free
+    def watch(self, call: "_NestedWait", lenders: "Iterable[_Scope]") -> None:
+        """Replace the blocks whose end or loss wakes a call."""
+        old, new = self.lenders.pop(call, set()), set(lenders)
+        for scope in old - new:
+            del self.watchers[scope][call]
+            if not self.watchers[scope]:
+                del self.watchers[scope]
+        for scope in new - old:
+            self.watchers.setdefault(scope, {})[call] = None
+        if new:
+            self.lenders[call] = new
+
+    def take_turns(self, call: "_NestedWait", turns: "tuple[_Claim, ...]", in_order: "frozenset[_Claim]") -> bool:
+        """Join the queues, or keep the place there. Report whether the call may borrow now, after which it leaves."""
+        old = self.turns.get(call)
+        place = self.turns[call] = _Place(old.number if old else next(self.numbers), turns, in_order)
+        for claim in turns:
+            if not old or claim not in old.turns:
+                self.queues.setdefault(claim, _TurnQueue()).add(place.number, call)
+        if old:
+            self.leave_queues(call, old.number, [claim for claim in old.turns if claim not in turns])
+        if self.is_due(call):
+            return True
+        for claim in turns:  # one of them may have been offered to this call
+            self.offer(claim)
+        return False
+
+    def leave_turns(self, call: "_NestedWait") -> None:
+        place = self.turns.pop(call, None)
+        if place:
+            self.leave_queues(call, place.number, place.turns)
 
     def leave(self, call: "_NestedWait") -> None:
+        self.leave_turns(call)
+        self.watch(call, ())
         self.woken.discard(call)
-        if self.turns.pop(call, None):
-            self.wake()
 
-    def wake(self) -> None:
-        """Notify the calls whose turn has come, or whose lender has ended. This only submits, so any thread may."""
-        claimed, can_lend = set(), {}
-        for call, turns in list(self.turns.items()):
-            is_next = claimed.isdisjoint(_turns_in_order(call, turns))
-            for turn in turns - claimed:
-                can_lend[turn] = _can_lend(turn[1], turn[0])
-            claimed |= turns
-            is_due = not all(map(can_lend.get, turns)) or is_next and not any(_is_turn_taken(*t) for t in turns)
-            if is_due and call not in self.woken:
-                with contextlib.suppress(RuntimeError):  # the loop has no thread; the reaper tries again
-                    call.loop.submit(call.guarded(call.decide))
-                    self.woken.add(call)
+    def leave_queues(self, call: "_NestedWait", number: int, claims: "Sequence[_Claim]") -> None:
+        for claim in claims:
+            line = self.queues[claim]
+            del line.calls[number]
+            line.overtakers.pop(call, None)
+            if not line.calls:
+                del self.queues[claim]
+        for claim in claims:
+            self.offer(claim)
+
+    def is_due(self, call: "_NestedWait") -> bool:
+        """Report whether a call can have all its turns. If not, offer will find it when its obstacle has gone."""
+        place = self.turns[call]
+        for obstacle in place.turns:
+            if obstacle.borrowers or obstacle in place.in_order and self.queues[obstacle].first() is not call:
+                break
+        else:
+            return True
+        if obstacle not in place.in_order:
+            self.queues[obstacle].overtakers[call] = None
+        for claim in place.turns:
+            if claim is not obstacle or claim in place.in_order:
+                self.queues[claim].overtakers.pop(call, None)
+        return False
+
+    def offer(self, claim: "_Claim | None") -> None:
+        """If the turn of a claim is free, wake the next call that can use it."""
+        line = self.queues.get(claim)
+        if not line or claim.borrowers:
+            return
+        call = line.first()
+        while not self.is_due(call):  # which removes it from the overtakers, because this turn is free
+            if not line.overtakers:
+                return
+            call = next(iter(line.overtakers))
+        self.wake(call)
+
+    def wake_watchers(self, scope: "_Scope") -> None:
+        for call in list(self.watchers.get(scope, ())):
+            self.wake(call)
+
+    def wake_overdue(self) -> None:
+        """Make up for what an exception from a signal handler has interrupted."""
+        for scope in list(self.watchers):
+            if not scope.lender():
+                self.wake_watchers(scope)
+        for claim in list(self.queues):
+            self.offer(claim)
+
+    def wake(self, call: "_NestedWait") -> None:
+        if call not in self.woken:
+            with contextlib.suppress(RuntimeError):  # the loop has no thread; the reaper tries again
+                call.loop.submit(call.guarded(call.look_again))
+                self.woken.add(call)
 
 
 # ---- nested.py: The wait of a call for locks that an enclosing call holds.
@@ -4193,7 +4550,8 @@ def _new_wait(
     client: Client, want: _Want, wait: float, user: "Callable[[], object]", on_done: "Callable[[Any], object]"
 ) -> _Wait:
     """Return the wait of a call in the current context. Its result is a _Holding."""
-    is_nested = any(name in want.names for holding in _enclosing_locks() for name in holding._want.names)
+    scopes = [*want.inside, *(holding._scope for holding in _enclosing_locks())]
+    is_nested = any(name in scope.claims for scope in scopes for name in want.names)
     return (_NestedWait if is_nested else _Wait)(client, want, wait, user, on_done)
 
 
@@ -4204,14 +4562,21 @@ class _NestedWait(_Wait):
         self, client: Client, want: _Want, wait: float, user: "Callable[[], object]", on_done: "Callable[[Any], object]"
     ) -> None:
         super().__init__(client, want, wait, user, on_done)
-        self.enclosing = _enclosing_locks()
-        self.suspended = _suspended_locks(self.enclosing)  # the call may be unrelated to these
+        self.surroundings = _Surroundings(client, want)
         self.whole_want = self.want  # want is limited to the rest while the call acquires that
-        self.caller = _current_caller()
+        self.pause_ends = {}  # by the _Claim of each lender that the call has given time to end
         self.refusal = None  # of the try for a grant of its own
-        self.is_decided = False  # it no longer waits for a turn or for that try
+        self.is_decided = False  # it no longer waits for a lender or for that try
 
     def start(self) -> None:
+        self.decide()
+
+    def look_again(self) -> None:
+        """React to the end or the loss of a lender, or to a free turn."""
+        with self.client._changed:
+            self.client._borrowers.woken.discard(self)
+            if self.is_decided and not self.grant:  # it waits at the cluster for its other names
+                self.watch(self.surroundings.asked_lenders())
         self.decide()
 
     def decide(self) -> None:
@@ -4221,18 +4586,14 @@ class _NestedWait(_Wait):
         with self.client._changed:
             if self.is_interrupted:
                 raise self.interruption()
-            lenders = _find_lenders(self.client, self.want, self.enclosing)
-            if lenders and self.reenters(lenders):
-                _check_reentry(self.want, lenders)
-                if not self.client._borrowers.take_turns(self, _turns_of(lenders)):
-                    self.wait_for_turn(lenders)
-                    return
-            elif not (self.refusal and _is_shared_inside_shared(self.want, list(lenders.values()))):
-                lenders = {}
+            lenders = self.find_lenders()
+            self.watch(lenders)
+            if self.must_pause(lenders) or self.must_wait_for_turn(lenders):
+                return
             rest = [name for name in self.want.names if name not in lenders]
             if not rest:
-                self.grant = _Loan(self.client, self.want, lenders, self.user)
-            self.client._borrowers.leave(self)
+                self.borrow(lenders)
+            self.client._borrowers.leave_turns(self)
         self.set_part("end", None)
         self.is_decided = True
         if not lenders:
@@ -4244,21 +4605,66 @@ class _NestedWait(_Wait):
         else:
             self.finish(self.grant)
 
-    def reenters(self, lenders: "dict[tuple[str, str], _Holding]") -> bool:
-        if self.want.is_bound_to_caller and any(lender._caller != self.caller for lender in lenders.values()):
-            return False
-        return self.want.is_reentrant and not any(lender in self.suspended for lender in lenders.values())
+    def find_lenders(self) -> "dict[tuple[str, str], _Holding]":
+        lenders = self.surroundings.asked_lenders()
+        _check_reentry(self.whole_want, lenders)
+        if lenders or not self.refusal:
+            return lenders
+        lenders = self.surroundings.nearest_lenders()
+        return lenders if _is_shared_inside_shared(self.want, list(lenders.values())) else {}
 
-    def wait_for_turn(self, lenders: "dict[tuple[str, str], _Holding]") -> None:
-        if _clock() < self.end:
-            self.set_timer("end", self.end, self.decide)
-            return
-        grants = [(name, lender._grant_of(name)) for name, lender in _turns_of(lenders)]
-        holders = [{"owner": g._want.owner, "token": g._token_of(name), "lease_id": g.lease_id} for name, g in grants]
-        raise LockHeld("an enclosing call lends it to another call", {"code": "lock_held", "holders": holders}, 409)
+    def watch(self, lenders: "dict[tuple[str, str], _Holding]") -> None:
+        self.client._borrowers.watch(self, [lender._scope for lender in lenders.values()])
+
+    def must_pause(self, lenders: "dict[tuple[str, str], _Holding]") -> bool:
+        """Give the lenders time to end, if they may be rounds of a loop. See _FIRST_LENDING_PAUSE."""
+        now = until = _clock()
+        for name, lender in lenders.items():
+            claim = lender._scope.claims[name]
+            pause = 0 if self.surroundings.is_own(lender) else claim.pause()
+            if pause:
+                until = max(until, self.pause_ends.setdefault(claim, now + pause))
+        if until <= now:
+            return False
+        self.client._borrowers.leave_turns(self)  # a call of the lender's own thread must not queue behind this one
+        if now >= self.end:
+            raise self.refusal or _held_by(lenders, "an enclosing call still holds it")
+        self.set_timer("end", min(until, self.end), self.decide)
+        return True
+
+    def must_wait_for_turn(self, lenders: "dict[tuple[str, str], _Holding]") -> bool:
+        exclusive = _turns_of(lenders)
+        turns = {lender._scope.claims[name]: lender._scope for name, lender in exclusive.items()}
+        # A call that holds a further lock inside the lender does not let earlier ones go first: they may want that too.
+        in_order = frozenset(claim for claim, scope in turns.items() if scope is self.surroundings.innermost)
+        if self.client._borrowers.take_turns(self, tuple(turns), in_order):
+            return False
+        if self.wait > 0:
+            self.warn_of_waits(
+                self.surroundings.turn_takers(lenders),
+                "a block inside the lender has borrowed it, so this call may wait for itself; "
+                "pass the lock of the innermost client.lock() as inside",
+            )
+        if _clock() >= self.end:
+            raise _held_by(exclusive, "an enclosing call lends it to another call")
+        self.set_timer("end", self.end, self.decide)
+        return True
+
+    def borrow(self, lenders: "dict[tuple[str, str], _Holding]") -> None:
+        self.grant = _Loan(self.client, self.whole_want, lenders, self.user)
+        for name, lender in lenders.items():
+            is_risky = lender._grant_of(name)._want.mode == "exclusive" and not self.surroundings.is_proven(lender)
+            if is_risky and not self.client._borrowers.has_warned_of_inheritance:
+                self.client._borrowers.has_warned_of_inheritance = True
+                self.log(
+                    name,
+                    "borrowing an exclusive lock from another thread or task through an inherited context is "
+                    "deprecated, because unrelated work can inherit that context and run beside the holder; "
+                    "pass the enclosing lock as inside, in place of reentrant",
+                )
 
     def acquire_all(self) -> None:
-        obstacles = [holding for _, holding in _own_obstacles(self.want, self.enclosing)]
+        obstacles = [holding for _, holding in self.surroundings.obstacles(self.want)]
         # Readers get a grant of their own unless a writer waits, and only then is there anything to borrow or warn of.
         may_try = obstacles and _is_shared_inside_shared(self.want, obstacles) and not self.want.supersedes
         if may_try and not self.refusal:
@@ -4283,14 +4689,21 @@ class _NestedWait(_Wait):
     def warn(self) -> None:
         """The call still waits, because a task in the background may rightly queue behind the block that started it."""
         with self.client._changed:
-            obstacles = [(n, h) for n, h in _own_obstacles(self.want, self.enclosing) if n not in h._warned_names]
-            for name, holding in obstacles:
-                holding._warned_names += (name,)
-        for name, _ in obstacles:
-            _warn_in_background(
-                "lock %s/%s: an enclosing call holds it, so this call may wait for itself; see the option reentrant"
-                % name
+            self.warn_of_waits(
+                self.surroundings.obstacles(self.want),
+                "an enclosing call holds it, so this call may wait for itself; see the option inside",
             )
+
+    def warn_of_waits(self, obstacles: "Iterable[tuple[tuple[str, str], _Holding]]", text: str) -> None:
+        """Warn once for each name of each block. The caller has client._changed."""
+        for name, holding in obstacles:
+            if name not in holding._warned_names:
+                holding._warned_names += (name,)
+                self.log(name, text)
+
+    def log(self, name: "tuple[str, str]", text: str) -> None:
+        """Log a warning once the caller has let go of client._changed."""
+        self.loop.callbacks.append(lambda: _warn_in_background("lock %s/%s: %s" % (*name, text)))
 
     def borrow_beside(self, rest: _Grant) -> None:
         """Borrow the names that rest lacks. If a lender has gone meanwhile, release rest and start again."""
@@ -4299,11 +4712,11 @@ class _NestedWait(_Wait):
                 self.loop.submit(self.guarded(self.start_again))
 
         with self.client._changed:
-            found = _find_lenders(self.client, self.whole_want, self.enclosing)
+            found = self.surroundings.asked_lenders() or self.surroundings.nearest_lenders()
             lenders = {name: lender for name, lender in found.items() if name not in self.want.names}
             is_complete = len(lenders) + len(self.want.names) == len(self.whole_want.names)
             if is_complete and _is_shared_inside_shared(self.want, list(lenders.values())) and not self.is_interrupted:
-                self.grant = _Loan(self.client, self.whole_want, lenders, self.user)
+                self.borrow(lenders)
                 self.grant.add_own(rest)
             else:
                 self.grant = None
@@ -4326,7 +4739,15 @@ class _NestedWait(_Wait):
             return
         with self.client._changed:
             self.client._borrowers.leave(self)
+            if isinstance(outcome, _Grant):
+                self.surroundings.asked_lenders()  # raises if the release of a lender has found a loss meanwhile
         super().finish(outcome)
+
+
+def _held_by(lenders: "dict[tuple[str, str], _Holding]", text: str) -> LockHeld:
+    grants = [(name, lender._grant_of(name)) for name, lender in lenders.items()]
+    holders = [{"owner": g._want.owner, "token": g._token_of(name), "lease_id": g.lease_id} for name, g in grants]
+    return LockHeld(text, {"code": "lock_held", "holders": holders}, 409)
 
 
 # ---- scheduled.py: The rules of Client.run_job: what it asks for, and what it reports.

@@ -9,6 +9,7 @@ from typing import Any, Callable, ContextManager, Iterable, Iterator, Mapping, S
 
 __all__ = ["Client", "ClientClosed", "JobBlocked", "Lock", "LockdError", "LockHeld", "LockLost", "Mutex", "Superseded"]
 __version__: str
+_NOT_GIVEN: Any
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 _Client = TypeVar("_Client", bound="Client")
@@ -94,6 +95,7 @@ class Client:
         any: bool = ...,
         max_outage: float | None = ...,
         reentrant: bool = ...,
+        inside: Lock | None = ...,
     ) -> Lock:
         ...
 
@@ -243,6 +245,7 @@ class _Want:
         any: bool = ...,
         max_outage: float | None = ...,
         reentrant: bool = ...,
+        inside: tuple[_Scope, ...] | None = ...,
     ) -> None:
         ...
 
@@ -270,7 +273,16 @@ def _warn_if_cut(state: dict[str, Any]) -> bool:
     ...
 
 
-def _enter_block(holding: _Holding) -> None:
+class _Scope:
+    def __init__(self, holding: _Holding) -> None:
+        ...
+
+
+def _named_scopes(holding: _Holding) -> tuple[_Scope, ...]:
+    ...
+
+
+def _enter_block(holding: _Holding, is_running: Callable[[], object] | None = ...) -> None:
     ...
 
 

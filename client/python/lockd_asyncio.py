@@ -36,7 +36,7 @@ import lockd
 if TYPE_CHECKING:
     import ssl
 
-if not hasattr(lockd, "_warn_if_cut"):
+if not hasattr(lockd, "_named_scopes"):
     raise ImportError(
         f"{getattr(lockd, '__file__', None) or 'lockd.py'} is missing or too old for lockd_asyncio: "
         "download /clients/lockd.py from the node that served lockd_asyncio.py",
@@ -114,6 +114,7 @@ class Client:
         any: bool = False,
         max_outage: float | None = None,
         reentrant: bool = False,
+        inside: Lock | None = lockd._NOT_GIVEN,
     ) -> AsyncContextManager[Lock]:
         """Return a context manager for one async with statement, which holds a lock or several at once.
 
@@ -123,13 +124,15 @@ class Client:
         The statement never completes before the release, which delays a cancellation by about 10 seconds if no node
         responds, or by a shorter max_outage.
 
-        A task that was created inside a block can borrow its lock with reentrant, one task at a time. A loss cancels
-        the task of every borrower.
+        Other tasks borrow the lock of a block, one at a time, if they give its Lock as inside. A loss cancels the task
+        of every borrower. reentrant borrows from the task's own blocks. It also borrows from the block in which the
+        task was created, but for an exclusive lock that is deprecated, and logs a warning: an unrelated task, such as
+        a server's next request, can inherit that context and then run beside the holder.
         """
         return _Block(self, functools.partial(
             lockd._Want, self._blocking, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots,
             any=any, pool=pool, supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank,
-            max_outage=max_outage, reentrant=reentrant,
+            max_outage=max_outage, reentrant=reentrant, inside=_scopes_of_inside(inside),
         ))
 
     async def acquire(
@@ -151,6 +154,7 @@ class Client:
         max_outage: float | None = None,
         on_lost: Callable[[HeldLock], object] | None = None,
         reentrant: bool = False,
+        inside: Lock | None = lockd._NOT_GIVEN,
     ) -> HeldLock:
         """Return a lock that is held until its release, or until the client is closed.
 
@@ -160,7 +164,7 @@ class Client:
         block = _Block(self, functools.partial(
             lockd._Want, self._blocking, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots,
             any=any, pool=pool, supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank,
-            max_outage=max_outage, reentrant=reentrant,
+            max_outage=max_outage, reentrant=reentrant, inside=_scopes_of_inside(inside),
         ))
         return await block.acquire(on_lost)
 
@@ -334,12 +338,16 @@ class Lock:
 class HeldLock(Lock):
     """A lock from Client.acquire. "async with" releases it at the end of the block, but a loss cancels nothing."""
 
+    _is_entered = False
+
     async def __aenter__(self) -> HeldLock:
         self.check()
-        lockd._enter_block(self._lock)
+        self._is_entered = True
+        lockd._enter_block(self._lock, lambda: self._is_entered)
         return self
 
     async def __aexit__(self, exc_type: object, error: object, traceback: object) -> None:
+        self._is_entered = False
         await self.release()
 
     if not TYPE_CHECKING:  # so that a type checker still reports the mistake
@@ -360,6 +368,18 @@ class HeldLock(Lock):
         self._lock.begin_release(outcome.set)
         await outcome.wait_despite_cancellation(self._lock.end_patience)
         await outcome.get()
+
+
+def _scopes_of_inside(inside: object) -> tuple[lockd._Scope, ...] | None:
+    """Check the option inside, and return the argument of lockd._Want."""
+    if isinstance(inside, Lock):
+        return lockd._named_scopes(inside._lock)
+    if inside is lockd._NOT_GIVEN:
+        return None
+    if inside is not None:
+        kind = type(inside)
+        raise TypeError(f"inside must be a lockd_asyncio.Lock or None, not {kind.__module__}.{kind.__name__}")
+    return ()
 
 
 class _Outcome:

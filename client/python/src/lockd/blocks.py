@@ -9,12 +9,14 @@ import os
 import sys
 import threading
 import weakref
-from typing import TYPE_CHECKING, Any, Callable
+from typing import TYPE_CHECKING, Any, Callable, Sequence
 
+from .scopes import _without_ended
 from .settings import _MAX_ENCLOSING_LOCKS, _MAX_HELD_LEASES
 
 if TYPE_CHECKING:
     from .holding import _Holding
+    from .scopes import _Scope
 
 # Flags of code objects, as in inspect, which is slow to import.
 _CO_GENERATOR = 0x20
@@ -71,13 +73,33 @@ def _enclosing_locks() -> "list[_Holding]":
     return [holding for holding in holdings if holding and holding._encloses() and holding._pid == os.getpid()]
 
 
-def _held_leases() -> str:
-    """Return the header that names the leases of the innermost blocks."""
-    ids = {g.lease_id: None for holding in _enclosing_locks() for g in holding._grants() if g._end_reason is None}
+def _held_leases(named: "Sequence[_Scope]") -> str:
+    """Return the header that names the leases of the innermost blocks, which are inherited or named."""
+    scopes = [*(holding._scope for holding in _enclosing_locks()), *named]
+    holdings = [scope.open_holding() for scope in scopes]
+    ids = {g.lease_id: None for holding in holdings if holding for g in holding._grants() if g._end_reason is None}
     return ",".join(list(ids)[-_MAX_HELD_LEASES:])
 
 
-def _enter_block(holding: "_Holding") -> None:
+def _named_scopes(holding: "_Holding") -> "tuple[_Scope, ...]":
+    """Return the blocks that a call names by giving a lock as inside, the outermost first."""
+    return (*_without_ended(holding._around), holding._scope)
+
+
+def _scopes_around(named: "Sequence[_Scope]") -> "tuple[_Scope, ...]":
+    """Return the blocks that are proven to be around a new one: those that it names, and the caller's own."""
+    holdings = _enclosing_locks()
+    if not holdings:
+        return tuple(named)
+    caller, suspended = _current_caller(), _suspended_locks(holdings)
+    own = [holding for holding in holdings if holding._caller == caller and holding not in suspended]
+    return (*_without_ended(scope for holding in own for scope in (*holding._around, holding._scope)), *named)
+
+
+def _enter_block(holding: "_Holding", is_running: "Callable[[], object] | None" = None) -> None:
+    """is_running reports whether the with statement still runs, if the lock can be released before its end."""
+    holding._around = _scopes_around(holding._want.inside)
+    holding._is_statement_running = is_running
     holding._caller = _current_caller()
     holding._generator = _generator_of_block(sys._getframe(1))
     _blocks.set(tuple(map(weakref.ref, [*_enclosing_locks(), holding][-_MAX_ENCLOSING_LOCKS:])))

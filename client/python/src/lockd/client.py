@@ -13,6 +13,7 @@ import weakref
 from typing import Any, Callable, Iterator, Mapping, Sequence
 
 from .addresses import _Address, _Lookup, _Node, _parse_addresses
+from .borrowers import _Borrowers
 from .clock import _clock
 from .cluster import _ClusterCheck
 from .credentials import _has_just_expired, _parse_token, _token_from_environment
@@ -24,15 +25,14 @@ from .hints import _Hints
 from .holding import _Holding
 from .job import _CallerJob
 from .lead import _candidate_metadata, _Terms
-from .lending import _Borrowers
-from .lock import Lock
+from .lock import Lock, _scopes_of_inside
 from .misuse import _ASYNC_ADVICE, _next_operation, _refuse_lazy_function, _refuse_lazy_result
 from .mutex import Mutex
 from .process import _clients
 from .retry import _random
 from .runtime import _current_runtime
 from .scheduled import _call_job, _job_want
-from .settings import _CLEANUP_TIMEOUT, _MAX_FOREIGN_STREAK, _RELEASE_TIMEOUT, _TICK
+from .settings import _CLEANUP_TIMEOUT, _MAX_FOREIGN_STREAK, _NOT_GIVEN, _RELEASE_TIMEOUT, _TICK
 from .state import _Read, _warn_if_cut
 from .threads import _Condition, _Thread, _is_io_thread, _process_mutex, _start_thread, _warn_of_uwsgi_without_threads
 from .tls import _TLSFiles
@@ -192,7 +192,7 @@ class Client:
         slots: bool = False, pool: "Sequence[str] | None" = None, supersede: bool = False,
         ttl: "float | None" = None, owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None,
         hold: float = 0, any: bool = False, rank: "int | None" = None, max_outage: "float | None" = None,
-        reentrant: bool = False,
+        reentrant: bool = False, inside: "Lock | None" = _NOT_GIVEN,
     ):
         """Acquire a lock, or several at once, and return a Lock for a with statement.
 
@@ -225,22 +225,31 @@ class Client:
                  One node that hangs is no outage: another one is asked after half that time. With hold and
                  wait=0, an exclusive lock waits for the cluster for at most half the hold, or 10 seconds if that
                  is more.
-        reentrant borrows the lock from an enclosing with block of this client, without a request. That includes the
-                 blocks of threads and tasks whose context the caller has inherited. Each exclusive holder or borrower
-                 lends to one call at a time, and must wait for that call before it continues its own work. LockdError
-                 is raised for an exclusive lock inside a shared one, and if an enclosing exclusive lock covers only
-                 some of the names. Calls with limit, pool, any, hold, supersede or rank never borrow.
+        inside   is an enclosing Lock of this client, in any thread. The call borrows from it without a request, or
+                 from the blocks around it: those that it has named, and those of its own thread. With None, or if all
+                 of those were released normally, the call is an ordinary one. It excludes reentrant.
+        reentrant borrows the lock from an enclosing with block of this client in the caller's thread and task. It also
+                 borrows from other threads and tasks whose context the caller has inherited, but for an exclusive lock
+                 that is deprecated, and logs a warning: unrelated work, such as a server's next request, can inherit
+                 the context and then run beside the holder. Use inside there.
 
-        Without reentrant, a shared lock inside the same shared lock borrows if it would otherwise wait for a writer.
-        Any other wait for the lock of an enclosing block logs a warning. A borrower has the lender's token, and shares
-        its loss. Nothing is lent after the outermost block has ended, and the lock is released after its last user.
+        With either option, each exclusive holder or borrower lends to one call at a time, and must wait for that call
+        before it continues its own work. LockLost is raised if the lender was lost: with reentrant until its block
+        ends, and with inside also later. LockdError is raised for an exclusive lock inside a shared one, and if an
+        enclosing exclusive lock covers only some of the names. Calls with limit, pool, any, hold, supersede or rank
+        never borrow.
+
+        Without them, a shared lock inside the same shared lock borrows if it would otherwise wait for a writer. Any
+        other wait for the lock of an enclosing block logs a warning. A borrower has the lender's token, and shares its
+        loss. A block lends until it ends, and the lock is released after its last user. In a chain of blocks that
+        outlive their lenders, calls pause longer and longer before they borrow, so that a loop lets others in.
 
         The lock is held when this call returns. Later with statements take it again, on the same terms.
         """
         want = _Want(
             self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool, any=any,
             supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank, max_outage=max_outage,
-            reentrant=reentrant,
+            reentrant=reentrant, inside=_scopes_of_inside(inside),
         )
         use = _next_operation(sys._getframe().f_back)
         if use == "GET_AWAITABLE":  # with a method __await__ to refuse this, libraries would take a Lock for awaitable
@@ -256,9 +265,9 @@ class Client:
     ) -> "Mutex":
         """Return a Mutex, which acquires nothing until a with statement or a decorated function needs it.
 
-        reentrant lets a caller that holds the Mutex enter it again. It also borrows a lock of the same name from an
-        enclosing block, as lock does, but only if this thread and task have entered that block. The other arguments
-        are those of lock.
+        reentrant lets a caller that holds the Mutex enter it again, in turn with other borrowers. It also borrows a
+        lock of the same name from an enclosing block, as lock does, but only if this thread and task have entered that
+        block. The other arguments are those of lock, except for inside.
         """
         if not names:
             raise ValueError("a mutex needs the name of a lock")

@@ -7,6 +7,7 @@ import os
 import sys
 from typing import TYPE_CHECKING, Callable, Sequence
 
+from .claims import _Claim
 from .clock import _clock
 from .errors import LockdError, LockLost
 from .holding import _Holding
@@ -25,6 +26,7 @@ class _Grant(_Holding):
     def __init__(self, client, want, sent_at, grant, user):
         want = want.narrowed(grant)
         super().__init__(client, want, user)
+        self._scope.claims = {name: _Claim() for name in want.names}
         self.tokens = _tokens_of(grant)
         self.slots = [slot for g in grant.get("grants", [grant]) for slot in g.get("slots", [])]
         self.resources = [name for g in grant.get("grants", [grant]) for name in g.get("resources", [])]
@@ -76,6 +78,8 @@ class _Grant(_Holding):
             reason = lost_reason or (error if isinstance(error, LockLost) else None)
             if reason:
                 self._was_lost = True
+                if not self._is_left:
+                    self._scope.loss = str(reason)
                 on_done(LockLost("%s: %s" % (self._description, reason)))
             elif error:
                 unconfirmed = LockdError("release %s: no node has confirmed it: %s" % (self._description, error))
@@ -87,6 +91,7 @@ class _Grant(_Holding):
         def let_go() -> None:
             self._client._releasing.add(self)
             self._client._held.discard(self)
+            self._stop_lending()
             self._client._changed.notify_all()
 
         def send() -> None:
@@ -140,9 +145,6 @@ class _Grant(_Holding):
         except RuntimeError as e:  # the lock was lost a while ago, and the system allows no more threads
             on_done(e)
 
-    def _encloses(self) -> bool:
-        return self._end_reason is None and not self._is_left
-
     def _grants(self) -> "Sequence[_Grant]":
         return (self,)
 
@@ -160,7 +162,7 @@ class _Grant(_Holding):
 
     def _leave(self) -> None:
         self._is_left, self._users = True, []
-        self._client._borrowers.wake()
+        self._stop_lending()
         self._client._changed.notify_all()
 
     def _is_needed(self, now: float) -> bool:
@@ -209,5 +211,4 @@ class _Grant(_Holding):
             self._client._held.discard(self)
             for holding in (self, *self._loans):
                 holding._note_loss(reason)
-            self._client._borrowers.wake()
             self._client._changed.notify_all()

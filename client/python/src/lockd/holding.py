@@ -9,6 +9,7 @@ import queue
 from typing import TYPE_CHECKING, Callable, Sequence
 
 from .errors import LockLost
+from .scopes import _Scope
 from .threads import _is_io_thread, _start_thread
 from .want import _Want
 
@@ -42,6 +43,9 @@ class _Holding:
         self._ends_with_users = False
         self._enter_by = math.inf  # when its renewals stop, unless the with statement that it is for has begun
         self._warned_names = ()  # for which a call inside it has waited
+        self._scope = _Scope(self)
+        self._around = ()  # the _Scopes of the blocks that are proven to be around its block
+        self._is_statement_running = None  # see _enter_block
 
     @property
     def lost(self) -> bool:
@@ -118,9 +122,13 @@ class _Holding:
     def _is_in_use(self) -> bool:
         return any(user() for user in self._users)
 
+    def _is_open(self) -> bool:
+        return not self._is_released and self._is_in_use()
+
     def _encloses(self) -> bool:
-        """Report whether it still counts for the calls inside its block."""
-        raise NotImplementedError
+        """Report whether it still counts for the calls inside its block. A loss does, even after an early release."""
+        is_running = self._is_statement_running
+        return self._is_open() or bool(self._scope.loss and is_running and is_running())
 
     def _grants(self) -> "Sequence[_Grant]":
         raise NotImplementedError
@@ -128,17 +136,23 @@ class _Holding:
     def _grant_of(self, name: "tuple[str, str]") -> "_Grant":
         raise NotImplementedError
 
-    def _lenders_of(self, name: "tuple[str, str]") -> "tuple[_Holding, ...]":
-        """Return all through whom a name has come from its grant, the outermost first."""
-        return ()
-
     # The methods below are called with client._changed.
 
     def _note_loss(self, reason: str) -> None:
         if self._end_reason is None:
             self._end_reason = reason
+            if self._is_in_use():  # otherwise its block has ended in time, and only borrowers have lost the lock
+                self._scope.loss = reason
+            self._client._borrowers.wake_watchers(self._scope)
             if self._on_lost and self._is_in_use():
                 self._plan_telling()
+
+    def _stop_lending(self) -> None:
+        """End its claims, and wake the calls that wait for it or for its turns."""
+        lenders = [claim.end() for claim in self._scope.claims.values()]
+        for lender in lenders:
+            self._client._borrowers.offer(lender)
+        self._client._borrowers.wake_watchers(self._scope)
 
     def _plan_telling(self) -> None:
         self._is_being_told = True

@@ -85,7 +85,7 @@ class _Reaper(_Keeper):
                     grant.abandon(has_worked=True)
             elif grant._ends_with_users and not grant._is_in_use():
                 grant.abandon(has_worked=bool(grant._block_thread))
-        self.client._borrowers.wake()  # a signal's exception may have interrupted an earlier call
+        self.client._borrowers.wake_overdue()
         return math.inf
 
 

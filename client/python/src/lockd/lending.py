@@ -2,30 +2,111 @@
 
 from __future__ import annotations
 
-import contextlib
-from typing import TYPE_CHECKING, Sequence
+from typing import TYPE_CHECKING, Iterator, Sequence
 
-from .errors import LockdError
+from .blocks import _current_caller, _enclosing_locks, _suspended_locks
+from .errors import LockdError, LockLost
 from .holding import _Holding
+from .scopes import _Scope, _in_nesting_order
 from .want import _Want
 
 if TYPE_CHECKING:
     from .client import Client
-    from .nested import _NestedWait
 
 
-def _can_lend(lender: _Holding, name: "tuple[str, str]") -> bool:
-    """Nothing is lent after the outermost block has ended, so that borrowers cannot starve a writer."""
-    return not lender.lost and lender._is_in_use() and not lender._grant_of(name)._is_left
+class _Surroundings:
+    """The blocks around a call when it was made. It must be created in the caller's context, and needs no mutex then.
 
+    A block is named if it is the option inside, or proven to be around that one. Others are inherited with the
+    context, which does not prove that they wait for the call: a server's requests can inherit each other's contexts.
+    """
 
-def _find_lenders(client: Client, want: _Want, enclosing: "Sequence[_Holding]") -> "dict[tuple[str, str], _Holding]":
-    """Return the lender of each name that has one: the client's nearest enclosing lock that has not ended."""
-    if not want.may_borrow:
-        return {}
-    own = [holding for holding in enclosing if holding._client is client and holding._encloses()]
-    nearest = {name: holding for holding in own for name in holding._want.names if name in want.names}
-    return {name: h for name, h in nearest.items() if h._want.mode != "permit" and _can_lend(h, name)}
+    def __init__(self, client: Client, want: _Want) -> None:
+        self.client = client
+        self.want = want
+        self.caller = _current_caller()
+        holdings = _enclosing_locks()
+        inherited = [holding._scope for holding in holdings]
+        self.suspended = {h._scope for h in _suspended_locks(holdings)}  # the call may be unrelated to these
+        own = {holding._scope for holding in holdings if self.is_own(holding)}
+        # The call's option asks the blocks in asked to lend, but relies on none in doubtful. The outermost is first.
+        if want.inside:
+            self.named = self.named_scopes(inherited, own)
+            self.scopes = _in_nesting_order([*self.named, *inherited])
+            self.asked, self.doubtful = self.named, set()
+        else:
+            self.named, self.scopes = (), inherited
+            self.asked = inherited if want.is_reentrant else ()
+            self.doubtful = set(inherited) - own if want.is_bound_to_caller else self.suspended
+        self.innermost = next((scope for scope in reversed(self.scopes) if scope.open_holding()), None)
+
+    def named_scopes(self, inherited: "list[_Scope]", own: "set[_Scope]") -> "tuple[_Scope, ...]":
+        """Return the named blocks, and those that continue them, whose turn the call would wait for in vain."""
+        roots = {claim.root for scope in self.want.inside for claim in scope.claims.values()}
+        borrowers = [scope for scope in own if any(claim.root in roots for claim in scope.claims.values())]
+        reentries = {reentry for scope in self.want.inside for reentry in scope.reentries}.intersection(inherited)
+        return _in_nesting_order([*self.want.inside, *borrowers, *reentries])
+
+    def is_own(self, holding: _Holding) -> bool:
+        """Report whether the caller's own thread and task are in a block, which therefore waits for the call."""
+        return holding._caller == self.caller and holding._scope not in self.suspended
+
+    def is_proven(self, lender: _Holding) -> bool:
+        return self.is_own(lender) or lender._scope in self.named
+
+    def candidates(self, name: "tuple[str, str]", scopes: "Sequence[_Scope]") -> "Iterator[_Scope]":
+        """Yield those of the scopes that could lend a name, the innermost first."""
+        for scope in reversed(scopes if self.want.may_borrow else ()):
+            if scope.client is self.client and name in scope.claims and scope.mode != "permit":
+                yield scope
+
+    def asked_lenders(self) -> "dict[tuple[str, str], _Holding]":
+        """Return the lender of each name that the call's option borrows. Raise LockLost inside a lost block.
+
+        A new grant would give the work of that block a token that passes the fence, although its reads are stale.
+        """
+        lenders = {}
+        for name in self.want.names:
+            for scope in self.candidates(name, self.asked):
+                lender = scope.lender()
+                if lender:
+                    lenders[name] = lender
+                    break
+                if scope.loss and scope not in self.doubtful:
+                    raise LockLost("the enclosing lock %s was lost: %s" % ("/".join(name), scope.loss))
+        if any(lender._scope in self.doubtful for lender in lenders.values()):
+            return {}
+        if lenders and self.want.inside and self.want.mode == "shared":  # readers also lend through the context
+            for name, nearest in self.nearest_lenders().items():
+                if nearest._want.mode == "shared" and (name not in lenders or lenders[name]._want.mode != "shared"):
+                    lenders[name] = nearest
+        return lenders
+
+    def nearest_lenders(self) -> "dict[tuple[str, str], _Holding]":
+        """Return the innermost block that holds each name, whatever the call's options."""
+        lenders = {}
+        for name in self.want.names:
+            lender = next(filter(None, (scope.lender() for scope in self.candidates(name, self.scopes))), None)
+            if lender:
+                lenders[name] = lender
+        return lenders
+
+    def obstacles(self, want: _Want) -> "list[tuple[tuple[str, str], _Holding]]":
+        """Return the names for which a call may wait for itself, each with the nearest enclosing lock of any client."""
+        if want.is_any:
+            return []
+        held = [h for h in map(_Scope.open_holding, self.scopes) if h and h._end_reason is None]
+        nearest = {name: holding for holding in held for name in holding._want.names if name in want.names}
+        return [(name, h) for name, h in nearest.items() if not want.mode == h._want.mode == "permit"]
+
+    def turn_takers(self, lenders: "dict[tuple[str, str], _Holding]") -> "Iterator[tuple[tuple[str, str], _Holding]]":
+        """Yield the names whose turn is with a block that may wait for the call, each with that block."""
+        for name, lender in _turns_of(lenders).items():
+            for scope in self.candidates(name, [*self.scopes, *lender._scope.reentries]):
+                holding = scope.open_holding()
+                if holding and scope.claims[name].descends_from(lender._scope.claims[name]):
+                    yield name, holding
+                    break
 
 
 def _is_shared_inside_shared(want: _Want, holdings: "Sequence[_Holding]") -> bool:
@@ -46,69 +127,6 @@ def _check_reentry(want: _Want, lenders: "dict[tuple[str, str], _Holding]") -> N
             )
 
 
-def _turns_of(lenders: "dict[tuple[str, str], _Holding]") -> "set[tuple[tuple[str, str], _Holding]]":
+def _turns_of(lenders: "dict[tuple[str, str], _Holding]") -> "dict[tuple[str, str], _Holding]":
     """Return the names, each with its lender, that are lent to one call at a time."""
-    return {(name, lender) for name, lender in lenders.items() if lender._want.mode == "exclusive"}
-
-
-def _is_turn_taken(name: "tuple[str, str]", lender: _Holding) -> bool:
-    """A turn is free again only when its borrower and all who have borrowed from that one have ended."""
-    return any(lender in loan._lenders_of(name) for loan in lender._grant_of(name)._loans)
-
-
-def _own_obstacles(want: _Want, enclosing: "Sequence[_Holding]") -> "list[tuple[tuple[str, str], _Holding]]":
-    """Return the names for which a call may wait for itself, each with the nearest enclosing lock of any client."""
-    if want.is_any:
-        return []
-    held = [h for h in enclosing if h._end_reason is None and h._encloses()]
-    nearest = {name: holding for holding in held for name in holding._want.names if name in want.names}
-    return [(name, h) for name, h in nearest.items() if not want.mode == h._want.mode == "permit"]
-
-
-def _turns_in_order(call: "_NestedWait", turns: set) -> set:
-    """Return the turns for which a call lets earlier ones go first.
-
-    A call that holds a further lock inside the lender does not: an earlier one may want that lock too.
-    """
-    return {(name, lender) for name, lender in turns if lender is call.enclosing[-1]}
-
-
-class _Borrowers:
-    """The calls of a client that wait for turns. The first that came gets all of its turns together."""
-
-    def __init__(self) -> None:
-        self.turns = {}  # by _NestedWait, the oldest first
-        self.woken = set()  # calls that are about to look again
-
-    def take_turns(self, call: "_NestedWait", turns: set) -> bool:
-        """Report whether a call may borrow now. Otherwise it joins the queue, or keeps its place there."""
-        self.woken.discard(call)
-        has_new_lenders = self.turns.get(call, turns) != turns
-        self.turns[call] = turns
-        in_order = _turns_in_order(call, turns)
-        first = next((other for other, wanted in self.turns.items() if not in_order.isdisjoint(wanted)), call)
-        is_free = first is call and not any(_is_turn_taken(*turn) for turn in turns)
-        if is_free:
-            del self.turns[call]
-        if has_new_lenders:
-            self.wake()
-        return is_free
-
-    def leave(self, call: "_NestedWait") -> None:
-        self.woken.discard(call)
-        if self.turns.pop(call, None):
-            self.wake()
-
-    def wake(self) -> None:
-        """Notify the calls whose turn has come, or whose lender has ended. This only submits, so any thread may."""
-        claimed, can_lend = set(), {}
-        for call, turns in list(self.turns.items()):
-            is_next = claimed.isdisjoint(_turns_in_order(call, turns))
-            for turn in turns - claimed:
-                can_lend[turn] = _can_lend(turn[1], turn[0])
-            claimed |= turns
-            is_due = not all(map(can_lend.get, turns)) or is_next and not any(_is_turn_taken(*t) for t in turns)
-            if is_due and call not in self.woken:
-                with contextlib.suppress(RuntimeError):  # the loop has no thread; the reaper tries again
-                    call.loop.submit(call.guarded(call.decide))
-                    self.woken.add(call)
+    return {name: lender for name, lender in lenders.items() if lender._want.mode == "exclusive"}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Callable, Sequence
 
+from .claims import _Claim
 from .clock import _clock
 from .errors import LockLost
 from .holding import _Holding
@@ -26,7 +27,7 @@ class _Loan(_Holding):
         """The caller has client._changed."""
         super().__init__(client, want, user)
         self.slots, self.resources = [], []
-        self._lenders = {name: (*lender._lenders_of(name), lender) for name, lender in lenders.items()}
+        self._scope.claims = {name: _Claim(lender._scope.claims[name]) for name, lender in lenders.items()}
         self._sources = {name: lender._grant_of(name) for name, lender in lenders.items()}
         self._own = None  # the _Grant of the names that were not borrowed
         self._due = []  # the grants whose release it has begun
@@ -37,6 +38,7 @@ class _Loan(_Holding):
         """Take over the grant of the other names. The caller has client._changed."""
         self._own, grant._users = grant, []
         self._sources = {**self._sources, **dict.fromkeys(grant._want.names, grant)}
+        self._scope.claims.update(grant._scope.claims)
         grant._add_loan(self)
         if grant._end_reason:
             self._note_loss(grant._end_reason)
@@ -74,6 +76,8 @@ class _Loan(_Holding):
                     return
             error = max(filter(None, outcomes), key=lambda error: isinstance(error, LockLost), default=None)
             self._was_lost = isinstance(error, LockLost)
+            if self._was_lost:
+                self._scope.loss = self._scope.loss or str(error)
             on_done(error)
 
         outcomes = []
@@ -90,28 +94,21 @@ class _Loan(_Holding):
                 grant.begin_release(collect)
         collect(loss)
 
-    def _encloses(self) -> bool:
-        # A lost one may still have a turn, for which a call inside it must not wait.
-        return not self._is_released and self._is_in_use()
-
     def _grants(self) -> "Sequence[_Grant]":
         return list(dict.fromkeys(self._sources.values()))
 
     def _grant_of(self, name: "tuple[str, str]") -> "_Grant":
         return self._sources[name]
 
-    def _lenders_of(self, name: "tuple[str, str]") -> "tuple[_Holding, ...]":
-        return self._lenders.get(name, ())
-
     # The methods below are called with client._changed.
 
     def _give_back(self) -> None:
         """Stop keeping the grants, and free the turns."""
+        self._stop_lending()
         if self._own:
             self._own._leave()
         for grant in self._grants():
             grant._loans.discard(self)
-        self._client._borrowers.wake()
         self._client._changed.notify_all()
 
     def _is_orphan(self, now: float) -> bool:

@@ -11,17 +11,18 @@ import threading
 import weakref
 from typing import TYPE_CHECKING, Callable, NamedTuple
 
-from .blocks import _WatchedExit, _always, _enter_block
+from .blocks import _WatchedExit, _always, _enter_block, _named_scopes
 from .clock import _clock
 from .errors import LockdError, LockHeld, LockLost
 from .holding import _Holding
 from .misuse import _ASYNC_ADVICE, _refuse_lazy_function
 from .nested import _new_wait
-from .settings import _TICK
+from .settings import _NOT_GIVEN, _TICK
 from .want import _Want
 
 if TYPE_CHECKING:
     from .client import Client
+    from .scopes import _Scope
 
 
 class _Turn(NamedTuple):
@@ -35,6 +36,18 @@ def _call_if_alive(reference: weakref.WeakMethod, argument: object) -> None:
     method = reference()
     if method:
         method(argument)
+
+
+def _scopes_of_inside(inside: object) -> "tuple[_Scope, ...] | None":
+    """Check the option inside of Client.lock, and return the argument of _Want."""
+    if isinstance(inside, Lock):
+        return _named_scopes(inside._grant)
+    if inside is _NOT_GIVEN:
+        return None
+    if inside is not None:
+        kind = type(inside)
+        raise TypeError("inside must be a lockd.Lock or None, not %s.%s" % (kind.__module__, kind.__name__))
+    return ()
 
 
 class Lock:
@@ -115,7 +128,7 @@ class Lock:
             if grant.lost:
                 grant.release()  # what is left of several locks
                 grant.check()
-            _enter_block(grant)
+            _enter_block(grant, is_running)
         except BaseException:  # also KeyboardInterrupt
             if grant and not grant._is_released:
                 grant.abandon(has_worked=False)
@@ -126,6 +139,7 @@ class Lock:
     @_WatchedExit
     def __exit__(self, exc_type, exc_value, traceback):
         grant = self._grant
+        grant._is_statement_running = None
         try:
             grant.release()
         except LockLost:

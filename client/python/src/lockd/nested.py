@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING, Any, Callable
+from typing import TYPE_CHECKING, Any, Callable, Iterable
 
-from .blocks import _current_caller, _enclosing_locks, _suspended_locks
+from .blocks import _enclosing_locks
 from .clock import _clock
 from .errors import LockHeld
 from .grant import _Grant
 from .holding import _Holding
-from .lending import _check_reentry, _find_lenders, _is_shared_inside_shared, _own_obstacles, _turns_of
+from .lending import _Surroundings, _check_reentry, _is_shared_inside_shared, _turns_of
 from .loan import _Loan
 from .threads import _warn_in_background
 from .wait import _Wait
@@ -25,7 +25,8 @@ def _new_wait(
     client: Client, want: _Want, wait: float, user: "Callable[[], object]", on_done: "Callable[[Any], object]"
 ) -> _Wait:
     """Return the wait of a call in the current context. Its result is a _Holding."""
-    is_nested = any(name in want.names for holding in _enclosing_locks() for name in holding._want.names)
+    scopes = [*want.inside, *(holding._scope for holding in _enclosing_locks())]
+    is_nested = any(name in scope.claims for scope in scopes for name in want.names)
     return (_NestedWait if is_nested else _Wait)(client, want, wait, user, on_done)
 
 
@@ -36,14 +37,21 @@ class _NestedWait(_Wait):
         self, client: Client, want: _Want, wait: float, user: "Callable[[], object]", on_done: "Callable[[Any], object]"
     ) -> None:
         super().__init__(client, want, wait, user, on_done)
-        self.enclosing = _enclosing_locks()
-        self.suspended = _suspended_locks(self.enclosing)  # the call may be unrelated to these
+        self.surroundings = _Surroundings(client, want)
         self.whole_want = self.want  # want is limited to the rest while the call acquires that
-        self.caller = _current_caller()
+        self.pause_ends = {}  # by the _Claim of each lender that the call has given time to end
         self.refusal = None  # of the try for a grant of its own
-        self.is_decided = False  # it no longer waits for a turn or for that try
+        self.is_decided = False  # it no longer waits for a lender or for that try
 
     def start(self) -> None:
+        self.decide()
+
+    def look_again(self) -> None:
+        """React to the end or the loss of a lender, or to a free turn."""
+        with self.client._changed:
+            self.client._borrowers.woken.discard(self)
+            if self.is_decided and not self.grant:  # it waits at the cluster for its other names
+                self.watch(self.surroundings.asked_lenders())
         self.decide()
 
     def decide(self) -> None:
@@ -53,18 +61,14 @@ class _NestedWait(_Wait):
         with self.client._changed:
             if self.is_interrupted:
                 raise self.interruption()
-            lenders = _find_lenders(self.client, self.want, self.enclosing)
-            if lenders and self.reenters(lenders):
-                _check_reentry(self.want, lenders)
-                if not self.client._borrowers.take_turns(self, _turns_of(lenders)):
-                    self.wait_for_turn(lenders)
-                    return
-            elif not (self.refusal and _is_shared_inside_shared(self.want, list(lenders.values()))):
-                lenders = {}
+            lenders = self.find_lenders()
+            self.watch(lenders)
+            if self.must_pause(lenders) or self.must_wait_for_turn(lenders):
+                return
             rest = [name for name in self.want.names if name not in lenders]
             if not rest:
-                self.grant = _Loan(self.client, self.want, lenders, self.user)
-            self.client._borrowers.leave(self)
+                self.borrow(lenders)
+            self.client._borrowers.leave_turns(self)
         self.set_part("end", None)
         self.is_decided = True
         if not lenders:
@@ -76,21 +80,66 @@ class _NestedWait(_Wait):
         else:
             self.finish(self.grant)
 
-    def reenters(self, lenders: "dict[tuple[str, str], _Holding]") -> bool:
-        if self.want.is_bound_to_caller and any(lender._caller != self.caller for lender in lenders.values()):
-            return False
-        return self.want.is_reentrant and not any(lender in self.suspended for lender in lenders.values())
+    def find_lenders(self) -> "dict[tuple[str, str], _Holding]":
+        lenders = self.surroundings.asked_lenders()
+        _check_reentry(self.whole_want, lenders)
+        if lenders or not self.refusal:
+            return lenders
+        lenders = self.surroundings.nearest_lenders()
+        return lenders if _is_shared_inside_shared(self.want, list(lenders.values())) else {}
 
-    def wait_for_turn(self, lenders: "dict[tuple[str, str], _Holding]") -> None:
-        if _clock() < self.end:
-            self.set_timer("end", self.end, self.decide)
-            return
-        grants = [(name, lender._grant_of(name)) for name, lender in _turns_of(lenders)]
-        holders = [{"owner": g._want.owner, "token": g._token_of(name), "lease_id": g.lease_id} for name, g in grants]
-        raise LockHeld("an enclosing call lends it to another call", {"code": "lock_held", "holders": holders}, 409)
+    def watch(self, lenders: "dict[tuple[str, str], _Holding]") -> None:
+        self.client._borrowers.watch(self, [lender._scope for lender in lenders.values()])
+
+    def must_pause(self, lenders: "dict[tuple[str, str], _Holding]") -> bool:
+        """Give the lenders time to end, if they may be rounds of a loop. See _FIRST_LENDING_PAUSE."""
+        now = until = _clock()
+        for name, lender in lenders.items():
+            claim = lender._scope.claims[name]
+            pause = 0 if self.surroundings.is_own(lender) else claim.pause()
+            if pause:
+                until = max(until, self.pause_ends.setdefault(claim, now + pause))
+        if until <= now:
+            return False
+        self.client._borrowers.leave_turns(self)  # a call of the lender's own thread must not queue behind this one
+        if now >= self.end:
+            raise self.refusal or _held_by(lenders, "an enclosing call still holds it")
+        self.set_timer("end", min(until, self.end), self.decide)
+        return True
+
+    def must_wait_for_turn(self, lenders: "dict[tuple[str, str], _Holding]") -> bool:
+        exclusive = _turns_of(lenders)
+        turns = {lender._scope.claims[name]: lender._scope for name, lender in exclusive.items()}
+        # A call that holds a further lock inside the lender does not let earlier ones go first: they may want that too.
+        in_order = frozenset(claim for claim, scope in turns.items() if scope is self.surroundings.innermost)
+        if self.client._borrowers.take_turns(self, tuple(turns), in_order):
+            return False
+        if self.wait > 0:
+            self.warn_of_waits(
+                self.surroundings.turn_takers(lenders),
+                "a block inside the lender has borrowed it, so this call may wait for itself; "
+                "pass the lock of the innermost client.lock() as inside",
+            )
+        if _clock() >= self.end:
+            raise _held_by(exclusive, "an enclosing call lends it to another call")
+        self.set_timer("end", self.end, self.decide)
+        return True
+
+    def borrow(self, lenders: "dict[tuple[str, str], _Holding]") -> None:
+        self.grant = _Loan(self.client, self.whole_want, lenders, self.user)
+        for name, lender in lenders.items():
+            is_risky = lender._grant_of(name)._want.mode == "exclusive" and not self.surroundings.is_proven(lender)
+            if is_risky and not self.client._borrowers.has_warned_of_inheritance:
+                self.client._borrowers.has_warned_of_inheritance = True
+                self.log(
+                    name,
+                    "borrowing an exclusive lock from another thread or task through an inherited context is "
+                    "deprecated, because unrelated work can inherit that context and run beside the holder; "
+                    "pass the enclosing lock as inside, in place of reentrant",
+                )
 
     def acquire_all(self) -> None:
-        obstacles = [holding for _, holding in _own_obstacles(self.want, self.enclosing)]
+        obstacles = [holding for _, holding in self.surroundings.obstacles(self.want)]
         # Readers get a grant of their own unless a writer waits, and only then is there anything to borrow or warn of.
         may_try = obstacles and _is_shared_inside_shared(self.want, obstacles) and not self.want.supersedes
         if may_try and not self.refusal:
@@ -115,14 +164,21 @@ class _NestedWait(_Wait):
     def warn(self) -> None:
         """The call still waits, because a task in the background may rightly queue behind the block that started it."""
         with self.client._changed:
-            obstacles = [(n, h) for n, h in _own_obstacles(self.want, self.enclosing) if n not in h._warned_names]
-            for name, holding in obstacles:
-                holding._warned_names += (name,)
-        for name, _ in obstacles:
-            _warn_in_background(
-                "lock %s/%s: an enclosing call holds it, so this call may wait for itself; see the option reentrant"
-                % name
+            self.warn_of_waits(
+                self.surroundings.obstacles(self.want),
+                "an enclosing call holds it, so this call may wait for itself; see the option inside",
             )
+
+    def warn_of_waits(self, obstacles: "Iterable[tuple[tuple[str, str], _Holding]]", text: str) -> None:
+        """Warn once for each name of each block. The caller has client._changed."""
+        for name, holding in obstacles:
+            if name not in holding._warned_names:
+                holding._warned_names += (name,)
+                self.log(name, text)
+
+    def log(self, name: "tuple[str, str]", text: str) -> None:
+        """Log a warning once the caller has let go of client._changed."""
+        self.loop.callbacks.append(lambda: _warn_in_background("lock %s/%s: %s" % (*name, text)))
 
     def borrow_beside(self, rest: _Grant) -> None:
         """Borrow the names that rest lacks. If a lender has gone meanwhile, release rest and start again."""
@@ -131,11 +187,11 @@ class _NestedWait(_Wait):
                 self.loop.submit(self.guarded(self.start_again))
 
         with self.client._changed:
-            found = _find_lenders(self.client, self.whole_want, self.enclosing)
+            found = self.surroundings.asked_lenders() or self.surroundings.nearest_lenders()
             lenders = {name: lender for name, lender in found.items() if name not in self.want.names}
             is_complete = len(lenders) + len(self.want.names) == len(self.whole_want.names)
             if is_complete and _is_shared_inside_shared(self.want, list(lenders.values())) and not self.is_interrupted:
-                self.grant = _Loan(self.client, self.whole_want, lenders, self.user)
+                self.borrow(lenders)
                 self.grant.add_own(rest)
             else:
                 self.grant = None
@@ -158,4 +214,12 @@ class _NestedWait(_Wait):
             return
         with self.client._changed:
             self.client._borrowers.leave(self)
+            if isinstance(outcome, _Grant):
+                self.surroundings.asked_lenders()  # raises if the release of a lender has found a loss meanwhile
         super().finish(outcome)
+
+
+def _held_by(lenders: "dict[tuple[str, str], _Holding]", text: str) -> LockHeld:
+    grants = [(name, lender._grant_of(name)) for name, lender in lenders.items()]
+    holders = [{"owner": g._want.owner, "token": g._token_of(name), "lease_id": g.lease_id} for name, g in grants]
+    return LockHeld(text, {"code": "lock_held", "holders": holders}, 409)

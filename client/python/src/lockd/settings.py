@@ -30,6 +30,11 @@ _MIN_PAUSE = 0.05  # between retries; see _pause_after
 _HANDOVER_PAUSE = 0.2  # between retries once the successor of a waiting request is due
 _MAX_HELD_LEASES = 16  # that one request may name
 _MAX_ENCLOSING_LOCKS = 256  # that a context remembers, and so can borrow from
+# A loop that restarts itself from inside its block would borrow, and so keep the lock, for ever. Only waiting tells it
+# from a block that waits for the call. So once the outermost block has ended, and two blocks of a chain have outlived
+# their lenders, a call first gives its lender this long to end, and ten times as long for each further such block.
+_FIRST_LENDING_PAUSE = 0.01
+_MAX_LENDING_PAUSE = 60
 _MAX_LISTED_HOLDERS = 10000  # in the result of state and watch
 _MAX_TTL = 24 * 3600
 _MAX_KEEPALIVE_LEASES = 1000
@@ -64,3 +69,4 @@ _MAX_SELECTED = 512
 _MAX_SELECTED_FOR_CALLS = 480
 _MAX_SELECTED_FOR_WAITS = 448
 _MAX_RESPONSE_BYTES = 16 << 20
+_NOT_GIVEN = ...  # the default of an argument for which None is a value

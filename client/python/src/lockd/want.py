@@ -15,6 +15,7 @@ from .settings import _MAX_TTL, _NO_ANSWER_TIMEOUT
 
 if TYPE_CHECKING:
     from .client import Client
+    from .scopes import _Scope
 
 
 class _Want:
@@ -26,7 +27,9 @@ class _Want:
         pool: "Sequence[str] | None" = None, supersede: bool = False, ttl: "float | None" = None,
         owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None, hold: float = 0,
         any: bool = False, rank: "int | None" = None, max_outage: "float | None" = None, reentrant: bool = False,
+        inside: "tuple[_Scope, ...] | None" = None,
     ) -> None:
+        """inside has the blocks that the option names, and is None if the option was not given at all."""
         self.names = [_parse_name(name) for name in names]
         if not isinstance(any, int):
             raise TypeError('any is True or False; give the locks as names: lock("lab/a", "lab/b", any=True)')
@@ -67,7 +70,10 @@ class _Want:
             raise ValueError("supersede needs a single lock")
         mode = "shared" if shared else "exclusive" if limit is None and pool is None else "permit"
         self.mode = mode
+        if reentrant and inside is not None:
+            raise ValueError("inside replaces reentrant: give only one of them")
         self.is_reentrant = reentrant
+        self.inside = inside or ()
         self.is_bound_to_caller = False  # it re-enters only the locks of its own thread and task
         # A request that the cluster would refuse must not succeed by borrowing.
         is_valid = limit is None and permits is None and len(set(self.names)) == len(self.names)
