@@ -4,14 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 
 	"lockd/api"
 )
-
-// errLenderGone makes a nested call start again, because a lender has ended or is lost.
-var errLenderGone = errors.New("the enclosing lock lends nothing any more")
 
 // acquireNested acquires locks for a call inside another lock. This file decides what such a call borrows, and claim
 // has the rules of lending.
@@ -19,7 +15,10 @@ func (a *acquisition) acquireNested() (*Lock, error) {
 	// A grant of its own does not depend on the enclosing lock, so a shared call borrows only if it gets none.
 	needsTry := !a.options.Reentrant
 	for {
-		lenders := a.findLenders()
+		lenders, err := a.findLenders()
+		if err != nil {
+			return nil, err
+		}
 		borrows, err := a.mayBorrow(lenders)
 		switch {
 		case err != nil:
@@ -44,22 +43,34 @@ func (a *acquisition) acquireNested() (*Lock, error) {
 
 // findLenders returns, for each name, the nearest enclosing claim of the same client that can lend it, or nil. The
 // result is nil if there is no lender at all.
-func (a *acquisition) findLenders() (lenders []*claim) {
+//
+// A call with Reentrant fails if a lost Lock is nearer. A new grant would give the stale work a token that passes the
+// fence.
+func (a *acquisition) findLenders() (lenders []*claim, err error) {
 	// The cluster has to see the terms of these calls.
 	if a.wantsAny() || a.supersedes() || a.options.Hold > 0 || a.work != nil {
-		return nil
+		return nil, nil
 	}
 	for i, w := range a.wants {
 		if w.Resize || slices.Contains(a.names[:i], a.names[i]) {
-			return nil // the cluster refuses that in a multi-lock
+			return nil, nil // the cluster refuses that in a multi-lock
 		}
 		isPlain := w == Exclusive(w.Name) || w == Shared(w.Name) || w == Want{Name: w.Name}
 		if !isPlain {
 			continue
 		}
 		lender := nearestClaim(a.callerCtx, a.names[i], func(c *claim) bool {
-			return c.lock.client == a.client && c.mode != ModePermit && c.canLend(a.client.clock())
+			if c.lock.client != a.client || c.mode == ModePermit {
+				return false
+			}
+			if a.options.Reentrant {
+				err = c.lock.loss()
+			}
+			return err != nil || c.canLend()
 		})
+		if err != nil {
+			return nil, fmt.Errorf("the enclosing call no longer holds it: %w", err)
+		}
 		if lender == nil {
 			continue
 		}
@@ -68,7 +79,19 @@ func (a *acquisition) findLenders() (lenders []*claim) {
 		}
 		lenders[i] = lender
 	}
-	return lenders
+	return lenders, nil
+}
+
+// withEnclosingLoss adds the loss of a lender to the error of a call, which may be only the cancellation that the loss
+// has caused.
+func (a *acquisition) withEnclosingLoss(err error) error {
+	if !a.options.Reentrant {
+		return err
+	}
+	if _, loss := a.findLenders(); errors.Is(loss, ErrLost) && !errors.Is(err, ErrLost) {
+		return fmt.Errorf("%w: %w", err, loss)
+	}
+	return err
 }
 
 // nearestClaim returns the innermost enclosing claim on a name that matches, or nil. matches runs under the
@@ -80,6 +103,7 @@ func nearestClaim(ctx context.Context, name api.LockName, matches func(*claim) b
 			continue
 		}
 		l.client.renewer.mu.Lock()
+		l.loseIfExpired()
 		c := l.claimOn(name)
 		isMatch := matches(c)
 		l.client.renewer.mu.Unlock()
@@ -152,7 +176,7 @@ func (a *acquisition) warnOfSelfWait() {
 	for i, name := range a.names {
 		isDue := false
 		nearestClaim(a.callerCtx, name, func(c *claim) bool {
-			if !c.isHeld(c.lock.client.clock()) {
+			if !c.isHeld() {
 				return false
 			}
 			isDue = !c.hasWarned && (c.mode != ModePermit || a.wants[i].mode() != ModePermit)
@@ -164,133 +188,4 @@ func (a *acquisition) warnOfSelfWait() {
 				"see Options.Reentrant", describeNames(a.names[i:i+1])))
 		}
 	}
-}
-
-// borrow returns a borrower of the lenders' names, which also has the call's other names.
-//
-// It acquires those first. A call that borrowed first could keep a lender's grant for ever, while it waits behind a
-// writer that needs that grant too.
-func (a *acquisition) borrow(lenders []*claim) (*Lock, error) {
-	l := &Lock{client: a.client, names: a.names, isBorrower: true}
-	if err := a.acquireRest(l, lenders); err != nil {
-		return nil, err
-	}
-	l.setContext(a.callerCtx)
-	err := a.takeLoans(l, lenders)
-	if err == nil {
-		return l, nil
-	}
-	l.cancel(nil)
-	if l.rest != nil {
-		if err := l.rest.Unlock(); err != nil && !errors.Is(err, ErrLost) {
-			a.client.warn(err.Error())
-		}
-	}
-	return nil, err
-}
-
-// acquireRest acquires the names that have no lender, and makes their holder the lender.
-func (a *acquisition) acquireRest(l *Lock, lenders []*claim) (err error) {
-	var wants []Want
-	var names []api.LockName
-	for i, lender := range lenders {
-		if lender == nil {
-			wants, names = append(wants, a.wants[i]), append(names, a.names[i])
-		}
-	}
-	if len(wants) == 0 {
-		return nil
-	}
-	if l.rest, err = a.acquireOwn(wants, names); err != nil {
-		return err
-	}
-	l.slots, l.resources, l.scope.leaseID = l.rest.slots, l.rest.resources, l.rest.scope.leaseID
-	a.client.renewer.mu.Lock()
-	defer a.client.renewer.mu.Unlock()
-	for i, name := range a.names {
-		if lenders[i] == nil {
-			lenders[i] = l.rest.claimOn(name)
-		}
-	}
-	return nil
-}
-
-// takeLoans gives a borrower its claims as soon as it has the turn at all lenders.
-func (a *acquisition) takeLoans(l *Lock, lenders []*claim) error {
-	waiter := &turnSeeker{innermost: innermostLock(a.callerCtx), signal: make(chan struct{}, 1)}
-	err := a.tryLoans(l, lenders, waiter)
-	refusal, isRefused := errors.AsType[*Error](err)
-	if !isRefused || a.plan.requestWait == 0 {
-		return err
-	}
-	if onWait := a.options.OnWait; onWait != nil {
-		a.options.OnWait = nil // the call may still come to wait at the cluster
-		onWait(refusal)
-	}
-	ctx, cancel := a.contextUntil(a.plan.end)
-	defer cancel()
-	a.joinWaiters(lenders, waiter)
-	defer a.leaveWaiters(lenders, waiter)
-	for {
-		err := a.tryLoans(l, lenders, waiter)
-		if !errors.Is(err, ErrHeld) || ctx.Err() != nil {
-			return err
-		}
-		select {
-		case <-waiter.signal:
-		case <-ctx.Done():
-		}
-		if reason := a.generation.err(a.callerCtx); reason != nil {
-			return fmt.Errorf("%w: %w", reason, err)
-		}
-	}
-}
-
-// tryLoans gives a borrower all its claims or none. The call need not have joined the waiters.
-func (a *acquisition) tryLoans(l *Lock, lenders []*claim, waiter *turnSeeker) error {
-	if err := a.generation.err(a.callerCtx); err != nil {
-		return err
-	}
-	a.client.renewer.mu.Lock()
-	defer a.client.renewer.mu.Unlock()
-	now := a.client.clock()
-	if slices.ContainsFunc(lenders, func(c *claim) bool { return !c.canLend(now) }) {
-		return errLenderGone
-	}
-	if i := slices.IndexFunc(lenders, func(c *claim) bool { return !c.isFreeFor(waiter) }); i >= 0 {
-		return newTurnError(a.names[i], lenders[i])
-	}
-	for i, lender := range lenders {
-		l.loans.claims = append(l.loans.claims, lender.lend(l, a.wants[i].mode()))
-		l.tokens = append(l.tokens, lender.token)
-	}
-	return nil
-}
-
-// joinWaiters queues the call at all its lenders in one step, so that any two calls have the same order at each.
-func (a *acquisition) joinWaiters(lenders []*claim, waiter *turnSeeker) {
-	a.client.renewer.mu.Lock()
-	defer a.client.renewer.mu.Unlock()
-	for _, lender := range lenders {
-		lender.waiters = append(lender.waiters, waiter)
-	}
-}
-
-func (a *acquisition) leaveWaiters(lenders []*claim, waiter *turnSeeker) {
-	a.client.renewer.mu.Lock()
-	defer a.client.renewer.mu.Unlock()
-	for _, lender := range lenders {
-		lender.removeWaiter(waiter)
-	}
-}
-
-// newTurnError returns the refusal of a call whose turn has not come. It names the holder, as a node would.
-func newTurnError(name api.LockName, lender *claim) error {
-	holder := api.Holder{
-		LeaseID: lender.holder.scope.leaseID, Owner: lender.holder.owner, Mode: ModeExclusive, Token: lender.token,
-	}
-	refusal := &Error{api.Problem{
-		Status: http.StatusConflict, Code: api.LockHeld, Holders: []api.Holder{holder}, HoldersCount: 1,
-	}}
-	return fmt.Errorf("another nested call has the turn at %s: %w", describeNames([]api.LockName{name}), refusal)
 }

@@ -8,6 +8,15 @@ import (
 	"lockd/api"
 )
 
+// A loop that restarts itself from inside its lock would pass a grant from borrower to borrower for ever, and keep
+// others out. Such a call differs from one that its lender waits for only in that the lender ends without it. So after
+// the holder has ended, calls first give a lender time to end if the grant has been passed on repeatedly. That pause
+// grows tenfold each time, until it outlasts what is left of a round of the loop.
+const (
+	firstPause   = 10 * time.Millisecond
+	longestPause = time.Minute
+)
+
 // claim is one Lock's use of one name. A nested call can borrow a name instead of acquiring it, so the claims on a
 // grant form a tree. Its root belongs to the holder, the Lock that has the lease. The others belong to borrowers, which
 // are Locks without a lease. All rules of lending are rules of this tree:
@@ -15,11 +24,9 @@ import (
 //   - A claim stays in the tree until its Lock has ended and all its borrowers have left.
 //   - A shared claim lends to any number of calls. An exclusive one lends only while it has no borrower, and calls wait
 //     for that turn in order. So parallel children exclude each other at any depth.
-//   - A call that holds a further lock inside the lender may take a free turn out of order. The first in line may want
-//     that lock too, and both would wait for ever.
-//   - Once the holder has ended, no claim of its trees lends. Otherwise borrowers could keep a writer out for ever.
+//   - A claim lends until its own Lock ends, so that no call waits for a Lock that waits for it.
 //   - The grant is renewed until the holder has ended and its roots have no borrowers. Whoever leaves last releases it.
-//   - The loss of the grant is the loss of every Lock in its trees.
+//   - The loss of the grant is the loss of every Lock in its trees, and fails the calls that ask to borrow from them.
 //
 // A holder gets its claims only when a nested call names one of its locks, so that other locks cost nothing. Claims are
 // guarded by leaseRenewer.mu, which makes lending atomic with a loss.
@@ -31,22 +38,19 @@ type claim struct {
 
 	lender    *claim // nil for the root
 	borrowers map[*claim]struct{}
-	waiters   []*turnSeeker // the oldest first
+	queue     turnQueue
 
-	hasWarned bool // of a call that may wait for this claim
-}
-
-// turnSeeker is a call that wants the turn at some claims.
-type turnSeeker struct {
-	innermost *Lock         // of those that enclose the call
-	signal    chan struct{} // makes it look again while it waits
+	hasOutlivedLender bool
+	hasWarned         bool // of a call that may wait for this claim
 }
 
 // lending is the part of a Lock that nested calls need. It is guarded by leaseRenewer.mu.
 type lending struct {
 	claims   []*claim // one for each name; nil for a holder that no nested call has met
 	hasEnded bool     // Unlock was called
-	// isClosing is set for a holder that Close is about to release.
+	// hasLeftGrant is set for a holder that has ended while its grant was held and lent. A later loss is not its own.
+	hasLeftGrant bool
+	// isClosing is set if Close, and not the user, ends the Lock.
 	isClosing bool
 	// release is set for a holder that has ended, until its last user takes it.
 	release *deferredRelease
@@ -78,23 +82,54 @@ func (l *Lock) claimOn(name api.LockName) *claim {
 }
 
 // isHeld reports whether the claim's Lock has neither ended nor been lost. leaseRenewer.mu is held.
-func (c *claim) isHeld(now time.Duration) bool {
-	c.lock.client.renewer.loseIfExpired(c.holder, now)
-	return !c.lock.loans.hasEnded && c.lock.lostErr == nil
+func (c *claim) isHeld() bool { return !c.lock.loans.hasEnded && c.lock.lostErr == nil }
+
+// loss returns why the work under the Lock must not continue under a new grant, or nil. It stays after the Lock has
+// ended. leaseRenewer.mu is held.
+func (l *Lock) loss() error {
+	switch {
+	case l.lostErr != nil && !l.loans.hasLeftGrant:
+		return l.lostErr
+	case l.loans.isClosing:
+		return ErrClosed
+	}
+	return nil
+}
+
+// loseIfExpired notices a loss that the renewer has missed, as after a pause of the process. leaseRenewer.mu is held.
+func (l *Lock) loseIfExpired() {
+	now := l.client.clock()
+	for i := range l.names {
+		l.client.renewer.loseIfExpired(l.holderOf(i), now)
+	}
 }
 
 // canLend reports whether a call may borrow the claim, now or in its turn. leaseRenewer.mu is held.
-func (c *claim) canLend(now time.Duration) bool {
-	return c.isHeld(now) && !c.holder.loans.hasEnded && !c.holder.loans.isClosing
+func (c *claim) canLend() bool { return !c.lock.loans.hasEnded && c.lock.loss() == nil }
+
+func canAllLend(lenders []*claim) bool {
+	return !slices.ContainsFunc(lenders, func(c *claim) bool { return !c.canLend() })
 }
 
-// isFreeFor reports whether it is the turn of a call, which need not be among the waiters.
-func (c *claim) isFreeFor(call *turnSeeker) bool {
-	return c.mode != ModeExclusive || len(c.borrowers) == 0 && c.isNext(call)
-}
-
-func (c *claim) isNext(call *turnSeeker) bool {
-	return len(c.waiters) == 0 || c.waiters[0] == call || call.innermost != c.lock
+// pause returns for how long a call gives the claim's Lock time to end before it borrows. See firstPause.
+func (c *claim) pause() time.Duration {
+	if !c.holder.loans.hasEnded {
+		return 0
+	}
+	generation := 0
+	for ; c != nil; c = c.lender {
+		if c.hasOutlivedLender {
+			generation++
+		}
+	}
+	if generation < 2 {
+		return 0 // an ordinary background task
+	}
+	pause := firstPause
+	for range generation - 2 {
+		pause = min(10*pause, longestPause)
+	}
+	return pause
 }
 
 // lend returns the claim of a new borrower.
@@ -107,35 +142,6 @@ func (c *claim) lend(borrower *Lock, mode Mode) *claim {
 	return lent
 }
 
-// removeWaiter takes a call out of the waiters, if it is among them.
-func (c *claim) removeWaiter(waiter *turnSeeker) {
-	if i := slices.Index(c.waiters, waiter); i >= 0 {
-		c.waiters = slices.Delete(c.waiters, i, i+1)
-		c.wakeNext()
-	}
-}
-
-func (c *claim) wakeNext() {
-	for _, waiter := range c.waiters {
-		if c.isNext(waiter) {
-			waiter.wake()
-		}
-	}
-}
-
-func wake(waiters []*turnSeeker) {
-	for _, waiter := range waiters {
-		waiter.wake()
-	}
-}
-
-func (s *turnSeeker) wake() {
-	select {
-	case s.signal <- struct{}{}:
-	default: // it has a signal already
-	}
-}
-
 // walk visits the claim and all that were borrowed from it.
 func (c *claim) walk(visit func(*claim)) {
 	visit(c)
@@ -144,35 +150,37 @@ func (c *claim) walk(visit func(*claim)) {
 	}
 }
 
-// prune removes the claim from its tree if it is finished, and then the lenders that were only waiting for it.
-func (c *claim) prune() {
+// end removes the claim of an ended Lock from its tree if it has no borrowers, and then the lenders that were only
+// waiting for it. It returns the nearest claim that stays.
+func (c *claim) end() *claim {
+	for borrower := range c.borrowers {
+		borrower.hasOutlivedLender = !borrower.lock.loans.hasEnded
+	}
 	for ; c.lender != nil && c.lock.loans.hasEnded && len(c.borrowers) == 0; c = c.lender {
 		delete(c.lender.borrowers, c)
-		c.lender.wakeNext()
 	}
+	return c
 }
 
 // loseBorrowers passes the loss of a holder on to the Locks in its trees. leaseRenewer.mu is held.
 func (l *Lock) loseBorrowers() {
+	seekers := l.seekers()
 	for _, root := range l.loans.claims {
 		root.walk(func(c *claim) {
-			if !c.lock.loans.hasEnded && c.lock.lostErr == nil {
+			if c.isHeld() {
 				c.lock.lostErr = l.lostErr
 				c.lock.cancel(l.lostErr)
-			}
-			for _, lost := range c.lock.loans.claims { // also those on other grants
-				wake(lost.waiters)
+				seekers = append(seekers, c.lock.seekers()...) // also those at its claims on other grants
 			}
 		})
 	}
+	dismiss(seekers...)
 }
 
 // endClaims ends a Lock that has claims, and returns the releases that are due because it was the last user.
 // leaseRenewer.mu is held.
 func (l *Lock) endClaims(patience context.Context, o UnlockOptions) (due []*deferredRelease) {
-	for _, c := range l.loans.claims {
-		l.client.renewer.loseIfExpired(c.holder, l.client.clock())
-	}
+	l.loseIfExpired()
 	l.loans.hasEnded = true
 	l.cancel(nil) // the work ends before the next call gets its turn
 	if !l.isBorrower {
@@ -180,14 +188,15 @@ func (l *Lock) endClaims(patience context.Context, o UnlockOptions) (due []*defe
 			o.ExitStatus = new(*o.ExitStatus) // the caller may reuse its variable
 		}
 		l.loans.release = &deferredRelease{holder: l, patience: patience, options: o}
+		l.loans.hasLeftGrant = l.lostErr == nil && l.isLent()
 	}
+	var remaining []*claim
 	for _, c := range l.loans.claims {
-		if l.isBorrower {
-			wake(c.waiters)
-			c.prune()
-		} else {
-			c.walk(func(c *claim) { wake(c.waiters) })
-		}
+		remaining = append(remaining, c.end()) // all turns become free together
+	}
+	dismiss(l.seekers()...)
+	for _, c := range remaining {
+		c.passTurn()
 		if holder := c.holder; holder.loans.release != nil && !holder.isLent() {
 			due, holder.loans.release = append(due, holder.loans.release), nil
 		}
@@ -203,14 +212,13 @@ func (l *Lock) isLent() bool {
 func (r *leaseRenewer) locksToClose() (locks []*Lock) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	isListed := make(map[*Lock]bool)
 	for l := range r.held {
-		l.loans.isClosing = true
+		l.loans.isClosing = !l.loans.hasEnded
 		locks = append(locks, l)
 		for _, root := range l.loans.claims {
 			root.walk(func(c *claim) {
-				if c.lock.isBorrower && !c.lock.loans.hasEnded && !isListed[c.lock] {
-					isListed[c.lock] = true
+				if c.lock.isBorrower && !c.lock.loans.hasEnded && !c.lock.loans.isClosing {
+					c.lock.loans.isClosing = true
 					locks = append(locks, c.lock)
 				}
 			})

@@ -208,9 +208,7 @@ func TestNestedBorrowerOutlivesHolder(t *testing.T) {
 		if outer.Remaining() > 0 || child.Context().Err() == nil {
 			t.Error("the holder has not ended")
 		}
-		if _, err := c.TryLockWith(inner.Context(), reentrant, Exclusive("a")); !errors.Is(err, ErrHeld) {
-			t.Errorf("after the holder's end, a call inside a borrower got %v", err)
-		}
+		mustUnlock(t, mustLock(t, c, inner.Context(), reentrant, Exclusive("a")))
 		mustUnlock(t, child)
 		time.Sleep(3 * DefaultTTL)
 		isHeld := inner.Context().Err() == nil && inner.Remaining() > 0
@@ -248,10 +246,10 @@ func TestNestedLossReachesAllUsers(t *testing.T) {
 					t.Errorf("the context of a borrower has the cause %v", cause)
 				}
 			}
-			if _, err := c.TryLockWith(detached(mixed), reentrant, Exclusive("b")); !errors.Is(err, ErrHeld) {
+			if _, err := c.TryLockWith(detached(mixed), reentrant, Exclusive("b")); !errors.Is(err, ErrLost) {
 				t.Errorf("a call inside a lost lock got %v", err)
 			}
-			if again := mustLock(t, c, detached(inner), reentrant, Shared("a")); again.Token() == outer.Token() {
+			if again := mustLock(t, c, detached(inner), Options{}, Shared("a")); again.Token() == outer.Token() {
 				t.Error("a lost lock was lent")
 			}
 			for _, l := range []*Lock{mixed, inner, mixed} {
@@ -305,6 +303,9 @@ func TestNestedBorrowersEndWithClose(t *testing.T) {
 		}
 		if mixed.Context().Err() == nil || inner.Context().Err() == nil {
 			t.Error("a borrower's context has outlived Close")
+		}
+		if _, err := c.LockWith(detached(inner), reentrant, Exclusive("b")); !errors.Is(err, ErrClosed) {
+			t.Errorf("a call inside a lock that Close has released got %v", err)
 		}
 		if mustUnlock(t, mixed, inner); len(f.sent("release")) != 2 {
 			t.Errorf("%d releases", len(f.sent("release")))

@@ -41,10 +41,18 @@ type Options struct {
 	// lender is not stopped meanwhile: it must wait for its children before it touches the resource again. See also
 	// ErrNested.
 	//
-	// A borrower has the lender's token and is lost with it. Its Owner, Metadata, TTL and report have no effect. Its
-	// context is derived from that of its call, so the lender's Unlock cancels it, unless context.WithoutCancel lies
-	// between them. Permits, pools, AnyOf, superseding calls, calls with a Hold, Lead and RunJob never borrow, and a
-	// permit never lends.
+	// A borrower has the lender's token and is lost with it. If the lender is lost, the call fails with ErrLost, even
+	// after the lender's Unlock. If Close has released the lender, it fails with ErrClosed. To start over, use a context
+	// from outside the lock.
+	//
+	// The context names the lender, so pass it only to work that the lender waits for. context.WithoutCancel keeps that
+	// name: a worker or a connection that was started with such a context borrows the lock, and runs beside its holder.
+	// Without WithoutCancel, the lender's Unlock cancels the borrower's context. With it, the borrower keeps the lock,
+	// and lends it until its own Unlock. If borrowers keep passing a lock on like that, each call first gives its
+	// lender time to end, from 10 ms up to a minute, so that other clients get their turn.
+	//
+	// A borrower's Owner, Metadata, TTL and report have no effect. Permits, pools, AnyOf, superseding calls, calls with
+	// a Hold, Lead and RunJob never borrow, and a permit never lends.
 	Reentrant bool
 }
 

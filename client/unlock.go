@@ -17,9 +17,9 @@ const unlockTimeout = 10 * time.Second
 // others get the lock when its TTL is over. A second call returns the same as the
 // first one.
 //
-// If nested calls still borrow the lock, Unlock returns immediately, and nothing more is lent. The lock is renewed
-// until the last of them calls Unlock, which releases it with this call's report, and returns the result. The Unlock of
-// any other borrower sends no request, so it knows only of a loss that the client has noticed.
+// If nested calls still borrow the lock, Unlock returns immediately. The lock is renewed until the last of them calls
+// Unlock, which releases it with this call's report, and returns the result. The Unlock of any other borrower sends no
+// request, so it knows only of a loss that the client has noticed.
 func (l *Lock) Unlock() error { return l.UnlockWith(context.Background(), UnlockOptions{}) }
 
 // UnlockWithStatus is Unlock with a report of how the work ended, which goes into the history of each lock. The status
@@ -50,8 +50,22 @@ type UnlockOptions struct {
 // UnlockWith is Unlock with options. Cancelling ctx does not prevent the release: it only ends the extra time of
 // MaxOutage.
 func (l *Lock) UnlockWith(ctx context.Context, o UnlockOptions) error {
-	l.unlockOnce.Do(func() { l.unlockErr = l.end(ctx, o) })
+	l.unlockOnce.Do(func() {
+		l.unlockErr = l.end(ctx, o)
+		if errors.Is(l.unlockErr, ErrLost) {
+			l.rememberLoss(l.unlockErr)
+		}
+	})
 	return l.unlockErr
+}
+
+// rememberLoss records a loss that only the release may have revealed, for later calls that ask to borrow the Lock.
+func (l *Lock) rememberLoss(err error) {
+	l.client.renewer.mu.Lock()
+	defer l.client.renewer.mu.Unlock()
+	if l.lostErr == nil {
+		l.lostErr = err
+	}
 }
 
 // end ends the Lock's use of its names, and releases the grants that have no other user.
