@@ -38,6 +38,17 @@ func within(wait time.Duration, command adapter.Command) adapter.Command {
 	return command
 }
 
+// lingering keeps the block of a call open after a loss. Its TTL makes the client notice that soon.
+func lingering(command adapter.Command) adapter.Command {
+	command.Lingers, command.TTLMillis = true, shortTTL.Milliseconds()
+	return command
+}
+
+func naming(lender block, command adapter.Command) adapter.Command {
+	command.Lender = lender.ID()
+	return command
+}
+
 func ofSecondClient(command adapter.Command) adapter.Command {
 	command.Client = 1
 	return command
@@ -111,13 +122,54 @@ func (s *scene) requireHolders(lock string, want ...uint64) []api.Holder {
 func (s *scene) requireSelfWaitWarnings(c *adapter.Process, locks ...string) {
 	s.t.Helper()
 	c.Stop()
-	var warnings []string
-	for line := range strings.Lines(s.stderr.String()) {
-		if strings.Contains(line, "wait for itself") {
-			warnings = append(warnings, line)
-		}
-	}
-	if !slices.EqualFunc(warnings, locks, strings.Contains) {
+	if warnings := s.warnings("wait for itself"); !slices.EqualFunc(warnings, locks, strings.Contains) {
 		s.t.Fatalf("the client has warned %q, want one warning for each of %q", warnings, locks)
 	}
+}
+
+// requireDeprecations stops the client, which must have called a use deprecated this many times.
+func (s *scene) requireDeprecations(c *adapter.Process, want int) {
+	s.t.Helper()
+	c.Stop()
+	if warnings := s.warnings("deprecated"); len(warnings) != want {
+		s.t.Fatalf("the client has warned %q, want %d deprecations", warnings, want)
+	}
+}
+
+// warnings returns the lines with a text that the client has written so far.
+func (s *scene) warnings(text string) (lines []string) {
+	for line := range strings.Lines(s.stderr.String()) {
+		if strings.Contains(line, text) {
+			lines = append(lines, line)
+		}
+	}
+	return lines
+}
+
+// takeAway takes a lock from its holder, and opens it to others immediately.
+func (s *scene) takeAway(lock string) {
+	s.t.Helper()
+	body := api.ForceReleaseRequest{Reason: "the holder hangs", LockDelay: "0s"}
+	s.cluster.do(s.t, post(s.path(lock)+"/force-release", body), nil)
+	s.log.Printf("%s is taken away", lock)
+}
+
+// leaveLost ends blocks in this order, each of which must report a loss.
+func (s *scene) leaveLost(blocks ...block) {
+	s.t.Helper()
+	for _, b := range blocks {
+		if err := b.Release(s.ctx); adapter.OutcomeOf(err) != adapter.Lost {
+			s.t.Fatalf("a block ends with %v, want the outcome %s", err, adapter.Lost)
+		}
+	}
+}
+
+// requireOwnGrant waits for the grant of a call, which must be newer than that of a block, and ends it.
+func (s *scene) requireOwnGrant(what string, call *adapter.Call, older block) {
+	s.t.Helper()
+	b := s.enter(what, call)
+	if b.tokens[0] <= older.tokens[0] {
+		s.t.Fatalf("%s has the token %d, want one above %d", what, b.tokens[0], older.tokens[0])
+	}
+	s.leave(b)
 }

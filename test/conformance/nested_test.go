@@ -20,7 +20,7 @@ func nestedBorrowing(s *scene) {
 }
 
 // A shared call inside a shared hold gets a grant of its own, but borrows the enclosing one if a writer waits. Only the
-// same client lends, and only until the outermost block ends. The writer gets the lock after the last borrower.
+// same client lends, and each block until it ends. The writer gets the lock after the last borrower.
 func (s *scene) lendShared(c *adapter.Process) {
 	outer := s.enter("the outer call", c.Begin(shared(s.lock)))
 	token := outer.tokens[0]
@@ -47,7 +47,7 @@ func (s *scene) lendShared(c *adapter.Process) {
 
 	s.leave(outer)
 	s.requireRefused("a call after the outermost block", outer.Begin(try))
-	s.requireRefused("a call inside a borrower after the outermost block", deeper.Begin(try))
+	s.leave(s.requireBorrowed("a call inside a borrower after the outermost block", deeper.Begin(try), token))
 	s.leave(inner)
 	s.requireHolders(s.lock, token)
 	s.requireNext(writer, func() { s.leave(deeper) })
@@ -128,7 +128,7 @@ func (s *scene) lendUntilOutermostEnds(c *adapter.Process, lock string) {
 
 	s.leave(outer)
 	s.awaitQueued(next, lock)
-	s.requireRefused("a call inside a borrower after the outermost block", child.Begin(within(0, borrowing)))
+	s.leave(s.requireBorrowed("a call inside the child after that", child.Begin(within(0, borrowing)), token))
 	holder := s.requireHolders(lock, token)[0]
 	if holder.Owner != clientOwner || len(holder.Metadata) > 0 || holder.ExpiresInMillis <= borrowing.TTLMillis {
 		s.t.Fatalf("the holder is %+v, want the terms of the outer call", holder)
@@ -164,7 +164,6 @@ func nestedLifetime(s *scene) {
 	for _, user := range []block{grandchild, child, outer} {
 		s.requireHasStopped(user.Call)
 	}
-	s.requireRefused("a call inside a lost lock", child.Begin(within(0, reentrant(exclusive(s.lock)))))
 	s.forceRelease(s.other)
 	s.requireStopsFirst(orphan.Call, s.other)
 

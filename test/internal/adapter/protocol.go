@@ -43,7 +43,13 @@ type Command struct {
 	Encloses bool `json:"encloses,omitempty"`
 	// Inside is the ID of a granted call with Encloses. The new call runs in a task that this block has started, and
 	// that can outlive it.
-	Inside      int  `json:"inside,omitempty"`
+	Inside int `json:"inside,omitempty"`
+	// Lender is the ID of a granted call with Encloses, which the new call names as its lender.
+	Lender int `json:"lender,omitempty"`
+	// IsTwice repeats an acquire inside its own block, in the same thread or task. The events are the inner call's.
+	IsTwice bool `json:"twice,omitempty"`
+	// Lingers keeps the block of an acquire open after a loss, until OpRelease.
+	Lingers     bool `json:"lingers,omitempty"`
 	IsShared    bool `json:"shared,omitempty"`
 	IsReentrant bool `json:"reentrant,omitempty"`
 	// Mutexes makes the Python adapter enter this many mutex objects for the Locks, one inside the other.
@@ -78,7 +84,8 @@ type Command struct {
 	// IsRetryable and MaxOutageMillis are options of a job. Except in Go, an acquire has the second too.
 	IsRetryable     bool  `json:"retryable,omitempty"`
 	MaxOutageMillis int64 `json:"max_outage_ms,omitempty"`
-	// Ending is what the function of a job does after OpRelease, or when its client tells it to stop.
+	// Ending is what the function of a job does after OpRelease, or when its client tells it to stop. The block
+	// of an acquire knows only Raises.
 	Ending Ending `json:"ending,omitempty"`
 	// ErrorText is the text of the function's error or panic.
 	ErrorText string `json:"error_text,omitempty"`

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -57,12 +58,13 @@ func (b *clientBackend) enterBlock(ctx context.Context, command adapter.Command)
 // contextOf returns the context for a call, which ends with ctx. It has the values of an enclosing lock's context, but
 // not its cancellation: the call may outlive that lock, and only the client is to notify it of a loss.
 func (b *clientBackend) contextOf(ctx context.Context, command adapter.Command) context.Context {
-	if command.Inside == 0 {
+	enclosing := cmp.Or(command.Lender, command.Inside)
+	if enclosing == 0 {
 		return ctx
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	inner, cancel := context.WithCancel(context.WithoutCancel(b.blocks[command.Inside]))
+	inner, cancel := context.WithCancel(context.WithoutCancel(b.blocks[enclosing]))
 	context.AfterFunc(ctx, cancel)
 	return inner
 }
@@ -76,24 +78,33 @@ func (b *clientBackend) acquire(ctx context.Context, command adapter.Command, op
 	emit(adapter.Event{
 		ID: command.ID, Type: adapter.EventGranted, Tokens: l.Tokens(), Slots: l.Slots(), Resources: l.Resources(),
 	})
-	unlock := l.Unlock
-	if command.ExitStatus != nil {
-		unlock = func() error { return l.UnlockWithStatus(*command.ExitStatus, command.Reason) }
-	}
+	ended := l.Context().Done()
 	for {
 		select {
-		case <-l.Context().Done():
+		case <-ended:
 			emit(adapter.Event{ID: command.ID, Type: adapter.EventLost})
-			return resultOf(unlock())
+			if !command.Lingers {
+				return endBlock(l, command)
+			}
+			ended = nil
 		case op := <-ops:
 			if op == adapter.OpRelease {
-				return resultOf(unlock())
+				return endBlock(l, command)
 			}
 			// A timer cancels the context, and can be late on a loaded machine. Remaining reads the clock.
 			isHeld := l.Context().Err() == nil && l.Remaining() > 0
 			emit(adapter.Event{ID: command.ID, Type: adapter.EventChecked, Held: isHeld})
 		}
 	}
+}
+
+// endBlock unlocks as a deferred call would, which does not depend on how the work has ended.
+func endBlock(l *client.Lock, command adapter.Command) adapter.Event {
+	err := l.UnlockWith(context.Background(), client.UnlockOptions{ExitStatus: command.ExitStatus, Reason: command.Reason})
+	if err == nil && command.Ending == adapter.Raises {
+		return adapter.Event{Outcome: adapter.Raised, Error: command.ErrorText}
+	}
+	return resultOf(err)
 }
 
 func (b *clientBackend) lock(ctx context.Context, command adapter.Command) (*client.Lock, error) {
@@ -105,7 +116,7 @@ func (b *clientBackend) lock(ctx context.Context, command adapter.Command) (*cli
 		wants = []client.Want{client.AnyOf(command.Locks...)}
 	}
 	o := client.Options{
-		Owner: command.Owner, Metadata: command.Metadata, Reentrant: command.IsReentrant,
+		Owner: command.Owner, Metadata: command.Metadata, Reentrant: command.IsReentrant || command.Lender != 0,
 		TTL: time.Duration(command.TTLMillis) * time.Millisecond, Hold: time.Duration(command.HoldMillis) * time.Millisecond,
 	}
 	if command.WaitMillis != nil {
