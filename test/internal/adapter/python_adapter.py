@@ -105,9 +105,11 @@ class Adapter:
             elif "mutexes" in command:
                 self._hold_mutexes(command)
             else:
-                outer = self._lock_for(command, is_outer=True) if command.get("twice") else contextlib.nullcontext()
-                with outer, self._lock_for(command) as lock:
-                    self._work_in_block(command, lock)
+                with contextlib.ExitStack() as outer:
+                    if command.get("twice"):
+                        outer.enter_context(self._lock_for(command, is_outer=True))
+                    with self._lock_for(command) as lock:
+                        self._work_in_block(command, lock)
         finally:
             self._forget(call)
 
