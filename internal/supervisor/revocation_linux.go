@@ -13,7 +13,7 @@ import (
 //
 // A command can imitate a supervisor's name, variables and files, so the proof rests on what the kernel shows. The
 // process executes the same file as this one. It has mapped shared memory, which exec does not pass on, and which only
-// this package does. And it has the supervisorVariable, so it is no watchdog. Whatever cannot be read counts against it.
+// this package does. And it has the supervisorVariable, so it is no watchdog. An unreadable process is not spared.
 func revokeNestedSupervisor(process int) bool {
 	if !executesThisProgram(process) {
 		return false
