@@ -12,9 +12,7 @@ import (
 // acquireNested acquires locks for a call inside another lock. This file decides what such a call borrows, and claim
 // has the rules of lending.
 func (a *acquisition) acquireNested() (*Lock, error) {
-	// A grant of its own does not depend on the enclosing lock, so a shared call borrows only if it gets none.
-	needsTry := !a.options.Reentrant
-	for {
+	for hasTried := false; ; {
 		lenders, err := a.findLenders()
 		if err != nil {
 			return nil, err
@@ -25,8 +23,8 @@ func (a *acquisition) acquireNested() (*Lock, error) {
 			return nil, err
 		case !borrows:
 			return a.acquireOwn(a.wants, a.names)
-		case needsTry:
-			needsTry = false
+		case !hasTried && a.prefersOwnGrant(lenders):
+			hasTried = true
 			if l, isRefused, err := a.tryOwn(); !isRefused {
 				return l, err
 			}
@@ -47,8 +45,7 @@ func (a *acquisition) acquireNested() (*Lock, error) {
 // A call with Reentrant fails if a lost Lock is nearer. A new grant would give the stale work a token that passes the
 // fence.
 func (a *acquisition) findLenders() (lenders []*claim, err error) {
-	// The cluster has to see the terms of these calls.
-	if a.wantsAny() || a.supersedes() || a.options.Hold > 0 || a.work != nil {
+	if !a.isBorrowingKind() {
 		return nil, nil
 	}
 	for i, w := range a.wants {
@@ -64,7 +61,7 @@ func (a *acquisition) findLenders() (lenders []*claim, err error) {
 				return false
 			}
 			if a.options.Reentrant {
-				err = c.lock.loss()
+				err = c.loss()
 			}
 			return err != nil || c.canLend()
 		})
@@ -92,6 +89,11 @@ func (a *acquisition) withEnclosingLoss(err error) error {
 		return fmt.Errorf("%w: %w", err, loss)
 	}
 	return err
+}
+
+// isBorrowingKind is false for the calls whose terms the cluster has to see.
+func (a *acquisition) isBorrowingKind() bool {
+	return !a.wantsAny() && !a.supersedes() && a.options.Hold == 0 && a.work == nil
 }
 
 // nearestClaim returns the innermost enclosing claim on a name that matches, or nil. matches runs under the
@@ -149,11 +151,27 @@ func (a *acquisition) mayBorrow(lenders []*claim) (bool, error) {
 	return lenders != nil, nil
 }
 
+// prefersOwnGrant reports whether a call borrows only if the cluster refuses it, because a grant of its own does not
+// depend on the enclosing lock. With Reentrant, that spares shared calls a pause while no writer waits.
+func (a *acquisition) prefersOwnGrant(lenders []*claim) bool {
+	if !a.options.Reentrant {
+		return true
+	}
+	a.client.renewer.mu.Lock()
+	defer a.client.renewer.mu.Unlock()
+	needsPause := func(c *claim) bool { return c != nil && c.pause() > 0 }
+	isExclusive := func(c *claim) bool { return c != nil && c.root().mode != ModeShared }
+	return slices.ContainsFunc(lenders, needsPause) && !slices.ContainsFunc(lenders, isExclusive)
+}
+
 // tryOwn tries all of the call's locks at the cluster. During an outage, it lasts as long as the wait.
 func (a *acquisition) tryOwn() (l *Lock, isRefused bool, err error) {
 	try := *a
 	try.plan = waitPlan{end: a.plan.end}
 	l, err = try.acquireAtCluster(a.client.clock())
+	if err == nil {
+		l, err = a.confirmOwn(l)
+	}
 	// A refusal that a lost grant may have caused must not end a call that has time left.
 	isInDoubt := codeOf(err) == api.OutcomeUnknown && a.client.clock() < a.plan.end
 	return l, isInDoubt || errors.Is(err, ErrHeld), err
@@ -164,7 +182,40 @@ func (a *acquisition) acquireOwn(wants []Want, names []api.LockName) (*Lock, err
 	own, now := *a, a.client.clock()
 	own.wants, own.names, own.plan = wants, names, a.plan.rest(now)
 	own.warnOfSelfWait()
-	return own.acquireAtCluster(now)
+	l, err := own.acquireAtCluster(now)
+	if err != nil {
+		return nil, err
+	}
+	return a.confirmOwn(l)
+}
+
+// confirmOwn returns a new grant, unless the call has asked to borrow a grant that turns out to be lost. A Lock can end
+// without knowing that: its release may wait for a borrower, or be on its way.
+func (a *acquisition) confirmOwn(l *Lock) (*Lock, error) {
+	if !a.options.Reentrant || !a.isBorrowingKind() {
+		return l, nil
+	}
+	for _, name := range l.names {
+		var released []*Lock
+		nearestClaim(a.callerCtx, name, func(c *claim) bool {
+			if c.lock.client != a.client {
+				return false
+			}
+			if !c.holder.isInUse() {
+				released = append(released, c.holder)
+			} else if c.root().mode == ModeExclusive {
+				a.client.renewer.lose(c.holder, false, "another call has been granted it")
+			}
+			return c.canLend()
+		})
+		for _, holder := range released {
+			holder.loans.releasing.Wait()
+		}
+	}
+	if _, loss := a.findLenders(); loss != nil {
+		return nil, errors.Join(loss, l.Unlock())
+	}
+	return l, nil
 }
 
 // warnOfSelfWait warns once for each enclosing claim that the call may wait for. It is no error, because a background

@@ -1,8 +1,10 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"lockd/api"
@@ -48,12 +50,13 @@ type claim struct {
 type lending struct {
 	claims   []*claim // one for each name; nil for a holder that no nested call has met
 	hasEnded bool     // Unlock was called
-	// hasLeftGrant is set for a holder that has ended while its grant was held and lent. A later loss is not its own.
-	hasLeftGrant bool
 	// isClosing is set if Close, and not the user, ends the Lock.
 	isClosing bool
 	// release is set for a holder that has ended, until its last user takes it.
 	release *deferredRelease
+	// releasing counts the release of a holder from when it is due until its outcome is in lostErr. Waiting for it needs
+	// no lock.
+	releasing sync.WaitGroup
 }
 
 // deferredRelease has the arguments of a holder's UnlockWith.
@@ -84,16 +87,13 @@ func (l *Lock) claimOn(name api.LockName) *claim {
 // isHeld reports whether the claim's Lock has neither ended nor been lost. leaseRenewer.mu is held.
 func (c *claim) isHeld() bool { return !c.lock.loans.hasEnded && c.lock.lostErr == nil }
 
-// loss returns why the work under the Lock must not continue under a new grant, or nil. It stays after the Lock has
-// ended. leaseRenewer.mu is held.
-func (l *Lock) loss() error {
-	switch {
-	case l.lostErr != nil && !l.loans.hasLeftGrant:
-		return l.lostErr
-	case l.loans.isClosing:
-		return ErrClosed
+// loss returns why the work under the claim must not continue under a new grant, or nil. That includes a loss of the
+// grant after the claim's Lock has ended, which may have happened earlier unnoticed. leaseRenewer.mu is held.
+func (c *claim) loss() error {
+	if c.lock.loans.isClosing {
+		return cmp.Or(c.lock.lostErr, ErrClosed)
 	}
-	return nil
+	return cmp.Or(c.lock.lostErr, c.holder.lostErr)
 }
 
 // loseIfExpired notices a loss that the renewer has missed, as after a pause of the process. leaseRenewer.mu is held.
@@ -105,10 +105,17 @@ func (l *Lock) loseIfExpired() {
 }
 
 // canLend reports whether a call may borrow the claim, now or in its turn. leaseRenewer.mu is held.
-func (c *claim) canLend() bool { return !c.lock.loans.hasEnded && c.lock.loss() == nil }
+func (c *claim) canLend() bool { return !c.lock.loans.hasEnded && c.loss() == nil }
 
 func canAllLend(lenders []*claim) bool {
 	return !slices.ContainsFunc(lenders, func(c *claim) bool { return !c.canLend() })
+}
+
+func (c *claim) root() *claim {
+	for c.lender != nil {
+		c = c.lender
+	}
+	return c
 }
 
 // pause returns for how long a call gives the claim's Lock time to end before it borrows. See firstPause.
@@ -188,7 +195,6 @@ func (l *Lock) endClaims(patience context.Context, o UnlockOptions) (due []*defe
 			o.ExitStatus = new(*o.ExitStatus) // the caller may reuse its variable
 		}
 		l.loans.release = &deferredRelease{holder: l, patience: patience, options: o}
-		l.loans.hasLeftGrant = l.lostErr == nil && l.isLent()
 	}
 	var remaining []*claim
 	for _, c := range l.loans.claims {
@@ -199,10 +205,14 @@ func (l *Lock) endClaims(patience context.Context, o UnlockOptions) (due []*defe
 		c.passTurn()
 		if holder := c.holder; holder.loans.release != nil && !holder.isLent() {
 			due, holder.loans.release = append(due, holder.loans.release), nil
+			holder.loans.releasing.Add(1)
 		}
 	}
 	return due
 }
+
+// isInUse reports whether the release of a holder is not due yet. leaseRenewer.mu is held.
+func (l *Lock) isInUse() bool { return !l.loans.hasEnded || l.loans.release != nil }
 
 func (l *Lock) isLent() bool {
 	return slices.ContainsFunc(l.loans.claims, func(c *claim) bool { return len(c.borrowers) > 0 })

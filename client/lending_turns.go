@@ -9,8 +9,8 @@ import (
 // names, or for the end of a pause.
 type turnQueue struct {
 	all list.List // of *turnSeeker
-	// overtakers repeats those that may take a free turn out of order, so that passing a turn on need not look at the
-	// others.
+	// overtakers repeats those that may take this turn out of order, and were last kept waiting by it. So passing the
+	// turn on need not look at the others.
 	overtakers list.List
 }
 
@@ -23,8 +23,9 @@ type turnSeeker struct {
 	innermost *Lock    // of those that enclose the call
 	isPausing bool     // see claim.pause
 
-	places []queuePlace  // nil unless it waits
-	done   chan struct{} // closed when it leaves the queues, with or without the loans
+	places     []queuePlace  // in turnQueue.all of each lender; nil unless it waits
+	overtaking *queuePlace   // in turnQueue.overtakers of one lender, or nil
+	done       chan struct{} // closed when it leaves the queues, with or without the loans
 }
 
 type queuePlace struct {
@@ -53,7 +54,11 @@ func (s *turnSeeker) blocker() int {
 
 // borrowIfDue gives the call all its loans or none, and reports which.
 func (s *turnSeeker) borrowIfDue() bool {
-	if s.blocker() >= 0 || !canAllLend(s.lenders) {
+	if i := s.blocker(); i >= 0 {
+		s.noteBlocker(s.lenders[i])
+		return false
+	}
+	if s.stopOvertaking(); !canAllLend(s.lenders) {
 		return false
 	}
 	l := s.borrower
@@ -65,15 +70,30 @@ func (s *turnSeeker) borrowIfDue() bool {
 	return true
 }
 
+// noteBlocker lists a waiting call as an overtaker only at the lender that keeps it waiting.
+func (s *turnSeeker) noteBlocker(lender *claim) {
+	queue := &lender.queue.overtakers
+	if !s.isWaiting() || !s.mayOvertakeAt(lender) || s.hasTurnAt(lender) {
+		s.stopOvertaking()
+	} else if s.overtaking == nil || s.overtaking.queue != queue {
+		s.stopOvertaking()
+		s.overtaking = &queuePlace{queue, queue.PushBack(s)}
+	}
+}
+
+func (s *turnSeeker) stopOvertaking() {
+	if s.overtaking != nil {
+		s.overtaking.queue.Remove(s.overtaking.element)
+		s.overtaking = nil
+	}
+}
+
 // joinQueues queues the call at all its lenders in one step, so that any two calls have the same order at each.
 func (s *turnSeeker) joinQueues() {
 	s.done = make(chan struct{})
-	join := func(queue *list.List) { s.places = append(s.places, queuePlace{queue, queue.PushBack(s)}) }
 	for _, lender := range s.lenders {
-		join(&lender.queue.all)
-		if s.mayOvertakeAt(lender) {
-			join(&lender.queue.overtakers)
-		}
+		queue := &lender.queue.all
+		s.places = append(s.places, queuePlace{queue, queue.PushBack(s)})
 	}
 }
 
@@ -87,6 +107,7 @@ func (s *turnSeeker) leaveQueues() {
 		place.queue.Remove(place.element)
 	}
 	s.places = nil
+	s.stopOvertaking()
 	close(s.done)
 }
 
@@ -123,9 +144,8 @@ func (c *claim) passTurn() {
 	if c.mode != ModeExclusive || len(c.borrowers) > 0 || c.admitFirst() {
 		return
 	}
-	for e := c.queue.overtakers.Front(); e != nil; e = e.Next() {
-		if e.Value.(*turnSeeker).borrowIfDue() {
-			return
-		}
+	// Each call leaves the list, with the turn or for the lender that still keeps it waiting.
+	for len(c.borrowers) == 0 && c.queue.overtakers.Len() > 0 {
+		c.queue.overtakers.Front().Value.(*turnSeeker).borrowIfDue()
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -55,17 +56,46 @@ func TestNestedCallFailsIfOnlyTheReleaseHasRevealedTheLoss(t *testing.T) {
 	})
 }
 
-func TestNestedCallIgnoresALossAfterItsLenderHasEnded(t *testing.T) {
+// The holder has ended without an error, because its release waits for a borrower.
+func TestNestedCallFailsIfTheGrantOfAnEndedLenderIsLost(t *testing.T) {
 	withLockTable(t, func(t *testing.T, c *Client, _ *fakeCluster, table *lockTable) {
 		outer := mustLock(t, c, t.Context(), Options{}, Exclusive("a"))
 		child := mustLock(t, c, detached(outer), reentrant, Exclusive("a"))
-		mustUnlock(t, outer)
+		waiting := startCall(c, detached(outer), reentrant, Exclusive("a"))
 		table.expire(outer)
-		<-child.Context().Done()
-		if l := mustLock(t, c, detached(outer), reentrant, Exclusive("a")); l.Token() == outer.Token() {
-			t.Error("a lost lock was lent")
+		mustUnlock(t, outer)
+		if waiting.isWaiting() || !errors.Is(waiting.err, ErrLost) || table.held() != "" {
+			t.Errorf("the waiting call got %v, and %q is held", waiting.err, table.held())
+		}
+		if cause := context.Cause(child.Context()); !errors.Is(cause, ErrLost) {
+			t.Errorf("the borrower's context has the cause %v", cause)
 		}
 	})
+}
+
+func TestNestedCallAwaitsTheReleaseOfItsLender(t *testing.T) {
+	for _, isLost := range []bool{false, true} {
+		withLockTable(t, func(t *testing.T, c *Client, f *fakeCluster, table *lockTable) {
+			outer := mustLock(t, c, t.Context(), Options{}, Exclusive("a"))
+			if isLost {
+				table.expire(outer)
+			}
+			f.answer = func(r *fakeRequest) any {
+				response := table.answer(r)
+				if r.isFor("release") {
+					time.Sleep(hedgeDelay / 2)
+				}
+				return response
+			}
+			unlocked := make(chan error, 1)
+			go func() { unlocked <- outer.Unlock() }()
+			synctest.Wait()
+			_, err := c.LockWith(detached(outer), reentrant, Exclusive("a"))
+			if unlockErr := <-unlocked; errors.Is(err, ErrLost) != isLost || (err == nil) != (unlockErr == nil) {
+				t.Errorf("the call got %v, and the release %v", err, unlockErr)
+			}
+		})
+	}
 }
 
 func TestNestedCallGivesBackItsRestIfTheLenderIsLost(t *testing.T) {

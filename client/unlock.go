@@ -50,22 +50,8 @@ type UnlockOptions struct {
 // UnlockWith is Unlock with options. Cancelling ctx does not prevent the release: it only ends the extra time of
 // MaxOutage.
 func (l *Lock) UnlockWith(ctx context.Context, o UnlockOptions) error {
-	l.unlockOnce.Do(func() {
-		l.unlockErr = l.end(ctx, o)
-		if errors.Is(l.unlockErr, ErrLost) {
-			l.rememberLoss(l.unlockErr)
-		}
-	})
+	l.unlockOnce.Do(func() { l.unlockErr = l.end(ctx, o) })
 	return l.unlockErr
-}
-
-// rememberLoss records a loss that only the release may have revealed, for later calls that ask to borrow the Lock.
-func (l *Lock) rememberLoss(err error) {
-	l.client.renewer.mu.Lock()
-	defer l.client.renewer.mu.Unlock()
-	if l.lostErr == nil {
-		l.lostErr = err
-	}
 }
 
 // end ends the Lock's use of its names, and releases the grants that have no other user.
@@ -74,6 +60,7 @@ func (l *Lock) end(ctx context.Context, o UnlockOptions) error {
 	mu.Lock()
 	if l.loans.claims == nil {
 		l.loans.hasEnded = true
+		l.loans.releasing.Add(1)
 		mu.Unlock()
 		return l.unlock(ctx, o)
 	}
@@ -92,8 +79,20 @@ func (l *Lock) end(ctx context.Context, o UnlockOptions) error {
 	return err
 }
 
-// unlock releases the grant of a holder.
+// unlock releases the grant of a holder. It records a loss that only the release has revealed, for later calls that ask
+// to borrow the Lock.
 func (l *Lock) unlock(ctx context.Context, o UnlockOptions) error {
+	defer l.loans.releasing.Done()
+	err := l.releaseGrant(ctx, o)
+	if errors.Is(err, ErrLost) {
+		l.client.renewer.mu.Lock()
+		defer l.client.renewer.mu.Unlock()
+		l.lostErr = err
+	}
+	return err
+}
+
+func (l *Lock) releaseGrant(ctx context.Context, o UnlockOptions) error {
 	now := l.client.clock()
 	l.client.renewer.remove(l, now)
 	l.cancel(nil) // the work ends before others can get the lock

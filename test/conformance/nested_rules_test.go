@@ -34,6 +34,22 @@ func nestedLoss(s *scene) {
 	s.leaveLost(unaware)
 	s.requireEnd("a call that names it", unaware.Lend(exclusive(s.other)), adapter.Lost)
 	s.requireHolders(s.other)
+	s.endBeforeLossIsNoticed(c, s.namespace+"/unnoticed")
+}
+
+// endBeforeLossIsNoticed ends a block as gather and Promise.all do when the fence has refused one child. It seems to end
+// normally, because its release waits for a borrower. The other children must not get a new token.
+func (s *scene) endBeforeLossIsNoticed(c *adapter.Process, lock string) {
+	outer := s.enter("a block whose loss is not noticed", c.Begin(exclusive(lock)))
+	child := s.requireBorrowed("its child", outer.Lend(exclusive(lock)), outer.tokens...)
+	waiting := outer.Lend(exclusive(lock))
+	s.requireRefused("a wait beside the child", outer.Lend(within(briefWait, exclusive(lock))))
+	s.takeAway(lock)
+	s.leave(outer)
+	s.requireEnd("a call that was waiting for its turn", waiting, adapter.Lost)
+	s.requireHasStopped(child.Call)
+	s.requireEnd("a later call that names the block", outer.Lend(exclusive(lock)), adapter.Lost)
+	s.await("the new grant is released", func() bool { return !s.isHeldByClient(lock) })
 }
 
 // An inherited context protects only while the lost block is open, so that a retry after it acquires as usual. A call
@@ -57,6 +73,16 @@ func nestedOutliving(s *scene) {
 	c := s.startClient(longTTL)
 	s.restartInside(c, s.namespace+"/plain", shared, (*adapter.Call).Begin)
 	s.restartInside(c, s.namespace+"/named", exclusive, (*adapter.Call).Lend)
+
+	// Without a writer, readers may hand a lock on for as long as they like.
+	try := within(0, shared(s.lock))
+	reader := s.enter("the first reader", c.Begin(try))
+	for range 6 {
+		next := s.enter("the next reader", reader.Lend(try))
+		s.leave(reader)
+		reader = next
+	}
+	s.release(reader.Call, s.lock)
 }
 
 // restartInside runs a loop beside a writer. Each round waits for a helper, starts the next round, and works on briefly.
@@ -137,6 +163,10 @@ func nestedStrangers(s *scene) {
 	s.requireRefused("one that names a released lock", holder.Begin(naming(released, try)))
 	own := s.enter("a stranger with a lock of its own", holder.Begin(exclusive(s.other)))
 	s.requireRefused("a call that names that", own.Begin(naming(own, try)))
+
+	reader := s.requireBorrowed("a shared child", holder.Lend(shared(s.lock)), holder.tokens...)
+	s.requireRefused("a stranger in its context", reader.Begin(within(0, shared(s.lock))))
+	s.leave(reader)
 
 	child := s.requireBorrowed("a child", holder.Lend(exclusive(s.lock)), holder.tokens...)
 	waiting := child.Begin(naming(holder, exclusive(s.lock)))
