@@ -4,6 +4,7 @@ import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.ForkJoinWorkerThread;
 import java.util.function.Predicate;
 
 /**
@@ -17,7 +18,8 @@ final class Chain {
     final Scope scope;
 
     /** A scope that a call has named encloses that call's thread only through a lock further inside. */
-    private final boolean isNamed;
+    final boolean isNamed;
+
     private volatile Chain next;
 
     Chain(Scope scope, Chain next) {
@@ -51,6 +53,14 @@ final class Chain {
         return around;
     }
 
+    /**
+     * Returns whether a call is inside the lock that it names, but perhaps not inside those of its thread. A coroutine
+     * shares its thread with others. So does a task in a ForkJoinPool: while it joins, its thread runs other tasks.
+     */
+    static boolean isOnlyInsideNamed(Terms terms) {
+        return terms.inside != null && (terms.isDetached || Thread.currentThread() instanceof ForkJoinWorkerThread);
+    }
+
     /** Makes a chain that of the current thread, and returns the previous one. */
     static Chain enter(Chain chain) {
         Chain previous = OF_THREAD.get();
@@ -70,13 +80,8 @@ final class Chain {
 
     /** Returns the innermost open scope that meets a condition, or null. */
     static Scope findOpen(Chain from, Predicate<Scope> condition) {
-        return find(from, scope -> scope.isOpen() && condition.test(scope));
-    }
-
-    /** Is {@link #findOpen} that also tests the scopes which have ended but are not obsolete. */
-    static Scope find(Chain from, Predicate<Scope> condition) {
         for (Chain link = from; link != null; link = link.next()) {
-            if (condition.test(link.scope)) {
+            if (link.scope.isOpen() && condition.test(link.scope)) {
                 return link.scope;
             }
         }

@@ -3,6 +3,7 @@ package lockd;
 import java.util.List;
 import java.util.Objects;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 
 /** The locks that one acquire has got from the cluster, with their lease and their deadline. */
@@ -19,6 +20,8 @@ final class Grant {
     final Renewer.Progress renewal = new Renewer.Progress();
     /** Those who must learn of a loss: the call that has acquired it, and its borrowers. */
     final Set<HeldLock> users = ConcurrentHashMap.newKeySet(1);
+    /** Completes when its release is over, and any loss that this has revealed is recorded. */
+    final CompletableFuture<Void> released = new CompletableFuture<>();
 
     /** The secret. It changes when the cluster's key is rotated. */
     volatile String lease;
@@ -26,8 +29,8 @@ final class Grant {
     volatile long holdUntil;
     /** For the release; null for none. */
     volatile Report report;
-    /** Guarded by {@link Turns}. */
-    int claimedNames;
+    /** Changes only under the lock of {@link Turns}. */
+    volatile int claimedNames;
 
     private final Clock clock;
     private volatile long deadline = -Clock.NEVER;
@@ -65,6 +68,15 @@ final class Grant {
 
     long ttlMs() {
         return want.terms().ttlMs;
+    }
+
+    boolean isShared() {
+        return want.terms().mode == Mode.SHARED;
+    }
+
+    /** Returns whether a lock still has one of its names. Otherwise its release is due, or over. */
+    boolean isInUse() {
+        return claimedNames > 0;
     }
 
     /** Returns when the work must have been told to stop. */

@@ -18,7 +18,7 @@ import java.util.function.Consumer;
  */
 public final class HeldLock implements AutoCloseable {
     final Scope scope;
-    /** Begins with its own scope. */
+    /** For its task, and for the calls that name it. It begins with its own scope. */
     final Chain chain;
     /** Null if all names are borrowed. */
     final Grant own;
@@ -46,7 +46,9 @@ public final class HeldLock implements AutoCloseable {
                 : scope.claims.stream().map(claim -> claim.grant).distinct().toList();
     }
 
-    static HeldLock open(Chain chain, Grant own, Terms terms) {
+    /** Makes a lock, which encloses the calls of this thread together with the chain around, unless it is detached. */
+    static HeldLock open(Scope scope, Chain around, Grant own, Terms terms) {
+        Chain chain = new Chain(scope, Chain.isOnlyInsideNamed(terms) ? terms.inside.chain : around);
         HeldLock lock = new HeldLock(chain, own);
         lock.scope.user = terms.isDetached ? null : Thread.currentThread();
         lock.grants.forEach(grant -> grant.users.add(lock));
@@ -57,7 +59,7 @@ public final class HeldLock implements AutoCloseable {
             throw new ClientClosedException();
         }
         if (!terms.isDetached) {
-            Chain.enter(chain);
+            Chain.enter(new Chain(scope, around));
         }
         return lock;
     }
@@ -204,7 +206,6 @@ public final class HeldLock implements AutoCloseable {
                 loss = loss == null ? grant.loss() : loss;
             }
         } finally {
-            scope.settle(loss);
             work.end();
         }
         if (loss != null) {
@@ -264,7 +265,6 @@ public final class HeldLock implements AutoCloseable {
             return Acquirer.IMMEDIATELY;
         }
         var releases = unused.stream().map(grant -> new Release(session, grant).start()).toList();
-        scope.settle(null);
         work.end();
         return CompletableFuture.allOf(releases.toArray(new CompletableFuture<?>[0]));
     }

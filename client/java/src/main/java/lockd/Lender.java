@@ -3,21 +3,38 @@ package lockd;
 import java.util.ArrayList;
 import java.util.List;
 
-/** The claim from which a call borrows one name, and the scope that has it. */
+/** A claim on one of a call's names, and the enclosing scope that has it. The call may borrow it while that is open. */
 record Lender(Scope scope, Claim claim) {
-    /**
-     * Returns the lenders of those names of a call that have one. For a reentrant call they include lost ones, because
-     * it must fail: with a new grant, work that began under the lost one would pass the fence.
-     */
+    /** Returns the lenders of those names of a call that have one. Those of a reentrant call may be lost. */
     static List<Lender> of(Session session, Want want) {
+        Terms terms = want.terms();
         List<Lender> lenders = new ArrayList<>();
         for (LockName name : want.names()) {
-            Scope scope = find(session, name, want.terms());
+            if (terms.isReentrant) {
+                upToOpen(session, name, terms).stream().filter(lender -> lender.scope.isOpen()).forEach(lenders::add);
+                continue;
+            }
+            Chain chain = terms.inside == null ? Chain.ofThread() : terms.inside.chain;
+            Scope scope = Chain.findOpen(chain, open -> has(open, session, name) && open.claimOn(name).canLend());
             if (scope != null) {
-                lenders.add(new Lender(scope, scope.claimOn(name)));
+                lenders.add(on(scope, name));
             }
         }
         return lenders;
+    }
+
+    /** Returns all whose loss fails a reentrant call, including those that do not lend to it. */
+    static List<Lender> enclosing(Session session, Want want) {
+        Terms terms = want.terms();
+        List<Lender> enclosing = new ArrayList<>();
+        for (LockName name : want.names()) {
+            List<Lender> found = upToOpen(session, name, terms);
+            enclosing.addAll(found);
+            if (terms.inside != null && !terms.isDetached && found.stream().noneMatch(one -> one.scope.isOpen())) {
+                enclosing.addAll(upToOpen(session, name, Chain.ofThread(), false));
+            }
+        }
+        return enclosing;
     }
 
     /** Returns whether a call that has chosen it may still borrow from it. */
@@ -25,36 +42,57 @@ record Lender(Scope scope, Claim claim) {
         return claim.canLend() && (!terms.isReentrant || scope.loss() == null);
     }
 
-    private static Scope find(Session session, LockName name, Terms terms) {
-        Chain chain = terms.inside == null ? Chain.ofThread() : terms.inside.chain;
-        if (!terms.isReentrant) {
-            return Chain.findOpen(chain, scope -> has(scope, session, name) && scope.claimOn(name).canLend());
-        }
-        if (terms.inside == null) {
-            return Chain.findOpen(chain, scope -> has(scope, session, name));
-        }
-        for (Chain link = chain; link != null; link = link.next()) {
-            Scope scope = link.scope;
-            if (!has(scope, session, name)) {
-                continue;
-            }
-            Scope borrower = borrowerInThread(scope.claimOn(name));
-            if (borrower != null) {
-                return borrower;
-            }
-            if (scope.isOpen() || scope.loss() != null) {
-                return scope;
-            }
-        }
-        return null;
+    /** Returns the innermost open scope of the current thread that is this one or has borrowed from it, or null. */
+    Scope userInThread() {
+        return Chain.findOpen(Chain.ofThread(), open -> {
+            Claim own = open.claimOn(claim.name);
+            return own != null && own.isWithin(claim);
+        });
     }
 
     /** If the thread has already borrowed from the claim that its call names, the call would wait for its own turn. */
-    private static Scope borrowerInThread(Claim named) {
-        return Chain.findOpen(Chain.ofThread(), scope -> {
-            Claim claim = scope.claimOn(named.name);
-            return claim != null && claim.isWithin(named);
-        });
+    private static List<Lender> upToOpen(Session session, LockName name, Terms terms) {
+        if (terms.inside == null) {
+            return upToOpen(session, name, Chain.ofThread(), false);
+        }
+        List<Lender> named = upToOpen(session, name, terms.inside.chain, true);
+        if (Chain.isOnlyInsideNamed(terms)) {
+            return named;
+        }
+        for (int i = 0; i < named.size(); i++) {
+            Scope user = named.get(i).userInThread();
+            if (user != null) {
+                named.subList(i, named.size()).clear();
+                named.add(on(user, name));
+            }
+        }
+        return named;
+    }
+
+    /**
+     * Returns the scopes with a name, from the innermost up to the first open one. A closed one counts only if it is
+     * named, or around a named one, by the call or by a lock that encloses it. Otherwise the call is a retry after it.
+     */
+    private static List<Lender> upToOpen(Session session, LockName name, Chain chain, boolean isChainNamed) {
+        List<Lender> found = new ArrayList<>(1);
+        boolean isNamed = isChainNamed;
+        for (Chain link = chain; link != null; link = link.next()) {
+            Scope scope = link.scope;
+            boolean isOpen = scope.isOpen();
+            isNamed |= link.isNamed;
+            if (has(scope, session, name) && (isOpen || isNamed)) {
+                found.add(on(scope, name));
+                if (isOpen) {
+                    break;
+                }
+            }
+            isNamed |= scope.namesOuterLock;
+        }
+        return found;
+    }
+
+    private static Lender on(Scope scope, LockName name) {
+        return new Lender(scope, scope.claimOn(name));
     }
 
     private static boolean has(Scope scope, Session session, LockName name) {

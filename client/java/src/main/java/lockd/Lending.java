@@ -4,7 +4,6 @@ import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.HashSet;
 import java.util.List;
-import java.util.Objects;
 import java.util.Set;
 
 /** Gets a call its locks, from the calls that enclose it or from the cluster. */
@@ -18,36 +17,66 @@ final class Lending {
     /** Closing waits for the whole call, or it could miss a grant that has no HeldLock yet. */
     HeldLock lock(Want want) throws InterruptedException {
         Lifecycle.Work work = session.lifecycle.begin(() -> { });
+        LossGuard guard = new LossGuard(session);
         try {
-            return borrowOrAcquire(want);
+            return confirmed(borrowOrAcquire(want, guard), guard);
+        } catch (LockHeldException e) {
+            guard.check(); // a loss during the wait fails the call, however the wait ends
+            throw e;
         } finally {
             work.end();
         }
     }
 
+    private static HeldLock confirmed(HeldLock lock, LossGuard guard) throws InterruptedException {
+        try {
+            guard.confirm(lock);
+            return lock;
+        } catch (InterruptedException | RuntimeException | Error e) {
+            lock.abandon();
+            throw e;
+        }
+    }
+
     /** Decides again after each wait, because the lenders may have ended meanwhile. */
-    private HeldLock borrowOrAcquire(Want want) throws InterruptedException {
+    private HeldLock borrowOrAcquire(Want want, LossGuard guard) throws InterruptedException {
         Terms terms = want.terms();
         long end = session.clock.now() + terms.waitMs;
         boolean mayBorrow = terms.mode != Mode.PERMIT && !want.isAny() && terms.holdMs == 0 && !terms.supersedes
                 && (terms.isReentrant || terms.mode == Mode.SHARED);
         Set<Lender> pausedFor = new HashSet<>();
-        for (boolean hasTried = false; ; hasTried = true) {
+        boolean hasTried = false;
+        HeldLock lock = null;
+        while (lock == null) {
             Chain around = Chain.around(terms);
             List<Lender> lenders = mayBorrow ? Lender.of(session, want) : List.of();
-            checkLoss(lossOf(want, lenders));
+            if (mayBorrow && terms.isReentrant) {
+                guard.watch(lenders);
+                guard.watch(Lender.enclosing(session, want));
+                guard.check();
+            }
             boolean areAllShared = lenders.stream().allMatch(lender -> lender.claim().mode == Mode.SHARED);
             if (lenders.isEmpty() || !terms.isReentrant && !areAllShared) {
                 return hold(want, acquire(want, end, around), List.of(), around);
             }
             checkBorrowing(want, lenders, areAllShared);
-            // Without the option, a shared call borrows only if a queued writer would make it wait for itself.
-            HeldLock lock = terms.isReentrant || hasTried
-                    ? awaitLenders(want, lenders, end, around, pausedFor) : tryOwn(want, around);
-            if (lock != null) {
-                return lock;
+            if (!hasTried && prefersOwnGrant(terms, lenders)) {
+                hasTried = true;
+                lock = tryOwn(want, around);
+            } else if (pause(want, lenders, end, pausedFor)) {
+                lock = borrow(want, lenders, end, around);
             }
         }
+        return lock;
+    }
+
+    /**
+     * Returns whether a shared call borrows only if a queued writer would make it wait for itself. For a reentrant one,
+     * that spares it a pause while no writer waits.
+     */
+    private boolean prefersOwnGrant(Terms terms, List<Lender> lenders) {
+        return !terms.isReentrant || lenders.stream().allMatch(lender -> lender.claim().grant.isShared())
+                && lenders.stream().anyMatch(lender -> session.turns.pauseMs(lender) > 0);
     }
 
     /** Is {@link #lock} for a call that never borrows. */
@@ -58,20 +87,6 @@ final class Lending {
             return hold(want, acquire(want, session.clock.now() + want.terms().waitMs, around), List.of(), around);
         } finally {
             work.end();
-        }
-    }
-
-    /** Returns the loss with which a call must fail, or null. */
-    private static String lossOf(Want want, List<Lender> lenders) {
-        if (!want.terms().isReentrant) {
-            return null;
-        }
-        return lenders.stream().map(lender -> lender.scope().loss()).filter(Objects::nonNull).findFirst().orElse(null);
-    }
-
-    private static void checkLoss(String loss) {
-        if (loss != null) {
-            throw new LockLostException(loss);
         }
     }
 
@@ -111,6 +126,17 @@ final class Lending {
         }
     }
 
+    /** Only a call that is {@link Chain#isOnlyInsideNamed} can wait for a turn that its own thread has. */
+    private void warnOfOwnTurn(Lender lender) {
+        Claim claim = lender.claim();
+        Scope user = claim.mode == Mode.EXCLUSIVE ? lender.userInThread() : null;
+        if (user != null && user != lender.scope() && user.isFirstWarning(claim.name)) {
+            session.threads.warn("lock " + claim.name + ": this thread has already borrowed it, so this call may wait "
+                    + "for itself; pass the innermost lock to Options.inside, and in a ForkJoinPool do not join other "
+                    + "tasks under a borrowed lock");
+        }
+    }
+
     /** Returns null if the cluster refuses. */
     private HeldLock tryOwn(Want want, Chain around) throws InterruptedException {
         try {
@@ -118,24 +144,6 @@ final class Lending {
         } catch (LockHeldException e) {
             return null;
         }
-    }
-
-    /** Returns null if a lender has ended normally. A loss during the wait fails the call, however the wait ends. */
-    private HeldLock awaitLenders(Want want, List<Lender> lenders, long end, Chain around, Set<Lender> pausedFor)
-            throws InterruptedException {
-        HeldLock lock;
-        try {
-            lock = pause(want, lenders, end, pausedFor) ? borrow(want, lenders, end, around) : null;
-        } catch (LockHeldException e) {
-            checkLoss(lossOf(want, lenders));
-            throw e;
-        }
-        String loss = lossOf(want, lenders);
-        if (loss != null && lock != null) {
-            lock.abandon();
-        }
-        checkLoss(loss);
-        return lock;
     }
 
     /** Gives lenders time to end, once each, if {@link Turns#pauseMs} says so. Returns whether they still lend. */
@@ -168,6 +176,9 @@ final class Lending {
         List<LockName> rest = new ArrayList<>(want.names());
         lenders.forEach(lender -> rest.remove(lender.claim().name));
         Grant own = rest.isEmpty() ? null : acquire(want.withNames(rest), end, around);
+        if (want.terms().waitMs > 0) {
+            lenders.forEach(this::warnOfOwnTurn);
+        }
         List<Claim> borrowed = List.of();
         try {
             borrowed = session.turns.borrow(want, lenders, Chain.findOpen(around, scope -> true), end);
@@ -189,8 +200,6 @@ final class Lending {
             session.renewer.add(own);
         }
         claims.sort(Comparator.comparingInt(claim -> want.names().indexOf(claim.name)));
-        // A coroutine is inside the lock that it names, and not inside those of the thread that happens to run it.
-        Chain enclosing = terms.isDetached && terms.inside != null ? terms.inside.chain : around;
-        return HeldLock.open(new Chain(new Scope(session, claims), enclosing), own, terms);
+        return HeldLock.open(new Scope(session, claims, terms.inside != null), around, own, terms);
     }
 }

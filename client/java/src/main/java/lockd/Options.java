@@ -143,7 +143,12 @@ public final class Options {
      * {@link LockdClient#lockAny} never borrow.
      *
      * <p>If the enclosing lock is lost, the call throws {@link LockLostException}, also while it waits for its turn.
-     * Once that lock is closed, the call acquires as usual, unless it names the lost lock with {@link #inside}.
+     * Once that lock is closed, the call acquires as usual, unless it or an enclosing lock names the lost one with
+     * {@link #inside}.
+     *
+     * <p><b>In a ForkJoinPool, add {@link #inside} to every reentrant call.</b> Parallel streams and CompletableFuture
+     * use such a pool. While a task joins another, its thread may run an unrelated one. Without {@code inside}, that
+     * would borrow the locks of the unfinished task, just as it would enter its {@code synchronized} blocks.
      */
     public Options reentrant() {
         return with(t -> t.isReentrant = true);
@@ -156,6 +161,9 @@ public final class Options {
      *
      * <p>A reentrant call borrows from that lock or the locks around it, and fails if the lender was lost, even after
      * it was closed. If the calling thread has already borrowed from there, the call borrows from that thread's lock.
+     * That is not so for a {@link #detached} call or in a ForkJoinPool, where the thread's lock may belong to another
+     * task. Such a call waits for its turn, and warns. So name the innermost lock there, and do not join other tasks
+     * under a borrowed lock.
      *
      * <p>Like any lock, the new one encloses the calls of its thread until it is closed. <b>So a coroutine needs
      * {@link #detached} too</b>, and so does a lock that is handed to another thread. Otherwise unrelated work in the
@@ -169,8 +177,9 @@ public final class Options {
     /**
      * Keeps the lock apart from the calling thread, for work that continues in another thread or in a coroutine.
      * Otherwise the thread's next {@link #reentrant} call would borrow it. That is also true of a lock that is taken
-     * with {@link #inside}, so a coroutine needs both options. Closing the client releases a detached lock without
-     * waiting for its user.
+     * with {@link #inside}, so a coroutine needs both options. During {@link HeldLock#run}, even a detached lock
+     * encloses the calls of its thread that have no {@code inside}, including those of the tasks that a ForkJoinPool
+     * runs there. Closing the client releases a detached lock without waiting for its user.
      */
     public Options detached() {
         return with(t -> t.isDetached = true);

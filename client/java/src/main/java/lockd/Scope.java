@@ -8,33 +8,33 @@ import java.util.Set;
 final class Scope {
     final Session session;
     final List<Claim> claims;
+    /** Whether its call had {@link Options#inside}. */
+    final boolean namesOuterLock;
 
     /** The thread that is expected to close the lock, or null. */
     volatile Thread user;
 
     private volatile boolean isOpen = true;
-    /** Whether the release is over, which can still reveal a loss. */
-    private volatile boolean isSettled;
-    private volatile String lossAtEnd;
     /** Made at the first warning. */
     private Set<LockName> warnedNames;
 
-    Scope(Session session, List<Claim> claims) {
+    Scope(Session session, List<Claim> claims, boolean namesOuterLock) {
         this.session = session;
         this.claims = claims;
+        this.namesOuterLock = namesOuterLock;
     }
 
     boolean isOpen() {
         return isOpen;
     }
 
-    /** Returns the message of the loss, or null. What happens to a grant after the lock was closed does not count. */
+    /** Returns the message of the loss, or null. A loss after the end counts, because it may have happened earlier. */
     String loss() {
-        if (!isOpen) {
-            return lossAtEnd;
-        }
         for (Claim claim : claims) {
-            if (!claim.grant.check()) {
+            if (claim.grant.isInUse()) {
+                claim.grant.check();
+            }
+            if (claim.grant.loss() != null) {
                 return claim.grant.loss();
             }
         }
@@ -42,21 +42,16 @@ final class Scope {
     }
 
     void end() {
-        lossAtEnd = loss();
         isOpen = false;
     }
 
-    /** Records the end of the release, with the loss that is known by then, or null. */
-    void settle(String loss) {
-        if (loss != null) {
-            lossAtEnd = loss;
-        }
-        isSettled = true;
-    }
-
-    /** Returns whether no call can depend on it any more: it was released normally, and so have its grants been. */
+    /**
+     * Returns whether no call can depend on it any more: it has ended, and its own grant was released normally. For a
+     * borrowed grant, the scope that has acquired it is further out in the chain.
+     */
     boolean isObsolete() {
-        return isSettled && lossAtEnd == null && claims.stream().noneMatch(claim -> claim.isRoot() && claim.isLent());
+        return !isOpen && claims.stream().allMatch(claim -> !claim.isRoot() || claim.grant.released.isDone())
+                && loss() == null;
     }
 
     /** Returns the claim on a name, or null. */

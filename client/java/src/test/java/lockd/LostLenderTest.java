@@ -1,12 +1,19 @@
 package lockd;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
+import java.util.concurrent.locks.Condition;
+import java.util.concurrent.locks.LockSupport;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /** Inside a lost lock, a new grant would let stale work pass the fence. */
 class LostLenderTest extends NestedFixture {
@@ -47,12 +54,86 @@ class LostLenderTest extends NestedFixture {
     }
 
     @Test
-    void lossAfterANormalEndDoesNotCount() throws Exception {
+    void lossOfAGrantThatIsStillLentCountsAfterANormalEnd() throws Exception {
         HeldLock outer = detached("a");
         borrow(outer);
         outer.close();
         lose(outer);
-        assertNotEquals(outer.token(), tokenOf(REENTRANT.inside(outer)));
+        assertThrows(LockLostException.class, () -> borrow(outer));
+        assertEquals(List.of("a"), node.locks("acquire"));
+    }
+
+    @Test
+    void deadlineOfAReleasedGrantIsNoLoss() throws Exception {
+        HeldLock outer = detached("a");
+        outer.close();
+        sleepMachine(Duration.ofHours(2));
+        assertNotEquals(outer.token(), borrow(outer).token());
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void newGrantProvesThatALentOneIsLost(boolean isShared) throws Exception {
+        Options options = isShared ? DETACHED.shared() : DETACHED;
+        HeldLock outer = client.lock("a", options);
+        HeldLock child = client.lock("a", options.reentrant().inside(outer));
+        outer.close();
+        assertThrows(LockLostException.class, () -> borrow(outer));
+        assertFalse(child.isHeld());
+        await(() -> node.calls("release").stream().anyMatch(call -> call.body().contains("\"token\":2")));
+    }
+
+    @Test
+    void lockAtWhichACallHasWaitedCountsAfterItsEnd() throws Exception {
+        CompletableFuture<HeldLock> lent = new CompletableFuture<>();
+        var call = waiting(() -> {
+            HeldLock outer = client.lock("a");
+            borrow(outer);
+            lent.complete(outer);
+            return tokenOf(REENTRANT);
+        });
+        lent.get();
+        await(() -> LockSupport.getBlocker(call.thread()) instanceof Condition);
+        lent.get().close();
+        assertFailsWith(LockLostException.class, call.result());
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void callThatOutrunsAReleaseWaitsForItsOutcome(boolean isLost) throws Exception {
+        HeldLock outer = detached("a");
+        CompletableFuture<FakeNode.Reply> outcome = new CompletableFuture<>();
+        node.on("release", call -> outcome.join());
+        outer.closeInBackground();
+        Future<HeldLock> call = inThread(() -> borrow(outer));
+        await(() -> !outer.scope.session.locks.isEmpty());
+        outcome.complete(isLost ? FakeNode.problem(404, "lease_not_found") : FakeNode.problem(403, "forbidden"));
+        if (isLost) {
+            assertFailsWith(LockLostException.class, call);
+        } else {
+            assertNotEquals(outer.token(), call.get().token());
+        }
+    }
+
+    @Test
+    void lostLockOfTheThreadFailsACallThatNamesAnother() throws Exception {
+        HeldLock named = client.lock("b");
+        HeldLock own = client.lock("a");
+        lose(own);
+        assertThrows(LockLostException.class, () -> tokenOf(REENTRANT.inside(named)));
+        assertNotEquals(own.token(), borrow(named).token());
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"another thread", "this thread", "detached"})
+    void closedLockThatAnEnclosingOneHasNamedFailsTheCall(String kind) throws Exception {
+        HeldLock outer = "this thread".equals(kind) ? client.lock("a") : detached("a");
+        client.lock("b", ("detached".equals(kind) ? DETACHED : REENTRANT).inside(outer)).run(further -> {
+            lose(outer);
+            assertThrows(LockLostException.class, outer::close);
+            assertThrows(LockLostException.class, () -> tokenOf(REENTRANT));
+        });
+        assertNotEquals(outer.token(), tokenOf(REENTRANT));
     }
 
     @Test

@@ -102,6 +102,24 @@ class OutlivingBorrowerTest extends NestedFixture {
     }
 
     @Test
+    void readersHandALockOnWithoutAPauseUnlessAWriterWaits() throws Exception {
+        HeldLock lender = ofGeneration(2, DETACHED.shared());
+        assertNotEquals(lender.token(), tokenOf(TRY.shared().inside(lender)));
+        node.on("acquire", call -> FakeNode.problem(409, "lock_held"));
+        assertEquals(lender.token(), tokenOf(REENTRANT.shared().inside(lender)));
+    }
+
+    @Test
+    void readerThatHasTriedTheClusterChecksItsLenderAgain() throws Exception {
+        HeldLock lender = ofGeneration(2, DETACHED.shared());
+        node.on("acquire", call -> {
+            lender.scope.claims.get(0).grant.lose("the test says so", true);
+            return node.grant(call);
+        });
+        assertThrows(LockLostException.class, () -> tokenOf(TRY.shared().inside(lender)));
+    }
+
+    @Test
     void interruptAndLossEndThePause() throws Exception {
         HeldLock lender = ofGeneration(LATE_GENERATION, DETACHED);
         var interrupted = waiting(() -> borrow(lender));

@@ -7,8 +7,14 @@ import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import java.lang.ref.WeakReference;
+import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.Executor;
+import java.util.concurrent.ForkJoinPool;
+import java.util.concurrent.FutureTask;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /** From which lock a nested call borrows. */
 class ReentrancyTest extends NestedFixture {
@@ -91,8 +97,29 @@ class ReentrancyTest extends NestedFixture {
     @Test
     void callThatNamesALockDoesNotBorrowAnUnrelatedOneOfItsThread() throws Exception {
         HeldLock named = detached("b");
-        HeldLock own = client.lock("a");
-        assertNotEquals(own.token(), tokenOf(TRY.inside(named)));
+        client.lock("a");
+        node.on("acquire", call -> FakeNode.problem(409, "lock_held"));
+        assertThrows(LockHeldException.class, () -> tokenOf(TRY.inside(named)));
+    }
+
+    /** The inner calls stand for another task, which the thread runs while the borrower joins or is suspended. */
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void taskThatSharesABorrowersThreadWaitsForItsTurn(boolean isInPool) throws Exception {
+        HeldLock outer = detached("a");
+        Options sibling = (isInPool ? REENTRANT : REENTRANT.detached()).waitFor(Duration.ofMillis(1));
+        FutureTask<Long> borrower = new FutureTask<>(() -> client.lock("a", REENTRANT.inside(outer)).call(lock -> {
+            assertThrows(LockHeldException.class, () -> tokenOf(sibling.inside(outer)));
+            try (HeldLock further = client.lock("b", (isInPool ? REENTRANT : DETACHED).inside(outer))) {
+                assertThrows(LockHeldException.class, () -> tokenOf(sibling.inside(further)));
+                assertEquals(outer.token(), tokenOf(TRY));
+            }
+            return tokenOf(sibling.inside(lock));
+        }));
+        Executor executor = isInPool ? ForkJoinPool.commonPool() : Runnable::run;
+        executor.execute(borrower);
+        assertEquals(outer.token(), borrower.get());
+        assertEquals(1, log.stream().filter(line -> line.contains("wait for itself")).count());
     }
 
     @Test
