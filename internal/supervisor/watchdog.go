@@ -59,6 +59,7 @@ func Watch(locks string, report func(text string)) (Exit, error) {
 		select {
 		case ended := <-w.ended:
 			if ended.Signaled() || w.permission.end.Load() != unlimited {
+				w.ownSupervisor = nil // its id may already be another process's
 				w.kill()
 				return Exit{}, ErrSupervisorDied
 			}
