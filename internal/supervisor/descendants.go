@@ -33,6 +33,7 @@ type descendants struct {
 	reported map[int]bool // processes that report has got a message about
 	lineage  *lineage     // nil in a subreaper, which loses sight of nobody
 	hints    groupHints
+	children *childFinder
 }
 
 // groupHints name the process groups in which a process that is no subreaper finds the orphans that it has not seen.
@@ -50,6 +51,10 @@ func startDescendants(
 	isSubreaper, err := becomeSubreaper()
 	if err != nil {
 		return nil, fmt.Errorf("become the parent of orphaned processes: %w", err)
+	}
+	children, err := newChildFinder()
+	if err != nil {
+		return nil, fmt.Errorf("list the processes: %w", err)
 	}
 	var earlier []process
 	if !isSubreaper && hints.job != 0 {
@@ -69,7 +74,7 @@ func startDescendants(
 	}
 	d := &descendants{
 		ended: make(chan syscall.WaitStatus, 1), allGone: make(chan struct{}), report: report, reported: make(map[int]bool),
-		first: cmd.Process.Pid, hints: hints,
+		first: cmd.Process.Pid, hints: hints, children: children,
 	}
 	if !isSubreaper {
 		d.lineage = newLineage(syscall.Getpid(), hints.job, earlier)
@@ -156,7 +161,10 @@ func (d *descendants) list() []process {
 	d.mu.Lock()
 	defer d.mu.Unlock() // held while the system is asked, or an older list could replace a newer one
 	if d.lineage == nil {
-		all, _ := d.listAllLocked() // a part is better than nothing
+		all, ok := d.listAllLocked()
+		if !ok {
+			return d.listChildrenLocked()
+		}
 		return descendantsOf(all, isChildOf(syscall.Getpid()))
 	}
 	if d.hints.fromSupervisor != nil {
@@ -184,6 +192,14 @@ func (d *descendants) listAllLocked() (all []process, ok bool) {
 		d.reportOnceLocked(0, fmt.Sprintf("list the processes: %v", err))
 	}
 	return all, err == nil
+}
+
+func (d *descendants) listChildrenLocked() []process {
+	children, err := d.children.list()
+	if err != nil {
+		d.reportOnceLocked(-1, fmt.Sprintf("list the child processes: %v", err))
+	}
+	return children // a part is better than nothing
 }
 
 func hasMembers(group int) bool { return !errors.Is(syscall.Kill(-group, 0), syscall.ESRCH) }

@@ -43,7 +43,11 @@ func newSharedFile() (*os.File, error) {
 func listProcesses() (all []process, err error) {
 	found, err := procfs.AllProcs()
 	for _, p := range found {
-		if stat, err := p.Stat(); err == nil { // else the process has ended
+		stat, err := p.Stat()
+		if errors.Is(err, unix.EMFILE) || errors.Is(err, unix.ENFILE) {
+			return all, err
+		}
+		if err == nil { // else the process has ended
 			all = append(all, process{
 				id: stat.PID, parent: stat.PPID, group: stat.PGRP, name: stat.Comm, startedAt: stat.Starttime,
 				isZombie: stat.State == "Z" && stat.NumThreads == 1, // the state is only that of the first thread
