@@ -5,6 +5,7 @@ package conformance
 import (
 	"context"
 	"crypto/rand"
+	"crypto/tls"
 	"errors"
 	"net/http"
 	"os"
@@ -14,7 +15,9 @@ import (
 	"testing"
 
 	"lockd/client"
+	"lockd/internal/access"
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/testca"
 	"lockd/internal/testing/testissuer"
 )
 
@@ -25,10 +28,14 @@ type cluster struct {
 	admin *client.Client
 
 	issuer *testissuer.Issuer // nil unless it is secured
+
+	// These are set if the nodes use TLS. The proxies then do too, with the same certificate.
+	caFile      string
+	certificate *tls.Certificate
 }
 
-func newCluster(t proc.T, urls []string, token string) *cluster {
-	c := &cluster{urls: urls, token: token}
+// connect gives the cluster its admin.
+func (c *cluster) connect(t proc.T) *cluster {
 	c.admin = c.newClient()
 	t.Cleanup(func() {
 		if err := c.admin.Close(); err != nil {
@@ -40,7 +47,51 @@ func newCluster(t proc.T, urls []string, token string) *cluster {
 
 // startOpenCluster starts three nodes without access control.
 func startOpenCluster(t proc.T) *cluster {
-	return newCluster(t, proc.StartCluster(t, proc.Options{NodeArgs: []string{"--groups", "1"}}).NodeURLs(), "")
+	c := &cluster{urls: proc.StartCluster(t, proc.Options{NodeArgs: []string{"--groups", "1"}}).NodeURLs()}
+	return c.connect(t)
+}
+
+// startEncryptedCluster starts three secured nodes that use TLS.
+func startEncryptedCluster(t *testing.T) *cluster {
+	var random [access.TokenRandomBytes]byte
+	rand.Read(random[:])
+	ca := testca.New(t)
+	c := &cluster{caFile: ca.File(), certificate: new(ca.Issue(testca.Request{}))}
+	c.token, _, _ = access.NewToken(random)
+	rest := testca.WriteFiles(t, t.TempDir(), *c.certificate)
+	nodes := proc.NewCluster(t, proc.Options{ArgsFor: func(name string) []string {
+		peer := testca.WriteFiles(t, t.TempDir(), ca.Issue(testca.Request{URIs: []string{"spiffe://test/" + name}}), ca)
+		return []string{
+			"--groups", "1", "--secure", "--tls-cert", rest.Certificate, "--tls-key", rest.Key, "--peer-ca", peer.Authorities,
+			"--peer-cert", peer.Certificate, "--peer-key", peer.Key, "--peer-names", "spiffe://test/*",
+		}
+	}})
+	for _, n := range nodes.Nodes {
+		n.URL = strings.Replace(n.URL, "http:", "https:", 1)
+		// The first token of a cluster is that of the node that creates it.
+		tokenFile := filepath.Join(n.DataDir, "admin.token")
+		if err := errors.Join(os.MkdirAll(n.DataDir, 0o700), os.WriteFile(tokenFile, []byte(c.token), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		n.Start()
+	}
+	for _, n := range nodes.Nodes {
+		n.AwaitReady(proc.Patience)
+	}
+	c.urls = nodes.NodeURLs()
+	return c.connect(t)
+}
+
+// credentialFiles returns the variables with which a client reads its credentials from files, if it needs any.
+func (c *cluster) credentialFiles(t proc.T) []string {
+	if c.caFile == "" {
+		return nil
+	}
+	tokenFile := filepath.Join(t.TempDir(), "token")
+	if err := os.WriteFile(tokenFile, []byte(c.token), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return []string{"LOCKD_CACERT=" + c.caFile, "LOCKD_TOKEN_FILE=" + tokenFile}
 }
 
 // startSecuredCluster starts a node that needs an access token, and still serves plain HTTP for the proxy. Its leases
@@ -59,14 +110,14 @@ func startSecuredCluster(t *testing.T) *cluster {
 		t.Fatal(err)
 	}
 	proc.PostJSON(node.URL, "/v1/leases", nil).RequireStatus(t, http.StatusUnauthorized)
-	c := newCluster(t, []string{node.URL}, strings.TrimSpace(string(token)))
-	c.trust(t, testissuer.New(t))
+	c := &cluster{urls: []string{node.URL}, token: strings.TrimSpace(string(token))}
+	c.connect(t).trust(t, testissuer.New(t))
 	return c
 }
 
 func (c *cluster) newClient() *client.Client {
 	direct := client.New(c.urls...)
-	direct.Credentials = client.Credentials{AccessToken: c.token}
+	direct.Credentials = client.Credentials{AccessToken: c.token, CACertFile: c.caFile}
 	return direct
 }
 

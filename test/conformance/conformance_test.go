@@ -27,12 +27,15 @@ func TestMain(m *testing.M) {
 }
 
 // A stage has the clusters on which scenarios run.
-type stage struct{ open, secured *cluster }
+type stage struct{ open, secured, encrypted *cluster }
 
 func (st stage) play(t proc.T, sc scenario, commandLine []string, flaw fault) {
 	c, stranger := st.open, st.secured
 	if sc.isSecured {
 		c, stranger = stranger, c
+	}
+	if sc.isEncrypted {
+		c = st.encrypted
 	}
 	s := newScene(t, c, stranger, commandLine, flaw)
 	s.startsFirst = sc.isLong
@@ -52,32 +55,49 @@ func TestConformance(t *testing.T) {
 			clients[string(c)] = c.CommandLine(t)
 		}
 	}
-	st := stage{startOpenCluster(t), startSecuredCluster(t)}
+	st := stage{startOpenCluster(t), startSecuredCluster(t), startEncryptedCluster(t)}
 	if java, ok := clients[string(adapter.Java)]; ok {
 		clients[string(adapter.Java)] = st.shareJavaClasses(t, java)
 	}
 
 	// Scenarios mostly wait, so all run at the same time. t.Parallel would allow only one for each CPU.
-	var running sync.WaitGroup
+	var running, crowd sync.WaitGroup
 	defer running.Wait()
-	start := func(name string, test func(*testing.T)) { running.Go(func() { t.Run(name, test) }) }
+	crowd.Add(1)
+	defer crowd.Done() // once all have been started
+	start := func(name string, sc scenario, test func(*testing.T)) {
+		isInCrowd := !sc.needsCalm && !sc.isLong
+		if isInCrowd {
+			crowd.Add(1)
+		}
+		running.Go(func() {
+			if isInCrowd {
+				defer crowd.Done()
+			} else if sc.needsCalm {
+				crowd.Wait()
+			}
+			t.Run(name, test)
+		})
+	}
 	for name, commandLine := range clients {
 		for _, sc := range scenarios {
-			if sc.appliesTo(adapter.Client(name)) {
-				start(name+"/"+sc.name, func(t *testing.T) { st.play(t, sc, commandLine, noFault) })
+			if reason, ok := sc.exempt[adapter.Client(name)]; ok {
+				t.Logf("%s does not meet %s: %s", name, sc.name, reason)
+			} else if sc.appliesTo(adapter.Client(name)) {
+				start(name+"/"+sc.name, sc, func(t *testing.T) { st.play(t, sc, commandLine, noFault) })
 			}
 		}
 	}
 	if goClient, ok := clients[string(adapter.Go)]; ok {
 		for _, sc := range scenarios {
-			if !sc.appliesTo(adapter.Go) {
+			if !sc.appliesTo(adapter.Go) || sc.needsCalm {
 				continue
 			}
 			flaw := withoutBatches(noFault)
-			start("go-without-batches/"+sc.name, func(t *testing.T) { st.play(t, sc, goClient, flaw) })
+			start("go-without-batches/"+sc.name, sc, func(t *testing.T) { st.play(t, sc, goClient, flaw) })
 		}
 		for _, wrong := range wrongClients {
-			start("wrong/"+wrong.name, func(t *testing.T) { wrong.requireFailure(t, st, goClient) })
+			start("wrong/"+wrong.name, scenario{}, func(t *testing.T) { wrong.requireFailure(t, st, goClient) })
 		}
 	}
 }

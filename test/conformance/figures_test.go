@@ -177,7 +177,7 @@ func BenchmarkManyLocks(b *testing.B) {
 func BenchmarkFrozenLeader(b *testing.B) {
 	const rounds = 3
 	nodes := proc.StartCluster(b, proc.Options{NodeArgs: []string{"--groups", "1"}})
-	c := newCluster(b, nodes.NodeURLs(), "")
+	c := (&cluster{urls: nodes.NodeURLs()}).connect(b)
 	forEachLibrary(b, func(b *testing.B, start func([]string) *adapter.Process) {
 		var longest time.Duration
 		for round := range 2 * rounds {

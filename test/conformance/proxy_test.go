@@ -5,10 +5,12 @@ package conformance
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"log"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -17,6 +19,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"lockd/api"
 )
@@ -66,6 +69,8 @@ type proxy struct {
 	hasOlderNode atomic.Bool
 	// dropsJobHeader hides api.JobHeader from the nodes, which then refuse a job as those before v0.8.0 do.
 	dropsJobHeader atomic.Bool
+	// isFull leaves new connections unanswered, as a proxy at its limit does.
+	isFull atomic.Bool
 
 	nodes      []string
 	flaw       fault // counts as a part of the client: see wrongClients
@@ -80,16 +85,38 @@ type proxy struct {
 	fault fault
 }
 
-func startProxy(nodes []string, flaw fault, log *log.Logger) *proxy {
-	p := &proxy{nodes: nodes, flaw: flaw, fault: noFault, log: log, transport: &http.Transport{}}
+func startProxy(c *cluster, flaw fault, log *log.Logger) *proxy {
+	transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}} // the nodes are our own
+	p := &proxy{nodes: c.urls, flaw: flaw, fault: noFault, log: log, transport: transport}
 	p.closed, p.cancel = context.WithCancel(context.Background())
-	for node := range nodes {
-		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	for node := range p.nodes {
+		server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			p.serve(node, w, r)
 		}))
+		server.Listener, server.Config.ErrorLog = proxyListener{server.Listener, p}, log
+		if c.certificate == nil {
+			server.Start()
+		} else {
+			server.TLS = &tls.Config{Certificates: []tls.Certificate{*c.certificate}}
+			server.StartTLS()
+		}
 		p.servers, p.addrs = append(p.servers, server), append(p.addrs, server.URL)
 	}
 	return p
+}
+
+type proxyListener struct {
+	net.Listener
+	proxy *proxy
+}
+
+// Accept holds a new connection back while the proxy is full. Later ones wait in the kernel's backlog.
+func (l proxyListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	for err == nil && l.proxy.isFull.Load() && l.proxy.closed.Err() == nil {
+		time.Sleep(100 * time.Millisecond)
+	}
+	return conn, err
 }
 
 func (p *proxy) close() {

@@ -24,12 +24,17 @@ type scenario struct {
 	isForLibraries  bool // it does not apply to lockd run and lockd hold
 	isForOlderNodes bool // it needs the fallbacks for nodes of earlier releases
 	isLong          bool // it waits for longer than all others take, so it starts first
+	isEncrypted     bool // it needs three secured nodes, with TLS
+	needsCalm       bool // it leaves a correct client little time, so it starts when the others have ended
+
+	exempt map[adapter.Client]string // why it does not apply to some clients
 
 	only []adapter.Client // if set, no other client has what it needs
 }
 
 var (
 	withGenerators = []adapter.Client{adapter.Python, adapter.Asyncio, adapter.JavaScript}
+	withEventLoop  = []adapter.Client{adapter.Asyncio, adapter.JavaScript}
 	// inheritingContexts are those in which a task inherits the enclosing locks without naming them.
 	inheritingContexts = []adapter.Client{adapter.Python, adapter.Asyncio, adapter.JavaScript}
 	// knowingThreads are those that can tell which blocks belong to the thread or task of a call.
@@ -52,7 +57,7 @@ func (sc scenario) appliesTo(c adapter.Client) bool {
 }
 
 // scenarios lists all scenarios. The comment of each function says what a correct client does.
-var scenarios = []scenario{
+var scenarios = append(troubleScenarios(), []scenario{
 	{name: "contention", run: contention},
 	{name: "lost-acquire-response", run: lostAcquireResponse},
 	{name: "outage-hides-grant", run: outageHidesGrant},
@@ -133,6 +138,7 @@ var scenarios = []scenario{
 	{name: "job-reports-itself", run: jobReportsItself, only: librariesExceptGo},
 	{name: "job-returns-generator", run: jobReturnsGenerator, only: withGenerators},
 	{name: "job-retryable", run: jobRetryable},
+	{name: "job-blocks-its-thread", run: jobBlocksItsThread, only: withEventLoop, needsCalm: true},
 	{name: "job-cancelled", run: jobCancelled},
 	{name: "job-returns-when-cancelled", run: jobReturnsWhenCancelled, isForLibraries: true},
 	{name: "job-loses-lock", run: jobLosesLock},
@@ -193,7 +199,7 @@ var scenarios = []scenario{
 	{name: "jwt-expires-in-hold", run: jwtExpiresInHold, isSecured: true},
 	{name: "jwt-source-fails", run: jwtSourceFails, isSecured: true},
 	{name: "jwt-expires-in-retry", run: jwtExpiresInRetry, isSecured: true},
-}
+}...)
 
 // Without faults, a client is refused while a rival holds one of its locks, and gets all of them afterwards.
 func contention(s *scene) {

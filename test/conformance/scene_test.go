@@ -61,7 +61,7 @@ func newScene(t proc.T, c, stranger *cluster, commandLine []string, flaw fault) 
 		namespace: namespace, lock: namespace + "/lock", other: namespace + "/other",
 		stranger: stranger, transcript: transcript,
 	}
-	s.proxy = startProxy(c.urls, flaw, s.log)
+	s.proxy = startProxy(c, flaw, s.log)
 	t.Cleanup(func() {
 		cancel()
 		s.proxy.close()

@@ -27,6 +27,7 @@ const (
 	OpLead    Op = "lead"
 	OpWatch   Op = "watch"
 	OpClose   Op = "close"
+	OpTrouble Op = "trouble"
 )
 
 // Command is a line of an adapter's input. OpCheck, OpRelease and OpCancel refer to an acquire or a job, and are
@@ -89,7 +90,21 @@ type Command struct {
 	Ending Ending `json:"ending,omitempty"`
 	// ErrorText is the text of the function's error or panic.
 	ErrorText string `json:"error_text,omitempty"`
+	// BusyMillis is for how long the function of a job first blocks its thread or event loop.
+	BusyMillis int64 `json:"busy_ms,omitempty"`
+	// Trouble is what OpTrouble causes.
+	Trouble Trouble `json:"trouble,omitempty"`
 }
+
+// Trouble is what other code in the client's process does.
+type Trouble string
+
+// The troubles. Each lasts until NoTrouble.
+const (
+	NoTrouble Trouble = "none"
+	NoMemory  Trouble = "memory" // it keeps running out of memory, and survives that
+	BusyPools Trouble = "pools"  // it occupies all pools and carrier threads
+)
 
 // Ending is how the function of a job ends.
 type Ending string
