@@ -69,7 +69,7 @@ export interface RequestOptions {
    * instead of waiting for them at the cluster, or else from the lock that this one was taken `inside`, and so on. Only
    * the same client lends. With null, undefined or a lock that was released normally, the call is an ordinary one, so
    * one function serves callers with and without the lock. If the lock that would lend is lost, the call rejects with
-   * that LockLostError, also while it waits, and even after that lock's call has ended.
+   * a LockLostError, also while it waits, and even if that lock's call has ended before the loss was discovered.
    *
    * An exclusive holder or borrower lends each name to one call at a time, in the order of their arrival, so parallel
    * calls exclude each other. The lender is not excluded, and must await them. `signal`, `ifAvailable` and `waitMs`
@@ -85,7 +85,8 @@ export interface RequestOptions {
    * permit never lends.
    *
    * Even without this option, a shared call in the callback of a shared lock borrows it if the cluster refuses it a
-   * grant of its own. Any other wait for an enclosing lock warns that it may wait for itself.
+   * grant of its own, unless that callback has borrowed an exclusive lock with this option. Any other wait for an
+   * enclosing lock warns that it may wait for itself.
    */
   inside?: Lock | null;
   /**

@@ -20,6 +20,7 @@ class Block {
     this.session = session;
     this.holder = holder;
     this.outer = outer;
+    this.hasNamedLender = outer !== null;
     this.isOpen = true;
     /** @type {{loss: LockLostError | null} | null} Is known after the release, which can reveal a loss. */
     this.outcome = null;
@@ -42,13 +43,27 @@ class Block {
     this.isOpen = false;
   }
 
-  /** The loss that the call reports. A block that has ended normally stays so, whatever befalls its borrowers. */
-  get loss() {
-    if (this.outcome) {
-      return this.outcome.loss;
-    }
-    this.holder.check(now());
-    return this.holder.lost;
+  /**
+   * Returns the loss that the call reports, or else that of the claim's grant. A block can end normally while its grant
+   * is still lent, and already lost.
+   * @param {Claim} claim of this block
+   * @returns {LockLostError | null}
+   */
+  lossOf({ grant }) {
+    const time = now();
+    this.holder.check(time);
+    grant.check(time);
+    return this.outcome?.loss || this.holder.lost || grant.lost;
+  }
+
+  /**
+   * Reports whether a claim may serve calls that have only inherited this block, and have not asked for that. Unrelated
+   * readers would otherwise get into an exclusive lock that the option inside is meant to protect.
+   * @param {Claim} claim of this block
+   * @returns {boolean}
+   */
+  lendsToContext(claim) {
+    return !this.hasNamedLender || claim.mode === claim.grant.want.mode;
   }
 
   /**
@@ -81,14 +96,29 @@ class Block {
    * @param {Block} outer
    * @returns {boolean}
    */
-  canForget({ outcome, session, holder }) {
+  canForget(outer) {
+    const { outcome, session, holder } = outer;
     if (!outcome) {
       return false;
     }
-    if (!outcome.loss || holder.want.mode === "permit") {
-      return true;
+    return holder.want.mode === "permit" || [...holder.claims.values()].every((claim) => {
+      const own = this.claimFor(session, claim.name);
+      return Boolean(own && this.outcome && this.lossOf(own)) || (!outcome.loss && !outer.mustWatch(claim));
+    });
+  }
+
+  /**
+   * Reports whether a claim's grant is lost or may yet turn out to be, and no block further out would show that.
+   * @param {Claim} claim of this block
+   * @returns {boolean}
+   */
+  mustWatch({ grant, name }) {
+    for (let block = this.outer; block; block = block.outer) {
+      if (block.claimFor(this.session, name)?.grant === grant) {
+        return false;
+      }
     }
-    return Boolean(this.outcome?.loss) && [...holder.claims.keys()].every((name) => this.claimFor(session, name));
+    return !grant.isReleased || grant.lost !== null;
   }
 }
 

@@ -84,6 +84,8 @@ class Grant {
     this.loans = null;
     /** @type {Promise<void> | null} The release, once the last user has begun it. */
     this.releasing = null;
+    /** Whether the release has ended, so that no loss can be discovered any more. */
+    this.isReleased = false;
   }
 
   /**

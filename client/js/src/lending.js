@@ -31,7 +31,6 @@ const FIRST_PAUSE_MS = 10;
 const PAUSE_FACTOR = 10;
 const MAX_PAUSE_MS = 60000;
 
-let claimCount = 0;
 let turnCount = 0;
 
 /** The right of one call to one name. */
@@ -44,7 +43,6 @@ class Claim {
    * @param {Claim | null} parent
    */
   constructor(grant, name, token, mode, parent) {
-    this.id = claimCount++;
     this.grant = grant;
     this.name = name;
     this.token = token;
@@ -53,7 +51,10 @@ class Claim {
     this.childCount = 0;
     this.hasEnded = false;
     this.hasEndedBeforeParent = false;
+    /** The turns that wait at an exclusive claim, the oldest first. */
     this.queue = new TurnQueue();
+    /** Repeats those that may overtake here, and that this claim has last kept waiting. No others need a look. */
+    this.overtakers = new TurnQueue();
     /** @type {Set<Turn>} Also at a shared claim, where they wait only for their other names. */
     this.turns = new Set();
     /** @type {Set<() => void>} Are called when the claim's block ends or is lost. */
@@ -118,7 +119,11 @@ class Claim {
   /** Lends the claim to the first in its queue who can begin, if it is free. */
   admitNext() {
     if (this.childCount === 0) {
-      this.queue.findDue()?.begin();
+      this.queue.first?.beginIfDue();
+    }
+    // Each one leaves the list, with the turn or for the lender that still keeps it waiting.
+    while (this.childCount === 0 && this.overtakers.first) {
+      this.overtakers.first.beginIfDue();
     }
   }
 }
@@ -179,23 +184,38 @@ class Turn {
     this.mode = mode;
     this.innermost = innermost;
     this.onEnd = onEnd;
-    /** Is the same for all turns that wait at the same claims, and may overtake at the same ones. */
-    this.needs = this.exclusive.map((lender) => `${lender.id}:${this.mayOvertakeAt(lender)}`).sort().join();
+    /** @type {Claim | null} The lender that lists this turn among its overtakers. */
+    this.listedAt = null;
     lenders.forEach((lender) => lender.turns.add(this));
-    this.exclusive.forEach((lender) => lender.queue.add(this, this.mayOvertakeAt(lender)));
+    this.exclusive.forEach((lender) => lender.queue.add(this));
     this.beginIfDue();
   }
 
-  /** @returns {boolean} */
-  isDue() {
-    return this.exclusive.every((lender) => {
-      return lender.childCount === 0 && (lender.queue.first === this || this.mayOvertakeAt(lender));
+  /** @returns {Claim | undefined} a lender that keeps the call waiting */
+  findBlocker() {
+    return this.exclusive.find((lender) => {
+      return lender.childCount > 0 || (lender.queue.first !== this && !this.mayOvertakeAt(lender));
     });
   }
 
   beginIfDue() {
-    if (this.isDue()) {
+    const blocker = this.findBlocker();
+    if (blocker) {
+      this.listAt(this.mayOvertakeAt(blocker) ? blocker : null);
+    } else {
       this.begin();
+    }
+  }
+
+  /**
+   * @private
+   * @param {Claim | null} lender
+   */
+  listAt(lender) {
+    if (lender !== this.listedAt) {
+      this.listedAt?.overtakers.delete(this);
+      lender?.overtakers.add(this);
+      this.listedAt = lender;
     }
   }
 
@@ -220,6 +240,7 @@ class Turn {
   }
 
   leaveQueues() {
+    this.listAt(null);
     this.lenders.forEach((lender) => lender.turns.delete(this));
     this.exclusive.forEach((lender) => lender.queue.delete(this));
   }

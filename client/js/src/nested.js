@@ -9,7 +9,7 @@ const { Turn } = require("./lending");
 const { Loan } = require("./loan");
 const { fullName } = require("./options");
 const { tryInTurn } = require("./queue");
-const { link, sleep, withTimeout } = require("./signals");
+const { link, settledOrAborted, sleep, withTimeout } = require("./signals");
 
 /** @typedef {import("./cancellation").Signal} Signal */
 /** @typedef {import("./grant").Grant} Grant */
@@ -28,6 +28,15 @@ const DEPRECATION = "borrowing an exclusive lock through the asynchronous contex
  */
 function mayBorrow({ mode, anyOrder, holdMs, supersede }) {
   return mode !== "permit" && !anyOrder && holdMs === 0 && !supersede;
+}
+
+/**
+ * Reports whether a grant of its own could spare a call the pause. Readers need none while no writer waits.
+ * @param {Claim[]} lenders
+ * @returns {boolean}
+ */
+function canAvoidPause(lenders) {
+  return lenders.every(({ grant }) => grant.want.mode === "shared") && lenders.some(({ pauseMs }) => pauseMs > 0);
 }
 
 /** One call that has enclosing locks, until it has its own. */
@@ -58,12 +67,37 @@ class NestedCall {
     const holder = await this.obtain().catch((error) => {
       throw (error instanceof LockHeldError && this.scope.loss) || error;
     });
+    const own = holder instanceof Loan ? holder.own : holder;
+    if (own) {
+      await this.settleReplacedGrants(own);
+    }
     const { loss } = this.scope;
     if (loss) {
       await this.session.finish(holder, this.signal);
       throw loss;
     }
     return holder;
+  }
+
+  /**
+   * Finds out whether the grants that the call has asked for were lost. A block can end without knowing that, because
+   * its release waits for a borrower, or is on its way. The wait ends with the call's signal, which hold checks too.
+   * @private
+   * @param {Grant} own
+   */
+  async settleReplacedGrants(own) {
+    const replaced = this.scope.grantsReplacedBy(own);
+    for (const grant of replaced) {
+      const excludesOwn = grant.want.mode === "exclusive" || own.want.mode === "exclusive";
+      if (excludesOwn && !grant.releasing && !grant.lost) {
+        grant.lose("another call has been granted it", false);
+      }
+    }
+    const releases = replaced.flatMap((grant) => (!grant.isReleased && grant.releasing) || []);
+    if (releases.length > 0) {
+      this.session.renewerFor(own.want.ttlMs).add(own); // a release can outlast the new grant's TTL
+      await settledOrAborted(Promise.all(releases), this.signal);
+    }
   }
 
   /**
@@ -87,11 +121,13 @@ class NestedCall {
       if (action === "upgrade" || action === "overlap") {
         throw this.misuse(action, lenders);
       }
-      const result = await (action === "try" && !hasTried ? this.tryWhole() : this.borrow(lenders));
+      /** @type {boolean} */
+      const tries = !hasTried && (action === "try" || canAvoidPause(lenders));
+      const result = await (tries ? this.tryWhole() : this.borrow(lenders));
       if (result) {
         return result;
       }
-      hasTried = hasTried || action === "try";
+      hasTried = hasTried || tries;
     }
   }
 
@@ -321,10 +357,24 @@ function warnOfSelfWait(want, scope, warn) {
     const block = blocking.find(({ holder }) => holder.claims.has(name));
     if (block && !block.warnedNames?.has(name)) {
       block.warnedNames = (block.warnedNames || new Set()).add(name);
-      const advice = "see the option inside";
+      const advice = adviceOnSelfWait(want, block.session === scope.session);
       warn(new LockdError(`lock ${name}: an enclosing call holds it, so this call may wait for itself; ${advice}`));
     }
   }
+}
+
+/**
+ * @param {Want} want
+ * @param {boolean} isSameClient as that of the enclosing call
+ * @returns {string}
+ */
+function adviceOnSelfWait(want, isSameClient) {
+  if (!isSameClient) {
+    return "that lock belongs to another client, and only the same client lends, even with the option inside";
+  }
+  return mayBorrow(want)
+    ? "to borrow it, pass the enclosing lock as the option inside, at every level of the nested calls"
+    : "a call of this kind never borrows, even with the option inside";
 }
 
 module.exports = { NestedCall, mayBorrow, warnOfSelfWait };

@@ -8,6 +8,7 @@
 // connection that was opened in a callback runs all its later events in that context, whichever request they serve.
 
 const { AsyncLocalStorage } = require("node:async_hooks");
+const { LockLostError } = require("./errors");
 const { decide } = require("./lending");
 
 /** @typedef {import("./block").Block} Block */
@@ -60,7 +61,7 @@ class Scope {
     this.isReentrant = isReentrant;
     this.named = inside ? inside.chain() : [];
     this.inherited = inheritedBlocks();
-    /** @type {Set<Block> | null} Those that the call has asked for a name. It shares their loss until it begins. */
+    /** @type {Map<Claim, Block> | null} Those that the call has asked to lend. It shares their loss until it begins. */
     this.asked = null;
   }
 
@@ -83,7 +84,21 @@ class Scope {
 
   /** The loss that fails the call, if any. */
   get loss() {
-    return [...this.asked || []].map((block) => block.loss).find(Boolean) || null;
+    for (const [claim, block] of this.asked || []) {
+      const loss = block.lossOf(claim);
+      if (loss) {
+        return new LockLostError(`the enclosing lock ${claim.name} was lost: ${loss.message}`, loss);
+      }
+    }
+    return null;
+  }
+
+  /**
+   * @param {import("./grant").Grant} own a new grant of the call
+   * @returns {import("./grant").Grant[]} those that the call has asked to lend one of its names
+   */
+  grantsReplacedBy(own) {
+    return [...this.asked?.keys() || []].filter(({ name }) => own.claims.has(name)).map(({ grant }) => grant);
   }
 
   /** The claims of the innermost open block. An inherited one counts too, because that changes only who goes first. */
@@ -106,7 +121,7 @@ class Scope {
     if (!named.some(Boolean)) {
       return decide(names.length, mode, this.isReentrant, inherited.flatMap((lender) => lender || []));
     }
-    // A shared block lends to a shared call in its context in any case. If it has the turn of the named lender, the
+    // A shared block that lends to its context does so to this call too. If it has the turn of the named lender, the
     // call would otherwise wait for itself.
     const lenders = named.flatMap((lender, i) => {
       const shared = mode === "shared" && inherited[i]?.mode === "shared" ? inherited[i] : null;
@@ -128,14 +143,14 @@ class Scope {
       if (!claim) {
         continue;
       }
-      const { loss } = block; // a lock that is past its deadline stops lending
+      const loss = block.lossOf(claim); // a lock that is past its deadline stops lending
       if (isAsking) {
-        this.asked = (this.asked || new Set()).add(block);
+        this.asked = (this.asked || new Map()).set(claim, block);
       }
       if (isAsking && loss) {
         return null;
       }
-      if (block.isOpen && claim.canLend) {
+      if (block.isOpen && claim.canLend && (isAsking || block.lendsToContext(claim))) {
         return claim;
       }
     }

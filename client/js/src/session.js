@@ -270,7 +270,7 @@ class Session {
    */
   async releaseGrant(grant, signal) {
     this.renewerFor(grant.want.ttlMs).remove(grant);
-    const problem = await release(this.transport, grant, signal);
+    const problem = await release(this.transport, grant, signal).finally(() => (grant.isReleased = true));
     if (problem) {
       this.warn(problem);
     }

@@ -77,9 +77,12 @@ for (const [description, { add, isCancelled }] of Object.entries({
   "children that borrow their further lock too": {
     add: (children, a, b, i) => children.add(0, [a, i === 0 ? b : newRoot("own")], FURTHER_LOCK),
   },
+  "children that wait for different names, beside others that pass them": {
+    add: (children, a, b, i) => children.add(0, i < CHILDREN / 2 ? [a, b, newRoot("own")] : [a], FURTHER_LOCK),
+  },
 })) {
   test(`the turns of ${description} take linear time`, (t) => {
-    const isDue = t.mock.method(Turn.prototype, "isDue");
+    const checks = t.mock.method(Turn.prototype, "findBlocker").mock;
     const [a, b, children] = [newRoot("a"), newRoot("b"), new Children()];
     const [holdsA, holdsB] = [a.addChild("exclusive"), b.addChild("exclusive")];
     const turns = times(CHILDREN, (i) => add(children, a, b, i));
@@ -91,6 +94,6 @@ for (const [description, { add, isCancelled }] of Object.entries({
     giveBack([holdsB]);
     children.drain();
     assert.equal(children.order.length, isCancelled ? 0 : CHILDREN);
-    assert.ok(isDue.mock.callCount() <= 6 * CHILDREN, `${isDue.mock.callCount()} checks`);
+    assert.ok(checks.callCount() <= 6 * CHILDREN, `${checks.callCount()} checks`);
   });
 }

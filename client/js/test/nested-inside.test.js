@@ -71,10 +71,38 @@ test("a shared block lends through the context, also to a call that names anothe
   assert.equal(await outer.inside(() => attempt(client, name, { ...SHARED, reentrant: true })), outer.lock.token);
   assert.deepEqual(warnings, []);
   await Promise.all([outer.release(), writing]);
+});
 
-  const read = (callback) => client.request(inside.name, { ...SHARED, inside, waitMs: 0 }, callback);
-  assert.equal(await read(() => read(tokenOf)), inside.token);
-  assert.match(warnings.join("\n"), /^.*deprecated.*$/);
+test("a reader that has borrowed an exclusive lock by name does not lend it to its context", async (t) => {
+  const [[client, warnings], name] = [newWarnedClient(t), newName()];
+  const inside = await client.acquire(name);
+  const reader = await enter(client, name, { ...SHARED, inside });
+  assert.equal(await reader.inside(() => attempt(client, name, SHARED)), null);
+  assert.equal(await reader.inside(() => attempt(client, name, { ...SHARED, inside })), null);
+  assert.equal(await attempt(client, name, { ...SHARED, inside: reader.lock }), inside.token);
+  const stranger = reader.inside(() => client.request(name, SHARED, tokenOf));
+  await untilQueued(client, name, 1);
+  await Promise.all([reader.release(), inside.release()]);
+  assert.ok(await stranger > inside.token);
+  assert.match(warnings.join("\n"), /^.*wait for itself.*$/);
+});
+
+test("a reader that has borrowed an exclusive lock with reentrant lends it to its context", async (t) => {
+  const [[client], name] = [newWarnedClient(t), newName()];
+  const outer = await enter(client, name);
+  const reader = await outer.inside(() => enter(client, name, { ...SHARED, reentrant: true }));
+  assert.equal(await reader.inside(() => attempt(client, name, SHARED)), outer.lock.token);
+});
+
+test("the warning of a wait at the cluster says why inside has not helped", async (t) => {
+  const [client, warnings] = newWarnedClient(t);
+  const wait = (name, options) => assert.rejects(client.request(name, { ...options, waitMs: 1 }, assert.fail));
+  const foreign = await newClient(t).acquire(newName());
+  await wait(foreign.name, { inside: foreign });
+  await client.request(newName(), (outer) => client.request(newName(), (inside) => wait(outer.name, { inside })));
+  await client.request(newName(), (inside) => wait(inside.name, { inside, holdMs: 1 }));
+  const reasons = warnings.map((warning) => warning.match(/another client|every level|never borrows/)?.[0]);
+  assert.deepEqual(reasons, ["another client", "every level", "never borrows"]);
 });
 
 test("a borrower that names its own lender again waits, and warns once", async (t) => {
@@ -111,26 +139,29 @@ test("a wait at the cluster lists the leases of named and inherited locks", asyn
   assert.deepEqual(headers.filter(Boolean), [`${await leaseOf(inherited.lock)},${await leaseOf(named)}`]);
 });
 
-test("a loop that passes each lock to its next round keeps no chain of them", async (t) => {
-  const client = newClient(t);
-  let lock = await client.acquire(newName());
-  for (let i = 0; i < 20; i++) {
-    const previous = lock;
-    lock = await client.acquire(newName(), { inside: previous });
-    await previous.release();
-  }
-  let length = 0;
-  for (let block = blockOf(lock); block; block = block.outer) {
-    length++;
-  }
-  assert.ok(length <= 3 && !(await isFree(client, lock.name)), `${length} blocks`);
-});
+for (const isBorrowing of [false, true]) {
+  test(`a loop that passes each ${isBorrowing ? "loan" : "grant"} to its next round keeps no chain`, async (t) => {
+    const [client, names] = [newClient(t), [newName(), newName()]];
+    let lock = await client.acquire(isBorrowing ? names : newName());
+    for (let i = 0; i < 20; i++) {
+      const previous = lock;
+      lock = await client.acquire(names[i % 2], { inside: previous });
+      await (isBorrowing && i === 0 ? null : previous.release());
+    }
+    let length = 0;
+    for (let block = blockOf(lock); block; block = block.outer) {
+      length++;
+    }
+    assert.ok(length <= 4 && !(await isFree(client, lock.name)), `${length} blocks`);
+  });
+}
 
 test("a chain keeps one lost block for each name", () => {
   let block = null;
   for (const name of ["b", "a", "a", "a"]) {
-    block = new Block(null, { want: { mode: "exclusive" }, claims: new Map([[name, {}]]) }, block);
+    const claims = new Map([[name, { name, grant: { check() {} } }]]);
+    block = new Block(null, { want: { mode: "exclusive" }, claims, check() {} }, block);
     block.outcome = { loss: new LockLostError(name) };
   }
-  assert.deepEqual(block.chain().map(({ loss }) => loss.message), ["a", "b"]);
+  assert.deepEqual(block.chain().map(({ outcome }) => outcome.loss.message), ["a", "b"]);
 });

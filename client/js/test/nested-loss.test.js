@@ -6,7 +6,7 @@ const assert = require("node:assert/strict");
 const { test } = require("node:test");
 const { LockLostError } = require("..");
 const {
-  aborted, enter, forceRelease, hold, isFree, newClient, newName, runProgram, until, untilQueued,
+  aborted, enter, forceRelease, hold, isFree, newClient, newName, runProgram, startProxy, until, untilQueued,
 } = require("./helpers");
 
 const QUICK = { ttlMs: 6000, onWarning() {} };
@@ -33,7 +33,8 @@ test("inside a lost lock, only the calls that ask to borrow it fail", async (t) 
   const [client, other, name] = [newClient(t, QUICK), newClient(t, QUICK), newName()];
   let retry, lost;
   await inLostBlock(client, name, async (outer) => {
-    const isTheLoss = (error) => error === outer.signal.reason;
+    const isTheLoss = (error) => error instanceof LockLostError && error.cause === outer.signal.reason &&
+      error.message.startsWith(`the enclosing lock ${name} was lost: `);
     for (const options of [{ reentrant: true }, { inside: outer }, { inside: outer, ifAvailable: true }]) {
       await assert.rejects(client.request(name, options, assert.fail), isTheLoss);
       await assert.rejects(client.acquire([newName(), name], options), isTheLoss);
@@ -102,4 +103,71 @@ test("a waiter fails when its lender is lost through another of its grants", asy
     await Promise.all([assert.rejects(client.request(a, { inside }, assert.fail), LockLostError), forceRelease(b)]);
   });
   await assert.rejects(call, (error) => error instanceof LockLostError && error.cause === undefined);
+});
+
+for (const option of ["inside", "reentrant"]) {
+  test(`the calls with ${option} that wait at a block fail if its grant was lost before it ended`, async (t) => {
+    const [client, name] = [newClient(t, { onWarning() {} }), newName()];
+    const outer = await enter(client, name);
+    const options = { [option]: option === "reentrant" || outer.lock };
+    const child = await outer.inside(() => hold(client, name, options));
+    const waiting = [1, 2].map(() => outer.inside(() => client.request(name, options, assert.fail)));
+    await forceRelease(name);
+    await outer.release();
+    await Promise.all([...waiting, child.done].map((call) => assert.rejects(call, LockLostError)));
+    assert.ok(await isFree(client, name));
+  });
+}
+
+test("a block that has ended normally stays in the chain while its grant may turn out lost", async (t) => {
+  const [client, name] = [newClient(t), newName()];
+  const outer = await client.acquire(name, { mode: "shared" });
+  const child = await client.acquire(name, { mode: "shared", inside: outer });
+  const inside = await client.acquire(newName(), { inside: outer });
+  await outer.release();
+  await forceRelease(name);
+  await assert.rejects(client.request(name, { inside }, assert.fail), LockLostError);
+  assert.ok(child.signal.reason instanceof LockLostError);
+});
+
+/** Takes a lock away, begins its release and delays that, and makes a call that names it, until that has its grant. */
+async function outrunRelease(t, options) {
+  const seen = { release: null, renewals: 0 };
+  const addrs = await startProxy(t, ({ url }, body, response) => {
+    seen.renewals += url.endsWith("/keepalive") ? 1 : 0;
+    if (url.endsWith("/release") && JSON.parse(body).locks[0].token === inside.token) {
+      seen.release = response;
+      return seen.respond ? seen.respond() : true;
+    }
+  });
+  const [client, name] = [newClient(t, { addrs, onWarning() {} }), newName()];
+  const inside = await client.acquire(name);
+  await forceRelease(name);
+  const released = inside.release().catch((error) => error);
+  const call = client.request(name, { inside, ttlMs: 3000, ...options }, tokenOf).catch((error) => error);
+  await until(() => seen.release && seen.renewals > 0);
+  const respond = (status, body) => {
+    seen.respond = () => Boolean(seen.release.writeHead(status).end(JSON.stringify(body)));
+    seen.respond();
+    return released;
+  };
+  return { client, inside, call, respond };
+}
+
+test("a call that outruns its lender's release keeps its new grant until the outcome is known", async (t) => {
+  const stop = new AbortController();
+  const [lost, unconfirmed, cancelled] = await Promise.all([{}, {}, { signal: stop.signal }].map((options) => {
+    return outrunRelease(t, options);
+  }));
+  await lost.respond(404, { code: "lease_not_found" });
+  assert.match((await lost.call).message, /^the enclosing lock .* was lost/);
+  assert.ok(await isFree(lost.client, lost.inside.name));
+
+  await unconfirmed.respond(403, { code: "forbidden" });
+  assert.ok(await unconfirmed.call > unconfirmed.inside.token);
+
+  stop.abort();
+  assert.equal(await cancelled.call, stop.signal.reason);
+  assert.ok(await isFree(cancelled.client, cancelled.inside.name));
+  await cancelled.respond(200, {});
 });

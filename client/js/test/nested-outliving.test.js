@@ -44,6 +44,25 @@ test("the first generation lends to a try, and the second only after a pause", a
   assert.equal(await client.request(second.name, { inside: second }, tokenOf), second.token);
 });
 
+test("readers hand a lock on without a pause, until a writer waits", async (t) => {
+  const [client, writer, name] = [newClient(t), newClient(t), newName()];
+  const readers = [await client.acquire(name, { mode: "shared" })];
+  const handOn = async () => {
+    const inside = readers.pop();
+    const next = await client.acquire(name, { mode: "shared", inside, ifAvailable: true });
+    await inside.release();
+    readers.push(next);
+    return next;
+  };
+  for (let i = 0; i < 6; i++) {
+    assert.ok(await handOn());
+  }
+  const writing = writer.request(name, Boolean);
+  await untilQueued(writer, name, 1);
+  assert.deepEqual([Boolean(await handOn()), Boolean(await handOn()), await handOn()], [true, true, null]);
+  await writing;
+});
+
 test("a pause ends with the wait, a cancellation, the lender, its loss, or the client", async (t) => {
   const client = newClient(t, { ttlMs: 6000 });
   const [ending, lost, closed] = await Promise.all([1, 2, 3].map(() => outlive(client, newName(), 6)));
