@@ -32,6 +32,7 @@ var faults = []fault{
 	{name: "consul-holder-isolated", run: isolateConsulHolder},
 	{name: "withdrawal-after-loss", run: withdrawAfterLoss},
 	{name: "dead-waiters", run: freezeWaiters},
+	{name: "full-proxy", run: fillProxies},
 	{name: "backup-across-hand-over", run: backUpAcrossHandOvers},
 	lasting("cut-off-follower", cutOffFollower, "nginx-paused"),
 	lasting("split-cluster", splitCluster, ""),
