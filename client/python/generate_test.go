@@ -23,7 +23,7 @@ const (
 // moduleOrder is the order of the modules in lockd.py, where the public classes come early. Base classes,
 // decorators and annotations without quotes are evaluated on import, so they must be defined before they are used.
 var moduleOrder = []string{
-	"__init__", "settings", "errors", "client", "blocks", "lock", "mutex", "lead", "misuse",
+	"__init__", "settings", "errors", "client", "blocks", "lock", "mutex", "reentry", "lead", "misuse",
 	"environment", "addresses", "hints", "cluster", "credentials", "tls",
 	"clock", "threads", "loop", "runtime", "gates", "engine", "job",
 	"messages", "responses", "retry", "call", "state",

@@ -81,8 +81,30 @@ say(attempt(outer.release), try_token("found", inside=outer))
 with client.lock("found") as outer:
     inner = client.lock("found", inside=outer)
 take_away(inner)
-say(attempt(inner.release), try_token("found", inside=inner), try_token("found", inside=outer) > outer.token)
-`, []string{"LockLost LockLost", "LockLost LockLost True"}},
+say(attempt(inner.release), try_token("found", inside=inner), try_token("found", inside=outer))
+`, []string{"LockLost LockLost", "LockLost LockLost LockLost"}},
+		{"a new grant proves the loss of one that is still lent", `
+with client.lock("lent", ttl=3600) as outer:
+    with client.lock("lent", inside=outer) as ended:
+        child = client.lock("lent", inside=ended)
+    between = client.lock("between", inside=ended)
+    take_away(outer)
+beyond = client.lock("beyond", inside=between)
+say(child.lost, try_token("lent", inside=beyond), child.lost, try_token("lent", inside=outer), held("lent"))
+`, []string{"False LockLost True LockLost False"}},
+		{"a call awaits the release that may reveal a loss", `
+for error in None, lockd.LockdError("unconfirmed"), lockd.LockLost("gone"):
+    outer, reports, outcomes = client.lock("flight", shared=True), queue.SimpleQueue(), []
+    outer._grant._send_release = lambda timeout, on_done, **_: reports.put(on_done)
+    start(lambda: attempt(outer.release))
+    report = reports.get()
+    take_away(outer)
+    thread = start(lambda: outcomes.append(try_token("flight", inside=outer)))
+    watching(1)
+    report(error)
+    thread.join()
+    say(outcomes[0] if isinstance(outcomes[0], str) else outcomes[0] > outer.token, held("flight"))
+`, []string{"True False", "True False", "LockLost False"}},
 		{"a call that waits for its turn fails, although the block has ended", `
 with contextlib.suppress(lockd.LockLost), client.lock("turn") as outer:
     first, second = Borrower("turn").inside(), Borrower("turn")
@@ -156,6 +178,18 @@ with lock:
 waiter.join()
 say(tokens[0] > lock.token)
 `, []string{"[0, 0.01, 0.1] True", "0 True", "LockHeld LockHeld", "60 True", "True", "True"}},
+		{"readers pause only while a writer waits", `
+lockd._FIRST_LENDING_PAUSE = 3600
+def next_round(lock):
+    successor = client.lock("readers", shared=True, inside=lock, wait=0)
+    lock.release()
+    return successor
+root = client.lock("readers", shared=True)
+lock = next_round(next_round(root))
+say(lock.token == root.token, try_token("readers", shared=True, inside=lock) > root.token)
+writer = queue_writer("readers")
+say(try_token("readers", shared=True, inside=lock), lock.release(), writer.join())
+`, []string{"True True", "LockHeld None None"}},
 		{"a loop that restarts itself lets a writer in", `
 async def main(options):
     async def round(outer):
@@ -237,11 +271,45 @@ with client.lock("read", shared=True) as outer, client.lock("other") as other:
     writer, context = queue_writer("read"), contextvars.copy_context()
     stranger = elsewhere(lambda: client.lock("stranger"))
     say(elsewhere(lambda: try_token("read", shared=True, inside=stranger), context) == outer.token, logged())
-    with client.lock("other", shared=True, inside=other):
-        context = contextvars.copy_context()
-        say(elsewhere(lambda: try_token("other", shared=True, inside=other), context) == other.token)
 writer.join()
-`, []string{"True []", "True"}},
+`, []string{"True []"}},
+		{"a reader that has named an exclusive lock lets no stranger in", `
+read = functools.partial(try_token, "mixed", shared=True)
+with client.lock("mixed") as outer:
+    with client.lock("mixed", shared=True, inside=outer) as reader, client.lock("mixed", shared=True):
+        context = contextvars.copy_context()
+        say(elsewhere(read, context), elsewhere(lambda: read(inside=outer), context))
+        say(read() == elsewhere(lambda: read(inside=reader)) == outer.token)
+    with client.lock("mixed", shared=True, reentrant=True):
+        say(elsewhere(read, contextvars.copy_context()) == outer.token)
+`, []string{"LockHeld LockHeld", "True", "True"}},
+		{"a wait at the cluster says why inside has not helped", `
+wait = lambda **options: token_of("advice", wait=0.01, **options)
+with client.lock("advice") as outer:
+    say(attempt(lambda: wait(inside=outer, through=observer)), "belongs to another client" in warnings.get())
+with client.lock("advice"):
+    say(attempt(lambda: wait(inside=outer)), "at every level" in warnings.get())
+`, slices.Repeat([]string{"LockHeld True"}, 2)},
+		{"a reused Lock never names another thread's grant", `
+reused, entered, may_end = client.lock("reused"), threading.Event(), threading.Event()
+name_it = lambda: try_token("reused", inside=reused)
+def block():
+    with reused:
+        say(name_it() == reused.token)
+        entered.set()
+        may_end.wait()
+with reused:
+    say(elsewhere(name_it) == reused.token)
+thread = start(block)
+entered.wait()
+say(name_it(), elsewhere(name_it))
+may_end.set()
+thread.join()
+with contextlib.suppress(lockd.LockLost), reused:
+    lose(reused)
+start(block).join()
+say(name_it(), elsewhere(name_it))
+`, []string{"True", "True", "RuntimeError RuntimeError", "True", "LockLost RuntimeError"}},
 		{"a loop that passes each lock to its next round keeps no old ones", `
 def count():
     gc.collect()
@@ -275,8 +343,10 @@ with client.lock("sales"):
     token_of("sales", reentrant=True)
 say(logged())
 asyncio.run(add_rows(tasks_client, lambda _: {"reentrant": True}))
-say([("deprecated" in text, "inside" in text, "wait for itself" in text) for text in logged()])
-`, []string{"True", "True", "[]", "True", "[(True, True, False)]"}},
+[text] = logged()
+site = " at <string>:%d" % (add_rows.__code__.co_firstlineno + 2)
+say("deprecated" in text, "inside" in text, "wait for itself" in text, text.endswith(site))
+`, []string{"True", "True", "[]", "True", "True True False True"}},
 	})
 }
 
@@ -291,13 +361,55 @@ with m as outer:
     borrower, before = Borrower("again").inside(), contextvars.copy_context()
     say(enter_again(), borrower.end(), enter_again())
     with m as inner:
-        say(inner is outer, elsewhere(lambda: try_token("again", reentrant=True), before), enter_again())
+        say(inner == outer, elsewhere(lambda: try_token("again", reentrant=True), before), enter_again())
         context = contextvars.copy_context()
         tokens = {elsewhere(lambda: try_token("again", **o), context) for o in ({"reentrant": True}, {"inside": inner})}
         say(tokens == {outer.token}, elsewhere(lambda: token_of("again", inside=outer, wait=0.01)))
     say(elsewhere(lambda: try_token("again", inside=outer)) == outer.token)
 say(held("again"), sum("wait for itself" in text for text in logged()))
 `, []string{"LockHeld None entered", "True LockHeld entered", "True LockHeld", "True", "False 1"}},
+		{"its helpers borrow from it", `
+with m as outer, m as inner:
+    with m:
+        say(elsewhere(lambda: try_token("again", inside=inner)))
+        innermost = m.current
+        say(elsewhere(lambda: try_token("again", inside=innermost)) == outer.token)
+    say({elsewhere(lambda: try_token("again", inside=lock)) for lock in (inner, innermost)} == {outer.token})
+`, []string{"LockHeld", "True", "True"}},
+		{"its Lock acts for the outer one", `
+with m as outer:
+    with m as inner:
+        inner.report(5)
+    say(inner.lost, inner.token == outer.token, inner in {outer}, isinstance(inner, lockd.Lock))
+say(inner.lost, reports("again")[0])
+for index in 0, 1:
+    with contextlib.suppress(lockd.LockLost), m as outer, m as inner:
+        (outer, inner)[index].release()
+        say(held("again"))
+`, []string{"False True True True", "True (5, None)", "False", "False"}},
+		{"a free turn needs no other thread", `
+with m:
+    client._run = None
+    say(enter_again())
+`, []string{"entered"}},
+		{"one thread never waits for its own turn", `
+other = client.mutex("again", reentrant=True, wait=0)
+def rows(manager):
+    with manager():
+        yield
+def borrow():
+    return try_token("again", reentrant=True) == outer.token
+with m as outer:
+    for _ in rows(lambda: m):
+        say(borrow(), attempt(other(lambda: "entered")))
+    for _ in rows(lambda: client.lock("again", reentrant=True)):
+        say(enter_again())
+    before, bare = contextvars.copy_context(), client.lock("again", reentrant=True)
+    with m, bare:
+        say(borrow())
+    with m:
+        say(before.run(borrow))
+`, []string{"True entered", "entered", "True", "True"}},
 		{"its own borrowers and generators do not keep it out", `
 def steps():
     with m:

@@ -835,9 +835,12 @@ def _scopes_around(named: "Sequence[_Scope]") -> "tuple[_Scope, ...]":
     holdings = _enclosing_locks()
     if not holdings:
         return tuple(named)
-    caller, suspended = _current_caller(), _suspended_locks(holdings)
-    own = [holding for holding in holdings if holding._caller == caller and holding not in suspended]
-    return (*_without_ended(scope for holding in own for scope in (*holding._around, holding._scope)), *named)
+    caller, suspended, around = _current_caller(), _suspended_locks(holdings), set()
+    for holding in reversed(holdings):
+        # A block that is around an inner one has already brought the blocks around itself.
+        if holding._scope not in around and holding._caller == caller and holding not in suspended:
+            around.update(holding._around, [holding._scope])
+    return (*_without_ended(around), *named)
 
 
 def _enter_block(holding: "_Holding", is_running: "Callable[[], object] | None" = None) -> None:
@@ -881,6 +884,17 @@ def _key_of_frame(frame: Any) -> "tuple[int, object]":
     return id(frame), frame.f_code
 
 
+def _call_site() -> str:
+    """Return the file and the line at which the program has called the library."""
+    frame = sys._getframe()
+    while frame.f_back:
+        module = frame.f_globals.get("__name__") or ""
+        if module != __name__ and not {"lockd", "lockd_asyncio", "contextlib"}.intersection(module.split(".")):
+            break
+        frame = frame.f_back
+    return "%s:%s" % (frame.f_code.co_filename, frame.f_lineno)
+
+
 def _current_caller() -> "tuple[threading.Thread, object]":
     """Return the thread, and the task of asyncio or None."""
     asyncio = sys.modules.get("asyncio")  # without it there are no tasks, and it is slow to import
@@ -908,7 +922,7 @@ def _call_if_alive(reference: weakref.WeakMethod, argument: object) -> None:
 def _scopes_of_inside(inside: object) -> "tuple[_Scope, ...] | None":
     """Check the option inside of Client.lock, and return the argument of _Want."""
     if isinstance(inside, Lock):
-        return _named_scopes(inside._grant)
+        return _named_scopes(inside._meant_holding())
     if inside is _NOT_GIVEN:
         return None
     if inside is not None:
@@ -936,6 +950,9 @@ class Lock:
 
     lease_id is the public id of the latest grant's lease, by which state and watch name the holder.
     It is no secret. With several locks of which some are borrowed, it is that of the first lock.
+
+    Once it has been acquired again, only the thread that has used its latest grant can give it as inside. Elsewhere,
+    the call raises RuntimeError, because it could be work of an earlier grant. Each block of a Mutex has its own Lock.
     """
 
     def __init__(
@@ -958,6 +975,7 @@ class Lock:
         self._description = want.description
         self._want = want
         self._on_lost = on_lost
+        self._is_reused = False  # it has been acquired again
         # Its attribute grant is the one that a thread has last used, in a block or in on_lost.
         self._local = threading.local()
         # If a signal's exception comes before the block, this object is dropped. A bare lock is meant to outlive it.
@@ -1064,6 +1082,8 @@ class Lock:
         While calls inside its block still borrow the lock, this returns immediately, and the last of them releases it.
         """
         self._local.grant = getattr(self._local, "grant", self._grant)  # a second call must not hit a later grant
+        for turn in reversed(self._local.grant._reentries):  # these blocks have the same Lock, and must not keep it
+            turn.begin_release(lambda _: None)  # the release below reports a loss
         self._local.grant.release()
 
     def wait_lost(self, timeout: "float | None" = None) -> bool:
@@ -1084,6 +1104,7 @@ class Lock:
                 # Nothing may keep this object alive if the block never begins. A traceback can, hence the deadline.
                 report_loss = functools.partial(_call_if_alive, weakref.WeakMethod(report_loss))
                 grant._enter_by = _clock() + self._want.ttl
+            self._is_reused = hasattr(self, "_grant")
             # In this order, a thread that passes check() cannot read the token of an earlier grant.
             self.tokens, self.token = grant.tokens, grant.tokens[0]
             self.name, self.lease_id = grant.name, grant.lease_id
@@ -1095,6 +1116,18 @@ class Lock:
 
         outcomes = queue.SimpleQueue()
         self._client._run(_new_wait(self._client, self._want, wait, user, outcomes.put), outcomes, accept)
+
+    def _meant_holding(self) -> "_Holding":
+        """Return the grant that the caller names by giving this Lock as inside."""
+        latest, own = self._grant, getattr(self._local, "grant", None)
+        if own is latest or not self._is_reused:
+            return latest
+        if own and own._scope.loss:
+            return own
+        raise RuntimeError(
+            "lock %s: inside cannot tell which grant is meant, because this Lock was acquired again in another thread; "
+            "use client.mutex(), or a new client.lock() for each with statement" % self._description
+        )
 
     def _report_loss(self, grant: "_Holding") -> None:
         self._local.grant = grant  # a release() in on_lost must not hit a later grant
@@ -1141,8 +1174,9 @@ class Mutex:
     with its task and its context of contextvars, because a server's pool runs many requests in one thread.
     A reentrant Mutex also borrows from the caller's other locks with its name, but never from another caller.
 
-    Entering again yields the same Lock, after any borrower of an exclusive one has ended. A thread that gives that
-    Lock as inside waits for the end of the inner block, unless it has that block's context.
+    Entering again waits for other threads that have borrowed an exclusive lock. It yields a Lock that is equal to the
+    outer one, and differs only as the option inside: a call that names it borrows from the inner block, and one that
+    names the outer Lock waits for the end of that block.
 
     A with statement or an ExitStack releases its own Lock, in whichever thread it ends. After any other call of
     __exit__, the Locks that it could mean are kept until all their blocks have ended.
@@ -1161,7 +1195,7 @@ class Mutex:
         entry = self._own_entry()
         if not entry or entry.pid != os.getpid():
             raise RuntimeError("lock %s: this caller does not hold the Mutex" % self._description)
-        return entry.lock
+        return entry.yielded
 
     def __enter__(self) -> Lock:
         is_running = _WatchedExit.of_statement(self, sys._getframe().f_back)
@@ -1173,66 +1207,46 @@ class Mutex:
                 raise RuntimeError("lock %s: another task holds the Mutex; use lockd_asyncio" % self._description)
         outer = self._own_entry()
         is_nested = outer is not None and outer.pid == os.getpid()  # a forked child holds nothing
-        turn = None
         if is_nested:
             if not self._is_reentrant:
                 raise RuntimeError("lock %s: this thread holds the Mutex, which is not reentrant" % self._description)
             lock = outer.lock
-            lock.check()
-            turn = self._take_turn(outer, is_running)
+            turn = _begin_reentry(lock, is_running)
+            yielded = _Reentry(lock, turn) if turn else outer.yielded
             with self._client._changed:
                 others = [user for user in lock._grant._users if user() and user is not is_running]
                 lock._grant._users = others + [is_running]
         else:
-            lock = self._acquire()
+            lock = yielded = self._acquire()
+            turn = None
             try:
                 lock._enter(is_running)
             except BaseException:
                 lock._abandon_if_unused()
                 raise
         entry = _Entry(lock, _block_owner(sys._getframe()), thread, task, is_running)
-        entry.turn = turn
+        entry.turn, entry.yielded = turn, yielded
         _entries_of_context.set((*(known for known in _entries_of_context.get() if known()), weakref.ref(entry)))
         with self._client._changed:
             self._entries.append(entry)
-        return lock
-
-    def _take_turn(self, outer: "_Entry", is_running: "Callable[[], object]") -> "Lock | None":
-        """Borrow the lock of an entry for the block that enters again, so that no other borrower runs beside it."""
-        grant, caller = outer.lock._grant, _current_caller()
-        own = [h for h in _enclosing_locks() if h._caller == caller and set(h._want.names) & set(grant._want.names)]
-        if any(holding._want.mode != "exclusive" for holding in [grant, *own[-1:]]):
-            return None  # it has no turns
-        names = ["/".join(name) for name in grant._want.names]
-        lender = (outer.turn or outer.lock)._grant
-        want = _Want(self._client, names, wait=grant._want.wait, inside=_named_scopes(lender))
-        turn = Lock._take(self._client, want, None, True)
-        try:
-            outer.lock.check()  # if another thread has released it meanwhile, turn is a new grant
-            turn._enter(is_running)
-        except BaseException:
-            turn._abandon_if_unused()
-            raise
-        scope = grant._scope
-        scope.reentries = (*(reentry for reentry in scope.reentries if reentry.open_holding()), turn._grant._scope)
-        return turn
+        return yielded
 
     @_WatchedExit
     def __exit__(self, exc_type: object, exc_value: object, traceback: object) -> None:
         owner = _block_owner(sys._getframe())
         with self._client._changed:
             before = {entry.lock for entry in self._entries if entry.lock}
-            turns = {entry.turn for entry in self._entries if entry.turn}
+            reentries = [entry for entry in self._entries if entry.turn]
             candidates = self._record_exit(owner)
             self._drop_ended_blocks()
             unused = before - {entry.lock for entry in self._entries}
-            turns -= {entry.turn for entry in self._entries}
+            ended = set(reentries).difference(self._entries)
         with contextlib.ExitStack() as releases:  # all of them run, even if one raises
             for lock in unused:
                 # The loss of another block's lock is no error of this block.
                 releases.callback(lock.__exit__, exc_type if lock in candidates else LockLost, exc_value, traceback)
-            for turn in turns:  # these run first, and leave a loss to the Lock that the block has got
-                releases.callback(turn.__exit__, LockLost, exc_value, traceback)
+            for entry in ended:  # these run first
+                releases.callback(_end_reentry, entry.lock, entry.turn)
         if exc_type is None:
             for lock in candidates - unused:
                 if len(candidates) == 1 or not lock._grant._is_released:
@@ -1295,7 +1309,8 @@ class _Entry:
     ) -> None:
         self.is_running = is_running  # see _WatchedExit
         self.lock = lock
-        self.turn = None  # the Lock with which a block that has entered again borrows lock
+        self.turn = None  # the _Loan with which a block that has entered again borrows lock
+        self.yielded = lock  # or the _Reentry that stands for it
         self.owner = owner  # see _block_owner
         self.pid = os.getpid()
         self.thread = thread
@@ -1315,6 +1330,99 @@ def _block_owner(frame: Any) -> object:
         if frame.f_code.co_name not in ("__enter__", "__exit__") or not frame.f_back:
             return frame
         frame = frame.f_back
+
+
+# ---- reentry.py: The turn of a block that enters a Mutex again, which keeps it from running beside a borrower.
+
+class _Reentry(Lock):
+    """The Lock of such a block. It equals the outer Lock, and shares all of its state.
+
+    It differs only as the option inside, where it names the block's turn. A call that names the outer Lock may have
+    been started before the block, so it has to wait for its end. But the block itself may wait for its own helpers.
+    """
+
+    __slots__ = ("_outer", "_turn")
+
+    def __init__(self, outer: Lock, turn: "_Loan") -> None:
+        self.__dict__ = outer.__dict__
+        self._outer = outer
+        self._turn = turn
+
+    def __eq__(self, other: object) -> bool:
+        return self._outer is getattr(other, "_outer", other)
+
+    def __hash__(self) -> int:
+        return hash(self._outer)
+
+    def _meant_holding(self) -> "_Holding":
+        return super()._meant_holding() if self._is_reused else self._turn
+
+
+def _begin_reentry(outer: Lock, is_running: "Callable[[], object]") -> "_Loan | None":
+    """Borrow the locks of a Mutex for a further block, and enter the loan. Return None if they have no turns."""
+    client, held, turn = outer._client, outer._grant, None
+    try:
+        with client._changed:
+            outer.check()
+            lenders = _own_lenders(held)
+            if not lenders:
+                return None
+            named = _in_nesting_order([*_named_scopes(held), *(lender._scope for lender in lenders.values())])
+            want = _Want(client, ["/".join(name) for name in lenders], wait=held._want.wait, inside=named)
+            claims = [lender._scope.claims[name] for name, lender in lenders.items()]
+            if not any(claim.borrowers or claim in client._borrowers.queues for claim in claims):
+                turn = _Loan(client, want, lenders, is_running)
+                turn._ends_with_users = True
+                turn.begin()
+        if not turn:
+            outcomes = queue.SimpleQueue()
+            turn = client._run(_new_wait(client, want, want.wait, is_running, outcomes.put), outcomes, _tie_to_users)
+        with client._changed:
+            outer.check()  # if another thread has released it meanwhile, turn is a new grant
+            _enter_reentry(turn, held, is_running)
+    except BaseException:  # also KeyboardInterrupt
+        if turn:
+            turn.abandon(has_worked=False)
+        raise
+    return turn
+
+
+def _own_lenders(held: "_Holding") -> "dict[tuple[str, str], _Holding]":
+    """Return, for each name that has turns, the innermost of the caller's own calls that have borrowed it.
+
+    Waiting for the turn that such a call has would never end, even if it is in a suspended generator or has no block.
+    """
+    caller, lenders = _current_caller(), {}
+    for name in held._want.names:
+        lender = borrower = held
+        while borrower and lender._want.mode == "exclusive":
+            borrower = next((h for h in lender._scope.claims[name].open_borrowers() if h.belongs_to(caller)), None)
+            lender = borrower or lender
+        if lender._want.mode == "exclusive":
+            lenders[name] = lender
+    return lenders
+
+
+def _tie_to_users(turn: "_Holding") -> "_Holding":
+    turn._ends_with_users = True
+    return turn
+
+
+def _enter_reentry(turn: "_Loan", held: "_Holding", is_running: "Callable[[], object]") -> None:
+    turn._is_reentry, turn._block_thread = True, threading.current_thread()
+    held._reentries += (turn,)
+    _enter_block(turn, is_running)
+    # It lends to whom the outer block would, so also to the code that has suspended its generator inside that block.
+    turn._generator = turn._generator and held._generator
+    turn._scope.is_lent_by_name = held._scope.is_lent_by_name
+
+
+def _end_reentry(outer: Lock, turn: "_Loan") -> None:
+    """Give back a turn. The outer Lock reports a loss."""
+    with outer._client._changed:
+        turn._is_statement_running = None
+        outer._grant._reentries = tuple(other for other in outer._grant._reentries if other is not turn)
+        turn.begin_release(lambda _: None)
 
 
 # ---- lead.py: Marks the requests of Client.lead, and paces its terms.
@@ -3746,17 +3854,20 @@ class _Claim:
     an exclusive claim is free when it has no borrowers, and a chain of blocks that outlive each other stays short.
     """
 
-    __slots__ = ("lender", "borrowers", "is_ended", "_root", "_is_direct", "_outlived")
+    __slots__ = ("holding", "lender", "borrowers", "is_ended", "loss", "was_kept", "_root", "_is_direct", "_outlived")
 
-    def __init__(self, lender: "_Claim | None" = None) -> None:
+    def __init__(self, holding: "_Holding", lender: "_Claim | None" = None) -> None:
+        """A borrower's claim must then be added to lender.borrowers."""
+        self.holding = weakref.ref(holding)
         self.lender = lender
         self.borrowers: "set[_Claim]" = set()
         self.is_ended = False
+        # The root records the fate of the grant. Its block can end normally before that is known.
+        self.loss: "str | None" = None
+        self.was_kept = False  # the release has ended, and has revealed no loss
         self._root = lender and lender.root
         self._is_direct = True  # the block from which it has borrowed is still open
         self._outlived = 0  # how many blocks from here up to lender have outlived the block that lent to them
-        if lender:
-            lender.borrowers.add(self)
 
     @property
     def root(self) -> "_Claim":
@@ -3778,6 +3889,10 @@ class _Claim:
             lender.borrowers.discard(self)
             self.lender = None
         return lender
+
+    def open_borrowers(self) -> "list[_Holding]":
+        holdings = [borrower.holding() for borrower in self.borrowers]
+        return [holding for holding in holdings if holding and holding._is_open()]
 
     def descends_from(self, other: "_Claim") -> bool:
         claim = self.lender
@@ -3816,7 +3931,7 @@ class _Scope:
         self.serial = next(self.serials)  # a borrower's is greater than its lender's
         self.claims: "dict[tuple[str, str], _Claim]" = {}
         self.loss: "str | None" = None  # why the lock was lost before the block had ended
-        self.reentries: "tuple[_Scope, ...]" = ()  # the blocks in which a Mutex was entered again with this lock
+        self.is_lent_by_name = False  # it has borrowed with the option inside, or its lender has
 
     def open_holding(self) -> "_Holding | None":
         holding = self.holding()
@@ -3827,6 +3942,14 @@ class _Scope:
         holding = self.open_holding()
         return holding if holding and not holding.lost else None
 
+    def loss_of(self, name: "tuple[str, str]") -> "str | None":
+        """Return why the block was lost, or its grant of a name, even if that was noticed after the block's end."""
+        root = self.claims[name].root
+        grant = root.holding()
+        if grant:
+            grant._lose_if_expired(_clock())
+        return self.loss or root.loss
+
 
 def _in_nesting_order(scopes: "Iterable[_Scope]") -> "tuple[_Scope, ...]":
     """Return the scopes of this process without duplicates, the outermost first."""
@@ -3835,9 +3958,14 @@ def _in_nesting_order(scopes: "Iterable[_Scope]") -> "tuple[_Scope, ...]":
 
 
 def _without_ended(scopes: "Iterable[_Scope]") -> "tuple[_Scope, ...]":
-    """Drop the blocks that have ended normally, which neither lend nor make a call fail."""
-    relevant = [scope for scope in set(scopes) if scope.open_holding() or scope.loss]
-    return _in_nesting_order(relevant)[-_MAX_ENCLOSING_LOCKS:]
+    """Drop the ended blocks that cannot make a call fail. Of those that have used one grant, the last is enough."""
+    relevant, seen = [], set()
+    for scope in reversed(_in_nesting_order(scopes)):
+        doubtful = {claim.root for claim in scope.claims.values() if not claim.root.was_kept}
+        if scope.loss or doubtful - seen or scope.open_holding():
+            relevant.append(scope)
+            seen |= doubtful
+    return tuple(reversed(relevant[:_MAX_ENCLOSING_LOCKS]))
 
 
 # ---- holding.py: What the holder of a grant has in common with a call that borrows it.
@@ -3870,6 +3998,7 @@ class _Holding:
         self._scope = _Scope(self)
         self._around = ()  # the _Scopes of the blocks that are proven to be around its block
         self._is_statement_running = None  # see _enter_block
+        self._reentries = ()  # the _Loans with which its Mutex was entered again
 
     @property
     def lost(self) -> bool:
@@ -3993,7 +4122,7 @@ class _Grant(_Holding):
     def __init__(self, client, want, sent_at, grant, user):
         want = want.narrowed(grant)
         super().__init__(client, want, user)
-        self._scope.claims = {name: _Claim() for name in want.names}
+        self._scope.claims = {name: _Claim(self) for name in want.names}
         self.tokens = _tokens_of(grant)
         self.slots = [slot for g in grant.get("grants", [grant]) for slot in g.get("slots", [])]
         self.resources = [name for g in grant.get("grants", [grant]) for name in g.get("resources", [])]
@@ -4041,12 +4170,14 @@ class _Grant(_Holding):
     def begin_release(self, on_done: "Callable[[Exception | None], object]") -> None:
         """Release the lock without blocking. on_done gets what release would raise, or None."""
         def report(error: "Exception | None") -> None:
-            self._client._releasing.discard(self)
-            reason = lost_reason or (error if isinstance(error, LockLost) else None)
+            reason = lost_reason or (str(error) if isinstance(error, LockLost) else None)
+            with self._client._changed:
+                self._client._releasing.discard(self)
+                self._record_fate(reason)
             if reason:
                 self._was_lost = True
                 if not self._is_left:
-                    self._scope.loss = str(reason)
+                    self._scope.loss = reason
                 on_done(LockLost("%s: %s" % (self._description, reason)))
             elif error:
                 unconfirmed = LockdError("release %s: no node has confirmed it: %s" % (self._description, error))
@@ -4132,6 +4263,12 @@ class _Grant(_Holding):
         self._stop_lending()
         self._client._changed.notify_all()
 
+    def _record_fate(self, loss: "str | None") -> None:
+        """Tell the calls inside its blocks that it was lost, or else that its release has ended."""
+        for claim in self._scope.claims.values():
+            claim.loss, claim.was_kept = claim.loss or loss, not loss
+        self._client._borrowers.wake_watchers(self._scope)
+
     def _is_needed(self, now: float) -> bool:
         return any(now < holding._enter_by and holding._is_in_use() for holding in (self, *self._loans))
 
@@ -4176,6 +4313,7 @@ class _Grant(_Holding):
     def _lose(self, reason):
         if self in self._client._held:
             self._client._held.discard(self)
+            self._record_fate(reason)
             for holding in (self, *self._loans):
                 holding._note_loss(reason)
             self._client._changed.notify_all()
@@ -4192,15 +4330,27 @@ class _Loan(_Holding):
     def __init__(
         self, client: Client, want: _Want, lenders: "dict[tuple[str, str], _Holding]", user: "Callable[[], object]"
     ) -> None:
-        """The caller has client._changed."""
+        """The caller has client._changed, and keeps it until it has called begin."""
         super().__init__(client, want, user)
         self.slots, self.resources = [], []
-        self._scope.claims = {name: _Claim(lender._scope.claims[name]) for name, lender in lenders.items()}
+        self._scope.claims = {name: _Claim(self, lender._scope.claims[name]) for name, lender in lenders.items()}
+        self._scope.is_lent_by_name = bool(want.inside) or any(h._scope.is_lent_by_name for h in lenders.values())
         self._sources = {name: lender._grant_of(name) for name, lender in lenders.items()}
         self._own = None  # the _Grant of the names that were not borrowed
         self._due = []  # the grants whose release it has begun
+        self._taker = None  # the thread and the task that have borrowed it
+        self._is_reentry = False  # it is the turn of a block that has entered a Mutex again
+
+    def begin(self) -> None:
+        """Keep the grants, and take the turns. In this order, the reaper can undo what a signal has interrupted."""
         for grant in self._grants():
             grant._add_loan(self)
+        for claim in self._scope.claims.values():
+            claim.lender.borrowers.add(claim)
+
+    def belongs_to(self, caller: "tuple[object, object]") -> bool:
+        """Report whether a thread and task are in its block, or hold it without one."""
+        return caller == (self._caller if self._block_thread else self._taker)
 
     def add_own(self, grant: "_Grant") -> None:
         """Take over the grant of the other names. The caller has client._changed."""
@@ -4297,13 +4447,14 @@ class _Surroundings:
         self.client = client
         self.want = want
         self.caller = _current_caller()
+        self.call_site = "" if client._borrowers.has_warned_of_inheritance else _call_site()
         holdings = _enclosing_locks()
         inherited = [holding._scope for holding in holdings]
         self.suspended = {h._scope for h in _suspended_locks(holdings)}  # the call may be unrelated to these
         own = {holding._scope for holding in holdings if self.is_own(holding)}
         # The call's option asks the blocks in asked to lend, but relies on none in doubtful. The outermost is first.
         if want.inside:
-            self.named = self.named_scopes(inherited, own)
+            self.named = self.named_scopes(own)
             self.scopes = _in_nesting_order([*self.named, *inherited])
             self.asked, self.doubtful = self.named, set()
         else:
@@ -4312,19 +4463,20 @@ class _Surroundings:
             self.doubtful = set(inherited) - own if want.is_bound_to_caller else self.suspended
         self.innermost = next((scope for scope in reversed(self.scopes) if scope.open_holding()), None)
 
-    def named_scopes(self, inherited: "list[_Scope]", own: "set[_Scope]") -> "tuple[_Scope, ...]":
+    def named_scopes(self, own: "set[_Scope]") -> "tuple[_Scope, ...]":
         """Return the named blocks, and those that continue them, whose turn the call would wait for in vain."""
         roots = {claim.root for scope in self.want.inside for claim in scope.claims.values()}
         borrowers = [scope for scope in own if any(claim.root in roots for claim in scope.claims.values())]
-        reentries = {reentry for scope in self.want.inside for reentry in scope.reentries}.intersection(inherited)
-        return _in_nesting_order([*self.want.inside, *borrowers, *reentries])
+        return _in_nesting_order([*self.want.inside, *borrowers])
 
     def is_own(self, holding: _Holding) -> bool:
         """Report whether the caller's own thread and task are in a block, which therefore waits for the call."""
         return holding._caller == self.caller and holding._scope not in self.suspended
 
-    def is_proven(self, lender: _Holding) -> bool:
-        return self.is_own(lender) or lender._scope in self.named
+    def is_risky(self, name: "tuple[str, str]", lender: _Holding) -> bool:
+        """Report whether a block would lend an exclusive grant only because the call has inherited it."""
+        is_proven = self.is_own(lender) or lender._scope in self.named
+        return lender._grant_of(name)._want.mode == "exclusive" and not is_proven
 
     def candidates(self, name: "tuple[str, str]", scopes: "Sequence[_Scope]") -> "Iterator[_Scope]":
         """Yield those of the scopes that could lend a name, the innermost first."""
@@ -4344,22 +4496,53 @@ class _Surroundings:
                 if lender:
                     lenders[name] = lender
                     break
-                if scope.loss and scope not in self.doubtful:
-                    raise LockLost("the enclosing lock %s was lost: %s" % ("/".join(name), scope.loss))
+                loss = scope.loss_of(name)
+                if loss and scope not in self.doubtful:
+                    raise LockLost("the enclosing lock %s was lost: %s" % ("/".join(name), loss))
         if any(lender._scope in self.doubtful for lender in lenders.values()):
             return {}
         if lenders and self.want.inside and self.want.mode == "shared":  # readers also lend through the context
             for name, nearest in self.nearest_lenders().items():
                 if nearest._want.mode == "shared" and (name not in lenders or lenders[name]._want.mode != "shared"):
                     lenders[name] = nearest
-        return lenders
+        return {name: self.own_reentry(name, lender) or lender for name, lender in lenders.items()}
+
+    def own_reentry(self, name: "tuple[str, str]", lender: _Holding) -> "_Holding | None":
+        """Return the innermost of the blocks with which the caller itself has taken the lender's turn for a Mutex."""
+        reentry = None
+        while lender and lender._want.mode == "exclusive":
+            borrowers = lender._scope.claims[name].open_borrowers()
+            lender = next((loan for loan in borrowers if loan._is_reentry and self.is_own(loan)), None)
+            reentry = lender or reentry
+        return reentry
+
+    def settle(self, own: _Holding) -> "list[_Scope]":
+        """Find out the fate of the grants that a new one replaces. Return those whose release has yet to show it.
+
+        A block can end normally without knowing of a loss, because its release waits for a borrower, or is in flight.
+        """
+        releasing = []
+        for name in own._want.names:
+            for scope in self.candidates(name, self.asked):
+                root = scope.claims[name].root
+                grant = root.holding()
+                if not grant or root.loss or root.was_kept:
+                    continue
+                if not grant._is_released and "exclusive" in (grant._want.mode, own._want.mode):
+                    grant._lose("another call has been granted it")
+                elif grant._is_released and scope not in self.doubtful:
+                    releasing.append(grant._scope)
+        return releasing
 
     def nearest_lenders(self) -> "dict[tuple[str, str], _Holding]":
-        """Return the innermost block that holds each name, whatever the call's options."""
+        """Return the innermost block that holds each name, whatever the call's options.
+
+        An exclusive grant that was lent by name is left out unless that block is proven, or strangers would get in.
+        """
         lenders = {}
         for name in self.want.names:
             lender = next(filter(None, (scope.lender() for scope in self.candidates(name, self.scopes))), None)
-            if lender:
+            if lender and not (lender._scope.is_lent_by_name and self.is_risky(name, lender)):
                 lenders[name] = lender
         return lenders
 
@@ -4374,7 +4557,9 @@ class _Surroundings:
     def turn_takers(self, lenders: "dict[tuple[str, str], _Holding]") -> "Iterator[tuple[tuple[str, str], _Holding]]":
         """Yield the names whose turn is with a block that may wait for the call, each with that block."""
         for name, lender in _turns_of(lenders).items():
-            for scope in self.candidates(name, [*self.scopes, *lender._scope.reentries]):
+            # A Mutex has several Locks for one grant, so the call may easily have named the wrong one.
+            reentries = [loan._scope for loan in lender._scope.claims[name].open_borrowers() if loan._is_reentry]
+            for scope in self.candidates(name, [*self.scopes, *reentries]):
                 holding = scope.open_holding()
                 if holding and scope.claims[name].descends_from(lender._scope.claims[name]):
                     yield name, holding
@@ -4397,6 +4582,10 @@ def _check_reentry(want: _Want, lenders: "dict[tuple[str, str], _Holding]") -> N
                 "an enclosing call holds %s/%s exclusively, but not all of the other locks: "
                 "take them there too, or in a separate call" % name, status=400,
             )
+
+
+def _are_grants_shared(lenders: "dict[tuple[str, str], _Holding]") -> bool:
+    return all(lender._grant_of(name)._want.mode == "shared" for name, lender in lenders.items())
 
 
 def _turns_of(lenders: "dict[tuple[str, str], _Holding]") -> "dict[tuple[str, str], _Holding]":
@@ -4567,6 +4756,7 @@ class _NestedWait(_Wait):
         self.pause_ends = {}  # by the _Claim of each lender that the call has given time to end
         self.refusal = None  # of the try for a grant of its own
         self.is_decided = False  # it no longer waits for a lender or for that try
+        self.is_settling = False  # it has a grant, and waits for the release of an earlier one
 
     def start(self) -> None:
         self.decide()
@@ -4577,7 +4767,10 @@ class _NestedWait(_Wait):
             self.client._borrowers.woken.discard(self)
             if self.is_decided and not self.grant:  # it waits at the cluster for its other names
                 self.watch(self.surroundings.asked_lenders())
-        self.decide()
+        if self.is_settling:
+            self.finish(self.grant)
+        else:
+            self.decide()
 
     def decide(self) -> None:
         """Choose the next step. Enclosing locks can end at any time, so each step looks at them anew."""
@@ -4588,15 +4781,19 @@ class _NestedWait(_Wait):
                 raise self.interruption()
             lenders = self.find_lenders()
             self.watch(lenders)
-            if self.must_pause(lenders) or self.must_wait_for_turn(lenders):
+            # Readers need no pause while no writer waits.
+            tries_first = bool(self.pauses(lenders)) and _are_grants_shared(lenders) and not self.refusal
+            if not tries_first and (self.must_pause(lenders) or self.must_wait_for_turn(lenders)):
                 return
             rest = [name for name in self.want.names if name not in lenders]
-            if not rest:
+            if not rest and not tries_first:
                 self.borrow(lenders)
             self.client._borrowers.leave_turns(self)
         self.set_part("end", None)
         self.is_decided = True
-        if not lenders:
+        if tries_first:
+            self.try_own()
+        elif not lenders:
             self.acquire_all()
         elif rest:
             # A loan would keep the lender's grant while the call waits, perhaps behind a writer that needs it too.
@@ -4616,14 +4813,15 @@ class _NestedWait(_Wait):
     def watch(self, lenders: "dict[tuple[str, str], _Holding]") -> None:
         self.client._borrowers.watch(self, [lender._scope for lender in lenders.values()])
 
+    def pauses(self, lenders: "dict[tuple[str, str], _Holding]") -> "dict[_Claim, float]":
+        claims = [h._scope.claims[name] for name, h in lenders.items() if not self.surroundings.is_own(h)]
+        return {claim: claim.pause() for claim in claims if claim.pause()}
+
     def must_pause(self, lenders: "dict[tuple[str, str], _Holding]") -> bool:
         """Give the lenders time to end, if they may be rounds of a loop. See _FIRST_LENDING_PAUSE."""
         now = until = _clock()
-        for name, lender in lenders.items():
-            claim = lender._scope.claims[name]
-            pause = 0 if self.surroundings.is_own(lender) else claim.pause()
-            if pause:
-                until = max(until, self.pause_ends.setdefault(claim, now + pause))
+        for claim, pause in self.pauses(lenders).items():
+            until = max(until, self.pause_ends.setdefault(claim, now + pause))
         if until <= now:
             return False
         self.client._borrowers.leave_turns(self)  # a call of the lender's own thread must not queue behind this one
@@ -4642,8 +4840,8 @@ class _NestedWait(_Wait):
         if self.wait > 0:
             self.warn_of_waits(
                 self.surroundings.turn_takers(lenders),
-                "a block inside the lender has borrowed it, so this call may wait for itself; "
-                "pass the lock of the innermost client.lock() as inside",
+                lambda _: "a block inside the lender has borrowed it, so this call may wait for itself; "
+                "pass the lock of the innermost block as inside",
             )
         if _clock() >= self.end:
             raise _held_by(exclusive, "an enclosing call lends it to another call")
@@ -4652,15 +4850,16 @@ class _NestedWait(_Wait):
 
     def borrow(self, lenders: "dict[tuple[str, str], _Holding]") -> None:
         self.grant = _Loan(self.client, self.whole_want, lenders, self.user)
+        self.grant._taker = self.surroundings.caller
+        self.grant.begin()
         for name, lender in lenders.items():
-            is_risky = lender._grant_of(name)._want.mode == "exclusive" and not self.surroundings.is_proven(lender)
-            if is_risky and not self.client._borrowers.has_warned_of_inheritance:
+            if self.surroundings.is_risky(name, lender) and not self.client._borrowers.has_warned_of_inheritance:
                 self.client._borrowers.has_warned_of_inheritance = True
                 self.log(
                     name,
                     "borrowing an exclusive lock from another thread or task through an inherited context is "
                     "deprecated, because unrelated work can inherit that context and run beside the holder; "
-                    "pass the enclosing lock as inside, in place of reentrant",
+                    "pass the enclosing lock as inside, in place of reentrant, at " + self.surroundings.call_site,
                 )
 
     def acquire_all(self) -> None:
@@ -4668,11 +4867,14 @@ class _NestedWait(_Wait):
         # Readers get a grant of their own unless a writer waits, and only then is there anything to borrow or warn of.
         may_try = obstacles and _is_shared_inside_shared(self.want, obstacles) and not self.want.supersedes
         if may_try and not self.refusal:
-            self.attempt(_WaitPlan(_clock(), self.end, self.want.ttl, longest_request=0), self.handle_own_try)
+            self.try_own()
         elif self.refusal and _clock() >= self.end:
             self.finish(self.refusal)
         else:
             self.acquire()
+
+    def try_own(self) -> None:
+        self.attempt(_WaitPlan(_clock(), self.end, self.want.ttl, longest_request=0), self.handle_own_try)
 
     def handle_own_try(self, outcome: object) -> None:
         if isinstance(outcome, LockHeld):
@@ -4691,15 +4893,24 @@ class _NestedWait(_Wait):
         with self.client._changed:
             self.warn_of_waits(
                 self.surroundings.obstacles(self.want),
-                "an enclosing call holds it, so this call may wait for itself; see the option inside",
+                lambda holding: "an enclosing call holds it, so this call may wait for itself; " + self.advice(holding),
             )
 
-    def warn_of_waits(self, obstacles: "Iterable[tuple[tuple[str, str], _Holding]]", text: str) -> None:
+    def advice(self, obstacle: _Holding) -> str:
+        if obstacle._client is not self.client:
+            return "that lock belongs to another client, and only the same client lends, even with the option inside"
+        if self.want.inside and self.want.may_borrow:
+            return "pass the innermost lock as inside at every level, also to calls for other locks"
+        return "see the option inside"
+
+    def warn_of_waits(
+        self, obstacles: "Iterable[tuple[tuple[str, str], _Holding]]", text_for: "Callable[[_Holding], str]"
+    ) -> None:
         """Warn once for each name of each block. The caller has client._changed."""
         for name, holding in obstacles:
             if name not in holding._warned_names:
                 holding._warned_names += (name,)
-                self.log(name, text)
+                self.log(name, text_for(holding))
 
     def log(self, name: "tuple[str, str]", text: str) -> None:
         """Log a warning once the caller has let go of client._changed."""
@@ -4734,14 +4945,24 @@ class _NestedWait(_Wait):
     def finish(self, outcome: object) -> None:
         if self.is_done:
             return
+        if isinstance(outcome, _Grant) and self.must_settle(outcome):
+            return
         if isinstance(outcome, _Grant) and self.want is not self.whole_want:
             self.borrow_beside(outcome)
             return
         with self.client._changed:
             self.client._borrowers.leave(self)
-            if isinstance(outcome, _Grant):
-                self.surroundings.asked_lenders()  # raises if the release of a lender has found a loss meanwhile
         super().finish(outcome)
+
+    def must_settle(self, own: _Grant) -> bool:
+        """Wait for the releases of the grants that the call has asked for. Raise LockLost if one of them was lost."""
+        self.is_settling = False
+        with self.client._changed:
+            releasing = self.surroundings.settle(own)
+            self.surroundings.asked_lenders()
+            self.client._borrowers.watch(self, releasing)
+        self.is_settling = bool(releasing)
+        return self.is_settling
 
 
 def _held_by(lenders: "dict[tuple[str, str], _Holding]", text: str) -> LockHeld:

@@ -55,7 +55,7 @@ say(held("mutex/shared"))
 m = client.mutex("mutex/nested", reentrant=True)
 with m as outer:
     with m as inner:
-        say(inner is outer)
+        say(inner == outer and m.current is inner)
     say(attempt(m(lambda: 1 / 0)), held("mutex/nested"))
 say(held("mutex/nested"))
 with m as l:
@@ -127,7 +127,7 @@ m = client.mutex("mutex/deep", reentrant=True, wait=0)
 with m as outer, contextlib.ExitStack() as stack:
     for i in range(20):
         stack.enter_context(client.mutex("mutex/deep-%d" % i))
-    say(m(lambda: m.current is outer)())
+    say(m(lambda: m.current == outer)())
     outer.release()
     with client.mutex("mutex/deep-last"):
         say(attempt(m(lambda: "entered")))

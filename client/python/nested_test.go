@@ -185,7 +185,7 @@ with client.lock("warn"), client.lock("permits", limit=1):
     attempt(lambda: token_of("warn", any=True, wait=0.05))
     attempt(lambda: token_of("permits", limit=1, wait=0.05))
     say(warnings.empty())
-    say({attempt(lambda: token_of("warn", wait=0.05, through=through)) for through in (observer, client)})
+    say({attempt(lambda: token_of("warn", wait=0.05, through=through)) for through in (client, observer)})
     say(warnings.get(), warnings.empty())
 `, []string{
 			"True", "{'LockHeld'}",

@@ -91,9 +91,12 @@ def _scopes_around(named: "Sequence[_Scope]") -> "tuple[_Scope, ...]":
     holdings = _enclosing_locks()
     if not holdings:
         return tuple(named)
-    caller, suspended = _current_caller(), _suspended_locks(holdings)
-    own = [holding for holding in holdings if holding._caller == caller and holding not in suspended]
-    return (*_without_ended(scope for holding in own for scope in (*holding._around, holding._scope)), *named)
+    caller, suspended, around = _current_caller(), _suspended_locks(holdings), set()
+    for holding in reversed(holdings):
+        # A block that is around an inner one has already brought the blocks around itself.
+        if holding._scope not in around and holding._caller == caller and holding not in suspended:
+            around.update(holding._around, [holding._scope])
+    return (*_without_ended(around), *named)
 
 
 def _enter_block(holding: "_Holding", is_running: "Callable[[], object] | None" = None) -> None:
@@ -135,6 +138,17 @@ def _suspended_locks(holdings: "list[_Holding]") -> "list[_Holding]":
 def _key_of_frame(frame: Any) -> "tuple[int, object]":
     """Identify a frame without a reference, which would keep its with statements, and so its locks, alive."""
     return id(frame), frame.f_code
+
+
+def _call_site() -> str:
+    """Return the file and the line at which the program has called the library."""
+    frame = sys._getframe()
+    while frame.f_back:
+        module = frame.f_globals.get("__name__") or ""
+        if module != __name__ and not {"lockd", "lockd_asyncio", "contextlib"}.intersection(module.split(".")):
+            break
+        frame = frame.f_back
+    return "%s:%s" % (frame.f_code.co_filename, frame.f_lineno)
 
 
 def _current_caller() -> "tuple[threading.Thread, object]":

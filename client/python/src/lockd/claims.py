@@ -2,7 +2,13 @@
 
 from __future__ import annotations
 
+import weakref
+from typing import TYPE_CHECKING
+
 from .settings import _FIRST_LENDING_PAUSE, _MAX_LENDING_PAUSE
+
+if TYPE_CHECKING:
+    from .holding import _Holding
 
 
 class _Claim:
@@ -12,17 +18,20 @@ class _Claim:
     an exclusive claim is free when it has no borrowers, and a chain of blocks that outlive each other stays short.
     """
 
-    __slots__ = ("lender", "borrowers", "is_ended", "_root", "_is_direct", "_outlived")
+    __slots__ = ("holding", "lender", "borrowers", "is_ended", "loss", "was_kept", "_root", "_is_direct", "_outlived")
 
-    def __init__(self, lender: "_Claim | None" = None) -> None:
+    def __init__(self, holding: "_Holding", lender: "_Claim | None" = None) -> None:
+        """A borrower's claim must then be added to lender.borrowers."""
+        self.holding = weakref.ref(holding)
         self.lender = lender
         self.borrowers: "set[_Claim]" = set()
         self.is_ended = False
+        # The root records the fate of the grant. Its block can end normally before that is known.
+        self.loss: "str | None" = None
+        self.was_kept = False  # the release has ended, and has revealed no loss
         self._root = lender and lender.root
         self._is_direct = True  # the block from which it has borrowed is still open
         self._outlived = 0  # how many blocks from here up to lender have outlived the block that lent to them
-        if lender:
-            lender.borrowers.add(self)
 
     @property
     def root(self) -> "_Claim":
@@ -44,6 +53,10 @@ class _Claim:
             lender.borrowers.discard(self)
             self.lender = None
         return lender
+
+    def open_borrowers(self) -> "list[_Holding]":
+        holdings = [borrower.holding() for borrower in self.borrowers]
+        return [holding for holding in holdings if holding and holding._is_open()]
 
     def descends_from(self, other: "_Claim") -> bool:
         claim = self.lender

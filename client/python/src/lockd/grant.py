@@ -26,7 +26,7 @@ class _Grant(_Holding):
     def __init__(self, client, want, sent_at, grant, user):
         want = want.narrowed(grant)
         super().__init__(client, want, user)
-        self._scope.claims = {name: _Claim() for name in want.names}
+        self._scope.claims = {name: _Claim(self) for name in want.names}
         self.tokens = _tokens_of(grant)
         self.slots = [slot for g in grant.get("grants", [grant]) for slot in g.get("slots", [])]
         self.resources = [name for g in grant.get("grants", [grant]) for name in g.get("resources", [])]
@@ -74,12 +74,14 @@ class _Grant(_Holding):
     def begin_release(self, on_done: "Callable[[Exception | None], object]") -> None:
         """Release the lock without blocking. on_done gets what release would raise, or None."""
         def report(error: "Exception | None") -> None:
-            self._client._releasing.discard(self)
-            reason = lost_reason or (error if isinstance(error, LockLost) else None)
+            reason = lost_reason or (str(error) if isinstance(error, LockLost) else None)
+            with self._client._changed:
+                self._client._releasing.discard(self)
+                self._record_fate(reason)
             if reason:
                 self._was_lost = True
                 if not self._is_left:
-                    self._scope.loss = str(reason)
+                    self._scope.loss = reason
                 on_done(LockLost("%s: %s" % (self._description, reason)))
             elif error:
                 unconfirmed = LockdError("release %s: no node has confirmed it: %s" % (self._description, error))
@@ -165,6 +167,12 @@ class _Grant(_Holding):
         self._stop_lending()
         self._client._changed.notify_all()
 
+    def _record_fate(self, loss: "str | None") -> None:
+        """Tell the calls inside its blocks that it was lost, or else that its release has ended."""
+        for claim in self._scope.claims.values():
+            claim.loss, claim.was_kept = claim.loss or loss, not loss
+        self._client._borrowers.wake_watchers(self._scope)
+
     def _is_needed(self, now: float) -> bool:
         return any(now < holding._enter_by and holding._is_in_use() for holding in (self, *self._loans))
 
@@ -209,6 +217,7 @@ class _Grant(_Holding):
     def _lose(self, reason):
         if self in self._client._held:
             self._client._held.discard(self)
+            self._record_fate(reason)
             for holding in (self, *self._loans):
                 holding._note_loss(reason)
             self._client._changed.notify_all()

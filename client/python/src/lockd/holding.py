@@ -46,6 +46,7 @@ class _Holding:
         self._scope = _Scope(self)
         self._around = ()  # the _Scopes of the blocks that are proven to be around its block
         self._is_statement_running = None  # see _enter_block
+        self._reentries = ()  # the _Loans with which its Mutex was entered again
 
     @property
     def lost(self) -> bool:

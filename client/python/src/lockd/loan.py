@@ -24,15 +24,27 @@ class _Loan(_Holding):
     def __init__(
         self, client: Client, want: _Want, lenders: "dict[tuple[str, str], _Holding]", user: "Callable[[], object]"
     ) -> None:
-        """The caller has client._changed."""
+        """The caller has client._changed, and keeps it until it has called begin."""
         super().__init__(client, want, user)
         self.slots, self.resources = [], []
-        self._scope.claims = {name: _Claim(lender._scope.claims[name]) for name, lender in lenders.items()}
+        self._scope.claims = {name: _Claim(self, lender._scope.claims[name]) for name, lender in lenders.items()}
+        self._scope.is_lent_by_name = bool(want.inside) or any(h._scope.is_lent_by_name for h in lenders.values())
         self._sources = {name: lender._grant_of(name) for name, lender in lenders.items()}
         self._own = None  # the _Grant of the names that were not borrowed
         self._due = []  # the grants whose release it has begun
+        self._taker = None  # the thread and the task that have borrowed it
+        self._is_reentry = False  # it is the turn of a block that has entered a Mutex again
+
+    def begin(self) -> None:
+        """Keep the grants, and take the turns. In this order, the reaper can undo what a signal has interrupted."""
         for grant in self._grants():
             grant._add_loan(self)
+        for claim in self._scope.claims.values():
+            claim.lender.borrowers.add(claim)
+
+    def belongs_to(self, caller: "tuple[object, object]") -> bool:
+        """Report whether a thread and task are in its block, or hold it without one."""
+        return caller == (self._caller if self._block_thread else self._taker)
 
     def add_own(self, grant: "_Grant") -> None:
         """Take over the grant of the other names. The caller has client._changed."""

@@ -41,7 +41,7 @@ def _call_if_alive(reference: weakref.WeakMethod, argument: object) -> None:
 def _scopes_of_inside(inside: object) -> "tuple[_Scope, ...] | None":
     """Check the option inside of Client.lock, and return the argument of _Want."""
     if isinstance(inside, Lock):
-        return _named_scopes(inside._grant)
+        return _named_scopes(inside._meant_holding())
     if inside is _NOT_GIVEN:
         return None
     if inside is not None:
@@ -69,6 +69,9 @@ class Lock:
 
     lease_id is the public id of the latest grant's lease, by which state and watch name the holder.
     It is no secret. With several locks of which some are borrowed, it is that of the first lock.
+
+    Once it has been acquired again, only the thread that has used its latest grant can give it as inside. Elsewhere,
+    the call raises RuntimeError, because it could be work of an earlier grant. Each block of a Mutex has its own Lock.
     """
 
     def __init__(
@@ -91,6 +94,7 @@ class Lock:
         self._description = want.description
         self._want = want
         self._on_lost = on_lost
+        self._is_reused = False  # it has been acquired again
         # Its attribute grant is the one that a thread has last used, in a block or in on_lost.
         self._local = threading.local()
         # If a signal's exception comes before the block, this object is dropped. A bare lock is meant to outlive it.
@@ -197,6 +201,8 @@ class Lock:
         While calls inside its block still borrow the lock, this returns immediately, and the last of them releases it.
         """
         self._local.grant = getattr(self._local, "grant", self._grant)  # a second call must not hit a later grant
+        for turn in reversed(self._local.grant._reentries):  # these blocks have the same Lock, and must not keep it
+            turn.begin_release(lambda _: None)  # the release below reports a loss
         self._local.grant.release()
 
     def wait_lost(self, timeout: "float | None" = None) -> bool:
@@ -217,6 +223,7 @@ class Lock:
                 # Nothing may keep this object alive if the block never begins. A traceback can, hence the deadline.
                 report_loss = functools.partial(_call_if_alive, weakref.WeakMethod(report_loss))
                 grant._enter_by = _clock() + self._want.ttl
+            self._is_reused = hasattr(self, "_grant")
             # In this order, a thread that passes check() cannot read the token of an earlier grant.
             self.tokens, self.token = grant.tokens, grant.tokens[0]
             self.name, self.lease_id = grant.name, grant.lease_id
@@ -228,6 +235,18 @@ class Lock:
 
         outcomes = queue.SimpleQueue()
         self._client._run(_new_wait(self._client, self._want, wait, user, outcomes.put), outcomes, accept)
+
+    def _meant_holding(self) -> "_Holding":
+        """Return the grant that the caller names by giving this Lock as inside."""
+        latest, own = self._grant, getattr(self._local, "grant", None)
+        if own is latest or not self._is_reused:
+            return latest
+        if own and own._scope.loss:
+            return own
+        raise RuntimeError(
+            "lock %s: inside cannot tell which grant is meant, because this Lock was acquired again in another thread; "
+            "use client.mutex(), or a new client.lock() for each with statement" % self._description
+        )
 
     def _report_loss(self, grant: "_Holding") -> None:
         self._local.grant = grant  # a release() in on_lost must not hit a later grant

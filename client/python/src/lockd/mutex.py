@@ -11,11 +11,11 @@ import threading
 import weakref
 from typing import TYPE_CHECKING, Any, Callable
 
-from .blocks import _WatchedExit, _always, _current_caller, _enclosing_locks, _named_scopes
+from .blocks import _WatchedExit, _always, _current_caller
 from .errors import LockLost
 from .lock import Lock
 from .misuse import _refuse_lazy_function, _refuse_lazy_result
-from .want import _Want
+from .reentry import _Reentry, _begin_reentry, _end_reentry
 
 if TYPE_CHECKING:
     from .client import Client
@@ -33,8 +33,9 @@ class Mutex:
     with its task and its context of contextvars, because a server's pool runs many requests in one thread.
     A reentrant Mutex also borrows from the caller's other locks with its name, but never from another caller.
 
-    Entering again yields the same Lock, after any borrower of an exclusive one has ended. A thread that gives that
-    Lock as inside waits for the end of the inner block, unless it has that block's context.
+    Entering again waits for other threads that have borrowed an exclusive lock. It yields a Lock that is equal to the
+    outer one, and differs only as the option inside: a call that names it borrows from the inner block, and one that
+    names the outer Lock waits for the end of that block.
 
     A with statement or an ExitStack releases its own Lock, in whichever thread it ends. After any other call of
     __exit__, the Locks that it could mean are kept until all their blocks have ended.
@@ -53,7 +54,7 @@ class Mutex:
         entry = self._own_entry()
         if not entry or entry.pid != os.getpid():
             raise RuntimeError("lock %s: this caller does not hold the Mutex" % self._description)
-        return entry.lock
+        return entry.yielded
 
     def __enter__(self) -> Lock:
         is_running = _WatchedExit.of_statement(self, sys._getframe().f_back)
@@ -65,66 +66,46 @@ class Mutex:
                 raise RuntimeError("lock %s: another task holds the Mutex; use lockd_asyncio" % self._description)
         outer = self._own_entry()
         is_nested = outer is not None and outer.pid == os.getpid()  # a forked child holds nothing
-        turn = None
         if is_nested:
             if not self._is_reentrant:
                 raise RuntimeError("lock %s: this thread holds the Mutex, which is not reentrant" % self._description)
             lock = outer.lock
-            lock.check()
-            turn = self._take_turn(outer, is_running)
+            turn = _begin_reentry(lock, is_running)
+            yielded = _Reentry(lock, turn) if turn else outer.yielded
             with self._client._changed:
                 others = [user for user in lock._grant._users if user() and user is not is_running]
                 lock._grant._users = others + [is_running]
         else:
-            lock = self._acquire()
+            lock = yielded = self._acquire()
+            turn = None
             try:
                 lock._enter(is_running)
             except BaseException:
                 lock._abandon_if_unused()
                 raise
         entry = _Entry(lock, _block_owner(sys._getframe()), thread, task, is_running)
-        entry.turn = turn
+        entry.turn, entry.yielded = turn, yielded
         _entries_of_context.set((*(known for known in _entries_of_context.get() if known()), weakref.ref(entry)))
         with self._client._changed:
             self._entries.append(entry)
-        return lock
-
-    def _take_turn(self, outer: "_Entry", is_running: "Callable[[], object]") -> "Lock | None":
-        """Borrow the lock of an entry for the block that enters again, so that no other borrower runs beside it."""
-        grant, caller = outer.lock._grant, _current_caller()
-        own = [h for h in _enclosing_locks() if h._caller == caller and set(h._want.names) & set(grant._want.names)]
-        if any(holding._want.mode != "exclusive" for holding in [grant, *own[-1:]]):
-            return None  # it has no turns
-        names = ["/".join(name) for name in grant._want.names]
-        lender = (outer.turn or outer.lock)._grant
-        want = _Want(self._client, names, wait=grant._want.wait, inside=_named_scopes(lender))
-        turn = Lock._take(self._client, want, None, True)
-        try:
-            outer.lock.check()  # if another thread has released it meanwhile, turn is a new grant
-            turn._enter(is_running)
-        except BaseException:
-            turn._abandon_if_unused()
-            raise
-        scope = grant._scope
-        scope.reentries = (*(reentry for reentry in scope.reentries if reentry.open_holding()), turn._grant._scope)
-        return turn
+        return yielded
 
     @_WatchedExit
     def __exit__(self, exc_type: object, exc_value: object, traceback: object) -> None:
         owner = _block_owner(sys._getframe())
         with self._client._changed:
             before = {entry.lock for entry in self._entries if entry.lock}
-            turns = {entry.turn for entry in self._entries if entry.turn}
+            reentries = [entry for entry in self._entries if entry.turn]
             candidates = self._record_exit(owner)
             self._drop_ended_blocks()
             unused = before - {entry.lock for entry in self._entries}
-            turns -= {entry.turn for entry in self._entries}
+            ended = set(reentries).difference(self._entries)
         with contextlib.ExitStack() as releases:  # all of them run, even if one raises
             for lock in unused:
                 # The loss of another block's lock is no error of this block.
                 releases.callback(lock.__exit__, exc_type if lock in candidates else LockLost, exc_value, traceback)
-            for turn in turns:  # these run first, and leave a loss to the Lock that the block has got
-                releases.callback(turn.__exit__, LockLost, exc_value, traceback)
+            for entry in ended:  # these run first
+                releases.callback(_end_reentry, entry.lock, entry.turn)
         if exc_type is None:
             for lock in candidates - unused:
                 if len(candidates) == 1 or not lock._grant._is_released:
@@ -187,7 +168,8 @@ class _Entry:
     ) -> None:
         self.is_running = is_running  # see _WatchedExit
         self.lock = lock
-        self.turn = None  # the Lock with which a block that has entered again borrows lock
+        self.turn = None  # the _Loan with which a block that has entered again borrows lock
+        self.yielded = lock  # or the _Reentry that stands for it
         self.owner = owner  # see _block_owner
         self.pid = os.getpid()
         self.thread = thread

@@ -10,7 +10,7 @@ from .clock import _clock
 from .errors import LockHeld
 from .grant import _Grant
 from .holding import _Holding
-from .lending import _Surroundings, _check_reentry, _is_shared_inside_shared, _turns_of
+from .lending import _Surroundings, _are_grants_shared, _check_reentry, _is_shared_inside_shared, _turns_of
 from .loan import _Loan
 from .threads import _warn_in_background
 from .wait import _Wait
@@ -18,6 +18,7 @@ from .wait_plan import _WaitPlan
 from .want import _Want
 
 if TYPE_CHECKING:
+    from .claims import _Claim
     from .client import Client
 
 
@@ -42,6 +43,7 @@ class _NestedWait(_Wait):
         self.pause_ends = {}  # by the _Claim of each lender that the call has given time to end
         self.refusal = None  # of the try for a grant of its own
         self.is_decided = False  # it no longer waits for a lender or for that try
+        self.is_settling = False  # it has a grant, and waits for the release of an earlier one
 
     def start(self) -> None:
         self.decide()
@@ -52,7 +54,10 @@ class _NestedWait(_Wait):
             self.client._borrowers.woken.discard(self)
             if self.is_decided and not self.grant:  # it waits at the cluster for its other names
                 self.watch(self.surroundings.asked_lenders())
-        self.decide()
+        if self.is_settling:
+            self.finish(self.grant)
+        else:
+            self.decide()
 
     def decide(self) -> None:
         """Choose the next step. Enclosing locks can end at any time, so each step looks at them anew."""
@@ -63,15 +68,19 @@ class _NestedWait(_Wait):
                 raise self.interruption()
             lenders = self.find_lenders()
             self.watch(lenders)
-            if self.must_pause(lenders) or self.must_wait_for_turn(lenders):
+            # Readers need no pause while no writer waits.
+            tries_first = bool(self.pauses(lenders)) and _are_grants_shared(lenders) and not self.refusal
+            if not tries_first and (self.must_pause(lenders) or self.must_wait_for_turn(lenders)):
                 return
             rest = [name for name in self.want.names if name not in lenders]
-            if not rest:
+            if not rest and not tries_first:
                 self.borrow(lenders)
             self.client._borrowers.leave_turns(self)
         self.set_part("end", None)
         self.is_decided = True
-        if not lenders:
+        if tries_first:
+            self.try_own()
+        elif not lenders:
             self.acquire_all()
         elif rest:
             # A loan would keep the lender's grant while the call waits, perhaps behind a writer that needs it too.
@@ -91,14 +100,15 @@ class _NestedWait(_Wait):
     def watch(self, lenders: "dict[tuple[str, str], _Holding]") -> None:
         self.client._borrowers.watch(self, [lender._scope for lender in lenders.values()])
 
+    def pauses(self, lenders: "dict[tuple[str, str], _Holding]") -> "dict[_Claim, float]":
+        claims = [h._scope.claims[name] for name, h in lenders.items() if not self.surroundings.is_own(h)]
+        return {claim: claim.pause() for claim in claims if claim.pause()}
+
     def must_pause(self, lenders: "dict[tuple[str, str], _Holding]") -> bool:
         """Give the lenders time to end, if they may be rounds of a loop. See _FIRST_LENDING_PAUSE."""
         now = until = _clock()
-        for name, lender in lenders.items():
-            claim = lender._scope.claims[name]
-            pause = 0 if self.surroundings.is_own(lender) else claim.pause()
-            if pause:
-                until = max(until, self.pause_ends.setdefault(claim, now + pause))
+        for claim, pause in self.pauses(lenders).items():
+            until = max(until, self.pause_ends.setdefault(claim, now + pause))
         if until <= now:
             return False
         self.client._borrowers.leave_turns(self)  # a call of the lender's own thread must not queue behind this one
@@ -117,8 +127,8 @@ class _NestedWait(_Wait):
         if self.wait > 0:
             self.warn_of_waits(
                 self.surroundings.turn_takers(lenders),
-                "a block inside the lender has borrowed it, so this call may wait for itself; "
-                "pass the lock of the innermost client.lock() as inside",
+                lambda _: "a block inside the lender has borrowed it, so this call may wait for itself; "
+                "pass the lock of the innermost block as inside",
             )
         if _clock() >= self.end:
             raise _held_by(exclusive, "an enclosing call lends it to another call")
@@ -127,15 +137,16 @@ class _NestedWait(_Wait):
 
     def borrow(self, lenders: "dict[tuple[str, str], _Holding]") -> None:
         self.grant = _Loan(self.client, self.whole_want, lenders, self.user)
+        self.grant._taker = self.surroundings.caller
+        self.grant.begin()
         for name, lender in lenders.items():
-            is_risky = lender._grant_of(name)._want.mode == "exclusive" and not self.surroundings.is_proven(lender)
-            if is_risky and not self.client._borrowers.has_warned_of_inheritance:
+            if self.surroundings.is_risky(name, lender) and not self.client._borrowers.has_warned_of_inheritance:
                 self.client._borrowers.has_warned_of_inheritance = True
                 self.log(
                     name,
                     "borrowing an exclusive lock from another thread or task through an inherited context is "
                     "deprecated, because unrelated work can inherit that context and run beside the holder; "
-                    "pass the enclosing lock as inside, in place of reentrant",
+                    "pass the enclosing lock as inside, in place of reentrant, at " + self.surroundings.call_site,
                 )
 
     def acquire_all(self) -> None:
@@ -143,11 +154,14 @@ class _NestedWait(_Wait):
         # Readers get a grant of their own unless a writer waits, and only then is there anything to borrow or warn of.
         may_try = obstacles and _is_shared_inside_shared(self.want, obstacles) and not self.want.supersedes
         if may_try and not self.refusal:
-            self.attempt(_WaitPlan(_clock(), self.end, self.want.ttl, longest_request=0), self.handle_own_try)
+            self.try_own()
         elif self.refusal and _clock() >= self.end:
             self.finish(self.refusal)
         else:
             self.acquire()
+
+    def try_own(self) -> None:
+        self.attempt(_WaitPlan(_clock(), self.end, self.want.ttl, longest_request=0), self.handle_own_try)
 
     def handle_own_try(self, outcome: object) -> None:
         if isinstance(outcome, LockHeld):
@@ -166,15 +180,24 @@ class _NestedWait(_Wait):
         with self.client._changed:
             self.warn_of_waits(
                 self.surroundings.obstacles(self.want),
-                "an enclosing call holds it, so this call may wait for itself; see the option inside",
+                lambda holding: "an enclosing call holds it, so this call may wait for itself; " + self.advice(holding),
             )
 
-    def warn_of_waits(self, obstacles: "Iterable[tuple[tuple[str, str], _Holding]]", text: str) -> None:
+    def advice(self, obstacle: _Holding) -> str:
+        if obstacle._client is not self.client:
+            return "that lock belongs to another client, and only the same client lends, even with the option inside"
+        if self.want.inside and self.want.may_borrow:
+            return "pass the innermost lock as inside at every level, also to calls for other locks"
+        return "see the option inside"
+
+    def warn_of_waits(
+        self, obstacles: "Iterable[tuple[tuple[str, str], _Holding]]", text_for: "Callable[[_Holding], str]"
+    ) -> None:
         """Warn once for each name of each block. The caller has client._changed."""
         for name, holding in obstacles:
             if name not in holding._warned_names:
                 holding._warned_names += (name,)
-                self.log(name, text)
+                self.log(name, text_for(holding))
 
     def log(self, name: "tuple[str, str]", text: str) -> None:
         """Log a warning once the caller has let go of client._changed."""
@@ -209,14 +232,24 @@ class _NestedWait(_Wait):
     def finish(self, outcome: object) -> None:
         if self.is_done:
             return
+        if isinstance(outcome, _Grant) and self.must_settle(outcome):
+            return
         if isinstance(outcome, _Grant) and self.want is not self.whole_want:
             self.borrow_beside(outcome)
             return
         with self.client._changed:
             self.client._borrowers.leave(self)
-            if isinstance(outcome, _Grant):
-                self.surroundings.asked_lenders()  # raises if the release of a lender has found a loss meanwhile
         super().finish(outcome)
+
+    def must_settle(self, own: _Grant) -> bool:
+        """Wait for the releases of the grants that the call has asked for. Raise LockLost if one of them was lost."""
+        self.is_settling = False
+        with self.client._changed:
+            releasing = self.surroundings.settle(own)
+            self.surroundings.asked_lenders()
+            self.client._borrowers.watch(self, releasing)
+        self.is_settling = bool(releasing)
+        return self.is_settling
 
 
 def _held_by(lenders: "dict[tuple[str, str], _Holding]", text: str) -> LockHeld:

@@ -7,6 +7,7 @@ import os
 import weakref
 from typing import TYPE_CHECKING, Iterable
 
+from .clock import _clock
 from .settings import _MAX_ENCLOSING_LOCKS
 
 if TYPE_CHECKING:
@@ -31,7 +32,7 @@ class _Scope:
         self.serial = next(self.serials)  # a borrower's is greater than its lender's
         self.claims: "dict[tuple[str, str], _Claim]" = {}
         self.loss: "str | None" = None  # why the lock was lost before the block had ended
-        self.reentries: "tuple[_Scope, ...]" = ()  # the blocks in which a Mutex was entered again with this lock
+        self.is_lent_by_name = False  # it has borrowed with the option inside, or its lender has
 
     def open_holding(self) -> "_Holding | None":
         holding = self.holding()
@@ -42,6 +43,14 @@ class _Scope:
         holding = self.open_holding()
         return holding if holding and not holding.lost else None
 
+    def loss_of(self, name: "tuple[str, str]") -> "str | None":
+        """Return why the block was lost, or its grant of a name, even if that was noticed after the block's end."""
+        root = self.claims[name].root
+        grant = root.holding()
+        if grant:
+            grant._lose_if_expired(_clock())
+        return self.loss or root.loss
+
 
 def _in_nesting_order(scopes: "Iterable[_Scope]") -> "tuple[_Scope, ...]":
     """Return the scopes of this process without duplicates, the outermost first."""
@@ -50,6 +59,11 @@ def _in_nesting_order(scopes: "Iterable[_Scope]") -> "tuple[_Scope, ...]":
 
 
 def _without_ended(scopes: "Iterable[_Scope]") -> "tuple[_Scope, ...]":
-    """Drop the blocks that have ended normally, which neither lend nor make a call fail."""
-    relevant = [scope for scope in set(scopes) if scope.open_holding() or scope.loss]
-    return _in_nesting_order(relevant)[-_MAX_ENCLOSING_LOCKS:]
+    """Drop the ended blocks that cannot make a call fail. Of those that have used one grant, the last is enough."""
+    relevant, seen = [], set()
+    for scope in reversed(_in_nesting_order(scopes)):
+        doubtful = {claim.root for claim in scope.claims.values() if not claim.root.was_kept}
+        if scope.loss or doubtful - seen or scope.open_holding():
+            relevant.append(scope)
+            seen |= doubtful
+    return tuple(reversed(relevant[:_MAX_ENCLOSING_LOCKS]))
