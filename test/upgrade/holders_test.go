@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"lockd/internal/testing/javaclient"
 	"lockd/internal/testing/manual"
 	"lockd/internal/testing/proc"
 	"lockd/internal/testing/soak"
@@ -34,7 +35,7 @@ type holderProgram struct {
 }
 
 // holderPrograms returns programs for all clients of a version. Their namespaces begin with prefix.
-func holderPrograms(binary, source, prefix string) (programs []holderProgram) {
+func holderPrograms(t *testing.T, binary, source, prefix string) (programs []holderProgram) {
 	inEach := func(locks ...string) (names []string) {
 		for _, namespace := range namespaces {
 			for _, lock := range locks {
@@ -63,6 +64,10 @@ func holderPrograms(binary, source, prefix string) (programs []holderProgram) {
 		holderProgram{
 			append([]string{"node", "testdata/holder.mjs", source + "/client/js/src/index.js"}, own...),
 			inEach("javascript"),
+		},
+		holderProgram{
+			append(javaclient.CommandLineWith(t, source, "testdata/HoldLocks.java"), own...),
+			inEach("java"),
 		})
 }
 
@@ -93,8 +98,8 @@ func upgradeWithHolders(t *testing.T, c *cluster) {
 	ofBothVersions := func(prefix string) []holderProgram {
 		lock := prefix + "script/with-lock"
 		withLock := []string{"sh", manual.Root(t) + "/deploy/with-lock", "--ttl", "12", lock, "sh", "-c", "echo held; cat"}
-		return slices.Concat(holderPrograms(old, source, prefix+"old-"),
-			holderPrograms(current, manual.Root(t), prefix+"new-"), []holderProgram{{withLock, []string{lock}}})
+		return slices.Concat(holderPrograms(t, old, source, prefix+"old-"),
+			holderPrograms(t, current, manual.Root(t), prefix+"new-"), []holderProgram{{withLock, []string{lock}}})
 	}
 
 	longJob := holderProgram{[]string{
@@ -123,7 +128,7 @@ func upgradeWithHolders(t *testing.T, c *cluster) {
 		proc.Eventually(t, 2*patience, "a round of short holds", func() bool { return shortHolds.Load() >= goal })
 	}
 	for _, n := range c.Nodes {
-		n.Args = append(n.Args, "--zone", "zone-of-"+n.Name) // zones take effect with the new format
+		n.Args = append(n.Args, "--zone", "zone-of-"+n.Name)
 		c.restart(current, n)
 		c.awaitRegistration(n)
 		l.awaitProgress()

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"lockd/internal/testing/javaclient"
 	"lockd/internal/testing/proc"
 	"lockd/lease"
 )
@@ -68,6 +69,12 @@ func TestOnlyAcquireGetsALongLease(t *testing.T) {
 	for _, v := range versions[slices.Index(versions, v070):] {
 		t.Run(v.name, func(t *testing.T) { checkRefusesItself(t, v.binary(t), proc.CommitSource(t, v.commit)) })
 	}
+	t.Run("java", func(t *testing.T) {
+		for _, source := range sourcesSince(t, v080) {
+			java := javaclient.CommandLineWith(t, source, "testdata/LongTtl.java")
+			check(t, current, source, "'"+strings.Join(java, "' '")+"' $seconds", "lockd acquire")
+		}
+	})
 	for _, v := range []version{v020, v030, v040, v050, v060} { // all that have clients, and know no long leases
 		t.Run(v.name, func(t *testing.T) {
 			binary, source := v.binary(t), proc.CommitSource(t, v.commit)

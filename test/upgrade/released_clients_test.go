@@ -9,11 +9,13 @@ import (
 	"strings"
 	"testing"
 
+	"lockd/internal/testing/javaclient"
 	"lockd/internal/testing/proc"
 	"lockd/lease"
 )
 
-// Programs that were written for v0.3.0 work against today's server, with the clients of each release since.
+// Programs that were written for v0.3.0 work against today's server, with the clients of each release since. So does
+// one for the Java client, which came with v0.8.0.
 func TestReleasedClients(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, "--groups", "2")
@@ -26,12 +28,21 @@ func TestReleasedClients(t *testing.T) {
 		cmd.Env = slices.DeleteFunc(cmd.Environ(), func(v string) bool { return strings.HasPrefix(v, "LOCKD_") })
 		runCommand(t, cmd)
 	}
-	sources := []string{inRepository(t, ".")}
-	for _, v := range versions[slices.Index(versions, v030):] {
-		sources = append(sources, proc.CommitSource(t, v.commit))
-	}
-	for _, source := range sources {
+	for _, source := range sourcesSince(t, v030) {
 		run("python3", "-B", "testdata/program.py", source+"/client/python", c.Nodes[0].URL)
 		run("node", "testdata/program.mjs", source+"/client/js/src/index.js", c.Nodes[0].URL)
 	}
+	for _, source := range sourcesSince(t, v080) {
+		java := javaclient.CommandLineWith(t, source, "testdata/Program.java")
+		run(java[0], append(java[1:], c.Nodes[0].URL)...)
+	}
+}
+
+// sourcesSince returns the current tree, and the source trees of a version and of all later ones.
+func sourcesSince(t *testing.T, first version) []string {
+	sources := []string{inRepository(t, ".")}
+	for _, v := range versions[slices.Index(versions, first):] {
+		sources = append(sources, proc.CommitSource(t, v.commit))
+	}
+	return sources
 }

@@ -28,30 +28,54 @@ func CommandLine(t proc.T, source string) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return commandLine(classPath, source)
+}
+
+// CommandLineWith is CommandLine with the client of the source tree at root, such as that of a release.
+func CommandLineWith(t proc.T, root, source string) []string {
+	t.Helper()
+	library, err := LibraryClassPath(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	classPath, err := compile(library, []string{source})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return commandLine(classPath, source)
+}
+
+func commandLine(classPath, source string) []string {
 	class := strings.TrimSuffix(filepath.Base(source), ".java")
 	return slices.Concat([]string{"java"}, quickStart, []string{"-cp", classPath, class})
 }
 
 // ClassPath compiles source files, and returns a class path with them, the client and its dependency.
 func ClassPath(sources ...string) (string, error) {
-	library, err := libraryClassPath()
+	library, err := currentClassPath()
 	if err != nil || len(sources) == 0 {
 		return library, err
 	}
 	return compile(library, sources)
 }
 
-var libraryClassPath = sync.OnceValues(func() (string, error) {
+var currentClassPath = sync.OnceValues(func() (string, error) {
 	root, err := proc.RepositoryRoot()
 	if err != nil {
 		return "", err
 	}
+	return LibraryClassPath(root)
+})
+
+// LibraryClassPath compiles the client of the source tree at root. The class path has the directory of its classes
+// first, and then its dependency.
+func LibraryClassPath(root string) (string, error) {
 	sources, err := filepath.Glob(filepath.Join(root, "client/java/src/main/java/lockd/*.java"))
 	if err != nil {
 		return "", err
 	}
 	return compile(gsonJar, sources)
-})
+}
 
 // compile returns the class path with the classes of the sources added. It keeps them in the user's cache under a hash
 // of their text, because javac takes seconds, and many test binaries need the same classes.
