@@ -31,7 +31,7 @@ func differences(released, current facts) []string {
 
 // exception accepts differences between some releases and the current tree.
 type exception struct {
-	subject  string   // "api", "flags", "settings", "openapi" or the name of a script
+	subject  string   // "api", "java", "flags", "settings", "openapi" or the name of a script
 	releases []string // each must show each difference
 	// differences are written as the test reports them. A * stands for any text.
 	differences []string

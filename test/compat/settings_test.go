@@ -41,7 +41,7 @@ func exampleValue(flag string, o option) string {
 		return strings.Trim(o.defaultValue, `"`)
 	case o.kind == isSwitch:
 		return "false"
-	case strings.HasPrefix(flag, "--max-"):
+	case strings.HasPrefix(flag, "--max-") || flag == "--remove-after": // the help omits a default of 0
 		return "0"
 	}
 	return ""
