@@ -1,7 +1,6 @@
 package lifetime
 
 import (
-	"slices"
 	"syscall"
 	"time"
 
@@ -25,11 +24,8 @@ func (w *world) holdThroughFault() (lock string, release func()) {
 
 // startRandomHolder chooses one of lockd's clients, or a long-lived lease.
 func (w *world) startRandomHolder() (u user, stop func()) {
-	clients := slices.DeleteFunc(slices.Clone(adapter.Clients), func(c adapter.Client) bool {
-		return !w.isUpgraded && !c.SupportsOlderNodes()
-	})
-	if i := w.rng.IntN(len(clients) + 1); i < len(clients) {
-		p := w.startProgram(clients[i], route{"holder", w.cluster.addrs(restPort)})
+	if i := w.rng.IntN(len(adapter.Clients) + 1); i < len(adapter.Clients) {
+		p := w.startProgram(adapter.Clients[i], route{"holder", w.cluster.addrs(restPort)})
 		return p.user(), p.stop
 	}
 	leases := w.newLeaseHolder(route{"holder", w.nginx.addrs}, pick(w.rng, w.locks))
@@ -86,7 +82,6 @@ func upgrade(w *world) {
 			return query[api.Cluster](w, node, "/v1/cluster").Format == newest
 		})
 	}
-	w.isUpgraded = true
 }
 
 func (w *world) upgradeNode(n *proc.Node) {

@@ -52,7 +52,6 @@ func TestLifetime(t *testing.T) {
 	w.backUp()
 	w.inflict(fault{name: "upgrade", run: upgrade})
 	w.startBystanders()
-	w.addJavaUsers()
 	w.addBatchingUsers()
 	counts := map[string]int{"upgrade": 1}
 	for _, f := range firstRound(selected) {

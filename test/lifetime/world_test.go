@@ -42,7 +42,6 @@ type world struct {
 	nginxProcess *os.Process
 	relay        *relay
 	backups      []string // paths, the oldest first
-	isUpgraded   bool     // all nodes have the current version
 
 	locks        []string
 	users        []user
@@ -131,17 +130,10 @@ func (w *world) createUsers() []user {
 		program(adapter.Python, haproxy), program(adapter.Python, w.nginx), program(adapter.Python, w.relay.route),
 		program(adapter.Asyncio, direct), program(adapter.Asyncio, w.relay.route),
 		program(adapter.JavaScript, direct), program(adapter.JavaScript, w.relay.route),
+		program(adapter.Java, direct), program(adapter.Java, w.relay.route),
 		program(adapter.Run, haproxy), program(adapter.Run, w.relay.route), program(adapter.Hold, w.relay.route),
 		w.consulUser(route{"direct", w.cluster.addrs(consulPort)}), w.consulUser(w.haproxy.consul),
 		w.newLeaseHolder(haproxy, w.locks[1]).user(), w.newLeaseHolder(w.relay.route, w.locks[2]).user(),
-	}
-}
-
-// addJavaUsers starts the contenders that must wait for the upgrade, because Java has no fallbacks for older nodes.
-func (w *world) addJavaUsers() {
-	for _, r := range []route{{"direct", w.cluster.addrs(restPort)}, w.relay.route} {
-		w.addUser(w.startProgram(adapter.Java, r).user())
-		w.t.Cleanup(w.stopUsers) // runs before the program is stopped
 	}
 }
 
