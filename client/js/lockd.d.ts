@@ -322,6 +322,9 @@ export class Client {
    * The job must return a promise of all its work. If it throws, the history gets the status 1 and the error's class,
    * but not its message. A failure that the job has given to `lock.report` is recorded instead. If the job then
    * returns, the call rejects with a LockdError whose code is "job_failed", and the hold stays.
+   *
+   * During its hold, the job may block the event loop, as with execSync: a worker thread shows other hosts that it is
+   * alive. If that cannot start, as in a bundle, the client warns. After the hold, a blocked loop loses the lock.
    */
   runJob(name: string, options: JobOptions, job: (lock: Lock) => unknown): Promise<boolean>;
 

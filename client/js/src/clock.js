@@ -37,4 +37,12 @@ const now = process.platform === "linux"
   ? newClock(() => performance.now(), () => os.uptime() * 1000, false)
   : newClock(() => performance.now(), Date.now, true);
 
-module.exports = { newClock, now };
+/**
+ * Returns how far `now` is ahead of a clock that all threads share. Each thread has its own origin.
+ * @returns {number}
+ */
+function threadOffset() {
+  return now() - Number(process.hrtime.bigint()) / 1e6;
+}
+
+module.exports = { newClock, now, threadOffset };

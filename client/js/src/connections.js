@@ -12,6 +12,13 @@ const { now } = require("./clock");
  * @property {Node} node
  * @property {http.Agent} agent
  * @property {number} usedAt when it was last taken or put back
+ * @property {boolean} [isReused] whether its socket has brought a response before the current request
+ * @property {Connection | null} [replaces] an idle one, which is closed once this one has brought a response
+ */
+
+/**
+ * The connection on which a request is silent, as it was when the request was sent.
+ * @typedef {Pick<Connection, "usedAt" | "isReused">} Silence
  */
 
 const MAX_IDLE = 32;
@@ -27,6 +34,9 @@ const AGENT_OPTIONS = { keepAlive: true, timeout: 45000, maxSockets: 1 };
  * A holder's connection stays even if its response is overdue: the node may be overloaded, and a new connection would
  * cost it a handshake. The connection may also be dead, like all that have been idle for longer. So none of these is
  * used until the response has come, and they are closed if a second one from that node is overdue.
+ *
+ * The silence of a new connection says nothing about the others. A full proxy leaves new connections unanswered, and
+ * still serves the old ones. So it closes none of them, and makes even those worth a try that may be dead.
  */
 class Connections {
   constructor() {
@@ -34,41 +44,59 @@ class Connections {
     this.idle = [];
     /** @type {Map<Node, Connection>} In the order of their last use. */
     this.reserved = new Map();
-    /** @type {Map<Node, Connection>} */
+    /** @type {Map<Node, Connection>} Reused ones whose response is overdue. */
     this.overdue = new Map();
+    /** @type {Map<Node, Connection>} New ones whose first response is overdue. */
+    this.unanswered = new Map();
   }
 
   /**
    * @param {Node} node
    * @param {boolean} isForHolder
-   * @param {number} [silentSince] a new connection replaces one that has been idle since then
+   * @param {Silence} [silence] of the request that this one copies
    * @returns {Connection} for put, or else for discard
    */
-  take(node, isForHolder, silentSince = -Infinity) {
-    const old = this.takeIdle(node, isForHolder);
-    if (old && old.usedAt > silentSince) {
+  take(node, isForHolder, silence) {
+    const old = this.findIdle(node, isForHolder, Boolean(silence && !silence.isReused));
+    const mayHaveDiedToo = old && silence?.isReused && old.usedAt <= silence.usedAt;
+    if (old && !mayHaveDiedToo) {
+      this.removeIdle(old);
       return Object.assign(old, { usedAt: now() });
     }
-    old?.agent.destroy(); // or each slow response would add a connection
     // A resumed session would keep a client certificate that has been replaced.
     const newTLSAgent = () => new https.Agent({ ...AGENT_OPTIONS, maxCachedSessions: 0 });
-    return { node, agent: node.address.isTLS ? newTLSAgent() : new http.Agent(AGENT_OPTIONS), usedAt: now() };
+    const agent = node.address.isTLS ? newTLSAgent() : new http.Agent(AGENT_OPTIONS);
+    return { node, agent, usedAt: now(), replaces: old };
   }
 
   /**
    * @private
    * @param {Node} node
    * @param {boolean} isForHolder
+   * @param {boolean} acceptsDoubtful whether one that may be dead is better than none
    * @returns {Connection | null}
    */
-  takeIdle(node, isForHolder) {
+  findIdle(node, isForHolder, acceptsDoubtful) {
+    const candidates = this.idle.filter((connection) => connection.node === node);
     const reserved = this.reserved.get(node);
-    if (reserved && isForHolder && !this.mayBeDead(reserved)) {
-      this.reserved.delete(node);
-      return reserved;
+    if (reserved && isForHolder) {
+      candidates.push(reserved);
     }
-    const i = this.idle.map((connection) => connection.node === node && !this.mayBeDead(connection)).lastIndexOf(true);
-    return i >= 0 ? this.idle.splice(i, 1)[0] : null;
+    candidates.reverse();
+    return candidates.find((connection) => !this.mayBeDead(connection)) || (acceptsDoubtful && candidates[0]) || null;
+  }
+
+  /**
+   * @private
+   * @param {Connection} connection
+   * @returns {boolean} false if it is not idle
+   */
+  removeIdle(connection) {
+    if (this.reserved.get(connection.node) === connection) {
+      return this.reserved.delete(connection.node);
+    }
+    const i = this.idle.indexOf(connection);
+    return i >= 0 && this.idle.splice(i, 1).length > 0;
   }
 
   /**
@@ -76,9 +104,14 @@ class Connections {
    * @param {boolean} isForHolder whether it has served a holder, or brought a grant
    */
   put(connection, isForHolder) {
-    if (this.overdue.get(connection.node) === connection) {
-      this.overdue.delete(connection.node);
+    const late = this.lateOnesLike(connection);
+    if (late.get(connection.node) === connection) {
+      late.delete(connection.node);
     }
+    if (connection.replaces && this.removeIdle(connection.replaces)) {
+      connection.replaces.agent.destroy(); // or each slow response would add a connection
+    }
+    connection.replaces = null;
     connection.usedAt = now();
     const spare = isForHolder ? this.reserved.get(connection.node) : connection;
     if (isForHolder) {
@@ -101,13 +134,23 @@ class Connections {
    * @param {http.ClientRequest} request
    */
   keepOverdue(connection, request) {
-    const earlier = this.overdue.get(connection.node);
+    const late = this.lateOnesLike(connection);
+    const earlier = late.get(connection.node);
     if (earlier) {
       this.discard(earlier);
     }
-    this.overdue.set(connection.node, connection);
+    late.set(connection.node, connection);
     request.setTimeout(AGENT_OPTIONS.timeout, () => request.destroy());
     request.socket?.unref();
+  }
+
+  /**
+   * @private
+   * @param {Connection} connection
+   * @returns {Map<Node, Connection>} where it is kept while its response is overdue
+   */
+  lateOnesLike(connection) {
+    return connection.isReused ? this.overdue : this.unanswered;
   }
 
   /**
@@ -117,6 +160,9 @@ class Connections {
   discard(connection) {
     const { node } = connection;
     connection.agent.destroy();
+    if (this.unanswered.get(node) === connection) {
+      this.unanswered.delete(node);
+    }
     if (this.overdue.get(node) !== connection) {
       return;
     }
@@ -141,7 +187,7 @@ class Connections {
   }
 
   closeOverdue() {
-    this.overdue.forEach((connection) => this.discard(connection));
+    [...this.overdue.values(), ...this.unanswered.values()].forEach((connection) => this.discard(connection));
   }
 
   /** @param {boolean} includesReserved */

@@ -2,6 +2,7 @@
 
 const { X509Certificate } = require("node:crypto");
 const tls = require("node:tls");
+const { isDeepStrictEqual } = require("node:util");
 const { isConfidential } = require("./addresses");
 const { now } = require("./clock");
 const { messageOf } = require("./errors");
@@ -17,20 +18,31 @@ const { clean, optionOrVariable, readText } = require("./settings");
  * @property {() => string} current returns "" if there is no access token
  * @property {(token: string) => boolean} isStale reports whether the file has replaced a token that got 401, or should
  *   do so soon. A wait can outlive a JWT.
+ * @property {() => TokenState} state from which another thread makes the same source
  */
+
+/**
+ * @typedef {object} TLSSource
+ * @property {() => tls.SecureContext | undefined} current the settings for new connections
+ * @property {() => TLSState | null} state from which another thread makes the same source
+ */
+
+/** @typedef {{file: Setting | null, token: string}} TokenState The token is the file's last good content. */
+/** @typedef {(Setting | null)[]} TLSParts The CA, the client certificate and its key. */
+/** @typedef {{files: TLSParts, pems: TLSParts}} TLSState The PEM text is the last good content of any file. */
 
 const RELOAD_INTERVAL_MS = 1000;
 
 /**
- * Loads a value now, and returns a function that loads it again at most once a second. Only the first load throws:
- * later, a file that is missing or malformed is probably being replaced, and the last value stays in use.
+ * Returns a function that loads a value again at most once a second. It never throws: a file that is missing or
+ * malformed is probably being replaced, and the last value stays in use.
  * @template T
+ * @param {T} value the current one
  * @param {() => T} load
  * @param {(problem: string) => void} warn gets the first failure after each success
  * @returns {(isUrgent?: boolean) => T} isUrgent loads it in any case
  */
-function reloading(load, warn) {
-  let value = load();
+function reloading(value, load, warn) {
   let loadedAt = now();
   let isFailing = false;
   return (isUrgent = false) => {
@@ -78,7 +90,7 @@ function tokenSource(options, addresses, warn) {
   const setting = file || optionOrVariable(options.token, "token", "LOCKD_TOKEN");
   // `lockd run` passes its fencing tokens in LOCKD_TOKEN.
   if (!setting || (setting.source === "LOCKD_TOKEN" && /^[\d,]*$/.test(clean(setting.value)))) {
-    return { current: () => "", isStale: () => false };
+    return tokenSourceOf({ file: null, token: "" }, warn);
   }
   const exposed = addresses.find((address) => !isConfidential(address));
   if (exposed) {
@@ -86,25 +98,37 @@ function tokenSource(options, addresses, warn) {
       `the access token of ${setting.source} would reach ${exposed.label} unencrypted: use an https:// address`,
     );
   }
-  if (file) {
-    const read = reloading(() => parseToken(readText(file), `the file of ${file.source}`), warn);
-    return { current: read, isStale: (sent) => read(true) !== sent || hasJustExpired(sent) };
-  }
-  const token = parseToken(setting.value, setting.source);
-  return { current: () => token, isStale: () => false };
+  return tokenSourceOf({ file, token: file ? readToken(file) : parseToken(setting.value, setting.source) }, warn);
 }
 
 /**
- * @param {string | Uint8Array | undefined} pem
- * @param {string} option
- * @param {Setting | null} file
- * @returns {Setting | null} with PEM text as its value
+ * @param {Setting} file
+ * @returns {string}
  */
-function readPEM(pem, option, file) {
-  if (pem !== undefined) {
-    return { value: Buffer.from(pem).toString(), source: `the option tls.${option}` };
+function readToken(file) {
+  return parseToken(readText(file), `the file of ${file.source}`);
+}
+
+/**
+ * @param {TokenState} state
+ * @param {(problem: string) => void} warn
+ * @returns {TokenSource}
+ */
+function tokenSourceOf({ file, token }, warn) {
+  if (!file) {
+    return { current: () => token, isStale: () => false, state: () => ({ file, token }) };
   }
-  return file && { value: readText(file), source: file.source };
+  const read = reloading(token, () => readToken(file), warn);
+  const isStale = (/** @type {string} */ sent) => read(true) !== sent || hasJustExpired(sent);
+  return { current: read, isStale, state: () => ({ file, token: read() }) };
+}
+
+/**
+ * @param {TLSState} state
+ * @returns {TLSParts} with PEM text as their values
+ */
+function readPEMs({ files, pems }) {
+  return files.map((file, i) => (file ? { value: readText(file), source: file.source } : pems[i]));
 }
 
 /**
@@ -138,30 +162,46 @@ function newSecureContext(ca, cert, key) {
 }
 
 /**
- * Returns a function that returns the TLS settings for new connections.
  * @param {ClientOptions} options
  * @param {Address[]} addresses
  * @param {(problem: string) => void} warn
- * @returns {() => tls.SecureContext | undefined}
+ * @returns {TLSSource}
  */
 function tlsSource(options, addresses, warn) {
   if (!addresses.some((address) => address.isTLS)) {
-    return () => undefined;
+    return tlsSourceOf(null, warn);
   }
-  const { ca, cert, key } = options.tls || {};
-  const caFile = optionOrVariable(options.caFile, "caFile", "LOCKD_CACERT");
-  const certFile = optionOrVariable(options.certFile, "certFile", "LOCKD_CLIENT_CERT");
-  const keyFile = optionOrVariable(options.keyFile, "keyFile", "LOCKD_CLIENT_KEY");
-  /** @type {{text: string, context: tls.SecureContext} | null} */
-  let last = null;
-  return reloading(() => {
-    const pems = [readPEM(ca, "ca", caFile), readPEM(cert, "cert", certFile), readPEM(key, "key", keyFile)];
-    const text = JSON.stringify(pems);
-    if (!last || last.text !== text) { // parsing a bundle of CAs blocks the event loop for many milliseconds
-      last = { text, context: newSecureContext(pems[0], pems[1], pems[2]) };
-    }
-    return last.context;
-  }, warn);
+  const given = /** @type {const} */ (["ca", "cert", "key"]).map((part) => {
+    const pem = options.tls?.[part];
+    return pem === undefined ? null : { value: Buffer.from(pem).toString(), source: `the option tls.${part}` };
+  });
+  const files = [
+    optionOrVariable(options.caFile, "caFile", "LOCKD_CACERT"),
+    optionOrVariable(options.certFile, "certFile", "LOCKD_CLIENT_CERT"),
+    optionOrVariable(options.keyFile, "keyFile", "LOCKD_CLIENT_KEY"),
+  ].map((file, i) => (given[i] ? null : file));
+  return tlsSourceOf({ files, pems: readPEMs({ files, pems: given }) }, warn);
 }
 
-module.exports = { tokenSource, tlsSource };
+/**
+ * @param {TLSState | null} state null if no address has TLS
+ * @param {(problem: string) => void} warn
+ * @returns {TLSSource}
+ */
+function tlsSourceOf(state, warn) {
+  if (!state) {
+    return { current: () => undefined, state: () => null };
+  }
+  const parse = (/** @type {TLSParts} */ pems) => ({ pems, context: newSecureContext(pems[0], pems[1], pems[2]) });
+  let last = parse(state.pems);
+  const read = reloading(last, () => {
+    const pems = readPEMs(state);
+    if (!isDeepStrictEqual(pems, last.pems)) { // parsing a bundle of CAs blocks the event loop for many milliseconds
+      last = parse(pems);
+    }
+    return last;
+  }, warn);
+  return { current: () => read().context, state: () => ({ files: state.files, pems: last.pems }) };
+}
+
+module.exports = { tlsSource, tlsSourceOf, tokenSource, tokenSourceOf };

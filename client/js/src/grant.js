@@ -6,7 +6,7 @@ const { now } = require("./clock");
 const { LockLostError } = require("./errors");
 const { FailureLog } = require("./failure");
 const { Claim, dismiss, giveBack } = require("./lending");
-const { newLock } = require("./lock");
+const { abortLostWork, newLock } = require("./lock");
 const { fullName } = require("./options");
 
 /** @typedef {import("./options").LockName} LockName */
@@ -76,8 +76,8 @@ class Grant {
     /** Whether the callback has settled. */
     this.isFinished = false;
     this.work = new Cancellation();
-    /** @type {AbortSignal | null} That of the callback, which is made only if it is used. */
-    this.signal = null;
+    /** @type {AbortController | null} Of the callback's signal, which is made only if it is used. */
+    this.controller = null;
     /** @type {import("./lending").Claims | null} Are made only if there are nested calls. */
     this.roots = null;
     /** @type {Set<import("./loan").Loan> | null} The running calls that use the grant as part of a loan. */
@@ -86,6 +86,8 @@ class Grant {
     this.releasing = null;
     /** Whether the release has ended, so that no loss can be discovered any more. */
     this.isReleased = false;
+    /** @type {(() => void) | null} Is called after each renewal. */
+    this.onRenewal = null;
   }
 
   /**
@@ -147,6 +149,7 @@ class Grant {
     this.deadline = Math.max(this.deadline, sentAt + promisedMs * 0.98 - 100);
     // A third of the TTL after the lease was renewed, or soon if the response was late or promised little.
     this.renewAt = Math.max(sentAt + Math.min(promisedMs, ttlMs) - (ttlMs * 2) / 3, now() + ttlMs / 10);
+    this.onRenewal?.();
   }
 
   /**
@@ -170,14 +173,28 @@ class Grant {
    * @param {boolean} isLeaseGone
    */
   lose(reason, isLeaseGone) {
-    const error = this.lost || new LockLostError(`lost ${this.want.names.join(", ")}: ${reason}`);
-    this.lost = error;
+    this.lost = this.lost || new LockLostError(`lost ${this.want.names.join(", ")}: ${reason}`);
     this.isLeaseGone = isLeaseGone;
-    if (this.roots) {
-      dismiss([...this.roots.values()]);
+    this.reportLoss();
+  }
+
+  /**
+   * Stops all work under a lost grant. All users are marked first, so that no listener of one sees another as held. The
+   * renewer calls this again, because a check can run anywhere, also where the stack is about to overflow.
+   */
+  reportLoss() {
+    if (!this.lost) {
+      return;
     }
-    this.loans?.forEach((loan) => loan.lose(error));
-    this.work.abort(error);
+    const holders = [this, ...this.loans || []];
+    for (const holder of holders) {
+      holder.lost = holder.lost || this.lost;
+    }
+    try {
+      dismiss([...this.roots?.values() || [], ...[...this.loans || []].flatMap((loan) => [...loan.claims.values()])]);
+    } finally {
+      holders.forEach(abortLostWork);
+    }
   }
 
   /** Records that the callback has settled, and stops any work that it has left behind, except for borrowers. */

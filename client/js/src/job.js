@@ -82,7 +82,8 @@ async function runJob(session, name, options, job, signal) {
       await session.renewerFor(want.ttlMs).shortenWithin(grant, Math.min(want.ttlMs / 6, MAX_START_DELAY_MS));
       checkMayStart(grant);
     }
-    await runAndReport(block, grant, job, retryable);
+    const stopHeartbeat = session.heartbeats.start(grant);
+    await runAndReport(block, grant, job, retryable).finally(stopHeartbeat);
   }, signal);
   return true;
 }

@@ -2,7 +2,7 @@
 
 const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
-const { dismiss, giveBack } = require("./lending");
+const { giveBack } = require("./lending");
 const { newLock } = require("./lock");
 const { fullName } = require("./options");
 const { LOSS_REPORT } = require("./report");
@@ -31,8 +31,8 @@ class Loan {
     this.report = null;
     this.isFinished = false;
     this.work = new Cancellation();
-    /** @type {AbortSignal | null} */
-    this.signal = null;
+    /** @type {AbortController | null} */
+    this.controller = null;
     this.grants.forEach((grant) => grant.addLoan(this));
   }
 
@@ -52,15 +52,9 @@ class Loan {
   check(time) {
     if (!this.isFinished) {
       this.grants.forEach((grant) => grant.check(time));
+      this.lost = this.lost || this.grants.find((grant) => grant.lost)?.lost || null;
     }
     return !this.isFinished && !this.lost;
-  }
-
-  /** @param {import("./errors").LockLostError} error of one of the grants */
-  lose(error) {
-    this.lost = this.lost || error;
-    dismiss([...this.claims.values()]);
-    this.work.abort(this.lost);
   }
 
   /** Gives the names back, and stops any work that the callback has left behind. */

@@ -49,16 +49,32 @@ function newLock(holder, granted, methods) {
  * @returns {AbortSignal}
  */
 function signalOf(holder) {
-  if (!holder.signal) {
+  if (!holder.controller) {
     const controller = new AbortController();
     const abort = () => controller.abort(holder.work.reason);
     if (holder.work.aborted) {
       abort();
     }
     holder.work.addEventListener("abort", abort);
-    holder.signal = checkBeforeReads(controller.signal, () => holder.check(now()));
+    checkBeforeReads(controller.signal, () => holder.check(now()) || abortLostWork(holder));
+    holder.controller = controller;
   }
-  return holder.signal;
+  return holder.controller.signal;
+}
+
+/**
+ * Aborts the work of a holder if it is lost. Another call completes one that an error has interrupted.
+ * @param {Holder} holder
+ */
+function abortLostWork({ lost, work, controller }) {
+  if (!lost) {
+    return;
+  }
+  try {
+    work.abort(lost);
+  } finally {
+    controller?.abort(work.reason);
+  }
 }
 
 /**
@@ -66,7 +82,6 @@ function signalOf(holder) {
  * are late after the machine has slept, so a plain signal would report a lock as held after its deadline.
  * @param {AbortSignal} signal
  * @param {() => void} check
- * @returns {AbortSignal} the same signal, which Node's own APIs accept
  */
 function checkBeforeReads(signal, check) {
   for (const property of ["aborted", "reason"]) {
@@ -77,7 +92,7 @@ function checkBeforeReads(signal, check) {
       },
     });
   }
-  return Object.defineProperty(signal, "throwIfAborted", {
+  Object.defineProperty(signal, "throwIfAborted", {
     value() {
       if (signal.aborted) {
         throw signal.reason;
@@ -86,4 +101,4 @@ function checkBeforeReads(signal, check) {
   });
 }
 
-module.exports = { newLock };
+module.exports = { abortLostWork, newLock };

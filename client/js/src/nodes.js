@@ -1,5 +1,6 @@
 "use strict";
 
+const dns = require("node:dns");
 const net = require("node:net");
 const { now } = require("./clock");
 
@@ -30,6 +31,22 @@ class NodeList {
     this.openLookups = new Map();
     /** @type {Map<Address, number>} */
     this.resolvedAt = new Map();
+    this.hasResolvedAhead = false;
+  }
+
+  /**
+   * Continues with the nodes of a list in another thread. A custom lookup cannot go there, and the system's resolver
+   * might lead to other hosts, so only the addresses that it has found are used.
+   * @param {Node[]} order
+   * @param {boolean} hasCustomLookup
+   * @returns {NodeList}
+   */
+  static copyOf(order, hasCustomLookup) {
+    const list = new NodeList([], dns.lookup);
+    list.order = order.filter(({ ip }) => ip !== "" || !hasCustomLookup);
+    const named = hasCustomLookup ? [] : order.filter(({ address }) => !net.isIP(address.hostname));
+    list.resolvedAt = new Map(named.map(({ address }) => [address, now()]));
+    return list;
   }
 
   get size() {
@@ -75,6 +92,17 @@ class NodeList {
     const resolvedAt = this.resolvedAt.get(node.address);
     if (resolvedAt !== undefined && now() - resolvedAt >= MIN_RESOLVE_INTERVAL_MS) {
       this.resolve(node.address); // if that fails, the last result stays
+    }
+  }
+
+  /**
+   * Resolves all names in the background, once. A renewal that moves on to another node then needs no lookup, which
+   * would wait for Node's thread pool, and the application may occupy that.
+   */
+  resolveAhead() {
+    if (!this.hasResolvedAhead) {
+      this.hasResolvedAhead = true;
+      this.order.filter(({ ip }) => ip === "").forEach(({ address }) => this.resolve(address));
     }
   }
 

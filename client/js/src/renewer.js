@@ -2,10 +2,12 @@
 
 const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
+const { LockdError, messageOf } = require("./errors");
 const { Failure, FailureLog } = require("./failure");
-const { CALL_TIMEOUT_MS, pauseAfter, sendHedged, sendWithin } = require("./retry");
+const { CALL_TIMEOUT_MS, pauseAfter, sendHedged } = require("./retry");
 const { isObject } = require("./settings");
 const { setPatientTimeout } = require("./timers");
+const { renewWithTTL, termsOf } = require("./ttl-keepalive");
 
 /** @typedef {import("./cancellation").Signal} Signal */
 /** @typedef {import("./grant").Grant} Grant */
@@ -18,6 +20,7 @@ const { setPatientTimeout } = require("./timers");
 
 // Timers stand still while the machine sleeps, and leases do not.
 const CLOCK_CHECK_INTERVAL_MS = 1000;
+const STEP_RETRY_MS = 50;
 const MAX_BATCH = 1000;
 
 /** Renews some of the grants, with its own requests, pauses and node. */
@@ -54,8 +57,10 @@ class Renewer {
   /**
    * @param {import("./transport").Transport} transport
    * @param {number} ttlMs none of the grants has a shorter one
+   * @param {(warning: LockdError) => void} warn
    */
-  constructor(transport, ttlMs) {
+  constructor(transport, ttlMs, warn) {
+    this.warn = warn;
     this.transport = transport;
     this.ttlMs = ttlMs;
     /** @type {Set<Grant>} */
@@ -66,6 +71,7 @@ class Renewer {
     /** @type {NodeJS.Timeout | undefined} */
     this.timer = undefined;
     this.stepAt = Infinity;
+    this.hasWarned = false;
   }
 
   /** @param {Grant} grant */
@@ -117,21 +123,56 @@ class Renewer {
     }
   }
 
-  /** @private */
+  /**
+   * Nothing else tells idle work of its loss, so no error may end the steps, or keep them from the other grants.
+   * @private
+   */
   step() {
     clearTimeout(this.timer);
     this.stepAt = Infinity;
-    const time = now();
-    let next = Infinity;
-    for (const grant of this.grants) {
-      if (grant.check(time)) {
-        next = Math.min(next, grant.deadline, grant.hasLongTTL ? this.stepLongTTL(grant, time) : Infinity);
-      } else {
-        this.remove(grant);
+    try {
+      const time = now();
+      let next = Infinity;
+      for (const grant of this.grants) {
+        next = Math.min(next, this.stepGrant(grant, time));
       }
+      if (this.grants.size > 0) {
+        this.stepBy(Math.min(next, this.stepLane(this.healthy, time), this.stepLane(this.failing, time)));
+      }
+    } catch (error) {
+      this.timer = setTimeout(() => this.step(), STEP_RETRY_MS); // stepBy needs the clock, which may be what has failed
+      this.warnOnce(error);
     }
-    if (this.grants.size > 0) {
-      this.stepBy(Math.min(next, this.stepLane(this.healthy, time), this.stepLane(this.failing, time)));
+  }
+
+  /**
+   * @private
+   * @param {Grant} grant
+   * @param {number} time
+   * @returns {number} when it needs the next step
+   */
+  stepGrant(grant, time) {
+    try {
+      if (grant.check(time)) {
+        return Math.min(grant.deadline, grant.hasLongTTL ? this.stepLongTTL(grant, time) : Infinity);
+      }
+      grant.reportLoss();
+      this.remove(grant);
+      return Infinity;
+    } catch (error) {
+      this.warnOnce(error);
+      return time + STEP_RETRY_MS;
+    }
+  }
+
+  /**
+   * @private
+   * @param {unknown} cause
+   */
+  warnOnce(cause) {
+    if (!this.hasWarned) {
+      this.hasWarned = true;
+      this.warn(new LockdError(`the renewal of locks has met an error, and continues: ${messageOf(cause)}`, { cause }));
     }
   }
 
@@ -157,31 +198,13 @@ class Renewer {
    */
   shortenTTL(grant) {
     grant.shortenAt = Infinity;
-    return this.sendTTL(grant).then((outcome) => {
+    return renewWithTTL(this.transport, termsOf(grant), grant.want.ttlMs / 3, grant.work).then((outcome) => {
       grant.shortenAt = grant.nextShortening();
       if (!(outcome instanceof FailureLog)) {
         const { node, sentAt, failure, body } = outcome;
         grant.hasLongTTL = !applyResult(grant, node, sentAt, failure ? resultOfFailure(failure) : body);
       }
-    });
-  }
-
-  /**
-   * @private
-   * @param {Grant} grant
-   * @returns {ReturnType<typeof sendWithin>}
-   */
-  async sendTTL({ lease, work, want: { locks: [{ namespace }], ttlMs } }) {
-    const ttl = `${ttlMs}ms`;
-    const send = (/** @type {string} */ path, /** @type {object} */ body) => {
-      return sendWithin(this.transport, { path, namespace, body }, ttlMs / 3, work);
-    };
-    const outcome = await send("/v1/multilock/keepalive", { lease, ttl });
-    if (outcome instanceof FailureLog || outcome.failure?.code !== "not_found") {
-      return outcome;
-    }
-    // An older node accepts the secret only in the path, which proxies log.
-    return send(`/v1/leases/${encodeURIComponent(lease)}/keepalive`, { ttl });
+    }).catch((error) => this.warnOnce(error));
   }
 
   /**
@@ -192,7 +215,7 @@ class Renewer {
    * @returns {number} when it needs the next step
    */
   stepLane(lane, time) {
-    const isInLane = (/** @type {Grant} */ grant) => grant.isFailing === (lane === this.failing);
+    const isInLane = (/** @type {Grant} */ grant) => !grant.lost && grant.isFailing === (lane === this.failing);
     const members = [...this.grants].filter((grant) => isInLane(grant) && needsKeepalive(grant, time));
     if (lane.request || members.length === 0) {
       return Infinity;
@@ -202,7 +225,10 @@ class Renewer {
     if (dueAt > time) {
       return dueAt;
     }
-    this.renew(lane, members.slice(0, MAX_BATCH));
+    this.renew(lane, members.slice(0, MAX_BATCH)).catch((error) => {
+      lane.endRequest(); // the next step retries
+      this.warnOnce(error);
+    });
     return Infinity;
   }
 

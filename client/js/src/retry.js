@@ -59,7 +59,7 @@ function sendHedged(transport, node, request, timeoutMs, signal, isFinal = isSer
   return new Promise((resolve) => {
     const requests = new Cancellation();
     const unlink = link(signal, requests);
-    const attempt = { ...request }; // its reusedAt must not reach a retry
+    const attempt = { ...request }; // its sentOn must not reach a retry
     let open = 0;
     let isDone = false;
     /** @type {Outcome | null} The last one with a response. */

@@ -12,6 +12,7 @@ const { ClusterCheck } = require("./cluster");
 const { tlsSource, tokenSource } = require("./credentials");
 const { Crowd } = require("./crowd");
 const { ClientClosedError, LockdError, LockLostError } = require("./errors");
+const { Heartbeats } = require("./heartbeat");
 const { LateWithdrawals } = require("./late-withdrawals");
 const { Loan } = require("./loan");
 const { NestedCall, mayBorrow, warnOfSelfWait } = require("./nested");
@@ -61,6 +62,7 @@ class Session {
       lateWithdrawals: new LateWithdrawals(this.transport),
       addCleanup: (cleanup) => this.track(cleanup.then((problem) => problem && this.warn(problem))),
     };
+    this.heartbeats = new Heartbeats(this.transport, Boolean(options.lookup), this.warn);
     this.supersedeOrder = new SupersedeOrder(this.environment);
     /** @type {Map<number, Renewer>} */
     this.renewers = new Map();
@@ -146,6 +148,7 @@ class Session {
    */
   acquireAtCluster(want, scope, signal) {
     warnOfSelfWait(want, scope, this.warn);
+    this.transport.nodes.resolveAhead();
     return want.supersede ? this.supersedeOrder.acquire(want, signal) : acquireInTurn(this.environment, want, signal);
   }
 
@@ -193,7 +196,7 @@ class Session {
    */
   renewerFor(ttlMs) {
     const leastMs = 2 ** Math.floor(Math.log2(ttlMs));
-    const renewer = this.renewers.get(leastMs) || new Renewer(this.transport, leastMs);
+    const renewer = this.renewers.get(leastMs) || new Renewer(this.transport, leastMs, this.warn);
     this.renewers.set(leastMs, renewer);
     return renewer;
   }

@@ -26,8 +26,8 @@ const { setPatientTimeout } = require("./timers");
  *   final, or "" to accept it
  * @property {string} [namespace] that it concerns, or the first of several
  * @property {boolean} [isFromHolder] whether it may use a reserved connection
- * @property {number} [reusedAt] when a holder's request was sent on an old connection. Its copy is sent only after
- *   silence, so it avoids the connections that have been idle since then: they may have died together.
+ * @property {import("./connections").Silence} [sentOn] the connection of a holder's request. Its copy is sent only
+ *   after silence. It avoids the connections that are as old as a reused one, because they may have died together.
  */
 
 /**
@@ -46,16 +46,16 @@ class Transport {
   /**
    * @param {import("./nodes").NodeList} nodes
    * @param {import("./credentials").TokenSource} tokens
-   * @param {() => import("node:tls").SecureContext | undefined} secureContext
+   * @param {import("./credentials").TLSSource} tls
    * @param {import("./cluster").ClusterCheck} cluster
    * @param {import("./crowd").Crowd} crowd
    */
-  constructor(nodes, tokens, secureContext, cluster, crowd) {
+  constructor(nodes, tokens, tls, cluster, crowd) {
     this.crowd = crowd;
     this.cluster = cluster;
     this.nodes = nodes;
     this.tokens = tokens;
-    this.secureContext = secureContext;
+    this.tls = tls;
     this.connections = new Connections();
   }
 
@@ -155,7 +155,7 @@ class Transport {
    */
   async exchange(node, request, token, signal, progress) {
     signal.throwIfAborted();
-    const connection = this.connections.take(node, Boolean(request.isFromHolder), request.reusedAt);
+    const connection = this.connections.take(node, Boolean(request.isFromHolder), request.sentOn);
     try {
       const response = await this.exchangeOn(connection, request, token, signal, progress);
       const isGrant = response.status === 200 && request.path.includes("/acquire");
@@ -191,7 +191,7 @@ class Transport {
         headers: this.headers(address, request, token),
       };
       const tlsOptions = () => ({
-        secureContext: this.secureContext(),
+        secureContext: this.tls.current(),
         servername: net.isIP(address.hostname) ? "" : address.hostname,
       });
       const outgoing = address.isTLS ? https.request({ ...options, ...tlsOptions() }) : http.request(options);
@@ -205,8 +205,9 @@ class Transport {
       });
       outgoing.on("socket", (socket) => {
         progress.isConnected = !socket.connecting && !socket.destroyed;
-        if (request.isFromHolder && progress.isConnected) {
-          request.reusedAt = connection.usedAt;
+        connection.isReused = progress.isConnected;
+        if (request.isFromHolder) {
+          request.sentOn = { usedAt: connection.usedAt, isReused: connection.isReused };
         }
         if (socket.connecting) {
           socket.once(address.isTLS ? "secureConnect" : "connect", () => {

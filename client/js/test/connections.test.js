@@ -3,11 +3,12 @@
 const assert = require("node:assert/strict");
 const { json } = require("node:stream/consumers");
 const { test } = require("node:test");
-const { hold, listen, newClient, runProgram, until } = require("./helpers");
+const { hold, listen, newClient, runProgram, until, writeFile } = require("./helpers");
 
 /** Starts a node that grants all locks. `onHolder` gets each keepalive and release, with a function that responds. */
 function startNode(t, onHolder) {
   return listen(t, async (request, response) => {
+    request.socket.server.keepAliveTimeout = 60000;
     const { locks } = await json(request);
     const respond = (body) => response.end(JSON.stringify(body));
     if (request.url.endsWith("/acquire")) {
@@ -71,4 +72,74 @@ test("the copy of a holder's request avoids connections that may be dead", async
   await Promise.all([a.release(), b.release()]); // leaves two connections
   await c.release();
   assert.equal(requestsOnDead, 1);
+});
+
+test("a silent new connection does not close the slow one that works", async (t) => {
+  let working, respondLate;
+  const unanswered = [];
+  const addrs = await startNode(t, ({ socket }, respond) => {
+    working = working || socket;
+    if (socket !== working) {
+      unanswered.push(socket);
+    } else if (respondLate) {
+      respond();
+    } else {
+      respondLate = respond;
+    }
+  });
+  const warnings = [];
+  const released = (await hold(newClient(t, { addrs, onWarning: (w) => warnings.push(w) }), "jobs/a")).release();
+  await until(() => unanswered.length === 2); // the first attempt and its copy have timed out
+  assert.ok(!working.destroyed);
+  respondLate();
+  await released;
+  assert.deepEqual(warnings, []);
+});
+
+test("an old connection gets its try when both another old one and a new one are silent", async (t) => {
+  const first = [];
+  let dead;
+  const addrs = await startNode(t, ({ socket }, respond) => {
+    if (first.length < 2) {
+      first.push({ socket, respond });
+      first.forEach((request) => first.length === 2 && request.respond());
+    } else if (socket !== (dead = dead || socket) && first.some((request) => request.socket === socket)) {
+      respond();
+    }
+  });
+  const warnings = [];
+  const client = newClient(t, { addrs, onWarning: (warning) => warnings.push(warning) });
+  const [a, b, c] = [await hold(client, "a/x"), await hold(client, "b/x"), await hold(client, "c/x")];
+  await Promise.all([a.release(), b.release()]); // leaves two connections
+  await c.release();
+  assert.deepEqual(warnings, []);
+});
+
+test("a job lowers its TTL on the connection of its grant", async (t) => {
+  const sockets = new Set();
+  const addrs = await startNode(t, ({ socket }, respond) => respond(sockets.add(socket)));
+  await newClient(t, { addrs }).runJob("jobs/a", { holdMs: 3600000 }, () => {});
+  assert.equal(sockets.size, 1);
+});
+
+test("a renewal moves on to another name while the thread pool is occupied", async (t) => {
+  const failing = await startNode(t, ({ socket }) => socket.destroy());
+  const working = await startNode(t, (request, respond) => respond());
+  const addrs = [failing, working].map((addr) => addr.replace("127.0.0.1", "localhost"));
+  const output = await runProgram(`
+    const [fs, fifo] = [require("node:fs"), "${writeFile(t, "")}.fifo"];
+    require("node:child_process").execFileSync("mkfifo", [fifo]);
+    const lookup = (name, options, callback) => require("node:dns").lookup(name, { ...options, family: 4 }, callback);
+    const client = new Client({ addrs: "${addrs}", ttlMs: 3000, lookup });
+    await client.request("jobs/a", async () => {
+      Array.from({ length: process.env.UV_THREADPOOL_SIZE || 4 }, () => fs.open(fifo, "r", () => {}));
+      const http = require("node:http");
+      const { request } = http;
+      await new Promise((resolve) => {
+        http.request = (options) => (options.port === ${working.split(":")[1]} && resolve(), request(options));
+      });
+      console.log("moved on");
+    });
+    fs.openSync(fifo, "r+");`);
+  assert.equal(output, "moved on");
 });

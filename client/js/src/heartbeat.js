@@ -1,0 +1,179 @@
+"use strict";
+
+// A job may block the event loop for longer than its TTL, as with execSync. Its minimum hold keeps the lock, but other
+// hosts would find it silent, and report it dead. So a worker thread stands by, and sends keepalives while this thread
+// does not. They are only signs of life:
+//
+// - The worker tells this thread nothing, so the grant's deadline, and with it the loss of the lock, is as without it.
+// - It stops one TTL before that deadline, so the lease lasts no longer than the cluster has promised anyway.
+// - It dies with the process, so a crashed job falls silent.
+
+const path = require("node:path");
+const { Worker } = require("node:worker_threads");
+const { now, threadOffset } = require("./clock");
+const { LockdError, messageOf } = require("./errors");
+const { termsOf } = require("./ttl-keepalive");
+
+/**
+ * What the worker needs to reach a client's cluster as the client does.
+ * @typedef {object} Access
+ * @property {import("./nodes").Node[]} nodes
+ * @property {boolean} hasCustomLookup
+ * @property {import("./credentials").TokenState} token
+ * @property {import("./credentials").TLSState | null} tls
+ * @property {string} clusterId
+ */
+
+/**
+ * Its times are on the clock that threads share: see threadOffset.
+ * @typedef {object} Order
+ * @property {number} clientId
+ * @property {Access} access
+ * @property {import("./ttl-keepalive").LeaseTerms} terms
+ * @property {number} firstAt when the job's own renewal is late
+ * @property {number} until no keepalive is sent later
+ */
+
+/** @typedef {{jobId: number, order: Order | null}} Message It replaces the job's earlier order. */
+
+// Beside a bundle, this must not be the name of one of the application's files.
+const WORKER_FILE = "lockd-heartbeat-worker.js";
+// Frequent jobs share a worker, because its start takes tens of milliseconds.
+const IDLE_MS = 10000;
+
+let lastId = 0;
+/** @type {Standby | null} Serves all clients. */
+let standby = null;
+
+/** The worker thread. It never keeps the process alive. */
+class Standby {
+  /** Throws if the thread cannot start. */
+  constructor() {
+    /** @type {Map<number, (error: unknown) => void>} By job: what to call if the worker fails. */
+    this.jobs = new Map();
+    /** @type {NodeJS.Timeout | undefined} */
+    this.idleTimer = undefined;
+    // The modules that the application preloads must not run a second time.
+    const options = { execArgv: [], env: { ...process.env, NODE_OPTIONS: "" }, stdout: true, stderr: true };
+    this.worker = new Worker(path.join(__dirname, WORKER_FILE), options);
+    this.worker.on("error", (error) => {
+      this.stop();
+      this.jobs.forEach((onFailure) => onFailure(error));
+    });
+    this.worker.unref();
+  }
+
+  /**
+   * @param {number} jobId
+   * @param {Order} order
+   * @param {(error: unknown) => void} onFailure
+   */
+  set(jobId, order, onFailure) {
+    clearTimeout(this.idleTimer);
+    this.jobs.set(jobId, onFailure);
+    this.worker.postMessage({ jobId, order });
+  }
+
+  /** @param {number} jobId */
+  delete(jobId) {
+    if (!this.jobs.delete(jobId)) {
+      return;
+    }
+    this.worker.postMessage({ jobId, order: null });
+    if (this.jobs.size === 0) {
+      this.idleTimer = setTimeout(() => this.stop(), IDLE_MS).unref();
+    }
+  }
+
+  /** @private */
+  stop() {
+    clearTimeout(this.idleTimer);
+    if (standby === this) {
+      standby = null;
+      this.worker.terminate();
+    }
+  }
+}
+
+/** The signs of life of one client's jobs. */
+class Heartbeats {
+  /**
+   * @param {import("./transport").Transport} transport
+   * @param {boolean} hasCustomLookup
+   * @param {(warning: LockdError) => void} warn
+   */
+  constructor(transport, hasCustomLookup, warn) {
+    this.clientId = ++lastId;
+    this.transport = transport;
+    this.hasCustomLookup = hasCustomLookup;
+    this.warn = warn;
+    this.hasWarned = false;
+  }
+
+  /**
+   * Has the worker stand by for a job. It starts without the help of this thread, so the job may block immediately.
+   * @param {import("./grant").Grant} grant
+   * @returns {() => void} ends that
+   */
+  start(grant) {
+    const jobId = ++lastId;
+    const onFailure = (/** @type {unknown} */ error) => this.warnOnce(grant, error);
+    /** @type {Standby} */
+    let own;
+    const stop = () => {
+      grant.onRenewal = null;
+      own?.delete(jobId);
+    };
+    const update = () => {
+      if (grant.deadline - grant.want.ttlMs <= now()) { // the hold is as good as over
+        stop();
+        return;
+      }
+      try {
+        own = own || (standby = standby || new Standby());
+        own.set(jobId, this.orderFor(grant), onFailure);
+      } catch (error) {
+        onFailure(error);
+      }
+    };
+    grant.onRenewal = update;
+    update();
+    return stop;
+  }
+
+  /**
+   * @private
+   * @param {import("./grant").Grant} grant
+   * @returns {Order}
+   */
+  orderFor(grant) {
+    const { clientId, hasCustomLookup, transport: { nodes, tokens, tls, cluster } } = this;
+    const { ttlMs } = grant.want;
+    const offset = threadOffset();
+    return {
+      clientId,
+      access: {
+        nodes: nodes.order, hasCustomLookup, token: tokens.state(), tls: tls.state(), clusterId: cluster.wanted,
+      },
+      terms: termsOf(grant),
+      firstAt: grant.renewAt + ttlMs / 6 - offset, // half of the TTL is then left for a failover
+      until: grant.deadline - ttlMs - offset,
+    };
+  }
+
+  /**
+   * @private
+   * @param {import("./grant").Grant} grant
+   * @param {unknown} cause
+   */
+  warnOnce(grant, cause) {
+    if (!this.hasWarned) {
+      this.hasWarned = true;
+      const problem = "without a worker thread, other hosts report a job dead if it blocks the event loop for its TTL";
+      const advice = "raise ttlMs for such a job, and leave the package lockd out of bundles";
+      this.warn(new LockdError(`job ${grant.want.names[0]}: ${problem}; ${advice}: ${messageOf(cause)}`, { cause }));
+    }
+  }
+}
+
+module.exports = { Heartbeats };
