@@ -2,7 +2,11 @@
 "use strict";
 
 const { AsyncResource } = require("async_hooks");
+const { execFileSync } = require("child_process");
 const { once } = require("events");
+const fs = require("fs");
+const os = require("os");
+const path = require("path");
 const readline = require("readline");
 const { isDeepStrictEqual } = require("util");
 const { Client, JobBlockedError, LockHeldError, LockLostError, SupersededError } = require("../../../client/js");
@@ -15,7 +19,8 @@ const { Client, JobBlockedError, LockHeldError, LockLostError, SupersededError }
 /** @typedef {{shared?: boolean, rank?: number}} Mode */
 /** @typedef {{client?: number, encloses?: boolean, inside?: number, reentrant?: boolean}} Nesting */
 /** @typedef {{lender?: number, twice?: boolean, lingers?: boolean}} Borrowing */
-/** @typedef {Call & Terms & Mode & LeaseTerms & Report & Job & Nesting & Borrowing} Command */
+/** @typedef {{trouble?: string, busy_ms?: number}} Trouble */
+/** @typedef {Call & Terms & Mode & LeaseTerms & Report & Job & Nesting & Borrowing & Trouble} Command */
 
 /** The error of a job's function, or of a block. */
 class JobError extends Error {}
@@ -34,6 +39,9 @@ const blocks = new Map();
 
 /** @type {Client[]} */
 const clients = [];
+
+/** @type {{fifo: string, opens: Promise<fs.promises.FileHandle>[]} | null} What occupies libuv's thread pool. */
+let poolTrouble = null;
 
 /**
  * The first call creates its client, and so reports a bad setting.
@@ -124,6 +132,9 @@ async function hold(command) {
 async function work(command, ops, lock) {
   const { id } = command;
   reportGrant(command, lock);
+  if (command.busy_ms) {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, command.busy_ms);
+  }
   ops.check = () => emit(id, "checked", { held: !lock.signal.aborted });
   const released = new Promise((resolve) => (ops.release = () => resolve(false)));
   const isLost = await new Promise((resolve) => {
@@ -195,6 +206,36 @@ async function watch(command) {
   throw new Error("the watch has ended without an error");
 }
 
+/** Gives each thread of libuv's pool a FIFO to open, which blocks until that has a writer. Later work waits behind. */
+function occupyPool() {
+  const fifo = path.join(fs.mkdtempSync(path.join(os.tmpdir(), "lockd-adapter-")), "fifo");
+  execFileSync("mkfifo", [fifo]);
+  const length = Number(process.env.UV_THREADPOOL_SIZE) || 4;
+  poolTrouble = { fifo, opens: Array.from({ length }, () => fs.promises.open(fifo, "r")) };
+}
+
+async function freePool() {
+  if (!poolTrouble) {
+    return;
+  }
+  const { fifo, opens } = poolTrouble;
+  poolTrouble = null;
+  const writer = fs.openSync(fifo, "r+");
+  await Promise.all(opens.map(async (open) => (await open).close()));
+  fs.closeSync(writer);
+  fs.rmSync(path.dirname(fifo), { recursive: true });
+}
+
+/** @param {Command} command */
+async function setTrouble({ trouble }) {
+  await freePool();
+  if (trouble === "pools") {
+    occupyPool();
+  } else if (trouble !== "none") {
+    throw new Error(`Node cannot survive the trouble ${trouble}`);
+  }
+}
+
 /** @param {Command} command */
 async function call(command) {
   try {
@@ -210,6 +251,8 @@ async function call(command) {
       await lead(command);
     } else if (command.op === "watch") {
       tokens = await watch(command);
+    } else if (command.op === "trouble") {
+      await setTrouble(command);
     } else {
       await clientOf(command).close();
     }
@@ -239,7 +282,7 @@ function outcomeOf(error) {
 
 /** @param {Command} command */
 function dispatch(command) {
-  if (["acquire", "job", "state", "lead", "watch", "close"].includes(command.op)) {
+  if (["acquire", "job", "state", "lead", "watch", "trouble", "close"].includes(command.op)) {
     const block = blocks.get(command.inside);
     if (block) {
       block.context.runInAsyncScope(call, undefined, command);
@@ -257,5 +300,5 @@ function dispatch(command) {
 readline
   .createInterface({ input: process.stdin })
   .on("line", (line) => dispatch(JSON.parse(line)))
-  .on("close", () => process.exit(0));
+  .on("close", () => freePool().then(() => process.exit(0))); // an exit waits for the threads of the pool
 emit(0, "ready");
