@@ -9,12 +9,16 @@ import java.io.InputStreamReader;
 import java.io.PrintStream;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.locks.LockSupport;
 import lockd.HeldLock;
 import lockd.Holder;
 import lockd.JobBlockedException;
@@ -34,11 +38,16 @@ public final class JavaAdapter {
     private static final PrintStream OUT =
             new PrintStream(new FileOutputStream(FileDescriptor.out), true, StandardCharsets.UTF_8);
 
+    private static final int MAX_LINE_LENGTH = 1 << 20;
+    private static final long MEMORY_PAUSE_NANOS = 50_000_000;
+
     private static final Map<Integer, LockdClient> CLIENTS = new ConcurrentHashMap<>();
     /** The calls that are not done. */
     private static final Map<Integer, JavaAdapter> CALLS = new ConcurrentHashMap<>();
     /** The locks of the calls that enclose others. */
     private static final Map<Integer, HeldLock> BLOCKS = new ConcurrentHashMap<>();
+
+    private static Trouble trouble = new Trouble();
 
     private final Command command;
     private final Thread thread = new Thread(this::run);
@@ -50,7 +59,7 @@ public final class JavaAdapter {
             boolean reentrant, boolean any, Long waitMs, int limit, List<String> pool, int permits, boolean supersede,
             long rank, String owner, long ttlMs, Map<String, String> metadata, long holdMs, Integer exitStatus,
             String reason, boolean bare, boolean brief, boolean retryable, long maxOutageMs, String ending,
-            String errorText, int lender, boolean twice, boolean lingers) {
+            String errorText, int lender, boolean twice, boolean lingers, String trouble) {
     }
 
     /** The error of a job's function, or of a block. */
@@ -76,21 +85,128 @@ public final class JavaAdapter {
         private static final long serialVersionUID = 1L;
     }
 
+    /** What other code in the process does. Only the main thread begins and ends it. */
+    private static final class Trouble {
+        private static final int FIRST_PIECE_SIZE = 1 << 16;
+        private static final long FULL_NANOS = 300_000_000;
+        private static final long FREE_NANOS = 700_000_000;
+
+        private final CountDownLatch ended = new CountDownLatch(1);
+        private final List<Thread> threads = new ArrayList<>();
+        private volatile Object[] ballast;
+
+        void begin(String kind) throws InterruptedException, ReflectiveOperationException {
+            switch (kind) {
+                case "memory" -> {
+                    threads.add(new Thread(this::keepFillingHeap));
+                    threads.get(0).start();
+                }
+                case "pools" -> occupyPools();
+                default -> throw new IllegalArgumentException("unknown trouble " + kind);
+            }
+        }
+
+        void end() throws InterruptedException {
+            ended.countDown();
+            for (Thread thread : threads) {
+                thread.join();
+            }
+        }
+
+        private void keepFillingHeap() {
+            while (ended.getCount() > 0) {
+                LockSupport.parkNanos(FREE_NANOS);
+                for (int size = FIRST_PIECE_SIZE; size > 0; size /= 256) {
+                    fillHeap(size);
+                }
+                LockSupport.parkNanos(FULL_NANOS);
+                ballast = null;
+            }
+        }
+
+        private void fillHeap(int pieceSize) {
+            try {
+                while (true) {
+                    Object[] piece = new Object[pieceSize];
+                    piece[0] = ballast;
+                    ballast = piece;
+                }
+            } catch (OutOfMemoryError e) {
+                // Smaller pieces may still fit.
+            }
+        }
+
+        private void occupyPools() throws InterruptedException, ReflectiveOperationException {
+            int workers = ForkJoinPool.getCommonPoolParallelism();
+            int carriers = Runtime.version().feature() >= 21 ? Runtime.getRuntime().availableProcessors() : 0;
+            CountDownLatch begun = new CountDownLatch(workers + carriers);
+            Runnable occupy = () -> {
+                begun.countDown();
+                while (ended.getCount() > 0) {
+                    LockSupport.parkNanos(FULL_NANOS);
+                }
+            };
+            for (int i = 0; i < workers; i++) {
+                ForkJoinPool.commonPool().execute(occupy);
+            }
+            for (int i = 0; i < carriers; i++) {
+                Runnable pinned = () -> pinCarrier(occupy);
+                threads.add((Thread) Thread.class.getMethod("startVirtualThread", Runnable.class).invoke(null, pinned));
+            }
+            begun.await();
+        }
+
+        /** Below a native frame, a virtual thread keeps its carrier without using the CPU. A walk has such a frame. */
+        private static void pinCarrier(Runnable task) {
+            StackWalker.getInstance().walk(frames -> {
+                task.run();
+                return null;
+            });
+        }
+    }
+
     private JavaAdapter(Command command) {
         this.command = command;
     }
 
     /** Carries out the commands of its input. */
-    public static void main(String[] args) throws IOException {
+    public static void main(String[] args) throws IOException, InterruptedException, ReflectiveOperationException {
         OUT.println(JSON.toJson(Map.of("event", "ready")));
         var input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
-        for (String line = input.readLine(); line != null; line = input.readLine()) {
-            dispatch(JSON.fromJson(line, Command.class));
+        for (String line = readLine(input); line != null; line = readLine(input)) {
+            dispatch(parse(line));
         }
         Runtime.getRuntime().halt(0);
     }
 
-    private static void dispatch(Command command) {
+    /** A lack of memory must not cost a part of the line. */
+    private static String readLine(BufferedReader input) throws IOException {
+        input.mark(MAX_LINE_LENGTH);
+        while (true) {
+            try {
+                return input.readLine();
+            } catch (OutOfMemoryError e) {
+                input.reset();
+                LockSupport.parkNanos(MEMORY_PAUSE_NANOS);
+            }
+        }
+    }
+
+    private static Command parse(String line) {
+        while (true) {
+            try {
+                return JSON.fromJson(line, Command.class);
+            } catch (VirtualMachineError e) {
+                LockSupport.parkNanos(MEMORY_PAUSE_NANOS);
+            }
+        }
+    }
+
+    private static void dispatch(Command command) throws InterruptedException, ReflectiveOperationException {
+        if ("trouble".equals(command.op())) {
+            setTrouble(command);
+            return;
+        }
         JavaAdapter call = CALLS.get(command.id());
         if (!List.of("check", "release", "cancel").contains(command.op())) {
             call = new JavaAdapter(command);
@@ -101,6 +217,15 @@ public final class JavaAdapter {
         } else if (call != null) {
             call.operations.add(command.op());
         }
+    }
+
+    private static void setTrouble(Command command) throws InterruptedException, ReflectiveOperationException {
+        trouble.end();
+        trouble = new Trouble();
+        if (!"none".equals(command.trouble())) {
+            trouble.begin(command.trouble());
+        }
+        new JavaAdapter(command).emit("done", Map.of("outcome", "ok"));
     }
 
     /** The first call creates its client, and so reports a bad setting. */
@@ -115,10 +240,18 @@ public final class JavaAdapter {
     }
 
     private void emit(String event, Map<String, Object> fields) {
-        Map<String, Object> all = new HashMap<>(fields);
-        all.put("id", command.id());
-        all.put("event", event);
-        OUT.println(JSON.toJson(all));
+        while (true) {
+            try {
+                Map<String, Object> all = new HashMap<>(fields);
+                all.put("id", command.id());
+                all.put("event", event);
+                byte[] line = (JSON.toJson(all) + "\n").getBytes(StandardCharsets.UTF_8);
+                OUT.write(line, 0, line.length);
+                return;
+            } catch (VirtualMachineError e) {
+                LockSupport.parkNanos(MEMORY_PAUSE_NANOS);
+            }
+        }
     }
 
     private void run() {
@@ -235,6 +368,8 @@ public final class JavaAdapter {
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
             return "lost";
+        } catch (OutOfMemoryError e) { // it may stand for an InterruptedException
+            return lock.isHeld() ? respondToChecks(lock) : "lost";
         }
     }
 

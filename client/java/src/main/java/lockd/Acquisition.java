@@ -209,7 +209,7 @@ final class Acquisition {
     }
 
     private Grant accept(Response<Wire.Acquired> response) {
-        Grant grant = new Grant(session.clock, want, response);
+        Grant grant = new Grant(session, want, response);
         if (grant.isTooLate(response.body())) { // a retry shows whether it still stands, and has a later deadline
             doubt(response.sentAt());
             sendAt = Math.max(session.clock.now(), response.sentAt() + hedgeDelayMs / 10);

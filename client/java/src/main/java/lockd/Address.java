@@ -1,7 +1,5 @@
 package lockd;
 
-import java.net.Inet6Address;
-import java.net.InetAddress;
 import java.net.URI;
 import java.net.URISyntaxException;
 import java.nio.charset.StandardCharsets;
@@ -18,13 +16,16 @@ import lockd.Settings.Setting;
  *
  * @param base the URL without a password or a trailing slash
  * @param host a DNS name or an IP address
+ * @param pathPrefix the path of the URL in ASCII, or ""
  * @param basicAuth the header Authorization for a proxy, or ""
  */
-record Address(String base, String host, String basicAuth) {
+record Address(String base, String host, int port, String pathPrefix, String basicAuth) {
     private static final Pattern IP = Pattern.compile("[0-9.]+|\\[.*]");
     private static final Pattern LOOPBACK = Pattern.compile("localhost|127(\\.[0-9]+){3}|\\[::1]");
     private static final Pattern QUOTE_BEFORE_COMMA = Pattern.compile("[\"']\\s*,");
     private static final int MAX_PORT = 65_535;
+    private static final int HTTP_PORT = 80;
+    private static final int HTTPS_PORT = 443;
 
     /** Parses a list with commas. It may have quotes around all addresses, or around each. */
     static List<Address> parseList(Setting list) {
@@ -59,7 +60,9 @@ record Address(String base, String host, String basicAuth) {
         String host = uri.getHost().toLowerCase(Locale.ROOT);
         String port = uri.getPort() < 0 ? "" : ":" + uri.getPort();
         String base = scheme + "://" + host + port + uri.getRawPath().replaceFirst("/+$", "");
-        return new Address(base, host, basicAuth(uri.getUserInfo()));
+        int portNumber = uri.getPort() < 0 ? defaultPort("https".equals(scheme)) : uri.getPort();
+        String pathPrefix = URI.create(URI.create(base).toASCIIString()).getRawPath();
+        return new Address(base, host, portNumber, pathPrefix, basicAuth(uri.getUserInfo()));
     }
 
     private static String basicAuth(String account) {
@@ -78,12 +81,13 @@ record Address(String base, String host, String basicAuth) {
         return IP.matcher(host).matches();
     }
 
-    /** Returns this address with an IP address in place of its name. */
-    Address withIp(InetAddress ip) {
-        String literal = ip instanceof Inet6Address ? "[" + ip.getHostAddress() + "]" : ip.getHostAddress();
-        int start = base.indexOf("://") + "://".length();
-        String url = base.substring(0, start) + literal + base.substring(start + host.length());
-        return new Address(url, literal, basicAuth);
+    /** Returns the value of the header Host. */
+    String authority() {
+        return port == defaultPort(isTls()) ? host : host + ":" + port;
+    }
+
+    private static int defaultPort(boolean isTls) {
+        return isTls ? HTTPS_PORT : HTTP_PORT;
     }
 
     /** Returns whether nobody on the network can read requests to this address. */

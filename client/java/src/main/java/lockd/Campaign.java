@@ -48,6 +48,11 @@ final class Campaign {
     }
 
     private <E extends Exception> void serveTerm(LockTask<E> task) throws E, InterruptedException {
+        LockTask<E> term = held -> { // made first, because a lack of memory must not leave the lock open
+            long beganAt = session.clock.now();
+            task.run(held);
+            briefTerms = session.clock.now() - beganAt < BRIEF_TERM_MS ? briefTerms + 1 : 0;
+        };
         HeldLock lock;
         try {
             lock = session.lending.lockAtCluster(want);
@@ -55,11 +60,7 @@ final class Campaign {
             return; // a candidate stays one even if an operator has ended its wait
         }
         try {
-            lock.run(held -> {
-                long beganAt = session.clock.now();
-                task.run(held);
-                briefTerms = session.clock.now() - beganAt < BRIEF_TERM_MS ? briefTerms + 1 : 0;
-            });
+            lock.run(term);
         } catch (LockLostException e) {
             if (lock.whyStopped() == null) { // the task has lost another lock
                 throw e;

@@ -61,16 +61,14 @@ final class Chain {
         return terms.inside != null && (terms.isDetached || Thread.currentThread() instanceof ForkJoinWorkerThread);
     }
 
-    /** Makes a chain that of the current thread, and returns the previous one. */
-    static Chain enter(Chain chain) {
-        Chain previous = OF_THREAD.get();
+    /** Makes a chain that of the current thread. */
+    static void enter(Chain chain) {
         Chain open = fromOwnLock(chain);
         if (open == null) {
             OF_THREAD.remove(); // a pool's thread must not keep the client's classes
         } else {
             OF_THREAD.set(open);
         }
-        return previous;
     }
 
     /** Lets the current thread forget the locks that have been closed. */

@@ -17,6 +17,10 @@ final class Claim {
 
     /** The calls that wait for it. Made for the first of them. */
     Turns.Queue queue;
+    /** The innermost claim that its end has left in the tree, or null. */
+    Claim staying;
+    /** Whether its end has left the grant without a user. */
+    boolean wasLastOfGrant;
 
     private final Claim parent;
     private final Claim root;
@@ -70,17 +74,20 @@ final class Claim {
         return new Claim(grant, lock, borrowerMode, this);
     }
 
-    /** Ends the claim, and returns the innermost one that stays in the tree. It returns null if none does. */
-    Claim end() {
+    /** Ends the claim unless it has ended, and needs no memory. */
+    void end() {
+        if (hasEnded) {
+            return;
+        }
         hasEndedBeforeParent = parent != null && !parent.hasEnded;
         hasEnded = true;
-        Claim claim = this;
-        while (claim != null && claim.hasEnded && claim.children == 0) {
-            claim = claim.parent;
-            if (claim != null) {
-                claim.children--;
+        staying = this;
+        while (staying != null && staying.hasEnded && staying.children == 0) {
+            staying = staying.parent;
+            if (staying != null) {
+                staying.children--;
             }
         }
-        return claim;
+        wasLastOfGrant = staying == null && --grant.claimedNames == 0;
     }
 }

@@ -4,7 +4,8 @@ package lockd;
 public final class ClientClosedException extends LockdException {
     private static final long serialVersionUID = 1L;
 
-    ClientClosedException() {
+    /** Makes the exception, as for an application's tests. */
+    public ClientClosedException() {
         super("client_closed", "the lockd client is closed");
     }
 }

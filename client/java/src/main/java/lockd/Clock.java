@@ -4,6 +4,7 @@ import java.io.FileInputStream;
 import java.io.IOException;
 import java.io.InputStream;
 import java.nio.charset.StandardCharsets;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.LongSupplier;
 
 /**
@@ -32,13 +33,31 @@ final class Clock {
     private final LongSupplier uptimeMillis;
     private final long originNanos;
 
-    private volatile Sample last;
-    /** The greatest lead of the uptime so far, or null. An uptime is rounded down, so a lead is never too great. */
-    private Long uptimeLead;
-    /** The steps of the wall clock that have counted as a sleep since the uptime was last read. */
-    private long guessedMs;
+    /** It has no lock, behind which a renewal could wait for a virtual thread that gets no carrier. */
+    private final AtomicReference<Sample> last = new AtomicReference<>();
 
-    private record Sample(long awakeMs, long wallLeadMs, long sleptMs) {
+    /**
+     * One reading of all clocks.
+     *
+     * @param uptimeLead the greatest lead of the uptime so far, or null. An uptime is rounded down, so a lead is never
+     *     too great.
+     * @param guessedMs the steps of the wall clock that have counted as a sleep since the uptime was last read. The
+     *     file may be unreadable only for now, as in a process without a free descriptor.
+     */
+    private record Sample(long awakeMs, long wallLeadMs, long sleptMs, Long uptimeLead, long guessedMs) {
+        Sample next(long awake, long wall, long uptime) {
+            long wallStep = wall - awake - wallLeadMs;
+            long guess = wallStep >= MIN_STEP_MS ? wallStep : 0;
+            if (uptime == NO_UPTIME) {
+                return new Sample(awake, wall - awake, sleptMs + guess, uptimeLead, guessedMs + guess);
+            }
+            long lead = uptime - awake;
+            if (uptimeLead == null) {
+                return new Sample(awake, wall - awake, sleptMs + guess, lead, 0);
+            }
+            long slept = Math.max(lead - uptimeLead - guessedMs, 0);
+            return new Sample(awake, wall - awake, sleptMs + slept, Math.max(uptimeLead, lead), 0);
+        }
     }
 
     Clock() {
@@ -50,21 +69,38 @@ final class Clock {
         this.wallMillis = wallMillis;
         this.uptimeMillis = uptimeMillis;
         originNanos = nanoTime.getAsLong();
-        sample();
+        last.compareAndSet(null, sampleAfter(null));
     }
 
     long now() {
-        Sample sample = last;
-        long awake = awakeMs();
-        long step = wallMillis.getAsLong() - awake - sample.wallLeadMs;
-        if (Math.abs(step) < MIN_STEP_MS && awake - sample.awakeMs < SAMPLE_INTERVAL_MS) {
-            return awake + sample.sleptMs;
+        while (true) {
+            Sample sample = last.get();
+            long awake = awakeMs();
+            long step = wallMillis.getAsLong() - awake - sample.wallLeadMs;
+            if (Math.abs(step) < MIN_STEP_MS && awake - sample.awakeMs < SAMPLE_INTERVAL_MS) {
+                return awake + sample.sleptMs;
+            }
+            Sample next = sampleAfter(sample);
+            if (last.compareAndSet(sample, next)) {
+                return next.awakeMs + next.sleptMs;
+            }
         }
-        sample = sample();
-        return sample.awakeMs + sample.sleptMs;
     }
 
-    private synchronized Sample sample() {
+    /**
+     * Is {@link #now} that also works without memory. Any forward step of the wall clock then counts as a sleep, so the
+     * time may be too late. It is safe for checking a deadline, but not for setting one.
+     */
+    long nowOrLater() {
+        try {
+            return now();
+        } catch (OutOfMemoryError e) {
+            Sample sample = last.get();
+            return Math.max(awakeMs(), wallMillis.getAsLong() - sample.wallLeadMs) + sample.sleptMs;
+        }
+    }
+
+    private Sample sampleAfter(Sample previous) {
         long before;
         long wall;
         long uptime;
@@ -76,22 +112,7 @@ final class Clock {
             wall = wallMillis.getAsLong();
             awake = awakeMs();
         } while (awake - before > MAX_SAMPLE_WIDTH_MS && ++attempts < 10);
-        long slept = last == null ? 0 : last.sleptMs + sleptSinceLast(uptime, awake, wall - awake - last.wallLeadMs);
-        if (uptime != NO_UPTIME) {
-            uptimeLead = uptimeLead == null ? uptime - awake : Math.max(uptimeLead, uptime - awake);
-            guessedMs = 0;
-        }
-        last = new Sample(awake, wall - awake, slept);
-        return last;
-    }
-
-    private long sleptSinceLast(long uptime, long awake, long wallStep) {
-        if (uptime != NO_UPTIME && uptimeLead != null) {
-            return Math.max(uptime - awake - uptimeLead - guessedMs, 0);
-        }
-        long slept = wallStep >= MIN_STEP_MS ? wallStep : 0;
-        guessedMs += slept; // the file may be unreadable only for now, as in a process without a free descriptor
-        return slept;
+        return (previous == null ? new Sample(awake, wall - awake, 0, null, 0) : previous).next(awake, wall, uptime);
     }
 
     private long awakeMs() {

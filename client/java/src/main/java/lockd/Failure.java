@@ -37,6 +37,12 @@ record Failure(Kind kind, String detail, Wire.Problem problem) {
         return new Failure(kind, Objects.requireNonNullElse(problem.detail(), problem.code()), problem);
     }
 
+    /** Names the proxy, unless a node has sent the error. Few people expect the JVM's settings to apply to lockd. */
+    Failure throughProxy(String proxy) {
+        return problem != null ? this : of(kind, detail + " (through the JVM's proxy " + proxy
+                + "; to connect directly, add the node to the property http.nonProxyHosts)");
+    }
+
     boolean isRetryable() {
         return kind != Kind.REFUSED;
     }

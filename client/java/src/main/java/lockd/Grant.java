@@ -1,10 +1,7 @@
 package lockd;
 
 import java.util.List;
-import java.util.Objects;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ConcurrentHashMap;
 
 /** The locks that one acquire has got from the cluster, with their lease and their deadline. */
 final class Grant {
@@ -12,14 +9,15 @@ final class Grant {
     private static final long MARGIN_MS = 100;
     /** A holder that dies while its lease has the hold as its TTL looks alive for the whole hold. */
     private static final long MAX_SHORTEN_DELAY_MS = 10_000;
+    /** As fields, these exist before the loss. A literal would need memory at its first use. */
+    private static final String NOT_RENEWED = "it was not renewed in time: ";
+    private static final String PAUSED = "the JVM or the machine was paused";
 
     /** Has only the name that was granted, if any one would do. */
     final Want want;
     final List<Wire.Granted> locks;
     final boolean wasAny;
     final Renewer.Progress renewal = new Renewer.Progress();
-    /** Those who must learn of a loss: the call that has acquired it, and its borrowers. */
-    final Set<HeldLock> users = ConcurrentHashMap.newKeySet(1);
     /** Completes when its release is over, and any loss that this has revealed is recorded. */
     final CompletableFuture<Void> released = new CompletableFuture<>();
 
@@ -33,8 +31,11 @@ final class Grant {
     volatile int claimedNames;
 
     private final Clock clock;
+    private final Watchdog watchdog;
     private volatile long deadline = -Clock.NEVER;
-    private volatile String loss;
+    /** Null while it is held. */
+    private volatile String lossReason;
+    private volatile String lossDetail;
     private volatile boolean isLeaseGone;
 
     /** How the work has ended. It repairs bad values, because an exception could skip the release. */
@@ -49,8 +50,9 @@ final class Grant {
         }
     }
 
-    Grant(Clock clock, Want asked, Response<Wire.Acquired> response) {
-        this.clock = clock;
+    Grant(Session session, Want asked, Response<Wire.Acquired> response) {
+        clock = session.clock;
+        watchdog = session.watchdog;
         Wire.Acquired body = response.body();
         locks = asked.grantedLocks(body);
         wasAny = asked.isAny();
@@ -100,34 +102,41 @@ final class Grant {
 
     /** Applies the promise of a grant or a renewal. An earlier one holds in any case. */
     synchronized void extend(long sentAt, long promisedMs) {
-        deadline = Math.max(deadline, sentAt + promisedMs * 98 / 100 - MARGIN_MS - Ticker.INTERVAL_MS);
+        deadline = Math.max(deadline, sentAt + promisedMs * 98 / 100 - MARGIN_MS - Loop.TICK_MS);
         // A third of the TTL after the lease was renewed, or soon if the response was late or promised little.
         renewal.dueAt = Math.max(sentAt + Math.min(promisedMs, ttlMs()) - ttlMs() * 2 / 3, clock.now() + ttlMs() / 10);
     }
 
     /** Returns whether the locks are still held. If their deadline has passed, it loses them. */
     boolean check() {
-        if (loss == null && clock.now() >= deadline) {
-            String why = Objects.requireNonNullElse(renewal.lastFailure, "the JVM or the machine was paused");
-            lose("it was not renewed in time: " + why, true);
+        return lossReason == null && check(clock.now());
+    }
+
+    /** Is {@link #check()} at a recent time. It needs no memory. */
+    boolean check(long now) {
+        if (lossReason == null && now >= deadline) {
+            String failure = renewal.lastFailure;
+            lose(NOT_RENEWED, failure == null ? PAUSED : failure, true);
         }
-        return loss == null;
+        return lossReason == null;
     }
 
     void lose(String reason, boolean hasLeaseEnded) {
-        synchronized (this) {
-            if (loss != null) {
-                return;
-            }
+        lose(reason, "", hasLeaseEnded);
+    }
+
+    private synchronized void lose(String reason, String detail, boolean hasLeaseEnded) {
+        if (lossReason == null) {
             isLeaseGone = hasLeaseEnded;
-            loss = "lost " + LockName.join(want.names()) + ": " + reason;
+            lossDetail = detail;
+            lossReason = reason;
+            watchdog.wake();
         }
-        users.forEach(user -> user.stop(loss));
     }
 
     /** Returns the message of the loss, or null. */
     String loss() {
-        return loss;
+        return lossReason == null ? null : "lost " + LockName.join(want.names()) + ": " + lossReason + lossDetail;
     }
 
     /** Returns whether there is nothing left to release. */

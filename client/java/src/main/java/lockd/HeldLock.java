@@ -5,7 +5,6 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
 
 /**
@@ -27,14 +26,21 @@ public final class HeldLock implements AutoCloseable {
     private final List<Grant> grants;
     /** Not the object itself, on which the application may synchronize. */
     private final Object monitor = new Object();
-    private final List<Consumer<LockLostException>> listeners = new ArrayList<>(0);
-    private final AtomicBoolean wasCloseCalled = new AtomicBoolean();
+    private final List<LossListener> listeners = new ArrayList<>(0);
 
     private volatile Lifecycle.Work work;
-    /** Why the work must stop, or null. */
-    private volatile String stopReason;
+    private volatile boolean isStopped;
+    /** What has stopped the work, or null if closing the client has. */
+    private volatile Grant lostGrant;
+    /** Whether the interrupt and the listeners are on their way. */
+    private volatile boolean isTold;
     private volatile boolean isClosed;
-    private Callback callback;
+    private volatile Callback callback;
+    private boolean hasWokenBorrowers;
+    private boolean hasTask;
+    private boolean wasCloseCalled;
+    /** At the watchdog. */
+    private int slot;
 
     private HeldLock(Chain chain, Grant own) {
         this.chain = chain;
@@ -51,9 +57,10 @@ public final class HeldLock implements AutoCloseable {
         Chain chain = new Chain(scope, Chain.isOnlyInsideNamed(terms) ? terms.inside.chain : around);
         HeldLock lock = new HeldLock(chain, own);
         lock.scope.user = terms.isDetached ? null : Thread.currentThread();
-        lock.grants.forEach(grant -> grant.users.add(lock));
-        lock.work = lock.session.lifecycle.begin(() -> lock.stop("lost " + lock.names() + ": the client is closing"));
-        lock.session.locks.add(lock);
+        lock.work = lock.session.lifecycle.begin(() -> lock.stop(null));
+        synchronized (lock.monitor) {
+            lock.slot = lock.session.watchdog.add(lock);
+        }
         if (lock.session.lifecycle.isClosing()) {
             lock.abandon();
             throw new ClientClosedException();
@@ -99,13 +106,13 @@ public final class HeldLock implements AutoCloseable {
 
     /** Returns whether the work may continue. It reads only a clock, and is right even just after a JVM pause. */
     public boolean isHeld() {
-        return !isClosed && whyStopped() == null;
+        return !isClosed && !tellIfStopped(session.clock.nowOrLater());
     }
 
     /** Throws {@link LockLostException} unless {@link #isHeld}. */
     public void check() {
         String reason = isClosed
-                ? Objects.requireNonNullElse(stopReason, names() + " has been released") : whyStopped();
+                ? Objects.requireNonNullElse(stopReason(), names() + " has been released") : whyStopped();
         if (reason != null) {
             throw new LockLostException(reason);
         }
@@ -119,18 +126,20 @@ public final class HeldLock implements AutoCloseable {
 
     /**
      * Adds a listener that is called once if the lock is lost before it is closed, also if that has already happened.
-     * All listeners of a client share one thread, so they should only tell the work to stop.
+     * All listeners of a client share one thread, so they should only tell the work to stop. They are called after
+     * the task of {@link #run} has been interrupted. One that throws OutOfMemoryError is called again, until it returns
+     * or the lock is closed.
      */
     public void onLoss(Consumer<LockLostException> listener) {
-        Objects.requireNonNull(listener);
-        whyStopped();
+        LossListener errand = new LossListener(this, Objects.requireNonNull(listener));
+        tellIfStopped(session.clock.nowOrLater());
         synchronized (monitor) {
-            if (stopReason == null) {
-                listeners.add(listener);
-                return;
+            if (isStopped) {
+                session.threads.events.post(errand);
+            } else {
+                listeners.add(errand);
             }
         }
-        notifyListener(listener);
     }
 
     /**
@@ -163,10 +172,12 @@ public final class HeldLock implements AutoCloseable {
 
     /** Is {@link #run} for a function, and returns its result. */
     public <T, E extends Exception> T call(LockFunction<T, E> function) throws E, InterruptedException {
-        Callback running = beginCallback();
+        reserveForTask();
         try (HeldLock lock = this) {
-            Chain outer = Chain.enter(chain);
+            Chain outer = Chain.ofThread();
+            Callback running = beginCallback();
             try {
+                Chain.enter(chain);
                 check();
                 T result = function.apply(lock);
                 check();
@@ -175,7 +186,7 @@ public final class HeldLock implements AutoCloseable {
                 if (e instanceof LockLostException || whyStopped() == null) {
                     throw e;
                 }
-                throw (LockLostException) new LockLostException(stopReason).initCause(e);
+                throw (LockLostException) new LockLostException(stopReason()).initCause(e);
             } finally {
                 running.end();
                 Chain.enter(outer);
@@ -192,25 +203,23 @@ public final class HeldLock implements AutoCloseable {
      */
     @Override
     public void close() {
-        if (wasCloseCalled.getAndSet(true)) {
+        if (!isFirstClose()) {
             return;
         }
-        List<Grant> unused = end();
-        if (unused == null) { // closing the client has released it, while the work may have continued
-            throw new LockLostException(Objects.requireNonNullElse(stopReason, names() + " has been released"));
+        if (!end()) { // closing the client has released it, while the work may have continued
+            throw new LockLostException(Objects.requireNonNullElse(stopReason(), names() + " has been released"));
         }
-        String loss = grants.stream().map(Grant::loss).filter(Objects::nonNull).findFirst().orElse(null);
         try {
-            for (Grant grant : unused) {
+            for (Grant grant : giveBack()) {
                 new Release(session, grant).run();
-                loss = loss == null ? grant.loss() : loss;
             }
         } finally {
             work.end();
         }
-        if (loss != null) {
-            stopReason = loss;
-            throw new LockLostException(loss);
+        Grant lost = grants.stream().filter(grant -> grant.loss() != null).findFirst().orElse(null);
+        if (lost != null) {
+            noteLossAtClose(lost);
+            throw new LockLostException(lost.loss());
         }
     }
 
@@ -220,34 +229,58 @@ public final class HeldLock implements AutoCloseable {
         return "HeldLock[" + names() + ", tokens " + tokens() + "]";
     }
 
-    /** Tells the work to stop. It does not block, and runs no code of the application. */
-    void stop(String reason) {
-        session.threads.timers.execute(() -> session.turns.wake(scope.claims));
-        synchronized (monitor) {
-            if (stopReason != null || isClosed) {
-                return;
+    /**
+     * Returns whether the work must stop, and tells it so unless that has been done. It does not block, needs no
+     * memory, and runs no code of the application. After an error, the next call continues.
+     */
+    boolean tellIfStopped(long now) {
+        for (int i = 0; i < grants.size() && !isStopped && !isClosed; i++) {
+            if (!grants.get(i).check(now)) {
+                stop(grants.get(i));
             }
-            stopReason = reason;
-            listeners.forEach(this::notifyListener);
-            if (callback != null) {
-                callback.interrupt();
-            }
+        }
+        if (isStopped && !isTold) {
+            tell();
+        }
+        if (isStopped && callback != null) {
+            callback.interruptNowIfCurrent();
+        }
+        return isStopped;
+    }
+
+    /** Must be called by one thread only. */
+    void wakeBorrowersIfStopped() {
+        if (isStopped && !hasWokenBorrowers) {
+            session.threads.timers.execute(() -> session.turns.wake(scope.claims));
+            hasWokenBorrowers = true;
+        }
+    }
+
+    /** Lets a listener wait briefly until the task has its interrupt. */
+    void awaitInterrupt() {
+        if (callback != null) {
+            callback.awaitInterrupt();
         }
     }
 
     /** Returns why the work must stop, or null. */
     String whyStopped() {
-        for (Grant grant : grants) {
-            if (!isClosed && !grant.check() && stopReason == null) {
-                stop(grant.loss());
-            }
-        }
-        return stopReason;
+        tellIfStopped(session.clock.nowOrLater());
+        return stopReason();
     }
 
+    /** Is {@link #whyStopped} without a look at the deadlines. */
+    String stopReason() {
+        if (!isStopped) {
+            return null;
+        }
+        return lostGrant == null ? "lost " + names() + ": the client is closing" : lostGrant.loss();
+    }
+
+    /** Returns whether another thread can be expected to close it. */
     boolean isUsedByAnotherThread() {
         Thread user = scope.user;
-        return user != null && user != Thread.currentThread();
+        return user != null && user != Thread.currentThread() && user.isAlive();
     }
 
     /** Releases a lock whose work has not begun. It leaves the rest of a minimum hold to others. */
@@ -260,44 +293,98 @@ public final class HeldLock implements AutoCloseable {
     }
 
     CompletableFuture<Void> closeInBackground() {
-        List<Grant> unused = end();
-        if (unused == null) {
+        if (!end()) {
             return Acquirer.IMMEDIATELY;
         }
-        var releases = unused.stream().map(grant -> new Release(session, grant).start()).toList();
-        work.end();
-        return CompletableFuture.allOf(releases.toArray(new CompletableFuture<?>[0]));
+        try {
+            var releases = giveBack().stream().map(grant -> new Release(session, grant).start()).toList();
+            return CompletableFuture.allOf(releases.toArray(new CompletableFuture<?>[0]));
+        } finally {
+            work.end();
+        }
     }
 
-    /** Ends the use of the locks, and returns the grants to release. It returns null if that has happened before. */
-    private List<Grant> end() {
-        whyStopped();
+    /** Ends the use of the locks, and needs no memory. It returns false if that has happened before. */
+    private boolean end() {
+        tellIfStopped(session.clock.nowOrLater());
         synchronized (monitor) {
             if (isClosed) {
-                return null;
+                return false;
             }
             isClosed = true;
         }
         scope.end();
+        session.watchdog.remove(slot);
+        return true;
+    }
+
+    /** Returns the grants to release. */
+    private List<Grant> giveBack() {
+        List<Grant> unused = session.turns.giveBack(scope.claims);
         Chain.leaveClosed();
-        grants.forEach(grant -> grant.users.remove(this));
-        session.locks.remove(this);
-        return session.turns.giveBack(scope.claims);
+        return unused;
+    }
+
+    private void reserveForTask() {
+        synchronized (monitor) {
+            if (hasTask) {
+                throw new IllegalStateException(names() + " can run only one task, because that closes it");
+            }
+            hasTask = true;
+            scope.user = Thread.currentThread();
+        }
     }
 
     private Callback beginCallback() {
         synchronized (monitor) {
-            if (callback != null) {
-                throw new IllegalStateException(names() + " can run only one task, because that closes it");
-            }
-            scope.user = Thread.currentThread();
             callback = Callback.begin();
             return callback;
         }
     }
 
-    private void notifyListener(Consumer<LockLostException> listener) {
-        session.threads.events.execute(() -> listener.accept(new LockLostException(stopReason)));
+    private boolean isFirstClose() {
+        synchronized (monitor) {
+            boolean isFirst = !wasCloseCalled;
+            wasCloseCalled = true;
+            return isFirst;
+        }
+    }
+
+    /** The grant is null if the client is closing. */
+    private void stop(Grant lost) {
+        synchronized (monitor) {
+            if (isStopped || isClosed) {
+                return;
+            }
+            lostGrant = lost;
+            isStopped = true;
+            session.watchdog.wake();
+            tell();
+        }
+    }
+
+    /** The work is over, so nobody is told. */
+    private void noteLossAtClose(Grant lost) {
+        synchronized (monitor) {
+            isTold |= !isStopped;
+            lostGrant = lost;
+            isStopped = true;
+        }
+    }
+
+    private void tell() {
+        synchronized (monitor) {
+            if (isTold) {
+                return;
+            }
+            if (callback != null) {
+                callback.interrupt(session.threads.interrupts);
+            }
+            for (int i = 0; i < listeners.size(); i++) {
+                session.threads.events.post(listeners.get(i));
+            }
+            isTold = true;
+        }
     }
 
     private String names() {

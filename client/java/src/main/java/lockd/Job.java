@@ -28,9 +28,14 @@ final class Job {
             checkOtherRun(refusal);
             return false;
         }
-        announceTtl(lock);
-        lock.report(1, "the lock was lost before the start");
-        lock.run(held -> runAndReport(held, task));
+        try {
+            announceTtl(lock);
+            lock.report(1, "the lock was lost before the start");
+            lock.run(held -> runAndReport(held, task));
+        } catch (VirtualMachineError e) { // before the task has begun, nothing else would close the lock
+            lock.closeInBackground();
+            throw e;
+        }
         return true;
     }
 

@@ -7,7 +7,8 @@ package lockd;
 public final class JobBlockedException extends LockdException {
     private static final long serialVersionUID = 1L;
 
-    JobBlockedException(String message) {
+    /** Makes the exception, as for an application's tests. */
+    public JobBlockedException(String message) {
         super("job_blocked", message);
     }
 }

@@ -192,6 +192,18 @@ final class Lending {
 
     /** Returns the lock for a grant, which may be null, and some borrowed claims. */
     private HeldLock hold(Want want, Grant own, List<Claim> borrowed, Chain around) {
+        try {
+            return open(want, own, borrowed, around);
+        } catch (VirtualMachineError e) { // the grants must not be renewed for a call that has failed
+            if (own != null) {
+                own.claimedNames = 0;
+            }
+            session.turns.giveBack(borrowed);
+            throw e;
+        }
+    }
+
+    private HeldLock open(Want want, Grant own, List<Claim> borrowed, Chain around) {
         Terms terms = want.terms();
         List<Claim> claims = new ArrayList<>(borrowed);
         if (own != null) {

@@ -9,6 +9,11 @@ public final class LockHeldException extends LockdException {
     private final transient List<Holder> holders;
     private final transient Wire.Verdict verdict;
 
+    /** Makes the exception, as for an application's tests. */
+    public LockHeldException(String message, List<Holder> holders) {
+        this(message, List.copyOf(holders), null);
+    }
+
     LockHeldException(String message, List<Holder> holders, Wire.Verdict verdict) {
         super("lock_held", message);
         this.holders = holders;

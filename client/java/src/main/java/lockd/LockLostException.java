@@ -7,7 +7,8 @@ package lockd;
 public final class LockLostException extends LockdException {
     private static final long serialVersionUID = 1L;
 
-    LockLostException(String message) {
+    /** Makes the exception, as for an application's tests. */
+    public LockLostException(String message) {
         super("lock_lost", message);
     }
 }

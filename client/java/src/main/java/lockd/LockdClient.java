@@ -27,6 +27,7 @@ public final class LockdClient implements AutoCloseable {
      * request yet.
      *
      * @throws IllegalArgumentException if a variable or one of its files is malformed
+     * @throws IllegalStateException if Gson is older than 2.10
      */
     public static LockdClient fromEnvironment() {
         return builder().build();
@@ -85,6 +86,10 @@ public final class LockdClient implements AutoCloseable {
      * <p>The task runs as in {@link HeldLock#run}. The history records a success only if it returns normally, was not
      * interrupted, and has kept its lock. For an exception, it records the class but not the message.
      *
+     * <p><b>The task must finish its work before it returns.</b> The client sees neither a future that it leaves
+     * unfinished, nor a transaction that commits after this call. So wait for futures in the task, and begin and commit
+     * the transaction there.
+     *
      * @return true if the job has succeeded here, and false if another run has succeeded, or has the lock and is alive
      * @throws JobBlockedException if the job did not run, and no other run can be relied on either
      * @throws LockLostException if the job has lost its lock
@@ -130,8 +135,8 @@ public final class LockdClient implements AutoCloseable {
      *
      * <p>Each lock first counts as lost, so that its work stops. A lock that another thread has acquired is released
      * when that thread closes it. After 15 seconds the client stops waiting for that, and such a lock expires. The
-     * locks of the calling thread, and {@link Options#detached} ones, are released immediately: stop their work first.
-     * In a listener it only begins all this, and returns.
+     * locks of the calling thread, those of a thread that has ended, and {@link Options#detached} ones are released
+     * immediately: stop their work first. In a listener it only begins all this, and returns.
      */
     @Override
     public void close() {

@@ -85,11 +85,14 @@ public final class LockdClientBuilder {
     }
 
     /**
-     * Returns the client. It sends no request yet.
+     * Returns the client, and starts its threads. It sends no request yet.
      *
      * @throws IllegalArgumentException if a setting or one of its files is malformed
+     * @throws IllegalStateException if Gson is older than 2.10
      */
     public LockdClient build() {
+        GsonCheck.run();
+        Preloading.run();
         Threads threads = new Threads();
         List<Address> addresses = parseAddresses();
         var token = new AccessToken(
@@ -99,9 +102,11 @@ public final class LockdClientBuilder {
                     "the access token would reach " + address + " unencrypted: use an https:// address");
         }
         var cluster = new ClusterCheck(settings.get("LOCKD_CLUSTER_ID"), threads);
-        var nodes = new Nodes(addresses.stream().map(address -> new Node(address, threads)).toList(), clock);
+        var nodes = new Nodes(addresses.stream().map(address -> new Node(address, threads, clock)).toList(), clock);
         var transport = new Transport(clock, threads, nodes, token, cluster, tlsFor(addresses, threads));
-        return new LockdClient(new Session(transport, owner == null ? Settings.defaultOwner() : owner, ttlMs));
+        var client = new LockdClient(new Session(transport, owner == null ? Settings.defaultOwner() : owner, ttlMs));
+        threads.start();
+        return client;
     }
 
     private LockdClientBuilder set(String variable, String value, String source) {
@@ -122,8 +127,7 @@ public final class LockdClientBuilder {
 
     private Supplier<SSLContext> tlsFor(List<Address> addresses, Threads threads) {
         if (addresses.stream().noneMatch(Address::isTls)) {
-            SSLContext unused = TlsFiles.trustingNobody();
-            return () -> unused;
+            return () -> null; // the system's CAs are slow to load
         }
         var files = new TlsFiles(
                 settings.get("LOCKD_CACERT"), settings.get("LOCKD_CLIENT_CERT"), settings.get("LOCKD_CLIENT_KEY"));

@@ -9,7 +9,8 @@ public class LockdException extends RuntimeException {
 
     private final String code;
 
-    LockdException(String code, String message) {
+    /** Makes an exception with a {@link #code}, as for an application's tests. */
+    public LockdException(String code, String message) {
         super(message);
         this.code = code;
     }

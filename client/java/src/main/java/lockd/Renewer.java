@@ -9,14 +9,16 @@ import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ThreadLocalRandom;
-import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Consumer;
 
 /**
  * Renews the grants of a client in batches, and loses those that it cannot keep.
  *
  * <p>Each grant has the time and the node of its next keepalive. Sending one plans the next, at another node, in case
  * no response comes. No keepalive is cancelled for that, because a late success is as good as any: a deadline counts
- * from the time at which its request was sent. The deadlines are watched by another thread, which sends nothing.
+ * from the time at which its request was sent. The {@link Watchdog} watches the deadlines.
+ *
+ * <p>It runs in the thread of the renewals' {@link Lane}. Each tick finds its work anew, so no error lasts.
  */
 final class Renewer {
     private static final int MAX_BATCH = 1000;
@@ -27,9 +29,7 @@ final class Renewer {
     private final Session session;
     private final Nodes nodes;
     private final Set<Grant> grants = ConcurrentHashMap.newKeySet();
-    private final Ticker renewals;
-    private final Ticker deadlines;
-    private final AtomicInteger ttlChanges = new AtomicInteger();
+    private final EventLoop loop;
 
     /** The state of one grant's renewals. What is not volatile belongs to the thread for renewals. */
     static final class Progress {
@@ -39,6 +39,8 @@ final class Renewer {
         /** Whether the lease still has the minimum hold as its TTL. */
         volatile boolean hasLongTtl;
         volatile long shortenAt;
+        /** Whether an attempt to shorten it is open, which ends before shortenAt. */
+        volatile boolean isShortening;
 
         /** The keepalives since the last success. */
         private int attempts;
@@ -56,32 +58,49 @@ final class Renewer {
     Renewer(Session session) {
         this.session = session;
         nodes = session.transport.nodes;
-        renewals = new Ticker(session.threads.renewals, grants, this::sendWhatIsDue);
-        deadlines = new Ticker(session.threads.deadlines, grants, () -> grants.removeIf(grant -> !grant.check()));
+        loop = session.transport.renewals.loop;
+        loop.addTicker(this::tick);
+        session.transport.reserveConnectionsWhile(() -> !grants.isEmpty());
     }
 
     void add(Grant grant) {
         grants.add(grant);
-        renewals.wake();
-        deadlines.wake();
+        loop.keepTicking();
     }
 
     void remove(Grant grant) {
         grants.remove(grant);
     }
 
-    private void sendWhatIsDue() {
+    private boolean tick() {
         long now = session.clock.now();
         boolean isAnyDue = false;
+        boolean isAnyTtlLong = false;
         for (Grant grant : grants) {
-            if (grant.renewal.hasLongTtl && now >= grant.renewal.shortenAt && ttlChanges.get() < MAX_TTL_CHANGES) {
-                shortenTtl(grant);
+            if (!grant.isInUse() || !grant.check(now)) {
+                grants.remove(grant);
+                continue;
             }
             isAnyDue |= needsKeepalives(grant, now) && now >= grant.renewal.dueAt;
+            isAnyTtlLong |= grant.renewal.hasLongTtl;
         }
-        if (!isAnyDue) {
-            return;
+        if (isAnyDue) {
+            sendKeepalives(now);
         }
+        if (isAnyTtlLong) {
+            shortenTtls(now);
+        }
+        return !grants.isEmpty();
+    }
+
+    private void shortenTtls(long now) {
+        long open = grants.stream()
+                .filter(grant -> grant.renewal.isShortening && now < grant.renewal.shortenAt).count();
+        grants.stream().filter(grant -> grant.renewal.hasLongTtl && now >= grant.renewal.shortenAt)
+                .limit(Math.max(MAX_TTL_CHANGES - open, 0)).forEach(this::shortenTtl);
+    }
+
+    private void sendKeepalives(long now) {
         batchesAt(now).forEach((batch, members) -> {
             for (int from = 0; from < members.size(); from += MAX_BATCH) {
                 renew(batch.node(), members.subList(from, Math.min(from + MAX_BATCH, members.size())));
@@ -128,12 +147,14 @@ final class Renewer {
                 response.results() != null && response.results().size() == batch.size()
                         && !response.results().contains(null));
         long timeoutMs = Math.min(Math.max(ttlMs / 3, MIN_TIMEOUT_MS), MAX_TIMEOUT_MS);
-        session.transport.send(node, request, timeoutMs).thenAccept(
-                response -> session.threads.renewals.execute(() -> handle(batch, ttlMs, retryAt, response)));
+        Consumer<Response<Wire.Renewals>> handler =
+                response -> loop.execute(() -> handle(batch, ttlMs, retryAt, response));
+        session.transport.send(node, request, timeoutMs, handler).thenAccept(handler);
     }
 
     /** The keepalive has planned the next one for retryAt, by which a grant shows that none has been sent since. */
     private void handle(List<Grant> batch, long ttlMs, long retryAt, Response<Wire.Renewals> response) {
+        boolean isLatest = batch.stream().anyMatch(grant -> grant.renewal.dueAt == retryAt);
         List<Grant> failed = new ArrayList<>();
         for (int i = 0; i < batch.size(); i++) {
             Grant grant = batch.get(i);
@@ -147,7 +168,7 @@ final class Renewer {
             }
         }
         // A node that has renewed nothing may be cut off, and one that was slower than the next may hang.
-        if (failed.size() == batch.size() || failed.isEmpty() && response.node() != nodes.current()) {
+        if (failed.size() == batch.size() || isLatest && failed.isEmpty() && response.node() != nodes.current()) {
             nodes.noteFailure(failed.isEmpty() ? nodes.current() : response.node());
         }
         if (!failed.isEmpty()) {
@@ -186,13 +207,13 @@ final class Renewer {
      * The result completes with the end of this attempt. After a failure, another follows.
      */
     CompletableFuture<Void> shortenTtl(Grant grant) {
-        grant.renewal.shortenAt = Clock.NEVER;
-        ttlChanges.incrementAndGet();
         var body = new Wire.Keepalive(grant.lease, Wire.duration(grant.ttlMs()), null);
         var request = Request.renewal("/v1/multilock/keepalive", body, Wire.Renewal.class, response -> true);
         long endsAt = session.clock.now() + Math.min(grant.ttlMs() / 3, MAX_TIMEOUT_MS);
+        grant.renewal.shortenAt = endsAt + Attempts.HEDGE_DELAY_MS;
+        grant.renewal.isShortening = true;
         return Retry.start(session, () -> "renew", request, endsAt).result.thenAccept(response -> {
-            ttlChanges.decrementAndGet();
+            grant.renewal.isShortening = false;
             if (response != null && response.failure() == null) {
                 grant.renewal.hasLongTtl = apply(grant, response.sentAt(), response.body()) != null;
             } else if (response != null && response.failure().isEnded() && grants.contains(grant)) {

@@ -5,11 +5,10 @@ import java.util.UUID;
 import java.util.function.Predicate;
 
 /**
- * A request that is safe to send more than once. That is essential, because the HttpClient retries by itself: a GET,
- * a connection that was refused, and under a system property of the application any request.
+ * A request that is safe to send more than once.
  *
  * @param path with the query
- * @param namespace whose leader serves it best; null for a renewal, which has its own connections
+ * @param namespace whose leader serves it best; null for a renewal, which has its own {@link Lane}
  * @param body JSON, or null for a GET
  * @param waitMs for how long it lets the node wait
  * @param isValid whether a successful response is the one for this request. Any other is retried.

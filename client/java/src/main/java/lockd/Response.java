@@ -3,7 +3,7 @@ package lockd;
 /**
  * The outcome of one request to one node.
  *
- * @param sentAt is before the request and any retry of it by the HttpClient, so a deadline can count from it
+ * @param sentAt is before the request and any copy of it, so a deadline can count from it
  * @param body null after a failure
  * @param failure null after a success
  */

@@ -1,7 +1,6 @@
 package lockd;
 
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.Future;
 import java.util.function.Supplier;
 
 /**
@@ -22,7 +21,7 @@ final class Retry<T> {
 
     private volatile long endsAt;
     private volatile long servedAt;
-    private Future<?> timer;
+    private Worker.Timer timer;
 
     /**
      * Makes a retry that has not started.
@@ -83,6 +82,9 @@ final class Retry<T> {
     }
 
     private void step() {
+        // A lack of memory may have kept an attempt from reporting its end.
+        attempts.open().stream().filter(attempt -> attempt.exchange().isDone() && !attempt.exchange().isCancelled())
+                .forEach(this::handle);
         if (session.clock.now() >= endsAt || session.transport.isClosed()) {
             result.complete(null);
         }
@@ -92,7 +94,7 @@ final class Retry<T> {
         Request<T> request = requests.get();
         int open = attempts.open().size();
         // The timer comes first, because an immediate failure replaces it with its pause.
-        stepAfter(open == 0 ? request.waitMs() + hedgeDelayMs : Clock.NEVER);
+        stepAfter(request.waitMs() + hedgeDelayMs + (open == 0 ? 0 : Attempts.TIMEOUT_MS));
         if (open < MAX_OPEN) {
             attempts.send(request, this::handle);
         }
@@ -119,11 +121,12 @@ final class Retry<T> {
     }
 
     private synchronized void stepAfter(long delayMs) {
-        if (timer != null) {
-            timer.cancel(false);
-        }
+        Worker.Timer previous = timer;
         if (!result.isDone()) {
             timer = session.threads.timers.after(Math.min(delayMs, endsAt - session.clock.now()), this::step);
+        }
+        if (previous != null) {
+            session.threads.timers.cancel(previous);
         }
     }
 

@@ -1,8 +1,6 @@
 package lockd;
 
 import java.util.List;
-import java.util.Set;
-import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 
@@ -10,6 +8,8 @@ import java.util.concurrent.TimeUnit;
 final class Session {
     /** For how long closing waits for the work under locks to stop, and for their releases. */
     private static final long CLOSE_TIMEOUT_MS = 15_000;
+    /** How soon closing notices that the thread of a lock has ended. */
+    private static final long CLOSE_POLL_MS = 100;
     private static final int MAX_PARALLEL_RELEASES = 32;
     private static final int MAX_BLOCKING_RELEASES = 64;
 
@@ -20,14 +20,13 @@ final class Session {
     final Threads threads;
     final Lifecycle lifecycle = new Lifecycle();
     final OutageWarnings outages;
+    final Watchdog watchdog;
     final Renewer renewer;
     final Acquirer acquirer;
     final Lending lending;
     final Turns turns;
     /** By namespace. */
     final Gates<String> releases = new Gates<>(MAX_BLOCKING_RELEASES);
-    /** Those that have not been closed. */
-    final Set<HeldLock> locks = ConcurrentHashMap.newKeySet();
 
     Session(Transport transport, String owner, long ttlMs) {
         this.owner = owner;
@@ -36,6 +35,7 @@ final class Session {
         clock = transport.clock;
         threads = transport.threads;
         outages = new OutageWarnings(clock, threads);
+        watchdog = threads.add(new Watchdog(threads, clock));
         renewer = new Renewer(this);
         acquirer = new Acquirer(this);
         lending = new Lending(this);
@@ -50,7 +50,7 @@ final class Session {
         long endsAt = clock.now() + CLOSE_TIMEOUT_MS;
         lifecycle.stopAll();
         if (threads.events.isCurrent()) { // the work for which closing waits may stop only through a later listener
-            Threads.newDaemon("lockd-close", this::close).start();
+            Threads.newDaemon(Threads.GROUP, "lockd-close", this::close).start();
             return;
         }
         releaseUnattendedLocks(endsAt);
@@ -61,8 +61,10 @@ final class Session {
         if (transport.isClosed()) {
             return;
         }
-        Waits.uninterruptibly(endsAt - clock.now(), lifecycle::awaitIdle);
-        List<String> left = locks.stream().map(HeldLock::name).limit(10).toList();
+        while (clock.now() < endsAt && !Waits.uninterruptibly(CLOSE_POLL_MS, lifecycle::awaitIdle)) {
+            releaseUnattendedLocks(endsAt);
+        }
+        List<String> left = watchdog.locks().stream().map(HeldLock::name).limit(10).toList();
         if (!left.isEmpty()) {
             threads.warn("the client is closed, but the work under these locks has not stopped, so they stay held "
                     + "until their TTL is over: " + String.join(", ", left));
@@ -73,7 +75,7 @@ final class Session {
 
     private void releaseUnattendedLocks(long endsAt) {
         Semaphore room = new Semaphore(MAX_PARALLEL_RELEASES);
-        for (HeldLock lock : locks) {
+        for (HeldLock lock : watchdog.locks()) {
             if (lock.isUsedByAnotherThread()) {
                 continue;
             }

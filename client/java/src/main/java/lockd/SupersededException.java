@@ -4,7 +4,8 @@ package lockd;
 public final class SupersededException extends LockdException {
     private static final long serialVersionUID = 1L;
 
-    SupersededException(String message) {
+    /** Makes the exception, as for an application's tests. */
+    public SupersededException(String message) {
         super("superseded", message);
     }
 }

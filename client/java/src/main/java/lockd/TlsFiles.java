@@ -42,17 +42,6 @@ final class TlsFiles implements Supplier<SSLContext> {
         this.key = key;
     }
 
-    /** Returns a context for plain HTTP. An HttpClient needs one, and the default is slow to load the system's CAs. */
-    static SSLContext trustingNobody() {
-        try {
-            SSLContext context = SSLContext.getInstance("TLS");
-            context.init(new KeyManager[0], new TrustManager[0], null);
-            return context;
-        } catch (GeneralSecurityException e) {
-            throw new IllegalStateException("this JDK has no TLS", e);
-        }
-    }
-
     @Override
     public SSLContext get() {
         List<String> current = Arrays.asList(read(ca), read(certificate), read(key));

@@ -1,23 +1,37 @@
 package lockd;
 
-import java.net.URI;
-import java.net.http.HttpRequest;
+import java.util.HashMap;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.BooleanSupplier;
+import java.util.function.Consumer;
 import java.util.function.Supplier;
 import javax.net.ssl.SSLContext;
 
-/** What all requests of a client share: its nodes and its credentials. */
+/**
+ * What all requests of a client share: its nodes, its credentials and the threads that send.
+ *
+ * <p>An {@link Exchange} is one request with its result. It travels in a {@link Lane} as a {@link Flight}, which takes
+ * a {@link Connection} from the node's {@link Pool}, or opens one along the route from the node's {@link Router}.
+ *
+ * <p>The JDK's HttpClient cannot serve here. It needs threads of the application, from Java 26 even a carrier of
+ * virtual threads, and it lets nobody choose or keep a connection.
+ */
 final class Transport {
     final Clock clock;
     final Threads threads;
     final Nodes nodes;
     final AccessToken token;
     final ClusterCheck cluster;
+    /** Only for addresses with TLS. */
     final Supplier<SSLContext> tls;
+    final Lane calls;
+    final Lane renewals;
 
-    /** Whether a request has completed. The first one loads the classes for HTTP and TLS, which can take a second. */
+    /** Whether a request has completed. The first one loads the classes for TLS, which can take a second. */
     volatile boolean isWarm;
 
+    private BooleanSupplier isHolder = () -> false;
     private volatile boolean isClosed;
 
     Transport(
@@ -29,40 +43,59 @@ final class Transport {
         this.token = token;
         this.cluster = cluster;
         this.tls = tls;
-        // The first HttpClient of a JVM takes long to load, which must not use up the limit of the first call.
-        nodes.current().calls.prepare(tls.get());
+        calls = new Lane(this, "lockd-calls");
+        renewals = new Lane(this, "lockd-renewals");
+        calls.loop.addTicker(this::closeOldConnections);
+    }
+
+    /** Before the threads start, sets how to tell whether the client has locks to renew. */
+    void reserveConnectionsWhile(BooleanSupplier hasLocks) {
+        isHolder = hasLocks;
+    }
+
+    boolean isHolder() {
+        return isHolder.getAsBoolean();
     }
 
     /**
-     * Sends a request once. The result never fails, and cancelling it closes the connection. Its dependents run in the
-     * thread that reads all responses of the node, so they must not block.
+     * Sends a request once. The result never fails, and cancelling it closes the connection, unless renewals need that.
+     * Its dependents run in the thread that reads all responses, so they must not block.
      */
     <T> CompletableFuture<Response<T>> send(Node node, Request<T> request, long timeoutMs) {
-        return new Exchange<>(this, node, request).start(timeoutMs);
+        return send(node, request, timeoutMs, response -> { });
+    }
+
+    /** Is {@link #send} for a renewal, which can still succeed after its result has reported a failure. */
+    <T> CompletableFuture<Response<T>> send(
+            Node node, Request<T> request, long timeoutMs, Consumer<Response<T>> onLateSuccess) {
+        return new Exchange<>(this, node, request, timeoutMs, onLateSuccess).start();
     }
 
     HttpRequest toHttp(Address address, Request<?> request, String bearer) {
-        HttpRequest.Builder http = HttpRequest.newBuilder(URI.create(address.base() + request.path()));
-        request.headers().forEach(http::header);
+        Map<String, String> headers = new HashMap<>(request.headers());
         String authorization = bearer.isEmpty() ? address.basicAuth() : "Bearer " + bearer;
         if (!authorization.isEmpty()) {
-            http.header("Authorization", authorization);
+            headers.put("Authorization", authorization);
         }
         if (!cluster.wanted.isEmpty()) {
-            http.header(ClusterCheck.HEADER, cluster.wanted);
+            headers.put(ClusterCheck.HEADER, cluster.wanted);
         }
-        if (request.body() != null) {
-            http.header("Content-Type", "application/json").POST(HttpRequest.BodyPublishers.ofString(request.body()));
-        }
-        return http.build();
+        return new HttpRequest(address, request.path(), headers, request.body());
     }
 
     boolean isClosed() {
         return isClosed;
     }
 
+    /** The open requests fail when the threads are closed. */
     void close() {
         isClosed = true;
-        nodes.all.forEach(Node::close);
+        nodes.all.forEach(node -> node.pool.close());
+    }
+
+    private boolean closeOldConnections() {
+        long now = clock.now();
+        nodes.all.forEach(node -> node.pool.closeOld(isHolder(), now));
+        return false;
     }
 }

@@ -126,25 +126,38 @@ final class Turns {
         }
     }
 
-    /** Ends claims, and returns the grants that nobody uses any more. */
+    /**
+     * Ends claims, and returns the grants that nobody uses any more. It ends them before it needs memory, so that such
+     * a grant expires even if it cannot be released.
+     */
     List<Grant> giveBack(List<Claim> claims) {
-        List<Grant> unused = new ArrayList<>(1);
-        List<Claim> staying = new ArrayList<>(1);
-        guard.lock();
+        lockEvenWithoutMemory();
         try {
+            for (int i = 0; i < claims.size(); i++) {
+                claims.get(i).end();
+            }
+            wake(claims);
+            List<Grant> unused = new ArrayList<>(1);
             for (Claim claim : claims) {
-                Claim innermost = claim.end();
-                if (innermost != null) {
-                    staying.add(innermost);
-                } else if (--claim.grant.claimedNames == 0) {
+                if (claim.staying != null) {
+                    lendToNext(claim.staying);
+                } else if (claim.wasLastOfGrant) {
                     unused.add(claim.grant);
                 }
             }
-            wake(claims);
-            staying.forEach(this::lendToNext);
             return unused;
         } finally {
             guard.unlock();
+        }
+    }
+
+    private void lockEvenWithoutMemory() {
+        try {
+            guard.lock();
+        } catch (OutOfMemoryError e) { // for a place in its queue
+            while (!guard.tryLock()) {
+                Thread.yield();
+            }
         }
     }
 

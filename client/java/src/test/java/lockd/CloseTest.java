@@ -39,8 +39,7 @@ class CloseTest extends Fixture {
         lose(locks.get(0));
 
         List<Thread> threads = threadsSince(before);
-        assertTrue(threads.size() <= 10 && threads.stream().allMatch(Thread::isDaemon), threads::toString);
-        assertTrue(threads.stream().anyMatch(thread -> thread.getName().startsWith("HttpClient")), threads::toString);
+        assertTrue(threads.size() == 8 && threads.stream().allMatch(Thread::isDaemon), threads::toString);
         client.close();
         assertEquals(199, node.locks("release").size());
         await(() -> threadsSince(before).isEmpty());
@@ -115,6 +114,23 @@ class CloseTest extends Fixture {
     }
 
     @Test
+    void releasesTheLockOfAThreadThatEndsMeanwhile() throws Exception {
+        Semaphore mayEnd = new Semaphore(0);
+        inThread(() -> {
+            client.lock("a");
+            mayEnd.acquire();
+            return null;
+        });
+        await(mayEnd::hasQueuedThreads);
+        Thread closer = new Thread(client::close, THREAD_NAME);
+        closer.start();
+        await(() -> closer.getState() == Thread.State.TIMED_WAITING);
+        mayEnd.release();
+        closer.join();
+        assertEquals(List.of("a"), node.locks("release"));
+    }
+
+    @Test
     void worksInATask() throws Exception {
         assertFailsWith(LockLostException.class, runInThread("a", lock -> client.close()));
         assertEquals(List.of("a"), node.locks("release"));
@@ -138,7 +154,7 @@ class CloseTest extends Fixture {
     @Test
     void worksInAShutdownHook() throws Exception {
         runJvm(ProgramWithHook.class.getName(), node.address());
-        assertEquals(Set.of("detached", "busy"), Set.copyOf(node.locks("release")));
+        assertEquals(Set.of("detached", "of-main", "busy"), Set.copyOf(node.locks("release")));
     }
 
     /** Returns from main while it has locks, so it exits only if the client's threads are daemons. */
@@ -147,6 +163,7 @@ class CloseTest extends Fixture {
             LockdClient client = new LockdClientBuilder(Map.of(), new Clock()).addresses(arguments[0]).build();
             Runtime.getRuntime().addShutdownHook(new Thread(client::close));
             client.lock("detached", Options.defaults().detached());
+            client.lock("of-main");
             CountDownLatch begun = new CountDownLatch(1);
             inThread(() -> client.lock("busy").call(lock -> {
                 begun.countDown();

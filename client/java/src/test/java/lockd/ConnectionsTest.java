@@ -1,31 +1,173 @@
 package lockd;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertNotSame;
-import static org.junit.jupiter.api.Assertions.assertSame;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.io.IOException;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.concurrent.Semaphore;
-import javax.net.ssl.SSLContext;
+import java.util.stream.IntStream;
+import lockd.FakeNode.Reply;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
+/** Which connection a request takes. The node has one address, at a relay. */
 class ConnectionsTest extends Fixture {
-    @Test
-    void silenceReplacesIdleConnectionsAlsoWhileAWaitKeepsAnEarlierPool() throws Exception {
-        SSLContext tls = SSLContext.getDefault();
-        Connections connections = client.lock("a").scope.session.transport.nodes.current().renewals;
-        for (long now = 0; now < 3000; now += 1000) {
-            Connections.Pool pool = connections.take(tls, now);
-            connections.take(tls, now);
-            connections.giveBack(pool, true);
-            connections.giveBack(pool, true);
-            assertSame(pool, connections.take(tls, now)); // it gets no response
-            Connections.Pool next = connections.take(tls, now + 1000);
-            assertNotSame(pool, next);
-            connections.giveBack(next, true);
+    /** Its renewal is due before idle connections are closed. */
+    private static final Duration SHORT_TTL = Duration.ofMinutes(1);
+    private static final Options DETACHED = Options.defaults().detached();
+
+    private Relay relay;
+
+    @BeforeEach
+    void connectThroughRelay() throws IOException {
+        relay = new Relay(node);
+        client.close();
+        client = builder(Map.of()).addresses(relay.address()).build();
+    }
+
+    @AfterEach
+    void closeRelay() throws IOException {
+        relay.isFull = false;
+        client.close();
+        relay.close();
+    }
+
+    /** Returns a lock of a client that has at least this many idle connections. */
+    private HeldLock lockWithConnections(int count) throws Exception {
+        CompletableFuture<Void> mayGrant = new CompletableFuture<>();
+        node.on("acquire", call -> mayGrant.thenApply(none -> node.grant(call)).join());
+        List<Future<HeldLock>> calls = IntStream.range(0, count)
+                .mapToObj(i -> inThread(() -> client.lock("lock-" + i, DETACHED))).toList();
+        await(() -> node.locks("acquire").size() == count);
+        mayGrant.complete(null);
+        for (Future<HeldLock> call : calls) {
+            call.get().close();
         }
+        return client.lock("a", Options.defaults().ttl(SHORT_TTL));
+    }
+
+    private long requestsAtSilentPipes(String route) {
+        return relay.pipes.stream().filter(pipe -> pipe.isSilent && pipe.sent.indexOf(route) >= 0).count();
+    }
+
+    @Test
+    void renewalAfterAnErrorUsesTheConnectionOfTheAcquire() throws Exception {
+        HeldLock lock = client.lock("a");
+        relay.isFull = true;
+        node.on("keepalive", call -> node.calls("keepalive").size() == 1 ? new Reply(503, "") : FakeNode.renew(call));
+        sleepMachine(HALF_TTL);
+        awaitRenewal(lock);
+    }
+
+    @Test
+    void overdueResponseRenewsAndKeepsItsConnectionBesideSilentNewOnes() throws Exception {
+        HeldLock lock = client.lock("a");
+        relay.isFull = true;
+        CompletableFuture<Void> mayRenew = new CompletableFuture<>();
+        node.on("keepalive", call -> mayRenew.thenApply(none -> FakeNode.renew(call)).join());
+        sleepMachine(HALF_TTL);
+        await(() -> !node.calls("keepalive").isEmpty());
+        for (int copies = 1; copies <= 3; copies++) { // the first request times out meanwhile
+            int wanted = copies;
+            sleepMachine(Duration.ofSeconds(1L << copies - 1));
+            await(() -> requestsAtSilentPipes("keepalive") >= wanted);
+        }
+        sleepMachine(Duration.ofSeconds(11));
+        await(() -> relay.pipes.stream().anyMatch(pipe -> pipe.isSilent && pipe.isClosedByClient));
+        node.on("keepalive", call -> new Reply(503, ""));
+        mayRenew.complete(null);
+        awaitRenewal(lock);
+
+        node.on("keepalive", FakeNode::renew);
+        sleepMachine(HALF_TTL);
+        awaitRenewal(lock);
+    }
+
+    @Test
+    void renewalFallsBackOnAConnectionThatIsInDoubt() throws Exception {
+        lockWithConnections(2);
+        relay.isFull = true;
+        node.on("keepalive", call -> node.calls("keepalive").size() == 1 ? FakeNode.HANG : FakeNode.renew(call));
+        sleepMachine(SHORT_TTL.dividedBy(2));
+        await(() -> node.calls("keepalive").size() > 1);
+        await(() -> requestsAtSilentPipes("keepalive") > 0); // it has tried a new connection too
+    }
+
+    @Test
+    void secondRenewalAfterAPowerLossGetsANewConnection() throws Exception {
+        lockWithConnections(16);
+        relay.silenceAll();
+        sleepMachine(SHORT_TTL.dividedBy(2));
+        await(() -> !node.calls("keepalive").isEmpty());
+        assertTrue(requestsAtSilentPipes("keepalive") <= 2); // on a slow machine, the second one has a copy
+    }
+
+    @Test
+    void secondCopyOfACallAfterAPowerLossGetsANewConnection() throws Exception {
+        lockWithConnections(16).close();
+        relay.silenceAll();
+        client.lock("after").close();
+        assertEquals(1, requestsAtSilentPipes("lock=after"));
+    }
+
+    @Test
+    void waitLeavesAConnectionToRenewalsAndClosesItsOwnWhenItIsCancelled() throws Exception {
+        HeldLock lock = client.lock("a");
+        relay.isFull = true;
+        node.on("acquire", call -> FakeNode.HANG);
+        Future<HeldLock> wait = inThread(() -> client.lock("b"));
+        await(() -> requestsAtSilentPipes("lock=b") > 0);
+        sleepMachine(HALF_TTL);
+        awaitRenewal(lock);
+
+        relay.isFull = false;
+        node.calls.clear();
+        await(() -> node.locks("acquire").contains("b"));
+        wait.cancel(true);
+        await(() -> relay.pipes.stream().filter(pipe -> pipe.sent.indexOf("lock=b ") >= 0)
+                .allMatch(pipe -> pipe.isClosedByClient));
+    }
+
+    @Test
+    void idleConnectionThatThePeerHasClosedCostsNoRequest() throws Exception {
+        HeldLock lock = client.lock("a");
+        lock.close();
+        relay.closeAll();
+        await(() -> relay.pipes.stream().allMatch(pipe -> pipe.isClosedByClient));
+        Transport transport = lock.scope.session.transport;
+        var request = Request.renewal("/keepalive", Map.of(), Wire.Renewal.class, response -> true);
+        assertNull(transport.send(transport.nodes.current(), request, Clock.NEVER).get().failure());
+    }
+
+    @Test
+    void idleConnectionsAreClosedExceptThatOfAHolder() throws Exception {
+        HeldLock lock = lockWithConnections(4);
+        sleepMachine(Duration.ofMillis(Pool.MAX_IDLE_MS));
+        Transport transport = lock.scope.session.transport;
+        transport.calls.loop.execute(() -> { });
+        await(() -> relay.pipes.stream().filter(pipe -> !pipe.isClosedByClient).count() == 1);
+        relay.isFull = true;
+        sleepMachine(HALF_TTL);
+        awaitRenewal(lock);
+    }
+
+    @Test
+    void renewalsDoNotWaitForTheThreadOfTheCalls() throws Exception {
+        HeldLock lock = client.lock("a");
+        Semaphore handshake = new Semaphore(0);
+        lock.scope.session.transport.calls.loop.execute(handshake::acquireUninterruptibly);
+        await(handshake::hasQueuedThreads);
+        sleepMachine(HALF_TTL);
+        awaitRenewal(lock);
+        handshake.release();
     }
 
     @Test

@@ -3,12 +3,17 @@ package lockd;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import java.io.IOException;
+import java.net.Proxy;
+import java.net.ProxySelector;
+import java.net.SocketAddress;
+import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Future;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import lockd.Identity.Kind;
@@ -30,10 +35,25 @@ class DnsOutageTest extends Fixture {
         Setting own = new Setting(pem.toString(), "own");
         node.close();
         node = FakeNode.withTls(new TlsFiles(own, own, own).get());
+        node.closesConnections = true;
 
         runJvm("-Djdk.net.hosts.file=" + hosts, "-Dsun.net.inetaddr.ttl=0", Program.class.getName(),
                 "https://" + node.address().replace("127.0.0.1", NAME), pem.toString(), hosts.toString(), outage);
         assertEquals(List.of("a"), node.locks("acquire"));
+    }
+
+    /** Stops each lookup just before its query. Java 17 has no portable way to let DNS itself hang. */
+    private static final class HangingSelector extends ProxySelector {
+        @Override
+        public List<Proxy> select(URI uri) {
+            new Semaphore(0).acquireUninterruptibly();
+            return List.of();
+        }
+
+        @Override
+        public void connectFailed(URI uri, SocketAddress proxy, IOException error) {
+            throw new AssertionError(error);
+        }
     }
 
     /** Exits with 0 once its lock has been renewed during the outage. */
@@ -45,14 +65,14 @@ class DnsOutageTest extends Fixture {
         private void hold(String address, Path pem, Path hosts, String outage) throws Exception {
             client = builder(Map.of()).addresses(address).caFile(pem).clientCertificate(pem, pem).build();
             HeldLock lock = client.lock("a");
-            Files.delete(hosts);
-            if (outage.equals("hangs")) { // nobody writes to the pipe
-                assertEquals(0, new ProcessBuilder("mkfifo", hosts.toString()).start().waitFor());
+            if (outage.equals("hangs")) {
+                ProxySelector.setDefault(new HangingSelector());
+            } else {
+                Files.delete(hosts);
             }
 
-            Duration halfTtl = Duration.ofMillis(FakeNode.TTL_MS / 2);
-            sleepMachine(halfTtl);
-            await(() -> lock.remaining().compareTo(halfTtl) > 0);
+            sleepMachine(HALF_TTL);
+            awaitRenewal(lock);
 
             Future<HeldLock> other = inThread(() -> client.lock("b"));
             assertThrows(TimeoutException.class, () -> other.get(1, TimeUnit.SECONDS));

@@ -35,6 +35,9 @@ final class FakeNode implements AutoCloseable {
 
     final List<Call> calls = new CopyOnWriteArrayList<>();
 
+    /** Whether it closes each connection after its first response. */
+    volatile boolean closesConnections;
+
     private final HttpServer server;
     private final ExecutorService handlers = Executors.newCachedThreadPool(task -> new Thread(task, THREAD_NAME));
     private final CountDownLatch closed = new CountDownLatch(1);
@@ -88,8 +91,12 @@ final class FakeNode implements AutoCloseable {
         return new Reply(status, Wire.JSON.toJson(Map.of("code", code)));
     }
 
+    int port() {
+        return server.getAddress().getPort();
+    }
+
     String address() {
-        return "127.0.0.1:" + server.getAddress().getPort();
+        return "127.0.0.1:" + port();
     }
 
     void on(String route, Function<Call, Reply> handler) {
@@ -112,7 +119,7 @@ final class FakeNode implements AutoCloseable {
                 "lease", token + "." + LEASE_SECRET, "expires_in_ms", TTL_MS)));
     }
 
-    private static Reply renew(Call call) {
+    static Reply renew(Call call) {
         JsonObject body = JsonParser.parseString(call.body()).getAsJsonObject();
         Map<String, Long> renewal = Map.of("expires_in_ms", TTL_MS);
         if (!body.has("leases")) {
@@ -131,6 +138,9 @@ final class FakeNode implements AutoCloseable {
                 closed.await();
             } else if (reply != DROP) {
                 byte[] body = reply.body().getBytes(StandardCharsets.UTF_8);
+                if (closesConnections) {
+                    exchange.getResponseHeaders().set("Connection", "close");
+                }
                 exchange.sendResponseHeaders(reply.status(), body.length == 0 ? -1 : body.length);
                 exchange.getResponseBody().write(body);
             }

@@ -26,6 +26,7 @@ import org.junit.jupiter.api.BeforeEach;
 /** A fake node and its client. Locks last for an hour, so only {@link #sleepMachine} makes them due or late. */
 abstract class Fixture {
     static final String THREAD_NAME = "test";
+    static final Duration HALF_TTL = Duration.ofMillis(FakeNode.TTL_MS / 2);
 
     private static final Logger LOGGER = Logger.getLogger("lockd");
 
@@ -65,6 +66,7 @@ abstract class Fixture {
     /** Loses a lock before it returns, as the client's own threads would. */
     static void lose(HeldLock lock) {
         lock.own.lose("the test says so", true);
+        lock.whyStopped();
     }
 
     /** The limit of each test ends a wait that is in vain. */
@@ -72,6 +74,11 @@ abstract class Fixture {
         while (!condition.getAsBoolean()) {
             Thread.sleep(5);
         }
+    }
+
+    /** Waits until a lock has been renewed after a sleep of {@link #HALF_TTL}. */
+    static void awaitRenewal(HeldLock lock) throws InterruptedException {
+        await(() -> lock.remaining().compareTo(HALF_TTL) > 0);
     }
 
     static void awaitInterrupt() throws InterruptedException {

@@ -106,7 +106,7 @@ class LostLenderTest extends NestedFixture {
         node.on("release", call -> outcome.join());
         outer.closeInBackground();
         Future<HeldLock> call = inThread(() -> borrow(outer));
-        await(() -> !outer.scope.session.locks.isEmpty());
+        await(() -> !outer.scope.session.watchdog.locks().isEmpty());
         outcome.complete(isLost ? FakeNode.problem(404, "lease_not_found") : FakeNode.problem(403, "forbidden"));
         if (isLost) {
             assertFailsWith(LockLostException.class, call);

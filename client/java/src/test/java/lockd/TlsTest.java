@@ -14,6 +14,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Future;
+import javax.net.ssl.SSLContext;
 import lockd.Identity.Kind;
 import lockd.Settings.Setting;
 import org.junit.jupiter.api.BeforeAll;
@@ -75,6 +76,30 @@ class TlsTest extends Fixture {
         assertEquals("CN=ec", callerWith(ec, ec.pkcs8()));
         assertEquals("CN=ec", callerWith(ec, ec.sec1()));
         assertEquals("CN=ed25519", callerWith(ed25519, ed25519.pkcs8()));
+    }
+
+    @Test
+    void messagesSpanRecordsAndFillTheSocket() throws Exception {
+        connect(write("certificate", ec.certificate), write("key", ec.pkcs8()));
+        Transport transport = client.lock("a").scope.session.transport;
+        String text = "0123456789".repeat(600_000);
+        node.on("echo", call -> new FakeNode.Reply(200, call.body()));
+        var request = Request.renewal("/echo", new Wire.Loss(text), Wire.Loss.class, response -> true);
+        assertTrue(text.equals(transport.send(transport.nodes.current(), request, Clock.NEVER).get().body().reason()));
+    }
+
+    @Test
+    void defaultContextOfTheJvmIsUsedWithoutFiles() throws Exception {
+        SSLContext original = SSLContext.getDefault();
+        Setting own = new Setting(write("own", ec.certificate + ec.pkcs8()).toString(), "own");
+        SSLContext.setDefault(new TlsFiles(new Setting(directory.resolve("ca").toString(), "ca"), own, own).get());
+        try {
+            client.close();
+            client = builder(Map.of()).addresses("https://" + node.address()).build();
+            assertEquals("CN=ec", caller());
+        } finally {
+            SSLContext.setDefault(original);
+        }
     }
 
     @Test

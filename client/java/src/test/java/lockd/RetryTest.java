@@ -5,13 +5,12 @@ import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.util.List;
-import java.util.Map;
 import java.util.Set;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
-/** After a connection has closed without a response, the client retries, or else the HttpClient does so unasked. */
-class HiddenRetryTest extends Fixture {
+/** After a connection has closed without a response, the client retries. */
+class RetryTest extends Fixture {
     @BeforeEach
     void dropFirstRequests() {
         node.on("acquire", call -> node.calls("acquire").size() == 1 ? FakeNode.DROP : node.grant(call));
@@ -30,24 +29,5 @@ class HiddenRetryTest extends Fixture {
         client.lock("a").close();
         assertRepeatedUnchanged("acquire");
         assertRepeatedUnchanged("release");
-    }
-
-    /** The JVM reads the property only once. */
-    @Test
-    void retryOfTheHttpClientKeepsTheKey() throws Exception {
-        runJvm("-Djdk.httpclient.enableAllMethodRetry=true", Program.class.getName(), node.address());
-        assertRepeatedUnchanged("acquire");
-        assertRepeatedUnchanged("release");
-    }
-
-    /** Fails if the client has seen a request fail, because the retry was then its own. */
-    static final class Program {
-        public static void main(String[] addresses) throws InterruptedException {
-            try (LockdClient client = new LockdClientBuilder(Map.of(), new Clock()).addresses(addresses).build()) {
-                HeldLock lock = client.lock("a");
-                lock.close();
-                assertEquals(-Clock.NEVER, lock.scope.session.transport.nodes.current().failedAt);
-            }
-        }
     }
 }

@@ -1,0 +1,241 @@
+package lockd;
+
+import java.io.IOException;
+import java.net.ConnectException;
+import java.util.List;
+
+/**
+ * One request on one connection, in the thread of a {@link Lane}. It is never sent again after a failure, because its
+ * caller must know that it may have had an effect.
+ *
+ * <p>A renewal uses any connection that works. If its new one fails or stays silent, a copy goes out on whichever is
+ * idle, and the first response counts. After its timeout it stays open for a while: a late response still renews the
+ * locks, and its connection may be the only one that the client can get.
+ */
+final class Flight {
+    private static final long CONNECT_TIMEOUT_MS = 10_000;
+    /** For how long a renewal relies on DNS or a new connection. The shortest TTL leaves more time than this. */
+    private static final long PATIENCE_MS = 200;
+    /** At each node, for old connections and again for new ones, so that silent new ones displace none that works. */
+    private static final int MAX_OVERDUE = 2;
+    private static final long MAX_OVERDUE_MS = 30_000;
+
+    private final Lane lane;
+    private final Exchange<?> exchange;
+    private final Node node;
+    private final Clock clock;
+    private final boolean isRenewal;
+    private final Runnable onReady = this::advance;
+
+    private Connection connection;
+    /** What the connection was taken from, or null if it is new. */
+    private Pool.Idle reused;
+    private boolean isSent;
+    private boolean isCopied;
+    private boolean isOverdue;
+    /** Whether it has no connection any more. It stays in the lane until its exchange has a result. */
+    private boolean isOver;
+
+    Flight(Lane lane, Exchange<?> exchange) {
+        this.lane = lane;
+        this.exchange = exchange;
+        node = exchange.node;
+        clock = lane.transport.clock;
+        isRenewal = exchange.isRenewal();
+    }
+
+    void start() {
+        if (!exchange.result.isDone()) {
+            lane.flights.add(this);
+            advance();
+        }
+    }
+
+    /** Does what is due at a tick, or after a cancellation or a lookup. */
+    void review(long now) {
+        if (now >= exchange.timeoutAt) {
+            exchange.timeOut();
+        }
+        if (exchange.result.isDone() && !staysOpen(now)) {
+            drop();
+            return;
+        }
+        if (isOver || exchange.result.isDone()) {
+            return;
+        }
+        if (connection == null) {
+            advance();
+        }
+        if (now - exchange.sentAt >= PATIENCE_MS && !isOver) {
+            copyToIdleConnection();
+        }
+        if (now - exchange.sentAt >= CONNECT_TIMEOUT_MS && !isSent && !isOver) {
+            fail(new ConnectException("cannot connect in time"));
+        }
+    }
+
+    void fail(Throwable error) {
+        disconnect();
+        if (!exchange.result.isDone() && !lane.loop.isClosed()) {
+            copyToIdleConnection();
+        }
+        exchange.failWith(error);
+        lane.flights.remove(this);
+    }
+
+    private void advance() {
+        try {
+            if (isOver || connection == null && !reuse() && !dial()) {
+                return;
+            }
+            if (!connection.establish(lane.buffer) || !transfer()) {
+                connection.watch(lane.loop.selector(), onReady);
+            }
+        } catch (IOException | RuntimeException | Error e) {
+            fail(e);
+        }
+    }
+
+    /** Returns whether the flight is over. A connection that comes too late for its request serves the next one. */
+    private boolean transfer() throws IOException {
+        if (!isSent && (reused != null || !exchange.result.isDone())) {
+            connection.begin(exchange.http);
+            isSent = true;
+        }
+        HttpResponse response = isSent ? connection.transfer(lane.buffer) : null;
+        if (isSent && response == null) {
+            return false;
+        }
+        giveBack(); // first, because the response may cause the next request
+        if (response != null) {
+            exchange.handle(response);
+        }
+        lane.flights.remove(this);
+        return true;
+    }
+
+    private boolean reuse() {
+        long now = clock.now();
+        node.router.recent(now); // later requests follow a change of DNS
+        boolean isHolder = lane.transport.isHolder();
+        for (Pool.Idle idle; (idle = node.pool.take(isRenewal, isHolder, this::fits, now)) != null; ) {
+            if (adopt(idle)) {
+                node.pool.noteRequest(isRenewal, now);
+                return true;
+            }
+        }
+        return false;
+    }
+
+    /** A connection keeps the certificates and the route with which it was opened. */
+    private boolean fits(Connection idle) {
+        return idle.tls == exchange.tls && node.router.lastKnown().includes(idle.route)
+                && (isRenewal || !idle.route.isGuess());
+    }
+
+    /** Returns false if the peer has closed the connection. No request is lost then. */
+    private boolean adopt(Pool.Idle idle) {
+        connection = idle.connection();
+        if (!connection.isQuiet(lane.buffer)) {
+            connection.close();
+            connection = null;
+            return false;
+        }
+        reused = idle;
+        exchange.proxy = connection.route.proxy();
+        return true;
+    }
+
+    /** Returns false while there is no route. */
+    private boolean dial() throws IOException {
+        Route route = findRoute();
+        if (route == null) {
+            return false;
+        }
+        exchange.proxy = route.proxy();
+        try {
+            connection = new Connection(node.address, route, exchange.tls);
+        } catch (IOException e) { // overdue requests may be on dead connections, and the retry needs their descriptors
+            List.copyOf(lane.flights).stream().filter(flight -> flight.isOverdue).forEach(Flight::drop);
+            throw e;
+        }
+        return true;
+    }
+
+    /** An outage of DNS must not cost every holder its lock, so a renewal then takes the last known route. */
+    private Route findRoute() throws IOException {
+        long now = clock.now();
+        node.router.notifyLater(lane.onLookup);
+        Router.Lookup lookup = node.router.recent(now);
+        if (lookup != null && lookup.route() != null) {
+            return lookup.route();
+        }
+        Route known = node.router.lastKnown();
+        if (isRenewal && known != null && (lookup != null || now - exchange.sentAt >= PATIENCE_MS)) {
+            return known.asGuess();
+        }
+        if (lookup != null) {
+            exchange.proxy = lookup.proxy();
+            throw new IOException(lookup.error());
+        }
+        return null;
+    }
+
+    private void copyToIdleConnection() {
+        if (!isRenewal || reused != null || isCopied) {
+            return;
+        }
+        Flight copy = new Flight(lane, exchange);
+        for (Pool.Idle idle; !isCopied && (idle = node.pool.takeAny()) != null; ) {
+            isCopied = copy.adopt(idle);
+        }
+        if (isCopied) {
+            lane.flights.add(copy);
+            copy.advance();
+        }
+    }
+
+    /** Returns whether a request that has its result, or was cancelled, keeps its connection. */
+    private boolean staysOpen(long now) {
+        if (!isRenewal || connection == null || !lane.transport.isHolder()) {
+            return false;
+        }
+        if (now < exchange.timeoutAt) {
+            return true;
+        }
+        isOverdue = isOverdue || lane.flights.stream().filter(this::competesWith).count() < MAX_OVERDUE;
+        return isOverdue && now < exchange.timeoutAt + MAX_OVERDUE_MS;
+    }
+
+    private boolean competesWith(Flight other) {
+        return other.isOverdue && other.node == node && (other.reused == null) == (reused == null);
+    }
+
+    /** A renewal's connection is ranked by its request, so that a slow one does not hide one that has overtaken it. */
+    private void giveBack() {
+        if (reused != null) {
+            node.pool.noteResponse(isRenewal, reused.since());
+        }
+        if (connection.isReusable()) {
+            long now = clock.now();
+            connection.unwatch(lane.loop.selector());
+            node.pool.put(new Pool.Idle(connection, now, isRenewal ? exchange.sentAt : now));
+            connection = null;
+        }
+        disconnect();
+    }
+
+    private void drop() {
+        disconnect();
+        lane.flights.remove(this);
+    }
+
+    private void disconnect() {
+        isOver = true;
+        if (connection != null) {
+            Connection closing = connection;
+            connection = null;
+            closing.close();
+        }
+    }
+}

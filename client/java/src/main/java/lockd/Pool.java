@@ -1,0 +1,100 @@
+package lockd;
+
+import java.util.ArrayList;
+import java.util.List;
+import java.util.function.Predicate;
+
+/**
+ * The idle connections to one node, which calls and renewals share.
+ *
+ * <p>While the client holds locks, calls leave one connection to the renewals, because a new one may be hard to get:
+ * the node's proxy may be full, or the process may have no free descriptor.
+ *
+ * <p>After a power loss behind a balancer, all idle connections are dead, and each would cost a request its timeout. So
+ * silence on one puts all in doubt that have been idle since before that request. They are skipped, but not closed: the
+ * node may only be slow, and a renewal falls back on them. Silence on a new connection says nothing about the others.
+ */
+final class Pool {
+    /** Just below the delay of a request's second copy, which thus gets a new connection. */
+    static final long MAX_SILENCE_MS = 800;
+    /** Less than the limits of nodes and of common proxies. */
+    static final long MAX_IDLE_MS = 45_000;
+
+    /** The best comes last. */
+    private final List<Idle> idle = new ArrayList<>();
+    /** They are apart because the silence of a wait is normal, and must not cost renewals a handshake. */
+    private final Doubt ofCalls = new Doubt();
+    private final Doubt ofRenewals = new Doubt();
+    private boolean isClosed;
+
+    /** A connection, with the time of its last response, and that by which it is sorted. */
+    record Idle(Connection connection, long since, long rank) {
+    }
+
+    private static final class Doubt {
+        /** When the first request was sent on an old connection since such a one has last responded. */
+        private long silentSince = Clock.NEVER;
+        /** Connections that have been idle since this time may be dead. */
+        private long limit = -Clock.NEVER;
+    }
+
+    /** Returns the best connection that fits and is not in doubt, or null. */
+    synchronized Idle take(boolean isForRenewal, boolean isHolder, Predicate<Connection> fits, long now) {
+        Doubt doubt = isForRenewal ? ofRenewals : ofCalls;
+        if (now - doubt.silentSince >= MAX_SILENCE_MS) {
+            doubt.limit = doubt.silentSince;
+            doubt.silentSince = Clock.NEVER;
+        }
+        long limit = isForRenewal ? doubt.limit : Math.max(doubt.limit, now - MAX_IDLE_MS);
+        int reserved = isHolder && !isForRenewal ? 1 : 0;
+        for (int i = idle.size() - 1 - reserved; i >= 0; i--) {
+            if (idle.get(i).since > limit && fits.test(idle.get(i).connection)) {
+                return idle.remove(i);
+            }
+        }
+        return null;
+    }
+
+    /** Returns the best connection, even if it is in doubt, or null. */
+    synchronized Idle takeAny() {
+        return idle.isEmpty() ? null : idle.remove(idle.size() - 1);
+    }
+
+    /** Records a request on a connection from {@link #take}. */
+    synchronized void noteRequest(boolean isRenewal, long now) {
+        Doubt doubt = isRenewal ? ofRenewals : ofCalls;
+        doubt.silentSince = Math.min(doubt.silentSince, now);
+    }
+
+    /** Records a response on a connection that had been idle since a time. A younger one cannot speak for the rest. */
+    synchronized void noteResponse(boolean isRenewal, long idleSince) {
+        Doubt doubt = isRenewal ? ofRenewals : ofCalls;
+        if (idleSince <= doubt.silentSince) {
+            doubt.silentSince = Clock.NEVER;
+        }
+    }
+
+    synchronized void put(Idle entry) {
+        if (isClosed) {
+            entry.connection.close();
+            return;
+        }
+        int index = idle.size();
+        while (index > 0 && idle.get(index - 1).rank > entry.rank) {
+            index--;
+        }
+        idle.add(index, entry);
+    }
+
+    synchronized void closeOld(boolean isHolder, long now) {
+        while (idle.size() > (isHolder ? 1 : 0) && now - idle.get(0).since >= MAX_IDLE_MS) {
+            idle.remove(0).connection.close();
+        }
+    }
+
+    synchronized void close() {
+        isClosed = true;
+        idle.forEach(entry -> entry.connection.close());
+        idle.clear();
+    }
+}
