@@ -115,6 +115,8 @@ _DNS_MAX_AGE = 30  # after which a name is resolved again, even if its nodes wor
 _DNS_RETRY_INTERVAL = 1  # the same after a failure
 _DNS_PATIENCE = 0.1  # how long a request waits for the resolver if it has an earlier result
 _TICK = 1  # how often a thread looks at the clock, and how long an idle one stays
+_RECOVERY_PAUSE = 0.05  # after an error on a _Loop, such as a lack of memory
+_RESERVE_BYTES = 2 << 20  # for reporting a loss: more than the arena in which Python allocates small objects
 _MAX_TURN = 0.25  # a turn of a _Loop that takes longer was paused
 _IDLE_TIMEOUT = 45  # of a connection: less than that of nodes and of common proxies
 _OUTAGE_DELAY = 5  # how long a call fails before the client warns: longer than an election
@@ -330,7 +332,7 @@ class Client:
                 self._engines = {other: engine for other, engine in self._engines.items() if not other.is_closed}
                 engine = self._engines[runtime] = _Engine(self, runtime)
                 if self._held or self._untold:
-                    for keeper in engine.shortener, engine.renewer, engine.alarm, engine.reaper:
+                    for keeper in engine.shortener, engine.renewer, engine.alarm, engine.listener_alarm, engine.reaper:
                         keeper.step_by(0)
             return self._engines[runtime]
 
@@ -341,7 +343,7 @@ class Client:
         self._releasing = weakref.WeakSet()  # grants that have left _held, until their release has ended
         self._turns = {}  # by Lock: the _Turn of the thread that is in its block, and then those that wait to enter
         self._borrowers = _Borrowers()
-        self._untold = collections.deque()  # lost locks whose on_lost was not called yet
+        self._untold = {}  # as a set with an order: the lost locks whose work may not have been told yet
         self._waits = set()  # the _CallerJobs that are running
         self._cleanups = set()  # jobs that are withdrawing a wait, or releasing a grant that nobody has used
         self._is_exit_delayed = False  # a thread keeps the process alive for those
@@ -401,7 +403,8 @@ class Client:
         shared   lets others hold the lock at the same time, if they share it too.
         limit    lets up to so many clients hold the lock at the same time. All of them name the
                  same limit. permits is for a client that counts as several.
-        on_lost  is called with the Lock, in a thread of its own, if the lock is lost.
+        on_lost  is called with the Lock, in a thread of its own, if the lock is lost. If no thread can start, one
+                 that was started with the grant calls it. After a MemoryError, it is called again.
         slots    asks for the lowest free number below limit, one for each permit: see Lock.slot.
         pool     is a list of resources, of which the Lock gets a free one: see Lock.resource. It
                  implies slots, and a limit of its length. All clients name the same list.
@@ -497,7 +500,8 @@ class Client:
         exception's type. A failure that function has given to Lock.report is recorded instead. If function then
         returns, LockdError is raised with the code "job_failed", and the hold stays.
 
-        The other arguments are those of lock.
+        A C call that holds the GIL for two thirds of the TTL can make other hosts report the job as dead. A warning at
+        its end then names a ttl that avoids this. The other arguments are those of lock.
         """
         _refuse_lazy_function(function)
         want = _job_want(self, name, hold, max_outage, ttl, owner, metadata)
@@ -695,8 +699,8 @@ class Client:
             self._cleanups.add(job)
             if not self._is_exit_delayed:
                 with contextlib.suppress(RuntimeError):  # the job runs in any case, while the process does
-                    _Thread(target=self._delay_exit, args=(self._changed,), daemon=False).start()
-                    self._is_exit_delayed = True
+                    thread = _Thread(target=self._delay_exit, args=(self._changed,), daemon=False)
+                    self._is_exit_delayed = _launch(thread)
 
     def _end_cleanup(self, job: object) -> None:
         with self._changed:
@@ -738,6 +742,12 @@ class Client:
 
     def _resolve(self, lookup: "_Lookup") -> None:
         """Replace the nodes of a DNS name. After a failure, the last result stays."""
+        try:
+            self._replace_nodes(lookup)
+        finally:  # also without memory, or the name would never be resolved again
+            lookup.has_ended = True
+
+    def _replace_nodes(self, lookup: "_Lookup") -> None:
         address = lookup.address
         try:
             records = socket.getaddrinfo(address.host, address.port, 0, socket.SOCK_STREAM)
@@ -1588,15 +1598,16 @@ class _Lookup:
         self.started_at = _clock()
         self.done = threading.Event()
         self.error = "timed out"  # "" after a success
+        self.has_ended = False
         self.has_failed_node = False
 
     def finish(self, error: str) -> None:
-        self.error = error
+        self.error, self.has_ended = error, True
         self.done.set()
 
     def is_outdated(self) -> bool:
         max_age = _DNS_RETRY_INTERVAL if self.error or self.has_failed_node else _DNS_MAX_AGE
-        return self.done.is_set() and _clock() >= self.started_at + max_age
+        return self.has_ended and _clock() >= self.started_at + max_age
 
 
 def _parse_addresses(addrs: "str | list[str]", source: str) -> "list[_Address]":
@@ -1805,6 +1816,8 @@ class _TLSFiles:
             try:
                 context = _create_ssl_context(*self.paths, self.sources)
             except OSError as e:
+                if e.errno in (errno.EMFILE, errno.ENFILE):  # the files may be sound, so the next request tries again
+                    versions = loaded_versions
                 logging.getLogger("lockd").warning("the earlier certificates stay in use: %s", e)
             self.loaded = (versions, context)
         if not context:
@@ -1879,13 +1892,26 @@ def _is_io_thread() -> bool:
     return isinstance(thread, _Thread) and thread.does_io
 
 
+class _StartSignal(threading.Event):
+    """Replaces the event for which Thread.start waits without a limit, and which a thread without memory never sets."""
+
+    def wait(self, timeout: "float | None" = None) -> bool:
+        return super().wait(_TICK if timeout is None else timeout)
+
+
+def _launch(thread: threading.Thread) -> bool:
+    """Start a thread, and report whether it has begun to run. If not, it has died, or is very late."""
+    started = thread._started = _StartSignal()
+    thread.start()
+    return started.is_set()
+
+
 def _start_thread(target, argument, kind=threading.Thread):
-    """Start a thread. Return False if the system allows no more threads at the moment."""
+    """Start a thread. Return False if the system allows no more threads at the moment, or if it may have died."""
     try:
-        kind(target=target, args=(argument,), daemon=True).start()
-    except RuntimeError:
+        return _launch(kind(target=target, args=(argument,), daemon=True))
+    except (RuntimeError, MemoryError):
         return False
-    return True
 
 
 def _warn_in_background(message: object) -> None:
@@ -1936,6 +1962,9 @@ class _Loop:
     """Runs callbacks, timers and sockets in one thread, which exits when it is idle. Only submit is for other threads.
 
     It is not one of asyncio's, which under gevent would count as the running loop of all greenlets.
+
+    The thread survives any error. Other code can use up the memory at any time, so an error can strike anywhere, even
+    in the handler of another, and a callback or a timer can get lost with it. The keepers therefore start afresh.
     """
 
     def __init__(self, name: str, connections: "_Connections | None") -> None:
@@ -1945,6 +1974,9 @@ class _Loop:
         self.callbacks = collections.deque()
         self.timers = []  # a heap
         self.live_timers = 0
+        self.keepers: "set[_Keeper]" = set()  # that have planned a step
+        self.has_failed = False  # since those were last told
+        self.reserve = None  # memory that an error frees
         self.paused = 0.0  # the total time by which turns have been late
         self.running = threading.Lock()  # is never waited for, so submit is safe in a signal handler
         self.sockets = socket.socketpair()  # a byte on the second one wakes the thread
@@ -1964,32 +1996,70 @@ class _Loop:
             with contextlib.suppress(BlockingIOError):  # there are bytes enough
                 self.sockets[1].send(b"x")
             return
-        thread = _Thread(target=self.run, name=self.name, daemon=True)
-        thread.does_io = self.connections is not None
         try:
-            thread.start()
-        except RuntimeError:
+            while not self.start_thread():
+                pass  # a second thread does no harm
+        except (RuntimeError, MemoryError):
             with contextlib.suppress(ValueError):  # a thread that was about to exit has taken it
                 self.callbacks.remove(callback)
                 raise
 
+    def start_thread(self) -> bool:
+        thread = _Thread(target=self.run, name=self.name, daemon=True)
+        thread.does_io = self.connections is not None
+        return _launch(thread)
+
     def call_at(self, at: float, callback: "Callable[[], object]", is_patient: bool = False) -> _Timer:
         """Start a timer. A patient one does not count the pauses of this process, which are not a node's fault."""
         if len(self.timers) > 2 * self.live_timers + 1000:
-            self.timers = [timer for timer in self.timers if timer.callback]
-            heapq.heapify(self.timers)
+            self.rebuild_timers()
         timer = _Timer(self, at, callback, is_patient)
         heapq.heappush(self.timers, timer)
         self.live_timers += 1
         return timer
 
+    def rebuild_timers(self) -> None:
+        """Drop the timers that were cancelled, and repair the order and the count, which an error can have upset."""
+        timers = sorted(timer for timer in self.timers if timer.callback)
+        self.timers, self.live_timers = timers, len(timers)
+
     def run(self) -> None:
         while self.callbacks and self.pid == os.getpid() and self.running.acquire(False):
             try:
-                while self.turn():
-                    pass
+                self.run_until_idle()
             finally:
                 self.running.release()
+
+    def run_until_idle(self) -> None:
+        error = None
+        while True:
+            try:
+                if error:
+                    if not self.pause_after(error):
+                        return
+                    error = None
+                if self.has_failed:
+                    for keeper in list(self.keepers):
+                        keeper.recover()
+                    self.rebuild_timers()
+                    self.has_failed = False
+                if not self.turn():
+                    return
+            except Exception as e:  # this clause needs no memory
+                error = e
+                self.has_failed = True
+                self.reserve = None
+
+    def pause_after(self, error: Exception) -> bool:
+        """Give the cause of a failed turn time to pass. Return whether the thread is still needed."""
+        if isinstance(error, MemoryError):  # logging needs memory too, and a renewal that fails is reported as usual
+            time.sleep(_RECOVERY_PAUSE)
+        else:
+            time.sleep(_TICK)
+            with contextlib.suppress(Exception):  # from a filter or a handler, which has no other place to go
+                logging.getLogger("lockd").error("%s: a turn has failed", self.name, exc_info=error)
+        is_open = self.pid == os.getpid() and self.sockets[0].fileno() >= 0
+        return is_open and bool(self.callbacks or self.timers or self.keepers)
 
     def turn(self) -> bool:
         """Do all that is due, and wait for more. Return False if nothing has happened, and nothing is planned."""
@@ -2009,7 +2079,7 @@ class _Loop:
         for key, _ in events:
             self.call(key.data)
         self.paused += max(_clock() - began - waited - _MAX_TURN, 0)
-        return bool(events or self.callbacks or self.live_timers)
+        return bool(events or self.callbacks or self.timers or self.keepers or self.has_failed)
 
     def run_timers(self) -> float:
         """Run the timers that are due, and return how long the loop may sleep."""
@@ -2029,7 +2099,10 @@ class _Loop:
     def call(self, callback: "Callable[[], object]") -> None:
         try:
             callback()
+        except MemoryError:
+            raise  # the next callbacks would fail too
         except (Exception, SystemExit):  # others still need this thread
+            self.has_failed = True
             logging.getLogger("lockd").exception("%s: a callback has failed", self.name)
 
 
@@ -2048,6 +2121,8 @@ class _Runtime:
         self.renewals = self.add_loop("lockd renewals", self.connections)
         # A loss is reported in time even if the others hang, such as on a token file.
         self.alarms = self.add_loop("lockd alarms", None)
+        # If no thread can start, this one calls on_lost itself. That may block, and must not delay a cancellation.
+        self.listeners = self.add_loop("lockd listeners", None)
 
     def add_loop(self, name: str, connections: "_Connections | None") -> _Loop:
         self.loops.append(_Loop(name, connections))
@@ -2182,7 +2257,8 @@ class _Engine:
         self.renewer = _Renewer(self, self.runtime.renewals)
         self.shortener = _Shortener(self, self.loop)
         self.reaper = _Reaper(self, self.loop)
-        self.alarm = _Alarm(self, self.runtime.alarms)
+        self.alarm = _Alarm(self, self.runtime.alarms, is_brief=True)
+        self.listener_alarm = _Alarm(self, self.runtime.listeners, is_brief=False)
 
     def warn_of_outage(self, since: float, action: str, failures: "dict[_Node, LockdError]") -> None:
         """Report a call that keeps failing. Otherwise a wrong address would look like a lock that is never free."""
@@ -3659,13 +3735,22 @@ class _Keeper:
         at = min(at, _clock() + _TICK)
         if at < self.step_at:
             self.loop.submit(self.set_timer)
+            self.loop.keepers.add(self)
             self.step_at = at
+
+    def recover(self) -> None:
+        """Step soon, because an error on the loop may have cost this keeper its timer, or the rest of a step."""
+        with self.client._changed:
+            self.step_at = min(self.step_at, _clock() + _RECOVERY_PAUSE)
+            self.set_timer()
 
     def set_timer(self) -> None:
         with self.client._changed:
             if self.timer:
                 self.timer.cancel()
             self.timer = self.loop.call_at(self.step_at, self.run) if self.step_at < math.inf else None
+            if not self.timer:
+                self.loop.keepers.discard(self)
 
     def run(self) -> None:
         with self.client._changed:
@@ -3680,13 +3765,29 @@ class _Keeper:
 
 
 class _Alarm(_Keeper):
-    """Ends the locks that have expired, and reports losses."""
+    """Ends the locks that have expired, and reports each loss until its work has been told.
+
+    Its thread runs from before the work begins. It also sets memory aside, which it frees when there is a loss.
+    """
+
+    def __init__(self, engine: _Engine, loop: _Loop, is_brief: bool) -> None:
+        super().__init__(engine, loop)
+        self.is_brief = is_brief  # the kind of on_lost that it calls: see _Holding.notify_of_loss
+
+    def reserve_memory(self) -> None:
+        with contextlib.suppress(MemoryError):  # the next step tries again
+            self.loop.reserve = self.loop.reserve or bytes(_RESERVE_BYTES)  # its pages are never touched
 
     def step(self, now: float) -> float:
         for grant in list(self.client._held):
             grant._lose_if_expired(now)
-        while self.client._untold:
-            self.loop.callbacks.append(self.client._untold.popleft()._tell)
+        self.client._untold = {holding: None for holding in self.client._untold if not holding._is_told}
+        untold = [holding for holding in self.client._untold if holding._is_on_lost_brief == self.is_brief]
+        if untold:
+            self.loop.reserve = None
+            self.loop.callbacks.extend(holding._tell for holding in untold)
+        else:
+            self.reserve_memory()
         return min((grant._valid_until for grant in self.client._held), default=math.inf)
 
 
@@ -3739,7 +3840,8 @@ class _Shortener(_Keeper):
         path, body = "/v1/multilock/keepalive", {"lease": grant._lease, "ttl": _format_duration(want.ttl)}
         if is_node_older:  # it accepts the secret only in the path, which proxies log
             path = "/v1/leases/%s/keepalive" % urllib.parse.quote(body.pop("lease"), safe="")
-        call = _Call(self.engine, _Message(path, body, namespace=want.namespace), want.ttl / 3, on_done)
+        message = _Message(path, body, namespace=want.namespace, is_from_holder=True)
+        call = _Call(self.engine, message, want.ttl / 3, on_done)
         call.guarded(call.start)()
 
 
@@ -3775,10 +3877,17 @@ class _Renewer(_Keeper):
         super().__init__(engine, loop)
         self.lanes = collections.defaultdict(_Lane)  # by _Grant._ttl_class and _Grant._is_failing
 
+    def recover(self) -> None:
+        with self.client._changed:
+            for lane in self.lanes.values():
+                lane.is_renewing = False  # its request may never end, and a second one does no harm
+        super().recover()
+
     def step(self, now: float) -> float:
         members = collections.defaultdict(list)
         for grant in list(self.client._held):
             grant._lose_if_expired(now)
+            grant._visited_at = now
             if grant._needs_keepalive(now):
                 members[self.lanes[grant._ttl_class, grant._is_failing]].append(grant)
         step_at = min((grant._valid_until for grant in self.client._held), default=math.inf)
@@ -3985,6 +4094,9 @@ class _Holding:
         self._is_released = False
         self._was_lost = False  # before it was released
         self._is_being_told = False  # it is lost, and on_lost has not returned yet
+        self._is_told = False  # on_lost needs no further call
+        self._telling = None  # a mutex, which the thread that calls on_lost takes
+        self._is_loss_noted = False  # _note_loss has run to its end
         self._pid = os.getpid()
         self._block_thread = None  # that has used it for a with statement
         self._caller = None  # the thread and the task that have entered its block
@@ -4051,26 +4163,50 @@ class _Holding:
             raise
 
     def notify_of_loss(self, on_lost: "Callable[[_Holding], object]", is_brief: bool = False) -> None:
-        """Have on_lost called if the lock is lost, or has been. Raise RuntimeError if no thread can watch it."""
+        """Have on_lost called if the lock is lost, or has been. Raise RuntimeError if no thread can watch it.
+
+        A brief one never blocks, and is called about once a second until it returns True, which says that the work has
+        been told. Any other gets a thread, and is called again only after a MemoryError.
+        """
         engine = self._client._current_engine()
+        alarm = engine.alarm if is_brief else engine.listener_alarm
         with self._client._changed:
             self._client._check_open()  # close may have released the lock without waiting for on_lost
-            engine.alarm.step_by(self._valid_until)
-            self._on_lost, self._is_on_lost_brief, self._alarm = on_lost, is_brief, engine.alarm
+            alarm.step_by(self._valid_until)
+            alarm.reserve_memory()
+            self._telling, self._is_on_lost_brief, self._alarm = threading.Lock(), is_brief, alarm
+            self._on_lost = on_lost
             if self._end_reason:
                 self._plan_telling()
 
     def _tell(self) -> None:
-        def tell(_: object) -> None:
-            try:
-                self._on_lost(self)
-            finally:
-                with self._client._changed:
-                    self._is_being_told = False
-                    self._client._changed.notify_all()
+        """Make an attempt. The alarm's next step makes another, because a new thread can die before it calls."""
+        if self._is_on_lost_brief:
+            self._is_told = self._is_told or bool(self._on_lost(self)) or self._is_released
+            self._end_telling()
+        elif not self._telling.locked() and not _start_thread(_Holding._call_on_lost, self):
+            self._call_on_lost()
 
-        if self._is_on_lost_brief or not _start_thread(tell, None):
-            tell(None)
+    def _call_on_lost(self) -> None:
+        if not self._telling.acquire(False):
+            return
+        is_done = True
+        try:
+            self._on_lost(self)
+        except MemoryError:
+            is_done = self._is_released
+            raise
+        finally:
+            if is_done:
+                self._is_told = True
+                self._end_telling()
+            else:
+                self._telling.release()
+
+    def _end_telling(self) -> None:
+        self._is_being_told = False
+        with self._client._changed:
+            self._client._changed.notify_all()
 
     def _is_in_use(self) -> bool:
         return any(user() for user in self._users)
@@ -4092,13 +4228,16 @@ class _Holding:
     # The methods below are called with client._changed.
 
     def _note_loss(self, reason: str) -> None:
-        if self._end_reason is None:
-            self._end_reason = reason
-            if self._is_in_use():  # otherwise its block has ended in time, and only borrowers have lost the lock
-                self._scope.loss = reason
-            self._client._borrowers.wake_watchers(self._scope)
-            if self._on_lost and self._is_in_use():
+        """After an error, a further call completes it."""
+        if self._is_released or self._is_loss_noted:
+            return
+        self._end_reason = self._end_reason or reason
+        if self._is_in_use():  # otherwise its block has ended in time, and only borrowers have lost the lock
+            self._scope.loss = self._end_reason
+            if self._on_lost:
                 self._plan_telling()
+        self._client._borrowers.wake_watchers(self._scope)
+        self._is_loss_noted = True
 
     def _stop_lending(self) -> None:
         """End its claims, and wake the calls that wait for it or for its turns."""
@@ -4108,8 +4247,10 @@ class _Holding:
         self._client._borrowers.wake_watchers(self._scope)
 
     def _plan_telling(self) -> None:
+        if self._is_told or self in self._client._untold:
+            return
         self._is_being_told = True
-        self._client._untold.append(self)
+        self._client._untold[self] = None
         with contextlib.suppress(RuntimeError):  # its thread has ended, and another alarm tells if there is one
             self._alarm.step_by(0)
 
@@ -4140,6 +4281,9 @@ class _Grant(_Holding):
         self._ttl_class = math.frexp(want.ttl)[1]
         self._is_failing = False  # the last response to a keepalive had an error for this lease
         self._renewal_error = None  # of the last keepalive
+        self._loss = None  # the reason, from the moment at which it is known
+        self._visited_at = _clock()  # when the renewer has last looked at it
+        self._standstill = 0.0  # the longest one that has made a job look dead
         self._valid_until = 0  # when others may get the lock
         self._hold_until = _clock() + want.hold  # until when they cannot, even after the release
         self._has_long_ttl = want.hold > want.ttl  # the lease still has the hold as its TTL
@@ -4285,7 +4429,7 @@ class _Grant(_Holding):
 
     def _extend(self, now, sent_at, answer):
         """Apply an answer that promises the lock for some time."""
-        ttl = self._want.ttl
+        ttl, self._renewed_at = self._want.ttl, sent_at
         self._valid_until = max(self._valid_until, _valid_until(sent_at, answer))
         self._renew_at = max(min(self._valid_until, now + ttl) - ttl * 2 / 3, now + ttl / 10)
 
@@ -4304,19 +4448,30 @@ class _Grant(_Holding):
             self._lease = result.get("lease", self._lease)
             self._extend(now, sent_at, result)
 
+    def _note_standstill(self, now: float) -> None:
+        """Remember if the renewer could not run, and the holder has therefore been silent for longer than its TTL."""
+        standstill, is_silent = now - self._visited_at, now - self._renewed_at > self._want.ttl
+        if is_silent and standstill > max(self._want.ttl / 2, _TICK) and not self._has_long_ttl:
+            self._standstill = max(self._standstill, standstill)
+
     def _lose_if_expired(self, now):
-        if now >= self._valid_until:
+        if self._want.is_job and self in self._client._held:
+            self._note_standstill(now)
+        if self._loss:
+            self._lose(self._loss)
+        elif now >= self._valid_until:
             is_in_use = any(holding._is_in_use() for holding in (self, *self._loans))
             why = self._renewal_error or ("the process stood still" if is_in_use else "its block was left")
             self._lose("it was not renewed in time: %s" % why)
 
     def _lose(self, reason):
         if self in self._client._held:
-            self._client._held.discard(self)
-            self._record_fate(reason)
+            self._loss = self._loss or reason
             for holding in (self, *self._loans):
-                holding._note_loss(reason)
+                holding._note_loss(self._loss)
+            self._record_fate(self._loss)
             self._client._changed.notify_all()
+            self._client._held.discard(self)  # last, so that the keepers complete what an error has interrupted
 
 
 # ---- loan.py: The locks of a call that has borrowed them from enclosing calls.
@@ -5023,6 +5178,7 @@ def _record_return(grant: "_Grant") -> None:
     if status:
         raise LockdError("job %s has reported the status %d" % (grant._description, status), {"code": "job_failed"})
     grant._job_report = {"exit_status": 0, **grant._report}
+    _warn_of_standstill(grant)
 
 
 def _record_failure(grant: "_Grant", error: BaseException, is_retryable: bool) -> None:
@@ -5032,6 +5188,20 @@ def _record_failure(grant: "_Grant", error: BaseException, is_retryable: bool) -
         grant.end_patience()
     elif is_retryable and not grant.lost:
         grant._hold_until = 0
+    _warn_of_standstill(grant)
+
+
+def _warn_of_standstill(grant: "_Grant") -> None:
+    """Explain why other hosts may have reported a job as dead. Under the GIL, no thread could have prevented that."""
+    with grant._client._changed:
+        grant._lose_if_expired(_clock())  # the standstill may have lasted until now
+    if grant._standstill:
+        # A standstill can begin just before a renewal, when a third of the TTL has passed.
+        logging.getLogger("lockd").warning(
+            "job %s: no renewal could run for %d seconds, as when a C call holds the GIL, so other hosts may have "
+            "reported the job as dead; ttl=%d avoids that",
+            grant._description, grant._standstill, math.ceil(2 * grant._standstill),
+        )
 
 
 # ---- verdict.py: Follows the node's verdict on a refused job.
@@ -5207,7 +5377,9 @@ class _HedgedRequest:
 
     def send_second(self) -> None:
         first = self.requests[0]
-        if self.message.is_from_holder and first.has_connected:  # all connections may have died together
+        if not first.has_reused_connection:  # a full proxy serves only old connections
+            self.message = self.message._replace(needs_new_connection=False)
+        elif self.message.is_from_holder:  # all of them may have died together
             self.message = self.message._replace(silent_since=first.sent_at)
         self.send(min(self.client._nodes, key=lambda node: node == first.node))
 
@@ -5247,6 +5419,7 @@ class _Request:
         self.token = ""
         self.unreachable_nodes = []  # of the same DNS name
         self.has_connected = False
+        self.has_reused_connection = False
         self.has_timed_out = False
         self.lacks_file = False  # the process has too many open
         self.has_ended = False
@@ -5273,6 +5446,7 @@ class _Request:
             self.node = node
             self.connection = self.connections.take(self.client, node, context, self.message)
             if self.connection:
+                self.has_reused_connection = True
                 break
             try:
                 self.connection = _Connection(self.connections, self.client, node, context)
@@ -5351,9 +5525,9 @@ class _Request:
         return sorted(nodes, key=lambda node: node != self.node)
 
     def resume(self, error: "Exception | None" = None) -> None:
+        self.stop_waiting()  # also if a lack of memory has interrupted cancel, or the socket would fire for ever
         if self.has_ended:
             return
-        self.stop_waiting()
         response = None
         try:
             event, end = self.steps.throw(error) if error else next(self.steps)
@@ -5470,6 +5644,7 @@ class _Connection:
         self.node = node
         self.context = context  # for TLS, or None
         self.idle_since = 0.0  # when it has last sent a request, or got a response
+        self.has_responded = False  # otherwise its silence says nothing about the other connections
         self.received = None  # what has arrived of a response, while that is incomplete
         self.sock = socket.socket(node.family or (socket.AF_INET6 if ":" in node.address.host else socket.AF_INET))
         self.sock.setblocking(False)
@@ -5509,7 +5684,7 @@ class _Connection:
             self.received += part
             parsed = _parse_response(self.received, is_complete=not part)
             if parsed:
-                self.received = None
+                self.received, self.has_responded = None, True
                 return parsed
         raise OSError("the response is too large")
 
@@ -5581,6 +5756,9 @@ class _Connections:
     A holder's connection stays even if its response is overdue: the node may be overloaded, and a new connection would
     cost it a handshake. The connection may also be dead, like all that have been idle for longer. So none of these is
     used until the response has come, and they are closed if a second one from that node is overdue.
+
+    A new connection that stays silent casts no doubt on others, and replaces only one of its own kind. A full proxy
+    leaves it in the backlog, and keeps serving the old ones.
     """
 
     def __init__(self) -> None:
@@ -5608,7 +5786,8 @@ class _Connections:
     def put(self, connection: _Connection) -> None:
         with self.mutex:
             if connection.is_overdue:
-                self.remove(self.sort_out(connection.client, connection.node)[0])
+                doubtful = self.sort_out(connection.client, connection.node)[0]
+                self.remove([c for c in doubtful if connection.has_responded or not c.has_responded])
             self.idle.append(connection)
             self.idle.sort(key=operator.attrgetter("idle_since"))
             is_old = connection.idle_since - self.idle[0].idle_since >= _IDLE_TIMEOUT
@@ -5634,11 +5813,11 @@ class _Connections:
         ended = [c for c in own if c.is_overdue and not c.skip_late_response()]
         self.remove(ended)
         own = [c for c in own if c not in ended]
-        doubtful = max((i + 1 for i, c in enumerate(own) if c.is_overdue), default=0)
-        return own[:doubtful], own[doubtful:]
+        older = max((i for i, c in enumerate(own) if c.is_overdue and c.has_responded), default=0)
+        return own[:older] + [c for c in own[older:] if c.is_overdue], [c for c in own[older:] if not c.is_overdue]
 
     def unreserved(self) -> "list[_Connection]":
-        latest = {(connection.client, connection.node): connection for connection in self.idle}
+        latest = {(c.client, c.node): c for c in sorted(self.idle, key=operator.attrgetter("has_responded"))}
         return [c for c in self.idle if not c.client._is_holder() or latest[c.client, c.node] is not c]
 
     def remove(self, connections: "list[_Connection]") -> None:

@@ -447,8 +447,10 @@ class _Block:
         self.error: Exception | None = None  # of the release
         self._leaving = threading.Lock()  # is taken by whoever begins to leave
         self._grant: lockd._Holding | None = None  # once the task uses it
-        # Only the loop uses these.
+        self._is_loss_submitted = False  # to the loop
+        # Only the loop changes these.
         self.was_cancelled = False
+        self._is_told = False  # of a loss
         self._is_used = False
         self._is_inside = False
         self._own_cancellations = 0
@@ -469,7 +471,7 @@ class _Block:
         loop = asyncio.get_running_loop()
         interrupt = functools.partial(self._interrupt, _PAUSE_AFTER_LOSS)
         # A closed loop never runs the rest of the block, so its lock is not renewed.
-        grant = await self._take(lambda: not loop.is_closed(), lambda _: self._call_in_loop(interrupt))
+        grant = await self._take(lambda: not loop.is_closed(), interrupt)
         self._earlier_cancellations = _count_cancellations(self.task)
         self._is_inside = True
         lockd._enter_block(grant)
@@ -486,12 +488,12 @@ class _Block:
                     _loss_tasks.add(task)
                     task.add_done_callback(_loss_tasks.discard)
 
-        locks.append(HeldLock(await self._take(lambda: True, lambda _: self._call_in_loop(report_loss))))
+        locks.append(HeldLock(await self._take(lambda: True, report_loss)))
         self._leaving.acquire(blocking=False)  # from here on, the lock belongs to the caller
         self._finish(None)
         return locks[0]
 
-    async def _take(self, user: Callable[[], bool], on_lost: Callable[[lockd._Holding], None]) -> lockd._Holding:
+    async def _take(self, user: Callable[[], bool], on_lost: Callable[[], None]) -> lockd._Holding:
         task = asyncio.current_task()
         if task is None:
             raise RuntimeError("a lock can only be taken in a task")
@@ -509,7 +511,7 @@ class _Block:
             await granted.wait()
             self._client._check_open()
             grant: lockd._Holding = await granted.get()
-            grant.notify_of_loss(on_lost, is_brief=True)
+            grant.notify_of_loss(lambda _: self._report_loss(on_lost), is_brief=True)
             grant.check()  # the loop may have been blocked since the grant
         except BaseException:
             await self._leave()
@@ -569,21 +571,41 @@ class _Block:
         Once is not enough: before Python 3.12, wait_for swallows a cancellation that coincides with its result.
         """
         if self._is_inside and pause < self._pause:
-            self._pause = pause
-            self._cancel_task()
+            self._cancel_task(pause)
+            self._pause = pause  # last, so that a retry after an error is not ignored
 
-    def _cancel_task(self) -> None:
+    def _cancel_task(self, pause: float) -> None:
         if self._next_cancellation:
             self._next_cancellation.cancel()
+        _cancel(self.task)
         self._own_cancellations += 1
         self.was_cancelled = True
-        _cancel(self.task)
         if self.task.done():
             _log.warning("lock %s: the block cannot be cancelled, because its task has ended", self._description)
             return
         if self._own_cancellations == 2:
             _log.warning("lock %s: the block is still running after its cancellation", self._description)
-        self._next_cancellation = self._loop.call_later(self._pause, self._cancel_task)
+        self._next_cancellation = self._loop.call_later(pause, self._cancel_task, pause)
+
+    def _report_loss(self, on_lost: Callable[[], None]) -> bool:
+        """Have the loop call on_lost, and return whether it has. Without memory, a loop can drop a callback."""
+        def tell() -> None:
+            if self._is_told:
+                return
+            is_done = True
+            try:
+                on_lost()
+            except MemoryError:
+                is_done = False
+                raise
+            finally:
+                self._is_told = is_done
+
+        is_queued = self._is_loss_submitted and not self._loop.is_running() and not self._loop.is_closed()
+        if not self._is_told and not is_queued:
+            self._call_in_loop(tell)
+            self._is_loss_submitted = True
+        return self._is_told or self._loop.is_closed()
 
     def _finish(self, error: Exception | None) -> None:
         self.error = error

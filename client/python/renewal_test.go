@@ -192,3 +192,39 @@ input()
 	p.proceed()
 	p.wantEnd()
 }
+
+// A full proxy leaves new connections in its backlog, and keeps serving the old ones.
+func TestSilentNewConnectionCondemnsNoOther(t *testing.T) {
+	t.Parallel()
+	var first atomic.Value // the address of the only connection that is served
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, err := io.Copy(io.Discard, r.Body); err != nil {
+			return
+		}
+		if first.CompareAndSwap(nil, r.RemoteAddr); first.Load() != r.RemoteAddr {
+			<-r.Context().Done()
+		}
+		fmt.Fprint(w, `{"lease":"x","token":1,"expires_in_ms":600000}`)
+	}))
+	t.Cleanup(server.Close)
+	p := startNode(t).startWithAddrs(t, server.URL, `
+import queue
+client = lockd.Client(ttl=600)
+lock, loop = client.lock("jobs/nightly"), client._current_engine().runtime.renewals
+answers, node = queue.SimpleQueue(), client._nodes[0]
+message = lockd._Message("/v1/leases/keepalive", {}, is_from_holder=True, needs_new_connection=True)
+put = lambda _, answer: answers.put(type(answer).__name__)
+for _ in range(3):
+    loop.submit(lockd._Request(client, loop, message, node, 0.1, put).send)
+    say(answers.get())
+say(len(loop.connections.all) <= 2)
+loop.connections.close_idle(client, False)  # as after the timeout of a waiter
+loop.submit(lambda: lockd._HedgedRequest(client, loop, message, 20, put).send(node))
+say(answers.get())
+engine, end = client._current_engine(), lock._grant._valid_until
+engine.loop.submit(lambda: engine.shortener.shorten(lock._grant, lambda: answers.put(lock._grant._valid_until > end)))
+say(answers.get())
+`)
+	p.want("LockdError", "LockdError", "LockdError", "True", "dict", "True")
+	p.wantEnd()
+}

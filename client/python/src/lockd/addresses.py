@@ -62,15 +62,16 @@ class _Lookup:
         self.started_at = _clock()
         self.done = threading.Event()
         self.error = "timed out"  # "" after a success
+        self.has_ended = False
         self.has_failed_node = False
 
     def finish(self, error: str) -> None:
-        self.error = error
+        self.error, self.has_ended = error, True
         self.done.set()
 
     def is_outdated(self) -> bool:
         max_age = _DNS_RETRY_INTERVAL if self.error or self.has_failed_node else _DNS_MAX_AGE
-        return self.done.is_set() and _clock() >= self.started_at + max_age
+        return self.has_ended and _clock() >= self.started_at + max_age
 
 
 def _parse_addresses(addrs: "str | list[str]", source: str) -> "list[_Address]":

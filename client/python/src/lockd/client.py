@@ -1,6 +1,5 @@
 """Client, which has the configuration, the nodes and the locks that are held."""
 
-import collections
 import contextlib
 import functools
 import logging
@@ -34,7 +33,9 @@ from .runtime import _current_runtime
 from .scheduled import _call_job, _job_want
 from .settings import _CLEANUP_TIMEOUT, _MAX_FOREIGN_STREAK, _NOT_GIVEN, _RELEASE_TIMEOUT, _TICK
 from .state import _Read, _warn_if_cut
-from .threads import _Condition, _Thread, _is_io_thread, _process_mutex, _start_thread, _warn_of_uwsgi_without_threads
+from .threads import (
+    _Condition, _Thread, _is_io_thread, _launch, _process_mutex, _start_thread, _warn_of_uwsgi_without_threads,
+)
 from .tls import _TLSFiles
 from .verdict import _RefusalCheck
 from .want import _Want, _check_seconds
@@ -136,7 +137,7 @@ class Client:
                 self._engines = {other: engine for other, engine in self._engines.items() if not other.is_closed}
                 engine = self._engines[runtime] = _Engine(self, runtime)
                 if self._held or self._untold:
-                    for keeper in engine.shortener, engine.renewer, engine.alarm, engine.reaper:
+                    for keeper in engine.shortener, engine.renewer, engine.alarm, engine.listener_alarm, engine.reaper:
                         keeper.step_by(0)
             return self._engines[runtime]
 
@@ -147,7 +148,7 @@ class Client:
         self._releasing = weakref.WeakSet()  # grants that have left _held, until their release has ended
         self._turns = {}  # by Lock: the _Turn of the thread that is in its block, and then those that wait to enter
         self._borrowers = _Borrowers()
-        self._untold = collections.deque()  # lost locks whose on_lost was not called yet
+        self._untold = {}  # as a set with an order: the lost locks whose work may not have been told yet
         self._waits = set()  # the _CallerJobs that are running
         self._cleanups = set()  # jobs that are withdrawing a wait, or releasing a grant that nobody has used
         self._is_exit_delayed = False  # a thread keeps the process alive for those
@@ -207,7 +208,8 @@ class Client:
         shared   lets others hold the lock at the same time, if they share it too.
         limit    lets up to so many clients hold the lock at the same time. All of them name the
                  same limit. permits is for a client that counts as several.
-        on_lost  is called with the Lock, in a thread of its own, if the lock is lost.
+        on_lost  is called with the Lock, in a thread of its own, if the lock is lost. If no thread can start, one
+                 that was started with the grant calls it. After a MemoryError, it is called again.
         slots    asks for the lowest free number below limit, one for each permit: see Lock.slot.
         pool     is a list of resources, of which the Lock gets a free one: see Lock.resource. It
                  implies slots, and a limit of its length. All clients name the same list.
@@ -303,7 +305,8 @@ class Client:
         exception's type. A failure that function has given to Lock.report is recorded instead. If function then
         returns, LockdError is raised with the code "job_failed", and the hold stays.
 
-        The other arguments are those of lock.
+        A C call that holds the GIL for two thirds of the TTL can make other hosts report the job as dead. A warning at
+        its end then names a ttl that avoids this. The other arguments are those of lock.
         """
         _refuse_lazy_function(function)
         want = _job_want(self, name, hold, max_outage, ttl, owner, metadata)
@@ -501,8 +504,8 @@ class Client:
             self._cleanups.add(job)
             if not self._is_exit_delayed:
                 with contextlib.suppress(RuntimeError):  # the job runs in any case, while the process does
-                    _Thread(target=self._delay_exit, args=(self._changed,), daemon=False).start()
-                    self._is_exit_delayed = True
+                    thread = _Thread(target=self._delay_exit, args=(self._changed,), daemon=False)
+                    self._is_exit_delayed = _launch(thread)
 
     def _end_cleanup(self, job: object) -> None:
         with self._changed:
@@ -544,6 +547,12 @@ class Client:
 
     def _resolve(self, lookup: "_Lookup") -> None:
         """Replace the nodes of a DNS name. After a failure, the last result stays."""
+        try:
+            self._replace_nodes(lookup)
+        finally:  # also without memory, or the name would never be resolved again
+            lookup.has_ended = True
+
+    def _replace_nodes(self, lookup: "_Lookup") -> None:
         address = lookup.address
         try:
             records = socket.getaddrinfo(address.host, address.port, 0, socket.SOCK_STREAM)

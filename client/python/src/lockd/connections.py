@@ -37,6 +37,7 @@ class _Connection:
         self.node = node
         self.context = context  # for TLS, or None
         self.idle_since = 0.0  # when it has last sent a request, or got a response
+        self.has_responded = False  # otherwise its silence says nothing about the other connections
         self.received = None  # what has arrived of a response, while that is incomplete
         self.sock = socket.socket(node.family or (socket.AF_INET6 if ":" in node.address.host else socket.AF_INET))
         self.sock.setblocking(False)
@@ -76,7 +77,7 @@ class _Connection:
             self.received += part
             parsed = _parse_response(self.received, is_complete=not part)
             if parsed:
-                self.received = None
+                self.received, self.has_responded = None, True
                 return parsed
         raise OSError("the response is too large")
 
@@ -148,6 +149,9 @@ class _Connections:
     A holder's connection stays even if its response is overdue: the node may be overloaded, and a new connection would
     cost it a handshake. The connection may also be dead, like all that have been idle for longer. So none of these is
     used until the response has come, and they are closed if a second one from that node is overdue.
+
+    A new connection that stays silent casts no doubt on others, and replaces only one of its own kind. A full proxy
+    leaves it in the backlog, and keeps serving the old ones.
     """
 
     def __init__(self) -> None:
@@ -175,7 +179,8 @@ class _Connections:
     def put(self, connection: _Connection) -> None:
         with self.mutex:
             if connection.is_overdue:
-                self.remove(self.sort_out(connection.client, connection.node)[0])
+                doubtful = self.sort_out(connection.client, connection.node)[0]
+                self.remove([c for c in doubtful if connection.has_responded or not c.has_responded])
             self.idle.append(connection)
             self.idle.sort(key=operator.attrgetter("idle_since"))
             is_old = connection.idle_since - self.idle[0].idle_since >= _IDLE_TIMEOUT
@@ -201,11 +206,11 @@ class _Connections:
         ended = [c for c in own if c.is_overdue and not c.skip_late_response()]
         self.remove(ended)
         own = [c for c in own if c not in ended]
-        doubtful = max((i + 1 for i, c in enumerate(own) if c.is_overdue), default=0)
-        return own[:doubtful], own[doubtful:]
+        older = max((i for i, c in enumerate(own) if c.is_overdue and c.has_responded), default=0)
+        return own[:older] + [c for c in own[older:] if c.is_overdue], [c for c in own[older:] if not c.is_overdue]
 
     def unreserved(self) -> "list[_Connection]":
-        latest = {(connection.client, connection.node): connection for connection in self.idle}
+        latest = {(c.client, c.node): c for c in sorted(self.idle, key=operator.attrgetter("has_responded"))}
         return [c for c in self.idle if not c.client._is_holder() or latest[c.client, c.node] is not c]
 
     def remove(self, connections: "list[_Connection]") -> None:

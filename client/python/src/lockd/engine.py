@@ -50,7 +50,8 @@ class _Engine:
         self.renewer = _Renewer(self, self.runtime.renewals)
         self.shortener = _Shortener(self, self.loop)
         self.reaper = _Reaper(self, self.loop)
-        self.alarm = _Alarm(self, self.runtime.alarms)
+        self.alarm = _Alarm(self, self.runtime.alarms, is_brief=True)
+        self.listener_alarm = _Alarm(self, self.runtime.listeners, is_brief=False)
 
     def warn_of_outage(self, since: float, action: str, failures: "dict[_Node, LockdError]") -> None:
         """Report a call that keeps failing. Otherwise a wrong address would look like a lock that is never free."""

@@ -13,7 +13,7 @@ from .errors import LockdError, LockLost
 from .holding import _Holding
 from .release import _report_after_loss, _report_members
 from .responses import _tokens_of, _valid_until
-from .settings import _MAX_SHORTEN_DELAY, _RELEASE_TIMEOUT
+from .settings import _MAX_SHORTEN_DELAY, _RELEASE_TIMEOUT, _TICK
 from .unlock import _Unlock
 
 if TYPE_CHECKING:
@@ -44,6 +44,9 @@ class _Grant(_Holding):
         self._ttl_class = math.frexp(want.ttl)[1]
         self._is_failing = False  # the last response to a keepalive had an error for this lease
         self._renewal_error = None  # of the last keepalive
+        self._loss = None  # the reason, from the moment at which it is known
+        self._visited_at = _clock()  # when the renewer has last looked at it
+        self._standstill = 0.0  # the longest one that has made a job look dead
         self._valid_until = 0  # when others may get the lock
         self._hold_until = _clock() + want.hold  # until when they cannot, even after the release
         self._has_long_ttl = want.hold > want.ttl  # the lease still has the hold as its TTL
@@ -189,7 +192,7 @@ class _Grant(_Holding):
 
     def _extend(self, now, sent_at, answer):
         """Apply an answer that promises the lock for some time."""
-        ttl = self._want.ttl
+        ttl, self._renewed_at = self._want.ttl, sent_at
         self._valid_until = max(self._valid_until, _valid_until(sent_at, answer))
         self._renew_at = max(min(self._valid_until, now + ttl) - ttl * 2 / 3, now + ttl / 10)
 
@@ -208,16 +211,27 @@ class _Grant(_Holding):
             self._lease = result.get("lease", self._lease)
             self._extend(now, sent_at, result)
 
+    def _note_standstill(self, now: float) -> None:
+        """Remember if the renewer could not run, and the holder has therefore been silent for longer than its TTL."""
+        standstill, is_silent = now - self._visited_at, now - self._renewed_at > self._want.ttl
+        if is_silent and standstill > max(self._want.ttl / 2, _TICK) and not self._has_long_ttl:
+            self._standstill = max(self._standstill, standstill)
+
     def _lose_if_expired(self, now):
-        if now >= self._valid_until:
+        if self._want.is_job and self in self._client._held:
+            self._note_standstill(now)
+        if self._loss:
+            self._lose(self._loss)
+        elif now >= self._valid_until:
             is_in_use = any(holding._is_in_use() for holding in (self, *self._loans))
             why = self._renewal_error or ("the process stood still" if is_in_use else "its block was left")
             self._lose("it was not renewed in time: %s" % why)
 
     def _lose(self, reason):
         if self in self._client._held:
-            self._client._held.discard(self)
-            self._record_fate(reason)
+            self._loss = self._loss or reason
             for holding in (self, *self._loans):
-                holding._note_loss(reason)
+                holding._note_loss(self._loss)
+            self._record_fate(self._loss)
             self._client._changed.notify_all()
+            self._client._held.discard(self)  # last, so that the keepers complete what an error has interrupted

@@ -6,6 +6,7 @@ import contextlib
 import math
 import os
 import queue
+import threading
 from typing import TYPE_CHECKING, Callable, Sequence
 
 from .errors import LockLost
@@ -33,6 +34,9 @@ class _Holding:
         self._is_released = False
         self._was_lost = False  # before it was released
         self._is_being_told = False  # it is lost, and on_lost has not returned yet
+        self._is_told = False  # on_lost needs no further call
+        self._telling = None  # a mutex, which the thread that calls on_lost takes
+        self._is_loss_noted = False  # _note_loss has run to its end
         self._pid = os.getpid()
         self._block_thread = None  # that has used it for a with statement
         self._caller = None  # the thread and the task that have entered its block
@@ -99,26 +103,50 @@ class _Holding:
             raise
 
     def notify_of_loss(self, on_lost: "Callable[[_Holding], object]", is_brief: bool = False) -> None:
-        """Have on_lost called if the lock is lost, or has been. Raise RuntimeError if no thread can watch it."""
+        """Have on_lost called if the lock is lost, or has been. Raise RuntimeError if no thread can watch it.
+
+        A brief one never blocks, and is called about once a second until it returns True, which says that the work has
+        been told. Any other gets a thread, and is called again only after a MemoryError.
+        """
         engine = self._client._current_engine()
+        alarm = engine.alarm if is_brief else engine.listener_alarm
         with self._client._changed:
             self._client._check_open()  # close may have released the lock without waiting for on_lost
-            engine.alarm.step_by(self._valid_until)
-            self._on_lost, self._is_on_lost_brief, self._alarm = on_lost, is_brief, engine.alarm
+            alarm.step_by(self._valid_until)
+            alarm.reserve_memory()
+            self._telling, self._is_on_lost_brief, self._alarm = threading.Lock(), is_brief, alarm
+            self._on_lost = on_lost
             if self._end_reason:
                 self._plan_telling()
 
     def _tell(self) -> None:
-        def tell(_: object) -> None:
-            try:
-                self._on_lost(self)
-            finally:
-                with self._client._changed:
-                    self._is_being_told = False
-                    self._client._changed.notify_all()
+        """Make an attempt. The alarm's next step makes another, because a new thread can die before it calls."""
+        if self._is_on_lost_brief:
+            self._is_told = self._is_told or bool(self._on_lost(self)) or self._is_released
+            self._end_telling()
+        elif not self._telling.locked() and not _start_thread(_Holding._call_on_lost, self):
+            self._call_on_lost()
 
-        if self._is_on_lost_brief or not _start_thread(tell, None):
-            tell(None)
+    def _call_on_lost(self) -> None:
+        if not self._telling.acquire(False):
+            return
+        is_done = True
+        try:
+            self._on_lost(self)
+        except MemoryError:
+            is_done = self._is_released
+            raise
+        finally:
+            if is_done:
+                self._is_told = True
+                self._end_telling()
+            else:
+                self._telling.release()
+
+    def _end_telling(self) -> None:
+        self._is_being_told = False
+        with self._client._changed:
+            self._client._changed.notify_all()
 
     def _is_in_use(self) -> bool:
         return any(user() for user in self._users)
@@ -140,13 +168,16 @@ class _Holding:
     # The methods below are called with client._changed.
 
     def _note_loss(self, reason: str) -> None:
-        if self._end_reason is None:
-            self._end_reason = reason
-            if self._is_in_use():  # otherwise its block has ended in time, and only borrowers have lost the lock
-                self._scope.loss = reason
-            self._client._borrowers.wake_watchers(self._scope)
-            if self._on_lost and self._is_in_use():
+        """After an error, a further call completes it."""
+        if self._is_released or self._is_loss_noted:
+            return
+        self._end_reason = self._end_reason or reason
+        if self._is_in_use():  # otherwise its block has ended in time, and only borrowers have lost the lock
+            self._scope.loss = self._end_reason
+            if self._on_lost:
                 self._plan_telling()
+        self._client._borrowers.wake_watchers(self._scope)
+        self._is_loss_noted = True
 
     def _stop_lending(self) -> None:
         """End its claims, and wake the calls that wait for it or for its turns."""
@@ -156,7 +187,9 @@ class _Holding:
         self._client._borrowers.wake_watchers(self._scope)
 
     def _plan_telling(self) -> None:
+        if self._is_told or self in self._client._untold:
+            return
         self._is_being_told = True
-        self._client._untold.append(self)
+        self._client._untold[self] = None
         with contextlib.suppress(RuntimeError):  # its thread has ended, and another alarm tells if there is one
             self._alarm.step_by(0)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import math
 import urllib.parse
@@ -13,7 +14,7 @@ from .errors import LockdError, LockLost
 from .grant import _Grant
 from .loop import _Loop
 from .messages import _Message, _format_duration
-from .settings import _MAX_SHORTEN_DELAY, _TICK
+from .settings import _MAX_SHORTEN_DELAY, _RECOVERY_PAUSE, _RESERVE_BYTES, _TICK
 
 if TYPE_CHECKING:
     from .engine import _Engine
@@ -41,13 +42,22 @@ class _Keeper:
         at = min(at, _clock() + _TICK)
         if at < self.step_at:
             self.loop.submit(self.set_timer)
+            self.loop.keepers.add(self)
             self.step_at = at
+
+    def recover(self) -> None:
+        """Step soon, because an error on the loop may have cost this keeper its timer, or the rest of a step."""
+        with self.client._changed:
+            self.step_at = min(self.step_at, _clock() + _RECOVERY_PAUSE)
+            self.set_timer()
 
     def set_timer(self) -> None:
         with self.client._changed:
             if self.timer:
                 self.timer.cancel()
             self.timer = self.loop.call_at(self.step_at, self.run) if self.step_at < math.inf else None
+            if not self.timer:
+                self.loop.keepers.discard(self)
 
     def run(self) -> None:
         with self.client._changed:
@@ -62,13 +72,29 @@ class _Keeper:
 
 
 class _Alarm(_Keeper):
-    """Ends the locks that have expired, and reports losses."""
+    """Ends the locks that have expired, and reports each loss until its work has been told.
+
+    Its thread runs from before the work begins. It also sets memory aside, which it frees when there is a loss.
+    """
+
+    def __init__(self, engine: _Engine, loop: _Loop, is_brief: bool) -> None:
+        super().__init__(engine, loop)
+        self.is_brief = is_brief  # the kind of on_lost that it calls: see _Holding.notify_of_loss
+
+    def reserve_memory(self) -> None:
+        with contextlib.suppress(MemoryError):  # the next step tries again
+            self.loop.reserve = self.loop.reserve or bytes(_RESERVE_BYTES)  # its pages are never touched
 
     def step(self, now: float) -> float:
         for grant in list(self.client._held):
             grant._lose_if_expired(now)
-        while self.client._untold:
-            self.loop.callbacks.append(self.client._untold.popleft()._tell)
+        self.client._untold = {holding: None for holding in self.client._untold if not holding._is_told}
+        untold = [holding for holding in self.client._untold if holding._is_on_lost_brief == self.is_brief]
+        if untold:
+            self.loop.reserve = None
+            self.loop.callbacks.extend(holding._tell for holding in untold)
+        else:
+            self.reserve_memory()
         return min((grant._valid_until for grant in self.client._held), default=math.inf)
 
 
@@ -121,7 +147,8 @@ class _Shortener(_Keeper):
         path, body = "/v1/multilock/keepalive", {"lease": grant._lease, "ttl": _format_duration(want.ttl)}
         if is_node_older:  # it accepts the secret only in the path, which proxies log
             path = "/v1/leases/%s/keepalive" % urllib.parse.quote(body.pop("lease"), safe="")
-        call = _Call(self.engine, _Message(path, body, namespace=want.namespace), want.ttl / 3, on_done)
+        message = _Message(path, body, namespace=want.namespace, is_from_holder=True)
+        call = _Call(self.engine, message, want.ttl / 3, on_done)
         call.guarded(call.start)()
 
 

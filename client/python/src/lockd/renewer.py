@@ -48,10 +48,17 @@ class _Renewer(_Keeper):
         super().__init__(engine, loop)
         self.lanes = collections.defaultdict(_Lane)  # by _Grant._ttl_class and _Grant._is_failing
 
+    def recover(self) -> None:
+        with self.client._changed:
+            for lane in self.lanes.values():
+                lane.is_renewing = False  # its request may never end, and a second one does no harm
+        super().recover()
+
     def step(self, now: float) -> float:
         members = collections.defaultdict(list)
         for grant in list(self.client._held):
             grant._lose_if_expired(now)
+            grant._visited_at = now
             if grant._needs_keepalive(now):
                 members[self.lanes[grant._ttl_class, grant._is_failing]].append(grant)
         step_at = min((grant._valid_until for grant in self.client._held), default=math.inf)

@@ -58,7 +58,9 @@ class _HedgedRequest:
 
     def send_second(self) -> None:
         first = self.requests[0]
-        if self.message.is_from_holder and first.has_connected:  # all connections may have died together
+        if not first.has_reused_connection:  # a full proxy serves only old connections
+            self.message = self.message._replace(needs_new_connection=False)
+        elif self.message.is_from_holder:  # all of them may have died together
             self.message = self.message._replace(silent_since=first.sent_at)
         self.send(min(self.client._nodes, key=lambda node: node == first.node))
 
@@ -98,6 +100,7 @@ class _Request:
         self.token = ""
         self.unreachable_nodes = []  # of the same DNS name
         self.has_connected = False
+        self.has_reused_connection = False
         self.has_timed_out = False
         self.lacks_file = False  # the process has too many open
         self.has_ended = False
@@ -124,6 +127,7 @@ class _Request:
             self.node = node
             self.connection = self.connections.take(self.client, node, context, self.message)
             if self.connection:
+                self.has_reused_connection = True
                 break
             try:
                 self.connection = _Connection(self.connections, self.client, node, context)
@@ -202,9 +206,9 @@ class _Request:
         return sorted(nodes, key=lambda node: node != self.node)
 
     def resume(self, error: "Exception | None" = None) -> None:
+        self.stop_waiting()  # also if a lack of memory has interrupted cancel, or the socket would fire for ever
         if self.has_ended:
             return
-        self.stop_waiting()
         response = None
         try:
             event, end = self.steps.throw(error) if error else next(self.steps)

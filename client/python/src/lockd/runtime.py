@@ -22,6 +22,8 @@ class _Runtime:
         self.renewals = self.add_loop("lockd renewals", self.connections)
         # A loss is reported in time even if the others hang, such as on a token file.
         self.alarms = self.add_loop("lockd alarms", None)
+        # If no thread can start, this one calls on_lost itself. That may block, and must not delay a cancellation.
+        self.listeners = self.add_loop("lockd listeners", None)
 
     def add_loop(self, name: str, connections: "_Connections | None") -> _Loop:
         self.loops.append(_Loop(name, connections))

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import collections.abc
 import concurrent.futures
+import logging
+import math
 from typing import TYPE_CHECKING, Any, Callable, Mapping
 
+from .clock import _clock
 from .errors import LockdError
 from .misuse import _refuse_lazy_result
 from .release import _report_members
@@ -68,6 +71,7 @@ def _record_return(grant: "_Grant") -> None:
     if status:
         raise LockdError("job %s has reported the status %d" % (grant._description, status), {"code": "job_failed"})
     grant._job_report = {"exit_status": 0, **grant._report}
+    _warn_of_standstill(grant)
 
 
 def _record_failure(grant: "_Grant", error: BaseException, is_retryable: bool) -> None:
@@ -77,3 +81,17 @@ def _record_failure(grant: "_Grant", error: BaseException, is_retryable: bool) -
         grant.end_patience()
     elif is_retryable and not grant.lost:
         grant._hold_until = 0
+    _warn_of_standstill(grant)
+
+
+def _warn_of_standstill(grant: "_Grant") -> None:
+    """Explain why other hosts may have reported a job as dead. Under the GIL, no thread could have prevented that."""
+    with grant._client._changed:
+        grant._lose_if_expired(_clock())  # the standstill may have lasted until now
+    if grant._standstill:
+        # A standstill can begin just before a renewal, when a third of the TTL has passed.
+        logging.getLogger("lockd").warning(
+            "job %s: no renewal could run for %d seconds, as when a C call holds the GIL, so other hosts may have "
+            "reported the job as dead; ttl=%d avoids that",
+            grant._description, grant._standstill, math.ceil(2 * grant._standstill),
+        )

@@ -8,6 +8,8 @@ import sys
 import threading
 from typing import Any
 
+from .settings import _TICK
+
 
 class _Condition(threading.Condition):
     """A Condition whose with statement runs no Python code.
@@ -35,13 +37,26 @@ def _is_io_thread() -> bool:
     return isinstance(thread, _Thread) and thread.does_io
 
 
+class _StartSignal(threading.Event):
+    """Replaces the event for which Thread.start waits without a limit, and which a thread without memory never sets."""
+
+    def wait(self, timeout: "float | None" = None) -> bool:
+        return super().wait(_TICK if timeout is None else timeout)
+
+
+def _launch(thread: threading.Thread) -> bool:
+    """Start a thread, and report whether it has begun to run. If not, it has died, or is very late."""
+    started = thread._started = _StartSignal()
+    thread.start()
+    return started.is_set()
+
+
 def _start_thread(target, argument, kind=threading.Thread):
-    """Start a thread. Return False if the system allows no more threads at the moment."""
+    """Start a thread. Return False if the system allows no more threads at the moment, or if it may have died."""
     try:
-        kind(target=target, args=(argument,), daemon=True).start()
-    except RuntimeError:
+        return _launch(kind(target=target, args=(argument,), daemon=True))
+    except (RuntimeError, MemoryError):
         return False
-    return True
 
 
 def _warn_in_background(message: object) -> None:

@@ -1,6 +1,7 @@
 """Loads certificates, and reloads them when their files change."""
 
 import contextlib
+import errno
 import logging
 import os
 from typing import Iterator
@@ -43,6 +44,8 @@ class _TLSFiles:
             try:
                 context = _create_ssl_context(*self.paths, self.sources)
             except OSError as e:
+                if e.errno in (errno.EMFILE, errno.ENFILE):  # the files may be sound, so the next request tries again
+                    versions = loaded_versions
                 logging.getLogger("lockd").warning("the earlier certificates stay in use: %s", e)
             self.loaded = (versions, context)
         if not context:
