@@ -6,9 +6,11 @@ import contextvars
 import json
 import os
 import sys
+import time
 from typing import Any, AsyncIterator, Iterator
 
 import lockd
+from adapter_troubles import MemoryHog, despite_memory
 
 OWNER = os.environ["ADAPTER_OWNER"]
 TTL = int(os.environ["ADAPTER_TTL_MS"]) / 1000
@@ -17,6 +19,7 @@ CALLS = ("acquire", "job", "state", "lead", "watch", "close")
 
 _blocks: dict[int, contextvars.Context] = {}  # of the calls with "encloses"
 _locks: dict[int, object] = {}  # of the same calls
+_hog = MemoryHog()
 
 
 class JobError(Exception):
@@ -26,17 +29,37 @@ class JobError(Exception):
 def read_commands() -> Iterator[dict[str, Any]]:
     """Report that the adapter is ready, and yield its commands. The process exits at the end of its input."""
     emit(0, "ready")
-    for line in sys.stdin:
-        yield json.loads(line)
+    commands = open(sys.stdin.fileno(), "rb")
+    while despite_memory(commands.peek):  # a line that is in the buffer survives a failure of readline
+        command = despite_memory(json.loads, despite_memory(commands.readline))
+        if command.get("trouble") == "memory":
+            _hog.begin()
+            despite_memory(_emit_done, command)
+            continue
+        if command.get("trouble") == "none":
+            _hog.end()
+        yield command
     os._exit(0)
 
 
+def _emit_done(command: dict[str, Any]) -> None:
+    emit(command["id"], "done", outcome="ok")
+
+
+def report_loss(call: int) -> None:
+    """Write the event of a loss. The call then continues when there is memory again, so that its outcome is certain."""
+    despite_memory(emit, call, "lost")
+    _hog.wait()
+
+
 def report_grant(command: dict[str, Any], lock: Any, **fields: object) -> None:
-    """Write the event of a grant. The caller must be in its block, which later calls may need."""
+    """Write the event of a grant, and be busy if asked. The caller must be in its block, which later calls may need."""
     if command.get("encloses"):
         _blocks[command["id"]] = contextvars.copy_context()
         _locks[command["id"]] = lock
     emit(command["id"], "granted", tokens=lock.tokens, **fields)
+    if "busy_ms" in command:
+        time.sleep(command["busy_ms"] / 1000)
 
 
 def context_of(command: dict[str, Any]) -> contextvars.Context:

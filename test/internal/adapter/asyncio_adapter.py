@@ -4,19 +4,25 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import threading
 from typing import Any
 
 import lockd_asyncio
 from adapter_protocol import (
     CALLS, OWNER, TOKEN, TTL, context_of, emit, emit_failure, end_block, end_job, ends_watch, holders_of,
-    job_options_of, options_of, read_commands, report_grant,
+    job_options_of, options_of, read_commands, report_grant, report_loss,
 )
+from adapter_troubles import despite_memory
+
+_MAX_POOL_SIZE = 32  # of a loop's default executor
 
 
 class Adapter:
     def __init__(self) -> None:
         self._calls: dict[int, tuple[asyncio.Task[None], asyncio.Queue[str]]] = {}  # that are not done
         self._clients: dict[int, lockd_asyncio.Client] = {}
+        self._loop = asyncio.new_event_loop()
+        self._is_pool_free = threading.Event()
 
     def _client(self, command: dict[str, Any]) -> lockd_asyncio.Client:
         """Return the client of a call. The first call creates it, and so reports a bad setting."""
@@ -25,10 +31,20 @@ class Adapter:
             self._clients[number] = lockd_asyncio.Client(owner=OWNER, ttl=TTL, token=TOKEN)
         return self._clients[number]
 
-    async def serve(self) -> None:
-        commands, loop = read_commands(), asyncio.get_running_loop()
-        while True:
-            self._dispatch(await loop.run_in_executor(None, commands.__next__))
+    def serve(self) -> None:
+        threading.Thread(target=self._read, daemon=True).start()
+        despite_memory(self._loop.run_forever)
+
+    def _read(self) -> None:
+        for command in read_commands():
+            self._loop.call_soon_threadsafe(self._dispatch, command)
+
+    def _set_trouble(self, trouble: str) -> None:
+        self._is_pool_free.set()
+        if trouble == "pools":
+            self._is_pool_free = threading.Event()
+            for _ in range(_MAX_POOL_SIZE):
+                self._loop.run_in_executor(None, self._is_pool_free.wait)
 
     def _dispatch(self, command: dict[str, Any]) -> None:
         call, op = command["id"], command["op"]
@@ -36,6 +52,9 @@ class Adapter:
             ops: asyncio.Queue[str] = asyncio.Queue()
             task = context_of(command).run(lambda: asyncio.create_task(self._call(command, ops)))
             self._calls[call] = task, ops
+        elif op == "trouble":
+            self._set_trouble(command["trouble"])
+            emit(call, "done", outcome="ok")
         elif call in self._calls:
             task, ops = self._calls[call]
             if op == "cancel":
@@ -87,7 +106,7 @@ class Adapter:
             if op == "check":
                 emit(call, "checked", held=not lock.lost)
                 continue
-            emit(call, "lost")
+            report_loss(call)
             if not command.get("lingers"):
                 break
         if "exit_status" in command:
@@ -116,7 +135,7 @@ class Adapter:
                 emit(call, "checked", held=not lock.lost)
             except asyncio.CancelledError:  # the client repeats it for as long as the block lingers
                 if not is_told:
-                    emit(call, "lost")
+                    report_loss(call)
                 is_told = True
                 if not (command.get("lingers") and lock.lost):
                     raise
@@ -132,7 +151,7 @@ class Adapter:
                 while await ops.get() == "check":
                     emit(call, "checked", held=not lock.lost)
             except asyncio.CancelledError:
-                emit(call, "lost")
+                report_loss(call)
                 if command["ending"] == "stop":
                     raise
             if "exit_status" in command:
@@ -145,4 +164,4 @@ class Adapter:
 
 
 if __name__ == "__main__":
-    asyncio.run(Adapter().serve())
+    Adapter().serve()

@@ -16,7 +16,7 @@ from typing import Any
 import lockd
 from adapter_protocol import (
     CALLS, OWNER, TOKEN, TTL, context_of, emit, emit_failure, end_block, end_job, ends_watch, holders_of,
-    job_options_of, options_of, read_commands, report_grant,
+    job_options_of, options_of, read_commands, report_grant, report_loss,
 )
 
 
@@ -59,6 +59,8 @@ class Adapter:
                 self._main_commands.put(command)
             elif op in CALLS:
                 threading.Thread(target=context_of(command).run, args=(self._call, command)).start()
+            elif op == "trouble":  # the blocking client shares no pool with the application
+                emit(call, "done", outcome="ok")
             elif op == "cancel":
                 if call == self._main_call:
                     signal.pthread_kill(main_thread, signal.SIGINT)
@@ -156,7 +158,7 @@ class Adapter:
                 emit(call, "checked", held=not lock.lost)
                 continue
             is_told = True
-            emit(call, "lost")
+            report_loss(call)
             if not command.get("lingers"):
                 break
         if "exit_status" in command:
