@@ -77,7 +77,7 @@ install_tools() {
     [ -d "/usr/lib/python3/dist-packages/$tool" ] || missing+=("python3-$tool")
   done
   for tool in libmaven-{compiler,install,jar,javadoc,resources,source}-plugin-java libsurefire-java junit5 \
-    libgoogle-gson-java; do
+    libgoogle-gson-java libspring-{aop,context,expression,transaction}-java; do
     [ "$(dpkg-query -Wf '${db:Status-Status}' "$tool" 2>/dev/null)" = installed ] || missing+=("$tool")
   done
   python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)

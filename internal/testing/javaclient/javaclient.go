@@ -45,6 +45,22 @@ func CommandLineWith(t proc.T, root, source string) []string {
 	return commandLine(classPath, source)
 }
 
+// CommandLineWithJars is CommandLine with further libraries of Debian, named without their directory and extension.
+func CommandLineWithJars(t proc.T, source string, jars []string) []string {
+	t.Helper()
+	classPath, err := currentClassPath()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, jar := range jars {
+		classPath += string(os.PathListSeparator) + filepath.Join(filepath.Dir(gsonJar), jar+".jar")
+	}
+	if classPath, err = compile(classPath, []string{source}); err != nil {
+		t.Fatal(err)
+	}
+	return commandLine(classPath, source)
+}
+
 func commandLine(classPath, source string) []string {
 	class := strings.TrimSuffix(filepath.Base(source), ".java")
 	return slices.Concat([]string{"java"}, quickStart, []string{"-cp", classPath, class})
@@ -112,8 +128,9 @@ func compileTo(dir, classPath string, sources []string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(unfinished)) }()
+	// The manifests of some of Debian's jars name optional ones, for which the check "path" would warn.
 	flags := []string{
-		"-J-XX:TieredStopAtLevel=1", "-Xlint:all", "-Werror", "--release", "17", "-encoding", "UTF-8",
+		"-J-XX:TieredStopAtLevel=1", "-Xlint:all,-path", "-Werror", "--release", "17", "-encoding", "UTF-8",
 		"-cp", classPath, "-d", unfinished,
 	}
 	if output, err := exec.Command("javac", append(flags, sources...)...).CombinedOutput(); err != nil {

@@ -1,0 +1,70 @@
+//go:build curl && slow
+
+package e2e
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"lockd/client/lockdtest"
+	"lockd/internal/testing/javaclient"
+	"lockd/internal/testing/manual"
+	"lockd/internal/testing/proc"
+)
+
+// springJars are Debian's.
+var springJars = []string{
+	"spring3-core", "spring3-beans", "spring3-context", "spring3-expression", "spring3-aop", "spring3-transaction",
+	"aopalliance", "commons-logging",
+}
+
+// springJobCommand returns the command that runs the manual's scheduled job under Spring, within a second.
+func springJobCommand(t *testing.T) []string {
+	blocks := manual.Blocks(t, "docs/jobs.md", "A job in a program")
+	i := slices.IndexFunc(blocks, func(b *manual.Block) bool { return b.Language == "java" })
+	if i < 0 {
+		t.Fatal("the manual has no job in Java")
+	}
+	source := replaceOnce(t, manual.Read(t, "test/e2e/testdata/SpringJob.java.template"),
+		"// PAGE: A job in a program", replaceOnce(t, blocks[i].Text(), "0 0 3 * * *", "* * * * * *"))
+	file := filepath.Join(t.TempDir(), "SpringJob.java")
+	if err := os.WriteFile(file, []byte(source), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return javaclient.CommandLineWithJars(t, file, springJars)
+}
+
+// The transaction is inside the lock, so a failed commit is a failed job.
+func TestJavaJobUnderSpring(t *testing.T) {
+	t.Parallel()
+	command := springJobCommand(t)
+	for _, c := range []struct {
+		commit, wantSeen string
+		wantStatus       float64
+	}{
+		{"succeeds", "a success", 0},
+		{"fails", "TransactionSystemException", 1},
+	} {
+		t.Run(c.commit, func(t *testing.T) {
+			node := lockdtest.Start(t)
+			ctx, cancel := context.WithTimeout(t.Context(), 3*proc.Patience)
+			defer cancel()
+			java := exec.CommandContext(ctx, command[0], slices.Concat(command[1:], []string{c.commit})...)
+			java.Env, java.Stderr = []string{"LOCKD_ADDR=" + node.Addr()}, t.Output()
+			output, err := java.Output()
+			want := "begin\nsend\ncommit\nthe scheduler sees " + c.wantSeen + "\n"
+			if err != nil || string(output) != want {
+				t.Fatalf("the program prints %q (%v), want %q", output, err, want)
+			}
+			history := proc.GetJSON("http://"+node.Addr(), lockPath("cron", "billing")+"/history").RequireStatus(t, 200)
+			holds := history.Body["holds"].([]any)
+			if len(holds) != 1 || holds[0].(map[string]any)["exit_status"] != c.wantStatus {
+				t.Errorf("the history has %v, want one run with the status %v", holds, c.wantStatus)
+			}
+		})
+	}
+}
