@@ -9,13 +9,16 @@ import (
 	"encoding/xml"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"lockd/internal/access"
+	"lockd/internal/testing/javaclient"
 	"lockd/internal/testing/manual"
 	"lockd/internal/testing/proc"
 	"lockd/internal/testing/testca"
@@ -33,7 +36,7 @@ func TestMain(m *testing.M) {
 }
 
 // install commits the working tree's client to a local repository, installs it from a clone, and builds testdata/app.
-// The installation runs the JUnit tests, so CI needs no other build for them.
+// The installation runs the JUnit tests, so CI needs no other build for them. They then run on the newest JDK too.
 const install = `
 export GIT_CONFIG_GLOBAL=/dev/null GIT_CONFIG_NOSYSTEM=1 MAVEN_OPTS=-XX:TieredStopAtLevel=1
 git init -q --bare -b main remote.git
@@ -43,7 +46,8 @@ git clone -q "file://$PWD/remote.git" lockd
 cp -r lockd/client/java/testdata/app app
 
 set -- --batch-mode --quiet --settings lockd/client/java/debian-settings.xml -Dmaven.repo.local="$PWD/repository"
-mvn "$@" -f lockd/client/java install
+mvn "$@" -f lockd/client/java -Djvm="$OLDEST_JAVA" install
+[ "$NEWEST_JAVA" = "$OLDEST_JAVA" ] || mvn "$@" -f lockd/client/java -Djvm="$NEWEST_JAVA" surefire:test
 rm -r lockd/client/java/target
 mvn "$@" -f app -Dlockd.version="$VERSION" package
 `
@@ -57,7 +61,7 @@ func TestInstalledPackage(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	run(t, dir, []string{"CHECKOUT=" + manual.Root(t), "VERSION=" + pom.Version}, "sh", "-ec", install)
+	run(t, dir, append(javaVariables(t), "CHECKOUT="+manual.Root(t), "VERSION="+pom.Version), "sh", "-ec", install)
 
 	t.Run("jars", func(t *testing.T) {
 		base := filepath.Join(dir, "repository/lockd/lockd-client", pom.Version, "lockd-client-"+pom.Version)
@@ -93,6 +97,21 @@ func TestInstalledPackage(t *testing.T) {
 			}
 		})
 	}
+}
+
+// javaVariables names the JVMs for the JUnit tests.
+func javaVariables(t *testing.T) []string {
+	const oldest = 17
+	commands, err := javaclient.InstalledJDKs()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if commands[oldest] == "" {
+		t.Fatalf("Java %d is not among %v: name its home in %s", oldest, commands, javaclient.JDKsVariable)
+	}
+	newest := slices.Max(slices.Collect(maps.Keys(commands)))
+	t.Logf("the JUnit tests run on Java %d, and the newest JDK is %d", oldest, newest)
+	return []string{"OLDEST_JAVA=" + commands[oldest], "NEWEST_JAVA=" + commands[newest]}
 }
 
 // startSecuredCluster starts three nodes with TLS, which let in a token and the certificate of user.test. It returns

@@ -133,17 +133,8 @@ func TestJavaFaultsCostNoneOfManyLocks(t *testing.T) {
 		time.Sleep(soak.Size(0, 2*ttl))
 	}
 
-	// The client keeps a thread for its warnings, and up to two for each node, from when it first needs them.
-	most := forOne.live + 1 + 2*len(c.Nodes)
-	var forAll threadCounts
-	proc.Eventually(t, proc.Patience, fmt.Sprintf("the JVM has at most %d threads", most), func() bool {
-		_, forAll = hold(count)
-		return forAll.live <= most
-	})
-	t.Logf("threads with one lock: %+v; with all: %+v", forOne, forAll)
-	// A few more exist briefly during a fault: they open or drain connections, or report one that has failed.
-	if forAll.peak > count/100 {
-		t.Errorf("the JVM has had %d threads, want at most %d", forAll.peak, count/100)
+	if _, forAll := hold(count); forAll.live > forOne.live || forAll.peak > forOne.peak {
+		t.Errorf("the JVM has had the threads %+v during the faults, and %+v with one lock", forAll, forOne)
 	}
 }
 
