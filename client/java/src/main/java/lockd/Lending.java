@@ -23,6 +23,11 @@ final class Lending {
         } catch (LockHeldException e) {
             guard.check(); // a loss during the wait fails the call, however the wait ends
             throw e;
+        } catch (InterruptedException e) { // the loss interrupts a call that waits in the lender's task
+            Thread.currentThread().interrupt();
+            guard.check();
+            Thread.interrupted();
+            throw e;
         } finally {
             work.end();
         }

@@ -4,11 +4,13 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.LockSupport;
 import org.junit.jupiter.api.Test;
@@ -163,6 +165,29 @@ class LostLenderTest extends NestedFixture {
         lose(outer);
         assertFailsWith(LockLostException.class, call.result());
         assertEquals(List.of("a"), node.locks("acquire"));
+    }
+
+    @Test
+    void callThatWaitsInTheLendersTaskFailsWithTheLossAndStaysInterrupted() throws Exception {
+        HeldLock outer = detached("a");
+        borrow(outer);
+        CompletableFuture<Boolean> isInterrupted = new CompletableFuture<>();
+        waiting(() -> outer.call(lock -> {
+            try {
+                return tokenOf(REENTRANT);
+            } catch (LockLostException e) {
+                isInterrupted.complete(Thread.currentThread().isInterrupted());
+                throw e;
+            } finally {
+                isInterrupted.complete(false);
+            }
+        }));
+        Semaphore wakeUp = new Semaphore(0);
+        outer.scope.session.threads.timers.execute(wakeUp::acquireUninterruptibly); // so the interrupt comes first
+        lose(outer);
+        boolean got = isInterrupted.get();
+        wakeUp.release();
+        assertTrue(got);
     }
 
     @Test
