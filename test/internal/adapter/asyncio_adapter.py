@@ -58,7 +58,7 @@ class Adapter:
         elif call in self._calls:
             task, ops = self._calls[call]
             if op == "cancel":
-                task.cancel()
+                self._loop.call_soon(task.cancel)  # before its first step, a task would end without any event
             else:
                 ops.put_nowait(op)
 
