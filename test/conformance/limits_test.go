@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 
 	"lockd/internal/testing/cgroup"
 	"lockd/test/internal/adapter"
@@ -19,42 +20,45 @@ import (
 
 // useUpDescriptors lets the client's processes open no further file, unless they close one.
 func (s *scene) useUpDescriptors(c *adapter.Process) (end func()) {
-	restore := make(map[int]string)
-	for _, pid := range s.holdingProcesses(c) {
-		free := 0
+	return s.lowerLimit(c, "nofile", func(pid int) (free int) {
 		for ; ; free++ {
 			if _, err := os.Lstat(fmt.Sprintf("/proc/%d/fd/%d", pid, free)); err != nil {
-				break
+				return free
 			}
 		}
-		restore[pid] = s.setSoftLimit(pid, "nofile", fmt.Sprint(free))
-	}
-	return func() {
-		if limit, ok := restore[c.ID()]; ok { // a command has exited with its lock
-			s.setSoftLimit(c.ID(), "nofile", limit)
-		}
-	}
+	})
 }
 
-// forbidThreads lets the adapter of a library start no further thread.
+// forbidThreads lets the client's processes start no further thread.
 func (s *scene) forbidThreads(c *adapter.Process) (end func()) {
 	if os.Geteuid() != 0 { // root ignores this limit
-		previous := s.setSoftLimit(c.ID(), "nproc", "0")
-		return func() { s.setSoftLimit(c.ID(), "nproc", previous) }
+		return s.lowerLimit(c, "nproc", func(int) int { return 0 })
 	}
 	group, err := cgroup.New(cgroup.Tasks)
 	s.must(err)
-	isRemoved := false
-	end = func() {
-		if !isRemoved {
-			isRemoved = true
-			s.must(group.Remove())
+	end = sync.OnceFunc(func() {
+		if err := group.Remove(); err != nil {
+			s.t.Errorf("end the limit of threads: %v", err)
 		}
-	}
+	})
 	s.t.Cleanup(end)
-	s.must(group.Add(c.ID()))
+	for _, pid := range s.holdingProcesses(c) {
+		s.must(group.Add(pid))
+	}
 	s.must(group.ForbidNewTasks())
 	return end
+}
+
+func (s *scene) lowerLimit(c *adapter.Process, resource string, limitOf func(pid int) int) (end func()) {
+	previous := make(map[int]string)
+	for _, pid := range s.holdingProcesses(c) {
+		previous[pid] = s.setSoftLimit(pid, resource, fmt.Sprint(limitOf(pid)))
+	}
+	return func() {
+		if limit, ok := previous[c.ID()]; ok { // a command exits with its lock
+			s.setSoftLimit(c.ID(), resource, limit)
+		}
+	}
 }
 
 // holdingProcesses returns the processes of lockd below an adapter, or else the adapter itself.

@@ -29,7 +29,6 @@ type trouble struct {
 }
 
 const (
-	diesWithoutThread = "Go's runtime exits if it cannot start a thread"
 	diesWithoutMemory = "the runtime exits if its heap cannot grow"
 	runsNoOtherCode   = "the application runs in another process"
 )
@@ -39,7 +38,7 @@ var troubles = []trouble{
 	{name: "full-proxy-refused-renewal", begin: atFullProxy(refuseRenewal), isAtProxy: true},
 	{name: "no-descriptor", begin: (*scene).useUpDescriptors},
 	{name: "no-thread", begin: (*scene).forbidThreads, exempt: map[adapter.Client]string{
-		adapter.Go: diesWithoutThread, adapter.Run: diesWithoutThread, adapter.Hold: diesWithoutThread,
+		adapter.Go: "Go's runtime exits if the application needs a thread that it cannot start",
 	}},
 	{name: "no-memory", begin: inAdapter(adapter.NoMemory), mayCostLock: true, exempt: map[adapter.Client]string{
 		adapter.Go: diesWithoutMemory, adapter.Run: diesWithoutMemory, adapter.Hold: diesWithoutMemory,

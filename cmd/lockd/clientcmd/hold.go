@@ -88,6 +88,7 @@ func holdCommand(f *pflag.FlagSet) cli.RunFunc {
 }
 
 func (o *holdOptions) run(ctx context.Context, line *cli.Call) error {
+	reserveThreads()
 	out := newHoldOutput(line.Stdout, o.output == "json")
 	defer out.flush()
 	failToStart := func(err error) error {

@@ -79,6 +79,7 @@ func (o *runOptions) run(_ context.Context, line *cli.Call) error {
 	messages := cli.NewLogWriter(line.Stderr, nil, nil)
 	defer messages.Close()
 	report := func(text string) { fmt.Fprintf(messages, "lockd run: %s\n", cli.SanitizeText(text)) }
+	reserveThreads()
 	s, err := supervisor.FromWatchdog()
 	if err != nil {
 		return cli.StatusError{Status: exitRunFailed, Err: err}

@@ -15,6 +15,8 @@ const (
 	root = "/sys/fs/cgroup"
 	// cpuPeriod is the kernel's default.
 	cpuPeriod = 100 * time.Millisecond
+	// exitPatience only guards against hanging.
+	exitPatience = time.Minute
 )
 
 // Controller is the resource that a Group limits.
@@ -64,6 +66,16 @@ func (g *Group) ForbidNewTasks() error { return write(g.dir, "pids.max", 0) }
 
 // Remove frees the processes from their limits, and removes the group.
 func (g *Group) Remove() error {
+	err := g.tryRemove()
+	// A process that is exiting cannot be moved, and keeps the group busy for a moment.
+	for deadline := time.Now().Add(exitPatience); errors.Is(err, syscall.EBUSY) && time.Now().Before(deadline); {
+		time.Sleep(10 * time.Millisecond)
+		err = g.tryRemove()
+	}
+	return err
+}
+
+func (g *Group) tryRemove() error {
 	pids, err := os.ReadFile(filepath.Join(g.dir, "cgroup.procs"))
 	if err != nil {
 		return err
