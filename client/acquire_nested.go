@@ -195,7 +195,7 @@ func (a *acquisition) confirmOwn(l *Lock) (*Lock, error) {
 	if !a.options.Reentrant || !a.isBorrowingKind() {
 		return l, nil
 	}
-	for _, name := range l.names {
+	for i, name := range l.names {
 		var released []*Lock
 		nearestClaim(a.callerCtx, name, func(c *claim) bool {
 			if c.lock.client != a.client {
@@ -203,19 +203,37 @@ func (a *acquisition) confirmOwn(l *Lock) (*Lock, error) {
 			}
 			if !c.holder.isInUse() {
 				released = append(released, c.holder)
-			} else if c.root().mode == ModeExclusive {
+			} else if c.root().mode == ModeExclusive || l.modeOf(i) == ModeExclusive {
 				a.client.renewer.lose(c.holder, false, "another call has been granted it")
 			}
 			return c.canLend()
 		})
 		for _, holder := range released {
-			holder.loans.releasing.Wait()
+			if err := a.awaitRelease(holder); err != nil {
+				return nil, errors.Join(err, l.Unlock())
+			}
 		}
 	}
 	if _, loss := a.findLenders(); loss != nil {
 		return nil, errors.Join(loss, l.Unlock())
 	}
 	return l, nil
+}
+
+// awaitRelease waits until the outcome of a holder's release is known, or the call is cancelled.
+func (a *acquisition) awaitRelease(holder *Lock) error {
+	known := make(chan struct{})
+	go func() { // exits with the release, which has a limit
+		defer close(known)
+		holder.loans.releasing.Wait()
+	}()
+	select {
+	case <-known:
+		return nil
+	case <-a.callerCtx.Done():
+	case <-a.generation.ctx.Done():
+	}
+	return a.generation.err(a.callerCtx)
 }
 
 // warnOfSelfWait warns once for each enclosing claim that the call may wait for. It is no error, because a background

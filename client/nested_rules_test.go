@@ -73,6 +73,18 @@ func TestNestedCallFailsIfTheGrantOfAnEndedLenderIsLost(t *testing.T) {
 	})
 }
 
+func TestNestedWriterProvesThatALentSharedGrantIsLost(t *testing.T) {
+	withLockTable(t, func(t *testing.T, c *Client, _ *fakeCluster, table *lockTable) {
+		outer := mustLock(t, c, t.Context(), Options{}, Shared("a"))
+		mustLock(t, c, detached(outer), reentrant, Shared("a"))
+		mustUnlock(t, outer)
+		table.expire(outer)
+		if _, err := c.LockWith(detached(outer), reentrant, Exclusive("a")); !errors.Is(err, ErrLost) {
+			t.Errorf("got %v, want the loss", err)
+		}
+	})
+}
+
 func TestNestedCallAwaitsTheReleaseOfItsLender(t *testing.T) {
 	for _, isLost := range []bool{false, true} {
 		withLockTable(t, func(t *testing.T, c *Client, f *fakeCluster, table *lockTable) {
