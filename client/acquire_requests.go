@@ -96,6 +96,9 @@ func (a *acquisition) sendRequest() {
 		a.nextRequest.Reset(at - now)
 	}
 	if at, isWanted := a.plan.secondAt(now); isWanted && (isAlone || staysAtNode) {
+		if a.plan.requestWait == 0 {
+			at += a.client.paced(hedgeDelay) - hedgeDelay
+		}
 		if mayHaveTwo {
 			a.nextRequest.Reset(at - now)
 		} else {
@@ -114,8 +117,11 @@ func (a *acquisition) trustedRequests() []*openRequest {
 func (a *acquisition) send(ctx context.Context, request *openRequest, r *Request) {
 	defer request.cancel()
 	answer := acquireAnswer{grant: &api.Grant{}, request: request}
-	timeout := a.plan.requestWait + callTimeout
-	answer.sentAt, answer.err = a.client.sendTo(ctx, request.node, r, timeout, answer.grant)
+	if wait := a.plan.requestWait; wait > 0 {
+		answer.sentAt, answer.err = a.client.sendTo(ctx, request.node, r, wait+a.client.paced(callTimeout), answer.grant)
+	} else {
+		answer.sentAt, answer.err = a.client.sendPaced(ctx, request.node, r, answer.grant)
+	}
 	select {
 	case a.answers <- answer:
 	case <-a.returned: // another request was answered with the same grant

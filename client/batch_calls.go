@@ -90,7 +90,7 @@ func (call *batchCall) isGranted() bool { return call.hasResult && call.result.C
 // refuses the batch after doubt, because the ordinary route may work there.
 func (a *acquisition) awaitCall(call *batchCall) (isComplete bool, err error) {
 	c, began := a.client, a.client.clock()
-	var timeout <-chan time.Time // the first send has a shorter one
+	timeout := time.After(a.giveUpAt() - began)
 	for {
 		select {
 		case _, isOpen := <-call.events:
@@ -104,7 +104,6 @@ func (a *acquisition) awaitCall(call *batchCall) (isComplete bool, err error) {
 			a.lastErr, a.lastErrAt = failure, now
 			a.nodeErrs.add(failure)
 			c.warnOfOutage(began, "lock "+describeNames(a.names), a.nodeErrs.explain(failure))
-			timeout = time.After(a.giveUpAt() - now)
 		case <-timeout:
 			return false, a.explain(errNoAnswer)
 		case <-a.generation.ctx.Done():
@@ -196,10 +195,7 @@ func (c *Client) releaseInBatch(ctx context.Context, held heldLock, lockDelay, n
 
 // awaitRelease is like awaitCall. It drops a call that is not complete.
 func (c *Client) awaitRelease(call *batchCall, now, deadline time.Duration) (isComplete bool, err error) {
-	var timeout <-chan time.Time
-	if deadline-now < unlockTimeout { // otherwise the first send ends earlier
-		timeout = time.After(deadline - now)
-	}
+	timeout := time.After(deadline - now)
 	var failure error
 	for {
 		select {
@@ -211,11 +207,12 @@ func (c *Client) awaitRelease(call *batchCall, now, deadline time.Duration) (isC
 				c.batcher.drop(call)
 				return false, nil
 			}
-			timeout = time.After(deadline - c.clock())
 		case <-timeout:
 			c.batcher.noteSilence(call, c.clock())
 			c.batcher.drop(call)
-			c.closeIdleConnections(false)
+			if !c.isClusterSlow() {
+				c.closeIdleConnections(false)
+			}
 			return false, cmp.Or(failure, errSilentNode)
 		}
 	}

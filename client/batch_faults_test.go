@@ -97,11 +97,12 @@ func TestLateGrantOfABatchIsReleased(t *testing.T) {
 }
 
 func TestLeaderlessGroupDelaysNoOther(t *testing.T) {
+	const electedAt = 4 * time.Second
 	withBatches(t, func(t *testing.T, c *Client, f *batchCluster) {
 		cycle(t, c, "a/x")
 		cycle(t, c, "b/x")
 		f.onBatch = func(r *fakeRequest, b *api.BatchRequest) any {
-			if groupOf(b.Operations[0].Namespace) == 1 {
+			if groupOf(b.Operations[0].Namespace) == 1 && f.elapsed() < electedAt {
 				time.Sleep(1500 * time.Millisecond)
 				return failAll(b, api.Unavailable)
 			}
@@ -119,8 +120,8 @@ func TestLeaderlessGroupDelaysNoOther(t *testing.T) {
 			t.Errorf("another group has waited until %v, or was not batched", f.elapsed())
 		}
 		running.Wait()
-		if want := hedgeDelay + 1500*time.Millisecond; f.elapsed() != want {
-			t.Errorf("the queued calls have left for the ordinary route after %v, want %v", f.elapsed(), want)
+		if n := len(f.sent("acquire")); n > 0 || f.elapsed() > electedAt+leaderSearchTime+maxRetryPause {
+			t.Errorf("the queued calls have taken %v, and %d of them the ordinary route", f.elapsed(), n)
 		}
 	})
 }

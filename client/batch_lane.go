@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"regexp"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -17,6 +18,8 @@ const (
 	batchPath = "/v1/batch"
 	// laneTimeout is for how long a batch is sent again. Later, the cluster may have forgotten its results (R31).
 	laneTimeout = time.Minute
+	// overloadPause is about the least time after which a batch with refused acquires is sent again.
+	overloadPause = 500 * time.Millisecond
 )
 
 // lane makes the operations of its batches take effect once. It has one batch in flight, for any group.
@@ -50,6 +53,7 @@ type batch struct {
 
 	waiting   int  // calls that are not settled
 	isInDoubt bool // a send may have applied operations without returning their results
+	isRefused bool // it is sent again because the cluster is overloaded
 	refusals  int  // of the whole request, which a retry at the same node would not change
 	nodeErrs  nodeFailures
 	// wasFailedByProxy is set if the last response has not come from a node.
@@ -132,9 +136,12 @@ func (b *batcher) send(sent *batch) {
 			return
 		}
 		ctx = sent.ctx
-		if isRetryable(failure) {
+		switch {
+		case response.isOverloaded(): // another node would pass it on to the same leader
+			node = c.nodes.choose(now, sent.queue.leaderKey, nil)
+		case isRetryable(failure):
 			node = c.nodes.choose(now, "", []string{node})
-		} else {
+		default:
 			node = c.nodes.after(node)
 		}
 	}
@@ -146,7 +153,8 @@ func (c *Client) sendBatchHedged(ctx context.Context, node string, request *Requ
 		return c.sendBatchTo(ctx, node, request, calls) // which gives a hint little time
 	}
 	var unavailable atomic.Int32
-	response, isHedged := hedge(ctx, c, node, hedgeDelay, func(ctx context.Context, node string) (batchResponse, bool) {
+	delay := c.paced(hedgeDelay)
+	response, isHedged := hedge(ctx, c, node, delay, func(ctx context.Context, node string) (batchResponse, bool) {
 		r := c.sendBatchTo(ctx, node, request, calls)
 		if r.isUnavailable() {
 			unavailable.Add(1)
@@ -164,6 +172,7 @@ func (c *Client) sendBatchTo(ctx context.Context, node string, request *Request,
 	if !c.nodes.isNamed(node) {
 		timeout = hintTimeout
 	}
+	timeout = c.paced(timeout)
 	body := api.BatchResults{Results: make([]api.BatchResult, 0, len(calls))}
 	send := c.sendTraced
 	if request.mayStream {
@@ -180,6 +189,9 @@ func (c *Client) sendBatchTo(ctx context.Context, node string, request *Request,
 		results: body.Results, err: err, node: node, sentAt: sentAt, answeredAt: c.clock(), wasResent: wasResent,
 	}
 	c.streamPolicy.noteResponse(&response)
+	if ctx.Err() == nil && (err != nil || !response.isUnavailable() || response.isOverloaded()) {
+		c.pace.note(sentAt, response.answeredAt, err)
+	}
 	return response
 }
 
@@ -194,6 +206,23 @@ func matchesCalls(results []api.BatchResult, calls []*batchCall) bool {
 func (r *batchResponse) isUnavailable() bool {
 	isOther := func(result api.BatchResult) bool { return result.Code != api.Unavailable }
 	return !r.wasResent && (codeOf(r.err) == api.Unavailable || r.err == nil && !slices.ContainsFunc(r.results, isOther))
+}
+
+// isOverloaded reports whether the cluster has refused some acquires because it has too much work. A result has no
+// field for that, so the word is part of the protocol.
+func (r *batchResponse) isOverloaded() bool {
+	return r.err == nil && slices.ContainsFunc(r.results, func(result api.BatchResult) bool {
+		return result.Code == api.Unavailable && strings.Contains(result.Detail, "overloaded")
+	})
+}
+
+// isWorthRetrying reports whether a failure that leaves no doubt would meet the ordinary route too: the cluster is
+// overloaded, the node has looked for a leader in vain, or it cannot be reached. An immediate refusal may concern only
+// batches, or end the calls, as after a restore.
+func (r *batchResponse) isWorthRetrying() bool {
+	isSlow := r.answeredAt-r.sentAt > promptResponse
+	isUnreachable := errors.As(r.err, new(unsentError)) && !isForeign(r.err) && !isCertificateError(r.err)
+	return r.isOverloaded() || isSlow && r.isUnavailable() || isUnreachable
 }
 
 // leavesDoubt reports whether the send may have applied an operation without returning its result.
@@ -231,8 +260,12 @@ func (b *batcher) handleResponse(sent *batch, node string, response *batchRespon
 			if open.Code == api.Unavailable {
 				problem.Status = http.StatusServiceUnavailable
 			}
+			if response.isOverloaded() {
+				problem.RetryAfterMillis = overloadPause.Milliseconds()
+			} else {
+				b.client.nodes.noteFailure(now, node, false) // it may be cut off from the leader
+			}
 			failure = &nodeError{node, &Error{problem}}
-			b.client.nodes.noteFailure(now, node, false) // it may be cut off from the leader
 		}
 	} else if !isRetryable(failure) {
 		b.pausedUntil = now + refusedBatchPause
@@ -249,6 +282,11 @@ func (b *batcher) handleResponse(sent *batch, node string, response *batchRespon
 	if mayHideSend(failure) && sent.hasWaitingRelease() {
 		sent.isInDoubt = true
 	}
+	// On the ordinary route, each call would need a connection of its own. A lone call needs no more there.
+	isShared := sent.waiting+len(sent.queue.calls) > 1 || len(sent.queue.inFlight) > 1
+	if failure != nil && response.isWorthRetrying() && (isShared || response.isOverloaded()) {
+		sent.isInDoubt = true // a proxy may have hidden an earlier send
+	}
 	if failure == nil || !sent.isInDoubt {
 		if failure != nil && sent.waiting == waitingBefore {
 			sent.queue.pausedUntil = max(sent.queue.pausedUntil, now+failedBatchPause)
@@ -262,13 +300,18 @@ func (b *batcher) handleResponse(sent *batch, node string, response *batchRespon
 		sent.finish(false)
 		return nil
 	}
-	sent.queue.flush()
+	if !isRetryable(failure) {
+		sent.queue.flush()
+	}
 	sent.nodeErrs.add(failure)
 	if sent.refusals >= len(b.client.nodes.all()) || b.client.areAllForeign(sent.nodeErrs) {
 		sent.finish(true) // no node will reveal the results
 		return nil
 	}
-	sent.reportFailure(failure)
+	sent.isRefused = response.isOverloaded()
+	reportFailure(sent.calls, failure)
+	reportFailure(sent.queue.calls, failure)
+	b.addSenderIfWanted(sent.queue, now)
 	return failure
 }
 
@@ -303,8 +346,8 @@ func (b *batcher) deliver(sent *batch, response *batchResponse) (open *api.Batch
 }
 
 // reportFailure notifies the calls that still wait. batcher.mu is held.
-func (sent *batch) reportFailure(failure error) {
-	for _, call := range sent.calls {
+func reportFailure(calls []*batchCall, failure error) {
+	for _, call := range calls {
 		if call.isSettled {
 			continue
 		}
@@ -322,6 +365,7 @@ func (b *batcher) abandon(sent *batch, now time.Duration) {
 	defer b.mu.Unlock()
 	if sent.waiting > 0 || sent.wasFailedByProxy {
 		b.pausedUntil = now + refusedBatchPause // a proxy may drop or fail all requests to the route
+		sent.queue.flush()
 	}
 	b.keepForReplay(sent)
 	sent.finish(true)

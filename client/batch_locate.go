@@ -22,7 +22,7 @@ func (b *batcher) locate() {
 		}
 		var body api.BatchResults
 		request := requestForBatch(&api.BatchRequest{Operations: locates}, "")
-		_, err := b.client.sendTo(sent.firstCtx, sent.firstNode, request, callTimeout, &body)
+		_, err := b.client.sendPaced(sent.firstCtx, sent.firstNode, request, &body)
 		if err != nil {
 			body.Results = nil // ObserveCall has the error, and the ordinary route reports its own
 		}
@@ -53,7 +53,7 @@ func (b *batcher) takeLocates() (*batch, []api.BatchOperation) {
 		q.senders--
 		return nil, nil
 	}
-	// In flight, the request lets isStalled and noteSilence deal with a node that hangs.
+	// In flight, the request lets noteSilence deal with a node that hangs.
 	sent := &batch{queue: q, firstSentAt: b.client.clock()}
 	sent.firstNode = b.client.nodes.choose(sent.firstSentAt, "", nil)
 	sent.ctx, sent.cancel = context.WithCancel(context.Background())

@@ -16,10 +16,12 @@ import (
 
 const leaderSearchTime = 1500 * time.Millisecond
 
-// loseLeader has each batch with an operation of group 1 wait for its leader in vain.
+// loseLeader has each batch with an operation of group 1 wait for its leader in vain, until one is elected.
 func (f *batchCluster) loseLeader() {
+	electedAt := f.elapsed() + 2*leaderSearchTime
 	f.onBatch = func(r *fakeRequest, b *api.BatchRequest) any {
-		if slices.ContainsFunc(b.Operations, func(op api.BatchOperation) bool { return groupOf(op.Namespace) == 1 }) {
+		isInGroup := func(op api.BatchOperation) bool { return groupOf(op.Namespace) == 1 }
+		if f.elapsed() < electedAt && slices.ContainsFunc(b.Operations, isInGroup) {
 			time.Sleep(leaderSearchTime)
 			return failAll(b, api.Unavailable)
 		}
@@ -45,12 +47,12 @@ func (f *batchCluster) locateBatches() []api.BatchRequest {
 func TestLeaderlessGroupDelaysNoNewNamespace(t *testing.T) {
 	const namespaces, roundTrip = 900, time.Millisecond
 	withBatches(t, func(t *testing.T, c *Client, f *batchCluster) {
-		f.loseLeader()
 		f.onLocate = func(_ *fakeRequest, b *api.BatchRequest) any {
 			time.Sleep(roundTrip)
 			return locateAll(b)
 		}
 		for round := range 2 { // the failures of the first round must not affect the second
+			f.loseLeader()
 			var leaderless, others sync.WaitGroup
 			began, ordinary, located := f.elapsed(), len(f.sent("acquire")), len(f.locateBatches())
 			for i := range namespaces {

@@ -18,7 +18,8 @@ import (
 // in flight, and otherwise with all calls that arrive until the response does.
 //
 // A batch is only a shortcut. An operation that it does not carry out takes the ordinary route, which has the waits,
-// the retries and the complete errors. So do all calls for a group whose batches are failing.
+// the retries and the complete errors. But there each call needs a connection, which a slow cluster cannot afford. So
+// while a batch is being retried, the calls behind it stay queued, and one more batch may pass it.
 
 const (
 	// maxKnownNamespaces and maxKnownGroups bound what a client remembers about the groups of namespaces.
@@ -30,6 +31,8 @@ const (
 	maxBatchNameBytes = 32 << 10
 	// maxSenders bounds the batches that a queue has in flight.
 	maxSenders = 4
+	// maxStalled is how many batches of a queue may be stalled while another still passes them.
+	maxStalled = 2
 	// maxYieldTime bounds for how long a sender lets other goroutines run, because a turn can be long in a busy program.
 	maxYieldTime = time.Millisecond
 
@@ -119,7 +122,7 @@ func (b *batcher) enqueue(call *batchCall, now time.Duration) bool {
 		return false
 	}
 	q := b.queueOf(call.operation.Namespace)
-	if now < q.pausedUntil || b.isStalled(q, now) {
+	if now < q.pausedUntil {
 		return false
 	}
 	call.queue = q
@@ -128,23 +131,34 @@ func (b *batcher) enqueue(call *batchCall, now time.Duration) bool {
 	case q == b.unlocated && q.senders == 0:
 		q.senders++
 		go b.locate()
-	case q != b.unlocated && q.senders < q.wantedSenders():
-		q.senders++
-		go b.drain(q)
+	case q != b.unlocated && (call.operation.Op == api.BatchRelease || q.takesAcquires()):
+		b.addSenderIfWanted(q, now)
 	}
 	return true
 }
 
-// wantedSenders returns how many batches may be in flight. Two callers are faster if they do not wait for each other,
-// but under load a second batch only halves the size of both, unless it is full.
-func (q *batchQueue) wantedSenders() int {
-	switch {
-	case len(q.calls) >= api.MaxBatchOperations:
-		return maxSenders
-	case q.lastSize <= 1:
-		return 2
+// addSenderIfWanted starts another sender for the queue of a group. b.mu is held.
+func (b *batcher) addSenderIfWanted(q *batchQueue, now time.Duration) {
+	if len(q.calls) > 0 && q.senders < b.wantedSenders(q, now) {
+		q.senders++
+		go b.drain(q)
 	}
-	return 1
+}
+
+// wantedSenders returns how many batches may be in flight. Two callers are faster if they do not wait for each other,
+// but under load a second batch only halves the size of both, unless it is full. b.mu is held.
+func (b *batcher) wantedSenders(q *batchQueue, now time.Duration) int {
+	wanted := 1
+	if len(q.calls) >= api.MaxBatchOperations {
+		wanted = maxSenders
+	} else if q.lastSize <= 1 {
+		wanted = 2
+	}
+	isMoving := func(sent *batch) bool { return !b.isStalled(sent, now) }
+	if !slices.ContainsFunc(q.inFlight, isMoving) {
+		wanted = max(wanted, min(len(q.inFlight), maxStalled)+1)
+	}
+	return wanted
 }
 
 // queueOf returns the queue of a namespace. b.mu is held.
@@ -158,12 +172,13 @@ func (b *batcher) queueOf(namespace string) *batchQueue {
 	return cmp.Or(b.unknown[namespace], b.unlocated)
 }
 
-// isStalled reports whether a call would wait behind a batch that is being retried, or that is at a node which other
-// requests have given up on. b.mu is held.
-func (b *batcher) isStalled(q *batchQueue, now time.Duration) bool {
-	return slices.ContainsFunc(q.inFlight, func(sent *batch) bool {
-		return sent.isInDoubt || sent.isOverdue(now) && b.client.nodes.choose(now, q.leaderKey, nil) != sent.firstNode
-	})
+// isStalled reports whether a batch is being retried, or is at a node which other requests have given up on. b.mu is
+// held.
+func (b *batcher) isStalled(sent *batch, now time.Duration) bool {
+	if sent.isInDoubt {
+		return true
+	}
+	return sent.isOverdue(now) && b.client.nodes.choose(now, sent.queue.leaderKey, nil) != sent.firstNode
 }
 
 func (sent *batch) isOverdue(now time.Duration) bool { return now-sent.firstSentAt > overdueAfter }
@@ -200,23 +215,43 @@ func (b *batcher) take(q *batchQueue) *batch {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	q.calls = slices.DeleteFunc(q.calls, func(call *batchCall) bool { return call.isSettled })
-	if len(q.calls) == 0 || q.senders > q.wantedSenders() {
+	var calls []*batchCall
+	if len(q.calls) > 0 && q.senders <= b.wantedSenders(q, b.client.clock()) {
+		calls = q.takeCalls()
+	}
+	if len(calls) == 0 {
 		q.senders--
 		if q.senders == 0 {
 			delete(b.unknown, q.leaderKey)
 		}
 		return nil
 	}
-	size := 0
-	for nameBytes := 0; size < min(len(q.calls), api.MaxBatchOperations) && nameBytes < maxBatchNameBytes; size++ {
-		name := q.calls[size].operation.LockName
-		nameBytes += len(name.Namespace) + len(name.Lock)
-	}
-	next := b.newBatch(q, slices.Clone(q.calls[:size]))
-	q.calls = slices.Delete(q.calls, 0, size)
+	next := b.newBatch(q, calls)
 	q.inFlight = append(q.inFlight, next)
-	q.lastSize = size
+	q.lastSize = len(calls)
 	return next
+}
+
+// takesAcquires is false while the cluster refuses those of an earlier batch. Further acquires then wait, and releases
+// pass them. batcher.mu is held.
+func (q *batchQueue) takesAcquires() bool {
+	return !slices.ContainsFunc(q.inFlight, func(sent *batch) bool { return sent.isRefused })
+}
+
+// takeCalls removes the calls for one batch. batcher.mu is held.
+func (q *batchQueue) takeCalls() []*batchCall {
+	takesAcquires := q.takesAcquires()
+	calls, nameBytes := make([]*batchCall, 0, min(len(q.calls), api.MaxBatchOperations)), 0
+	q.calls = slices.DeleteFunc(q.calls, func(call *batchCall) bool {
+		isFull := len(calls) == api.MaxBatchOperations || nameBytes >= maxBatchNameBytes
+		if isFull || !takesAcquires && call.operation.Op == api.BatchAcquire {
+			return false
+		}
+		calls = append(calls, call)
+		nameBytes += len(call.operation.Namespace) + len(call.operation.Lock)
+		return true
+	})
+	return calls
 }
 
 // settle completes a call, unless nobody waits for it. batcher.mu is held.

@@ -40,6 +40,9 @@ const (
 	// handshake would cost it more than a stream saves for a while.
 	slowBatch = 200 * time.Millisecond
 	slowPause = time.Second
+	// leaderQueryInterval is the least time between two batches that are sent as requests only to learn a leader. Behind
+	// a proxy that hides it, they never do.
+	leaderQueryInterval = 100 * time.Millisecond
 )
 
 // streamPolicy decides when a client opens a stream.
@@ -51,6 +54,26 @@ type streamPolicy struct {
 	lastBatchAt time.Duration
 	pausedUntil time.Duration
 	isOpening   bool
+
+	misrouted     string // the leaderKey of the last group that a frame has found at another node, or ""
+	leaderQueryAt time.Duration
+}
+
+func (p *streamPolicy) noteMisrouted(leaderKey string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.misrouted = leaderKey
+}
+
+// takeLeaderQuery reports whether a group's batch should be sent as a request, whose response can name the leader.
+func (p *streamPolicy) takeLeaderQuery(leaderKey string, now time.Duration) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.misrouted == "" || p.misrouted != leaderKey || now < p.leaderQueryAt {
+		return false
+	}
+	p.misrouted, p.leaderQueryAt = "", now+leaderQueryInterval
+	return true
 }
 
 // noteBatch reports whether the client is busy.
@@ -102,7 +125,7 @@ func (c *Client) sendOnStream(
 	sentAt = c.clock()
 	isBusy := c.streamPolicy.noteBatch(sentAt)
 	pool, err := c.transports.pool(&c.Credentials, streamPoolKey(c.poolKey(node)))
-	if err != nil || pool.takeDueRequest(sentAt) || !isBusy {
+	if err != nil || pool.takeDueRequest(sentAt) || !isBusy || c.streamPolicy.takeLeaderQuery(r.namespace, sentAt) {
 		return c.sendTraced(ctx, node, r, timeout, answer) // which reports the error
 	}
 	token, tokenErr := c.accessToken()
@@ -127,6 +150,9 @@ func (c *Client) sendOnStream(
 	c.refreshNames(lookupInterval)
 	resp, err := stream.roundTrip(ctx, timeout, r.Body)
 	if err == nil {
+		if cutLeader(resp) && !c.IgnoreLeaderHints {
+			c.streamPolicy.noteMisrouted(r.namespace)
+		}
 		resp, err = c.checkResponse(node, wantedCluster, resp)
 		status, err := c.readResponse(node, hintedCluster, r, resp, err, answer)
 		if foreign, _ := errors.AsType[foreignError](err); foreign.isRefusal {
@@ -147,6 +173,14 @@ func (c *Client) sendOnStream(
 	// A grant may be from the frame, so its time counts from then.
 	_, _, err = c.sendTraced(ctx, node, r, timeout-(now-sentAt), answer)
 	return sentAt, true, err
+}
+
+// cutLeader removes leaderHeader from a frame, and reports whether it had one. Its value must not be used: a proxy that
+// removes the header, so that clients do not bypass it, cannot see into frames.
+func cutLeader(frame *http.Response) bool {
+	_, isSet := frame.Header[leaderHeader]
+	delete(frame.Header, leaderHeader)
+	return isSet
 }
 
 // takeDueRequest reports whether a batch should be sent as a request, because none was for requestInterval.
@@ -206,7 +240,11 @@ func (c *Client) upgrade(node string, req *http.Request, body []byte) (*http.Res
 			key: streamKey{node, token, req.Header.Get(clusterHeader)}, request: &http.Request{Header: req.Header},
 			home: &pool.streams, conn: conn, reader: bufio.NewReader(conn),
 		}
-		return stream.exchange(req.Context(), callTimeout, nil)
+		first, err := stream.exchange(req.Context(), c.paced(callTimeout), nil)
+		if err == nil {
+			cutLeader(first)
+		}
+		return first, err
 	case resp.StatusCode == http.StatusOK: // the node is older, or a proxy has dropped the headers
 		c.streamPolicy.pauseUntil(c.clock() + streamPause)
 	case resp.Header.Get(clusterHeader) == "":

@@ -40,7 +40,8 @@ type streamNode struct {
 	// onUpgrade, if set, handles a request with the header Upgrade first. It reports whether it has responded.
 	onUpgrade func(http.ResponseWriter) bool
 	// onFrame, if set, is called before the response to a frame. If it returns false, the stream is closed instead.
-	onFrame func(body string) bool
+	onFrame     func(body string) bool
+	frameHeader http.Header
 
 	mu      sync.Mutex
 	batches []sentBatch
@@ -128,7 +129,7 @@ func (n *streamNode) serveStream(w http.ResponseWriter, r *http.Request, respons
 	frame := []byte("HTTP/1.1 101 OK\r\nConnection: Upgrade\r\nUpgrade: " + batchstream.Protocol + "\r\n\r\n")
 	for ; ; frame = nil {
 		var body bytes.Buffer
-		_, err := conn.Write(batchstream.AppendResponse(frame, http.StatusOK, nil, response))
+		_, err := conn.Write(batchstream.AppendResponse(frame, http.StatusOK, n.frameHeader, response))
 		if err != nil || batchstream.Read(reader, &body, 1<<20) != nil {
 			return
 		}
@@ -192,6 +193,19 @@ func (n *streamNode) warmUp(c *Client) {
 	n.t.Helper()
 	n.cycle(c, busyBatches/2)
 	n.takeBatches(strings.Repeat("request ", busyBatches))
+}
+
+// A proxy may have removed the header from the responses to requests.
+func TestLeaderInAFrameIsOnlyAReasonToAsk(t *testing.T) {
+	withStreams(t, func(c *Client, n *streamNode) {
+		n.frameHeader = http.Header{leaderHeader: {"127.0.0.1:2"}, clusterHeader: {"one"}}
+		n.warmUp(c)
+		n.cycle(c, 3)
+		n.takeBatches("upgrade frame request frame frame frame")
+		if len(c.nodes.leaders) > 0 {
+			t.Errorf("the client has learned the leaders %v", c.nodes.leaders)
+		}
+	})
 }
 
 func TestOnlyABusyClientHasAStream(t *testing.T) {

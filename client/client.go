@@ -130,6 +130,7 @@ type Client struct {
 
 	lateKeepalives    lateKeepalives
 	streamPolicy      streamPolicy
+	pace              pace
 	contention        contention
 	crowd             *crowd
 	supersedeLines    supersedeLines

@@ -45,7 +45,9 @@ func hedge[T any](
 	}
 	if isSecondFinal {
 		c.nodes.noteFailure(c.clock(), node, true)
-		c.closeIdleConnectionsTo(node)
+		if !c.isClusterSlow() { // otherwise being overtaken is no sign of dead connections
+			c.closeIdleConnectionsTo(node)
+		}
 	}
 	return second, true
 }

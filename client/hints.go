@@ -25,6 +25,8 @@ import (
 // Probes run in the background, so no call waits for one. Without a ClusterID, requests to configured
 // addresses name no cluster: those addresses define it, and after a restore they lead to one with a new id.
 
+const leaderHeader = "Lockd-Leader"
+
 const (
 	// hintTimeout is how long a hint may be silent before a configured address gets the request.
 	hintTimeout = time.Second
@@ -54,7 +56,7 @@ func (c *Client) learnFrom(node, namespace string, header http.Header) {
 	if c.IgnoreLeaderHints {
 		return
 	}
-	leader, cluster := leaderURL(node, header.Get("Lockd-Leader")), header.Get(clusterHeader)
+	leader, cluster := leaderURL(node, header.Get(leaderHeader)), header.Get(clusterHeader)
 	if !c.nodes.isNamed(node) {
 		if leader != "" { // the leadership has moved, and only configured nodes give hints
 			c.nodes.forgetLeader(namespace)

@@ -247,7 +247,7 @@ func (c *Client) send(
 ) (sentAt time.Duration, err error) {
 	node := c.nodes.choose(c.clock(), r.namespace, nil)
 	if !c.nodes.isNamed(node) {
-		sentAt, err = c.sendTo(ctx, node, r, min(timeout, hintTimeout), answer)
+		sentAt, err = c.sendTo(ctx, node, r, min(timeout, c.paced(hintTimeout)), answer)
 		if !errors.As(err, new(hintError)) || ctx.Err() != nil {
 			return sentAt, err
 		}
@@ -471,15 +471,16 @@ func (c *Client) sendHedged(ctx context.Context, r *Request, answer any) error {
 	defer done()
 	node := c.nodes.choose(c.clock(), r.namespace, nil)
 	if !c.nodes.isNamed(node) {
-		_, err := c.send(ctx, r, callTimeout, answer) // which gives a hint little time
+		sentAt, err := c.send(ctx, r, c.paced(callTimeout), answer) // which gives a hint little time
+		c.pace.note(sentAt, c.clock(), err)
 		return err
 	}
 	type response struct {
 		body json.RawMessage
 		err  error
 	}
-	got, _ := hedge(ctx, c, node, hedgeDelay, func(ctx context.Context, node string) (got response, _ bool) {
-		_, got.err = c.sendTo(ctx, node, r, callTimeout, &got.body)
+	got, _ := hedge(ctx, c, node, c.paced(hedgeDelay), func(ctx context.Context, node string) (got response, _ bool) {
+		_, got.err = c.sendPaced(ctx, node, r, &got.body)
 		return got, isFinal(got.err)
 	})
 	if got.err != nil || answer == nil || got.body == nil {

@@ -1,0 +1,141 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"lockd/api"
+)
+
+func TestPaceFollowsTheResponses(t *testing.T) {
+	const s = time.Second
+	type request struct {
+		sentAt, took time.Duration
+		err          error
+	}
+	held, noLeader := &Error{*refusedHeld}, &Error{*problem(http.StatusServiceUnavailable, api.Unavailable)}
+	for name, tt := range map[string]struct {
+		requests       []request
+		now            time.Duration
+		hedge, timeout time.Duration
+	}{
+		"prompt":                  {[]request{{s, promptResponse, nil}}, 2 * s, s, 3 * s},
+		"somewhat slow":           {[]request{{s, 300 * time.Millisecond, held}}, 2 * s, 1200 * time.Millisecond, 3600 * time.Millisecond},
+		"very slow":               {[]request{{s, 2 * s, nil}}, 3 * s, 3 * s, 6 * s},
+		"slow long ago":           {[]request{{s, 2 * s, nil}}, 3*s + paceMemory, s, 3 * s},
+		"one prompt response":     {[]request{{s, 2 * s, nil}, {4 * s, 0, nil}}, 4 * s, 3 * s, 6 * s},
+		"prompt again":            {[]request{{s, 2 * s, nil}, {6 * s, 0, nil}}, 6 * s, s, 3 * s},
+		"all nodes are silent":    {[]request{{s, 3 * s, errSilentNode}}, 4 * s, 3 * s, 6 * s},
+		"one node is silent":      {[]request{{2 * s, 0, nil}, {s, 3 * s, errSilentNode}}, 4 * s, s, 3 * s},
+		"an election":             {[]request{{s, 2 * s, noLeader}}, 3 * s, s, 3 * s},
+		"a connection has broken": {[]request{{s, 2 * s, errConnection}}, 3 * s, s, 3 * s},
+	} {
+		c := &Client{clock: func() time.Duration { return tt.now }}
+		for _, r := range tt.requests {
+			c.pace.note(r.sentAt, r.sentAt+r.took, r.err)
+		}
+		if hedge, timeout := c.paced(hedgeDelay), c.paced(callTimeout); hedge != tt.hedge || timeout != tt.timeout {
+			t.Errorf("%s: the hedge is %v and the timeout %v, want %v and %v", name, hedge, timeout, tt.hedge, tt.timeout)
+		}
+	}
+}
+
+func TestSlowClusterGetsNoSecondRequests(t *testing.T) {
+	for _, owner := range []string{"", "not batched"} {
+		withBatches(t, func(t *testing.T, c *Client, f *batchCluster) {
+			f.answer = func(r *fakeRequest) any {
+				defer time.Sleep(2 * hedgeDelay)
+				return f.respond(r)
+			}
+			pair := func() {
+				l, err := c.TryLockWith(t.Context(), Options{Owner: owner}, Exclusive("a/x"))
+				if err != nil {
+					t.Fatal(err)
+				}
+				mustUnlock(t, l)
+			}
+			pair()
+			f.forgetRequests()
+			for range 10 {
+				pair()
+			}
+			if n := len(f.all()); n != 20 {
+				t.Errorf("with the owner %q, 10 pairs have taken %d requests", owner, n)
+			}
+		})
+	}
+}
+
+func TestLongWaitsDoNotSlowThePace(t *testing.T) {
+	withLockTable(t, func(t *testing.T, c *Client, _ *fakeCluster, table *lockTable) {
+		table.queueWriter("a")
+		_, err := c.LockWith(t.Context(), Options{MaxWait: 5 * time.Second}, Exclusive("a"))
+		if !errors.Is(err, ErrHeld) || c.isClusterSlow() {
+			t.Errorf("after %v, the hedge is %v", err, c.paced(hedgeDelay))
+		}
+	})
+}
+
+func TestCallsStayQueuedBehindAStalledBatch(t *testing.T) {
+	withBatches(t, func(t *testing.T, c *Client, f *batchCluster) {
+		f.onBatch = func(r *fakeRequest, b *api.BatchRequest) any {
+			time.Sleep(5*time.Second - f.elapsed())
+			return f.apply(r, b)
+		}
+		var running sync.WaitGroup
+		for i := range 100 {
+			running.Go(func() { cycle(t, c, fmt.Sprint("a/", i)) })
+			time.Sleep(50 * time.Millisecond)
+		}
+		running.Wait()
+		if n := len(f.sent("acquire")) + len(f.sent("release")); n > 0 {
+			t.Errorf("%d calls have taken the ordinary route", n)
+		}
+		f.wantAllFree()
+	})
+}
+
+func TestReleasesPassRefusedAcquires(t *testing.T) {
+	withBatches(t, func(t *testing.T, c *Client, f *batchCluster) {
+		first, second := take(t, c, "a/first"), take(t, c, "a/second")
+		var isOverloaded atomic.Bool
+		isOverloaded.Store(true)
+		f.onBatch = func(r *fakeRequest, b *api.BatchRequest) any {
+			isAcquire := func(op api.BatchOperation) bool { return op.Op == api.BatchAcquire }
+			if !isOverloaded.Load() || !slices.ContainsFunc(b.Operations, isAcquire) {
+				return f.apply(r, b)
+			}
+			response := failAll(b, api.Unavailable)
+			response.Results[0].Detail = "unavailable: overloaded; try again in 1s"
+			return response
+		}
+		var running sync.WaitGroup
+		for i := range 100 {
+			running.Go(func() { cycle(t, c, fmt.Sprint("a/", i)) })
+			synctest.Wait()
+		}
+		time.Sleep(time.Second)
+		began := f.elapsed()
+		if mustUnlock(t, first, second); f.elapsed() != began {
+			t.Errorf("the releases have waited for %v", f.elapsed()-began)
+		}
+		_, err := c.TryLock(t.Context(), Exclusive("a/late"))
+		if !errors.Is(err, errNoAnswer) || codeOf(err) != api.Unavailable || f.elapsed() != began+noAnswerTimeout {
+			t.Errorf("a queued try got %v after %v", err, f.elapsed()-began)
+		}
+		batches := len(f.sent("batch"))
+		isOverloaded.Store(false)
+		running.Wait()
+		if ordinary := len(f.sent("acquire")); ordinary > 0 || batches > 50 {
+			t.Errorf("the calls have taken %d ordinary requests and %d batches", ordinary, batches)
+		}
+		f.wantAllFree()
+	})
+}
