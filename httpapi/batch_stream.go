@@ -25,6 +25,10 @@ const (
 	// lastFrameTimeout is for the response that a stream still owes when the node ends it.
 	lastFrameTimeout = time.Second
 
+	// leaderInFrame replaces the leader's address, because a proxy that hides it from clients cannot see into frames.
+	// It is no address, so it only makes the client ask again in a request.
+	leaderInFrame = "another node"
+
 	switchToFrames = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + batchstream.Protocol +
 		"\r\n\r\n"
 )
@@ -136,6 +140,9 @@ func (b *batchStream) serve(ctx context.Context) error {
 		if ctx.Err() != nil { // the new deadline may have replaced those of hurry
 			b.hurry()
 			b.response.markLast()
+		}
+		if leader := b.response.header["Lockd-Leader"]; len(leader) > 0 {
+			leader[0] = leaderInFrame
 		}
 		frame = batchstream.AppendResponse(frame, b.response.status, b.response.header, b.response.body)
 		if _, err := b.conn.Write(frame); err != nil || b.response.isLast() {

@@ -91,6 +91,14 @@ func (s *testStream) wantClosed() {
 	}
 }
 
+// A proxy that hides the leader's address cannot remove it from a frame.
+func TestFramesDoNotNameTheLeader(t *testing.T) {
+	s := start(t, hintingService{new(fakeService)}).openStream()
+	if got := s.ask(lanedAcquire).header.Get("Lockd-Leader"); got != leaderInFrame {
+		t.Errorf("a frame has the leader %q", got)
+	}
+}
+
 func TestFramesAreJudgedAndCountedLikeRequests(t *testing.T) {
 	token, known := tokenFor(1, "ci", "lock:jobs")
 	svc := &fakeService{policy: policyOf(known)}
