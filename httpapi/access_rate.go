@@ -4,6 +4,9 @@ import (
 	"context"
 	"net/http"
 	"sync"
+	"time"
+
+	"lockd/internal/overload"
 )
 
 // visitCharge is the one charge to the caller's rate for all requests that a web page sends to the API. A page can
@@ -18,6 +21,28 @@ type visitChargeKey struct{}
 // withOneCharge returns the request for a web page, whose context the page passes on to its own requests.
 func withOneCharge(r *http.Request) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), visitChargeKey{}, new(visitCharge)))
+}
+
+// chargeRateOrDefer is chargeRate, but leaves the refusal of an acquire with a key to limitNewWaits. That may be a
+// further request of a queued wait, which would lose its place (R47).
+func (x *requestContext) chargeRateOrDefer(rt *route, r *http.Request) error {
+	if rt.countedAs != asAcquire || len(r.Header[idempotencyHeader]) == 0 {
+		return x.chargeRate(r)
+	}
+	x.rateRefusal = x.server.guard.TryRequest(&x.caller.Caller)
+	return nil
+}
+
+// limitNewWaits applies a deferred refusal to an acquire. It returns the request with which a wait is refused unless its
+// group knows it.
+func (x *requestContext) limitNewWaits(r *http.Request, wait time.Duration) (*http.Request, error) {
+	switch {
+	case x.rateRefusal == nil:
+		return r, nil
+	case wait == 0:
+		return nil, x.server.guard.NoteRefusal(x.rateRefusal)
+	}
+	return r.WithContext(overload.RefuseNewWork(r.Context(), x.rateRefusal)), nil
 }
 
 // chargeRate counts a request against the rate of its caller, and returns an error if it exceeds the quota.

@@ -112,6 +112,23 @@ func (f *rateFixture) storedKeys() (keys int) {
 	return keys
 }
 
+// Covers R47.
+func TestRateAdmitsTheFurtherRequestsOfAQueuedWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const wait = `{"wait":"5s"}`
+		f := newRateFixture(t)
+		f.withinRate(acquirePath, `{"ttl":"1h"}`).wantStatus(http.StatusOK)
+		key, first := f.newKey(), make(chan *answered)
+		go func() { first <- f.withinRate(acquirePath, wait, key...) }()
+		time.Sleep(time.Second + 100*time.Millisecond)
+
+		f.call("POST", acquirePath, wait, f.newKey()...).wantProblem(http.StatusTooManyRequests, "quota_exceeded")
+		f.call("POST", acquirePath, `{}`, f.newKey()...).wantProblem(http.StatusTooManyRequests, "quota_exceeded")
+		f.call("POST", acquirePath, wait, key...).wantProblem(http.StatusConflict, "lock_held")
+		(<-first).wantProblem(http.StatusConflict, "lock_held")
+	})
+}
+
 // One caller must not fill the budget of keys, which the acquires of all callers need. The test floods every route that
 // the rule lock allows, so it finds a new one that stores keys outside the rate. The lanes of batches have their own
 // budget, of which refusals get only a half (R31).

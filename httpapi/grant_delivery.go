@@ -27,6 +27,10 @@ type pendingGrant struct {
 
 // acquireForClient acquires locks on the terms of a request, and waits as long as they say.
 func (s *Server) acquireForClient(x *requestContext, r *http.Request, t *acquireOptions, locks []*leasepb.LockRequest) (*pendingGrant, error) {
+	r, err := x.limitNewWaits(r, time.Duration(t.Wait))
+	if err != nil {
+		return nil, err
+	}
 	secrets, err := s.loadLeaseProofs(r.Context())
 	if err != nil {
 		return nil, err
@@ -76,6 +80,8 @@ func (s *Server) acquireForClient(x *requestContext, r *http.Request, t *acquire
 		}
 	}
 	switch {
+	case x.rateRefusal != nil && errors.Is(err, x.rateRefusal):
+		return nil, s.guard.NoteRefusal(err)
 	case errors.Is(err, guard.ErrTooManyWaits):
 		s.countFullWaitRoom()
 	case x.waitsFor.mayOverlap && hasTimedOut(err):

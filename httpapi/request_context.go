@@ -24,6 +24,7 @@ type requestContext struct {
 	matchedRoute *route // nil until a route has matched, and after the metrics are reported
 	pathVars     pathVars
 	waitsFor     waitRequest // set by an acquire
+	rateRefusal  error       // see chargeRateOrDefer
 	// namespace is the only one that the request is about, if a leader decides the request.
 	namespace string
 	caller    guard.Caller

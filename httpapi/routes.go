@@ -258,7 +258,7 @@ func (rt *route) checkAndHandle(x *requestContext, r *http.Request) error {
 func (rt *route) handle(x *requestContext, r *http.Request) error {
 	// A withdrawal counts only if its key is new, which executeWithdrawal finds out.
 	if rt.needs == access.Read || rt.needs == access.Lock && !isWithdrawal(r) {
-		if err := x.chargeRate(r); err != nil {
+		if err := x.chargeRateOrDefer(rt, r); err != nil {
 			return err
 		}
 	}

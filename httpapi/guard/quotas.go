@@ -142,15 +142,19 @@ func (u *callerUsage) beginWait(caller string) (end func(), err error) {
 // CountRequest counts a request against RequestsPerSecond, and returns an error if it exceeds
 // the quota.
 func (g *Guard) CountRequest(c *access.Caller) error {
-	return g.noteRefusal(g.usage.countRequest(c.Name, time.Now()))
+	return g.NoteRefusal(g.TryRequest(c))
 }
+
+// TryRequest is CountRequest for a request that may be served in spite of the error. If it is not, the caller must
+// call NoteRefusal.
+func (g *Guard) TryRequest(c *access.Caller) error { return g.usage.countRequest(c.Name, time.Now()) }
 
 // CountRequests is CountRequest for n operations of a batch. It returns how many of them the quota allows, and an
 // error if these are not all.
 func (g *Guard) CountRequests(c *access.Caller, n int) (allowed int, err error) {
 	allowed, err = g.usage.countRequests(c.Name, n, time.Now())
 	for range n - allowed {
-		g.noteRefusal(err)
+		g.NoteRefusal(err)
 	}
 	return allowed, err
 }
@@ -165,18 +169,18 @@ func (g *Guard) CountRelease(c *access.Caller, endsNothing func() bool) error {
 	if err == nil || !endsNothing() {
 		return nil
 	}
-	return g.noteRefusal(err)
+	return g.NoteRefusal(err)
 }
 
 // BeginWait counts a request that waits. It returns an error if too many requests of the caller
 // wait. end must be called once.
 func (g *Guard) BeginWait(c *Caller) (end func(), err error) {
 	end, err = g.usage.beginWait(c.Name)
-	return end, g.noteRefusal(err)
+	return end, g.NoteRefusal(err)
 }
 
-// noteRefusal reports an error of callerUsage to the metrics, and returns it.
-func (g *Guard) noteRefusal(err error) error {
+// NoteRefusal reports the error of a quota to the metrics, and returns it.
+func (g *Guard) NoteRefusal(err error) error {
 	if err != nil && g.cfg.CountRefusal != nil {
 		g.cfg.CountRefusal(QuotaOf(err))
 	}
