@@ -27,6 +27,7 @@ import (
 	"lockd/internal/audit"
 	"lockd/internal/cmdline"
 	"lockd/internal/listener"
+	"lockd/internal/overload"
 	"lockd/internal/platform"
 	"lockd/metrics"
 	"lockd/sharding"
@@ -104,6 +105,7 @@ func runNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	ctx = reloadOnHangup(ctx, &background, logger)
+	background.Go(func() { overload.WarnOfStarvation(ctx, logger) })
 	certificates, err := openPeerCertificates(c, logger, m)
 	if err != nil {
 		return markWrongCertificate(err)

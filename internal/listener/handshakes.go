@@ -2,16 +2,22 @@ package listener
 
 import (
 	"crypto/tls"
-	"runtime"
 	"time"
 
 	"lockd/internal/listener/handshake"
+	"lockd/internal/overload"
 )
 
-// handshakeBudget returns how much work of handshakes may be ahead of raft and of established connections.
-func handshakeBudget() time.Duration {
-	const perProcessor = 5 * time.Millisecond
-	return perProcessor * time.Duration(runtime.GOMAXPROCS(0))
+// acceptCost is about eight times the CPU time that a connection needs before it reaches the gate, and if it gives up.
+const acceptCost = time.Millisecond
+
+// yieldIfDue keeps a burst of new connections from filling the scheduler's queue before the gate sees them. The more
+// other work there is, the more are accepted in one turn, so that they still get their part of a busy node.
+func (l *Listener) yieldIfDue() {
+	if l.acceptsLeft <= 0 {
+		l.acceptsLeft = 1 + int(overload.BeginTurn().Wait.CPU/acceptCost)
+	}
+	l.acceptsLeft--
 }
 
 // admitHandshakes makes each handshake pass the gate before next configures it. Peers have another listener, and so

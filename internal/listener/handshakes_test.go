@@ -21,7 +21,7 @@ func TestWaitingHandshakeGivesWayToEstablishedConnections(t *testing.T) {
 			<-finish
 		}
 		return c.currentConfig(hello)
-	}, handshake.NewGate(0)).listenerConfig()
+	}, handshake.NewGate()).listenerConfig()
 	s := startLimited(t, 3, func(l net.Listener) net.Listener { return tls.NewListener(l, config) })
 	addr, holder := s.listener.Addr().String(), c.httpClient()
 	renew := func() {

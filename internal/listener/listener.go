@@ -48,6 +48,7 @@ type Listener struct {
 	refusals       zerolog.Logger // has one line in each interval
 	slowHandshakes zerolog.Logger // likewise
 	isClosed       atomic.Bool
+	acceptsLeft    int // see yieldIfDue; belongs to the goroutine that accepts
 
 	mu        sync.Mutex
 	openConns int
@@ -95,6 +96,9 @@ func (l *Listener) MaxConns() int { return l.maxConns }
 // Accept implements net.Listener.
 func (l *Listener) Accept() (net.Conn, error) {
 	for {
+		if l.patience > 0 { // other nodes never wait
+			l.yieldIfDue()
+		}
 		conn, err := l.Listener.Accept()
 		if err != nil {
 			return nil, err

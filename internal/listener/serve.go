@@ -45,7 +45,7 @@ func NewTLS(files *TLSFiles, issued func() (tls.Certificate, error), allowsPlain
 	if files.cas != nil {
 		source = files.cas.acceptCertificates(source)
 	}
-	source = admitHandshakes(source, handshake.NewGate(handshakeBudget()))
+	source = admitHandshakes(source, handshake.NewGate())
 	return &TLS{config: source.listenerConfig(), cas: files.cas, allowsPlain: allowsPlain}
 }
 

@@ -60,7 +60,7 @@ func (s *keySource) usesDiscovery() bool { return len(s.issuer.JWKS) == 0 }
 // An unknown key may be one that the issuer has just published. Only a fetch that began after the JWT arrived proves
 // otherwise, so the request waits for one. Refusing it because the last fetch was recent would let anybody lock out the
 // callers of a new key, by sending JWTs with invented key ids.
-func (s *keySource) verify(ctx context.Context, t *parsedJWT, signatures signatureGate) (*keySet, error) {
+func (s *keySource) verify(ctx context.Context, t *parsedJWT, signatures *signatureGate) (*keySet, error) {
 	arrived := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, s.fetcher.maxWait)
 	defer cancel()

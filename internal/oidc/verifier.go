@@ -26,7 +26,7 @@ type Config struct {
 type Verifier struct {
 	fetcher    *fetcher
 	cache      *cache
-	signatures signatureGate
+	signatures *signatureGate
 
 	mu        sync.Mutex
 	sources   []*keySource

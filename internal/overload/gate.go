@@ -18,7 +18,8 @@ type Gate struct {
 	createdAt time.Time
 
 	mu      sync.Mutex
-	free    int
+	width   int
+	taken   int
 	clock   Clock
 	waiters list.List // of *gateWaiter
 }
@@ -30,14 +31,14 @@ type gateWaiter struct {
 
 // NewGate returns a gate for width requests, which refuses those that have waited for maxAge on a Clock.
 func NewGate(width int, maxAge time.Duration) *Gate {
-	return &Gate{free: width, maxAge: maxAge, createdAt: time.Now()}
+	return &Gate{width: width, maxAge: maxAge, createdAt: time.Now()}
 }
 
 // Enter waits for a place, which the caller must return with Leave. It fails with ErrShed or the cause of ctx.
 func (g *Gate) Enter(ctx context.Context) error {
 	g.mu.Lock()
-	if g.free > 0 {
-		g.free--
+	if g.taken < g.width && g.waiters.Len() == 0 {
+		g.taken++
 		g.mu.Unlock()
 		return nil
 	}
@@ -58,18 +59,26 @@ func (g *Gate) Enter(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// Leave passes a place on to the first waiter that is not too old.
+// SetWidth changes the number of places, which must be positive. Waiters get new ones at the next Leave.
+func (g *Gate) SetWidth(width int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.width = width
+}
+
+// Leave returns a place, and passes the free ones on to the first waiters that are not too old.
 func (g *Gate) Leave() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.clock.NoteProgress(time.Since(g.createdAt))
-	for g.waiters.Len() > 0 {
+	g.taken--
+	for g.taken < g.width && g.waiters.Len() > 0 {
 		w := g.waiters.Remove(g.waiters.Front()).(*gateWaiter)
-		if g.clock.Now()-w.queuedAt <= g.maxAge {
-			w.verdict <- nil
-			return
+		if g.clock.Now()-w.queuedAt > g.maxAge {
+			w.verdict <- ErrShed
+			continue
 		}
-		w.verdict <- ErrShed
+		g.taken++
+		w.verdict <- nil
 	}
-	g.free++
 }

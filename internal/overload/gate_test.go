@@ -41,8 +41,8 @@ func TestGate(t *testing.T) {
 				})
 			}
 			requests.Wait()
-			if served.Load() != c.wantServed || gate.free != 1 {
-				t.Errorf("%s: served %d, want %d; %d places are free", name, served.Load(), c.wantServed, gate.free)
+			if served.Load() != c.wantServed || (gate.width-gate.taken) != 1 {
+				t.Errorf("%s: served %d, want %d; %d places are free", name, served.Load(), c.wantServed, (gate.width - gate.taken))
 			}
 		})
 	}
@@ -55,11 +55,12 @@ func TestCancelledWaiterTakesNoPlace(t *testing.T) {
 	cancel()
 	second := gate.Enter(ctx)
 	gate.Leave()
-	if first != nil || !errors.Is(second, context.Canceled) || gate.free != 1 {
-		t.Errorf("got %v and %v; %d places are free", first, second, gate.free)
+	if first != nil || !errors.Is(second, context.Canceled) || (gate.width-gate.taken) != 1 {
+		t.Errorf("got %v and %v; %d places are free", first, second, (gate.width - gate.taken))
 	}
 }
 
+// These scans get no CPU, like those in a small container, so each is followed by a rest.
 func TestScansAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, began := NewProcess(zerolog.Nop()), time.Now()
@@ -67,7 +68,7 @@ func TestScansAreBounded(t *testing.T) {
 			p.RunScan(func() { time.Sleep(time.Second) })
 		}
 		p.Close()
-		if took := time.Since(began); took != 3*time.Second {
+		if took := time.Since(began); took != 3*(time.Second+maxScanRest) {
 			t.Errorf("three scans of a second for each slot took %v", took)
 		}
 	})

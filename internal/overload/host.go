@@ -27,8 +27,12 @@ type Host interface {
 	NoteShed(group uint64, kind Kind, count int)
 }
 
-// logInterval is the least time between two warnings.
-const logInterval = 10 * time.Second
+const (
+	// logInterval is the least time between two warnings.
+	logInterval = 10 * time.Second
+	// maxScanRest bounds the pause after a scan, during which the process may have been stopped.
+	maxScanRest = 500 * time.Millisecond
+)
 
 // Process is the Host of all groups of a real node. It is safe for concurrent use.
 type Process struct {
@@ -38,7 +42,7 @@ type Process struct {
 	scans      sync.WaitGroup
 }
 
-// NewProcess returns a Process whose scans use at most half of the processors.
+// NewProcess returns a Process whose scans use at most half of its processors, and of its CPU time.
 func NewProcess(log zerolog.Logger) *Process {
 	return &Process{
 		log:        log.Sample(&zerolog.BurstSampler{Burst: 1, Period: logInterval}),
@@ -52,9 +56,12 @@ func (p *Process) RunScan(scan func()) {
 	p.scans.Go(func() {
 		p.scanSlots <- struct{}{}
 		defer func() { <-p.scanSlots }()
-		// A goroutine that another has woken runs next. Scans would pass a processor on among themselves.
-		runtime.Gosched()
+		turn := BeginTurn()
 		scan()
+		// If the process has had less than one processor, as in a small container, the scan has used up its limit. The
+		// others then get as much time without a scan.
+		work := turn.End().Work
+		time.Sleep(min(work.Elapsed-work.CPU, maxScanRest))
 	})
 }
 

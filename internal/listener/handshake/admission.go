@@ -6,9 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"runtime"
 	"sync/atomic"
 	"time"
+
+	"lockd/internal/overload"
 )
 
 var errEarlyData = errors.New("the client has sent data before the response to its hello")
@@ -20,9 +21,9 @@ var errEarlyData = errors.New("the client has sent data before the response to i
 // The zero value passes all reads through. Pause may be called from any goroutine. Until End, the other methods must
 // be called by the one that runs the handshake.
 type Admission struct {
-	gate      atomic.Pointer[Gate]      // from Begin to End
-	turnBegan atomic.Pointer[time.Time] // nil without a slot
-	readAhead chan readResult           // of the read that Begin has left open, or nil
+	gate      atomic.Pointer[Gate]          // from Begin to End
+	turn      atomic.Pointer[overload.Turn] // nil without a slot
+	readAhead chan readResult               // of the read that Begin has left open, or nil
 }
 
 type readResult struct {
@@ -75,12 +76,9 @@ func (a *Admission) await(w *waiter, conn net.Conn, setStale func(bool)) error {
 	}
 }
 
-// useSlot lets all runnable goroutines go first. Otherwise handshakes would pass a processor on among themselves, and
-// with a single processor they would queue in the scheduler, because each would find the gate free.
-func (a *Admission) useSlot() {
-	runtime.Gosched()
-	a.turnBegan.Store(new(time.Now()))
-}
+// useSlot lets all runnable goroutines go first. With a single processor, handshakes would otherwise queue in the
+// scheduler, because each would find the gate free.
+func (a *Admission) useSlot() { a.turn.Store(overload.BeginTurn()) }
 
 // Read reads from the connection that Begin was given. During the handshake, it returns data only with a slot.
 func (a *Admission) Read(conn net.Conn, b []byte) (int, error) {
@@ -108,8 +106,8 @@ func (a *Admission) Pause() {
 	if g == nil {
 		return
 	}
-	if began := a.turnBegan.Swap(nil); began != nil {
-		g.leave(time.Since(*began))
+	if turn := a.turn.Swap(nil); turn != nil {
+		g.leave(turn.End())
 	}
 }
 

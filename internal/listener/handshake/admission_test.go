@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"lockd/internal/overload"
 )
 
 // The hellos of two TLS libraries.
@@ -41,7 +43,7 @@ func (c *connection) RemoteAddr() net.Addr { return c.remote }
 
 func runAtGate(t *testing.T, test func(*fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fixture{t: t, gate: NewGate(0), admitted: make(chan *connection, 1)}
+		f := &fixture{t: t, gate: NewGate(), admitted: make(chan *connection, 1)}
 		f.connect("first", "10.0.0.1", library)
 		f.first = <-f.admitted
 		test(f)
@@ -85,34 +87,19 @@ func (f *fixture) wantOrder(want ...string) {
 	}
 }
 
-// A busy node lets each turn wait for all other goroutines, so one slot would admit only a few connections a second.
-func TestSlotsFitIntoTheBudget(t *testing.T) {
-	g := NewGate(10 * time.Millisecond)
-	for _, tt := range []struct {
-		cost time.Duration
-		want int
-	}{
-		{time.Microsecond, 49},
-		{3 * time.Millisecond, 3},
-		{time.Hour, 1},
-		{900 * time.Microsecond, 11},
-	} {
-		for range 200 {
-			g.resume()
-			g.leave(tt.cost)
-		}
-		slots := 0
-		w := g.enter(library, nil)
-		for ; w == nil; w = g.enter(library, nil) {
-			slots++
-		}
-		g.abandon(w)
-		for range slots {
-			g.leave(tt.cost)
-		}
-		if slots != tt.want {
-			t.Errorf("turns of %v have %d slots, want %d", tt.cost, slots, tt.want)
-		}
+func TestTurnsSetTheNumberOfSlots(t *testing.T) {
+	g := NewGate()
+	turn := overload.Turn{Work: overload.Span{Elapsed: time.Millisecond, CPU: time.Millisecond}}
+	for range 1000 {
+		g.resume()
+		g.leave(turn)
+	}
+	slots := 0
+	for g.enter(library, nil) == nil {
+		slots++
+	}
+	if slots != 5 {
+		t.Errorf("turns of 1 ms on one processor have %d slots, want 5", slots)
 	}
 }
 

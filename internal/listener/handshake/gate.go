@@ -12,6 +12,8 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"lockd/internal/overload"
 )
 
 const (
@@ -19,29 +21,20 @@ const (
 	staleAge = 500 * time.Millisecond
 	// crowdSize is the number of waiting connections from which on their source address counts as a crowd.
 	crowdSize = 8
-	// The bounds of a turn's cost. Cheap turns must not open the gate wide for the expensive ones that may follow, and
-	// a paused process must not close it for long.
-	minTurnCost, maxTurnCost = 200 * time.Microsecond, 100 * time.Millisecond
-	// costSmoothing is the number of turns over which their cost is averaged.
-	costSmoothing = 8
 )
 
 // Gate bounds the work of handshakes that is ahead of any other goroutine. It is safe for concurrent use.
 //
-// A handshake needs a slot for each of its turns at the processor. There are as many slots as fit into a budget of
-// time, by the cost of the last turns. No fixed number would do: a few handshakes with a large RSA key delay raft,
-// while a busy node, where each turn waits for all other goroutines, needs many slots to admit anybody in time.
+// A handshake needs a slot for each of its turns at the processor, and an overload.Share says how many slots there are.
 //
 // It refuses nobody: a waiting connection costs no CPU, while a refused client would dial again, or fail if it is a
 // script. Handshakes that have begun go first. The others wait in one queue for each class, and the classes alternate.
 type Gate struct {
-	budget time.Duration
-
 	mu       sync.Mutex
-	taken    int           // slots
-	turnCost time.Duration // a moving average
-	resuming list.List     // of chan struct{}, the oldest first
-	rotation list.List     // of *queue, none of them empty
+	taken    int // slots
+	share    overload.Share
+	resuming list.List // of chan struct{}, the oldest first
+	rotation list.List // of *queue, none of them empty
 	queues   map[class]*queue
 	bySource map[netip.Addr]int // waiters in the queues
 }
@@ -70,16 +63,13 @@ type waiter struct {
 	element  *list.Element // in queue.waiters
 }
 
-// NewGate returns a gate that admits work for about the budget at a time, and always at least one handshake.
-func NewGate(budget time.Duration) *Gate {
-	return &Gate{
-		budget: budget, turnCost: time.Millisecond,
-		queues: make(map[class]*queue), bySource: make(map[netip.Addr]int),
-	}
+// NewGate returns a gate at which nobody waits.
+func NewGate() *Gate {
+	return &Gate{queues: make(map[class]*queue), bySource: make(map[netip.Addr]int)}
 }
 
 // hasFreeSlot is false whenever somebody waits. The caller holds g.mu.
-func (g *Gate) hasFreeSlot() bool { return g.taken < max(1, int(g.budget/g.turnCost)) }
+func (g *Gate) hasFreeSlot() bool { return g.taken < g.share.Slots() }
 
 // enter takes a slot for a new handshake and returns nil, or else returns its waiter.
 func (g *Gate) enter(hello *tls.ClientHelloInfo, remote net.Addr) *waiter {
@@ -132,11 +122,11 @@ func (g *Gate) abandon(w *waiter) {
 	g.remove(w)
 }
 
-// leave returns a slot whose turn has taken cost.
-func (g *Gate) leave(cost time.Duration) {
+// leave returns the slot of a turn.
+func (g *Gate) leave(turn overload.Turn) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.turnCost += (min(max(cost, minTurnCost), maxTurnCost) - g.turnCost) / costSmoothing
+	g.share.Note(turn)
 	g.returnSlot()
 }
 
