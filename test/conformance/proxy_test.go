@@ -61,8 +61,9 @@ var leaseSecret = regexp.MustCompile(`[0-9a-z]{32}\.[\w-]{16,}`)
 
 // A proxy has one address for each node, and is the only way from a client to the cluster.
 type proxy struct {
-	addrs    []string
-	requests atomic.Int64 // received so far
+	addrs       []string
+	requests    atomic.Int64 // received so far
+	connections atomic.Int64 // accepted so far
 	// exposure is a request with a lease's secret in its URL, which real proxies log. A client may send one only after
 	// a response that the node lacks the route with the secret in the body.
 	exposure     atomic.Pointer[request]
@@ -113,6 +114,7 @@ type proxyListener struct {
 // Accept holds a new connection back while the proxy is full. Later ones wait in the kernel's backlog.
 func (l proxyListener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
+	l.proxy.connections.Add(1)
 	for err == nil && l.proxy.isFull.Load() && l.proxy.closed.Err() == nil {
 		time.Sleep(100 * time.Millisecond)
 	}

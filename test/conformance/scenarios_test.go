@@ -117,6 +117,7 @@ var scenarios = append(troubleScenarios(), []scenario{
 	{name: "many-waits-at-frozen-node", run: manyWaitsAtFrozenNode, isForLibraries: true},
 	{name: "short-limit-at-hung-node", run: shortLimitAtHungNode, only: librariesExceptGo},
 	{name: "slow-node", run: slowNode},
+	{name: "slow-cluster", run: slowCluster, isForLibraries: true, needsCalm: true},
 	{name: "outage", run: outage},
 	{name: "own-terms", run: ownTerms},
 	{name: "hold", run: hold},
