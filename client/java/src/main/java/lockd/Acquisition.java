@@ -283,7 +283,7 @@ final class Acquisition {
         if (!isSilent && !plan.isTry() && now - oldestAt > Attempts.TIMEOUT_MS) {
             servedAt = now;
         }
-        if (!want.terms().isJob && (!isSilent || servedAt <= failed.sentAt())) { // a job reports by its result
+        if (!isSilent || servedAt <= failed.sentAt()) {
             session.outages.noteFailure(servedAt, want::action, attempts);
         }
     }

@@ -4,7 +4,7 @@ package lockd;
 public final class ClientClosedException extends LockdException {
     private static final long serialVersionUID = 1L;
 
-    /** Makes the exception, as for an application's tests. */
+    /** Makes the exception, as for an application's tests. Its code is {@code client_closed}. */
     public ClientClosedException() {
         super("client_closed", "the lockd client is closed");
     }

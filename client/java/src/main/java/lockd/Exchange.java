@@ -61,7 +61,8 @@ final class Exchange<T> {
         return result;
     }
 
-    void handle(HttpResponse response) {
+    /** Returns what a response means, for {@link #complete}. */
+    Response<T> interpret(HttpResponse response) {
         int status = response.status();
         String text = response.body();
         boolean isSuccess = status / 100 == 2;
@@ -70,42 +71,46 @@ final class Exchange<T> {
         String clusterId = Objects.requireNonNullElse(response.header(ClusterCheck.HEADER), "");
         Failure foreign = transport.cluster.check(node, clusterId, !isSuccess && (problem == null || status >= 500));
         if (foreign != null) {
-            fail(foreign);
-            return;
+            return failed(foreign);
         }
         String leader = response.header("Lockd-Leader");
         if (leader != null && !isRenewal()) {
             transport.nodes.noteLeader(request.namespace(), leader);
         }
         if (isSuccess) {
-            succeed(status, text);
-        } else if (problem == null && text.contains(WRONG_SCHEME)) {
-            fail(Failure.of(Failure.Kind.REFUSED, "this is an " + WRONG_SCHEME + ": use an https:// address"));
-        } else {
-            fail(Failure.ofStatus(status, problem, status == UNAUTHORIZED && transport.token.isStale(bearer)));
+            return interpretSuccess(status, text);
+        }
+        if (problem == null && text.contains(WRONG_SCHEME)) {
+            return failed(Failure.of(Failure.Kind.REFUSED, "this is an " + WRONG_SCHEME + ": use an https:// address"));
+        }
+        return failed(Failure.ofStatus(status, problem, status == UNAUTHORIZED && transport.token.isStale(bearer)));
+    }
+
+    void complete(Response<T> response) {
+        if (!response.isServed() && !result.isDone()) {
+            transport.nodes.noteFailure(node);
+        }
+        if (!result.complete(response) && response.failure() == null) {
+            onLateSuccess.accept(response);
         }
     }
 
     void timeOut() {
-        fail(Failure.of(Failure.Kind.SILENT, "no response in time"));
+        complete(failed(Failure.of(Failure.Kind.SILENT, "no response in time")));
     }
 
     void failWith(Throwable error) {
-        fail(Failure.of(Failure.Kind.TRANSIENT, describe(error)));
+        complete(failed(Failure.of(Failure.Kind.TRANSIENT, describe(error))));
     }
 
-    private void succeed(int status, String text) {
+    private Response<T> interpretSuccess(int status, String text) {
         boolean hasNoBody = request.type() == Void.class;
         T value = hasNoBody ? null : parse(text, request.type());
         if (hasNoBody ? status == NO_CONTENT : value != null && request.isValid().test(value)) {
-            Response<T> success = new Response<>(node, sentAt, value, null);
-            if (!result.complete(success)) {
-                onLateSuccess.accept(success);
-            }
-        } else {
-            fail(Failure.of(Failure.Kind.TRANSIENT,
-                    "the response does not fit the request: check the proxy, and that the node has v0.8.0 or later"));
+            return new Response<>(node, sentAt, value, null);
         }
+        return failed(Failure.of(Failure.Kind.TRANSIENT,
+                "the response does not fit the request: check the proxy, and that the node has v0.8.0 or later"));
     }
 
     /** Returns null for anything else. The exception could quote a secret. */
@@ -117,14 +122,8 @@ final class Exchange<T> {
         }
     }
 
-    private void fail(Failure failure) {
-        if (result.isDone()) {
-            return;
-        }
-        if (failure.isRetryable()) {
-            transport.nodes.noteFailure(node);
-        }
-        result.complete(new Response<>(node, sentAt, null, proxy == null ? failure : failure.throughProxy(proxy)));
+    private Response<T> failed(Failure failure) {
+        return new Response<>(node, sentAt, null, proxy == null ? failure : failure.throughProxy(proxy));
     }
 
     /** The JDK wraps its errors, and the innermost may have no message. */

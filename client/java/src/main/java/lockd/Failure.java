@@ -40,7 +40,8 @@ record Failure(Kind kind, String detail, Wire.Problem problem) {
     /** Names the proxy, unless a node has sent the error. Few people expect the JVM's settings to apply to lockd. */
     Failure throughProxy(String proxy) {
         return problem != null ? this : of(kind, detail + " (through the JVM's proxy " + proxy
-                + "; to connect directly, add the node to the property http.nonProxyHosts)");
+                + "; to connect directly, add the node's host without its port to the property http.nonProxyHosts, "
+                + "where hosts are separated by |)");
     }
 
     boolean isRetryable() {

@@ -14,7 +14,7 @@ import java.util.List;
  */
 final class Flight {
     private static final long CONNECT_TIMEOUT_MS = 10_000;
-    /** For how long a renewal relies on DNS or a new connection. The shortest TTL leaves more time than this. */
+    /** For how long DNS, or the new connection of a renewal, is awaited alone. The shortest TTL leaves more time. */
     private static final long PATIENCE_MS = 200;
     /** At each node, for old connections and again for new ones, so that silent new ones displace none that works. */
     private static final int MAX_OVERDUE = 2;
@@ -85,7 +85,7 @@ final class Flight {
 
     private void advance() {
         try {
-            if (isOver || connection == null && !reuse() && !dial()) {
+            if (isOver || connection == null && (awaitsLookup() || !reuse() && !dial())) {
                 return;
             }
             if (!connection.establish(lane.buffer) || !transfer()) {
@@ -106,17 +106,33 @@ final class Flight {
         if (isSent && response == null) {
             return false;
         }
-        giveBack(); // first, because the response may cause the next request
-        if (response != null) {
-            exchange.handle(response);
+        if (response == null) {
+            giveBack(false);
+        } else {
+            deliver(exchange, response);
         }
         lane.flights.remove(this);
         return true;
     }
 
+    private <T> void deliver(Exchange<T> receiver, HttpResponse http) {
+        Response<T> response = receiver.interpret(http);
+        giveBack(response.needsRetry()); // first, because the response may cause the next request
+        receiver.complete(response);
+    }
+
+    /** After a change of DNS, an idle connection may lead to another cluster, which would grant the same lock again. */
+    private boolean awaitsLookup() {
+        long now = clock.now();
+        if (node.router.recent(now) != null || isRenewal) { // a renewal only begins the lookup, for later requests
+            return false;
+        }
+        node.router.notifyLater(lane.onLookup);
+        return node.router.recent(now) == null && now - node.router.wantedAt() < PATIENCE_MS;
+    }
+
     private boolean reuse() {
         long now = clock.now();
-        node.router.recent(now); // later requests follow a change of DNS
         boolean isHolder = lane.transport.isHolder();
         for (Pool.Idle idle; (idle = node.pool.take(isRenewal, isHolder, this::fits, now)) != null; ) {
             if (adopt(idle)) {
@@ -211,15 +227,19 @@ final class Flight {
         return other.isOverdue && other.node == node && (other.reused == null) == (reused == null);
     }
 
-    /** A renewal's connection is ranked by its request, so that a slow one does not hide one that has overtaken it. */
-    private void giveBack() {
+    /**
+     * A renewal's connection is ranked by its request, so that a slow one does not hide one that has overtaken it.
+     * Behind a balancer, each connection may lead to another node, so the one that has failed last comes last.
+     */
+    private void giveBack(boolean hasFailed) {
         if (reused != null) {
             node.pool.noteResponse(isRenewal, reused.since());
         }
         if (connection.isReusable()) {
             long now = clock.now();
             connection.unwatch(lane.loop.selector());
-            node.pool.put(new Pool.Idle(connection, now, isRenewal ? exchange.sentAt : now));
+            long rank = isRenewal ? exchange.sentAt : now;
+            node.pool.put(new Pool.Idle(connection, now, hasFailed ? -Clock.NEVER - now : rank));
             connection = null;
         }
         disconnect();

@@ -7,7 +7,7 @@ package lockd;
 public final class JobBlockedException extends LockdException {
     private static final long serialVersionUID = 1L;
 
-    /** Makes the exception, as for an application's tests. */
+    /** Makes the exception, as for an application's tests. Its code is {@code job_blocked}. */
     public JobBlockedException(String message) {
         super("job_blocked", message);
     }

@@ -9,7 +9,7 @@ public final class LockHeldException extends LockdException {
     private final transient List<Holder> holders;
     private final transient Wire.Verdict verdict;
 
-    /** Makes the exception, as for an application's tests. */
+    /** Makes the exception, as for an application's tests. Its code is {@code lock_held}. */
     public LockHeldException(String message, List<Holder> holders) {
         this(message, List.copyOf(holders), null);
     }

@@ -7,7 +7,7 @@ package lockd;
 public final class LockLostException extends LockdException {
     private static final long serialVersionUID = 1L;
 
-    /** Makes the exception, as for an application's tests. */
+    /** Makes the exception, as for an application's tests. Its code is {@code lock_lost}. */
     public LockLostException(String message) {
         super("lock_lost", message);
     }

@@ -1,5 +1,7 @@
 package lockd;
 
+import java.util.Objects;
+
 /**
  * A call has failed. Unless this is a subclass, the failure does not mean that others hold the lock: usually no node
  * has responded, or a node has refused the caller. No message contains a secret.
@@ -9,10 +11,15 @@ public class LockdException extends RuntimeException {
 
     private final String code;
 
-    /** Makes an exception with a {@link #code}, as for an application's tests. */
+    /**
+     * Makes the exception, as for an application's tests. The code comes first, and neither argument may be null.
+     *
+     * @param code what {@link #code} returns, such as {@code unavailable}
+     * @param message what {@link #getMessage} returns
+     */
     public LockdException(String code, String message) {
-        super(message);
-        this.code = code;
+        super(Objects.requireNonNull(message, "message"));
+        this.code = Objects.requireNonNull(code, "code");
     }
 
     /**

@@ -87,8 +87,10 @@ final class Pool {
     }
 
     synchronized void closeOld(boolean isHolder, long now) {
-        while (idle.size() > (isHolder ? 1 : 0) && now - idle.get(0).since >= MAX_IDLE_MS) {
-            idle.remove(0).connection.close();
+        for (int i = idle.size() - (isHolder ? 2 : 1); i >= 0; i--) {
+            if (now - idle.get(i).since >= MAX_IDLE_MS) {
+                idle.remove(i).connection.close();
+            }
         }
     }
 

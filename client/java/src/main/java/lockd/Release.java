@@ -23,6 +23,8 @@ final class Release {
     private final long timeoutMs;
     private final List<Retry<Wire.Released>> requests = new ArrayList<>(1);
 
+    private boolean isPatient;
+
     Release(Session session, Grant grant) {
         this.session = session;
         this.grant = grant;
@@ -56,6 +58,7 @@ final class Release {
      * interrupt, or closing the client, ends that extra time but not the release.
      */
     private void runPatiently(long endsAt) {
+        isPatient = true;
         CompletableFuture<Void> done = null;
         try {
             awaitCluster(endsAt - timeoutMs);
@@ -83,7 +86,8 @@ final class Release {
         }
         var body = new Wire.Keepalive(grant.lease, null, grant.tokens());
         var request = Request.renewal("/v1/multilock/keepalive", body, Wire.Renewal.class, response -> true);
-        var keepalive = Retry.start(session, this::action, request, endsAt);
+        var keepalive = new Retry<>(session, this::action, () -> request, endsAt, Attempts.HEDGE_DELAY_MS)
+                .warnOfOutageIf(isPatient).start();
         try {
             session.lifecycle.await(keepalive.result, endsAt - session.clock.now());
         } finally {
@@ -104,7 +108,8 @@ final class Release {
         long sentAt = session.clock.now();
         List<CompletableFuture<Void>> ends = new ArrayList<>(1);
         for (List<Wire.Token> part : isOneRequest ? List.of(locks) : locks.stream().map(List::of).toList()) {
-            var retry = new Retry<>(session, this::action, requestsFor(part), endsAt, hedgeDelayMs);
+            var retry = new Retry<>(session, this::action, requestsFor(part), endsAt, hedgeDelayMs)
+                    .warnOfOutageIf(isPatient);
             requests.add(retry);
             ends.add(retry.start().result.thenAccept(response -> handle(retry, response, sentAt)));
         }

@@ -191,7 +191,7 @@ final class Renewer {
         List<Wire.Loss> lost = Wire.listOf(result.lost());
         if ("lease_not_found".equals(result.code())) {
             grant.lose("it was taken away, or has expired while this machine was paused: see \"lockd history\"", true);
-        } else if (result.code() != null) {
+        } else if (result.needsRetry()) {
             return result.code();
         } else if (!lost.isEmpty() || result.lostCount() > 0) {
             grant.lose("it was taken away" + (lost.isEmpty() ? "" : ": " + lost.get(0).reason()), false);

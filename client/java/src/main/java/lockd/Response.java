@@ -13,6 +13,12 @@ record Response<T>(Node node, long sentAt, T body, Failure failure) {
         return failure == null || !failure.isRetryable();
     }
 
+    /** Returns whether the request must be retried, or the renewal of one of its leases. */
+    boolean needsRetry() {
+        return !isServed() || body instanceof Wire.Renewals renewals
+                && renewals.results().stream().anyMatch(Wire.Renewal::needsRetry);
+    }
+
     @Override
     public String toString() {
         return "a response of " + node;

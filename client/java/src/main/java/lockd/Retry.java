@@ -21,6 +21,7 @@ final class Retry<T> {
 
     private volatile long endsAt;
     private volatile long servedAt;
+    private boolean warnsOfOutage;
     private Worker.Timer timer;
 
     /**
@@ -40,7 +41,14 @@ final class Retry<T> {
     }
 
     static <T> Retry<T> start(Session session, Supplier<String> action, Request<T> request, long endsAt) {
-        return new Retry<>(session, action, () -> request, endsAt, Attempts.HEDGE_DELAY_MS).start();
+        return new Retry<>(session, action, () -> request, endsAt, Attempts.HEDGE_DELAY_MS)
+                .warnOfOutageIf(endsAt >= Clock.NEVER).start();
+    }
+
+    /** Is called before the start, for a request whose caller would otherwise wait for long without a word. */
+    Retry<T> warnOfOutageIf(boolean isLong) {
+        warnsOfOutage = isLong;
+        return this;
     }
 
     Retry<T> start() {
@@ -114,7 +122,7 @@ final class Retry<T> {
                 && response.failure().kind() != Failure.Kind.SILENT) {
             servedAt = session.clock.now(); // a proxy has ended a request that was waiting at a node
         }
-        if (endsAt >= Clock.NEVER) { // any other request reports its failure in the end
+        if (warnsOfOutage) {
             session.outages.noteFailure(servedAt, action, attempts);
         }
         stepAfter(attempts.pauseMs(response.failure()));

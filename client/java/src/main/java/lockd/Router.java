@@ -17,9 +17,12 @@ final class Router extends Loop {
 
     private final Address address;
     private final Clock clock;
+    /** A default that the application sets later must not move the renewals of a held lock. */
+    private final ProxySelector selector = ProxySelector.getDefault();
     private final Queue<Runnable> waiting = new ConcurrentLinkedQueue<>();
 
     private volatile boolean isWanted;
+    private volatile long wantedAt;
     private volatile Lookup last;
     private volatile Route lastKnown;
 
@@ -43,9 +46,17 @@ final class Router extends Loop {
         if (lookup != null && now - lookup.at < MAX_AGE_MS) {
             return lookup;
         }
-        isWanted = true;
+        if (!isWanted) {
+            wantedAt = now;
+            isWanted = true;
+        }
         wake();
         return null;
+    }
+
+    /** Returns when the newest lookup was requested. */
+    long wantedAt() {
+        return wantedAt;
     }
 
     /** Calls a task in the router's thread when the next lookup is over. */
@@ -97,7 +108,6 @@ final class Router extends Loop {
 
     /** Like the JDK's HttpClient, it looks only at the first choice, and ignores SOCKS. */
     private InetSocketAddress selectProxy() {
-        ProxySelector selector = ProxySelector.getDefault();
         List<Proxy> choices = selector == null ? List.of() : selector.select(URI.create(address.base() + "/"));
         boolean hasProxy = !choices.isEmpty() && choices.get(0).type() == Proxy.Type.HTTP;
         return hasProxy ? (InetSocketAddress) choices.get(0).address() : null;

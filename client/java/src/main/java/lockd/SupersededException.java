@@ -4,7 +4,7 @@ package lockd;
 public final class SupersededException extends LockdException {
     private static final long serialVersionUID = 1L;
 
-    /** Makes the exception, as for an application's tests. */
+    /** Makes the exception, as for an application's tests. Its code is {@code superseded}. */
     public SupersededException(String message) {
         super("superseded", message);
     }

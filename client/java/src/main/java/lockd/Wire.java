@@ -55,6 +55,9 @@ final class Wire {
     }
 
     record Renewal(String code, String lease, long expiresInMs, List<Loss> lost, int lostCount) {
+        boolean needsRetry() {
+            return code != null && !"lease_not_found".equals(code);
+        }
     }
 
     record Renewals(List<Renewal> results) {

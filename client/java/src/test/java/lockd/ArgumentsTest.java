@@ -77,7 +77,14 @@ class ArgumentsTest extends Fixture {
                 () -> client.lock("a", OPTIONS.metadata(Collections.singletonMap("a", null))),
                 () -> client.runJob("a", JOB, null),
                 () -> client.lead("a", null),
-                () -> client.watch("a", null));
+                () -> client.watch("a", null),
+                () -> new LockdException(null, "message"),
+                () -> new LockdException("code", null),
+                () -> new LockHeldException(null, List.of()),
+                () -> new LockHeldException("message", null),
+                () -> new LockLostException(null),
+                () -> new JobBlockedException(null),
+                () -> new SupersededException(null));
     }
 
     @Test

@@ -9,14 +9,20 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Future;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.stream.IntStream;
 import lockd.FakeNode.Reply;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /** Which connection a request takes. The node has one address, at a relay. */
 class ConnectionsTest extends Fixture {
@@ -65,6 +71,31 @@ class ConnectionsTest extends Fixture {
         node.on("keepalive", call -> node.calls("keepalive").size() == 1 ? new Reply(503, "") : FakeNode.renew(call));
         sleepMachine(HALF_TTL);
         awaitRenewal(lock);
+    }
+
+    @ParameterizedTest
+    @ValueSource(ints = {503, 200})
+    void retriesOfARenewalTakeTheConnectionsInTurn(int status) throws Exception {
+        HeldLock lock = lockWithConnections(2);
+        Reply failure = new Reply(status, "{\"results\": [{\"code\": \"unavailable\"}]}");
+        // Each connection fails once, and the newest failure then repeats for as long as it is chosen.
+        AtomicReference<Relay.Pipe> broken = new AtomicReference<>();
+        Set<Relay.Pipe> tried = ConcurrentHashMap.newKeySet();
+        Map<Relay.Pipe, Integer> seen = new ConcurrentHashMap<>();
+        node.on("keepalive", call -> {
+            Relay.Pipe used = relay.pipes.stream().filter(pipe -> {
+                int newest = pipe.sent.lastIndexOf("keepalive");
+                return newest > Objects.requireNonNullElse(seen.put(pipe, newest), -1);
+            }).findFirst().orElseThrow();
+            if (tried.add(used)) {
+                broken.set(used);
+            }
+            return used == broken.get() ? failure : FakeNode.renew(call);
+        });
+        relay.isFull = true;
+        sleepMachine(SHORT_TTL.dividedBy(2));
+        await(() -> node.calls("keepalive").size() > 1 && lock.own.renewal.lastFailure == null);
+        assertTrue(tried.size() > 1);
     }
 
     @Test

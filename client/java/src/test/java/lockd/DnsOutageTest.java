@@ -44,9 +44,13 @@ class DnsOutageTest extends Fixture {
 
     /** Stops each lookup just before its query. Java 17 has no portable way to let DNS itself hang. */
     private static final class HangingSelector extends ProxySelector {
+        private volatile boolean hangs;
+
         @Override
         public List<Proxy> select(URI uri) {
-            new Semaphore(0).acquireUninterruptibly();
+            if (hangs) {
+                new Semaphore(0).acquireUninterruptibly();
+            }
             return List.of();
         }
 
@@ -63,10 +67,12 @@ class DnsOutageTest extends Fixture {
         }
 
         private void hold(String address, Path pem, Path hosts, String outage) throws Exception {
+            HangingSelector selector = new HangingSelector();
+            ProxySelector.setDefault(selector);
             client = builder(Map.of()).addresses(address).caFile(pem).clientCertificate(pem, pem).build();
             HeldLock lock = client.lock("a");
             if (outage.equals("hangs")) {
-                ProxySelector.setDefault(new HangingSelector());
+                selector.hangs = true;
             } else {
                 Files.delete(hosts);
             }

@@ -59,6 +59,12 @@ abstract class Fixture {
         return new LockdClientBuilder(environment, clock).ttl(Duration.ofMillis(FakeNode.TTL_MS));
     }
 
+    /** Returns a builder whose clock moves only by {@link #sleepMachine}, so that a slow machine causes no copies. */
+    LockdClientBuilder builderWithStoppedClock() {
+        Clock clock = new Clock(() -> sleptMs.get() * 1_000_000, sleptMs::get, sleptMs::get);
+        return new LockdClientBuilder(Map.of(), clock).ttl(Duration.ofMillis(FakeNode.TTL_MS));
+    }
+
     void sleepMachine(Duration duration) {
         sleptMs.addAndGet(duration.toMillis());
     }

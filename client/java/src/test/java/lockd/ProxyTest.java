@@ -7,11 +7,16 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import java.net.InetSocketAddress;
+import java.net.Proxy;
 import java.net.ProxySelector;
+import java.net.SocketAddress;
+import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.List;
 import java.util.Map;
+import java.util.concurrent.atomic.AtomicReference;
 import lockd.Identity.Kind;
 import lockd.Settings.Setting;
 import org.junit.jupiter.api.AfterEach;
@@ -68,11 +73,49 @@ class ProxyTest extends Fixture {
     }
 
     @Test
+    void laterDefaultSelectorMovesNoRenewal() throws Exception {
+        connect(builder(Map.of()).addresses(node.address()));
+        node.closesConnections = true;
+        HeldLock lock = client.lock("a");
+        ProxySelector.setDefault(ProxySelector.of(null));
+        sleepMachine(HALF_TTL);
+        awaitRenewal(lock);
+        assertTrue(proxy.pipes.stream().anyMatch(pipe -> pipe.sent.indexOf("keepalive") >= 0));
+        lock.close();
+    }
+
+    /** The selector stands for DNS, because one lookup queries both. */
+    @Test
+    void firstCallAfterAChangeOfTheRouteTakesTheNewOne() throws Exception {
+        proxy = new Relay(node);
+        AtomicReference<Proxy> choice = new AtomicReference<>(Proxy.NO_PROXY);
+        ProxySelector.setDefault(new ProxySelector() {
+            @Override
+            public List<Proxy> select(URI uri) {
+                return List.of(choice.get());
+            }
+
+            @Override
+            public void connectFailed(URI uri, SocketAddress address, IOException error) {
+                throw new AssertionError(error);
+            }
+        });
+        client.close();
+        client = builderWithStoppedClock().addresses(node.address()).build();
+        client.lock("a").close();
+        choice.set(new Proxy(Proxy.Type.HTTP, new InetSocketAddress("127.0.0.1", proxy.port())));
+        sleepMachine(Duration.ofSeconds(5));
+        client.lock("b").close();
+        assertTrue(proxy.pipes.stream().anyMatch(pipe -> pipe.sent.indexOf("acquire?lock=b") >= 0));
+    }
+
+    @Test
     void refusalNamesTheProxy() throws Exception {
         connect(builder(Map.of()).addresses(NAME));
         node.on("acquire", call -> new FakeNode.Reply(403, "no such host"));
         assertEquals("lock default/a: lockd.example: status 403, not from a lockd node (through the JVM's proxy "
-                + proxy.address() + "; to connect directly, add the node to the property http.nonProxyHosts)",
+                + proxy.address() + "; to connect directly, add the node's host without its port to the property "
+                + "http.nonProxyHosts, where hosts are separated by |)",
                 assertThrows(LockdException.class, () -> client.lock("a")).getMessage());
     }
 
