@@ -275,6 +275,10 @@ func (b *batcher) handleResponse(sent *batch, node string, response *batchRespon
 		sent.refusals++
 	}
 	if e, ok := errors.AsType[*Error](failure); ok {
+		if sent.wasFailedByProxy && e.Code == "" { // it may fail only this route
+			sent.queue.pausedUntil = max(sent.queue.pausedUntil, now+maxRetryPause)
+			sent.queue.flush()
+		}
 		sent.wasFailedByProxy = e.Code == ""
 	}
 	// After a hidden send, the ordinary route would report a released lock as lost. It needs a leader too, so a release
@@ -332,6 +336,7 @@ func (b *batcher) deliver(sent *batch, response *batchResponse) (open *api.Batch
 			continue
 		}
 		if call.isSettled {
+			b.releaseIfAbandoned(call, result)
 			continue
 		}
 		call.result, call.hasResult = *result, true
@@ -343,6 +348,18 @@ func (b *batcher) deliver(sent *batch, response *batchResponse) (open *api.Batch
 		call.settle()
 	}
 	return open
+}
+
+// releaseIfAbandoned releases the grant of a call that has been dropped. A batch is sent for as long as any of its calls
+// waits, so it can succeed long after that. b.mu is held.
+func (b *batcher) releaseIfAbandoned(call *batchCall, result *api.BatchResult) {
+	if call.hasResult || call.operation.Op != api.BatchAcquire {
+		return
+	}
+	call.result, call.hasResult = *result, true
+	if call.isGranted() {
+		b.client.startUndo(func() bool { return b.client.releaseUnusedGrant(call, &call.result, cleanupTimeout) })
+	}
 }
 
 // reportFailure notifies the calls that still wait. batcher.mu is held.
@@ -363,7 +380,7 @@ func reportFailure(calls []*batchCall, failure error) {
 func (b *batcher) abandon(sent *batch, now time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if sent.waiting > 0 || sent.wasFailedByProxy {
+	if sent.waiting > 0 && !sent.isRefused || sent.wasFailedByProxy {
 		b.pausedUntil = now + refusedBatchPause // a proxy may drop or fail all requests to the route
 		sent.queue.flush()
 	}

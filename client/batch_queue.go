@@ -154,11 +154,17 @@ func (b *batcher) wantedSenders(q *batchQueue, now time.Duration) int {
 	} else if q.lastSize <= 1 {
 		wanted = 2
 	}
-	isMoving := func(sent *batch) bool { return !b.isStalled(sent, now) }
-	if !slices.ContainsFunc(q.inFlight, isMoving) {
-		wanted = max(wanted, min(len(q.inFlight), maxStalled)+1)
+	refused := 0
+	for _, sent := range q.inFlight {
+		if !b.isStalled(sent, now) {
+			return wanted
+		}
+		if sent.isRefused {
+			refused++
+		}
 	}
-	return wanted
+	// One more passes the stalled ones. It is for releases if some are refused, so those do not count for the limit.
+	return max(wanted, refused+min(len(q.inFlight)-refused, maxStalled)+1)
 }
 
 // queueOf returns the queue of a namespace. b.mu is held.

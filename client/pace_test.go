@@ -1,12 +1,12 @@
 package client
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -102,20 +102,85 @@ func TestCallsStayQueuedBehindAStalledBatch(t *testing.T) {
 	})
 }
 
+// overloadUntil refuses the batches with acquires as overload until a time.
+func (f *batchCluster) overloadUntil(end time.Duration) {
+	f.onBatch = func(r *fakeRequest, b *api.BatchRequest) any {
+		isAcquire := func(op api.BatchOperation) bool { return op.Op == api.BatchAcquire }
+		if f.elapsed() >= end || !slices.ContainsFunc(b.Operations, isAcquire) {
+			return f.apply(r, b)
+		}
+		response := failAll(b, api.Unavailable)
+		response.Results[0].Detail = "unavailable: overloaded; try again in 1s"
+		return response
+	}
+}
+
+func TestReleasesPassAnyNumberOfRefusedBatches(t *testing.T) {
+	withBatches(t, func(t *testing.T, c *Client, f *batchCluster) {
+		l := take(t, c, "a/held")
+		f.overloadUntil(90 * time.Second)
+		refuse := f.onBatch
+		f.onBatch = func(r *fakeRequest, b *api.BatchRequest) any {
+			time.Sleep(time.Millisecond) // so that all senders have begun before the first refusal
+			return refuse(r, b)
+		}
+		const callers = 8 * api.MaxBatchOperations
+		var running sync.WaitGroup
+		for i := range callers {
+			running.Go(func() { cycle(t, c, fmt.Sprint("a/", i)) })
+		}
+		time.Sleep(time.Second)
+		if mustUnlock(t, l); f.elapsed() > time.Second+time.Millisecond {
+			t.Errorf("the release has ended at %v", f.elapsed())
+		}
+		running.Wait()
+		if n := len(f.sent("acquire")); n > maxSenders*api.MaxBatchOperations {
+			t.Errorf("%d acquires have taken the ordinary route, more than those whose lanes were given up", n)
+		}
+	})
+}
+
+func TestGrantOfADroppedCallIsReleased(t *testing.T) {
+	withBatches(t, func(t *testing.T, c *Client, f *batchCluster) {
+		f.delayBatches(time.Millisecond)
+		var running sync.WaitGroup
+		for i := range 2 { // they occupy the senders, so that the next two calls share a batch
+			running.Go(func() { cycle(t, c, fmt.Sprint("a/first", i)) })
+			synctest.Wait()
+		}
+		f.overloadUntil(3 * cleanupTimeout)
+		running.Go(func() { cycle(t, c, "a/patient") })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := c.Lock(ctx, Exclusive("a/gives-up")); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v", err)
+		}
+		running.Wait()
+		synctest.Wait()
+		if f.wantAllFree(); f.lastToken != 4 {
+			t.Errorf("%d grants, want one for each call", f.lastToken)
+		}
+	})
+}
+
+func TestProxyThatFailsOnlyBatchesBlocksNoLaterCall(t *testing.T) {
+	withBatches(t, func(t *testing.T, c *Client, f *batchCluster) {
+		l := take(t, c, "a/held")
+		f.onBatch = func(*fakeRequest, *api.BatchRequest) any { return problem(http.StatusBadGateway, "") }
+		var running sync.WaitGroup
+		running.Go(func() { cycle(t, c, "a/waits") })
+		time.Sleep(5 * time.Second)
+		if mustUnlock(t, l, take(t, c, "a/later")); f.elapsed() != 5*time.Second {
+			t.Errorf("the calls have ended at %v", f.elapsed())
+		}
+		running.Wait()
+	})
+}
+
 func TestReleasesPassRefusedAcquires(t *testing.T) {
 	withBatches(t, func(t *testing.T, c *Client, f *batchCluster) {
 		first, second := take(t, c, "a/first"), take(t, c, "a/second")
-		var isOverloaded atomic.Bool
-		isOverloaded.Store(true)
-		f.onBatch = func(r *fakeRequest, b *api.BatchRequest) any {
-			isAcquire := func(op api.BatchOperation) bool { return op.Op == api.BatchAcquire }
-			if !isOverloaded.Load() || !slices.ContainsFunc(b.Operations, isAcquire) {
-				return f.apply(r, b)
-			}
-			response := failAll(b, api.Unavailable)
-			response.Results[0].Detail = "unavailable: overloaded; try again in 1s"
-			return response
-		}
+		f.overloadUntil(12 * time.Second)
 		var running sync.WaitGroup
 		for i := range 100 {
 			running.Go(func() { cycle(t, c, fmt.Sprint("a/", i)) })
@@ -131,7 +196,6 @@ func TestReleasesPassRefusedAcquires(t *testing.T) {
 			t.Errorf("a queued try got %v after %v", err, f.elapsed()-began)
 		}
 		batches := len(f.sent("batch"))
-		isOverloaded.Store(false)
 		running.Wait()
 		if ordinary := len(f.sent("acquire")); ordinary > 0 || batches > 50 {
 			t.Errorf("the calls have taken %d ordinary requests and %d batches", ordinary, batches)
