@@ -36,11 +36,11 @@ func (x *requestContext) chargeRateOrDefer(rt *route, r *http.Request) error {
 // limitNewWaits applies a deferred refusal to an acquire. It returns the request with which a wait is refused unless its
 // group knows it.
 func (x *requestContext) limitNewWaits(r *http.Request, wait time.Duration) (*http.Request, error) {
-	switch {
-	case x.rateRefusal == nil:
+	if x.rateRefusal == nil {
 		return r, nil
-	case wait == 0:
-		return nil, x.server.guard.NoteRefusal(x.rateRefusal)
+	}
+	if g := x.server.guard; wait == 0 || !g.AllowRetry(&x.caller.Caller, r.Header[idempotencyHeader][0]) {
+		return nil, g.NoteRefusal(x.rateRefusal)
 	}
 	return r.WithContext(overload.RefuseNewWork(r.Context(), x.rateRefusal)), nil
 }

@@ -126,6 +126,13 @@ func TestRateAdmitsTheFurtherRequestsOfAQueuedWait(t *testing.T) {
 		f.call("POST", acquirePath, `{}`, f.newKey()...).wantProblem(http.StatusTooManyRequests, "quota_exceeded")
 		f.call("POST", acquirePath, wait, key...).wantProblem(http.StatusConflict, "lock_held")
 		(<-first).wantProblem(http.StatusConflict, "lock_held")
+
+		const free = "/v1/namespaces/jobs/locks/free/acquire"
+		key = f.newKey()
+		f.withinRate(free, wait, key...).wantStatus(http.StatusOK)
+		for _, want := range []int{http.StatusOK, http.StatusOK, http.StatusTooManyRequests} {
+			f.call("POST", free, wait, key...).wantStatus(want)
+		}
 	})
 }
 

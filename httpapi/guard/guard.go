@@ -58,6 +58,7 @@ type Guard struct {
 	cfg      Config
 	policies Policies
 	usage    callerUsage
+	retries  callerUsage // by key, see AllowRetry
 	open     openRequests
 	jwts     *oidc.Verifier
 
@@ -67,6 +68,7 @@ type Guard struct {
 // New returns a Guard that follows the policy until ctx ends.
 func New(ctx context.Context, cfg Config, policies Policies) *Guard {
 	g := &Guard{cfg: cfg, policies: policies, usage: newCallerUsage(cfg.Quotas)}
+	g.retries = newCallerUsage(Quotas{RequestsPerSecond: retriesPerSecond})
 	g.probeFailures = cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Minute})
 	g.open.requests = make(map[*openRequest]bool)
 	g.jwts = oidc.New(oidc.Config{Logger: cfg.Logger, CountFetch: cfg.CountKeyFetch})

@@ -1,6 +1,7 @@
 package guard
 
 import (
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"maps"
@@ -148,6 +149,16 @@ func (g *Guard) CountRequest(c *access.Caller) error {
 // TryRequest is CountRequest for a request that may be served in spite of the error. If it is not, the caller must
 // call NoteRefusal.
 func (g *Guard) TryRequest(c *access.Caller) error { return g.usage.countRequest(c.Name, time.Now()) }
+
+// retriesPerSecond is what one key may send beyond its caller's rate. A wait sends far fewer requests (R47).
+const retriesPerSecond = 2
+
+// AllowRetry counts a request that exceeds the rate of its caller against the allowance of its key. Each such request
+// may write to a log, so a loop with a constant key needs a limit too.
+func (g *Guard) AllowRetry(c *access.Caller, key string) bool {
+	hash := sha256.Sum256([]byte(c.Name + "\x00" + key)) // the length of the key is not checked yet
+	return g.retries.countRequest(string(hash[:]), time.Now()) == nil
+}
 
 // CountRequests is CountRequest for n operations of a batch. It returns how many of them the quota allows, and an
 // error if these are not all.
