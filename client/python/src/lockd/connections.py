@@ -38,6 +38,8 @@ class _Connection:
         self.context = context  # for TLS, or None
         self.idle_since = 0.0  # when it has last sent a request, or got a response
         self.has_responded = False  # otherwise its silence says nothing about the other connections
+        self.has_failed = False  # its last response was a 5xx
+        self.replaces = []  # at most one idle connection, which is closed once this one has proved to work
         self.received = None  # what has arrived of a response, while that is incomplete
         self.sock = socket.socket(node.family or (socket.AF_INET6 if ":" in node.address.host else socket.AF_INET))
         self.sock.setblocking(False)
@@ -77,7 +79,7 @@ class _Connection:
             self.received += part
             parsed = _parse_response(self.received, is_complete=not part)
             if parsed:
-                self.received, self.has_responded = None, True
+                self.received, self.has_responded, self.has_failed = None, True, parsed[0].status >= 500
                 return parsed
         raise OSError("the response is too large")
 
@@ -151,7 +153,9 @@ class _Connections:
     used until the response has come, and they are closed if a second one from that node is overdue.
 
     A new connection that stays silent casts no doubt on others, and replaces only one of its own kind. A full proxy
-    leaves it in the backlog, and keeps serving the old ones.
+    leaves it in the backlog, and keeps serving the old ones. So even those that may be dead are then worth a try.
+
+    Behind a balancer, each connection may lead to another node. So one that has brought a 5xx is the last choice.
     """
 
     def __init__(self) -> None:
@@ -163,21 +167,40 @@ class _Connections:
         reserved = 0 if message.is_from_holder or not client._is_holder() else 1
         while not message.needs_new_connection:
             with self.mutex:
-                fitting = [c for c in self.sort_out(client, node)[1] if c.context is context]
+                doubtful, trusted = self.sort_out(client, node)
+                candidates = doubtful + trusted if message.accepts_doubtful else trusted
+                fitting = [c for c in candidates if c.context is context and not c.is_overdue]
                 if len(fitting) <= reserved:
                     break
-                connection = fitting[-1]
+                connection = next((c for c in reversed(fitting) if not c.has_failed), fitting[0])
+                if connection.idle_since < message.silent_since:
+                    break
                 self.idle.remove(connection)
-            if connection.idle_since < message.silent_since:
-                connection.shut_down()  # or each slow response would add a connection
-                break
             if _clock() - connection.idle_since < _IDLE_TIMEOUT and connection.is_usable():
                 return connection
             connection.shut_down()
         return None
 
+    def open(self, client: Client, node: _Node, context: Any, message: _Message) -> _Connection:
+        """Return a new connection, which has yet to connect."""
+        with self.mutex:
+            replaced = [c for c in self.sort_out(client, node)[1] if c.idle_since < message.silent_since][-1:]
+        try:
+            connection = _Connection(self, client, node, context)
+        except OSError as e:
+            if not replaced or e.errno not in (errno.EMFILE, errno.ENFILE):
+                raise
+            with self.mutex:  # the new connection needs the file of the old one
+                self.remove([c for c in replaced if c in self.idle])
+            return _Connection(self, client, node, context)
+        connection.replaces = replaced
+        return connection
+
     def put(self, connection: _Connection) -> None:
         with self.mutex:
+            if not connection.is_overdue and not connection.has_failed:
+                self.remove([c for c in connection.replaces if c in self.idle])  # or each slow response would add one
+            connection.replaces = []
             if connection.is_overdue:
                 doubtful = self.sort_out(connection.client, connection.node)[0]
                 self.remove([c for c in doubtful if connection.has_responded or not c.has_responded])

@@ -19,6 +19,7 @@ class _Message(NamedTuple):
     is_from_holder: bool = False  # it may use the connection that waiters leave alone
     needs_new_connection: bool = False
     silent_since: float = -math.inf  # a new connection replaces one that has been idle since before then
+    accepts_doubtful: bool = False  # a connection that may be dead is better than a new one
     hedge_delay: float = math.inf  # after which a second node gets it at the latest
     held_leases: str = ""  # the ids of those that the caller of a waiting acquire holds
     job: str = ""  # the header Lockd-Job, which requests the node's verdict on a refused job

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Callable, Generator
 
 from .addresses import _Node
 from .clock import _clock
-from .connections import _Connection, _Response
+from .connections import _Response
 from .errors import LockdError
 from .loop import _Loop
 from .messages import _Message
@@ -59,7 +59,8 @@ class _HedgedRequest:
     def send_second(self) -> None:
         first = self.requests[0]
         if not first.has_reused_connection:  # a full proxy serves only old connections
-            self.message = self.message._replace(needs_new_connection=False)
+            is_from_holder = self.message.is_from_holder
+            self.message = self.message._replace(needs_new_connection=False, accepts_doubtful=is_from_holder)
         elif self.message.is_from_holder:  # all of them may have died together
             self.message = self.message._replace(silent_since=first.sent_at)
         self.send(min(self.client._nodes, key=lambda node: node == first.node))
@@ -130,7 +131,7 @@ class _Request:
                 self.has_reused_connection = True
                 break
             try:
-                self.connection = _Connection(self.connections, self.client, node, context)
+                self.connection = self.connections.open(self.client, node, context, self.message)
                 yield from self.connection.connect(_clock() + _CONNECT_TIMEOUT)
             except OSError as e:
                 self.close_connection()
