@@ -324,7 +324,8 @@ export class Client {
    * returns, the call rejects with a LockdError whose code is "job_failed", and the hold stays.
    *
    * During its hold, the job may block the event loop, as with execSync: a worker thread shows other hosts that it is
-   * alive. If that cannot start, as in a bundle, the client warns. After the hold, a blocked loop loses the lock.
+   * alive. If that cannot start, as in a bundle, the client warns. After the hold, the loop loses the lock if it is
+   * blocked for more than about half the TTL.
    */
   runJob(name: string, options: JobOptions, job: (lock: Lock) => unknown): Promise<boolean>;
 

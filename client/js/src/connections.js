@@ -13,6 +13,7 @@ const { now } = require("./clock");
  * @property {http.Agent} agent
  * @property {number} usedAt when it was last taken or put back
  * @property {boolean} [isReused] whether its socket has brought a response before the current request
+ * @property {boolean} [hasFailed] whether its last response was a 5xx
  * @property {Connection | null} [replaces] an idle one, which is closed once this one has brought a response
  */
 
@@ -37,6 +38,8 @@ const AGENT_OPTIONS = { keepAlive: true, timeout: 45000, maxSockets: 1 };
  *
  * The silence of a new connection says nothing about the others. A full proxy leaves new connections unanswered, and
  * still serves the old ones. So it closes none of them, and makes even those worth a try that may be dead.
+ *
+ * Behind a balancer, each connection may lead to another node. So one that has brought a 5xx is the last choice.
  */
 class Connections {
   constructor() {
@@ -82,8 +85,11 @@ class Connections {
     if (reserved && isForHolder) {
       candidates.push(reserved);
     }
-    candidates.reverse();
-    return candidates.find((connection) => !this.mayBeDead(connection)) || (acceptsDoubtful && candidates[0]) || null;
+    const working = candidates.filter(({ hasFailed }) => !hasFailed).reverse();
+    const failed = candidates.filter(({ hasFailed }) => hasFailed); // the oldest first, so that they take turns
+    const isTrusted = (/** @type {Connection} */ connection) => !this.mayBeDead(connection);
+    const doubtful = acceptsDoubtful ? [...working, ...failed] : [];
+    return working.find(isTrusted) || doubtful[0] || failed.find(isTrusted) || null;
   }
 
   /**
@@ -108,7 +114,7 @@ class Connections {
     if (late.get(connection.node) === connection) {
       late.delete(connection.node);
     }
-    if (connection.replaces && this.removeIdle(connection.replaces)) {
+    if (connection.replaces && !connection.hasFailed && this.removeIdle(connection.replaces)) {
       connection.replaces.agent.destroy(); // or each slow response would add a connection
     }
     connection.replaces = null;

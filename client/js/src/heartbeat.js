@@ -8,6 +8,7 @@
 // - It stops one TTL before that deadline, so the lease lasts no longer than the cluster has promised anyway.
 // - It dies with the process, so a crashed job falls silent.
 
+const fs = require("node:fs");
 const path = require("node:path");
 const { Worker } = require("node:worker_threads");
 const { now, threadOffset } = require("./clock");
@@ -40,22 +41,40 @@ const { termsOf } = require("./ttl-keepalive");
 const WORKER_FILE = "lockd-heartbeat-worker.js";
 // Frequent jobs share a worker, because its start takes tens of milliseconds.
 const IDLE_MS = 10000;
+// V8 aborts the whole process if it cannot reserve address space for a worker, as under "ulimit -v". With this code
+// range, a worker takes about 350 MB, mostly for the arenas of malloc.
+const CODE_RANGE_MB = 16;
+const MIN_FREE_ADDRESS_SPACE = 512 << 20;
 
 let lastId = 0;
 /** @type {Standby | null} Serves all clients. */
 let standby = null;
 
+/** @returns {number} how many more bytes the process may map, or Infinity if no limit is known */
+function freeAddressSpace() {
+  if (!fs.existsSync("/proc/self/limits")) {
+    return Infinity;
+  }
+  const limit = /^Max address space +(\d+)/m.exec(fs.readFileSync("/proc/self/limits", "latin1"));
+  const usedKB = limit && /^VmSize:\s+(\d+)/m.exec(fs.readFileSync("/proc/self/status", "latin1"));
+  return limit && usedKB ? Number(limit[1]) - Number(usedKB[1]) * 1024 : Infinity;
+}
+
 /** The worker thread. It never keeps the process alive. */
 class Standby {
   /** Throws if the thread cannot start. */
   constructor() {
+    if (freeAddressSpace() < MIN_FREE_ADDRESS_SPACE) {
+      throw new Error("the limit on virtual memory (ulimit -v) leaves too little room");
+    }
     /** @type {Map<number, (error: unknown) => void>} By job: what to call if the worker fails. */
     this.jobs = new Map();
     /** @type {NodeJS.Timeout | undefined} */
     this.idleTimer = undefined;
     // The modules that the application preloads must not run a second time.
     const options = { execArgv: [], env: { ...process.env, NODE_OPTIONS: "" }, stdout: true, stderr: true };
-    this.worker = new Worker(path.join(__dirname, WORKER_FILE), options);
+    const resourceLimits = { codeRangeSizeMb: CODE_RANGE_MB };
+    this.worker = new Worker(path.join(__dirname, WORKER_FILE), { ...options, resourceLimits });
     this.worker.on("error", (error) => {
       this.stop();
       this.jobs.forEach((onFailure) => onFailure(error));

@@ -158,6 +158,7 @@ class Transport {
     const connection = this.connections.take(node, Boolean(request.isFromHolder), request.sentOn);
     try {
       const response = await this.exchangeOn(connection, request, token, signal, progress);
+      connection.hasFailed = response.status >= 500;
       const isGrant = response.status === 200 && request.path.includes("/acquire");
       this.connections.put(connection, Boolean(request.isFromHolder) || isGrant);
       return response;

@@ -14,7 +14,7 @@ function startNode(t, onHolder) {
     if (request.url.endsWith("/acquire")) {
       respond({ lease: "x", grants: locks.map((name) => ({ ...name, token: 1 })), expires_in_ms: 600000 });
     } else {
-      onHolder(request, () => respond({ results: [{ expires_in_ms: 600000 }] }));
+      onHolder(request, () => respond({ results: [{ expires_in_ms: 600000 }] }), response);
     }
   });
 }
@@ -113,6 +113,26 @@ test("an old connection gets its try when both another old one and a new one are
   await Promise.all([a.release(), b.release()]); // leaves two connections
   await c.release();
   assert.deepEqual(warnings, []);
+});
+
+test("a holder leaves a connection that keeps failing for an idle one that works", async (t) => {
+  const [first, later] = [[], []];
+  const addrs = await startNode(t, ({ socket }, respond, response) => {
+    if (first.length < 2) {
+      first.push(respond);
+      first.forEach((respondNow) => first.length === 2 && respondNow());
+      return;
+    }
+    later.push(socket);
+    response.statusCode = socket === later[0] ? 503 : 200;
+    respond();
+  });
+  const client = newClient(t, { addrs, onWarning: () => {} });
+  const [a, b, c] = [await hold(client, "a/x"), await hold(client, "b/x"), await hold(client, "c/x")];
+  await Promise.all([a.release(), b.release()]); // leaves two connections
+  await c.release();
+  assert.equal(later.lastIndexOf(later[0]), 0);
+  assert.ok(!later[0].destroyed);
 });
 
 test("a job lowers its TTL on the connection of its grant", async (t) => {

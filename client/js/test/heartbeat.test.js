@@ -133,3 +133,18 @@ for (const [trouble, source] of Object.entries({
     assert.equal(output.match(/without a worker thread/g).length, 1);
   });
 }
+
+for (const [freeMB, want] of process.platform === "linux" ? [[24, "warning\ntrue"], [600, "online\ntrue"]] : []) {
+  test(`a job runs with ${freeMB} MB of free address space`, async () => {
+    const output = await runProgram(`
+      const status = require("node:fs").readFileSync("/proc/self/status", "latin1");
+      const limit = /VmSize:\\s+(\\d+)/.exec(status)[1] * 1024 + ${freeMB << 20};
+      require("node:child_process").execFileSync("prlimit", ["--pid=" + process.pid, "--as=" + limit]);
+      let settle;
+      const settled = new Promise((resolve) => (settle = resolve));
+      process.on("worker", (worker) => worker.on("online", () => settle("online")));
+      const client = new Client({ onWarning: () => settle("warning") });
+      console.log(await client.runJob("${newName()}", { holdMs: ${holdMs} }, () => settled.then(console.log)));`);
+    assert.equal(output, want);
+  });
+}
