@@ -144,8 +144,10 @@ final class Acquisition {
             waitMs = Math.max(Math.min(waitMs, plan.end() - now), 1);
         }
         boolean isAlone = attempts.open().isEmpty();
-        newest = attempts.send(request(waitMs), attempt -> events.add(new Event(attempt, null)));
-        sendAt = Math.min(plan.successorAt(now), isAlone ? plan.secondAt(now, hedgeDelayMs) : Clock.NEVER);
+        Request<Wire.Acquired> request = request(waitMs);
+        newest = attempts.send(request, attempt -> events.add(new Event(attempt, null)));
+        long delayMs = Math.min(attempts.hedgeDelayMs(request), want.maxOutageAtStartMs() / 2);
+        sendAt = Math.min(plan.successorAt(now), isAlone ? plan.secondAt(now, delayMs) : Clock.NEVER);
     }
 
     /** If the key has been superseded and forgotten, one more request would cancel its successor. */

@@ -12,7 +12,7 @@ import java.util.stream.Collectors;
 
 /** The copies of one request: which are open, what has failed where, and which node gets the next. */
 final class Attempts<T> {
-    /** How much longer than its wait a request may take. */
+    /** How much longer than its wait a request to a prompt cluster may take. */
     static final long TIMEOUT_MS = 3000;
     /**
      * How long a node may be silent before another one gets the request too. Sooner would rarely help: if the silent
@@ -55,11 +55,21 @@ final class Attempts<T> {
         return ThreadLocalRandom.current().nextLong(pause / 2, pause + 1); // keeps clients apart that failed together
     }
 
+    /** Returns {@link #HEDGE_DELAY_MS} at the cluster's pace. Waits and renewals keep their timing. */
+    long hedgeDelayMs(Request<T> request) {
+        return request.isPaced() ? transport.pace.stretch(HEDGE_DELAY_MS, transport.clock.now()) : HEDGE_DELAY_MS;
+    }
+
+    /** Returns {@link #TIMEOUT_MS} at the cluster's pace. Renewals keep their timing. */
+    long timeoutMs(Request<T> request) {
+        return request.isRenewal() ? TIMEOUT_MS : transport.pace.stretch(TIMEOUT_MS, transport.clock.now());
+    }
+
     /** Sends a copy. Unless it is cancelled, onEnd gets it once it has completed, and must not block. */
     Attempt<T> send(Request<T> request, Consumer<Attempt<T>> onEnd) {
         Node node = chooseNode(request.namespace());
         long sentAt = transport.clock.now();
-        var attempt = new Attempt<>(node, sentAt, transport.send(node, request, request.waitMs() + TIMEOUT_MS));
+        var attempt = new Attempt<>(node, sentAt, transport.send(node, request, request.waitMs() + timeoutMs(request)));
         synchronized (this) {
             open.add(attempt);
         }

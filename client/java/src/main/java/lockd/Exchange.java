@@ -29,6 +29,8 @@ final class Exchange<T> {
     private final Transport transport;
     private final Request<T> request;
     private final Consumer<Response<T>> onLateSuccess;
+    /** The first requests of a client are slow by themselves. */
+    private final boolean showsPace;
     private String bearer;
 
     Exchange(Transport transport, Node node, Request<T> request, long timeoutMs, Consumer<Response<T>> onLateSuccess) {
@@ -36,12 +38,13 @@ final class Exchange<T> {
         this.node = node;
         this.request = request;
         this.onLateSuccess = onLateSuccess;
+        showsPace = request.isPaced() && transport.isWarm;
         sentAt = transport.clock.now();
         timeoutAt = sentAt + timeoutMs;
     }
 
     boolean isRenewal() {
-        return request.namespace() == null;
+        return request.isRenewal();
     }
 
     /** It reads the credentials in the caller's thread, because their files may be slow. */
@@ -73,6 +76,9 @@ final class Exchange<T> {
         if (foreign != null) {
             return failed(foreign);
         }
+        if (showsPace && !result.isDone()) {
+            transport.pace.noteResponse(sentAt, transport.clock.now(), status);
+        }
         String leader = response.header("Lockd-Leader");
         if (leader != null && !isRenewal()) {
             transport.nodes.noteLeader(request.namespace(), leader);
@@ -96,6 +102,9 @@ final class Exchange<T> {
     }
 
     void timeOut() {
+        if (showsPace && !result.isDone()) {
+            transport.pace.noteSilence(sentAt, transport.clock.now());
+        }
         complete(failed(Failure.of(Failure.Kind.SILENT, "no response in time")));
     }
 

@@ -30,6 +30,7 @@ final class Flight {
     private Connection connection;
     /** What the connection was taken from, or null if it is new. */
     private Pool.Idle reused;
+    private long reusedAt;
     private boolean isSent;
     private boolean isCopied;
     private boolean isOverdue;
@@ -54,6 +55,9 @@ final class Flight {
     /** Does what is due at a tick, or after a cancellation or a lookup. */
     void review(long now) {
         if (now >= exchange.timeoutAt) {
+            if (reused != null && !isRenewal && !exchange.result.isDone()) {
+                node.pool.doubtIfSilentSince(false, reusedAt);
+            }
             exchange.timeOut();
         }
         if (exchange.result.isDone() && !staysOpen(now)) {
@@ -133,9 +137,13 @@ final class Flight {
 
     private boolean reuse() {
         long now = clock.now();
+        if (isRenewal || !lane.transport.pace.isSlow(now)) {
+            node.pool.doubtIfSilentSince(isRenewal, now - Pool.MAX_SILENCE_MS);
+        }
         boolean isHolder = lane.transport.isHolder();
         for (Pool.Idle idle; (idle = node.pool.take(isRenewal, isHolder, this::fits, now)) != null; ) {
             if (adopt(idle)) {
+                reusedAt = now;
                 node.pool.noteRequest(isRenewal, now);
                 return true;
             }

@@ -13,6 +13,7 @@ import java.util.function.Predicate;
  * <p>After a power loss behind a balancer, all idle connections are dead, and each would cost a request its timeout. So
  * silence on one puts all in doubt that have been idle since before that request. They are skipped, but not closed: the
  * node may only be slow, and a renewal falls back on them. Silence on a new connection says nothing about the others.
+ * While the cluster's {@link Pace} is slow, the silence of a call counts only once it has timed out.
  */
 final class Pool {
     /** Just below the delay of a request's second copy, which thus gets a new connection. */
@@ -38,13 +39,18 @@ final class Pool {
         private long limit = -Clock.NEVER;
     }
 
-    /** Returns the best connection that fits and is not in doubt, or null. */
-    synchronized Idle take(boolean isForRenewal, boolean isHolder, Predicate<Connection> fits, long now) {
-        Doubt doubt = isForRenewal ? ofRenewals : ofCalls;
-        if (now - doubt.silentSince >= MAX_SILENCE_MS) {
+    /** Puts connections in doubt if a request from this time or earlier is still without a response. */
+    synchronized void doubtIfSilentSince(boolean isRenewal, long time) {
+        Doubt doubt = isRenewal ? ofRenewals : ofCalls;
+        if (doubt.silentSince <= time) {
             doubt.limit = doubt.silentSince;
             doubt.silentSince = Clock.NEVER;
         }
+    }
+
+    /** Returns the best connection that fits and is not in doubt, or null. */
+    synchronized Idle take(boolean isForRenewal, boolean isHolder, Predicate<Connection> fits, long now) {
+        Doubt doubt = isForRenewal ? ofRenewals : ofCalls;
         long limit = isForRenewal ? doubt.limit : Math.max(doubt.limit, now - MAX_IDLE_MS);
         int reserved = isHolder && !isForRenewal ? 1 : 0;
         for (int i = idle.size() - 1 - reserved; i >= 0; i--) {

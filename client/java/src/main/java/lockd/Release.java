@@ -86,7 +86,7 @@ final class Release {
         }
         var body = new Wire.Keepalive(grant.lease, null, grant.tokens());
         var request = Request.renewal("/v1/multilock/keepalive", body, Wire.Renewal.class, response -> true);
-        var keepalive = new Retry<>(session, this::action, () -> request, endsAt, Attempts.HEDGE_DELAY_MS)
+        var keepalive = new Retry<>(session, this::action, () -> request, endsAt, Clock.NEVER)
                 .warnOfOutageIf(isPatient).start();
         try {
             session.lifecycle.await(keepalive.result, endsAt - session.clock.now());
@@ -101,14 +101,14 @@ final class Release {
             return Acquirer.IMMEDIATELY;
         }
         long maxOutageMs = grant.want.terms().maxOutageMs;
-        long hedgeDelayMs = Math.min(Attempts.HEDGE_DELAY_MS, maxOutageMs == 0 ? Clock.NEVER : maxOutageMs / 2);
+        long maxHedgeDelayMs = maxOutageMs == 0 ? Clock.NEVER : maxOutageMs / 2;
         List<Wire.Token> locks = grant.tokens();
         // A delay differs between retries, so each lock needs a key of its own to show that it has been released.
         boolean isOneRequest = locks.size() > 1 && grant.holdUntil <= beganAt;
         long sentAt = session.clock.now();
         List<CompletableFuture<Void>> ends = new ArrayList<>(1);
         for (List<Wire.Token> part : isOneRequest ? List.of(locks) : locks.stream().map(List::of).toList()) {
-            var retry = new Retry<>(session, this::action, requestsFor(part), endsAt, hedgeDelayMs)
+            var retry = new Retry<>(session, this::action, requestsFor(part), endsAt, maxHedgeDelayMs)
                     .warnOfOutageIf(isPatient);
             requests.add(retry);
             ends.add(retry.start().result.thenAccept(response -> handle(retry, response, sentAt)));

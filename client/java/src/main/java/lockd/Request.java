@@ -25,6 +25,15 @@ record Request<T>(
         return UUID.randomUUID().toString();
     }
 
+    boolean isRenewal() {
+        return namespace == null;
+    }
+
+    /** Returns whether the time of its response shows the cluster's {@link Pace}. */
+    boolean isPaced() {
+        return !isRenewal() && waitMs == 0;
+    }
+
     /** Returns the request that withdraws this acquire. */
     Request<Void> withdrawal() {
         String cancel = path + (path.contains("?") ? "&" : "?") + "cancel=true";

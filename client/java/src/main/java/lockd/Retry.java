@@ -17,7 +17,7 @@ final class Retry<T> {
     private final Supplier<String> action;
     private final Supplier<Request<T>> requests;
     private final Attempts<T> attempts;
-    private final long hedgeDelayMs;
+    private final long maxHedgeDelayMs;
 
     private volatile long endsAt;
     private volatile long servedAt;
@@ -29,19 +29,21 @@ final class Retry<T> {
      *
      * @param action for messages, such as "release jobs/nightly"
      * @param requests is called for each attempt
+     * @param maxHedgeDelayMs the caller's own limit, or {@link Clock#NEVER}
      */
-    Retry(Session session, Supplier<String> action, Supplier<Request<T>> requests, long endsAt, long hedgeDelayMs) {
+    Retry(Session session, Supplier<String> action, Supplier<Request<T>> requests, long endsAt, long maxHedgeDelayMs) {
         this.session = session;
         this.action = action;
         this.requests = requests;
         this.endsAt = endsAt;
-        this.hedgeDelayMs = hedgeDelayMs;
         attempts = new Attempts<>(session.transport);
         servedAt = session.clock.now();
+        // A slow pace must leave time for a second node.
+        this.maxHedgeDelayMs = Math.min(maxHedgeDelayMs, Math.max((endsAt - servedAt) / 2, Attempts.HEDGE_DELAY_MS));
     }
 
     static <T> Retry<T> start(Session session, Supplier<String> action, Request<T> request, long endsAt) {
-        return new Retry<>(session, action, () -> request, endsAt, Attempts.HEDGE_DELAY_MS)
+        return new Retry<>(session, action, () -> request, endsAt, Clock.NEVER)
                 .warnOfOutageIf(endsAt >= Clock.NEVER).start();
     }
 
@@ -101,8 +103,9 @@ final class Retry<T> {
         }
         Request<T> request = requests.get();
         int open = attempts.open().size();
+        long hedgeDelayMs = Math.min(attempts.hedgeDelayMs(request), maxHedgeDelayMs);
         // The timer comes first, because an immediate failure replaces it with its pause.
-        stepAfter(request.waitMs() + hedgeDelayMs + (open == 0 ? 0 : Attempts.TIMEOUT_MS));
+        stepAfter(request.waitMs() + hedgeDelayMs + (open == 0 ? 0 : attempts.timeoutMs(request)));
         if (open < MAX_OPEN) {
             attempts.send(request, this::handle);
         }

@@ -25,6 +25,7 @@ final class Transport {
     final ClusterCheck cluster;
     /** Only for addresses with TLS. */
     final Supplier<SSLContext> tls;
+    final Pace pace = new Pace();
     final Lane calls;
     final Lane renewals;
 
