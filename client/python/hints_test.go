@@ -150,7 +150,7 @@ for scheme in "http://", "https://":
     nodes = lockd.Client([scheme + "localhost:8080", scheme + "[2001:db8::1]:8080"])._nodes
     hints = lockd._Hints()
     hints.learn(nodes, "a", nodes[0], "[2001:db8::1]:8080")
-    say(hints.order(nodes, "a", 300)[0])
+    say(hints.order(nodes, "a", 300, 3)[0])
 `)
 	p.want("http://localhost:8080", "https://[2001:db8::1]:8080")
 	p.wantEnd()

@@ -82,6 +82,11 @@ _MAX_LONG_OVERLAP = 16  # the same in a long wait: it outlasts TCP's retransmiss
 _MIN_POLL_INTERVAL = 2  # between the requests of a long wait, while the nodes are healthy
 _END_TOLERANCE = 0.25  # how much later than its wait a call may end, so that it gets the answer to its last request
 _HEDGE_DELAY = 1  # how long a node may be silent before another one gets the request too: about one election
+_PROMPT_RESPONSE = 0.25  # the longest response time at which the hedge and the timeout do not grow: see _Pace
+_MAX_STRETCH = 3  # they grow at most by this factor
+_MAX_PACED_TIMEOUT = 6  # and to this, so that a release and its hedge end within _RELEASE_TIMEOUT
+_PACE_MEMORY = 15  # how long a slow response counts
+_PACE_RECOVERY = 3  # unless all have been prompt for this long
 _NO_ANSWER_TIMEOUT = 10  # how much longer than its wait an acquisition may take if no node answers
 _RELEASE_TIMEOUT = 10
 _MAX_JOB_OUTAGE = 300  # how late an outage can make a scheduled job, unless its caller chooses
@@ -348,6 +353,7 @@ class Client:
         self._cleanups = set()  # jobs that are withdrawing a wait, or releasing a grant that nobody has used
         self._is_exit_delayed = False  # a thread keeps the process alive for those
         self._hints = _Hints()
+        self._pace = _Pace()
         self._lookups = {}  # by _Address: the latest _Lookup of its name
         self._nodes = self._spread(self._nodes)  # after a fork too, or all workers would use the parent's node
         self._pid = os.getpid()
@@ -1670,10 +1676,10 @@ class _Hints:
         self.leaders = {}  # by namespace: a _Node. Only the loop for requests uses it.
         self.ignored_until = {}  # by _Node. It is replaced and never modified, so readers need no mutex.
 
-    def order(self, nodes: "list[_Node]", namespace: str, time_left: float) -> "list[_Node]":
+    def order(self, nodes: "list[_Node]", namespace: str, time_left: float, timeout: float) -> "list[_Node]":
         """Return the nodes with the leader first, unless a lease with time_left could expire while that is silent."""
         leader = self.leaders.get(namespace)
-        if leader not in nodes or time_left <= _CALL_TIMEOUT or self.is_ignored(leader):
+        if leader not in nodes or time_left <= timeout or self.is_ignored(leader):
             return nodes
         return [leader] + [node for node in nodes if node != leader]
 
@@ -1697,6 +1703,62 @@ class _Hints:
         now = _clock()
         current = {other: end for other, end in self.ignored_until.items() if end > now}
         self.ignored_until = {**current, node: now + _FAILED_HINT_PAUSE}
+
+
+# ---- pace.py: Follows the pace at which the cluster has lately responded.
+
+class _Pace:
+    """How slowly the cluster has lately responded to requests that neither wait nor renew.
+
+    Giving up a request closes its connection, and the handshake of the next one costs a node far more than the request
+    did. With fixed limits, a cluster that is slow for a moment would get so many handshakes that it stayed slow. So the
+    hedge and the timeout of a request grow with the time that responses have lately taken.
+
+    Only the loop for requests writes it. A reader on another thread at worst sees the previous pace.
+    """
+
+    def __init__(self) -> None:
+        self.slowest = 0.0
+        self.slowest_at = self.last_slow_at = self.last_prompt_at = -math.inf
+
+    def note(self, sent_at: float, now: float, status: int, has_timed_out: bool) -> None:
+        """Record how a request has ended. The status is 0 without a response.
+
+        A hung node or an election must not make a prompt cluster look slow, so silence counts only if no request was
+        prompt meanwhile, and a node's failure never does.
+        """
+        took = now - sent_at
+        if status and took <= _PROMPT_RESPONSE:
+            self.last_prompt_at = now
+            return
+        is_outage = has_timed_out and self.last_prompt_at < sent_at
+        if not 0 < status < 500 and not is_outage:
+            return
+        took = min(took, _MAX_STRETCH * _PROMPT_RESPONSE)
+        if took >= self.current(now):
+            self.slowest, self.slowest_at = took, now
+        self.last_slow_at = now
+
+    def current(self, now: float) -> float:
+        """Return the response time that counts, which is at least _PROMPT_RESPONSE."""
+        has_recovered = self.last_prompt_at >= self.last_slow_at + _PACE_RECOVERY
+        if has_recovered or now >= self.slowest_at + _PACE_MEMORY:
+            return _PROMPT_RESPONSE
+        return max(self.slowest, _PROMPT_RESPONSE)
+
+    @property
+    def is_slow(self) -> bool:
+        return self.current(_clock()) > _PROMPT_RESPONSE
+
+    def paced(self, limit: float) -> float:
+        """Return a limit for the current pace."""
+        return min(limit * self.current(_clock()) / _PROMPT_RESPONSE, max(limit, _MAX_PACED_TIMEOUT))
+
+    def limits_within(self, time_left: float) -> "tuple[float, float]":
+        """Return the hedge and the timeout of a request. They grow only as far as both fit in the caller's time."""
+        room = max(time_left - _HEDGE_DELAY - _CALL_TIMEOUT, 0)
+        hedge = min(self.paced(_HEDGE_DELAY), _HEDGE_DELAY + room / 3)
+        return hedge, min(self.paced(_CALL_TIMEOUT), _CALL_TIMEOUT + room * 2 / 3)
 
 
 # ---- cluster.py: Checks that all responses come from one cluster.
@@ -2417,6 +2479,14 @@ class _Message(NamedTuple):
     held_leases: str = ""  # the ids of those that the caller of a waiting acquire holds
     job: str = ""  # the header Lockd-Job, which requests the node's verdict on a refused job
 
+    @property
+    def is_paced(self) -> bool:
+        """Whether it neither waits at the cluster nor is a watch or a keepalive. See _Pace."""
+        path, _, query = self.path.partition("?")
+        parameters = query.split("&")
+        waits = (self.body or {}).get("wait", "0s") not in ("0s", "0ms") and "cancel=true" not in parameters
+        return not (waits or path.endswith("/keepalive") or any(p.startswith("wait=") for p in parameters))
+
 
 def _lock_path(namespace: str, lock: str) -> str:
     return "/v1/namespaces/%s/locks/%s" % (urllib.parse.quote(namespace, safe=""), urllib.parse.quote(lock, safe=""))
@@ -2563,8 +2633,10 @@ class _Call(_Job):
         if not self.attempts:
             self.set_end(_clock() + self.timeout)
         on_end = self.guarded(self.handle_answer)
-        self.set_part("request", _HedgedRequest(self.client, self.loop, self.next_message(), _CALL_TIMEOUT, on_end))
-        nodes = self.client._hints.order(self.client._nodes, self.message.namespace, self.end - _clock())
+        message, time_left = self.next_message(), self.end - _clock()
+        hedge, timeout = self.client._pace.limits_within(time_left if message.is_paced else 0)
+        self.set_part("request", _HedgedRequest(self.client, self.loop, message, hedge, timeout, on_end))
+        nodes = self.client._hints.order(self.client._nodes, message.namespace, time_left, timeout)
         self.parts["request"].send(nodes[0])
 
     def handle_answer(self, request: "_Request", answer: "dict | LockdError") -> None:
@@ -3240,6 +3312,9 @@ class _Acquisition(_Job):
         # The other nodes have failed, and the place in the queue is about to be lost.
         stays_at_node = now >= self.handover_at and self.failed_at > self.open_requests[-1].sent_at
         second_at = math.inf if self.open_requests and not stays_at_node else plan.second_at(now)
+        hedge, call_timeout = self.client._pace.limits_within(self.want.outage_limit)
+        if plan.request_wait == 0:
+            second_at += hedge - _HEDGE_DELAY
         if self.is_hurried and not self.open_requests:
             second_at = min(second_at, now + self.want.hedge_delay)
         next_at = min(plan.successor_at(now, self.has_spare), second_at if may_have_two else math.inf)
@@ -3250,10 +3325,10 @@ class _Acquisition(_Job):
             self.overshoots = True
             self.set_timer("end", plan.end, lambda: self.refusal and self.give_up(self.refusal))
         busy_nodes = [request.node for request in self.open_requests if may_have_two]
-        nodes = self.client._hints.order(self.client._nodes, self.want.namespace, self.want.ttl)
+        nodes = self.client._hints.order(self.client._nodes, self.want.namespace, self.want.ttl, call_timeout)
         # Among equally busy nodes, that of the newest request would soon have all that are left.
         node = min(nodes, key=lambda node: (busy_nodes.count(node), node in busy_nodes[-1:]))
-        timeout = plan.request_wait + _CALL_TIMEOUT
+        timeout = plan.request_wait + call_timeout
         if stays_at_node:
             node = self.open_requests[-1].node
         request = _Request(self.client, self.loop, self.message, node, timeout, self.guarded(self.handle_answer))
@@ -3917,7 +3992,7 @@ class _Renewer(_Keeper):
         message = _Message("/v1/leases/keepalive", body, is_from_holder=True, needs_new_connection=reconnects)
         timeout = min(_CALL_TIMEOUT, min(grant._want.ttl for grant in batch) / 6)
         on_end = functools.partial(self.handle_answer, lane, batch)
-        hedged = _HedgedRequest(self.client, self.loop, message, timeout, on_end, is_final)
+        hedged = _HedgedRequest(self.client, self.loop, message, _HEDGE_DELAY, timeout, on_end, is_final)
         hedged.send(lane.node if lane.node in self.client._nodes else self.client._nodes[0])
 
     def handle_answer(
@@ -5354,13 +5429,14 @@ class _HedgedRequest:
     """
 
     def __init__(
-        self, client: Client, loop: _Loop, message: _Message, timeout: float,
+        self, client: Client, loop: _Loop, message: _Message, hedge: float, timeout: float,
         on_end: "Callable[[_Request, Any], object]",
         is_final: "Callable[[_Request, Any], bool]" = lambda request, answer: _is_served(answer),
     ) -> None:
         self.client = client
         self.loop = loop
         self.message = message
+        self.hedge = hedge
         self.timeout = timeout
         self.on_end = on_end
         self.is_final = is_final
@@ -5371,7 +5447,7 @@ class _HedgedRequest:
     def send(self, node: _Node) -> None:
         if not self.requests:
             # A node takes half the timeout of a keepalive to report a group without a leader.
-            delay = min(_HEDGE_DELAY, self.timeout * 2 / 3, self.message.hedge_delay)
+            delay = min(self.hedge, self.timeout * 2 / 3, self.message.hedge_delay)
             self.timer = self.loop.call_at(_clock() + delay, self.send_second, is_patient=True)
         self.requests.append(_Request(self.client, self.loop, self.message, node, self.timeout, self.handle_answer))
         self.requests[-1].send()
@@ -5462,7 +5538,7 @@ class _Request:
                 self.unreachable_nodes.append(node)
                 continue
             if context:
-                yield from self.connection.shake_hands(_clock() + _CALL_TIMEOUT)
+                yield from self.connection.shake_hands(_clock() + self.client._pace.paced(_CALL_TIMEOUT))
             break
         else:
             raise OSError(", ".join(failures))
@@ -5480,7 +5556,7 @@ class _Request:
             return
         if self.message.is_from_holder:
             limit = _MAX_SELECTED
-        elif self.timeout > _CALL_TIMEOUT:  # it waits at the node
+        elif self.timeout > _CALL_TIMEOUT and not self.message.is_paced:  # it waits at the node
             limit = _MAX_SELECTED_FOR_WAITS
         else:
             limit = _MAX_SELECTED_FOR_CALLS
@@ -5559,12 +5635,22 @@ class _Request:
     def time_out(self) -> None:
         self.has_timed_out = True
         self.note_silence()
+        self.note_pace(0)
         self.handle_failure(socket.timeout("timed out"))
+
+    def note_pace(self, status: int) -> None:
+        if self.message.is_paced:
+            self.client._pace.note(self.sent_at, _clock(), status, self.has_timed_out)
+
+    @property
+    def is_excused(self) -> bool:
+        """Whether its silence is no sign of dead connections. In a slow cluster, any request may be overtaken."""
+        return not self.has_timed_out and self.client._pace.is_slow
 
     def note_silence(self) -> None:
         """Move on from a node that has not responded. Idle connections may be as dead as that of the request."""
         self.client._avoid(self.node)
-        if not self.message.is_from_holder:  # see _Connections
+        if not self.message.is_from_holder and not self.is_excused:  # see _Connections
             self.connections.close_idle(self.client, False)
 
     def handle_failure(self, cause: Exception) -> None:
@@ -5578,6 +5664,7 @@ class _Request:
         self.end(LockdError("ask %s: %s%s" % (self.node if self.has_connected else self.url, cause, advice)))
 
     def handle_response(self, response: "_Response", text: bytes) -> None:
+        self.note_pace(response.status)
         try:
             answer = self.interpret(response.status, response.headers.get("lockd-cluster", ""), text)
         except Exception as e:  # JSON of an unexpected form
@@ -5620,6 +5707,7 @@ class _Request:
         self.timer.cancel()
         self.stop_waiting()
         if self.message.is_from_holder and self.connection and self.connection.is_overdue:
+            self.connection.is_excused = self.is_excused
             self.connections.put(self.connection)
             self.connection = None
         self.close_connection()
@@ -5647,6 +5735,7 @@ class _Connection:
         self.context = context  # for TLS, or None
         self.idle_since = 0.0  # when it has last sent a request, or got a response
         self.has_responded = False  # otherwise its silence says nothing about the other connections
+        self.is_excused = False  # its overdue response says nothing about the others, because the cluster is slow
         self.has_failed = False  # its last response was a 5xx
         self.replaces = []  # at most one idle connection, which is closed once this one has proved to work
         self.received = None  # what has arrived of a response, while that is incomplete
@@ -5810,7 +5899,7 @@ class _Connections:
             if not connection.is_overdue and not connection.has_failed:
                 self.remove([c for c in connection.replaces if c in self.idle])  # or each slow response would add one
             connection.replaces = []
-            if connection.is_overdue:
+            if connection.is_overdue and not connection.is_excused:
                 doubtful = self.sort_out(connection.client, connection.node)[0]
                 self.remove([c for c in doubtful if connection.has_responded or not c.has_responded])
             self.idle.append(connection)
@@ -5838,7 +5927,7 @@ class _Connections:
         ended = [c for c in own if c.is_overdue and not c.skip_late_response()]
         self.remove(ended)
         own = [c for c in own if c not in ended]
-        older = max((i for i, c in enumerate(own) if c.is_overdue and c.has_responded), default=0)
+        older = max((i for i, c in enumerate(own) if c.is_overdue and c.has_responded and not c.is_excused), default=0)
         return own[:older] + [c for c in own[older:] if c.is_overdue], [c for c in own[older:] if not c.is_overdue]
 
     def unreserved(self) -> "list[_Connection]":

@@ -176,7 +176,7 @@ client = lockd.Client(ttl=600)
 lock, loop = client.lock("jobs/nightly"), client._current_engine().runtime.renewals
 def renew(**options):
     answers, message = queue.SimpleQueue(), lockd._Message("/v1/leases/keepalive", {}, is_from_holder=True, **options)
-    request = lockd._HedgedRequest(client, loop, message, 10, lambda _, answer: answers.put(answer))
+    request = lockd._HedgedRequest(client, loop, message, lockd._HEDGE_DELAY, 10, lambda _, answer: answers.put(answer))
     loop.submit(lambda: request.send(client._nodes[0]))
     return type(answers.get()).__name__
 say(renew(needs_new_connection=True))
@@ -219,7 +219,7 @@ for _ in range(3):
     say(answers.get())
 say(len(loop.connections.all) <= 2)
 loop.connections.close_idle(client, False)  # as after the timeout of a waiter
-loop.submit(lambda: lockd._HedgedRequest(client, loop, message, 20, put).send(node))
+loop.submit(lambda: lockd._HedgedRequest(client, loop, message, lockd._HEDGE_DELAY, 20, put).send(node))
 say(answers.get())
 engine, end = client._current_engine(), lock._grant._valid_until
 engine.loop.submit(lambda: engine.shortener.shorten(lock._grant, lambda: answers.put(lock._grant._valid_until > end)))

@@ -14,7 +14,9 @@ from .job import _Job
 from .request import _Request
 from .responses import _is_too_late
 from .retry import _pause_after
-from .settings import _CALL_TIMEOUT, _HANDOVER_PAUSE, _MAX_UNCONFIRMED, _MIN_PAUSE, _MIN_POLL_INTERVAL, _TICK
+from .settings import (
+    _CALL_TIMEOUT, _HANDOVER_PAUSE, _HEDGE_DELAY, _MAX_UNCONFIRMED, _MIN_PAUSE, _MIN_POLL_INTERVAL, _TICK,
+)
 from .wait_plan import _WaitPlan
 from .want import _Want
 from .withdrawal import _LateWithdrawal, _Withdrawal
@@ -106,6 +108,9 @@ class _Acquisition(_Job):
         # The other nodes have failed, and the place in the queue is about to be lost.
         stays_at_node = now >= self.handover_at and self.failed_at > self.open_requests[-1].sent_at
         second_at = math.inf if self.open_requests and not stays_at_node else plan.second_at(now)
+        hedge, call_timeout = self.client._pace.limits_within(self.want.outage_limit)
+        if plan.request_wait == 0:
+            second_at += hedge - _HEDGE_DELAY
         if self.is_hurried and not self.open_requests:
             second_at = min(second_at, now + self.want.hedge_delay)
         next_at = min(plan.successor_at(now, self.has_spare), second_at if may_have_two else math.inf)
@@ -116,10 +121,10 @@ class _Acquisition(_Job):
             self.overshoots = True
             self.set_timer("end", plan.end, lambda: self.refusal and self.give_up(self.refusal))
         busy_nodes = [request.node for request in self.open_requests if may_have_two]
-        nodes = self.client._hints.order(self.client._nodes, self.want.namespace, self.want.ttl)
+        nodes = self.client._hints.order(self.client._nodes, self.want.namespace, self.want.ttl, call_timeout)
         # Among equally busy nodes, that of the newest request would soon have all that are left.
         node = min(nodes, key=lambda node: (busy_nodes.count(node), node in busy_nodes[-1:]))
-        timeout = plan.request_wait + _CALL_TIMEOUT
+        timeout = plan.request_wait + call_timeout
         if stays_at_node:
             node = self.open_requests[-1].node
         request = _Request(self.client, self.loop, self.message, node, timeout, self.guarded(self.handle_answer))

@@ -10,7 +10,7 @@ from .job import _Job
 from .messages import _Message
 from .request import _HedgedRequest, _Request
 from .retry import _is_served, _pause_after
-from .settings import _CALL_TIMEOUT, _TICK
+from .settings import _TICK
 
 if TYPE_CHECKING:
     from .engine import _Engine
@@ -46,8 +46,10 @@ class _Call(_Job):
         if not self.attempts:
             self.set_end(_clock() + self.timeout)
         on_end = self.guarded(self.handle_answer)
-        self.set_part("request", _HedgedRequest(self.client, self.loop, self.next_message(), _CALL_TIMEOUT, on_end))
-        nodes = self.client._hints.order(self.client._nodes, self.message.namespace, self.end - _clock())
+        message, time_left = self.next_message(), self.end - _clock()
+        hedge, timeout = self.client._pace.limits_within(time_left if message.is_paced else 0)
+        self.set_part("request", _HedgedRequest(self.client, self.loop, message, hedge, timeout, on_end))
+        nodes = self.client._hints.order(self.client._nodes, message.namespace, time_left, timeout)
         self.parts["request"].send(nodes[0])
 
     def handle_answer(self, request: "_Request", answer: "dict | LockdError") -> None:

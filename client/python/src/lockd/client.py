@@ -27,6 +27,7 @@ from .lead import _candidate_metadata, _Terms
 from .lock import Lock, _scopes_of_inside
 from .misuse import _ASYNC_ADVICE, _next_operation, _refuse_lazy_function, _refuse_lazy_result
 from .mutex import Mutex
+from .pace import _Pace
 from .process import _clients
 from .retry import _random
 from .runtime import _current_runtime
@@ -153,6 +154,7 @@ class Client:
         self._cleanups = set()  # jobs that are withdrawing a wait, or releasing a grant that nobody has used
         self._is_exit_delayed = False  # a thread keeps the process alive for those
         self._hints = _Hints()
+        self._pace = _Pace()
         self._lookups = {}  # by _Address: the latest _Lookup of its name
         self._nodes = self._spread(self._nodes)  # after a fork too, or all workers would use the parent's node
         self._pid = os.getpid()

@@ -38,6 +38,7 @@ class _Connection:
         self.context = context  # for TLS, or None
         self.idle_since = 0.0  # when it has last sent a request, or got a response
         self.has_responded = False  # otherwise its silence says nothing about the other connections
+        self.is_excused = False  # its overdue response says nothing about the others, because the cluster is slow
         self.has_failed = False  # its last response was a 5xx
         self.replaces = []  # at most one idle connection, which is closed once this one has proved to work
         self.received = None  # what has arrived of a response, while that is incomplete
@@ -201,7 +202,7 @@ class _Connections:
             if not connection.is_overdue and not connection.has_failed:
                 self.remove([c for c in connection.replaces if c in self.idle])  # or each slow response would add one
             connection.replaces = []
-            if connection.is_overdue:
+            if connection.is_overdue and not connection.is_excused:
                 doubtful = self.sort_out(connection.client, connection.node)[0]
                 self.remove([c for c in doubtful if connection.has_responded or not c.has_responded])
             self.idle.append(connection)
@@ -229,7 +230,7 @@ class _Connections:
         ended = [c for c in own if c.is_overdue and not c.skip_late_response()]
         self.remove(ended)
         own = [c for c in own if c not in ended]
-        older = max((i for i, c in enumerate(own) if c.is_overdue and c.has_responded), default=0)
+        older = max((i for i, c in enumerate(own) if c.is_overdue and c.has_responded and not c.is_excused), default=0)
         return own[:older] + [c for c in own[older:] if c.is_overdue], [c for c in own[older:] if not c.is_overdue]
 
     def unreserved(self) -> "list[_Connection]":

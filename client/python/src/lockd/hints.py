@@ -4,7 +4,7 @@ import os
 
 from .addresses import _Node
 from .clock import _clock
-from .settings import _CALL_TIMEOUT, _FAILED_HINT_PAUSE, _MAX_HINTS
+from .settings import _FAILED_HINT_PAUSE, _MAX_HINTS
 
 
 class _Hints:
@@ -19,10 +19,10 @@ class _Hints:
         self.leaders = {}  # by namespace: a _Node. Only the loop for requests uses it.
         self.ignored_until = {}  # by _Node. It is replaced and never modified, so readers need no mutex.
 
-    def order(self, nodes: "list[_Node]", namespace: str, time_left: float) -> "list[_Node]":
+    def order(self, nodes: "list[_Node]", namespace: str, time_left: float, timeout: float) -> "list[_Node]":
         """Return the nodes with the leader first, unless a lease with time_left could expire while that is silent."""
         leader = self.leaders.get(namespace)
-        if leader not in nodes or time_left <= _CALL_TIMEOUT or self.is_ignored(leader):
+        if leader not in nodes or time_left <= timeout or self.is_ignored(leader):
             return nodes
         return [leader] + [node for node in nodes if node != leader]
 

@@ -24,6 +24,14 @@ class _Message(NamedTuple):
     held_leases: str = ""  # the ids of those that the caller of a waiting acquire holds
     job: str = ""  # the header Lockd-Job, which requests the node's verdict on a refused job
 
+    @property
+    def is_paced(self) -> bool:
+        """Whether it neither waits at the cluster nor is a watch or a keepalive. See _Pace."""
+        path, _, query = self.path.partition("?")
+        parameters = query.split("&")
+        waits = (self.body or {}).get("wait", "0s") not in ("0s", "0ms") and "cancel=true" not in parameters
+        return not (waits or path.endswith("/keepalive") or any(p.startswith("wait=") for p in parameters))
+
 
 def _lock_path(namespace: str, lock: str) -> str:
     return "/v1/namespaces/%s/locks/%s" % (urllib.parse.quote(namespace, safe=""), urllib.parse.quote(lock, safe=""))

@@ -17,7 +17,7 @@ from .loop import _Loop
 from .messages import _Message
 from .request import _HedgedRequest, _Request
 from .retry import _random
-from .settings import _CALL_TIMEOUT, _MAX_KEEPALIVE_LEASES
+from .settings import _CALL_TIMEOUT, _HEDGE_DELAY, _MAX_KEEPALIVE_LEASES
 
 if TYPE_CHECKING:
     from .engine import _Engine
@@ -87,7 +87,7 @@ class _Renewer(_Keeper):
         message = _Message("/v1/leases/keepalive", body, is_from_holder=True, needs_new_connection=reconnects)
         timeout = min(_CALL_TIMEOUT, min(grant._want.ttl for grant in batch) / 6)
         on_end = functools.partial(self.handle_answer, lane, batch)
-        hedged = _HedgedRequest(self.client, self.loop, message, timeout, on_end, is_final)
+        hedged = _HedgedRequest(self.client, self.loop, message, _HEDGE_DELAY, timeout, on_end, is_final)
         hedged.send(lane.node if lane.node in self.client._nodes else self.client._nodes[0])
 
     def handle_answer(

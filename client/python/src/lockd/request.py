@@ -19,8 +19,7 @@ from .messages import _Message
 from .responses import _error_of, _parse_answer
 from .retry import _is_served
 from .settings import (
-    _CALL_TIMEOUT, _CONNECT_TIMEOUT, _DNS_PATIENCE, _HEDGE_DELAY, _MAX_SELECTED, _MAX_SELECTED_FOR_CALLS,
-    _MAX_SELECTED_FOR_WAITS,
+    _CALL_TIMEOUT, _CONNECT_TIMEOUT, _DNS_PATIENCE, _MAX_SELECTED, _MAX_SELECTED_FOR_CALLS, _MAX_SELECTED_FOR_WAITS,
 )
 
 if TYPE_CHECKING:
@@ -34,13 +33,14 @@ class _HedgedRequest:
     """
 
     def __init__(
-        self, client: Client, loop: _Loop, message: _Message, timeout: float,
+        self, client: Client, loop: _Loop, message: _Message, hedge: float, timeout: float,
         on_end: "Callable[[_Request, Any], object]",
         is_final: "Callable[[_Request, Any], bool]" = lambda request, answer: _is_served(answer),
     ) -> None:
         self.client = client
         self.loop = loop
         self.message = message
+        self.hedge = hedge
         self.timeout = timeout
         self.on_end = on_end
         self.is_final = is_final
@@ -51,7 +51,7 @@ class _HedgedRequest:
     def send(self, node: _Node) -> None:
         if not self.requests:
             # A node takes half the timeout of a keepalive to report a group without a leader.
-            delay = min(_HEDGE_DELAY, self.timeout * 2 / 3, self.message.hedge_delay)
+            delay = min(self.hedge, self.timeout * 2 / 3, self.message.hedge_delay)
             self.timer = self.loop.call_at(_clock() + delay, self.send_second, is_patient=True)
         self.requests.append(_Request(self.client, self.loop, self.message, node, self.timeout, self.handle_answer))
         self.requests[-1].send()
@@ -142,7 +142,7 @@ class _Request:
                 self.unreachable_nodes.append(node)
                 continue
             if context:
-                yield from self.connection.shake_hands(_clock() + _CALL_TIMEOUT)
+                yield from self.connection.shake_hands(_clock() + self.client._pace.paced(_CALL_TIMEOUT))
             break
         else:
             raise OSError(", ".join(failures))
@@ -160,7 +160,7 @@ class _Request:
             return
         if self.message.is_from_holder:
             limit = _MAX_SELECTED
-        elif self.timeout > _CALL_TIMEOUT:  # it waits at the node
+        elif self.timeout > _CALL_TIMEOUT and not self.message.is_paced:  # it waits at the node
             limit = _MAX_SELECTED_FOR_WAITS
         else:
             limit = _MAX_SELECTED_FOR_CALLS
@@ -239,12 +239,22 @@ class _Request:
     def time_out(self) -> None:
         self.has_timed_out = True
         self.note_silence()
+        self.note_pace(0)
         self.handle_failure(socket.timeout("timed out"))
+
+    def note_pace(self, status: int) -> None:
+        if self.message.is_paced:
+            self.client._pace.note(self.sent_at, _clock(), status, self.has_timed_out)
+
+    @property
+    def is_excused(self) -> bool:
+        """Whether its silence is no sign of dead connections. In a slow cluster, any request may be overtaken."""
+        return not self.has_timed_out and self.client._pace.is_slow
 
     def note_silence(self) -> None:
         """Move on from a node that has not responded. Idle connections may be as dead as that of the request."""
         self.client._avoid(self.node)
-        if not self.message.is_from_holder:  # see _Connections
+        if not self.message.is_from_holder and not self.is_excused:  # see _Connections
             self.connections.close_idle(self.client, False)
 
     def handle_failure(self, cause: Exception) -> None:
@@ -258,6 +268,7 @@ class _Request:
         self.end(LockdError("ask %s: %s%s" % (self.node if self.has_connected else self.url, cause, advice)))
 
     def handle_response(self, response: "_Response", text: bytes) -> None:
+        self.note_pace(response.status)
         try:
             answer = self.interpret(response.status, response.headers.get("lockd-cluster", ""), text)
         except Exception as e:  # JSON of an unexpected form
@@ -300,6 +311,7 @@ class _Request:
         self.timer.cancel()
         self.stop_waiting()
         if self.message.is_from_holder and self.connection and self.connection.is_overdue:
+            self.connection.is_excused = self.is_excused
             self.connections.put(self.connection)
             self.connection = None
         self.close_connection()
