@@ -6,7 +6,8 @@ const { now } = require("./clock");
 const { LockdError, LockLostError } = require("./errors");
 const { Failure, FailureLog } = require("./failure");
 const { Grant } = require("./grant");
-const { CALL_TIMEOUT_MS, MAX_UNCONFIRMED_MS, MIN_PAUSE_MS, isServed, pauseAfter } = require("./retry");
+const { CALL_TIMEOUT_MS, HEDGE_DELAY_MS } = require("./pace");
+const { MAX_UNCONFIRMED_MS, MIN_PAUSE_MS, isServed, pauseAfter } = require("./retry");
 const { setPatientTimeout } = require("./timers");
 const { withdraw } = require("./withdraw");
 
@@ -193,7 +194,9 @@ class Acquisition {
     if (staysAtNode) { // the other nodes have failed, and the place in the queue is about to be lost
       sent.node = newest.node;
     }
-    const secondAt = this.open.length === 0 || staysAtNode ? this.plan.secondAt(sent.sentAt) : Infinity;
+    const { transport } = this.environment;
+    const lagMs = this.plan.requestWaitMs === 0 ? transport.pace.paced(HEDGE_DELAY_MS) - HEDGE_DELAY_MS : 0;
+    const secondAt = this.open.length === 0 || staysAtNode ? this.plan.secondAt(sent.sentAt) + lagMs : Infinity;
     this.lastSentAt = sent.sentAt;
     this.sendAt(Math.min(this.plan.successorAt(sent.sentAt, this.hasSpare), mayHaveTwo ? secondAt : Infinity));
     if (!mayHaveTwo && !this.spare && !this.timers.spare && secondAt < Infinity) {
@@ -208,7 +211,8 @@ class Acquisition {
       this.setTimer("cut", at, () => this.open.includes(sent) && cut());
     }
     this.open.push(sent);
-    this.environment.transport.send(sent.node, this.request, this.plan.requestWaitMs + CALL_TIMEOUT_MS, sent.connection)
+    const timeoutMs = this.plan.requestWaitMs + transport.pace.paced(CALL_TIMEOUT_MS);
+    transport.send(sent.node, this.request, timeoutMs, sent.connection)
       .then((outcome) => {
         if (!sent.connection.aborted) {
           this.open = this.open.filter((other) => other !== sent);

@@ -51,6 +51,8 @@ class Connections {
     this.overdue = new Map();
     /** @type {Map<Node, Connection>} New ones whose first response is overdue. */
     this.unanswered = new Map();
+    /** @type {Set<Connection>} Overdue ones that say nothing about the others, because the cluster is slow. */
+    this.excused = new Set();
   }
 
   /**
@@ -110,6 +112,7 @@ class Connections {
    * @param {boolean} isForHolder whether it has served a holder, or brought a grant
    */
   put(connection, isForHolder) {
+    this.excused.delete(connection);
     const late = this.lateOnesLike(connection);
     if (late.get(connection.node) === connection) {
       late.delete(connection.node);
@@ -138,16 +141,21 @@ class Connections {
    * Keeps the connection of a holder's request whose response nobody awaits any more, until put or discard.
    * @param {Connection} connection
    * @param {http.ClientRequest} request
+   * @param {boolean} isExcused whether the request was only overtaken in a slow cluster
    */
-  keepOverdue(connection, request) {
+  keepOverdue(connection, request, isExcused) {
+    request.setTimeout(AGENT_OPTIONS.timeout, () => request.destroy());
+    request.socket?.unref();
+    if (isExcused) {
+      this.excused.add(connection);
+      return;
+    }
     const late = this.lateOnesLike(connection);
     const earlier = late.get(connection.node);
     if (earlier) {
       this.discard(earlier);
     }
     late.set(connection.node, connection);
-    request.setTimeout(AGENT_OPTIONS.timeout, () => request.destroy());
-    request.socket?.unref();
   }
 
   /**
@@ -166,6 +174,7 @@ class Connections {
   discard(connection) {
     const { node } = connection;
     connection.agent.destroy();
+    this.excused.delete(connection);
     if (this.unanswered.get(node) === connection) {
       this.unanswered.delete(node);
     }
@@ -193,7 +202,8 @@ class Connections {
   }
 
   closeOverdue() {
-    [...this.overdue.values(), ...this.unanswered.values()].forEach((connection) => this.discard(connection));
+    const late = [...this.overdue.values(), ...this.unanswered.values(), ...this.excused];
+    late.forEach((connection) => this.discard(connection));
   }
 
   /** @param {boolean} includesReserved */

@@ -4,7 +4,8 @@ const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
 const { LockdError, messageOf } = require("./errors");
 const { Failure, FailureLog } = require("./failure");
-const { CALL_TIMEOUT_MS, pauseAfter, sendHedged } = require("./retry");
+const { CALL_TIMEOUT_MS, HEDGE_DELAY_MS } = require("./pace");
+const { pauseAfter, sendHedged } = require("./retry");
 const { isObject } = require("./settings");
 const { setPatientTimeout } = require("./timers");
 const { renewWithTTL, termsOf } = require("./ttl-keepalive");
@@ -242,10 +243,10 @@ class Renewer {
     const first = lane.node && nodes.order.includes(lane.node) ? lane.node : nodes.choose();
     const leases = batch.map((grant) => grant.lease);
     const request = { path: "/v1/leases/keepalive", body: { leases }, isFromHolder: true };
-    const timeoutMs = Math.min(shortestTTL(batch) / 6, CALL_TIMEOUT_MS);
+    const limits = { hedgeMs: HEDGE_DELAY_MS, timeoutMs: Math.min(shortestTTL(batch) / 6, CALL_TIMEOUT_MS) };
     const signal = lane.beginRequest();
     // A second node that is cut off fails quickly, and must not cancel a first one that is only slow.
-    const outcome = await sendHedged(this.transport, first, request, timeoutMs, signal, (candidate) => {
+    const outcome = await sendHedged(this.transport, first, request, limits, signal, (candidate) => {
       return !candidate.failure && (candidate.node === first || !hasFailedResult(candidate.body.results));
     });
     const { node, sentAt, failure, body: { results } } = outcome;

@@ -1,22 +1,17 @@
 "use strict";
 
 const { Cancellation } = require("./cancellation");
+const { now } = require("./clock");
 const { FailureLog } = require("./failure");
 const { link, sleep } = require("./signals");
 const { setPatientTimeout } = require("./timers");
+const { isPaced } = require("./transport");
 
 /** @typedef {import("./cancellation").Signal} Signal */
 /** @typedef {import("./transport").Transport} Transport */
 /** @typedef {import("./transport").Request} Request */
 /** @typedef {import("./transport").Outcome} Outcome */
 
-/** How much longer than its wait a request may take before another node gets it. */
-const CALL_TIMEOUT_MS = 3000;
-/**
- * How long a node may be silent before another one gets the request too. Sooner would rarely help: if the silent node
- * is the leader, the others need about this long to elect a new one.
- */
-const HEDGE_DELAY_MS = 1000;
 // The first pause is short, because a waiter without a connection keeps its place in the queue only briefly.
 const MIN_PAUSE_MS = 50;
 const MAX_PAUSE_MS = 2000;
@@ -50,12 +45,12 @@ function isServed({ failure }) {
  * @param {Transport} transport
  * @param {import("./nodes").Node} node
  * @param {Request} request
- * @param {number} timeoutMs of each of them
+ * @param {{hedgeMs: number, timeoutMs: number}} limits the timeout is for each of them
  * @param {Signal} signal
  * @param {(outcome: Outcome) => boolean} [isFinal] whether an outcome is good enough to cancel the other request
  * @returns {Promise<Outcome>} the first final outcome, or else the last one
  */
-function sendHedged(transport, node, request, timeoutMs, signal, isFinal = isServed) {
+function sendHedged(transport, node, request, { hedgeMs, timeoutMs }, signal, isFinal = isServed) {
   return new Promise((resolve) => {
     const requests = new Cancellation();
     const unlink = link(signal, requests);
@@ -79,12 +74,12 @@ function sendHedged(transport, node, request, timeoutMs, signal, isFinal = isSer
         requests.abort();
       }
       if (open > 0 && isSecond) {
-        transport.noteSilence(node, request);
+        transport.noteSilence(node, request, false);
       }
       resolve(best);
     };
     // A node takes half the timeout of a keepalive to report a group without a leader.
-    const delayMs = Math.min(HEDGE_DELAY_MS, (timeoutMs * 2) / 3);
+    const delayMs = Math.min(hedgeMs, (timeoutMs * 2) / 3);
     const cancelSecond = setPatientTimeout(() => send(transport.nodes.choose([node]), true), delayMs);
     send(node, false);
   });
@@ -113,21 +108,23 @@ function awaitTurn(crowd, line, signal) {
  * @param {Transport} transport
  * @param {Request} request must be safe to retry
  * @param {Signal} signal
- * @param {() => void} [onFirstTurn]
+ * @param {() => number} [onFirstTurn] returns when the signal aborts. Without that, the limits of a request stay fixed.
  * @returns {Promise<Outcome | FailureLog>} the failures if the signal has aborted first
  */
 async function sendUntilServed(transport, request, signal, onFirstTurn) {
   const log = new FailureLog();
+  let end = -Infinity;
   for (let failures = 1; !signal.aborted; failures++) {
     const endTurn = await awaitTurn(transport.crowd, request.namespace || "", signal);
     if (signal.aborted) {
       endTurn(false);
       break;
     }
-    if (failures === 1) {
-      onFirstTurn?.();
+    if (failures === 1 && onFirstTurn) {
+      end = onFirstTurn();
     }
-    const outcome = await sendHedged(transport, transport.nodes.choose(), request, CALL_TIMEOUT_MS, signal);
+    const limits = transport.pace.limitsWithin(isPaced(request) ? end - now() : 0);
+    const outcome = await sendHedged(transport, transport.nodes.choose(), request, limits, signal);
     endTurn(isServed(outcome));
     if (!outcome.failure || isServed(outcome)) {
       return outcome;
@@ -155,6 +152,7 @@ async function sendWithin(transport, request, timeoutMs, signal) {
   const outcome = await sendUntilServed(transport, request, controller, () => {
     cancel();
     cancel = setPatientTimeout(() => controller.abort(), timeoutMs);
+    return now() + timeoutMs;
   });
   cancel();
   unlink();
@@ -162,6 +160,5 @@ async function sendWithin(transport, request, timeoutMs, signal) {
 }
 
 module.exports = {
-  CALL_TIMEOUT_MS, HEDGE_DELAY_MS, MAX_UNCONFIRMED_MS, MIN_PAUSE_MS,
-  isServed, pauseAfter, sendHedged, sendUntilServed, sendWithin,
+  MAX_UNCONFIRMED_MS, MIN_PAUSE_MS, isServed, pauseAfter, sendHedged, sendUntilServed, sendWithin,
 };

@@ -4,7 +4,8 @@ const { now } = require("./clock");
 const { LockdError } = require("./errors");
 const { FailureLog } = require("./failure");
 const { parseName } = require("./options");
-const { CALL_TIMEOUT_MS, isServed, pauseAfter, sendWithin } = require("./retry");
+const { CALL_TIMEOUT_MS } = require("./pace");
+const { isServed, pauseAfter, sendWithin } = require("./retry");
 const { sleep } = require("./signals");
 
 /** @typedef {import("./cancellation").Signal} Signal */

@@ -8,6 +8,7 @@ const { now } = require("./clock");
 const { Connections } = require("./connections");
 const { messageOf } = require("./errors");
 const { Failure } = require("./failure");
+const { Pace } = require("./pace");
 const { isObject } = require("./settings");
 const { setPatientTimeout } = require("./timers");
 
@@ -57,6 +58,7 @@ class Transport {
     this.tokens = tokens;
     this.tls = tls;
     this.connections = new Connections();
+    this.pace = new Pace();
   }
 
   /**
@@ -75,14 +77,16 @@ class Transport {
     const timeOut = (/** @type {string} */ what) => {
       progress.hasTimedOut = true;
       exchange.abort(new Error(`no ${what} in time`));
-      this.noteSilence(node, request);
+      this.noteSilence(node, request, true);
     };
     const timers = [setPatientTimeout(() => timeOut("response"), timeoutMs)];
-    if (timeoutMs > CONNECT_TIMEOUT_MS) {
-      timers.push(setPatientTimeout(() => progress.isConnected || timeOut("connection"), CONNECT_TIMEOUT_MS));
+    const connectMs = this.pace.paced(CONNECT_TIMEOUT_MS);
+    if (timeoutMs > connectMs) {
+      timers.push(setPatientTimeout(() => progress.isConnected || timeOut("connection"), connectMs));
     }
     signal.addEventListener("abort", cancel);
     let result;
+    let responseStatus = 0;
     try {
       signal.throwIfAborted();
       if (node.ip === "") {
@@ -93,6 +97,7 @@ class Transport {
         exchange.addEventListener("abort", () => reject(exchange.reason)); // the exchange may outlast this
         this.exchange(node, request, token, exchange, progress).then(resolve, reject);
       });
+      responseStatus = status;
       result = parseResponse(node, status, text);
       result = this.cluster.check(node, clusterId, result instanceof Failure ? result : null) || result;
       if (result instanceof Failure && result.status === 401) {
@@ -110,6 +115,9 @@ class Transport {
       timers.forEach((stop) => stop());
       signal.removeEventListener("abort", cancel);
     }
+    if (isPaced(request)) {
+      this.pace.note(sentAt, responseStatus, progress.hasTimedOut);
+    }
     if (!(result instanceof Failure)) {
       return { node, sentAt, failure: null, body: result };
     }
@@ -123,10 +131,11 @@ class Transport {
    * Moves on from a node that has not responded. Idle connections may be as dead as that of the request.
    * @param {Node} node
    * @param {Request} request
+   * @param {boolean} hasTimedOut otherwise it was overtaken, which in a slow cluster is no sign of dead connections
    */
-  noteSilence(node, request) {
+  noteSilence(node, request, hasTimedOut) {
     this.nodes.noteFailure(node);
-    if (!request.isFromHolder) { // see Connections
+    if (!request.isFromHolder && (hasTimedOut || !this.pace.isSlow)) { // see Connections
       this.connections.close(false);
     }
   }
@@ -150,7 +159,7 @@ class Transport {
    * @param {Request} request
    * @param {string} token
    * @param {Signal} signal
-   * @param {{isConnected: boolean}} progress
+   * @param {{isConnected: boolean, hasTimedOut: boolean}} progress
    * @returns {Promise<{status: number, clusterId: string, text: string}>}
    */
   async exchange(node, request, token, signal, progress) {
@@ -177,7 +186,7 @@ class Transport {
    * @param {Request} request
    * @param {string} token
    * @param {Signal} signal
-   * @param {{isConnected: boolean}} progress
+   * @param {{isConnected: boolean, hasTimedOut: boolean}} progress
    * @returns {Promise<{status: number, clusterId: string, text: string}>}
    */
   exchangeOn(connection, request, token, signal, progress) {
@@ -198,7 +207,7 @@ class Transport {
       const outgoing = address.isTLS ? https.request({ ...options, ...tlsOptions() }) : http.request(options);
       signal.addEventListener("abort", () => {
         if (request.isFromHolder && progress.isConnected && !outgoing.destroyed) {
-          this.connections.keepOverdue(connection, outgoing);
+          this.connections.keepOverdue(connection, outgoing, !progress.hasTimedOut && this.pace.isSlow);
         } else {
           reject(signal.reason);
           outgoing.destroy();
@@ -248,6 +257,16 @@ class Transport {
   close() {
     this.connections.close(true);
   }
+}
+
+/**
+ * @param {Request} request
+ * @returns {boolean} whether it neither waits at the cluster nor is a watch or a keepalive: see Pace
+ */
+function isPaced({ path, body }) {
+  const hasWait = isObject(body) && /[1-9]/.test(String(body.wait));
+  const waits = hasWait && !/[?&]cancel=true/.test(path);
+  return !waits && !/\/keepalive$|[?&]wait=/.test(path);
 }
 
 /**
@@ -309,4 +328,4 @@ function describeError(error) {
   return messageOf(error).trim();
 }
 
-module.exports = { Transport };
+module.exports = { Transport, isPaced };

@@ -1,6 +1,6 @@
 "use strict";
 
-const { HEDGE_DELAY_MS } = require("./retry");
+const { HEDGE_DELAY_MS } = require("./pace");
 
 // A request waits for its lock's TTL plus this, within the two limits below.
 const TTL_MARGIN_MS = 3000;

@@ -15,6 +15,7 @@ const { Cancellation } = require("../src/cancellation");
 const { Crowd } = require("../src/crowd");
 const { Failure } = require("../src/failure");
 const { NodeList } = require("../src/nodes");
+const { Pace } = require("../src/pace");
 const { WaitPlan } = require("../src/wait-plan");
 
 const TTLS_MS = [1000, 2000, 3000, 5000, 10000, 20000, 30000, 600000];
@@ -78,7 +79,7 @@ async function simulate(runUntil, { ttlMs, nodeCount, hasSpare }, faultOf = () =
       resolve({ node, sentAt: request.sentAt, failure, body: {} });
     }, ms);
   });
-  const environment = { transport: { nodes, crowd, send }, outages: { noteFailure() {} } };
+  const environment = { transport: { nodes, crowd, send, pace: new Pace() }, outages: { noteFailure() {} } };
   const want = { names: ["a/b"], locks: [{ namespace: "a", lock: "b" }], ttlMs, holdMs: 0, waitMs: Infinity };
   const acquisition = new Acquisition(environment, want, new WaitPlan(0, Infinity, ttlMs));
   await Promise.race([acquisition.run(new Cancellation()), runUntil(DURATION_MS)]);
