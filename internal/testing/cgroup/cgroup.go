@@ -61,6 +61,14 @@ func (g *Group) LimitCPU(cores float64) error {
 	return write(g.dir, "cpu.max", quota)
 }
 
+// RaiseCPUWeight lets the group's processes run ahead of others, so that a busy machine hardly slows them down.
+func (g *Group) RaiseCPUWeight() error {
+	if g.isV1 {
+		return write(g.dir, "cpu.shares", 100*1024)
+	}
+	return write(g.dir, "cpu.weight", 100*100)
+}
+
 // ForbidNewTasks lets the group's processes start no further thread or process.
 func (g *Group) ForbidNewTasks() error { return write(g.dir, "pids.max", 0) }
 
