@@ -39,6 +39,7 @@ type options struct {
 	javaWarmup                       time.Duration
 	memoryLocks                      int
 	scale                            scaleOptions
+	overload                         overloadOptions
 
 	ca    *certificateAuthority
 	round int // the current one, from 0
@@ -64,7 +65,7 @@ func parseFlags() (o options) {
 	flag.DurationVar(&o.duration, "duration", 2*time.Second, "`time` measured each time")
 	flag.DurationVar(&o.warmup, "warmup", time.Second, "`time` of warm-up before each measurement")
 	flag.StringVar(&o.onlyMeasurements, "only", "",
-		"`list` of measurements, such as pair/256,hot,memory; default: all but java, ordinary, memory and scale")
+		"`list` of measurements, such as pair/256,hot; default: all but java, ordinary, memory, scale and overload")
 	flag.BoolVar(&o.minimalClient, "minimal-client", false,
 		"measure the servers alone: a minimal HTTP client, a no-op server, multi-locks and cluster sizes")
 	flag.BoolVar(&o.isOpen, "open", false, "measure all servers without TLS, tokens and passwords")
@@ -86,6 +87,8 @@ func parseFlags() (o options) {
 	flag.IntVar(&o.scale.groups, "scale-groups", 9, "`number` of data groups of both clusters of scale")
 	flag.IntVar(&o.scale.goroutines, "scale-goroutines", 4096, "`number` of goroutines of scale")
 	flag.IntVar(&o.scale.namespaces, "scale-namespaces", 1024, "`number` of namespaces of scale")
+	flag.Float64Var(&o.overload.share, "overload-share", 0.1, "`share` of a core for each node of overload")
+	flag.StringVar(&o.overload.plot, "overload-plot", "", "`path` of an SVG file for the curves of overload")
 	flag.Parse()
 	return o
 }
@@ -111,6 +114,8 @@ func (o options) validate() error {
 		return errors.New("--memory-duration must be at least 1s")
 	case o.scale.quota() < time.Millisecond:
 		return errors.New("--scale-share of --scale-period must be at least 1ms, the kernel's smallest quota")
+	case o.overload.share < 0.01:
+		return errors.New("--overload-share must be at least 0.01, the kernel's smallest quota")
 	case o.profileDir != "" && o.lockd != "":
 		return errors.New("--profiles builds its own nodes, so it cannot be combined with --lockd")
 	case o.updatesPages && (o.onlyMeasurements != "" || o.baseline != "" || o.minimalClient || o.isOpen):
@@ -184,7 +189,7 @@ func measureRounds(ctx context.Context, h *harness, o options, todo []measuremen
 	results := make([]measurementResult, len(todo))
 	defer h.cleanUp(len(h.cleanups))
 	servers := startServers(h, o, todo)
-	if todo[0].stage() == memoryStage {
+	if todo[0].stage() == memoryStage || todo[0].stage() == overloadStage {
 		o.rounds = 1
 	}
 	for o.round = 0; o.round < o.rounds; o.round++ {

@@ -31,6 +31,7 @@ const (
 	freezeWorkload   = "freeze"   // while a leader is stopped with SIGSTOP
 	memoryWorkload   = "memory"   // for a long time
 	scaleWorkload    = "scale"    // on 3 and on 9 capped nodes
+	overloadWorkload = "overload" // at rates up to far beyond the capacity of capped nodes
 	sizesWorkload    = "sizes"    // in each of clusterSizes
 	idleWorkload     = "idle"     // no requests, for the CPU time of many groups
 	quietWorkload    = "quiet"    // no requests, for the costs of a usual cluster
@@ -48,6 +49,7 @@ const (
 	restartStage
 	sizesStage
 	scaleStage
+	overloadStage
 	memoryStage
 	stageCount
 )
@@ -57,6 +59,7 @@ var stageOfWorkload = map[string]stage{
 	sizesWorkload: sizesStage, idleWorkload: sizesStage,
 	scaleWorkload: scaleStage, memoryWorkload: memoryStage,
 	quietWorkload: quietStage, restartWorkload: restartStage,
+	overloadWorkload: overloadStage,
 }
 
 type measurement struct {
@@ -125,6 +128,7 @@ func (o options) optionalMeasurements() []measurement {
 		newMeasurement(javaWorkload, 64, o.minimalClient), newMeasurement(ordinaryWorkload, 64, o.minimalClient),
 		newMeasurement(memoryWorkload, 256, o.minimalClient),
 		newMeasurement(scaleWorkload, o.scale.goroutines, o.minimalClient),
+		newMeasurement(overloadWorkload, 50, o.minimalClient),
 	}
 }
 
@@ -140,7 +144,7 @@ func newMeasurement(workload string, clients int, minimalClient bool) measuremen
 	switch workload {
 	case memoryWorkload, javaWorkload, ordinaryWorkload:
 		m.servers = []string{lockdName}
-	case quietWorkload, restartWorkload:
+	case quietWorkload, restartWorkload, overloadWorkload:
 		m.servers = append(m.servers, etcdName)
 	case scaleWorkload:
 		m.servers = []string{threeNodes, nineNodes}
@@ -221,6 +225,7 @@ type measurementResult struct {
 	entries map[string][]float64        // log entries per pair, by server and then by round
 	costs   map[string][][]cost         // by server and then by round, if the measurement hasCosts
 	memory  *memoryTrace                // only for memoryWorkload
+	curves  []curve                     // only for overloadWorkload
 }
 
 func (r *measurementResult) measureRound(
@@ -232,6 +237,10 @@ func (r *measurementResult) measureRound(
 	}
 	for _, s := range servers {
 		if !slices.Contains(m.servers, s.name) {
+			continue
+		}
+		if m.workload == overloadWorkload {
+			r.curves = append(r.curves, measureOverload(ctx, h, o, m, s))
 			continue
 		}
 		if m.hasCosts() {

@@ -76,6 +76,7 @@ func TestSelection(t *testing.T) {
 		"pair/3,contend":                 "[pair/3 contend-separate/16]",
 		"pair":                           "[pair/1 pair/256 pair-separate/256]",
 		"hot-separate,transfer/2,freeze": "[hot-separate/256 transfer/2 freeze/16]",
+		"overload":                       "[overload/50]",
 		"memory,scale,sizes/8":           "[memory/256 scale/99 sizes/8]",
 	} {
 		selected, err := selectMeasurements(options{onlyMeasurements: list, scale: scaleOptions{goroutines: 99}})

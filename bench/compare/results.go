@@ -86,7 +86,7 @@ func withMarkers(part, text string) string {
 	return begin + text + end + "\n"
 }
 
-// writeReport writes the parts for the pages, then the details of memory and scale, and then any goals.
+// writeReport writes the parts for the pages, then the details of memory, scale and overload, and any goals.
 func writeReport(out io.Writer, o options, todo []measurement, results []measurementResult) error {
 	rates, details := resultRows(todo, results)
 	var costs strings.Builder
@@ -105,6 +105,8 @@ func writeReport(out io.Writer, o options, todo []measurement, results []measure
 			err = results[i].memory.write(out)
 		case scaleWorkload:
 			err = writeCPUShares(out, o.scale.share, m, results[i])
+		case overloadWorkload:
+			err = writeCurves(out, o.overload, results[i].curves)
 		}
 		if err != nil {
 			return err
