@@ -17,7 +17,7 @@ var layers = [][]string{
 	{"cmd/lockd/clientcmd"},
 	{"bench/load", "consulapi", "httpapi", "httpapi/webui", "internal/listener", "sharding"},
 	{"sharding/datagroup", "sharding/systemgroup"},
-	{"internal/jobtext", "sharding/routing"},
+	{"internal/jobtext", "internal/listener/handshake", "sharding/routing"},
 	{"httpapi/guard", "httpapi/internal/reopen", "httpapi/internal/waitscan", "internal/hostleases", "sharding/ring"},
 	{"client", "cmd/lockd/cli", "consensus", "internal/capacity", "internal/jobverdict", "internal/oidc", "metrics"},
 	{"consensus/transport"},
@@ -30,7 +30,7 @@ var layers = [][]string{
 	{
 		"httpapi/internal/pagequery", "internal/batchstream",
 		"docs", "internal/boundedlog", "internal/formats", "internal/holding", "internal/links",
-		"internal/listener/handshake", "internal/literal", "internal/lockhistory",
+		"internal/literal", "internal/lockhistory",
 		"internal/overload", "internal/platform",
 		"internal/printable", "internal/redact",
 	},
