@@ -16,6 +16,7 @@ final class Exchange<T> {
     private static final String WRONG_SCHEME = "HTTP request to an HTTPS server";
 
     final Node node;
+    final Request<T> request;
     final long sentAt;
     final long timeoutAt;
     final CompletableFuture<Response<T>> result = new CompletableFuture<>();
@@ -27,7 +28,6 @@ final class Exchange<T> {
     volatile String proxy;
 
     private final Transport transport;
-    private final Request<T> request;
     private final Consumer<Response<T>> onLateSuccess;
     /** The first requests of a client are slow by themselves. */
     private final boolean showsPace;

@@ -141,7 +141,7 @@ final class Flight {
             node.pool.doubtIfSilentSince(isRenewal, now - Pool.MAX_SILENCE_MS);
         }
         boolean isHolder = lane.transport.isHolder();
-        for (Pool.Idle idle; (idle = node.pool.take(isRenewal, isHolder, this::fits, now)) != null; ) {
+        for (Pool.Idle idle; (idle = node.pool.take(exchange.request, isHolder, this::fits, now)) != null; ) {
             if (adopt(idle)) {
                 reusedAt = now;
                 node.pool.noteRequest(isRenewal, now);

@@ -30,6 +30,9 @@ final class Pool {
 
     /** A connection, with the time of its last response, and that by which it is sorted. */
     record Idle(Connection connection, long since, long rank) {
+        boolean hasFailed() {
+            return rank < -Clock.NEVER / 2; // see Flight.giveBack
+        }
     }
 
     private static final class Doubt {
@@ -48,17 +51,30 @@ final class Pool {
         }
     }
 
-    /** Returns the best connection that fits and is not in doubt, or null. */
-    synchronized Idle take(boolean isForRenewal, boolean isHolder, Predicate<Connection> fits, long now) {
+    /** Returns the best connection that fits and is not in doubt, or null. A holder keeps one for its renewals. */
+    synchronized Idle take(Request<?> request, boolean isHolder, Predicate<Connection> fits, long now) {
+        boolean isForRenewal = request.isRenewal();
         Doubt doubt = isForRenewal ? ofRenewals : ofCalls;
         long limit = isForRenewal ? doubt.limit : Math.max(doubt.limit, now - MAX_IDLE_MS);
         int reserved = isHolder && !isForRenewal ? 1 : 0;
+        if (reserved > 0 && isOnlyTheBestHealthy()) { // every retry would get a connection that has failed
+            if (!request.isPaced()) { // it may wait, and keep the best one from renewals for that long
+                idle.remove(0).connection.close();
+                return null;
+            }
+            reserved = 0;
+        }
         for (int i = idle.size() - 1 - reserved; i >= 0; i--) {
             if (idle.get(i).since > limit && fits.test(idle.get(i).connection)) {
                 return idle.remove(i);
             }
         }
         return null;
+    }
+
+    private boolean isOnlyTheBestHealthy() {
+        int best = idle.size() - 1;
+        return best > 0 && !idle.get(best).hasFailed() && idle.get(best - 1).hasFailed();
     }
 
     /** Returns the best connection, even if it is in doubt, or null. */

@@ -98,6 +98,19 @@ class ConnectionsTest extends Fixture {
         assertTrue(tried.size() > 1);
     }
 
+    @ParameterizedTest
+    @ValueSource(ints = {0, 30})
+    void retryOfAHoldersCallLeavesTheConnectionThatHasFailed(int waitSeconds) throws Exception {
+        lockWithConnections(2);
+        node.on("acquire", call -> connectionsForB() < 2 ? new Reply(503, "") : node.grant(call));
+        client.lock("b", Options.ofWait(Duration.ofSeconds(waitSeconds))).close();
+        assertEquals(2, connectionsForB());
+    }
+
+    private long connectionsForB() {
+        return relay.pipes.stream().filter(pipe -> pipe.sent.indexOf("acquire?lock=b") >= 0).count();
+    }
+
     @Test
     void overdueResponseRenewsAndKeepsItsConnectionBesideSilentNewOnes() throws Exception {
         HeldLock lock = client.lock("a");
