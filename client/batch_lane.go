@@ -275,7 +275,8 @@ func (b *batcher) handleResponse(sent *batch, node string, response *batchRespon
 		sent.refusals++
 	}
 	if e, ok := errors.AsType[*Error](failure); ok {
-		if sent.wasFailedByProxy && e.Code == "" { // it may fail only this route
+		// The proxy may fail only this route. If it is slow to fail, so are the nodes behind it.
+		if sent.wasFailedByProxy && e.Code == "" && now-response.sentAt <= promptResponse {
 			sent.queue.pausedUntil = max(sent.queue.pausedUntil, now+maxRetryPause)
 			sent.queue.flush()
 		}
