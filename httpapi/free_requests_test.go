@@ -130,9 +130,10 @@ func TestRateAdmitsTheFurtherRequestsOfAQueuedWait(t *testing.T) {
 		const free = "/v1/namespaces/jobs/locks/free/acquire"
 		key = f.newKey()
 		f.withinRate(free, wait, key...).wantStatus(http.StatusOK)
-		for _, want := range []int{http.StatusOK, http.StatusOK, http.StatusTooManyRequests} {
-			f.call("POST", free, wait, key...).wantStatus(want)
+		for range 5 {
+			f.call("POST", free, wait, key...).wantStatus(http.StatusOK)
 		}
+		f.call("POST", free, wait, key...).wantStatus(http.StatusTooManyRequests)
 	})
 }
 

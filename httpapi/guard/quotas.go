@@ -150,8 +150,9 @@ func (g *Guard) CountRequest(c *access.Caller) error {
 // call NoteRefusal.
 func (g *Guard) TryRequest(c *access.Caller) error { return g.usage.countRequest(c.Name, time.Now()) }
 
-// retriesPerSecond is what one key may send beyond its caller's rate. A wait sends far fewer requests (R47).
-const retriesPerSecond = 2
+// retriesPerSecond is what one key may send beyond its caller's rate. A wait sends far fewer requests (R47), but
+// retries quickly during an election.
+const retriesPerSecond = 5
 
 // AllowRetry counts a request that exceeds the rate of its caller against the allowance of its key. Each such request
 // may write to a log, so a loop with a constant key needs a limit too.
