@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,16 +18,19 @@ import (
 const leaderSearchTime = 1500 * time.Millisecond
 
 // loseLeader has each batch with an operation of group 1 wait for its leader in vain, until one is elected.
-func (f *batchCluster) loseLeader() {
-	electedAt := f.elapsed() + 2*leaderSearchTime
+func (f *batchCluster) loseLeader() (loseAgain func()) {
+	var electedAt atomic.Int64
+	loseAgain = func() { electedAt.Store(int64(f.elapsed() + 2*leaderSearchTime)) }
+	loseAgain()
 	f.onBatch = func(r *fakeRequest, b *api.BatchRequest) any {
 		isInGroup := func(op api.BatchOperation) bool { return groupOf(op.Namespace) == 1 }
-		if f.elapsed() < electedAt && slices.ContainsFunc(b.Operations, isInGroup) {
+		if int64(f.elapsed()) < electedAt.Load() && slices.ContainsFunc(b.Operations, isInGroup) {
 			time.Sleep(leaderSearchTime)
 			return failAll(b, api.Unavailable)
 		}
 		return f.apply(r, b)
 	}
+	return loseAgain
 }
 
 // occupyUnknownQueues has the namespaces that are new during the next leaderSearchTime be located.
@@ -51,8 +55,9 @@ func TestLeaderlessGroupDelaysNoNewNamespace(t *testing.T) {
 			time.Sleep(roundTrip)
 			return locateAll(b)
 		}
+		loseAgain := f.loseLeader()
 		for round := range 2 { // the failures of the first round must not affect the second
-			f.loseLeader()
+			loseAgain()
 			var leaderless, others sync.WaitGroup
 			began, ordinary, located := f.elapsed(), len(f.sent("acquire")), len(f.locateBatches())
 			for i := range namespaces {

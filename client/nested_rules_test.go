@@ -130,10 +130,11 @@ func TestNestedLoopGivesTheLockUp(t *testing.T) {
 		withLockTable(t, func(t *testing.T, c *Client, _ *fakeCluster, table *lockTable) {
 			round := mustLock(t, c, t.Context(), Options{}, Shared("a"))
 			table.queueWriter("a")
-			next := &pendingCall{lock: mustLock(t, c, detached(round), Options{}, Shared("a"))}
+			next := startCall(c, detached(round), Options{}, Shared("a"))
 			mustUnlock(t, round)
 			rounds := 0
 			for table.held() != "" && rounds < 10 {
+				<-next.done
 				round, rounds = next.lock, rounds+1
 				mustUnlock(t, mustLock(t, c, round.Context(), Options{}, Shared("a")))
 				next = startCall(c, detached(round), Options{}, Shared("a"))
