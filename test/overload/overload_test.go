@@ -38,6 +38,10 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
+// maxJavaClients is what one JVM can drive, because each client has ten threads. With 1,000, it uses most of two cores
+// while the nodes stay below their limits.
+const maxJavaClients = 250
+
 var busyClients = fleet{clients: 50, callsEach: 64, warmUpPairs: 4000}
 
 type row struct {

@@ -50,6 +50,9 @@ func newScene(t *testing.T, library adapter.Client, command []string, f fleet) *
 	if library != adapter.Go && library != releasedGo {
 		f = f.within(*libraryCalls)
 	}
+	if library == adapter.Java {
+		f.clients = min(f.clients, maxJavaClients)
+	}
 	var clients []offer.Client
 	switch {
 	case f.isScript:
