@@ -96,7 +96,13 @@ test("a reader that has borrowed an exclusive lock with reentrant lends it to it
 
 test("the warning of a wait at the cluster says why inside has not helped", async (t) => {
   const [client, warnings] = newWarnedClient(t);
-  const wait = (name, options) => assert.rejects(client.request(name, { ...options, waitMs: 1 }, assert.fail));
+  const wait = async (name, options) => {
+    const caller = new AbortController();
+    const rejection = assert.rejects(client.request(name, { ...options, signal: caller.signal }, assert.fail));
+    await untilQueued(client, name, 1);
+    caller.abort();
+    await rejection;
+  };
   const foreign = await newClient(t).acquire(newName());
   await wait(foreign.name, { inside: foreign });
   await client.request(newName(), (outer) => client.request(newName(), (inside) => wait(outer.name, { inside })));
