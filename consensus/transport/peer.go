@@ -28,9 +28,11 @@ type peer struct {
 	cancel      context.CancelFunc
 	retrySignal chan struct{} // has one token if the next attempt should start at once
 	lastFailure string        // that was logged; only keepConnected uses it
+	fallback    *fallback     // nil while there is a link; only keepConnected uses it
 
 	handshakeTime   atomic.Int64             // duration of the last handshake, or a lower bound
 	activeLink      atomic.Pointer[peerLink] // nil while there is no link
+	lastIPAddr      atomic.Pointer[string]   // with the port, if addr has a DNS name: see last_address.go
 	triesPlainText  atomic.Bool              // as long as the certificates do not require TLS
 	isRefusing      atomic.Bool              // nothing listened at the last attempt to connect
 	reportingDrops  atomic.Bool              // a call of PeerUnreachable is queued
@@ -53,24 +55,19 @@ func newPeer(t *Transport, node uint64, addr string) *peer {
 // newClientConn returns a connection on which only this peer can answer, if connections use
 // certificates. While a cluster gets its first ones, TLS and plain text take turns until an
 // attempt succeeds: the other node may have no certificate yet, or refuse plain text already.
-func (p *peer) newClientConn() (*clientConn, error) {
+//
+// addr is the peer's address or its last IP address. TLS always gets the former, by which a proxy may route.
+func (p *peer) newClientConn(addr string) (*clientConn, error) {
 	t := p.transport
 	creds := clientCredentials(t.cfg.Certificates, t.handler.PeerName(p.node), p.node)
 	if t.cfg.Certificates.isOptional() && p.triesPlainText.Load() {
 		creds = insecure.NewCredentials()
 	}
-	return newClientConn(p.dial, p.addr, creds)
-}
-
-func (p *peer) dial(ctx context.Context, addr string) (net.Conn, error) {
-	dial := p.transport.cfg.Dialer
+	dial := t.cfg.Dialer
 	if dial == nil {
 		dial = dialTCP
 	}
-	p.isRefusing.Store(false) // an attempt that gets no response takes long to fail
-	conn, err := dial(ctx, addr)
-	p.isRefusing.Store(errors.Is(err, platform.ErrConnectionRefused))
-	return conn, err
+	return newClientConn(func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx, addr) }, p.addr, creds)
 }
 
 // keepConnected keeps a link to the peer until the peer is removed.
@@ -170,6 +167,7 @@ func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
 type clientConn struct {
 	*grpc.ClientConn
 	closeSockets context.CancelFunc
+	isRefused    atomic.Bool // nothing listened at the address
 }
 
 func newClientConn(dialer func(ctx context.Context, addr string) (net.Conn, error), addr string, creds credentials.TransportCredentials) (*clientConn, error) {
@@ -177,10 +175,12 @@ func newClientConn(dialer func(ctx context.Context, addr string) (net.Conn, erro
 		dialer = dialTCP
 	}
 	open, closeSockets := context.WithCancel(context.Background())
+	c := &clientConn{closeSockets: closeSockets}
 	cc, err := grpc.NewClient("passthrough:///"+addr,
 		grpc.WithTransportCredentials(creds),
 		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
 			conn, err := dialer(ctx, addr)
+			c.isRefused.Store(errors.Is(err, platform.ErrConnectionRefused))
 			if err == nil {
 				context.AfterFunc(open, func() { conn.Close() })
 			}
@@ -199,7 +199,8 @@ func newClientConn(dialer func(ctx context.Context, addr string) (net.Conn, erro
 			grpc.ForceCodecV2(rawCodec{}),
 			grpc.MaxCallRecvMsgSize(maxFrameBytes),
 			grpc.MaxCallSendMsgSize(maxFrameBytes)))
-	return &clientConn{cc, closeSockets}, err
+	c.ClientConn = cc
+	return c, err
 }
 
 // close closes the sockets first. Otherwise gRPC would wait for seconds to send its last

@@ -143,6 +143,7 @@ func (t *Transport) answerHello(stream grpc.ServerStream, h Hello) error {
 	case err != nil:
 		return t.refuse(stream, codes.FailedPrecondition, err)
 	}
+	t.noteCaller(h.Node, stream)
 	if keeper, ok := t.cfg.Listener.(ConnectionKeeper); ok {
 		keeper.KeepConnection(addressOf(stream))
 	}

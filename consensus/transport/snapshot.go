@@ -16,8 +16,26 @@ var errStalled = errors.New("transfer stalled")
 
 // sendSnapshot sends a snapshot over its own connection, and waits until it is durable at
 // the receiver.
+//
+// The link shows where the peer is, without DNS. The name comes second, because a proxy may keep its connections at an
+// address at which it accepts no new ones.
 func (p *peer) sendSnapshot(h SnapshotHeader, r io.Reader) error {
-	cc, err := p.newClientConn()
+	limit := p.snapshotHandshakeLimit()
+	if p.activeLink.Load() != nil {
+		if addr := p.lastIPAddr.Load(); addr != nil {
+			err := p.sendSnapshotTo(*addr, limit, h, r)
+			if !errors.Is(err, ErrUnreachable) {
+				return err
+			}
+			p.log.Debug().Err(err).Str("ip", *addr).Msg("cannot send a snapshot to the IP address of the link")
+		}
+	}
+	return p.sendSnapshotTo(p.addr, limit, h, r)
+}
+
+// sendSnapshotTo returns ErrUnreachable if it has no stream within limit. It has then not read from r.
+func (p *peer) sendSnapshotTo(addr string, limit time.Duration, h SnapshotHeader, r io.Reader) error {
+	cc, err := p.newClientConn(addr)
 	if err != nil {
 		return err
 	}
@@ -25,7 +43,7 @@ func (p *peer) sendSnapshot(h SnapshotHeader, r io.Reader) error {
 	context.AfterFunc(ctx, cc.close)
 	defer cc.close()
 	defer cancel(nil)
-	limit, stallLimit := p.snapshotHandshakeLimit(), p.transport.timeouts.stall
+	stallLimit := p.transport.timeouts.stall
 	stall := time.AfterFunc(limit, func() { cancel(errStalled) })
 	defer stall.Stop()
 	stream, _, err := p.openStream(ctx, cc, methodSnapshots)
