@@ -42,8 +42,10 @@ const (
 	joinTimeout    = time.Minute
 	joinRetryPause = 500 * time.Millisecond
 	// firstJoinAttempt limits each request of the first round, so that a silent address delays the others little.
-	// The limit doubles with each round in which no node responds, until it suffices for a slow network.
-	firstJoinAttempt = 2 * time.Second
+	// The limit doubles with each round in which no node responds, until it suffices for a slow network. It must
+	// outlast the 3 s for which the controller waits for a group without a leader, or the process never hears which
+	// group blocks it.
+	firstJoinAttempt = 4 * time.Second
 )
 
 const (
@@ -169,10 +171,17 @@ func (j *joiner) tryAll(ctx context.Context) (reply []byte, err error) {
 	restPorts := make(map[string]bool)
 	mayBePeer := func(given string) bool { return !restPorts[given] }
 	for _, given := range j.cfg.Join.Addrs {
-		for _, addr := range j.resolve(ctx, given) {
+		addrs, err := j.resolve(ctx, given)
+		if err != nil {
+			j.noteFailure(ctx, given, err)
+		}
+		for _, addr := range addrs {
 			if addr == j.cfg.Hello.PeerListen {
 				j.lastErr = cmp.Or(j.lastErr, fmt.Errorf("%s is the address of this node", addr))
 				continue
+			}
+			if err := j.checkOwnAddress(ctx, addr); err != nil {
+				return nil, err
 			}
 			reply, err := j.send(ctx, addr)
 			if err == nil {
@@ -196,23 +205,24 @@ func (j *joiner) tryAll(ctx context.Context) (reply []byte, err error) {
 }
 
 // resolve returns every address of a DNS name. A dialer would stop at the first one that accepts a connection, which may
-// be a node that hangs or has no cluster. If the lookup fails, the name is returned, and its dial reports the error.
-func (j *joiner) resolve(ctx context.Context, addr string) []string {
+// be a node that hangs or has no cluster. Unlike a link, a join never falls back on an earlier result: it could not
+// tell if another cluster has that address by now.
+func (j *joiner) resolve(ctx context.Context, addr string) ([]string, error) {
 	host, port, err := net.SplitHostPort(addr)
-	if err != nil || j.cfg.Dialer != nil { // another network has its own names
-		return []string{addr}
+	if err != nil || host == "" || j.cfg.Dialer != nil { // another network has its own names
+		return []string{addr}, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, j.attemptLimit)
 	defer cancel()
 	ips, err := net.DefaultResolver.LookupHost(ctx, host)
 	if err != nil {
-		return []string{addr}
+		return nil, err
 	}
 	var addrs []string
 	for _, ip := range ips {
 		addrs = append(addrs, net.JoinHostPort(ip, port))
 	}
-	return addrs
+	return addrs, nil
 }
 
 func (j *joiner) send(ctx context.Context, addr string) (reply []byte, err error) {
@@ -258,7 +268,7 @@ func (j *joiner) noteFailure(ctx context.Context, addr string, err error) {
 	text := "cannot join yet"
 	if misconfig.Is(err) {
 		text = "cannot join through this address"
-	} else if j.certificates == nil && !isResponse {
+	} else if j.certificates == nil && !isResponse && !errors.As(err, new(*net.DNSError)) {
 		text += "; if the cluster is secured, start this node with --secure and --invitation"
 	}
 	j.cfg.Logger.Warn().Err(err).Str("addr", addr).Msg(text)
