@@ -38,6 +38,7 @@ type failStopFS struct {
 	released chan struct{} // closed by releaseBlocked
 
 	stalls    stallWatch
+	fileCheck fileCheck
 	openFiles sync.Map // the keys are the *failStopFile that are open for writing
 }
 
@@ -164,6 +165,7 @@ func (s *failStopFS) OpenReadWrite(name string, category vfs.DiskWriteCategory, 
 }
 
 func (s *failStopFS) ReuseForWrite(oldname, newname string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	s.fileCheck.announceRemoval(s.PathJoin(oldname))
 	return s.openForWriting("reuse", newname, func() (vfs.File, error) { return s.FS.ReuseForWrite(oldname, newname, category) })
 }
 
@@ -180,6 +182,7 @@ func (s *failStopFS) Link(oldname, newname string) error {
 }
 
 func (s *failStopFS) Rename(oldname, newname string) error {
+	s.fileCheck.announceRemoval(s.PathJoin(oldname))
 	return s.runOperation("rename", newname, func() error { return s.FS.Rename(oldname, newname) })
 }
 
@@ -194,6 +197,7 @@ func (s *failStopFS) Remove(name string) error {
 		return err
 	}
 	defer s.stalls.end(s.stalls.begin("remove", name))
+	s.fileCheck.announceRemoval(s.PathJoin(name))
 	return s.FS.Remove(name)
 }
 
