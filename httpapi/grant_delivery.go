@@ -88,6 +88,10 @@ func (s *Server) acquireForClient(x *requestContext, r *http.Request, t *acquire
 		s.waitRoom.expectSuccessor(x.waitsFor.id, x.body.Len(), time.Duration(t.Wait))
 	}
 	lost := s.guard.LostAccess(ctx, &x.caller)
+	mayHaveEffect := err == nil && hasKey || errors.Is(err, api.ErrOutcomeUnknown)
+	if mayHaveEffect && matchesType[*api.UnavailableError](lost) {
+		lost = api.ErrOutcomeUnknown // a 503 would say that nothing was granted
+	}
 	if err != nil && lost == nil && jobQuery != nil {
 		return nil, x.withVerdict(r.Context(), *jobQuery, locks, err)
 	}

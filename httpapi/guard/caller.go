@@ -89,13 +89,7 @@ func (g *Guard) Identify(r *http.Request, c *Caller) error {
 		if len(auth) > 1 || !isBearer {
 			return errUnknownAuth
 		}
-		withToken, ok := policy.CallerWithToken(strings.TrimSpace(token), time.Now())
-		if !ok {
-			return &UnauthenticatedError{reason: errTokenNotValid.reason, tokenID: access.FindTokenID(token)}
-		}
-		g.noteTokenUse(withToken.TokenID)
-		c.Caller, c.policy = withToken, policy
-		return nil
+		return g.identifyByToken(policy, strings.TrimSpace(token), c)
 	}
 	name := access.Anyone
 	if hasCertificate(r) {
@@ -105,6 +99,23 @@ func (g *Guard) Identify(r *http.Request, c *Caller) error {
 	}
 	c.Caller, c.policy = policy.CallerNamed(name), policy
 	return nil
+}
+
+// identifyByToken sets c to the caller that has a token of this cluster.
+func (g *Guard) identifyByToken(p *access.Policy, token string, c *Caller) error {
+	if caller, ok := p.CallerWithToken(token, time.Now()); ok {
+		g.noteTokenUse(caller.TokenID)
+		c.Caller, c.policy = caller, p
+		return nil
+	}
+	isValidAt := func(now time.Time) bool {
+		_, ok := p.CallerWithToken(token, now)
+		return ok
+	}
+	if g.isClockToBlame(isValidAt) {
+		return errWrongClock
+	}
+	return &UnauthenticatedError{reason: errTokenNotValid.reason, tokenID: access.FindTokenID(token)}
 }
 
 // certificateName returns the one URI of a certificate, else its one DNS name, else "". The
@@ -169,6 +180,25 @@ func (c *Caller) isCheckedBy(p *access.Policy) bool {
 // waited. It must be asked before the answer: when a revocation is answered, ctx may not have
 // ended yet.
 func (g *Guard) LostAccess(ctx context.Context, c *Caller) error {
+	lost := g.findLoss(ctx, c)
+	if lost != errTokenNotValid && lost != errJWTExpired {
+		return lost
+	}
+	isValidAt := func(now time.Time) bool {
+		p, err := g.policies.AccessPolicy(context.WithoutCancel(ctx))
+		if err == nil {
+			_, err = c.checkRules(p, now)
+		}
+		return err == nil
+	}
+	if g.isClockToBlame(isValidAt) {
+		return errWrongClock
+	}
+	return lost
+}
+
+// findLoss is LostAccess by this node's clock alone.
+func (g *Guard) findLoss(ctx context.Context, c *Caller) error {
 	if lost, ok := errors.AsType[*UnauthenticatedError](context.Cause(ctx)); ok {
 		return lost
 	}
@@ -176,14 +206,14 @@ func (g *Guard) LostAccess(ctx context.Context, c *Caller) error {
 	if err != nil || c.isCheckedBy(p) {
 		return err
 	}
-	_, err = c.checkRules(p)
+	_, err = c.checkRules(p, time.Now())
 	return err
 }
 
-// checkRules returns a caller as a policy knows it now, or the reason why the policy does not
+// checkRules returns a caller as a policy knows it at some time, or the reason why the policy does not
 // allow a request that it has sent.
-func (c *Caller) checkRules(p *access.Policy) (now access.Caller, lost error) {
-	now, ok := p.Refresh(&c.Caller, time.Now())
+func (c *Caller) checkRules(p *access.Policy, at time.Time) (now access.Caller, lost error) {
+	now, ok := p.Refresh(&c.Caller, at)
 	switch {
 	case !ok:
 		return now, c.refreshError()
@@ -239,7 +269,7 @@ func (o *openRequests) recheck(p *access.Policy) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for q := range o.requests {
-		now, lost := q.caller.checkRules(p)
+		now, lost := q.caller.checkRules(p, time.Now())
 		switch {
 		case lost != nil:
 			q.end(lost)

@@ -40,6 +40,9 @@ type Config struct {
 	NoteTokenUse func(access.TokenID)
 	// CountKeyFetch is called after each attempt to fetch the keys of a JWT issuer.
 	CountKeyFetch func(issuer string, succeeded bool)
+	// ClockOffset returns how far this node's time of day is ahead of that of a majority whose clocks agree, if there
+	// is one. It is called only for a token that would be refused.
+	ClockOffset func() (offset time.Duration, ok bool)
 	// ConsulNamespace has the locks of the handler of ProtectConsul.
 	ConsulNamespace string
 }

@@ -33,6 +33,8 @@ func (g *Guard) identifyByJWT(ctx context.Context, p *access.Policy, text string
 		return false, &api.UnavailableError{RetryAfter: time.Second, Reason: err.Error()}
 	case p.Open && refused.IsForeign:
 		return false, nil
+	case refused.IsUntimely && g.isClockToBlame(func(now time.Time) bool { return g.jwts.MayBeValid(ctx, p, text, now) }):
+		return false, errWrongClock
 	}
 	return false, unauthenticated(refused.Error())
 }

@@ -13,6 +13,8 @@ type RefusedError struct {
 	// IsForeign is set if nothing shows that the text is meant for this cluster: it is no JWT with an asymmetric
 	// signature, or has another issuer or audience.
 	IsForeign bool
+	// IsUntimely is set if the JWT has expired, or is not valid yet. Its signature has not been verified.
+	IsUntimely bool
 }
 
 func (e *RefusedError) Error() string { return e.reason }
@@ -23,6 +25,10 @@ func refuse(format string, args ...any) error {
 
 func refuseForeign(format string, args ...any) error {
 	return &RefusedError{reason: fmt.Sprintf(format, args...), IsForeign: true}
+}
+
+func refuseUntimely(format string, args ...any) error {
+	return &RefusedError{reason: fmt.Sprintf(format, args...), IsUntimely: true}
 }
 
 // KeysUnavailableError is returned if a JWT's key is unknown and the issuer's keys cannot be fetched. The cause is only

@@ -106,9 +106,10 @@ func (t *parsedJWT) checkClaims(issuer *access.Issuer, now time.Time) (subject s
 	case expiry.After(latestExpiry):
 		return "", refuse("the JWT's expiry is out of range: the claim exp must be in seconds since 1970")
 	case !now.Before(expiry):
-		return "", refuse("the JWT expired at %s, and this node's time is %s", formatTime(expiry), formatTime(now))
+		return "", refuseUntimely("the JWT expired at %s, and this node's time is %s",
+			formatTime(expiry), formatTime(now))
 	case notBefore.After(now.Add(maxClockLag)):
-		return "", refuse("the JWT is not valid before %s, and this node's time is %s",
+		return "", refuseUntimely("the JWT is not valid before %s, and this node's time is %s",
 			formatTime(notBefore), formatTime(now))
 	}
 	return t.subject(issuer)

@@ -6,6 +6,7 @@ package oidc
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -53,33 +54,51 @@ func (v *Verifier) Verify(ctx context.Context, p *access.Policy, text string, no
 		}
 		// The full check finds the reason, or accepts the JWT under the issuer's new configuration.
 	}
-	t, err := parseJWT(text)
+	verified, err := v.verifyUncached(ctx, p, text, now)
 	if err != nil {
 		return access.Caller{}, err
 	}
+	// Anybody can get JWTs from a public issuer. Only those with a grant are cached, so the others cannot evict them.
+	v.cache.put(verified)
+	return verified.caller, nil
+}
+
+// MayBeValid reports whether Verify would not refuse a JWT at another time than this node's. It caches nothing, because
+// Verify does not check again whether a cached JWT is valid yet.
+func (v *Verifier) MayBeValid(ctx context.Context, p *access.Policy, text string, at time.Time) bool {
+	_, err := v.verifyUncached(ctx, p, text, at)
+	_, isRefused := errors.AsType[*RefusedError](err)
+	return !isRefused
+}
+
+func (v *Verifier) verifyUncached(
+	ctx context.Context, p *access.Policy, text string, now time.Time,
+) (*verifiedJWT, error) {
+	t, err := parseJWT(text)
+	if err != nil {
+		return nil, err
+	}
 	issuer, err := t.findIssuer(p)
 	if err != nil {
-		return access.Caller{}, err
+		return nil, err
 	}
 	// The claims come first, so that a JWT that no key could make valid causes no fetch.
 	subject, err := t.checkClaims(issuer, now)
 	if err != nil {
-		return access.Caller{}, err
+		return nil, err
 	}
 	source := v.sourceOf(issuer)
 	keys, err := source.verify(ctx, t, v.signatures)
 	if err != nil {
-		return access.Caller{}, err
+		return nil, err
 	}
 	c, ok := p.CallerWithJWT(issuer, subject, t.claims.Expiry.Time())
 	if !ok {
-		return access.Caller{}, refuse("the JWT is valid, but no grant covers its name %s: lockd access allow adds one",
+		return nil, refuse("the JWT is valid, but no grant covers its name %s: lockd access allow adds one",
 			quote(issuer.Name+":"+subject))
 	}
 	c.JWTID = t.id()
-	// Anybody can get JWTs from a public issuer. Only those with a grant are cached, so the others cannot evict them.
-	v.cache.put(&verifiedJWT{text: text, caller: c, source: source, keys: keys})
-	return c, nil
+	return &verifiedJWT{text: text, caller: c, source: source, keys: keys}, nil
 }
 
 // FormerName returns the caller's name in a JWT that a known key has signed, even if it has expired, or "". It never
