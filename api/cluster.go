@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 	"net/url"
+	"slices"
 	"time"
 )
 
@@ -24,6 +25,9 @@ type Cluster struct {
 	// TTLBoundMillis is for how long a reset closes a group by default: the longest TTL ever used, rounded up.
 	// It is 0 if the node does not report it.
 	TTLBoundMillis int64 `json:"ttl_bound_ms,omitzero"`
+	// Tolerance is the result of ToleratedFailures at the responding node, for programs in other languages. It is nil
+	// if the node does not report it.
+	Tolerance *int `json:"tolerated_failures,omitzero"`
 
 	// The following lists can be some seconds old, and lack the nodes that do not report. A caller that may not read
 	// all locks gets only the tables that are full or nearly full, and only the names that it may read.
@@ -62,22 +66,38 @@ func (c Closure) Summary() string {
 
 // ToleratedFailures returns how many more nodes may fail, whichever they are, before a group loses
 // its majority. It is negative if a group has none now.
+//
+// A voter that is behind or has lost its data cannot stand in for another. But it is not gone either, so such voters
+// alone never make the result negative.
 func (c *Cluster) ToleratedFailures() int {
-	up := make(map[string]bool)
+	working, dependable := c.margins()
+	return min(working, max(dependable, 0))
+}
+
+// margins returns how many voters the weakest group has beyond a majority. working counts those that are up with a
+// responding disk, and dependable those of them that have their data and keep up.
+func (c *Cluster) margins() (working, dependable int) {
+	nodes := make(map[string]Node, len(c.Nodes))
 	for _, n := range c.Nodes {
-		up[n.Name] = n.Up && !n.DiskStalled
+		nodes[n.Name] = n
 	}
-	least := len(c.Nodes)
+	working, dependable = len(c.Nodes), len(c.Nodes)
 	for _, g := range c.Groups {
-		alive := 0
+		var workingVoters, dependableVoters int
 		for _, voter := range g.Replicas {
-			if up[voter] {
-				alive++
+			n := nodes[voter] // a voter that is no member any more is not up
+			if !n.Up || n.DiskStalled {
+				continue
+			}
+			workingVoters++
+			if !n.DataLost && !g.ProgressUnknown && !slices.Contains(g.Behind, voter) {
+				dependableVoters++
 			}
 		}
-		least = min(least, alive-len(g.Replicas)/2-1)
+		majority := len(g.Replicas)/2 + 1
+		working, dependable = min(working, workingVoters-majority), min(dependable, dependableVoters-majority)
 	}
-	return least
+	return working, dependable
 }
 
 // Node is a member of the cluster.
@@ -91,6 +111,11 @@ type Node struct {
 	Version    string    `json:"version"` // "" until the node has reported it
 	// DiskStalled: the node is up, but waits for its disk. It counts as failed.
 	DiskStalled bool `json:"disk_stalled,omitzero"`
+	// DataLost: the node runs, but files of its data directory were deleted or replaced. It counts as no spare.
+	DataLost bool `json:"data_lost,omitzero"`
+	// ClockOffsetMillis is how far the node's time of day is ahead of that of a majority whose clocks agree, or behind
+	// if negative. It is 0 if that is less than a minute, or unknown.
+	ClockOffsetMillis int64 `json:"clock_offset_ms,omitzero"`
 	// Zone names the nodes that can fail together. It is empty if the node has reported none.
 	Zone string `json:"zone,omitzero"`
 	// SilentSince is the latest time since which the node has not responded to the leader of the system group. A new
@@ -122,6 +147,10 @@ type Group struct {
 	Applied    uint64   `json:"applied"`
 	Namespaces int      `json:"namespaces"` // that have locks or leases
 	Weight     uint64   `json:"weight"`     // the group's share of the ring; 0 for the system group
+	// Behind has the Replicas that do not keep up with the leader. It is empty if the leader is too old to report them.
+	Behind []string `json:"behind,omitempty"`
+	// ProgressUnknown: the leader has not responded in time, so any replica may be behind.
+	ProgressUnknown bool `json:"progress_unknown,omitzero"`
 }
 
 // GroupLeader is the answer of POST /v1/cluster/groups/{id}/leader.

@@ -2902,6 +2902,11 @@ components:
         id: {type: string}
         version: {type: string, description: The version of the responding node.}
         node: {type: string, description: The responding node.}
+        tolerated_failures:
+          type: integer
+          description: >-
+            How many more nodes may fail, whichever they are, before a group loses its majority; negative if one has
+            none. Only voters count that are up, have their data and a responding disk, and keep up with their leader.
         ttl_bound_ms:
           type: integer
           format: int64
@@ -2976,6 +2981,15 @@ components:
               disk_stalled:
                 type: boolean
                 description: The node is up, but has waited for its disk for 10 s or longer. Omitted if false.
+              data_lost:
+                type: boolean
+                description: The node runs, but files of its data directory were deleted or replaced. Omitted if false.
+              clock_offset_ms:
+                type: integer
+                format: int64
+                description: >-
+                  How far the node's time of day is ahead of that of a majority whose clocks agree within 30 s, or
+                  behind if negative. Omitted if that is less than a minute, or unknown.
               zone:
                 type: string
                 description: The node's `--zone`. Nodes of one zone can fail together. Omitted if it has reported none.
@@ -3007,6 +3021,15 @@ components:
               leader: {type: string, description: Empty while none is known.}
               replicas: {type: array, items: {type: string}, description: Those that vote.}
               learners: {type: array, items: {type: string}, description: Those that do not vote yet.}
+              behind:
+                type: array
+                items: {type: string}
+                description: >-
+                  The voters that need more than 5 s, and more than ten election timeouts, to store an entry or to
+                  respond to the leader. Omitted if empty, or if the leader's version does not report them.
+              progress_unknown:
+                type: boolean
+                description: The leader has not responded in time, so no voter counts as a spare. Omitted if false.
               term: {type: integer, format: int64, minimum: 0}
               applied: {type: integer, format: int64, minimum: 0}
               namespaces: {type: integer, format: int64, minimum: 0, description: How many have locks or leases.}

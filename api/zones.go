@@ -13,8 +13,8 @@ type ZoneTolerance struct {
 	NodesWithoutZone []string
 }
 
-// ZoneTolerance applies ToleratedFailures to the failure of each zone, so nodes that are down or stalled count as
-// failed too. The result is empty if no node names a zone.
+// ZoneTolerance applies the rule of ToleratedFailures to the failure of each zone, so voters that are no spares count
+// as failed too. The result is empty if no node names a zone.
 func (c *Cluster) ZoneTolerance() ZoneTolerance {
 	var t ZoneTolerance
 	for _, n := range c.Nodes {
@@ -32,7 +32,8 @@ func (c *Cluster) ZoneTolerance() ZoneTolerance {
 	t.Zones = slices.Compact(t.Zones)
 	for _, zone := range t.Zones {
 		survivors := slices.DeleteFunc(slices.Clone(c.Nodes), func(n Node) bool { return n.Zone == zone })
-		if rest := (Cluster{Nodes: survivors, Groups: c.Groups}); rest.ToleratedFailures() < 0 {
+		rest := Cluster{Nodes: survivors, Groups: c.Groups}
+		if _, dependable := rest.margins(); dependable < 0 {
 			t.Critical = append(t.Critical, zone)
 		}
 	}

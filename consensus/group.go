@@ -76,6 +76,7 @@ type Group struct {
 	// the next one.
 	publishedProgress atomic.Pointer[[]PeerProgress]
 	progressBuffer    []PeerProgress
+	paceTracker       *paceTracker
 	publishedIndexes  struct{ applied, commit atomic.Uint64 }
 	lastContact       atomic.Int64 // when a leader, or as a leader a quorum, was last heard from
 	groupMetrics      GroupMetrics
@@ -96,6 +97,7 @@ func newGroup(n *Node, r *Replica) *Group {
 		observeApply: func(time.Duration) {},
 		wakeSignal:   make(chan struct{}, 1), loopEnded: make(chan struct{}), statusWatchers: make(map[*func()]struct{}),
 		postedReports: make(map[peerReport]struct{}),
+		paceTracker:   newPaceTracker(r.config.Heartbeat, r.config.ElectionTimeout),
 	}
 	st := r.Status()
 	g.publishedStatus.Store(&st)
@@ -407,6 +409,7 @@ func (g *Group) publishStatus() {
 
 func (g *Group) publishProgress(now time.Duration) {
 	g.progressBuffer = g.replica.appendProgress(now, g.progressBuffer[:0])
+	g.paceTracker.tick(g.replica.leadership.leadingTerm, g.progressBuffer)
 	if slices.Equal(g.progressBuffer, g.Progress()) {
 		return
 	}

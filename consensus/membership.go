@@ -453,6 +453,8 @@ type PeerProgress struct {
 	// and sends new entries at once.
 	IsReplicating bool
 	CanTakeOver   bool // the member is a voter that could lead at once
+	// Pace is set only by Group.Progress.
+	Pace Pace
 }
 
 // Progress returns the progress of the other members, in the order of their raft ids, or nil

@@ -121,6 +121,7 @@ type Node struct {
 	storeWriter *storeWriter
 	peerCommits *PeerCommits
 	failOnce    sync.Once
+	dataLoss    atomic.Pointer[error] // see watchFiles
 
 	groups      atomic.Pointer[map[GroupID]*Group] // replaced, never changed
 	groupsMutex sync.Mutex                         // held while groups is replaced
@@ -167,12 +168,15 @@ func Open(cfg Config, store storage.Store) (*Node, error) {
 		LocalHello: self, Listener: cfg.Listener, Dialer: cfg.Dialer, Certificates: cfg.Certificates,
 		AnswerJoinRequest: cfg.AnswerJoinRequest, PeerAddresses: peers, OnRefusal: cfg.Observer.OnRefusal, Logger: cfg.Logger,
 		ElectionTimeout: cfg.ElectionTimeout, OnPeerFound: n.locatePeer,
-		IsDiskStalled: n.IsDiskStalled,
+		IsDiskStalled: n.IsDiskStalled, HasLostData: n.HasLostData,
 	}, (*transportHandler)(n))
 	go n.storeWriter.runLoop()
 	n.transport.Start()
 	n.backgroundLoops.Go(n.tickGroups)
 	n.backgroundLoops.Go(n.persistPeerCommits)
+	if files, ok := store.(storage.FileChecker); ok {
+		n.backgroundLoops.Go(func() { n.watchFiles(files) })
+	}
 	return n, nil
 }
 

@@ -402,6 +402,37 @@ tests:
         exp_samples:
           - {labels: '{alertname="LockdDiskStalled",instance="n2"}', value: 1}
 
+  - name: one voter is reported only if it lasts, and three are possible
+    interval: 1m
+    input_series:
+      - {series: 'lockd_group_voters{job="lockd",instance="n1",group="1"}', values: "1x10"}
+      - {series: 'lockd_group_possible_voters{job="lockd",instance="n1",group="1"}', values: "3x10"}
+      - {series: 'lockd_group_voters{job="lockd",instance="n1",group="2"}', values: "1x3 3x6"}
+      - {series: 'lockd_group_possible_voters{job="lockd",instance="n1",group="2"}', values: "3x10"}
+      - {series: 'lockd_group_voters{job="lockd",cluster="two",instance="n1",group="1"}', values: "1x10"}
+      - {series: 'lockd_group_possible_voters{job="lockd",cluster="two",instance="n1",group="1"}', values: "1x10"}
+    promql_expr_test:
+      - expr: group by (cluster, group) (count_over_time(ALERTS{alertname="LockdSingleVoter",alertstate="firing"}[10m]))
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{group="1"}', value: 1}
+
+  - name: clocks are wrong in both directions, and a data directory is lost
+    interval: 1m
+    input_series:
+      - {series: 'lockd_clock_offset_seconds{job="lockd",instance="n1"}', values: "59x10"}
+      - {series: 'lockd_clock_offset_seconds{job="lockd",instance="n2"}', values: "60x10"}
+      - {series: 'lockd_clock_offset_seconds{job="lockd",instance="n3"}', values: "-60x10"}
+      - {series: 'lockd_data_lost{job="lockd",instance="n1"}', values: "0x5 1x5"}
+      - {series: 'lockd_data_lost{job="lockd",instance="n2"}', values: "0x10"}
+    promql_expr_test:
+      - expr: group by (alertname, instance) (ALERTS{alertstate="firing",instance!=""})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="LockdClockWrong",instance="n2"}', value: 1}
+          - {labels: '{alertname="LockdClockWrong",instance="n3"}', value: 1}
+          - {labels: '{alertname="LockdDataLost",instance="n1"}', value: 1}
+
   - name: a fifth of the holders in one namespace die, and a single one elsewhere
     interval: 15s
     input_series:

@@ -32,6 +32,8 @@ func healthyScrapes(now float64) scrapes {
 			`lockd_groups`:                         2,
 			`lockd_deadlocks`:                      0,
 			`lockd_disk_stall_seconds`:             0,
+			`lockd_data_lost`:                      0,
+			`lockd_clock_offset_seconds`:           0,
 			`lockd_node_budget_full`:               0,
 			`lockd_store_free_bytes`:               1e11,
 
@@ -57,6 +59,8 @@ func healthyScrapes(now float64) scrapes {
 		}
 	}
 	s["n1"][`lockd_group_ring_ratio{group="1"}`] = 1
+	s["n1"][`lockd_group_voters{group="1"}`] = 3
+	s["n1"][`lockd_group_possible_voters{group="1"}`] = 3
 	return s
 }
 
@@ -87,6 +91,8 @@ func (s scrapes) dropTargets(nodes ...string) {
 
 func (s scrapes) loseLeaders() {
 	delete(s["n1"], `lockd_group_ring_ratio{group="1"}`)
+	delete(s["n1"], `lockd_group_voters{group="1"}`)
+	delete(s["n1"], `lockd_group_possible_voters{group="1"}`)
 	for _, group := range []string{`{group="0"}`, `{group="1"}`} {
 		s.setAll("lockd_group_has_leader"+group, 0)
 		s.setAll("lockd_group_leading"+group, 0)
@@ -156,6 +162,12 @@ var troubles = map[string]struct{ cause, worse change }{
 		},
 		worse: func(s scrapes, _ float64) { s.stop("n1"); s.loseLeaders() }, // the zone fails
 	},
+	"LockdClockWrong": {
+		cause: setOnN1(`lockd_clock_offset_seconds`, -3600),
+		worse: func(s scrapes, _ float64) { delete(s["n1"], `lockd_clock_offset_seconds`) }, // no majority agrees
+	},
+	"LockdSingleVoter":        {cause: setOnN1(`lockd_group_voters{group="1"}`, 1)},
+	"LockdDataLost":           {cause: setOnN1(`lockd_data_lost`, 1)},
 	"LockdDiskStalled":        {cause: hangDisk, worse: func(s scrapes, _ float64) { s.stop("n1") }},
 	"LockdSlowDisk":           {cause: setOnN1(`lockd_fsync_duration_seconds_bucket{le="0.01"}`, 0), worse: hangDisk},
 	"LockdHoldersDie":         {cause: growOnN1(`lockd_releases_total{reason="expired"}`)},

@@ -55,6 +55,10 @@ func everything(tb testing.TB) *prometheus.Registry {
 	m.AddZones(func() []ZoneSample { return []ZoneSample{{Zone: "a", IsCritical: true}, {Zone: "b"}} })
 	m.AddShedCounts(func() map[string]uint64 { return map[string]uint64{"acquire": 1} })
 	m.AddDeadlocks(func() int { return 1 })
+	m.AddTolerance(func() (int, bool) { return 1, true },
+		func() []VoterSample { return []VoterSample{{Group: 1, Voters: 3, Possible: 3}} })
+	m.AddDataLoss(func() bool { return false })
+	m.AddClockOffset(func() (time.Duration, bool) { return time.Second, true })
 	m.AddDiskStall(func() time.Duration { return time.Second })
 	m.CountDroppedLine()
 	m.CountQuotaRefusal("")

@@ -80,6 +80,24 @@ func (m *Metrics) AddDiskStall(stallTime func() time.Duration) {
 		nil, func() float64 { return stallTime().Seconds() })
 }
 
+// AddDataLoss adds whether the node has lost its files, which is read at scrape time. Call it once.
+func (m *Metrics) AddDataLoss(hasLostData func() bool) {
+	m.addGauge("lockd_data_lost", "1 if files of the running node's data directory were deleted or replaced, else 0.",
+		nil, func() float64 { return boolToFloat(hasLostData()) })
+}
+
+// AddClockOffset adds how far the node's clock is ahead of the majority's, which is read at scrape time. There is no
+// series while ok is false. Call it once.
+func (m *Metrics) AddClockOffset(read func() (offset time.Duration, ok bool)) {
+	m.registerer.MustRegister(scrapeCollector(func(out chan<- prometheus.Metric) {
+		if offset, ok := read(); ok {
+			sampleWriter{out, nil}.gauge("lockd_clock_offset_seconds",
+				"How far the node's time of day is ahead of the majority's. "+
+					"Absent without a majority of the nodes whose clocks agree within 30 s.", offset.Seconds())
+		}
+	}))
+}
+
 // AddCertificate adds the time at which a certificate expires, which is read at scrape time.
 // use says for which connections the certificate is. Call it once for each use.
 func (m *Metrics) AddCertificate(use string, expiresAt func() time.Time) {

@@ -16,7 +16,7 @@ func (m *Metrics) AddZones(source func() []ZoneSample) {
 			w := sampleWriter{out, prometheus.Labels{"zone": s.Zone}}
 			w.gauge("lockd_zone_critical",
 				"1 if a group that this node leads would have no majority without the zone, else 0. "+
-					"Nodes that are down or stalled count as failed. Take the maximum over all nodes.",
+					"Voters that are no spares count as failed. Take the maximum over all nodes.",
 				boolToFloat(s.IsCritical))
 		}
 	}))

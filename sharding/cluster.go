@@ -10,6 +10,8 @@ import (
 
 	"lockd/api"
 	"lockd/consensus"
+	"lockd/consensus/transport"
+	"lockd/internal/clocks"
 	"lockd/metrics"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
@@ -22,30 +24,12 @@ func (n *Node) DescribeCluster(ctx context.Context) (api.Cluster, error) {
 		return api.Cluster{}, err
 	}
 	c := api.Cluster{ID: t.ClusterID, Version: n.cfg.Hello.Version, Node: n.cfg.Name, Format: t.ClusterFormat, Epoch: t.RingEpoch, Insecure: n.cfg.IsInsecure}
-	up, stalled := n.connectedNodes(), n.stalledNodes()
-	for _, m := range t.Nodes {
-		id := consensus.NodeID(m.Id)
-		c.Nodes = append(c.Nodes, api.Node{
-			Name: m.Name, Listen: m.Listen, PeerListen: m.PeerListen, Up: id == n.core.Self || up[id], Role: n.systemGroupRole(id), State: nodeState(t, m), Version: m.Version,
-			DiskStalled: stalled[id], Zone: m.Zone,
-		})
-	}
+	c.Nodes = n.nodeViews(t)
 	var silences sync.WaitGroup // beside the queries to other groups, which may also last until their timeout
 	silences.Go(func() { n.addSilences(ctx, t, c.Nodes) })
-	for _, g := range n.sortedGroups() {
-		st := g.Status()
-		v := api.Group{
-			ID: uint64(g.ID()), Leader: t.NodeName(n.knownLeader(st)), Term: st.Term, Applied: g.AppliedIndex(),
-			Replicas: nodeNames(t, st.Voters), Learners: nodeNames(t, st.Learners), Weight: uint64(t.Group(g.ID()).GetWeight()),
-		}
-		if sh := n.core.FindShard(g.ID()); sh != nil {
-			v.Namespaces = sh.Metrics.LatestStats.Load().Namespaces
-		}
-		c.Groups = append(c.Groups, v)
-	}
-	c.Groups = append(c.Groups, n.remoteGroupViews(ctx, t)...)
+	c.Groups = n.groupViews(ctx, t)
 	silences.Wait()
-	slices.SortFunc(c.Groups, func(a, b api.Group) int { return cmp.Compare(a.ID, b.ID) })
+	c.Tolerance = new(c.ToleratedFailures())
 	c.Moves, c.Closures = moveViews(t.ActiveMoves), n.core.closures(t)
 	c.TTLBoundMillis = longestPossibleTTL(t).Milliseconds()
 	if monitor := n.core.activity.Load(); monitor != nil {
@@ -78,44 +62,94 @@ func (n *Node) addSilences(ctx context.Context, t *routing.Topology, views []api
 	}
 }
 
-// stalledNodes returns the nodes that report a stalled disk, including this one.
-func (n *Node) stalledNodes() map[consensus.NodeID]bool {
-	stalled := map[consensus.NodeID]bool{n.core.Self: n.raftNode.IsDiskStalled()}
-	for _, p := range n.raftNode.Transport().PeerStatuses() {
-		stalled[consensus.NodeID(p.Node)] = p.IsDiskStalled
+// diskReports returns, by node, whether its disk has stalled or its data are lost. It includes this node.
+func (n *Node) diskReports() map[uint64]transport.PeerStatus {
+	reports := map[uint64]transport.PeerStatus{
+		uint64(n.core.Self): {IsDiskStalled: n.raftNode.IsDiskStalled(), HasLostData: n.raftNode.HasLostData()},
 	}
-	return stalled
+	for _, p := range n.raftNode.Transport().PeerStatuses() {
+		reports[p.Node] = p
+	}
+	return reports
 }
 
-// remoteViewTimeout is how long DescribeCluster waits for the leaders on other nodes.
-const remoteViewTimeout = time.Second
-
-// remoteGroupViews describes the groups of which this node has no replica. If a leader
-// does not answer, its group is described as this node knows it.
-func (n *Node) remoteGroupViews(ctx context.Context, t *routing.Topology) []api.Group {
-	ctx, cancel := context.WithTimeout(ctx, n.core.ScaleTimeout(remoteViewTimeout))
-	defer cancel()
-	groups := slices.DeleteFunc(slices.Clone(t.DataGroups), func(g *shardpb.Group) bool { return n.raftNode.Group(consensus.GroupID(g.Group)) != nil })
-	views := make([]api.Group, len(groups))
-	var asked sync.WaitGroup
-	for i, g := range groups {
-		asked.Go(func() { views[i] = n.remoteGroupView(ctx, t, g) })
+// nodeViews describes the nodes of t, in their order, from what this node knows without a query.
+func (n *Node) nodeViews(t *routing.Topology) (views []api.Node) {
+	up, disks, offsets := n.connectedNodes(), n.diskReports(), n.clockOffsets(t)
+	for _, m := range t.Nodes {
+		id := consensus.NodeID(m.Id)
+		v := api.Node{
+			Name: m.Name, Listen: m.Listen, PeerListen: m.PeerListen, Version: m.Version, Zone: m.Zone,
+			Up: up[id], Role: n.systemGroupRole(id), State: nodeState(t, m),
+			DiskStalled: disks[m.Id].IsDiskStalled, DataLost: disks[m.Id].HasLostData,
+		}
+		if clocks.IsWrong(offsets[m.Id]) {
+			v.ClockOffsetMillis = offsets[m.Id].Milliseconds()
+		}
+		views = append(views, v)
 	}
-	asked.Wait()
 	return views
 }
 
-func (n *Node) remoteGroupView(ctx context.Context, t *routing.Topology, g *shardpb.Group) api.Group {
-	id := consensus.GroupID(g.Group)
-	v := api.Group{ID: g.Group, Weight: uint64(g.Weight), Replicas: nodeNames(t, routing.NodeIDs(g.Replicas))}
-	if m, err := queryGroup[*shardpb.Members](ctx, n.Router, id, &shardpb.MembersQuery{}); err == nil {
-		v.Leader, v.Applied, v.Namespaces = t.NodeName(consensus.NodeID(m.Leader)), m.Applied, int(m.Namespaces)
-		v.Replicas, v.Learners = nodeNames(t, routing.NodeIDs(m.Voters)), nodeNames(t, routing.NodeIDs(m.Learners))
+// remoteViewTimeout is how long DescribeCluster waits for the leaders.
+const remoteViewTimeout = time.Second
+
+// groupViews describes all groups, in the order of their ids. If a leader does not respond, its group is described as
+// this node knows it.
+func (n *Node) groupViews(ctx context.Context, t *routing.Topology) []api.Group {
+	ctx, cancel := context.WithTimeout(ctx, n.core.ScaleTimeout(remoteViewTimeout))
+	defer cancel()
+	ids := []consensus.GroupID{routing.SystemGroup}
+	for _, g := range t.DataGroups {
+		ids = append(ids, consensus.GroupID(g.Group))
 	}
-	if g := n.core.FindGroup(id); g != nil && g.Status().Term > routing.GuessTerm {
+	slices.Sort(ids)
+	views := make([]api.Group, len(ids))
+	var queries sync.WaitGroup
+	for i, id := range ids {
+		queries.Go(func() { views[i] = n.groupView(ctx, t, id) })
+	}
+	queries.Wait()
+	return views
+}
+
+func (n *Node) groupView(ctx context.Context, t *routing.Topology, id consensus.GroupID) api.Group {
+	m := n.queryPace(ctx, id)
+	v := api.Group{
+		ID: uint64(id), Weight: uint64(t.Group(id).GetWeight()),
+		Replicas: nodeNames(t, routing.NodeIDs(t.Group(id).GetReplicas())),
+		Leader:   t.NodeName(consensus.NodeID(m.GetLeader())), Applied: m.GetApplied(),
+		Namespaces: int(m.GetNamespaces()),
+		Behind:     nodeNames(t, routing.NodeIDs(m.GetBehind())), ProgressUnknown: m == nil || m.IsPacePending,
+	}
+	if g := n.raftNode.Group(id); g != nil {
+		st := g.Status()
+		v.Leader, v.Term, v.Applied = t.NodeName(n.knownLeader(st)), st.Term, g.AppliedIndex()
+		v.Replicas, v.Learners = nodeNames(t, st.Voters), nodeNames(t, st.Learners)
+		if sh := n.core.FindShard(id); sh != nil {
+			v.Namespaces = sh.Metrics.LatestStats.Load().Namespaces
+		}
+	} else if g := n.core.FindGroup(id); g != nil && g.Status().Term > routing.GuessTerm {
 		v.Term = g.Status().Term
 	}
+	if m != nil { // a replica that is behind may not know the current members
+		v.Replicas, v.Learners = nodeNames(t, routing.NodeIDs(m.Voters)), nodeNames(t, routing.NodeIDs(m.Learners))
+	}
 	return v
+}
+
+// queryPace returns the members of a group as its leader knows them, or nil if that does not respond. It waits for a
+// new leader to learn which voters keep up, or every transfer would make the tolerance flicker.
+func (n *Node) queryPace(ctx context.Context, id consensus.GroupID) (last *shardpb.Members) {
+	for {
+		m, err := queryGroup[*shardpb.Members](ctx, n.Router, id, &shardpb.MembersQuery{})
+		if err != nil {
+			return last
+		}
+		if last = m; !m.IsPacePending || !pause(ctx, nil, n.cfg.Heartbeat) {
+			return m
+		}
+	}
 }
 
 func nodeNames(t *routing.Topology, ids []consensus.NodeID) (names []string) {
@@ -211,3 +245,6 @@ func (n *Node) PeerSamples() []metrics.PeerSample {
 func (n *Node) sortedGroups() []*consensus.Group {
 	return slices.SortedFunc(slices.Values(n.raftNode.Groups()), func(a, b *consensus.Group) int { return cmp.Compare(a.ID(), b.ID()) })
 }
+
+// HasLostData reports whether files of this node's data directory were deleted or replaced while it ran.
+func (n *Node) HasLostData() bool { return n.raftNode.HasLostData() }

@@ -119,6 +119,7 @@ type Node struct {
 	catchUpGoals      catchUpGoals
 	certificateKeeper *certificateKeeper
 	censuses          atomic.Pointer[groupCensuses]
+	tolerance         atomic.Pointer[int] // see sampleTolerance
 	stop              context.CancelFunc
 	backgroundWork    sync.WaitGroup
 	signalStopping    func()
@@ -243,6 +244,8 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		n.backgroundWork.Go(func() { n.keepCertificate(ctx) })
 	}
 	n.backgroundWork.Go(func() { n.keepMemoryBudget(ctx) })
+	n.backgroundWork.Go(func() { n.sampleTolerance(ctx) })
+	n.backgroundWork.Go(func() { n.watchClock(ctx) })
 	n.backgroundWork.Go(func() { n.takeCensuses(ctx) })
 	n.backgroundWork.Go(func() { n.collectGoals(ctx) })
 	return n, nil

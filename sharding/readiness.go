@@ -75,6 +75,9 @@ func (n *Node) NotReadyGroups() []api.GroupNotReady {
 	add := func(id consensus.GroupID, reason string) {
 		not = append(not, api.GroupNotReady{Group: uint64(id), Reason: reason})
 	}
+	if err := n.raftNode.DataLoss(); err != nil {
+		add(routing.SystemGroup, err.Error())
+	}
 	t := n.core.AdoptedTopology.Current()
 	if t == nil {
 		add(routing.SystemGroup, n.noClusterError().Reason)

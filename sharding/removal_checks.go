@@ -20,12 +20,13 @@ func (n *Node) checkRemoval(req api.ChangeRequest) error {
 	if req.Kind != api.RemoveNode || req.Force {
 		return nil
 	}
-	t, connected, stalled := n.Topology(), n.connectedNodes(), n.stalledNodes()
-	isUp := func(id uint64) bool { return connected[consensus.NodeID(id)] && !stalled[consensus.NodeID(id)] }
+	t, connected, disks := n.Topology(), n.connectedNodes(), n.diskReports()
+	isUp := func(id uint64) bool { return connected[consensus.NodeID(id)] && !disks[id].IsDiskStalled }
 	if err := quorumLossError(t, req.Node, n.knownVoters, isUp); err != nil {
 		return err
 	}
-	return deadSpareError(t, req.Node, isUp)
+	// A node that has lost its data still votes, but is as good as down for the time after the removal.
+	return deadSpareError(t, req.Node, func(id uint64) bool { return isUp(id) && !disks[id].HasLostData })
 }
 
 // deadSpareError returns an error if a node is up, and enough others would be left for the replicas only because some

@@ -15,16 +15,19 @@ func (n *Node) ZoneSamples() (samples []metrics.ZoneSample) {
 	if t == nil {
 		return nil
 	}
-	var view api.Cluster
-	up, stalled := n.connectedNodes(), n.stalledNodes()
-	for _, m := range t.Nodes {
-		id := consensus.NodeID(m.Id)
-		view.Nodes = append(view.Nodes, api.Node{Name: m.Name, Zone: m.Zone, Up: up[id], DiskStalled: stalled[id]})
-	}
+	view := api.Cluster{Nodes: n.nodeViews(t)}
 	for _, g := range n.raftNode.Groups() {
-		if st := g.Status(); st.IsLeading {
-			view.Groups = append(view.Groups, api.Group{Replicas: nodeNames(t, st.Voters)})
+		st := g.Status()
+		if !st.IsLeading {
+			continue
 		}
+		group := api.Group{Replicas: nodeNames(t, st.Voters)}
+		for _, p := range g.Progress() {
+			if p.Pace == consensus.PaceBehind {
+				group.Behind = append(group.Behind, t.NodeName(p.Node))
+			}
+		}
+		view.Groups = append(view.Groups, group)
 	}
 	tolerance := view.ZoneTolerance()
 	for _, zone := range tolerance.Zones {

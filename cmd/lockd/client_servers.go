@@ -95,6 +95,7 @@ func newClientServers(
 			CountRefusal:    func(q api.Quota) { m.CountQuotaRefusal(string(q)) },
 			CountKeyFetch:   m.CountKeyFetch,
 			NoteTokenUse:    node.NoteTokenUse,
+			ClockOffset:     node.ClockOffset,
 			ConsulNamespace: c.ConsulNamespace,
 		},
 	}, service)

@@ -153,6 +153,9 @@ func registerMetrics(registry *prometheus.Registry, m *metrics.Metrics, c Config
 	m.AddPeerMetrics(node.PeerSamples)
 	m.AddReplicaLag(node.ReplicaLagSamples)
 	m.AddZones(node.ZoneSamples)
+	m.AddTolerance(node.ToleratedFailures, node.VoterSamples)
+	m.AddDataLoss(node.HasLostData)
+	m.AddClockOffset(node.ClockOffset)
 }
 
 func (c Config) groupQuotas() routing.Quotas {

@@ -83,9 +83,9 @@ type Config struct {
 	// block.
 	OnRefusal func(from string, reason error)
 	Logger    zerolog.Logger
-	// IsDiskStalled, if set, is called for each ping, and must not block. Peers see the result in
+	// IsDiskStalled and HasLostData, if set, are called for each ping, and must not block. Peers see the results in
 	// their PeerStatus.
-	IsDiskStalled func() bool
+	IsDiskStalled, HasLostData func() bool
 }
 
 // ConnectionKeeper is a listener that closes idle connections to make room for new ones.

@@ -41,18 +41,30 @@ func TestLinkNeedsBothDirections(t *testing.T) {
 }
 
 func TestPongStatus(t *testing.T) {
-	for status, want := range map[string]struct {
-		flags byte
-		links int32
-	}{
-		"":                         {0, links.Unreported},
-		"\x01":                     {0, links.Unreported},
-		"\x00\x00":                 {0, 0},
-		"\x01\x04later fields":     {pongDiskStalled, 4},
-		"\x00\xff\xff\xff\xff\x7f": {0, links.Unreported},
+	nothing := pongStatus{linkCount: links.Unreported}
+	for status, want := range map[string]pongStatus{
+		"":                         nothing,
+		"\x01":                     nothing,
+		"\x00\x00":                 {},
+		"\x01\x04":                 {flags: pongDiskStalled, linkCount: 4},
+		"\x02\x04\x0elater fields": {flags: pongDataLost, linkCount: 4, timeOfDay: time.UnixMilli(7)},
+		"\x00\xff\xff\xff\xff\x7f": nothing,
 	} {
-		if flags, count := parsePongStatus([]byte(status)); flags != want.flags || count != want.links {
-			t.Errorf("%q: flags %d and %d links, want %+v", status, flags, count, want)
+		if got := parsePongStatus([]byte(status)); got != want {
+			t.Errorf("%q: got %+v, want %+v", status, got, want)
 		}
+	}
+}
+
+func TestOnlyAPromptPongTellsTheTime(t *testing.T) {
+	noon := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
+	if r := newClockReading(noon, 2*time.Second); r == nil || !r.timeOfDay.Equal(noon.Add(time.Second)) {
+		t.Errorf("a prompt pong: got %v", r)
+	}
+	if r := newClockReading(noon, 2*time.Minute); r != nil {
+		t.Errorf("a late pong: got %v", r)
+	}
+	if r := newClockReading(time.Time{}, 0); r != nil {
+		t.Errorf("a pong without a time: got %v", r)
 	}
 }

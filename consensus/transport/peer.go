@@ -151,6 +151,7 @@ func (p *peer) status() PeerStatus {
 		Node:            p.node,
 		Connected:       link != nil,
 		IsDiskStalled:   link != nil && link.isDiskStalled.Load(),
+		HasLostData:     link != nil && link.hasLostData.Load(),
 		SentMessages:    p.sentMessages.Load(),
 		DroppedMessages: p.droppedMessages.Load(),
 	}

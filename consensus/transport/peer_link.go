@@ -32,8 +32,10 @@ type peerLink struct {
 	messageQueue  *messageQueue
 	pendingCalls  *pendingCalls
 	watchdog      watchdog
-	isDiskStalled atomic.Bool  // at the peer
-	reportedLinks atomic.Int32 // by the peer, or links.Unreported
+	isDiskStalled atomic.Bool                  // at the peer
+	hasLostData   atomic.Bool                  // at the peer
+	reportedLinks atomic.Int32                 // by the peer, or links.Unreported
+	clock         atomic.Pointer[clockReading] // of the peer; nil if it is unknown
 }
 
 // connectAndRun connects to the peer and runs the link until it breaks. It returns the
@@ -147,39 +149,63 @@ func (l *peerLink) sendPing() {
 	l.pendingCalls.enqueueRecord(streamRecord{kind: kindPing, id: uint64(time.Since(l.startedAt))})
 }
 
-const pongDiskStalled = 1 << 0
+// The flags of a pong.
+const (
+	pongDiskStalled = 1 << iota
+	pongDataLost
+)
 
-// pongPayload returns Handler.LastSyncedCommit as a uvarint, a byte of flags, and the number of this node's links as a
-// uvarint. The receiver ignores any further fields.
+// pongPayload returns Handler.LastSyncedCommit as a uvarint, a byte of flags, the number of this node's links as a
+// uvarint, and its time of day in Unix milliseconds as a varint. The receiver ignores any further fields.
 func (t *Transport) pongPayload() []byte {
 	payload := binary.AppendUvarint(nil, t.handler.LastSyncedCommit())
 	var flags byte
 	if t.cfg.IsDiskStalled != nil && t.cfg.IsDiskStalled() {
 		flags |= pongDiskStalled
 	}
-	return binary.AppendUvarint(append(payload, flags), uint64(len(t.Links())))
+	if t.cfg.HasLostData != nil && t.cfg.HasLostData() {
+		flags |= pongDataLost
+	}
+	payload = binary.AppendUvarint(append(payload, flags), uint64(len(t.Links())))
+	return binary.AppendVarint(payload, time.Now().UnixMilli())
 }
 
-// parsePongStatus decodes what follows the commit in a pong. A malformed status reports nothing.
-func parsePongStatus(b []byte) (flags byte, linkCount int32) {
-	if len(b) > 0 {
-		if count, _, ok := cutUvarint(b[1:]); ok && count <= math.MaxInt32 {
-			return b[0], int32(count)
-		}
+// pongStatus is what follows the commit in a pong.
+type pongStatus struct {
+	flags     byte
+	linkCount int32
+	timeOfDay time.Time // zero if the peer does not report it, as in format 11
+}
+
+// parsePongStatus decodes a pongStatus. A malformed one reports nothing.
+func parsePongStatus(b []byte) pongStatus {
+	if len(b) == 0 {
+		return pongStatus{linkCount: links.Unreported}
 	}
-	return 0, links.Unreported
+	count, rest, ok := cutUvarint(b[1:])
+	if !ok || count > math.MaxInt32 {
+		return pongStatus{linkCount: links.Unreported}
+	}
+	s := pongStatus{flags: b[0], linkCount: int32(count)}
+	if millis, n := binary.Varint(rest); n > 0 {
+		s.timeOfDay = time.UnixMilli(millis)
+	}
+	return s
 }
 
 // handlePong reports the answer to a ping to the handler.
 func (l *peerLink) handlePong(by Hello, pong streamRecord) {
 	h := l.peer.transport.handler
+	sinceSent := func() time.Duration { return max(0, time.Since(l.startedAt)-time.Duration(pong.id)) }
 	if commit, n := binary.Uvarint(pong.payload); n > 0 {
 		h.PeerSynced(by, commit)
-		flags, linkCount := parsePongStatus(pong.payload[n:])
-		l.isDiskStalled.Store(flags&pongDiskStalled != 0)
-		l.reportedLinks.Store(linkCount)
+		s := parsePongStatus(pong.payload[n:])
+		l.isDiskStalled.Store(s.flags&pongDiskStalled != 0)
+		l.hasLostData.Store(s.flags&pongDataLost != 0)
+		l.reportedLinks.Store(s.linkCount)
+		l.clock.Store(newClockReading(s.timeOfDay, sinceSent()))
 	}
-	h.PingAnswered(by, max(0, time.Since(l.startedAt)-time.Duration(pong.id)))
+	h.PingAnswered(by, sinceSent())
 }
 
 // receiveNothing waits for the end of the message stream, on which the server never

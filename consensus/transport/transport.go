@@ -242,8 +242,8 @@ type PeerStatus struct {
 	Node uint64
 	// Connected reports whether the link to the peer is up.
 	Connected bool
-	// IsDiskStalled is the peer's Config.IsDiskStalled at its last pong on this link.
-	IsDiskStalled bool
+	// IsDiskStalled and HasLostData are the results of the peer's Config at its last pong on this link.
+	IsDiskStalled, HasLostData bool
 	// SentMessages counts the raft messages that were queued for a link, DroppedMessages
 	// the others.
 	SentMessages, DroppedMessages uint64

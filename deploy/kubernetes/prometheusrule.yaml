@@ -255,6 +255,22 @@ spec:
             description: "Without the nodes in {{ $labels.zone }}, a group has no majority, and requests for its locks fail."
             runbook_url: "{{ $externalURL }}/user/runbook.html#lockdzoneatrisk"
 
+        # Only a leader reports its voters.
+        - record: group:lockd_group_voters:single
+          expr: |
+            max by (job, cluster, group) (lockd_group_voters == 1 and lockd_group_possible_voters >= 3)
+            or group:lockd_group_voters:single and group:lockd_group_leading:silent
+        - alert: LockdSingleVoter
+          expr: group:lockd_group_voters:single
+          for: 5m
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
+          annotations:
+            summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}Group {{ $labels.group }} of lockd has only one voter"
+            description: "The locks of group {{ $labels.group }} depend on one disk, although the cluster allows three."
+            runbook_url: "{{ $externalURL }}/user/runbook.html#lockdsinglevoter"
+
         - record: group:lockd_group_term:unstable
           expr: |
             delta(max by (job, cluster, group) (lockd_group_term)[15m:1m]) > 10
@@ -305,6 +321,40 @@ spec:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}The disk of lockd node {{ $labels.instance }} has stalled"
             description: "{{ $labels.instance }} has waited {{ $value | humanizeDuration }} for its disk."
             runbook_url: "{{ $externalURL }}/user/runbook.html#lockddiskstalled"
+
+        - record: instance:lockd_data_lost:lost
+          expr: |
+            lockd_data_lost == 1
+            or instance:lockd_data_lost:lost and on (job, cluster, instance) instance:up:silent
+        # A page, although clients notice nothing yet: the node can exit at any moment, before a backup is taken.
+        - alert: LockdDataLost
+          expr: instance:lockd_data_lost:lost
+          for: 1m
+          labels:
+            severity: page
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
+          annotations:
+            summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}lockd node {{ $labels.instance }} has lost its data directory"
+            description: "{{ $labels.instance }} still runs, but its files are gone. Take a backup, and do not restart it."
+            runbook_url: "{{ $externalURL }}/user/runbook.html#lockddatalost"
+
+        # A node reports no offset while it knows no majority whose clocks agree.
+        - record: instance:lockd_clock_offset_seconds:wrong
+          expr: |
+            abs(lockd_clock_offset_seconds) >= 60
+            or instance:lockd_clock_offset_seconds:wrong
+              and on (job, cluster, instance) (instance:up:silent or lockd_node_info)
+              unless on (job, cluster, instance) lockd_clock_offset_seconds
+        - alert: LockdClockWrong
+          expr: instance:lockd_clock_offset_seconds:wrong
+          for: 5m
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
+          annotations:
+            summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}The clock of lockd node {{ $labels.instance }} is wrong"
+            description: "{{ $labels.instance }} is {{ $value | humanizeDuration }} from the majority of the nodes."
+            runbook_url: "{{ $externalURL }}/user/runbook.html#lockdclockwrong"
 
         # The median write of the last hour, on nodes that write rarely.
         - record: instance:lockd_fsync_duration_seconds:quiet_median1h

@@ -10,6 +10,7 @@ import (
 	"lockd/api"
 	"lockd/httpapi/internal/waitscan"
 	"lockd/internal/capacity"
+	"lockd/internal/nodetrouble"
 )
 
 // nowContent is the page for somebody who was just called: which job is in trouble, which lock is stuck, and who has it.
@@ -109,7 +110,8 @@ type health struct {
 }
 
 func healthOf(c *api.Cluster) health {
-	return healthOfNodes(c).withZones(c.ZoneTolerance()).withTables(c.Tables).withClosures(c.Closures)
+	h := healthOfNodes(c).withNodeTroubles(nodetrouble.List(c))
+	return h.withZones(c.ZoneTolerance()).withTables(c.Tables).withClosures(c.Closures)
 }
 
 // withClosures adds until when no lock is granted after a restore or a reset.

@@ -78,9 +78,19 @@ func membersOfGroup(g GroupClient) *shardpb.Members {
 		Leader: uint64(st.Leader), Voters: NodeNumbers(st.Voters), Learners: NodeNumbers(st.Learners), CaughtUp: []uint64{uint64(st.Leader)},
 		Applied: g.AppliedIndex(), Changing: st.IsChangingMembers, ReplicaIds: st.ReplicaIDs,
 	}
+	paces := map[consensus.NodeID]consensus.Pace{st.Leader: consensus.PaceKeepsUp}
 	for _, p := range g.Progress() {
 		if p.HasCaughtUp {
 			m.CaughtUp = append(m.CaughtUp, uint64(p.Node))
+		}
+		paces[p.Node] = p.Pace
+	}
+	for _, voter := range st.Voters {
+		switch paces[voter] {
+		case consensus.PaceBehind:
+			m.Behind = append(m.Behind, uint64(voter))
+		case consensus.PaceUnknown:
+			m.IsPacePending = true
 		}
 	}
 	return m

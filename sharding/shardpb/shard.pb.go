@@ -8332,9 +8332,13 @@ type Members struct {
 	Namespaces uint64                 `protobuf:"varint,6,opt,name=namespaces,proto3" json:"namespaces,omitempty"` // of a data group: namespaces with locks or leases
 	// changing is set while a change of the members is under way. Another one is refused until
 	// then. Meanwhile, voters has the old and the new ones.
-	Changing      bool     `protobuf:"varint,7,opt,name=changing,proto3" json:"changing,omitempty"`
-	CaughtUp      []uint64 `protobuf:"varint,8,rep,packed,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"`       // members that are up and near the end of the leader's log, and the leader
-	ReplicaIds    []uint64 `protobuf:"varint,9,rep,packed,name=replica_ids,json=replicaIds,proto3" json:"replica_ids,omitempty"` // since format 5: the consensus.ReplicaID of each member
+	Changing   bool     `protobuf:"varint,7,opt,name=changing,proto3" json:"changing,omitempty"`
+	CaughtUp   []uint64 `protobuf:"varint,8,rep,packed,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"`       // members that are up and near the end of the leader's log, and the leader
+	ReplicaIds []uint64 `protobuf:"varint,9,rep,packed,name=replica_ids,json=replicaIds,proto3" json:"replica_ids,omitempty"` // since format 5: the consensus.ReplicaID of each member
+	// behind has the voters that do not keep up with the leader. is_pace_pending is set while the leader cannot tell for
+	// some voter yet. A leader of format 11 sets neither.
+	Behind        []uint64 `protobuf:"varint,20,rep,packed,name=behind,proto3" json:"behind,omitempty"`
+	IsPacePending bool     `protobuf:"varint,21,opt,name=is_pace_pending,json=isPacePending,proto3" json:"is_pace_pending,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8423,6 +8427,20 @@ func (x *Members) GetReplicaIds() []uint64 {
 		return x.ReplicaIds
 	}
 	return nil
+}
+
+func (x *Members) GetBehind() []uint64 {
+	if x != nil {
+		return x.Behind
+	}
+	return nil
+}
+
+func (x *Members) GetIsPacePending() bool {
+	if x != nil {
+		return x.IsPacePending
+	}
+	return false
 }
 
 // CheckpointQuery asks a group's leader to log the remaining time of its timers, because the sender is about to stop.
@@ -9701,7 +9719,7 @@ const file_shard_proto_rawDesc = "" +
 	"\bbased_on\x18\x03 \x01(\x04R\abasedOn\x12!\n" +
 	"\fadd_learners\x18\x04 \x03(\x04R\vaddLearners\x12\x18\n" +
 	"\apromote\x18\x05 \x03(\x04R\apromote\x12\x16\n" +
-	"\x06remove\x18\x06 \x03(\x04R\x06remove\"\xef\x01\n" +
+	"\x06remove\x18\x06 \x03(\x04R\x06remove\"\xaf\x02\n" +
 	"\aMembers\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\x04R\x06leader\x12\x16\n" +
 	"\x06voters\x18\x02 \x03(\x04R\x06voters\x12\x1a\n" +
@@ -9713,7 +9731,9 @@ const file_shard_proto_rawDesc = "" +
 	"\bchanging\x18\a \x01(\bR\bchanging\x12\x1b\n" +
 	"\tcaught_up\x18\b \x03(\x04R\bcaughtUp\x12\x1f\n" +
 	"\vreplica_ids\x18\t \x03(\x04R\n" +
-	"replicaIdsJ\x04\b\x04\x10\x05\"\x11\n" +
+	"replicaIds\x12\x16\n" +
+	"\x06behind\x18\x14 \x03(\x04R\x06behind\x12&\n" +
+	"\x0fis_pace_pending\x18\x15 \x01(\bR\risPacePendingJ\x04\b\x04\x10\x05\"\x11\n" +
 	"\x0fCheckpointQuery\")\n" +
 	"\x13TransferLeaderQuery\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\"`\n" +

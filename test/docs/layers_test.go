@@ -19,6 +19,7 @@ var layers = [][]string{
 	{"sharding/datagroup", "sharding/systemgroup"},
 	{"internal/jobtext", "internal/listener/handshake", "sharding/routing"},
 	{"httpapi/guard", "httpapi/internal/reopen", "httpapi/internal/waitscan", "internal/hostleases", "sharding/ring"},
+	{"internal/nodetrouble"},
 	{"client", "cmd/lockd/cli", "consensus", "internal/capacity", "internal/jobverdict", "internal/oidc", "metrics"},
 	{"consensus/transport"},
 	{"internal/cmdline", "internal/founding", "internal/scheduled", "httpapi/internal/leasemakers"},
@@ -30,7 +31,7 @@ var layers = [][]string{
 	{
 		"httpapi/internal/pagequery", "internal/batchstream",
 		"docs", "internal/boundedlog", "internal/formats", "internal/holding", "internal/links",
-		"internal/literal", "internal/lockhistory",
+		"internal/clocks", "internal/literal", "internal/lockhistory",
 		"internal/overload", "internal/platform",
 		"internal/printable", "internal/redact",
 	},

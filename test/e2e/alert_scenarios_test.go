@@ -40,6 +40,8 @@ var alertScenarios = []alertScenario{
 	}},
 	{name: "wrong-peer-address", run: advertiseWrongAddress, alerts: []string{"LockdPeerUnreachable"}},
 	{name: "zone-at-risk", run: dependOnZones, alerts: []string{"LockdZoneAtRisk"}},
+	{name: "single-voter", run: lackVoters, alerts: []string{"LockdSingleVoter"}},
+	{name: "lost-data", run: moveDataDirectory, alerts: []string{"LockdDataLost"}},
 	{name: "full-disk", run: runOutOfDisk, alerts: []string{"LockdDiskFull"}},
 	{name: "faulty-jobs", run: runFaultyJobs, alerts: []string{
 		"LockdDeadlock", "LockdHoldersDie", "LockdLocksExpiredTogether",
@@ -107,6 +109,27 @@ func dependOnZones(l *alertLab) {
 	l.prometheus.await(`count(ALERTS{alertname="LockdZoneAtRisk"}) == 2 unless on () ALERTS{zone="c"}`)
 	l.restart(n5)
 	l.awaitClear("LockdZoneAtRisk", 0)
+}
+
+// lackVoters asks for three replicas while one of three nodes is down.
+func lackVoters(l *alertLab) {
+	l.start(proc.Options{NodeArgs: []string{"--replicas", "1"}})
+	l.requireAbsent("lockd_group_voters == 1", "LockdSingleVoter")
+	n3 := l.Nodes[2]
+	n3.Kill()
+	l.background(l.command("cluster", "replicas", "3"))
+	l.awaitPending("LockdSingleVoter", 0)
+	l.restart(n3)
+	l.awaitClear("LockdSingleVoter", 0)
+}
+
+func moveDataDirectory(l *alertLab) {
+	n := l.startNode()
+	l.requireAbsent("lockd_data_lost", "LockdDataLost")
+	command(l.t, "mv", n.DataDir, n.DataDir+".moved")
+	l.awaitPending("LockdDataLost", 0)
+	command(l.t, "mv", n.DataDir+".moved", n.DataDir)
+	l.awaitClear("LockdDataLost", 0)
 }
 
 // advertiseWrongAddress moves a node to a peer address that the others do not get.

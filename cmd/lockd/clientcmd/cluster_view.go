@@ -15,6 +15,7 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/nodetrouble"
 )
 
 // progressText returns a text such as "3 of 8 replicas", or "" if the total is unknown.
@@ -63,6 +64,9 @@ func writeStatus(out io.Writer, v *api.Cluster) {
 		if n.DiskStalled {
 			fmt.Fprintf(out, "DISK STALLED: %s waits for its disk, and counts as down\n\n", n.Name)
 		}
+	}
+	for _, t := range nodetrouble.List(v) {
+		fmt.Fprintf(out, "%s: %s\n\n", strings.ToUpper(t.Label), cli.SanitizeText(t.Sentence))
 	}
 	writeTroubles(out, v.Tables)
 	writeNodes(out, v)
