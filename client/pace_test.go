@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"lockd/api"
+	"lockd/internal/overload"
 )
 
 func TestPaceFollowsTheResponses(t *testing.T) {
@@ -110,7 +111,7 @@ func (f *batchCluster) overloadUntil(end time.Duration) {
 			return f.apply(r, b)
 		}
 		response := failAll(b, api.Unavailable)
-		response.Results[0].Detail = "unavailable: overloaded; try again in 1s"
+		response.Results[0].Detail = (&api.UnavailableError{RetryAfter: time.Second, Reason: overload.ShedDetail}).Error()
 		return response
 	}
 }

@@ -48,7 +48,7 @@ type Request struct {
 }
 
 // ShedDetail marks the outcome of a batch's operation that Shed has refused. Other refusals have the same code, so
-// this value is part of the protocol between nodes, and must not change.
+// this value is part of the protocol between nodes, and must not change. The Go client finds it in a result's detail.
 const ShedDetail = "overloaded"
 
 // maxClockStep is the most that one step of work adds to a Clock.
