@@ -171,7 +171,7 @@ func (c *Core) encodeJoinReply(newcomer *shardpb.Node, id uint64) (encoded []byt
 }
 
 // vacateName returns nil if a request to join can take its usual course. If the process rejoins and another member has
-// its name, it queues the removal of that member when it may (R46), and makes the process retry or give up.
+// its name, it displaces that member when it may (R46), and makes the process retry or give up.
 func (n *Node) vacateName(ctx context.Context, from transport.PeerIdentity, add *shardpb.AddNode, payload []byte) error {
 	var req shardpb.JoinRequest
 	if err := proto.Unmarshal(payload, &req); err != nil || req.Rejoin == nil {

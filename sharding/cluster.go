@@ -29,6 +29,7 @@ func (n *Node) DescribeCluster(ctx context.Context) (api.Cluster, error) {
 	silences.Go(func() { n.addSilences(ctx, t, c.Nodes) })
 	c.Groups = n.groupViews(ctx, t)
 	silences.Wait()
+	noteLostMajorities(&c)
 	c.Tolerance = new(c.ToleratedFailures())
 	c.Moves, c.Closures = moveViews(t.ActiveMoves), n.core.closures(t)
 	c.TTLBoundMillis = longestPossibleTTL(t).Milliseconds()
@@ -174,7 +175,7 @@ func nodeState(t *routing.Topology, n *shardpb.Node) api.NodeState {
 		return api.NodeLeaving
 	case n.Draining:
 		return api.NodeDraining
-	case !slices.Contains(t.SystemGroup.GetReplicas(), n.Id) || pendingJoin(t, n) != nil:
+	case !slices.Contains(t.SystemGroup.GetReplicas(), n.Id) || t.IsJoining(consensus.NodeID(n.Id)):
 		return api.NodeJoining
 	}
 	return api.NodeActive

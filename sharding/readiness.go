@@ -85,8 +85,8 @@ func (n *Node) NotReadyGroups() []api.GroupNotReady {
 		add(routing.SystemGroup, reason)
 	} else if n.awaitsCertificate(t) {
 		add(routing.SystemGroup, errNoServedCertificate.Error())
-	} else if join := pendingJoin(t, t.Node(n.core.Self)); join != nil {
-		add(routing.SystemGroup, describeJoin(t, join))
+	} else if t.IsJoining(n.core.Self) {
+		add(routing.SystemGroup, describeJoin(t, t.Node(n.core.Self)))
 	}
 	isDiskStalled := n.raftNode.IsDiskStalled()
 	view := n.raftNode.Transport().Links()
@@ -135,24 +135,20 @@ func isVoteMissing(t *routing.Topology, st consensus.ReplicaStatus, self consens
 	return slices.Contains(able, self) && ring.VoterCount(len(able)) > 1
 }
 
-// IsJoining reports whether this node has joined a cluster, and does not know that the change which adds it has ended.
+// IsJoining reports whether this node has joined a cluster, and does not know that it has got its replicas and votes.
 // A member that restarts learns that from its own log, without any peer.
 func (n *Node) IsJoining() bool {
 	t := n.core.AdoptedTopology.Current()
-	return n.hasJoined && (t == nil || pendingJoin(t, t.Node(n.core.Self)) != nil)
+	return n.hasJoined && (t == nil || t.IsJoining(n.core.Self))
 }
 
-// pendingJoin returns the change that gives a new node its replicas and votes, or nil if that has ended. Whoever stops
-// an old node before then may cost groups their majority. A founder has no nonce, and does not wait for such a change.
-func pendingJoin(t *routing.Topology, node *shardpb.Node) *shardpb.Change {
-	if len(node.GetNonce()) == 0 {
-		return nil
+// describeJoin says what a node that is joining waits for.
+func describeJoin(t *routing.Topology, node *shardpb.Node) string {
+	join := t.PendingChange(shardpb.ChangeKind_CHANGE_ADD_NODE, node.Id)
+	if join == nil {
+		return fmt.Sprintf("this node is joining, and waits until the other nodes reach it at %s; "+
+			"if its join was cancelled, it continues after the next change of the nodes", node.PeerListen)
 	}
-	return t.PendingChange(shardpb.ChangeKind_CHANGE_ADD_NODE, node.Id)
-}
-
-// describeJoin says what the change that adds this node waits for.
-func describeJoin(t *routing.Topology, join *shardpb.Change) string {
 	text := fmt.Sprintf("this node is joining, by change %s", formatChangeID(join.Id))
 	current := join
 	if join.State == shardpb.ChangeState_CHANGE_QUEUED {
@@ -229,6 +225,27 @@ func describeLostMajority(group consensus.GroupID, voters int, missing []string,
 		return fmt.Sprintf("%s: start them; only if they are lost for good, see lockd cluster groups reset %d --lost %s", text, group, strings.Join(missing, ","))
 	}
 	return text + ": start them; only if they are lost for good, see lockd restore --from-data-dir"
+}
+
+// noteLostMajorities corrects the next step of the silent nodes without which a group cannot elect a leader. The
+// controller does not know the voters, and expects a repair that needs the group.
+func noteLostMajorities(c *api.Cluster) {
+	isUp := make(map[string]bool)
+	for _, node := range c.Nodes {
+		isUp[node.Name] = node.Up
+	}
+	for _, g := range slices.Backward(c.Groups) {
+		down := slices.DeleteFunc(slices.Clone(g.Replicas), func(name string) bool { return isUp[name] })
+		if g.Leader != "" || len(g.Replicas)-len(down) > len(g.Replicas)/2 {
+			continue
+		}
+		for i := range c.Nodes {
+			if node := &c.Nodes[i]; node.NextStep != "" && slices.Contains(down, node.Name) {
+				node.NextStep = fmt.Sprintf("group %d has no majority without %s, and cannot be repaired until enough "+
+					"of them return with their data", g.ID, strings.Join(down, ", "))
+			}
+		}
+	}
 }
 
 // adviseLeaderless writes the advice for groups without a leader to the log, once and then seldom.

@@ -86,17 +86,37 @@ func TestJoiningNodeSaysWhatItWaitsFor(t *testing.T) {
 	first := &shardpb.Change{Id: 7, Kind: add, Node: 4, Name: "n4", State: running, Done: 1, Total: 8, Detail: "waits for n1"}
 	second := &shardpb.Change{Id: 9, Kind: add, Node: 5, Name: "n5"}
 	topology := &routing.Topology{
-		PendingChanges: []*shardpb.Change{first, second}, SystemGroup: &shardpb.Group{Replicas: []uint64{4, 5}},
+		PendingChanges: []*shardpb.Change{first, second}, SystemGroup: &shardpb.Group{Replicas: []uint64{4, 5, 6}},
 	}
-	for id, want := range map[uint64]string{4: "change c7: 1 of 8 replicas; waits for n1", 5: "waits for change c7"} {
-		node := &shardpb.Node{Id: id, Nonce: []byte("key")}
-		got := describeJoin(topology, pendingJoin(topology, node))
+	for id, want := range map[uint64]string{
+		4: "change c7: 1 of 8 replicas; waits for n1", 5: "waits for change c7", 6: "reach it at there:7080",
+	} {
+		node := &shardpb.Node{Id: id, Nonce: []byte("key"), PeerListen: "there:7080", AwaitsShare: id == 6}
+		topology.Nodes = append(topology.Nodes, node)
+		got := describeJoin(topology, node)
 		if !strings.Contains(got, want) || nodeState(topology, node) != api.NodeJoining {
 			t.Errorf("node %d is %s: %q, want %q", id, nodeState(topology, node), got, want)
 		}
 	}
-	if change := pendingJoin(topology, &shardpb.Node{Id: 4}); change != nil {
-		t.Errorf("a founder waits for %v", change)
+	if topology.Nodes = []*shardpb.Node{{Id: 4}}; topology.IsJoining(4) {
+		t.Error("a founder is joining")
+	}
+}
+
+func TestStatusPromisesNoRepairThatNeedsALostGroup(t *testing.T) {
+	const repair = "its replicas move to other nodes in 9m0s"
+	c := api.Cluster{
+		Nodes: []api.Node{
+			{Name: "n1", Up: true}, {Name: "n2", Up: true}, {Name: "n3", NextStep: repair}, {Name: "n4", NextStep: repair},
+		},
+		Groups: []api.Group{
+			{ID: 1, Replicas: []string{"n1", "n2", "n3"}}, // during an election
+			{ID: 2, Replicas: []string{"n1", "n4", "n2 (displaced)"}},
+		},
+	}
+	noteLostMajorities(&c)
+	if c.Nodes[2].NextStep != repair || !strings.Contains(c.Nodes[3].NextStep, "group 2 has no majority") {
+		t.Errorf("got %+v", c.Nodes)
 	}
 }
 

@@ -97,8 +97,26 @@ func (t *Topology) Group(id consensus.GroupID) *shardpb.Group {
 	return nil
 }
 
-// NodeName returns a node's name, or "" if it is not a member.
-func (t *Topology) NodeName(id consensus.NodeID) string { return t.Node(id).GetName() }
+// NodeName returns the name of a member, or "". A displaced member can remain in its groups for a while (R46), and
+// gets a name that no node can have.
+func (t *Topology) NodeName(id consensus.NodeID) string {
+	if n := t.Node(id); n != nil {
+		return n.Name
+	}
+	hasReplica := func(g *shardpb.Group) bool { return slices.Contains(g.GetReplicas(), uint64(id)) }
+	i := slices.IndexFunc(t.RemovedNodes, func(n *shardpb.Node) bool { return n.Id == uint64(id) })
+	if i >= 0 && (hasReplica(t.SystemGroup) || slices.ContainsFunc(t.DataGroups, hasReplica)) {
+		return t.RemovedNodes[i].Name + " (displaced)"
+	}
+	return ""
+}
+
+// IsJoining reports whether a member has yet to get its first replicas and votes. Whoever stops an old node before
+// then may cost groups their majority. A founder has no nonce, and never counts as joining.
+func (t *Topology) IsJoining(id consensus.NodeID) bool {
+	n := t.Node(id)
+	return len(n.GetNonce()) > 0 && (n.AwaitsShare || t.PendingChange(shardpb.ChangeKind_CHANGE_ADD_NODE, n.Id) != nil)
+}
 
 // TopologyCache stores the present Topology. It may be used from any goroutine.
 type TopologyCache struct {

@@ -6015,8 +6015,10 @@ type Node struct {
 	// Since format 11: an operator has cancelled its removal, so the cluster does not remove it by itself. The node
 	// clears this by its next registration, which shows that it has returned.
 	RemovalCancelled bool `protobuf:"varint,15,opt,name=removal_cancelled,json=removalCancelled,proto3" json:"removal_cancelled,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Since format 12: the change that adds it has ended without giving it its replicas and votes, so it is still joining.
+	AwaitsShare   bool `protobuf:"varint,16,opt,name=awaits_share,json=awaitsShare,proto3" json:"awaits_share,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Node) Reset() {
@@ -6154,6 +6156,13 @@ func (x *Node) GetRemovalCancelled() bool {
 	return false
 }
 
+func (x *Node) GetAwaitsShare() bool {
+	if x != nil {
+		return x.AwaitsShare
+	}
+	return false
+}
+
 // AddNode adds a process that wants to join. If its nonce is known, the process is that
 // existing node.
 type AddNode struct {
@@ -6162,8 +6171,11 @@ type AddNode struct {
 	OldestFormat      uint64                 `protobuf:"varint,2,opt,name=oldest_format,json=oldestFormat,proto3" json:"oldest_format,omitempty"`                  // that it supports
 	Invitation        []byte                 `protobuf:"bytes,3,opt,name=invitation,proto3" json:"invitation,omitempty"`                                           // SHA-256 of its text
 	HasOwnCertificate bool                   `protobuf:"varint,4,opt,name=has_own_certificate,json=hasOwnCertificate,proto3" json:"has_own_certificate,omitempty"` // of an authority of the operator, so it needs no invitation
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Since format 12: the id of the member whose name the process takes. That member is removed, but keeps its place in
+	// its groups until others take it.
+	Displaces     uint64 `protobuf:"varint,5,opt,name=displaces,proto3" json:"displaces,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AddNode) Reset() {
@@ -6222,6 +6234,13 @@ func (x *AddNode) GetHasOwnCertificate() bool {
 		return x.HasOwnCertificate
 	}
 	return false
+}
+
+func (x *AddNode) GetDisplaces() uint64 {
+	if x != nil {
+		return x.Displaces
+	}
+	return 0
 }
 
 // PlaceReplica gives a node a replica of a group (0: the system group). With removed, it records that
@@ -7928,7 +7947,7 @@ type VacateQuery struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Add    *AddNode               `protobuf:"bytes,1,opt,name=add,proto3" json:"add,omitempty"`
 	Rejoin *Rejoin                `protobuf:"bytes,2,opt,name=rejoin,proto3" json:"rejoin,omitempty"`
-	// With 0, the query changes nothing. Otherwise it queues the removal of this member, and of no other.
+	// With 0, the query changes nothing. Otherwise it displaces this member, and no other.
 	Member        uint64 `protobuf:"varint,3,opt,name=member,proto3" json:"member,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7988,7 +8007,7 @@ func (x *VacateQuery) GetMember() uint64 {
 // Vacancy has at most one field set. With none, no other member has the name, or the process may not learn that.
 type Vacancy struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Member        uint64                 `protobuf:"varint,1,opt,name=member,proto3" json:"member,omitempty"`    // has the name, and may be removed; or is being removed, if the query has named it
+	Member        uint64                 `protobuf:"varint,1,opt,name=member,proto3" json:"member,omitempty"`    // has the name, and may be removed; or is being displaced, if the query has named it
 	Obstacle      string                 `protobuf:"bytes,2,opt,name=obstacle,proto3" json:"obstacle,omitempty"` // why the process must wait
 	Refused       string                 `protobuf:"bytes,3,opt,name=refused,proto3" json:"refused,omitempty"`   // why it must give up
 	unknownFields protoimpl.UnknownFields
@@ -9520,7 +9539,7 @@ const file_shard_proto_rawDesc = "" +
 	"\vreplica_ids\x18\a \x03(\x04R\n" +
 	"replicaIds\x12.\n" +
 	"\x13last_replica_number\x18\b \x01(\rR\x11lastReplicaNumber\x12#\n" +
-	"\rfirst_counter\x18\x1e \x01(\x04R\ffirstCounter\"\x88\x03\n" +
+	"\rfirst_counter\x18\x1e \x01(\x04R\ffirstCounter\"\xab\x03\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -9538,14 +9557,16 @@ const file_shard_proto_rawDesc = "" +
 	"\x06weight\x18\r \x01(\rR\x06weight\x12\x1c\n" +
 	"\tauthority\x18\f \x01(\fR\tauthority\x12\x12\n" +
 	"\x04zone\x18\x0e \x01(\tR\x04zone\x12+\n" +
-	"\x11removal_cancelled\x18\x0f \x01(\bR\x10removalCancelled\"\xab\x01\n" +
+	"\x11removal_cancelled\x18\x0f \x01(\bR\x10removalCancelled\x12!\n" +
+	"\fawaits_share\x18\x10 \x01(\bR\vawaitsShare\"\xc9\x01\n" +
 	"\aAddNode\x12+\n" +
 	"\x04node\x18\x01 \x01(\v2\x17.lockd.sharding.v1.NodeR\x04node\x12#\n" +
 	"\roldest_format\x18\x02 \x01(\x04R\foldestFormat\x12\x1e\n" +
 	"\n" +
 	"invitation\x18\x03 \x01(\fR\n" +
 	"invitation\x12.\n" +
-	"\x13has_own_certificate\x18\x04 \x01(\bR\x11hasOwnCertificate\"R\n" +
+	"\x13has_own_certificate\x18\x04 \x01(\bR\x11hasOwnCertificate\x12\x1c\n" +
+	"\tdisplaces\x18\x05 \x01(\x04R\tdisplaces\"R\n" +
 	"\fPlaceReplica\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\x04R\x04node\x12\x18\n" +

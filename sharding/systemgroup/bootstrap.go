@@ -23,6 +23,8 @@ type Config struct {
 	ReplicationFactor int // of each data group; 0 means defaultReplicas
 	// AwaitAllMembers creates the cluster only when its first leader is linked to all InitialMembers (R34).
 	AwaitAllMembers bool
+	// MayCreate, if set, delays the creation of the cluster while it returns false. It must not block.
+	MayCreate func() bool
 	// Restored, if set, is the backup from which the cluster is created.
 	Restored *RestoredCluster
 	// FirstToken, if set, is the token with which a new cluster begins; callers then need
@@ -36,7 +38,8 @@ type Config struct {
 	ReplaceAfter, BalanceAfter time.Duration
 	// RemoveAfter is the time after which a silent node is removed if the cluster does not need it; 0 means never.
 	RemoveAfter time.Duration
-	// Logger records such removals, which no request explains. It must not block, and may be the zero value.
+	// Logger records such removals and displacements, which no operator has requested.
+	// It must not block, and may be the zero value.
 	Logger zerolog.Logger
 }
 

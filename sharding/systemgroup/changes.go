@@ -203,6 +203,7 @@ func (s *StateMachine) setChangeState(a *shardpb.SetChangeState, at int64) *shar
 	}
 	if c.State, c.Detail = a.State, a.Detail; IsFinished(c) {
 		c.FinishedAt = at
+		s.noteEndOfChange(c)
 	}
 	s.forgetChanges()
 	return &shardpb.SystemApplied{Change: c.Id}
@@ -223,6 +224,7 @@ func (s *StateMachine) cancelChange(id uint64, at int64) *shardpb.SystemApplied 
 		s.setNodeFlags(c, false)
 	} else {
 		c.State, c.FinishedAt, c.Detail = shardpb.ChangeState_CHANGE_CANCELLED, at, "before it began"
+		s.noteEndOfChange(c)
 	}
 	c.Cancelled = true
 	isRemoval := c.Kind == shardpb.ChangeKind_CHANGE_REMOVE_NODE

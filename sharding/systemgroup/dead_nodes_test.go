@@ -8,6 +8,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"lockd/internal/formats"
+	"lockd/lease"
 	"lockd/sharding/shardpb"
 )
 
@@ -78,6 +79,22 @@ func TestFirstNodeOfAReturningZoneGetsNobodyRemoved(t *testing.T) {
 	if !strings.Contains(log.String(), `"member":"n6"`) {
 		t.Errorf("log %q", log.String())
 	}
+}
+
+func TestNewMemberCountsAsTheReturnOfItsZone(t *testing.T) {
+	const after = time.Minute
+	c := newZonedRealm(t, "aabbcc")
+	c.sys.config.ReplaceAfter, c.sys.config.RemoveAfter = 10*time.Second, after
+	c.down = []uint64{5, 6}
+	c.leadAllGroupsBy(1)
+	c.idle(3 * after)
+	emptied := &shardpb.Node{Name: "n5", Nonce: []byte("n5"), Format: lease.Format, Zone: "c"}
+	c.vacate(&shardpb.VacateQuery{Add: &shardpb.AddNode{Node: emptied}, Member: 5})
+	c.idle(after / 2)
+	if step := c.nextStepOf(6); !strings.Contains(step, "its zone has been back") {
+		t.Fatalf("next step %q", step)
+	}
+	c.runUntil(after, func() bool { return c.sys.findNode(6) == nil })
 }
 
 func TestCancelledRemovalStaysCancelled(t *testing.T) {

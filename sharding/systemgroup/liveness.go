@@ -31,7 +31,7 @@ type liveness struct {
 	hasAnswered               map[uint64]bool
 	// changedAt has the index of the system group's log at which a node fell silent, or was up again.
 	changedAt map[uint64]uint64
-	// returnedAt has the time at which a node was last up again, after a silence under this leader.
+	// returnedAt has the time at which a node joined under this leader, or was last up again after a silence.
 	returnedAt map[uint64]time.Duration
 }
 
@@ -82,6 +82,9 @@ func (l *liveness) observe(now time.Duration, index uint64, members []consensus.
 			if !l.hasAnswered[node] { // it has just joined
 				l.hasAnswered[node] = true
 				l.endSilence(now, node)
+				if l.isKnown { // it may be the first machine of a zone that returns, with an empty disk
+					l.returnedAt[node] = now
+				}
 			}
 		case isSilent && now-since >= l.scaled(downAfter):
 			l.endSilence(now, node)
@@ -117,6 +120,13 @@ func (l *liveness) isDecided(now time.Duration) bool {
 		}
 	}
 	return l.isKnown
+}
+
+// isUp reports whether a node is known to respond. To hostState, a node that nobody has looked at yet is up too.
+func (l *liveness) isUp(node uint64) bool {
+	_, answers := l.answersSince[node]
+	_, isSilent := l.silentSince[node]
+	return answers && !isSilent
 }
 
 // hasReturned tells whether a node has answered for long enough to get replicas again.

@@ -29,7 +29,7 @@ func (w *worker) concludeNodeChange(c *shardpb.Change) {
 
 // findMemberInDoubt returns a member that may have stopped and does not count as down yet, or nil.
 //
-// The end of a join makes the new node ready, upon which a script stops the next old machine. If the previous one still
+// A join that is done makes the new node ready, upon which a script stops the next old machine. If the previous one still
 // had its votes then, groups would lose their majority. It takes the controller a while to notice a silence, so a
 // member counts as alive only if it has acknowledged the entry of the join, and nothing speaks against it since.
 func (o *clusterController) findMemberInDoubt(join *shardpb.Change) *shardpb.Node {
@@ -68,7 +68,7 @@ func (o *clusterController) describeTolerance() string {
 		if j.members == nil {
 			return fmt.Sprintf("group %d does not respond, and may have lost its majority", j.group)
 		}
-		up := count(j.members.Voters, func(n uint64) bool { return states(n) == ring.HostUp })
+		up := count(j.members.Voters, func(n uint64) bool { return o.system.findNode(n) != nil && states(n) == ring.HostUp })
 		tolerated = min(tolerated, up-len(j.members.Voters)/2-1)
 	}
 	return ring.DescribeToleratedFailures(tolerated) + " now"
@@ -93,6 +93,10 @@ func (w *worker) finishNodeChange(c *shardpb.Change) {
 	switch n := w.system.findNode(c.Node); {
 	case c.Kind == shardpb.ChangeKind_CHANGE_DRAIN_NODE && !c.Cancelled && n != nil:
 		w.endChange(c, w.describeDrain(n))
+	case isPendingJoin(c) && !c.Cancelled && n != nil && w.changeHostState()(n.Id) != ring.HostUp:
+		// The plan has given it nothing. The change makes way for others, and queueRepair repeats it.
+		detail := fmt.Sprintf("%s does not respond at %s, and gets its replicas and votes when it does", n.Name, n.PeerListen)
+		w.proposeChangeState(&shardpb.SetChangeState{Change: c.Id, State: shardpb.ChangeState_CHANGE_FAILED, Detail: detail})
 	case c.Kind != shardpb.ChangeKind_CHANGE_REMOVE_NODE || c.Cancelled:
 		w.endChange(c, "")
 	case n == nil:

@@ -57,6 +57,69 @@ func TestJoinWaitsForAMemberInDoubt(t *testing.T) {
 	}
 }
 
+func TestUnreachableNodeStaysJoiningAndBlocksNothing(t *testing.T) {
+	c := newRealm(t, 4, "n1", "n2", "n3")
+	c.down = []uint64{4}
+	c.join("n4")
+	c.run()
+	c.mustStayJoining(4)
+	if added := c.ask(addGroupsChange(1)); added.State != shardpb.ChangeState_CHANGE_DONE {
+		t.Fatalf("another change: %v", added)
+	}
+	c.sys.StopLeading()
+	c.sys.StartLeading(c.now, c.sys.term+1)
+	c.mustStayJoining(4)
+
+	c.down = nil
+	c.runUntil(time.Minute, func() bool { return !c.topologies.Current().IsJoining(4) })
+	if replicas := c.sys.countDataReplicas(4); replicas != 3 {
+		t.Errorf("the node has joined with %d of 15 replicas", replicas)
+	}
+}
+
+func TestCancelledJoinContinuesAfterTheNextChange(t *testing.T) {
+	c := newRealm(t, 4, "n1", "n2", "n3")
+	c.late = []uint64{4}
+	c.join("n4")
+	c.idle(3 * time.Second)
+	c.cancel(c.sys.currentChange().Id)
+	c.run()
+	c.late = nil
+	c.mustStayJoining(4)
+	c.ask(&shardpb.Change{Kind: shardpb.ChangeKind_CHANGE_SET_WEIGHT, Name: "n1", Number: 1})
+	c.runUntil(time.Minute, func() bool { return !c.topologies.Current().IsJoining(4) })
+}
+
+func TestOlderFormatJoinsOnce(t *testing.T) {
+	c := newRealm(t, 4, "n1", "n2", "n3")
+	c.setFormat(uint64(oldSingleJoin))
+	c.down = []uint64{4}
+	c.join("n4")
+	c.run()
+	if n := c.sys.findNode(4); n.AwaitsShare {
+		t.Errorf("the state has %v, which the replicas of an older release lack", n)
+	}
+}
+
+// A voter that is dead or drained is better than none, while the node that is to replace it is down.
+func TestLearnerThatStopsCostsNoVoters(t *testing.T) {
+	for name, depart := range map[string]func(c *realm){
+		"dead":    func(c *realm) { c.down = []uint64{3}; c.leadAllGroupsBy(1); c.idle(2 * downAfter) },
+		"drained": func(c *realm) { c.ask(&shardpb.Change{Kind: shardpb.ChangeKind_CHANGE_DRAIN_NODE, Name: "n3"}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newRealm(t, 3, "n1", "n2", "n3")
+			depart(c)
+			c.late = []uint64{4}
+			c.join("n4")
+			c.runKeepingVoters(3, 3*time.Second)
+			c.down, c.late = append(c.down, 4), nil
+			c.runKeepingVoters(3, time.Minute)
+			c.mustStayJoining(4)
+		})
+	}
+}
+
 // leadAllGroupsBy stands for the elections in the groups whose leader is down. Each gets node, or its first other voter
 // that is up.
 func (c *realm) leadAllGroupsBy(node uint64) {

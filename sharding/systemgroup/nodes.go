@@ -44,7 +44,7 @@ func (s *StateMachine) nodeChangeRefusal(c *shardpb.Change) *shardpb.SystemAppli
 	}
 	switch c.Kind {
 	case shardpb.ChangeKind_CHANGE_ADD_NODE:
-		if slices.Contains(s.State.System.Replicas, n.Id) {
+		if slices.Contains(s.State.System.Replicas, n.Id) && !n.AwaitsShare {
 			return refusedResult(api.ChangeConflict, "node %q has joined already", c.Name)
 		}
 	case shardpb.ChangeKind_CHANGE_UNDRAIN_NODE, shardpb.ChangeKind_CHANGE_REPAIR, shardpb.ChangeKind_CHANGE_SET_WEIGHT:
@@ -136,7 +136,7 @@ func (s *StateMachine) checkAdmission(a *shardpb.AddNode, atUnixMs int64) *shard
 	if refused := s.invitationRefusal(a, atUnixMs); refused != nil { // first: strangers learn nothing else
 		return refused
 	}
-	if known != nil {
+	if known != nil && known.Id != a.Displaces {
 		return refusedResult(api.ChangeConflict, "the cluster has a node %q already: give this one another name, or remove that one first", n.GetName())
 	}
 	return formatRefusal(a, s.State.Format)
@@ -154,6 +154,9 @@ func (s *StateMachine) admitNode(index uint64, a *shardpb.AddNode, at int64) *sh
 	}
 	s.useInvitation(a.Invitation)
 	n := a.Node
+	if displaced := s.findNodeByName(n.GetName()); displaced != nil {
+		s.forgetNode(displaced)
+	}
 	s.State.LastNode++
 	s.State.Nodes = append(slices.Clone(s.State.Nodes), &shardpb.Node{
 		Id: s.State.LastNode, Name: n.GetName(), Listen: n.GetListen(), PeerListen: n.GetPeerListen(), Nonce: n.GetNonce(), Version: n.GetVersion(), Format: n.GetFormat(),
@@ -164,6 +167,15 @@ func (s *StateMachine) admitNode(index uint64, a *shardpb.AddNode, at int64) *sh
 	})
 	s.forgetChanges()
 	return &shardpb.SystemApplied{Node: s.State.LastNode, Change: index}
+}
+
+// noteEndOfChange records whether a join has given its node its share. A founder has no nonce, and needs no share to
+// be ready.
+func (s *StateMachine) noteEndOfChange(c *shardpb.Change) {
+	n := s.findNode(c.Node)
+	if c.Kind == shardpb.ChangeKind_CHANGE_ADD_NODE && len(n.GetNonce()) > 0 && !s.followsOldRule(oldSingleJoin) {
+		edited(&s.State.Nodes, n).AwaitsShare = c.State != shardpb.ChangeState_CHANGE_DONE
+	}
 }
 
 // ZonesFormat is the first format that stores the zones of nodes.
@@ -189,7 +201,9 @@ func (s *StateMachine) recordPlacement(p *shardpb.PlaceReplica) *shardpb.SystemA
 	if p.GetGroup() == uint64(routing.SystemGroup) {
 		g = s.State.System
 	}
-	if g == nil || s.findNode(p.GetNode()) == nil || slices.Contains(g.Replicas, p.Node) != p.Removed {
+	isDisplacedLeaving := p.GetRemoved() && !s.followsOldRule(oldRemovalBeforeRejoin)
+	isKnown := s.findNode(p.GetNode()) != nil || isDisplacedLeaving
+	if g == nil || !isKnown || slices.Contains(g.Replicas, p.Node) != p.Removed {
 		return refusedResult("", "the replica is placed or removed already, or its group or node does not exist")
 	}
 	if g == s.State.System {
@@ -235,9 +249,14 @@ func (s *StateMachine) retireNode(r *shardpb.RetireNode) *shardpb.SystemApplied 
 		edited(&s.State.Nodes, n).Retired = true
 		return &shardpb.SystemApplied{}
 	}
+	s.forgetNode(n)
+	return &shardpb.SystemApplied{}
+}
+
+// forgetNode moves a member to the removed nodes, which every other node refuses.
+func (s *StateMachine) forgetNode(n *shardpb.Node) {
 	s.State.Nodes = slices.DeleteFunc(slices.Clone(s.State.Nodes), func(o *shardpb.Node) bool { return o == n })
 	s.State.Removed = append(slices.Clone(s.State.Removed), n)
-	return &shardpb.SystemApplied{}
 }
 
 // InitialVoters returns the voters with which a node's replica of a group starts: the

@@ -43,6 +43,11 @@ const (
 	oldNoZones oldRule = ZonesFormat - 1
 	// oldUnmarkedCancels: a cancelled removal leaves no mark on its node.
 	oldUnmarkedCancels oldRule = 10
+	// oldSingleJoin: a node has joined when its change ends, even if that has given it nothing.
+	oldSingleJoin oldRule = 11
+	// oldRemovalBeforeRejoin: a displaced member leaves its groups before its successor is admitted, so a removed node
+	// never has a replica.
+	oldRemovalBeforeRejoin oldRule = rejoinFormat - 1
 )
 
 // appliesTo reports whether a format is old enough for the rule to apply.

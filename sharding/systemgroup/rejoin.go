@@ -5,18 +5,23 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/consensus"
 	"lockd/sharding/ring"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
 
-// A node that has lost its data takes its name back under a new id (R46). The controller frees the name by a forced
-// removal of the old member, and the process then joins like any other.
+// A node that has lost its data takes its name back under a new id (R46). One entry admits it and removes the old
+// member, whose disk all nodes refuse from then on. The old id stays in its groups as a voter that is down, until the
+// join swaps it for the new one. If it left earlier, a group of three would have one voter meanwhile.
 //
-// A change names its node by name, so a request for one that arrived late would remove the successor. Therefore only
-// the controller proposes this removal, in its own term, and immediately after it has seen that the name belongs to
-// the old member. A successor needs several of its later entries to get that name.
+// Only the controller proposes that entry, in its own term, and immediately after it has seen that no group needs the
+// old member.
+
+// rejoinFormat is the first format in which an admission can displace a member.
+const rejoinFormat = 12
 
 // vacateName responds to a VacateQuery, with a *shardpb.Vacancy or a promise of one.
 func (o *clusterController) vacateName(now time.Duration, q *shardpb.VacateQuery) any {
@@ -44,7 +49,7 @@ func (o *clusterController) vacateName(now time.Duration, q *shardpb.VacateQuery
 			respond(&shardpb.Vacancy{Member: old.Id})
 			return
 		}
-		o.proposeDisplacement(old, respond)
+		o.proposeDisplacement(q.Add, old, respond)
 	})
 	return promise
 }
@@ -109,19 +114,41 @@ func (o *clusterController) checkDisplacement(
 	return nil
 }
 
-func (o *clusterController) proposeDisplacement(old *shardpb.Node, respond func(*shardpb.Vacancy)) {
-	removal := &shardpb.Change{Kind: shardpb.ChangeKind_CHANGE_REMOVE_NODE, Name: old.Name, Force: true}
-	o.propose(o.newChangeCommand(removal), func(result any, err error) {
+func (o *clusterController) proposeDisplacement(
+	add *shardpb.AddNode, old *shardpb.Node, respond func(*shardpb.Vacancy),
+) {
+	o.propose(o.newDisplacement(add, old), func(result any, err error) {
 		applied, _ := result.(*shardpb.SystemApplied)
 		switch {
 		case err != nil:
-			respond(mustWait("the removal of the member %s may not have been queued: %v", old.Name, err))
+			respond(mustWait("the member %s may not have been displaced: %v", old.Name, err))
 		case applied.GetRefused() != "":
 			respond(mustWait("the member %s cannot be removed: %s", old.Name, applied.Refused))
 		default:
+			o.system.config.Logger.Warn().Str("member", old.Name).
+				Msg("displacing a silent member, because a node without data has requested its name")
 			respond(&shardpb.Vacancy{Member: old.Id})
 		}
 	})
+}
+
+func (o *clusterController) newDisplacement(add *shardpb.AddNode, old *shardpb.Node) *shardpb.SystemCommand {
+	if o.system.followsOldRule(oldRemovalBeforeRejoin) {
+		// The process retries until the name is free. The change has only the name, which cannot pass to a successor
+		// before this entry: that takes several later ones.
+		return o.newChangeCommand(&shardpb.Change{Kind: shardpb.ChangeKind_CHANGE_REMOVE_NODE, Name: old.Name, Force: true})
+	}
+	add = proto.CloneOf(add)
+	add.Displaces = old.Id
+	return &shardpb.SystemCommand{Format: rejoinFormat, Op: &shardpb.SystemCommand_AddNode{AddNode: add}}
+}
+
+// heirOf returns the member with an id. For a displaced one, it returns the member that has its name now, or nil.
+func (s *StateMachine) heirOf(id uint64) *shardpb.Node {
+	if n := s.findNode(id); n != nil {
+		return n
+	}
+	return s.findNodeByName(find(s.State.Removed, func(n *shardpb.Node) bool { return n.Id == id }).GetName())
 }
 
 // formatWithout returns the format that the cluster would have without a node.

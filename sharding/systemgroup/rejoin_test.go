@@ -1,6 +1,7 @@
 package systemgroup
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -48,14 +49,10 @@ func TestR46EmptiedNodeTakesItsNameBack(t *testing.T) {
 	if v := c.vacate(rejoining()); v.Member != 3 {
 		t.Fatalf("got %v", v)
 	}
-	if v := c.vacate(rejoining()); !strings.Contains(v.Obstacle, "removes the former node") {
-		t.Errorf("during the removal: %v", v)
+	if v := c.vacate(check); !proto.Equal(v, &shardpb.Vacancy{}) || c.join("n3") != 4 || c.sys.findNode(3) != nil {
+		t.Fatalf("after the displacement: %v, with the members %v", v, c.sys.State.Nodes)
 	}
-	c.run()
-	if v := c.vacate(check); !proto.Equal(v, &shardpb.Vacancy{}) || c.join("n3") != 4 {
-		t.Fatalf("after the removal: %v", v)
-	}
-	c.run()
+	c.runKeepingVoters(3, time.Minute)
 	c.mustHaveReplicas(1, 2, 4)
 
 	// Late copies arrive while the successor is down: its own, and one of a process that was never admitted.
@@ -68,6 +65,111 @@ func TestR46EmptiedNodeTakesItsNameBack(t *testing.T) {
 		if v := c.vacate(late); v.Member != 0 || c.sys.currentChange() != nil {
 			t.Errorf("%v got %v, and queued %v", late, v, c.sys.currentChange())
 		}
+	}
+}
+
+// runKeepingVoters lets the controller work for some time, in which no group may have fewer voters than least.
+func (c *realm) runKeepingVoters(least int, d time.Duration) {
+	c.t.Helper()
+	end := c.now + d
+	c.runUntil(d+time.Minute, func() bool {
+		for group, m := range c.nodes {
+			if len(m.Voters) < least {
+				c.t.Fatalf("group %d has the voters %v, after %v", group, m.Voters, c.sys.State.Changes)
+			}
+		}
+		return c.now >= end
+	})
+}
+
+// The successor is down from the start, or stops when it has replicas and no votes.
+func TestR46RejoinLowersNoVoters(t *testing.T) {
+	for name, upFor := range map[string]time.Duration{"unreachable": 0, "crashed": 3 * time.Second} {
+		for _, hasZones := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, " zones=", hasZones), func(t *testing.T) {
+				c := newBereavedRealm(t)
+				q := rejoining()
+				if hasZones {
+					c.register(1, "a")
+					c.register(2, "b")
+					q.Add.Node.Zone = "c"
+				}
+				c.sys.config.ReplaceAfter, c.late = time.Minute, []uint64{4}
+				c.vacate(q)
+				c.runKeepingVoters(3, upFor)
+				c.down, c.late = []uint64{3, 4}, nil
+				c.runKeepingVoters(3, 2*time.Minute)
+				c.mustStayJoining(4)
+				if name := c.topologies.Current().NodeName(3); name != "n3 (displaced)" {
+					t.Errorf("the old voter is called %q", name)
+				}
+
+				c.down = []uint64{3}
+				c.runKeepingVoters(3, time.Minute)
+				c.mustHaveReplicas(1, 2, 4)
+				if now := c.topologies.Current(); now.IsJoining(4) || now.NodeName(3) != "" || c.votesOf(4) != len(c.nodes) {
+					t.Errorf("the successor has %d votes after %v", c.votesOf(4), c.sys.State.Changes)
+				}
+			})
+		}
+	}
+}
+
+// mustStayJoining checks that a node is still joining, and that the controller has nothing to do for it.
+func (c *realm) mustStayJoining(joining consensus.NodeID) {
+	c.t.Helper()
+	before := c.sys.State.Index
+	c.idle(time.Minute)
+	if now := c.topologies.Current(); !now.IsJoining(joining) || len(now.PendingChanges) > 0 || now.SystemLogIndex != before {
+		c.t.Fatalf("joining: %t, after %v", now.IsJoining(joining), c.sys.State.Changes)
+	}
+}
+
+func TestR46DisplacedVoterOutlastsLostSuccessors(t *testing.T) {
+	for _, end := range []string{"another rejoins", "the name is removed"} {
+		c := newBereavedRealm(t)
+		c.down = []uint64{3, 4}
+		c.vacate(rejoining())
+		c.runKeepingVoters(3, time.Minute)
+		if end == "the name is removed" {
+			c.ask(removeNode("n3"))
+			if c.votesOf(3) > 0 || c.sys.countDataReplicas(3) > 0 {
+				t.Errorf("the displaced member is left in %v", c.sys.State.Groups)
+			}
+			continue
+		}
+		next := rejoining()
+		next.Add.Node.Nonce, next.Member = []byte("next"), 4
+		c.vacate(next)
+		c.runKeepingVoters(3, time.Minute)
+		c.mustHaveReplicas(1, 2, 5)
+	}
+}
+
+func TestR46OlderFormatRemovesTheMemberFirst(t *testing.T) {
+	c := newBereavedRealm(t)
+	c.setFormat(rejoinFormat - 1)
+	if v := c.vacate(rejoining()); v.Member != 3 {
+		t.Fatalf("got %v", v)
+	}
+	if v := c.vacate(rejoining()); !strings.Contains(v.Obstacle, "removes the former node") {
+		t.Errorf("during the removal: %v", v)
+	}
+	c.run()
+	c.join("n3")
+	c.run()
+	c.mustHaveReplicas(1, 2, 4)
+}
+
+func TestOnlyTheControllerDisplaces(t *testing.T) {
+	add := rejoining().Add
+	add.Displaces = 3
+	cmd := &shardpb.SystemCommand{Format: rejoinFormat, Op: &shardpb.SystemCommand_AddNode{AddNode: add}}
+	if CheckForwarded(2, shardpb.MustMarshal(cmd)) == nil {
+		t.Error("another node may send the command")
+	}
+	if cmd.Format--; validateSystem(cmd) == nil {
+		t.Error("an older format has the command")
 	}
 }
 
@@ -137,8 +239,8 @@ func TestR46MemberIsNotDisplaced(t *testing.T) {
 			if v.Member != 0 || !says(v.Obstacle, tt.obstacle) || !says(v.Refused, tt.refused) {
 				t.Errorf("got %v", v)
 			}
-			if removal := pendingRemoval(c.sys.State, c.sys.findNode(3)); removal != nil {
-				t.Errorf("queued %v", removal)
+			if n := c.sys.findNode(3); n == nil || pendingRemoval(c.sys.State, n) != nil {
+				t.Errorf("queued %v", c.sys.State.Changes)
 			}
 		})
 	}

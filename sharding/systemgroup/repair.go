@@ -24,19 +24,29 @@ func (w *worker) queueRepair() {
 	present := currentPlacement(s)
 	hosted := countReplicas(present, ring.Place(present, dataHosts(s, w.idleHostState()), int(s.Replication)))
 	for _, n := range s.Nodes {
-		if n.Leaving || w.system.pendingChange(n.Id) != nil || w.isRepairDeclined(n.Id) {
+		if n.Leaving || w.system.pendingChange(n.Id) != nil {
 			continue
 		}
-		if !slices.Contains(s.System.Replicas, n.Id) { // a founder that did not vote in the first term
+		if w.isJoinDue(n) {
 			w.proposeRepair(shardpb.ChangeKind_CHANGE_ADD_NODE, n.Name)
 			return
 		}
-		if w.isReplaceDue(n, hosted[n.Id]) || w.isReturnDue(n, hosted[n.Id]) {
+		if !w.isRepairDeclined(n.Id) && (w.isReplaceDue(n, hosted[n.Id]) || w.isReturnDue(n, hosted[n.Id])) {
 			w.proposeRepair(shardpb.ChangeKind_CHANGE_REPAIR, n.Name)
 			return
 		}
 	}
 	w.removeDeadNode(hosted)
+}
+
+// isJoinDue reports whether a member without a pending change has yet to be added.
+func (o *clusterController) isJoinDue(n *shardpb.Node) bool {
+	if !slices.Contains(o.system.State.System.Replicas, n.Id) { // as a founder that did not vote in the first term
+		return !o.isRepairDeclined(n.Id)
+	}
+	// An operator cancels a join to let another change pass. The node would stay unready if it were not repeated then.
+	isDeclined := o.isRepairDeclined(n.Id) && o.system.wasLastRepairCancelled()
+	return n.AwaitsShare && o.liveness.isUp(n.Id) && !isDeclined
 }
 
 func (w *worker) proposeRepair(kind shardpb.ChangeKind, node string) {
@@ -183,20 +193,29 @@ func (o *clusterController) idleVoters(g ledGroup, hosts []ring.Host) []uint64 {
 	return o.votersAmong(own, g.Group.Group, g.Voters)
 }
 
-// removeSurplus queues a repair for a node that has a replica too many of a group. A cancelled change
-// leaves it there if the group had no leader at that time. The replicas that a cancelled repair has
-// left stay: an operator wants them where they are.
+// removeSurplus queues a repair if a group has a replica too many, or one of a displaced member. A cancelled change
+// leaves it there if the group had no leader at that time. The replicas that a cancelled repair has left stay: an
+// operator wants them where they are.
 func (o *clusterController) removeSurplus(groups []ledGroup) bool {
 	s := o.system.State
 	if o.system.wasLastRepairCancelled() {
 		return false
 	}
-	wanted := ring.Place(currentPlacement(s), dataHosts(s, o.idleHostState()), int(s.Replication))
+	hosts := dataHosts(s, o.idleHostState())
+	wanted := ring.Place(currentPlacement(s), hosts, int(s.Replication))
 	for _, g := range groups {
 		on, isData := wanted[g.Group.Group]
-		i := slices.IndexFunc(g.Replicas, func(n uint64) bool { return !slices.Contains(on, n) })
-		if isData && len(g.Replicas) > len(on) && i >= 0 {
-			o.replicaChanger.proposeRepair(shardpb.ChangeKind_CHANGE_REPAIR, o.system.findNode(g.Replicas[i]).GetName())
+		if !isData {
+			continue
+		}
+		want := slices.DeleteFunc(slices.Clone(hosts), func(h ring.Host) bool { return !slices.Contains(on, h.Node) })
+		needed := slices.Concat(on, o.votersAmong(want, g.Group.Group, g.Voters))
+		i := slices.IndexFunc(g.Replicas, func(n uint64) bool {
+			return !slices.Contains(needed, n) && (len(g.Replicas) > len(on) || o.system.findNode(n) == nil)
+		})
+		if i >= 0 {
+			n := cmp.Or(o.system.heirOf(g.Replicas[i]), o.system.findNode(uint64(o.system.requests.Self)))
+			o.replicaChanger.proposeRepair(shardpb.ChangeKind_CHANGE_REPAIR, n.GetName())
 			return true
 		}
 	}

@@ -1,7 +1,6 @@
 package systemgroup
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -286,39 +285,12 @@ func (j *replicaJob) repairMembers(g *shardpb.Group, m *shardpb.Members) {
 		}
 	}
 	for _, n := range g.Replicas {
-		if !j.isWanted(n) {
+		if !j.isWanted(n) && !slices.Contains(m.Voters, n) { // such a voter has no substitute yet
 			j.proposePlacement(n, true)
 			return
 		}
 	}
 	j.settle()
-}
-
-// chooseVoters returns the wanted nodes that should vote. ChooseVoters does not distinguish between voters that are
-// drained, dead or about to be removed, and keeps the first. So those that can lead the group must come first.
-func (j *replicaJob) chooseVoters(m *shardpb.Members) []uint64 {
-	rank := func(h ring.Host) int {
-		switch {
-		case h.State < ring.HostDraining:
-			return 0
-		case !slices.Contains(m.CaughtUp, h.Node):
-			return 2
-		case !IsLeaderEligible(j.system.findNode(h.Node)):
-			return 1
-		}
-		return 0
-	}
-	hosts := slices.Clone(j.want)
-	slices.SortStableFunc(hosts, func(a, b ring.Host) int { return cmp.Compare(rank(a), rank(b)) })
-	return j.votersAmong(hosts, j.group, m.Voters)
-}
-
-// votersAmong returns the hosts that should vote in a group that has some voters now.
-func (o *clusterController) votersAmong(hosts []ring.Host, group uint64, voters []uint64) []uint64 {
-	if group == uint64(routing.SystemGroup) {
-		return ring.ChooseSystemVoters(voters, hosts, int(o.system.State.Replication))
-	}
-	return ring.ChooseVoters(voters, hosts)
 }
 
 // addReplica does the next step towards a learner on each wanted host, one snapshot after the other. It returns

@@ -289,7 +289,7 @@ func (s *StateMachine) CollectProposals(now, _ time.Duration) (proposals []conse
 		return slices.Concat(proposals, expired, checkpoints), wake
 	case now < s.bootstrapRetryAt:
 		return nil, s.bootstrapRetryAt
-	case len(s.config.AwaitedMembers(s.requests)) > 0:
+	case len(s.config.AwaitedMembers(s.requests)) > 0 || s.config.MayCreate != nil && !s.config.MayCreate():
 		return nil, now + systemRetryPause
 	}
 	b := proto.CloneOf(s.bootstrapTemplate)

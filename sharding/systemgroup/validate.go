@@ -26,6 +26,9 @@ func validateSystem(cmd *shardpb.SystemCommand) error {
 	case *shardpb.SystemCommand_RegisterNode:
 		return validateNode(op.RegisterNode.GetNode())
 	case *shardpb.SystemCommand_AddNode:
+		if op.AddNode.GetDisplaces() != 0 && cmd.Format < rejoinFormat {
+			return errors.New("the format of the command has no displacing admissions")
+		}
 		return validateAdmission(op.AddNode)
 	case *shardpb.SystemCommand_QueueChange:
 		if c := op.QueueChange.GetChange(); c == nil || len(c.Nonce) == 0 || c.Id != 0 {
@@ -136,8 +139,12 @@ func CheckForwarded(from consensus.NodeID, command []byte) error {
 		return err
 	}
 	switch op := cmd.Op.(type) {
-	case *shardpb.SystemCommand_AddNode, *shardpb.SystemCommand_QueueChange, *shardpb.SystemCommand_CancelChange, *shardpb.SystemCommand_RotateLeaseKey,
+	case *shardpb.SystemCommand_QueueChange, *shardpb.SystemCommand_CancelChange, *shardpb.SystemCommand_RotateLeaseKey,
 		*shardpb.SystemCommand_RaiseLongestTtl:
+	case *shardpb.SystemCommand_AddNode:
+		if op.AddNode.GetDisplaces() != 0 {
+			return errors.New("only the leader of the system group displaces a member")
+		}
 	case *shardpb.SystemCommand_PinLeader:
 		if op.PinLeader.GetExpired() != 0 {
 			return errors.New("only the leader of the system group ends a pin")

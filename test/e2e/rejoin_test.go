@@ -103,7 +103,7 @@ func TestR46EmptiedNodeRejoinsWithItsCertificate(t *testing.T) {
 	emptied.AwaitReady(proc.Patience)
 	c.Nodes[0].Kill()
 	requireHeld(emptied)
-	observer{t, emptied, c.adminToken}.requireRemovals(emptied)
+	observer{t, emptied, c.adminToken}.requireRemovals()
 }
 
 // Only a valid invitation displaces a member, and the audit log says whose it was.
@@ -134,7 +134,6 @@ func TestR46EmptiedNodeRejoinsWithAnInvitation(t *testing.T) {
 
 	emptied.Start()
 	emptied.AwaitReady(proc.Patience)
-	first.requireRemovals(emptied)
 	entries := c.displacements()
 	if !slices.ContainsFunc(entries, func(e displacement) bool {
 		return e.Target == "n3" && e.Outcome == "done" && e.Address != "" &&
@@ -235,7 +234,6 @@ func TestR46TwoEmptiedNodesWaitForAnOldDisk(t *testing.T) {
 	returning.Start()
 	displaced.AwaitReady(proc.Patience)
 	requireHeld(displaced)
-	observer{t: t, node: displaced}.requireRemovals(displaced)
 
 	successorDisk := swapDisk(t, displaced, displacedDisk)
 	displaced.Start()

@@ -1,0 +1,70 @@
+package systemgroup
+
+import (
+	"cmp"
+	"slices"
+
+	"lockd/sharding/ring"
+	"lockd/sharding/routing"
+	"lockd/sharding/shardpb"
+)
+
+// This file decides who votes in a group. The placement knows only where the replicas should be.
+
+// chooseVoters returns the nodes that should vote. ChooseVoters does not distinguish between voters that are drained,
+// dead or about to be removed, and keeps the first. So those that can lead the group must come first.
+func (j *replicaJob) chooseVoters(m *shardpb.Members) []uint64 {
+	rank := func(h ring.Host) int {
+		switch {
+		case h.State < ring.HostDraining:
+			return 0
+		case !slices.Contains(m.CaughtUp, h.Node):
+			return 2
+		case !IsLeaderEligible(j.system.findNode(h.Node)):
+			return 1
+		}
+		return 0
+	}
+	hosts := slices.Clone(j.want)
+	slices.SortStableFunc(hosts, func(a, b ring.Host) int { return cmp.Compare(rank(a), rank(b)) })
+	return j.votersAmong(hosts, j.group, m.Voters)
+}
+
+// votersAmong returns the nodes that should vote in a group that has some voters now, and should be on hosts.
+//
+// A voter outside hosts stays while the host that is to replace it cannot vote, because it is down or has not been
+// placed yet. The number of voters is odd, so a group of three would otherwise keep every grant on one disk.
+func (o *clusterController) votersAmong(hosts []ring.Host, group uint64, voters []uint64) []uint64 {
+	replication, most := int(o.system.State.Replication), len(voters)
+	choose := func(among []ring.Host) []uint64 { return ring.ChooseSystemVoters(voters, among, replication) }
+	if group != uint64(routing.SystemGroup) {
+		choose = func(among []ring.Host) []uint64 { return ring.ChooseVoters(voters, among) }
+		most = min(most, ring.VoterCount(replication))
+	}
+	chosen := choose(hosts)
+	if len(chosen) >= most {
+		return chosen
+	}
+	more := choose(slices.Concat(hosts, o.departingVoters(hosts, voters)))
+	if len(more) > len(chosen) && len(more) <= most {
+		return more
+	}
+	return chosen
+}
+
+// departingVoters returns the voters outside hosts, except those whose name is being removed from the cluster.
+func (o *clusterController) departingVoters(hosts []ring.Host, voters []uint64) (departing []ring.Host) {
+	for _, id := range voters {
+		heir := o.system.heirOf(id)
+		isHost := slices.ContainsFunc(hosts, func(h ring.Host) bool { return h.Node == id })
+		if isHost || heir == nil || heir.Leaving || pendingRemoval(o.system.State, heir) != nil {
+			continue
+		}
+		h := ring.Host{Node: id, State: ring.HostReplaceable, Zone: heir.Zone}
+		if heir.Id == id && o.liveness.isUp(id) {
+			h.State = ring.HostDraining
+		}
+		departing = append(departing, h)
+	}
+	return departing
+}
