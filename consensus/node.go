@@ -81,6 +81,11 @@ type Config struct {
 	// PeerConnected and PeerDisconnected, if set, are called when another process becomes able or
 	// unable to send requests to this node.
 	PeerConnected, PeerDisconnected func(transport.Hello)
+	// OnCallOfMember is as in transport.Config.
+	OnCallOfMember func(transport.Hello)
+	// HearsOfNewMembers, if set, reports whether SetMembers would be called soon for a node that has joined. It must not
+	// block.
+	HearsOfNewMembers func() bool
 	// Fatal is called once when the node cannot continue: its disk failed, its data are
 	// corrupt, or its peers refuse it. The process must exit.
 	Fatal    func(error)
@@ -151,6 +156,7 @@ func Open(cfg Config, store storage.Store) (*Node, error) {
 		return nil, err
 	}
 	registry.namesAreProven = cfg.Certificates.ProveNames()
+	registry.hearsOfNewMembers = cfg.HearsOfNewMembers
 	registry.electionTimeout = cfg.ElectionTimeout
 	n := &Node{cfg: cfg, log: cfg.Logger, store: store, peerRegistry: registry, peerCommits: NewPeerCommits(store), stop: make(chan struct{})}
 	n.formats = newPeerFormats(cfg.Name, cfg.Hello, data.FormatNumber)
@@ -167,7 +173,7 @@ func Open(cfg Config, store storage.Store) (*Node, error) {
 	n.transport = transport.New(transport.Config{
 		LocalHello: self, Listener: cfg.Listener, Dialer: cfg.Dialer, Certificates: cfg.Certificates,
 		AnswerJoinRequest: cfg.AnswerJoinRequest, PeerAddresses: peers, OnRefusal: cfg.Observer.OnRefusal, Logger: cfg.Logger,
-		ElectionTimeout: cfg.ElectionTimeout, OnPeerFound: n.locatePeer,
+		ElectionTimeout: cfg.ElectionTimeout, OnPeerFound: n.locatePeer, OnCallOfMember: cfg.OnCallOfMember,
 		IsDiskStalled: n.IsDiskStalled, HasLostData: n.HasLostData,
 	}, (*transportHandler)(n))
 	go n.storeWriter.runLoop()
@@ -582,6 +588,7 @@ func (h *transportHandler) RefusedByPeer(by uint64, reason string) {
 	n := (*Node)(h)
 	n.mu.Lock()
 	wrong, isNew := n.peerRegistry.RefusedByPeer(NodeID(by))
+	wrong = wrong || n.peerRegistry.IsNoticeOfRemoval(NodeID(by), reason)
 	reason = n.formats.withAdvice(reason)
 	n.mu.Unlock()
 	switch {

@@ -21,6 +21,8 @@ type PeerRegistry struct {
 	// namesAreProven means that processes prove their names with certificates, but not
 	// their raft ids.
 	namesAreProven bool
+	// hearsOfNewMembers is that of Config, and may be nil.
+	hearsOfNewMembers func() bool
 	// electionTimeout lengthens processSilenceTimeout on a slow network.
 	electionTimeout time.Duration
 	// heardClusterID is the cluster id that a member has sent, while identity has none.
@@ -247,7 +249,7 @@ func (r *PeerRegistry) loadOrRecordStoreID(h transport.Hello) (string, error) {
 // true if it was not known as a member until now.
 func (r *PeerRegistry) acceptMember(h transport.Hello) (newcomer bool, err error) {
 	if _, ok := r.removedNodes[NodeID(h.Node)]; ok {
-		return false, fmt.Errorf("node %q (raft id %d) was removed from the cluster: to be part of it again, it joins with an empty data directory", h.Name, h.Node)
+		return false, errors.New(describeRemoval(h.Name, NodeID(h.Node)))
 	}
 	mine := h.ClusterID != "" && h.ClusterID == cmp.Or(r.identity.ClusterID, r.heardClusterID)
 	switch p, ok := r.members[NodeID(h.Node)]; {
@@ -255,7 +257,7 @@ func (r *PeerRegistry) acceptMember(h transport.Hello) (newcomer bool, err error
 		return false, nil
 	case ok:
 		return false, fmt.Errorf("raft id %d is that of node %q here, not of %q: all first nodes of a cluster need the same --cluster", h.Node, p.Name, h.Name)
-	case mine && NodeID(h.Node) > r.newestNodeID && h.PeerListen != "" && !(r.namesAreProven && r.isNameTaken(h.Name)):
+	case mine && NodeID(h.Node) > r.newestNodeID && h.PeerListen != "" && !r.awaitsWordOnName(h.Name):
 		// Raft ids only grow, so the node has joined since this node last got the list of
 		// members. The new node may be the only one that can tell.
 		r.members = maps.Clone(r.members)
@@ -268,16 +270,38 @@ func (r *PeerRegistry) acceptMember(h transport.Hello) (newcomer bool, err error
 		return false, fmt.Errorf("node %q belongs to cluster %s, but node %q has no cluster's data; if it has lost its "+
 			"data, stop it, and replace it or restore from the survivors: %w",
 			h.Name, h.ClusterID, r.identity.Name, transport.ErrNotKnownYet)
+	case r.identity.ClusterID == "":
+		return false, fmt.Errorf("node %q (raft id %d) is not among the %d first nodes that the data of node %q names: "+
+			"all first nodes of a cluster need the same --cluster, and the data of a node counts, not its flags",
+			h.Name, h.Node, len(r.members), r.identity.Name)
 	}
 	return false, fmt.Errorf("node %q (raft id %d) is no member of the cluster of %d whose data node %q has; the "+
-		"data of a node counts, not its --cluster. Give node %q another --data-dir if it is to be part of a new "+
-		"cluster", h.Name, h.Node, len(r.members), r.identity.Name, r.identity.Name)
+		"data of a node counts, not its --cluster. A node without data must join that cluster",
+		h.Name, h.Node, len(r.members), r.identity.Name)
 }
 
-// isNameTaken reports whether a member or a removed node has a name. Such a node could use
-// its certificate under a new raft id, and so return after its removal. If it has really
-// joined again, this node hears of its new id from others.
-func (r *PeerRegistry) isNameTaken(name string) bool {
+// describeRemoval returns the refusal of a removed node. That node recognizes it by the text, so every release must use
+// the same.
+func describeRemoval(name string, id NodeID) string {
+	return fmt.Sprintf("node %q (raft id %d) was removed from the cluster: "+
+		"to be part of it again, it joins with an empty data directory", name, id)
+}
+
+// IsNoticeOfRemoval reports whether a member refuses this node because the cluster has removed it. A removal is
+// committed and final, so one member's word is enough. The others may all have been replaced since.
+func (r *PeerRegistry) IsNoticeOfRemoval(by NodeID, reason string) bool {
+	_, isMember := r.members[by]
+	return isMember && reason == describeRemoval(r.identity.Name, r.identity.Node)
+}
+
+// awaitsWordOnName reports whether a process with a new raft id is refused until SetMembers confirms it. That is so if
+// a member or a removed node has its name: such a node could use its certificate under a new id, and so return after
+// its removal. But a node that hears of no new members must take the process at its word, because its leader may be
+// one that has rejoined.
+func (r *PeerRegistry) awaitsWordOnName(name string) bool {
+	if !r.namesAreProven || r.hearsOfNewMembers != nil && !r.hearsOfNewMembers() {
+		return false
+	}
 	for _, p := range r.members {
 		if p.Name == name {
 			return true
@@ -298,7 +322,7 @@ func (r *PeerRegistry) ProcessConnected(h transport.Hello) (changed bool) {
 // RefusedByPeer records that a node refuses this one. isNew is false if that was known.
 // wrong is true if the fault is with this node, which must end: it has never been part of
 // a cluster, or a majority of the other members refuse it. A single peer may itself be a
-// stranger that has got the address of a member.
+// stranger that has got the address of a member. See also IsNoticeOfRemoval.
 func (r *PeerRegistry) RefusedByPeer(by NodeID) (wrong, isNew bool) {
 	isNew = !r.refusedBy[by]
 	r.refusedBy[by] = true

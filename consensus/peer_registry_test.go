@@ -159,6 +159,42 @@ func TestProvenNameIsOneNode(t *testing.T) {
 	}
 }
 
+// All peers have rejoined while this node was down, so none that it knows can tell it of their new ids.
+func TestMemberWithoutALeaderAcceptsRejoinedPeers(t *testing.T) {
+	r, err := OpenPeerRegistry(memstore.New(), "n1", 1, 1, "c", peers("n1", "n2"), map[NodeID]string{3: "n3"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.namesAreProven = true
+	for _, hasLeader := range []bool{true, false} {
+		r.hearsOfNewMembers = func() bool { return hasLeader }
+		for id, name := range map[uint64]string{8: "n2", 9: "n3"} {
+			h := transport.Hello{ClusterID: "c", Name: name, Node: id, StoreID: name, Boot: id, PeerListen: "a"}
+			if _, err := r.AcceptPeer(0, h); (err != nil) != hasLeader {
+				t.Errorf("with a leader: %t; %s with a new raft id: %v", hasLeader, name, err)
+			}
+		}
+	}
+	if _, err := r.AcceptPeer(0, transport.Hello{ClusterID: "c", Name: "n3", Node: 3, StoreID: "s", Boot: 3}); err == nil {
+		t.Error("the removed node is accepted")
+	}
+}
+
+func TestOneMemberReportsARemoval(t *testing.T) {
+	r, err := OpenPeerRegistry(memstore.New(), "n3", 3, 1, "c", peers("n1", "n2", "n3"), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	const released = `node "n3" (raft id 3) was removed from the cluster: ` +
+		"to be part of it again, it joins with an empty data directory"
+	if !r.IsNoticeOfRemoval(1, released) {
+		t.Error("the text of released nodes does not count")
+	}
+	if r.IsNoticeOfRemoval(9, released) || r.IsNoticeOfRemoval(1, describeRemoval("n3", 2)) {
+		t.Error("the word of a stranger counts, or that about another node")
+	}
+}
+
 // peers returns members with these names and the raft ids 1, 2 and so on.
 func peers(names ...string) map[NodeID]Peer {
 	members := make(map[NodeID]Peer)

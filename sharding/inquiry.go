@@ -60,12 +60,11 @@ func CheckPeerReleases(ctx context.Context, cfg Config) error {
 }
 
 // FindRunningCluster lets a node without data join with the settings of a founder (R34). If the store is empty, it
-// queries the other initial members, and returns the addresses for cfg.Join if they have a cluster. It returns an error
-// if this node's name belongs to another data directory, unless cfg.Join.RejoinIfEmpty is set. It stores nothing, so
-// the store is still empty when the operator has removed that node.
+// queries the other initial members and cfg.Join.Callers, and returns the addresses for cfg.Join if they have a cluster.
+// It returns an error if this node's name belongs to another data directory, unless cfg.Join.RejoinIfEmpty is set. It
+// stores nothing, so the store is still empty when the operator has removed that node.
 //
-// With RejoinIfEmpty, a store for which HasUnfinishedFounding holds counts as empty too. The caller must clear it
-// before it joins.
+// A store for which HasUnfinishedFounding holds counts as empty too. The caller must clear it before it joins.
 //
 // Call it before Open. The initial members may all be in this call together, so cfg.Listener should refuse
 // connections meanwhile, or each waits for the others until its time limit.
@@ -75,7 +74,7 @@ func FindRunningCluster(ctx context.Context, cfg Config) (joinAddrs []string, er
 		return nil, nil
 	}
 	isVacant, err := IsEmpty(cfg.Store)
-	if err == nil && !isVacant && cfg.Join.RejoinIfEmpty {
+	if err == nil && !isVacant {
 		isVacant, err = HasUnfinishedFounding(cfg.Store)
 	}
 	if err != nil || !isVacant {
@@ -88,7 +87,7 @@ func FindRunningCluster(ctx context.Context, cfg Config) (joinAddrs []string, er
 	if err != nil {
 		return nil, err
 	}
-	peers := slices.DeleteFunc(slices.Clone(cfg.Cluster.InitialMembers), func(m routing.Member) bool {
+	peers := slices.DeleteFunc(slices.Concat(cfg.Cluster.InitialMembers, cfg.Join.Callers), func(m routing.Member) bool {
 		return m.Name == cfg.Name
 	})
 	addrs, standings := make([]string, len(peers)), make([]founding.Standing, len(peers))

@@ -34,6 +34,8 @@ type JoinConfig struct {
 	// RejoinIfEmpty lets a node without data take the name of a member that is down (R46). Such a node waits for its
 	// cluster without a time limit.
 	RejoinIfEmpty bool
+	// Callers are members of a running cluster that an earlier start has met (RunningClusterError).
+	Callers []routing.Member
 }
 
 // joinTimeout is how long a process tries to join a cluster, and joinRetryPause is the

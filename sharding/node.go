@@ -50,7 +50,7 @@ type Config struct {
 
 	// Cluster describes a new cluster. Its InitialMembers need no ids, and include this node. A node
 	// that has data uses its stored members, with the addresses given here. Restore sets Restored, and
-	// Open sets OwnCertificates, BalanceAfter and Logger.
+	// Open sets OwnCertificates, MayCreate, BalanceAfter and Logger.
 	Cluster systemgroup.Config
 	// Join, if it has addresses, makes the node join a cluster instead of creating one.
 	Join JoinConfig
@@ -177,9 +177,14 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if adopted == 0 && len(members) > 1 && hasSeveralSecuredFounders(&cfg) {
 		return nil, errSeveralFounders
 	}
+	calls, err := newMemberCalls(&cfg)
+	if err != nil {
+		return nil, err
+	}
 	systemGroup, dataGroups, hello := cfg.Cluster, cfg.DataGroups, cfg.Hello
 	systemGroup.InitialMembers, systemGroup.OwnCertificates = members, certificates.ProveNames()
 	systemGroup.BalanceAfter, systemGroup.Logger = systemgroup.DefaultBalanceAfter, cfg.Logger
+	systemGroup.MayCreate = calls.mayCreateCluster
 	dataGroups.ElectionTimeout = cfg.ElectionTimeout
 	hello.ClusterID, hello.NewestFormat, hello.OldestFormat = cluster, lease.Format, formats.Oldest
 	boot, began := newRandomNumber(rand.Reader), time.Now()
@@ -205,6 +210,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 			}
 			return n.answerJoinRequest(ctx, from, payload)
 		},
+		OnCallOfMember: calls.note, HearsOfNewMembers: func() bool { return hearsSystemLeader(started.Load(), &cfg) },
 		Fatal: cfg.Fatal, Observer: observeForeignCalls(cfg.Observer, founder), Logger: cfg.Logger,
 	}, cfg.Store)
 	if err != nil {
@@ -233,6 +239,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	n.closeOnce = sync.OnceValue(n.stopAndClose)
 	n.backgroundWork.Go(func() { n.followTopology(ctx) })
 	n.backgroundWork.Go(func() { n.watchForEarlierCluster(ctx) })
+	n.backgroundWork.Go(func() { n.giveWayToCallers(ctx, calls) })
 	n.backgroundWork.Go(func() { n.reportAwaitedMembers(ctx) })
 	n.backgroundWork.Go(func() { n.reportClosures(ctx) })
 	n.backgroundWork.Go(func() { n.introduce(ctx) })
@@ -316,6 +323,13 @@ func runningGroup(raft *consensus.Node, id consensus.GroupID) routing.GroupClien
 		return g
 	}
 	return nil
+}
+
+// hearsSystemLeader reports whether a node follows the system group's log, or has not tried for long. raft is nil
+// while the node starts.
+func hearsSystemLeader(raft *consensus.Node, cfg *Config) bool {
+	const patience = 4 // election timeouts; an election takes up to two
+	return raft == nil || raft.Group(routing.SystemGroup).SinceLastContact() < patience*cfg.ElectionTimeout
 }
 
 // topologies yields the topology of a cache until ctx ends: at once if there is one, after each change,

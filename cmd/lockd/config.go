@@ -16,6 +16,7 @@ import (
 	"lockd/consulapi"
 	"lockd/internal/access"
 	"lockd/lease"
+	"lockd/sharding/routing"
 )
 
 // Config is the configuration of a node. bindFlags gives each field one name, which is
@@ -75,6 +76,8 @@ type Config struct {
 
 	// confirmedCluster is the id of a cluster that this node has founded on purpose: see founding.Confirm.
 	confirmedCluster string
+	// callers are members of a running cluster that have called an earlier start of this node.
+	callers []routing.Member
 	// isPeerListenSet distinguishes a peer address that the operator has chosen from the default.
 	isPeerListenSet bool
 	// ignoredVariables are the names of the LOCKD_ variables that are not settings.

@@ -87,7 +87,7 @@ func queryPeers(ctx context.Context, config sharding.Config, store *storage.Pebb
 	return addrs, discardFounding(store, config.Logger)
 }
 
-// discardFounding empties the store of a node that began to found a cluster while its peers were down (R46). It leaves
+// discardFounding empties the store of a node that began to found a cluster while it could not reach its peers (R34). It leaves
 // any other store as it is.
 func discardFounding(store *storage.PebbleStore, logger zerolog.Logger) error {
 	if isUnfinished, err := sharding.HasUnfinishedFounding(store); err != nil || !isUnfinished {

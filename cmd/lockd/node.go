@@ -60,6 +60,7 @@ func openClusterNode(ctx context.Context, c Config, rest net.Addr, peers net.Lis
 		},
 		Join: sharding.JoinConfig{
 			Addrs: c.Cluster.JoinAddrs, Invitation: c.Cluster.Invitation, RejoinIfEmpty: c.Cluster.RejoinIfEmpty,
+			Callers: c.callers,
 		},
 		Certificates: by.certificates, RequireTLS: c.Secure, IsInsecure: c.Insecure, AuditLog: by.auditLog,
 		Certificate: sharding.CertificateConfig{Hosts: c.certificateHosts(rest.String()), OnChange: observeCertificate(c, logger, m)},

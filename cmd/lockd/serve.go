@@ -65,20 +65,25 @@ func withConfig(run func(ctx context.Context, c Config, stdout, stderr io.Writer
 // error occurs.
 func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	err := runNode(ctx, c, stdout, stderr)
-	if errors.As(err, new(refusedFoundingError)) {
-		return runNode(ctx, c, stdout, stderr)
+	refused, isRefused := errors.AsType[refusedFoundingError](err)
+	if !isRefused {
+		return err
 	}
-	return err
+	if running, ok := errors.AsType[*sharding.RunningClusterError](refused.error); ok {
+		c.callers = append(c.callers, running.Caller)
+	}
+	return runNode(ctx, c, stdout, stderr)
 }
 
-// refusedFoundingError means that a node with --rejoin-if-empty was waiting to found a cluster when a peer refused it.
-// That peer probably has a cluster, which the node joins at its next start. The node has been closed.
+// refusedFoundingError means that a node was waiting to found a cluster when it met a peer that probably has one. The
+// node has been closed, and joins that cluster at its next start.
 type refusedFoundingError struct{ error }
 
-// isRefusalOfStore reports whether a node has failed because a peer knows it with other data. Which error says so
-// depends on who connects first: the peer refuses the node's call, or its own call names a commit that the node lacks.
-func isRefusalOfStore(err error) bool {
-	return errors.Is(err, consensus.ErrRefusedByPeer) || errors.As(err, new(*consensus.LostCommitsError))
+// hasMetCluster reports whether a founder has failed because a peer knows it with other data, or not at all. Which error
+// says so depends on who connects first: the peer refuses the node's call, or calls the node itself.
+func hasMetCluster(err error) bool {
+	return errors.Is(err, consensus.ErrRefusedByPeer) || errors.As(err, new(*consensus.LostCommitsError)) ||
+		errors.As(err, new(*sharding.RunningClusterError))
 }
 
 // runNode is one start of a node.
@@ -204,7 +209,7 @@ func runNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 		return nil
 	case <-failure.Done():
 		cause := context.Cause(failure)
-		if c.Cluster.RejoinIfEmpty && isRefusalOfStore(cause) && node.IsFounding() {
+		if hasMetCluster(cause) && node.IsFounding() {
 			logger.Info().Err(cause).Msg("starting again, to look for a running cluster")
 			servers.closeAll()
 			if err := node.Close(); err != nil {

@@ -76,7 +76,32 @@ func (t *Transport) checkAddressee(stream grpc.ServerStream, to addressee) error
 	case errors.Is(err, errOtherCluster):
 		return t.refuse(stream, codes.NotFound, t.identifyForeignCaller(stream, to))
 	default:
+		t.identifyCallerOfNamesake(stream, to)
 		return status.Error(codes.NotFound, err.Error())
+	}
+}
+
+// identifyCallerOfNamesake learns from a stream that is meant for a node with this name and another raft id. One of
+// the two has lost its data or its place, and the caller may be the only member that this node ever hears from.
+func (t *Transport) identifyCallerOfNamesake(stream grpc.ServerStream, to addressee) {
+	if to.name != t.currentHello().Name || t.sourceError(stream, false) != nil {
+		return
+	}
+	caller, err := t.receiveClientHello(stream) // which logs its error
+	if err != nil || caller.ClusterID != to.cluster {
+		return
+	}
+	t.noteCall(caller, to)
+	if t.cfg.OnPeerFound != nil {
+		t.cfg.OnPeerFound(caller)
+	}
+}
+
+// noteCall reports a caller that has passed the checks of a peer to OnCallOfMember, if that applies.
+func (t *Transport) noteCall(caller Hello, to addressee) {
+	own := t.currentHello()
+	if own.ClusterID == "" && caller.ClusterID != "" && to.name == own.Name && t.cfg.OnCallOfMember != nil {
+		t.cfg.OnCallOfMember(caller)
 	}
 }
 

@@ -67,6 +67,9 @@ type Config struct {
 	// the Hello of each process that a search finds, or that finds this one, and reports whether
 	// that is a member. It may call SetPeerAddr.
 	OnPeerFound func(Hello) bool
+	// OnCallOfMember, if set, gets the Hello of each member of a cluster that calls this node by name while this node
+	// has no cluster. It must not block.
+	OnCallOfMember func(Hello)
 	// Dialer connects to an address; nil means TCP.
 	Dialer func(ctx context.Context, addr string) (net.Conn, error)
 	// Certificates, if set, encrypt all connections, and prove the names of both nodes.

@@ -70,6 +70,7 @@ func newGRPCServer(t *Transport) *grpc.Server {
 			if err := t.checkAddressee(stream, addressee{cluster: h.ClusterID}); err != nil {
 				return err
 			}
+			t.noteCall(h, to)
 			// Before the cluster has an id, a client that expects another raft id here passes checkAddressee.
 			h.MayBeMisdirected = to.node != t.currentHello().Node
 			// RemovePeer closes the connections of a node. So the connection gets its node before

@@ -1,0 +1,93 @@
+package sharding
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"lockd/consensus/transport"
+	"lockd/internal/founding"
+	"lockd/sharding/routing"
+)
+
+// The initial members of founders that have lost their data may lack the members that still have theirs. Those keep
+// calling the founders by name, which is the only sign that a cluster exists (R34).
+
+// foundersListenTime is how long founders that await each other also wait for such a call. Members redial a silent
+// host every second.
+const foundersListenTime = 2 * time.Second
+
+// RunningClusterError is passed to Config.Fatal if a cluster is running while the node waits to create one. The node
+// should be closed, and start again with Caller in its JoinConfig.
+type RunningClusterError struct{ Caller routing.Member }
+
+func (e *RunningClusterError) Error() string {
+	return fmt.Sprintf("node %q at %s is a member of a running cluster that counts on this node, which therefore "+
+		"creates none", e.Caller.Name, e.Caller.PeerAddr)
+}
+
+// memberCalls collects the calls that a founder gets from members of a cluster.
+type memberCalls struct {
+	listensUntil time.Time
+	hasCaller    atomic.Bool
+	callers      chan routing.Member
+}
+
+// newMemberCalls returns nil unless the node is about to create a cluster together with peers.
+func newMemberCalls(cfg *Config) (*memberCalls, error) {
+	if isFounding, err := HasUnfinishedFounding(cfg.Store); err != nil || !isFounding {
+		return nil, err
+	}
+	c := &memberCalls{callers: make(chan routing.Member, 1)}
+	if cfg.Cluster.AwaitAllMembers {
+		timeouts := routing.Config{ElectionTimeout: cfg.ElectionTimeout}
+		c.listensUntil = time.Now().Add(timeouts.ScaleTimeout(foundersListenTime))
+	}
+	return c, nil
+}
+
+// note does not block. Callers retry, so a call that is dropped comes again.
+func (c *memberCalls) note(caller transport.Hello) {
+	if c == nil {
+		return
+	}
+	c.hasCaller.Store(true)
+	select {
+	case c.callers <- routing.Member{Name: caller.Name, PeerAddr: caller.PeerListen}:
+	default:
+	}
+}
+
+// mayCreateCluster stays false after a call, even if the caller falls silent. That cannot delay a founder whose peers
+// have created the cluster without it, because it gets their log.
+func (c *memberCalls) mayCreateCluster() bool {
+	return c == nil || !c.hasCaller.Load() && !time.Now().Before(c.listensUntil)
+}
+
+// giveWayToCallers ends the node if a caller's cluster does not expect it as a founder that is merely late.
+func (n *Node) giveWayToCallers(ctx context.Context, calls *memberCalls) {
+	var warnedAt time.Time
+	for calls != nil && n.IsFounding() {
+		var caller routing.Member
+		select {
+		case caller = <-calls.callers:
+		case <-ctx.Done():
+			return
+		}
+		standing, err := inquire(ctx, &n.cfg, caller.PeerAddr, founding.Inquiry{From: n.cfg.Name, To: caller.Name})
+		// A founder registers its store only after it has a topology. Without one, the name is taken by another store.
+		if !n.IsFounding() || ctx.Err() != nil {
+			return
+		}
+		if standing == founding.Taken || standing == founding.Vacant {
+			n.cfg.Fatal(&RunningClusterError{Caller: caller})
+			return
+		}
+		if err != nil && time.Since(warnedAt) >= awaitedReminder {
+			warnedAt = time.Now()
+			n.cfg.Logger.Warn().Err(err).Str("peer", caller.Name).Str("addr", caller.PeerAddr).
+				Msg("a member of a cluster calls this node, which therefore creates none, but cannot query that member")
+		}
+	}
+}
