@@ -190,13 +190,13 @@ func (s *Sim) startMachineBeside(other *simulatedNode) *simulatedNode {
 	return n
 }
 
-// hasFinishedJoining reports whether the node knows that the change which adds it has ended.
+// hasFinishedJoining reports whether the node knows that it has got its replicas and votes.
 func (n *simulatedNode) hasFinishedJoining() bool {
 	if !n.isServing() || n.load.isPaused {
 		return false
 	}
 	t := n.clusterCore.Topology()
-	return t != nil && t.PendingChange(shardpb.ChangeKind_CHANGE_ADD_NODE, uint64(n.id)) == nil
+	return t != nil && !t.IsJoining(n.id)
 }
 
 // stopIfSpare switches a machine off for good, unless other faults have left a voter dead already. An operator removes

@@ -101,22 +101,56 @@ func tell(t *testing.T, nodes int, machines machineSettings, write func(*story))
 	}
 }
 
-// Two emptied processes compete for a name. Copies of the loser's requests keep arriving, also while the winner is
-// down. The displaced disk then returns, and must exit.
+// An emptied process takes a name and dies, and a second one takes the name from it. Copies of the first one's requests
+// keep arriving, also while the second is down. The displaced disk then returns, and must exit.
 func TestEmptiedNodeTakesItsNameBack(t *testing.T) {
 	tell(t, 3, machineSettings{}, func(s *story) {
 		old := s.founders[2]
 		var loser, successor *simulatedNode
 		s.do(func() { loser = s.forgetMount(old) })
-		s.waitUntil("the removal is queued", func() bool { return s.reference.ownRemovals[uint64(old.id)] != nil })
+		s.waitUntil("the member is displaced", func() bool { return s.reference.ownRemovals[uint64(old.id)] != nil })
 		s.do(func() { s.switchOffForGood(loser); successor = s.startTwin(old) })
 		s.waitUntilSettled()
 		s.do(func() { successor.crashProcess("killed") })
 		s.letPass(12 * time.Second)
 		s.do(func() { successor.startProcess(); s.faults.unmounted = nil; s.returnToService(old) })
 		s.waitForCount("removed nodes refused by a peer", 1)
-		s.expectCount("members displaced", 1)
+		s.expectCount("members displaced", 2)
 	})
+}
+
+// The successor cannot be reached for a while, or stops soon after its admission.
+func TestRejoinKeepsAllVoters(t *testing.T) {
+	for _, nodes := range []int{3, 5} {
+		for _, byPartition := range []bool{false, true} {
+			tell(t, nodes, machineSettings{}, func(s *story) {
+				old := s.founders[2]
+				var successor *simulatedNode
+				var bringBack func()
+				var voters []int
+				s.do(func() { voters, successor = s.voterCounts(), s.forgetMount(old) })
+				s.waitUntil("the successor has started", func() bool { return successor.isServing() })
+				s.do(func() { bringBack = s.takeAway([]*simulatedNode{successor}, byPartition) })
+				s.letPass(12 * time.Second)
+				s.do(func() {
+					if !s.reference.topology.IsJoining(successor.id) || !slices.Equal(s.voterCounts(), voters) {
+						s.reportViolation("the groups have %v voters, want %v and a joining node", s.voterCounts(), voters)
+					}
+					s.faults.unmounted = nil
+					bringBack()
+				})
+				s.waitUntil("the successor is ready", func() bool { return successor.hasFinishedJoining() })
+				s.waitUntilSettled()
+			})
+		}
+	}
+}
+
+func (s *story) voterCounts() (counts []int) {
+	for _, g := range allGroups(s.reference.topology) {
+		counts = append(counts, len(s.reference.votersOf(g)))
+	}
+	return counts
 }
 
 // The twin also asks a node that has no link to the member.

@@ -109,8 +109,8 @@ func (s *Sim) killForGood(n *simulatedNode) {
 }
 
 // restartRemovedNode starts a dead machine with its old data after the cluster has
-// removed it. The others tell it that it was removed. If half of the nodes that it knows
-// are gone too, it cannot be sure of that and continues, so it is switched off after a
+// removed it. The others tell it that it was removed. If all nodes that it knows
+// are gone too, it continues, so it is switched off after a
 // while. Few removals complete during the faults, so this can also happen after them.
 func (s *Sim) restartRemovedNode(n *simulatedNode) {
 	if s.reference.topology.Node(n.id) != nil {
@@ -207,6 +207,7 @@ func (g *replicaShell) noteMemberSteps(was, is consensus.ReplicaStatus) {
 	if !is.IsChangingMembers && len(is.Voters)%2 == 0 && len(was.Voters)%2 == 1 {
 		g.node.sim.reportViolation("group %d has %d voters", g.id, len(is.Voters))
 	}
+	g.checkVoterCount(is)
 	for _, id := range is.Learners {
 		if !slices.Contains(was.Learners, id) {
 			g.noteReplicaStep("add learner", id)

@@ -184,10 +184,11 @@ func (n *simulatedNode) retireProcess() {
 }
 
 // handleRefusal is called when another process refuses this one. A removed node stops
-// when enough members have refused it.
+// when a member says so, or enough have refused it.
 func (n *simulatedNode) handleRefusal(by *simulatedNode, reason error) {
 	n.traceEvent("refused", uint64(by.id), 0, reason.Error)
 	wrong, _ := n.peerRegistry.RefusedByPeer(by.id)
+	wrong = wrong || n.peerRegistry.IsNoticeOfRemoval(by.id, reason.Error())
 	switch {
 	case !wrong:
 	case n.sim.reference.topology.Node(n.id) != nil:

@@ -37,6 +37,8 @@ type machineReference struct {
 	claimed map[uint64]bool
 	// removalCancelledAt is when an operator last cancelled the removal of a member.
 	removalCancelledAt map[uint64]time.Duration
+	// loweringAllowedAt is when a change that may lower the number of voters was last pending.
+	loweringAllowedAt time.Duration
 	// lastChangeAt is when a change was last queued, begun or ended.
 	lastChangeAt time.Duration
 }
@@ -49,11 +51,17 @@ func newMachineReference() machineReference {
 	}
 }
 
-// noteProposal judges a command of the controller, if it is a removal.
+// noteProposal judges a command of the controller, if it is a removal or a displacement.
 func (w *referenceModel) noteProposal(leader *simulatedNode, data []byte) {
 	var cmd shardpb.SystemCommand
 	if err := proto.Unmarshal(data, &cmd); err != nil {
 		w.sim.reportViolation("node %d proposes a malformed command: %v", leader.id, err)
+		return
+	}
+	if id := consensus.NodeID(cmd.GetAddNode().GetDisplaces()); id != 0 && w.topology.Node(id) != nil {
+		member := w.topology.Node(id)
+		w.sim.sampleReachability()
+		w.proposedRemovals[string(data)] = cmp.Or(w.checkOwnRemoval(leader, member), w.checkDisplacement(leader, member))
 		return
 	}
 	c := cmd.GetQueueChange().GetChange()
@@ -138,7 +146,12 @@ func (w *referenceModel) noteClaim(q *shardpb.VacateQuery) {
 
 // followMachines follows an entry of the system group that has taken effect. before is the topology without it.
 func (w *referenceModel) followMachines(before *routing.Topology, e consensus.Entry, cmd *shardpb.SystemCommand) {
+	w.followJoins(before)
 	switch op := cmd.Op.(type) {
+	case *shardpb.SystemCommand_AddNode:
+		if member := before.Node(consensus.NodeID(op.AddNode.Displaces)); member != nil {
+			w.noteDisplacement(member, w.proposedRemovals[string(e.Data)])
+		}
 	case *shardpb.SystemCommand_QueueChange:
 		w.lastChangeAt = w.sim.now
 		verdict, isOwn := w.proposedRemovals[string(e.Data)]
@@ -177,6 +190,17 @@ func (w *referenceModel) noteOwnRemoval(c *shardpb.Change, verdict error) {
 	}
 	w.ownRemovals[c.Node] = c
 	w.sim.reactToOwnRemoval(c)
+}
+
+func (w *referenceModel) noteDisplacement(member *shardpb.Node, verdict error) {
+	if w.topology.Node(consensus.NodeID(member.Id)) != nil {
+		return // the entry has repeated an admission
+	}
+	if verdict != nil {
+		w.sim.reportViolation("%w", verdict)
+	}
+	w.ownRemovals[member.Id] = &shardpb.Change{Node: member.Id, Name: member.Name, Force: true}
+	w.noteOwnRemovalDone(w.ownRemovals[member.Id])
 }
 
 func (w *referenceModel) noteOwnRemovalDone(c *shardpb.Change) {
