@@ -84,7 +84,9 @@ func TestR46EmptiedNodeAndTheStatusNameTheGroupWithoutAMajority(t *testing.T) {
 	down.Kill()
 	takeDisk(t, emptied)
 	emptied.Start()
-	awaitOutput(t, emptied, "has no working majority without the member")
+	proc.Eventually(t, proc.Patience, "the emptied node names the group", func() bool {
+		return len(emptied.OutputLines("has no working majority without the member")) > 0
+	})
 	if status := lockd(t, "cluster", "status", "--addr", survivor.URL); !strings.Contains(status, "has no majority") {
 		t.Errorf("the status is %s", status)
 	}
