@@ -26,8 +26,13 @@ import (
 // nodeCertificateKey is the key under which a node stores its certificate.
 const nodeCertificateKey = "sharding/certificate"
 
-// certificateCheckPause is the longest time between two looks at the age of the certificate.
-const certificateCheckPause = time.Hour
+const (
+	// certificateCheckPause is the longest time between two checks of the certificate. It is short, because a step of
+	// the clock can invalidate the certificate at any moment, and no timer notices such a step.
+	certificateCheckPause = 5 * time.Second
+	// renewalFailureReminder is the time after which the log repeats that the certificate cannot be renewed.
+	renewalFailureReminder = 10 * time.Minute
+)
 
 // CertificateConfig configures a node's certificate of the cluster's authority.
 type CertificateConfig struct {
@@ -188,7 +193,8 @@ func (k *certificateKeeper) follow(t *routing.Topology, self uint64) error {
 		private, public, err := createNodeKey()
 		if err == nil {
 			next.Key = private
-			next.Chain, err = issueNodeCertificate(t, self, public, k.config.Hosts, k.config.Lifetime)
+			request := pki.NodeRequest{RaftID: self, Hosts: k.config.Hosts, Lifetime: k.config.Lifetime}
+			next.Chain, err = signNodeKey(t, public, request)
 		}
 		if err != nil {
 			return err
@@ -206,17 +212,26 @@ func (k *certificateKeeper) follow(t *routing.Topology, self uint64) error {
 }
 
 // isNewerThan reports whether a topology is older than that of the present certificate,
-// because the node replays its log. An expired certificate is replaced nevertheless: without
+// because the node replays its log. An invalid certificate is replaced nevertheless: without
 // one, the node would not get a newer topology.
 func (k *certificateKeeper) isNewerThan(t *routing.Topology) bool {
-	return t.SystemLogIndex < k.stored.Index && time.Now().Before(k.certificates.ExpiresAt())
+	own, ok := k.certificates.Own()
+	return t.SystemLogIndex < k.stored.Index && ok && staysValidFor(own.Leaf, 0)
 }
 
 // isCurrent reports whether the present certificate can stay.
 func (k *certificateKeeper) isCurrent(t *routing.Topology) bool {
 	own, ok := k.certificates.Own()
 	newest := pki.HashKey(t.Authorities[0].Certificate)
-	return ok && string(k.authorityHash()) == string(newest[:]) && k.namesHosts(own.Leaf) && time.Until(own.Leaf.NotAfter) > k.config.Lifetime/3 && time.Now().After(own.Leaf.NotBefore)
+	if !ok || string(k.authorityHash()) != string(newest[:]) || t.Authorities[0].IsProvisional(own.Leaf) {
+		return false
+	}
+	return k.namesHosts(own.Leaf) && staysValidFor(own.Leaf, k.config.Lifetime/3)
+}
+
+// staysValidFor reports whether a certificate is valid now, and for longer than d.
+func staysValidFor(c *x509.Certificate, d time.Duration) bool {
+	return !time.Now().Before(c.NotBefore) && time.Until(c.NotAfter) > d
 }
 
 var errNoNodeKey = errors.New("the request to join has no key for a certificate: lockd needs --invitation")
@@ -229,20 +244,34 @@ func parseNodeKey(public []byte) (*ecdsa.PublicKey, error) {
 	return nil, errNoNodeKey
 }
 
-// issueNodeCertificate returns the chain of a certificate for a node's public key, in DER.
-func issueNodeCertificate(t *routing.Topology, node uint64, public []byte, hosts []string, lifetime time.Duration) ([][]byte, error) {
+// issueNodeCertificate returns the first certificate of a node that joins, as signNodeKey does.
+//
+// The certificate is provisional. The new node can sign its own only after it has connected and received the CA key, so
+// one that a slow clock had made expire early would keep it out for good.
+func issueNodeCertificate(
+	t *routing.Topology, node uint64, public []byte, hosts []string, lifetime time.Duration,
+) ([][]byte, error) {
+	return signNodeKey(t, public, pki.NodeRequest{RaftID: node, Hosts: hosts, Lifetime: lifetime, IsProvisional: true})
+}
+
+// signNodeKey returns the chain of a certificate for a node's public key, in DER. It adds the key and the cluster to r.
+func signNodeKey(t *routing.Topology, public []byte, r pki.NodeRequest) ([][]byte, error) {
 	key, err := parseNodeKey(public)
 	if err != nil {
 		return nil, err
 	}
-	return t.Authorities[0].IssueNodeCertificate(pki.NodeRequest{ClusterID: t.ClusterID, RaftID: node, PublicKey: key, Hosts: hosts, Lifetime: lifetime})
+	r.ClusterID, r.PublicKey = t.ClusterID, key
+	return t.Authorities[0].IssueNodeCertificate(r)
 }
 
 // keepCertificate follows the authorities of the cluster until the node stops.
 func (n *Node) keepCertificate(ctx context.Context) {
 	k := n.certificateKeeper
+	var loggedAt time.Time
 	for t := range topologies(ctx, n.core.adoption.learnedTopology, min(certificateCheckPause, k.config.Lifetime/10)) {
-		if err := k.follow(t, uint64(n.core.Self)); err != nil {
+		err := k.follow(t, uint64(n.core.Self))
+		if err != nil && (loggedAt.IsZero() || time.Since(loggedAt) >= renewalFailureReminder) {
+			loggedAt = time.Now()
 			n.cfg.Logger.Error().Err(err).Time("expires", k.certificates.ExpiresAt()).Msg("cannot renew the certificate of this node")
 		}
 	}

@@ -207,10 +207,7 @@ func (c *Certificates) clientConfig(name string, raftID uint64) *tls.Config {
 				return errNoOwnCertificate
 			}
 			if err := trusted.verify(leaf, intermediates, x509.ExtKeyUsageServerAuth, time.Now()); err != nil {
-				if c.pinnedAuthority != nil {
-					return fmt.Errorf("%w: %w", errNotInvitedThere, err)
-				}
-				return err
+				return c.explainRefusal(err)
 			}
 			if !c.isIssued && name == "" || c.isIssued && raftID == 0 {
 				return c.identityOf(leaf).checkAnyNode()
@@ -222,6 +219,17 @@ func (c *Certificates) clientConfig(name string, raftID uint64) *tls.Config {
 		config.Certificates = []tls.Certificate{s.own}
 	}
 	return config
+}
+
+// explainRefusal adds advice to the reason why the certificate of a server is refused.
+func (c *Certificates) explainRefusal(err error) error {
+	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
+		return fmt.Errorf("%w; check the clocks of both machines", err)
+	}
+	if c.pinnedAuthority != nil {
+		return fmt.Errorf("%w: %w", errNotInvitedThere, err)
+	}
+	return err
 }
 
 // NewIssuedCertificates returns the certificates of a node whose cluster has its own authority,

@@ -27,8 +27,15 @@ const (
 	// thirds of that.
 	NodeLifetime      = 90 * 24 * time.Hour
 	authorityLifetime = 20 * 365 * 24 * time.Hour
-	// clockTolerance is how late the clock of a machine may be that checks a new certificate.
-	clockTolerance = 24 * time.Hour
+)
+
+var (
+	// validFrom is the start of every certificate's validity. A start that came from the signer's clock would protect
+	// nothing, and would make the certificate useless if that clock is ahead or the verifier's is behind.
+	validFrom = time.Unix(0, 0)
+	// earliestPresent is a time that has certainly passed. A machine without a battery can boot in 1970, and a CA that
+	// counted its lifetime from there would have expired once the clock is set. No node could then connect to replace it.
+	earliestPresent = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 )
 
 // KeyHash is the SHA-256 of the public key of an authority, by which joining nodes know it.
@@ -49,10 +56,14 @@ func NewAuthority(replaced *Authority) (*Authority, error) {
 	if err != nil {
 		return nil, err
 	}
+	createdAt := time.Now()
+	if createdAt.Before(earliestPresent) {
+		createdAt = earliestPresent
+	}
 	template := &x509.Certificate{
 		Subject: pkix.Name{CommonName: "lockd authority " + rand.Text()[:8]}, // chains are found by this name
 		IsCA:    true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
-		NotBefore: time.Now().Add(-clockTolerance), NotAfter: time.Now().Add(authorityLifetime),
+		NotBefore: validFrom, NotAfter: createdAt.Add(authorityLifetime),
 	}
 	a := &Authority{key: key}
 	if a.Certificate, err = sign(template, template, key.Public(), key); err != nil {
@@ -130,6 +141,8 @@ type NodeRequest struct {
 	// Hosts are the names and IP addresses under which clients reach the node.
 	Hosts    []string
 	Lifetime time.Duration
+	// IsProvisional makes the certificate last as long as the CA instead of Lifetime, whatever the signer's clock shows.
+	IsProvisional bool
 }
 
 // IssueNodeCertificate returns the chain of a new certificate, in DER.
@@ -137,7 +150,10 @@ func (a *Authority) IssueNodeCertificate(r NodeRequest) ([][]byte, error) {
 	template := &x509.Certificate{
 		URIs:     []*url.URL{nodeURI(r.ClusterID, r.RaftID)},
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-		NotBefore: time.Now().Add(-clockTolerance), NotAfter: time.Now().Add(r.Lifetime),
+		NotBefore: validFrom, NotAfter: time.Now().Add(r.Lifetime),
+	}
+	if r.IsProvisional {
+		template.NotAfter = a.Certificate.NotAfter
 	}
 	for _, host := range r.Hosts {
 		if ip := net.ParseIP(host); ip != nil {
@@ -157,6 +173,11 @@ func (a *Authority) IssueNodeCertificate(r NodeRequest) ([][]byte, error) {
 		chain = append(chain, cross.Raw)
 	}
 	return append(chain, a.Certificate.Raw), nil
+}
+
+// IsProvisional reports whether a certificate of this CA was issued with NodeRequest.IsProvisional.
+func (a *Authority) IsProvisional(c *x509.Certificate) bool {
+	return c.NotAfter.Equal(a.Certificate.NotAfter)
 }
 
 // Sign signs a certificate for a public key. It chooses the serial number.
