@@ -34,12 +34,7 @@ func EncodeAccessChange(c access.Change) *shardpb.ChangeAccess {
 	return m
 }
 
-const (
-	maxTokens = 10_000 // also the maximum of grants
-	// keepEndedTokens is how long a token is kept after its end. It leaves time for a clock
-	// that is wrong.
-	keepEndedTokens = 7 * 24 * time.Hour
-)
+const maxTokens = 10_000 // also the maximum of grants
 
 func encodeToken(t *access.Token) *shardpb.AccessToken {
 	return &shardpb.AccessToken{
@@ -66,7 +61,7 @@ func validateAccess(c *shardpb.ChangeAccess) error {
 }
 
 // changeAccess applies a change of tokens and rules. The wall clock of the node that has made
-// it decides which ended tokens are forgotten, and nothing else.
+// it decides whether an expired token or invitation gives way to a new one, and nothing else.
 func (s *StateMachine) changeAccess(index uint64, c *shardpb.ChangeAccess, atUnixMs int64) *shardpb.SystemApplied {
 	old := s.State.Access
 	a := &shardpb.Access{Secured: old.GetSecured() || c.Secure, Tokens: slices.Clone(old.GetTokens()), Grants: slices.Clone(old.GetGrants())}
@@ -83,9 +78,6 @@ func (s *StateMachine) changeAccess(index uint64, c *shardpb.ChangeAccess, atUni
 		}
 	}
 	if t := c.Token; t != nil {
-		a.Tokens = slices.DeleteFunc(a.Tokens, func(t *shardpb.AccessToken) bool {
-			return t.ExpiresAtUnixMs < atUnixMs-keepEndedTokens.Milliseconds()
-		})
 		a.Tokens = s.makeRoomForToken(a.Tokens, t.Id, atUnixMs)
 		i, found := findAccessToken(a.Tokens, t.Id)
 		switch {

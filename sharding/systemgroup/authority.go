@@ -17,7 +17,7 @@ import (
 // through it. A new authority is trusted beside the old one until all nodes have reported its
 // certificates.
 
-// maxInvitations is the maximum of invitations that have neither been used nor expired.
+// maxInvitations is the maximum of stored invitations. Expired ones give way to new ones.
 const maxInvitations = 1000
 
 // NewAuthority creates an authority that replaces another one, or nil.
@@ -114,18 +114,18 @@ func (s *StateMachine) addInvitation(i *shardpb.Invitation, atUnixMs int64) *sha
 	if i == nil || s.findInvitation(i.Hash) >= 0 { // none, or repeated
 		return nil
 	}
-	valid := slices.DeleteFunc(slices.Clone(s.State.Invitations), func(o *shardpb.Invitation) bool { return o.ExpiresAtUnixMs < atUnixMs })
+	kept := s.makeRoomForInvitation(slices.Clone(s.State.Invitations), atUnixMs)
 	switch {
 	case len(s.State.Authorities) == 0:
 		return refusedResult(api.ChangeConflict, "the cluster is open: every process can join it without an invitation")
-	case len(valid) >= maxInvitations:
-		return refusedResult(routing.RefusalQuotaExceeded, "there are %d invitations: revoke some, or wait until some expire", len(valid))
+	case len(kept) >= maxInvitations:
+		return refusedResult(routing.RefusalQuotaExceeded, "there are %d invitations: revoke some, or wait until some expire", len(kept))
 	}
 	// The maker may have lost admin since a node has checked its request.
 	if i = newMakerCheck(s.State.Access).limit(i); i == nil {
 		return refusedResult(api.ChangeConflict, "the maker of the invitation no longer has admin")
 	}
-	s.State.Invitations = append(valid, i)
+	s.State.Invitations = append(kept, i)
 	return nil
 }
 

@@ -7,11 +7,20 @@ import (
 	"lockd/sharding/shardpb"
 )
 
+// Whether a token or an invitation has expired depends on the clock of whoever checks it. A refusal by a wrong clock
+// ends when that clock is corrected, but a deletion would not. So nothing is deleted for its age alone: a full list
+// gives up one entry for each new one, and that is the entry that expires first by any clock.
+
 // makeRoomForToken removes the token that expired first from a full list, in place. Expired tokens are kept only to
 // be listed and rotated, which must not prevent a new one. Valid tokens are never removed.
 func (s *StateMachine) makeRoomForToken(
 	tokens []*shardpb.AccessToken, id string, atUnixMs int64,
 ) []*shardpb.AccessToken {
+	if s.followsOldRule(oldPurgesByClock) {
+		tokens = slices.DeleteFunc(tokens, func(t *shardpb.AccessToken) bool {
+			return t.ExpiresAtUnixMs < atUnixMs-oldTokenRetention.Milliseconds()
+		})
+	}
 	_, exists := findAccessToken(tokens, id)
 	if exists || len(tokens) < maxTokens || s.followsOldRule(oldExpiredTokensStay) {
 		return tokens
@@ -24,4 +33,19 @@ func (s *StateMachine) makeRoomForToken(
 	}
 	i := slices.Index(tokens, first)
 	return slices.Delete(tokens, i, i+1)
+}
+
+// makeRoomForInvitation removes the invitation that expired first from a full list, in place.
+func (s *StateMachine) makeRoomForInvitation(invitations []*shardpb.Invitation, atUnixMs int64) []*shardpb.Invitation {
+	hasExpired := func(i *shardpb.Invitation) bool { return i.ExpiresAtUnixMs < atUnixMs }
+	if s.followsOldRule(oldPurgesByClock) {
+		return slices.DeleteFunc(invitations, hasExpired)
+	}
+	if len(invitations) < maxInvitations {
+		return invitations
+	}
+	first := slices.MinFunc(invitations, func(a, b *shardpb.Invitation) int {
+		return cmp.Compare(a.ExpiresAtUnixMs, b.ExpiresAtUnixMs)
+	})
+	return slices.DeleteFunc(invitations, func(i *shardpb.Invitation) bool { return i == first && hasExpired(i) })
 }

@@ -48,7 +48,13 @@ const (
 	// oldRemovalBeforeRejoin: a displaced member leaves its groups before its successor is admitted, so a removed node
 	// never has a replica.
 	oldRemovalBeforeRejoin oldRule = rejoinFormat - 1
+	// oldPurgesByClock: a command deletes everything that has expired by its sender's clock. A new token does that to
+	// the tokens, after oldTokenRetention, and a new invitation to the invitations.
+	oldPurgesByClock oldRule = 11
 )
+
+// oldTokenRetention is how long an expired token is kept under oldPurgesByClock.
+const oldTokenRetention = 7 * 24 * time.Hour
 
 // appliesTo reports whether a format is old enough for the rule to apply.
 func (r oldRule) appliesTo(format uint64) bool { return format <= uint64(r) }
