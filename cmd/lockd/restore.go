@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"lockd/cmd/lockd/cli"
+	"lockd/cmd/lockd/datadir"
 	"lockd/consensus/storage"
 	"lockd/internal/cmdline"
 	"lockd/lease"
@@ -221,6 +222,10 @@ func (r *restoreOptions) restore(
 			`restore it without the flag, serve it on loopback, and run "lockd access enable"`)
 	}
 	r.inheritLayout(plan.SourceLayout())
+	rootFiles, err := datadir.ListRootFiles(r.config.DataDir)
+	if err != nil {
+		return restored, fmt.Errorf("restore into %s: %w", r.config.DataDir, err)
+	}
 	err = r.withStore(logger, func(store storage.Store, c systemgroup.Config) (err error) {
 		restored, err = plan.Write(ctx, store, c)
 		if err != nil || len(r.config.Cluster.Nodes) <= 1 {
@@ -228,7 +233,8 @@ func (r *restoreOptions) restore(
 		}
 		return sharding.ExpectMembers(store, r.config.initialMembers(c.InitialMembers[0].PeerAddr))
 	})
-	if err != nil {
+	// A refused restore has opened the store too, and has left new files among those of the node that lives there.
+	if err := errors.Join(err, datadir.GiveNewFilesToOwner(r.config.DataDir, rootFiles)); err != nil {
 		return sharding.SurvivorsSummary{}, fmt.Errorf("restore into %s: %w", r.config.DataDir, err)
 	}
 	return restored, nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"syscall"
 
@@ -80,7 +81,7 @@ func OpenPebble(cfg PebbleConfig) (*PebbleStore, error) {
 		if errors.Is(err, ErrCorrupt) {
 			return nil, err
 		}
-		return nil, fmt.Errorf("open data directory %s: %w", cfg.Dir, err)
+		return nil, fmt.Errorf("open data directory %s: %w", cfg.Dir, withOwnerAdvice(err))
 	}
 	return s, nil
 }
@@ -89,16 +90,29 @@ func OpenPebble(cfg PebbleConfig) (*PebbleStore, error) {
 // because it must release the lock even if Pebble cannot be closed.
 func (s *PebbleStore) lockDataDir(cfg PebbleConfig) error {
 	lock, err := cfg.FS.Lock(cfg.FS.PathJoin(cfg.Dir, dirLockName))
-	switch {
-	case err == nil:
+	if err == nil {
 		s.dataDirLock = lock
 		return nil
+	}
+	// A lock that another process holds can cause EACCES too, but only open reports it with a path.
+	_, isFromOpen := errors.AsType[*os.PathError](err)
+	switch {
+	case isFromOpen && errors.Is(err, os.ErrPermission):
+		return fmt.Errorf("data directory %s: %w", cfg.Dir, withOwnerAdvice(err))
 	// vfs.Default reports a lock of the same process only by this text.
 	case platform.IsLockedByOther(err), err.Error() == "lock held by current process":
 		return fmt.Errorf("data directory %s is in use by another lockd", cfg.Dir)
 	default:
 		return fmt.Errorf("lock data directory %s: %w", cfg.Dir, err)
 	}
+}
+
+// withOwnerAdvice says what to do about a file that this process may not open. It returns other errors unchanged.
+func withOwnerAdvice(err error) error {
+	if !errors.Is(err, os.ErrPermission) {
+		return err
+	}
+	return fmt.Errorf("%w; all files in the directory must belong to the user that runs lockd", err)
 }
 
 // makeDurableDir creates dir and its parents so that they survive a power loss. Pebble
