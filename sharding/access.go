@@ -10,13 +10,32 @@ import (
 	"lockd/api"
 	"lockd/consensus"
 	"lockd/internal/access"
+	"lockd/internal/clocks"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 	"lockd/sharding/systemgroup"
 )
 
+// ChangeAccess is Router.ChangeAccess, but a node that knows its clock to be wrong leaves a change to the others if its
+// time could end a token or an invitation for good.
+func (n *Node) ChangeAccess(ctx context.Context, c access.Change) (nodes []string, err error) {
+	offset, ok := n.ClockOffset()
+	if ok && clocks.IsWrong(offset) && systemgroup.EndsAccessByClock(n.Topology(), c) {
+		return n.changeAccess(ctx, c, &api.UnavailableError{
+			RetryAfter: time.Second,
+			Reason:     "the clock of this node is " + clocks.Describe(offset) + ": correct it, or use another node",
+		})
+	}
+	return n.changeAccess(ctx, c, nil)
+}
+
 // ChangeAccess implements the Service of the REST API. It honors the access.IdempotencyKey of ctx.
 func (r *Router) ChangeAccess(ctx context.Context, c access.Change) (nodes []string, err error) {
+	return r.changeAccess(ctx, c, nil)
+}
+
+// changeAccess returns clockRefusal unless that is nil, or an earlier attempt of the request has taken effect.
+func (r *Router) changeAccess(ctx context.Context, c access.Change, clockRefusal error) (nodes []string, err error) {
 	t, err := r.awaitTopology(ctx)
 	if err != nil {
 		return nil, err
@@ -30,7 +49,7 @@ func (r *Router) ChangeAccess(ctx context.Context, c access.Change) (nodes []str
 		change.Authority, refusal = r.nextAuthority(ctx, t, c)
 	}
 	cmd := &shardpb.SystemCommand{Op: &shardpb.SystemCommand_ChangeAccess{ChangeAccess: change}}
-	return r.changeOnce(ctx, cmd, cmp.Or(refusal, issuerRefusal(t, c)))
+	return r.changeOnce(ctx, cmd, cmp.Or(refusal, issuerRefusal(t, c), clockRefusal))
 }
 
 // changeOnce is changeAllNodes for the first command of a request. It adds the access.IdempotencyKey of ctx to cmd.

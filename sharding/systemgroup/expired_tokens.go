@@ -4,12 +4,23 @@ import (
 	"cmp"
 	"slices"
 
+	"lockd/internal/access"
+	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
 
 // Whether a token or an invitation has expired depends on the clock of whoever checks it. A refusal by a wrong clock
 // ends when that clock is corrected, but a deletion would not. So nothing is deleted for its age alone: a full list
 // gives up one entry for each new one, and that is the entry that expires first by any clock.
+
+// EndsAccessByClock reports whether the sender's clock decides if a change ends an existing token or invitation.
+func EndsAccessByClock(t *routing.Topology, c access.Change) bool {
+	purges := oldPurgesByClock.appliesTo(t.ClusterFormat)
+	setsExpiry := !c.EndsAt.IsZero() // a rotation, whose grace a slow clock would cut short
+	mayDeleteToken := c.NewToken != nil && (purges || len(t.AccessPolicy.Tokens) >= maxTokens)
+	mayDeleteInvitation := c.Invitation != nil && (purges || len(t.AccessPolicy.Invitations) >= maxInvitations)
+	return setsExpiry || mayDeleteToken || mayDeleteInvitation
+}
 
 // makeRoomForToken removes the token that expired first from a full list, in place. Expired tokens are kept only to
 // be listed and rotated, which must not prevent a new one. Valid tokens are never removed.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"lockd/internal/access"
+	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
 
@@ -59,5 +60,32 @@ func TestOneExpiredInvitationGivesWay(t *testing.T) {
 	m.changeAccess(more, "")
 	if left, at := len(m.State.Invitations), m.findInvitation(first.Hash); left != maxInvitations || at >= 0 {
 		t.Errorf("%d invitations are left, and the first to expire is at index %d", left, at)
+	}
+}
+
+func TestWhichChangesEndAccessByClock(t *testing.T) {
+	token, invitation := access.Change{NewToken: &access.Token{}}, access.Change{Invitation: &access.Invitation{}}
+	full := access.Policy{
+		Tokens: make([]access.Token, maxTokens), Invitations: make([]access.StoredInvitation, maxInvitations),
+	}
+	for name, c := range map[string]struct {
+		format uint64
+		policy *access.Policy
+		change access.Change
+		want   bool
+	}{
+		"a token":                        {12, &access.Policy{}, token, false},
+		"a token in format 11":           {11, &access.Policy{}, token, true},
+		"a token beyond the limit":       {12, &full, token, true},
+		"an invitation":                  {12, &access.Policy{}, invitation, false},
+		"an invitation in format 11":     {11, &access.Policy{}, invitation, true},
+		"an invitation beyond the limit": {12, &full, invitation, true},
+		"a rotation":                     {12, &access.Policy{}, access.Change{EndedToken: "a", EndsAt: time.Now()}, true},
+		"a revocation":                   {11, &full, access.Change{EndedToken: "a"}, false},
+	} {
+		topology := &routing.Topology{ClusterFormat: c.format, AccessPolicy: c.policy}
+		if got := EndsAccessByClock(topology, c.change); got != c.want {
+			t.Errorf("%s: %t, want %t", name, got, c.want)
+		}
 	}
 }

@@ -128,3 +128,24 @@ func TestRecoveryUnderAFastClockKeepsTokensAndInvitations(t *testing.T) {
 		t.Errorf("the invitations are %v, want those of n2 and n3", left)
 	}
 }
+
+// By the node's clock, the grace of the old token and the life of its successor would have ended long ago.
+func TestNodeWithASlowClockRotatesNoToken(t *testing.T) {
+	t.Parallel()
+	c := startInvitedCluster(t)
+	c.join("n2")
+	c.join("n3")
+	job := c.ask("POST", "/v1/access/tokens", m{"name": "job", "rules": []string{"lock"}}).RequireStatus(t, 201)
+	rotate := "/v1/access/tokens/" + job.StringField("id") + "/rotate"
+	n := c.Nodes[0]
+	clock := restartWithClock(t, n, -clockYear)
+	proc.Eventually(t, proc.Patience, "n1 notices its clock", func() bool {
+		return len(n.OutputLines("behind the majority")) > 0
+	})
+	refusal := c.ask("POST", rotate, nil).RequireStatus(t, 503)
+	if !strings.Contains(refusal.StringField("detail"), "clock") {
+		t.Errorf("the refusal is %v", refusal.Body)
+	}
+	clock.SetOffset(0)
+	proc.Eventually(t, proc.Patience, "n1 rotates", func() bool { return c.ask("POST", rotate, nil).StatusCode == 201 })
+}
