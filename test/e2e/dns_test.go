@@ -169,6 +169,7 @@ func TestJoinerWithALoopbackAddressIsRefused(t *testing.T) {
 
 // A node with a loopback address may join a member on its own machine, whichever address that one has.
 func TestLoopbackJoinerOnTheMachineOfAMember(t *testing.T) {
+	t.Parallel()
 	inOwnNetwork(t, func() {
 		c := proc.NewCluster(t, proc.Options{NodeCount: 2})
 		member, joiner := c.Nodes[0], c.Nodes[1]
