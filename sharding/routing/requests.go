@@ -221,7 +221,7 @@ func (c *Requests) Send(from consensus.GroupID, e *LeaderRequest, within time.Du
 // none or one that may never learn of the leader. It returns nil if this node does not know the group.
 func (c *Requests) FindGroup(id consensus.GroupID) GroupView {
 	here := c.LocalReplica(id)
-	if here != nil && (id == SystemGroup || followsLeader(c.Self, here.Status())) {
+	if here != nil && (id == SystemGroup || c.followsLeader(id, here.Status())) {
 		return here
 	}
 	if t := c.Topology(); t != nil && t.Group(id) != nil {
@@ -230,11 +230,19 @@ func (c *Requests) FindGroup(id consensus.GroupID) GroupView {
 	return here
 }
 
-// followsLeader reports whether a replica knows the leader of its group, or will learn of it. One that was removed while
-// its node was down hears so only if it campaigns. A learner never does, and a voter may not during a change.
-func followsLeader(self consensus.NodeID, st consensus.ReplicaStatus) bool {
-	campaigns := slices.Contains(st.Voters, self) && !st.IsChangingMembers
-	return IsMember(self, st) && (st.Leader != 0 || campaigns)
+// followsLeader reports whether this node's replica knows the leader of its group, or will learn of it. One that was
+// removed while its node was down hears so only if it campaigns. A learner never does, and a voter may not during a
+// change. Even a campaign is in vain if the replica that has taken its place leads, or the log has been compacted.
+func (c *Requests) followsLeader(id consensus.GroupID, st consensus.ReplicaStatus) bool {
+	if !IsMember(c.Self, st) {
+		return false
+	}
+	if st.Leader != 0 {
+		return true
+	}
+	t := c.Topology()
+	mayBeReplaced := t != nil && len(t.Group(id).GetReplicas()) > t.ReplicationFactor
+	return slices.Contains(st.Voters, c.Self) && !st.IsChangingMembers && !mayBeReplaced
 }
 
 // IsMember reports whether a node's replica takes part in its group, as far as it knows. A new
