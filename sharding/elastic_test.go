@@ -57,6 +57,15 @@ func TestReplicaWithoutAnEntryIsRemoved(t *testing.T) {
 	}
 }
 
+func TestNodeThatAppliesItsDisplacementRetires(t *testing.T) {
+	topology, isRetired := aTopology(1, []uint64{1, 2, 3}, 0), false
+	topology.Nodes, topology.RemovedNodes = []*shardpb.Node{{Id: 2}}, topology.Nodes
+	err := adoptingCore().AdoptTopology(topology, ReplicaHost{OnRetired: func() { isRetired = true }})
+	if err != nil || !isRetired {
+		t.Errorf("retired: %t, %v", isRetired, err)
+	}
+}
+
 func TestEventStreamSurvivesRemovalOfTheReplica(t *testing.T) {
 	c := adoptingCore()
 	host := recordingHost(new([]string), 1)

@@ -16,6 +16,7 @@ import (
 	"lockd/sharding"
 	"lockd/sharding/datagroup"
 	"lockd/sharding/routing"
+	"lockd/sharding/shardpb"
 	"lockd/sharding/systemgroup"
 )
 
@@ -519,7 +520,9 @@ func (g *replicaShell) publishStatus(st consensus.ReplicaStatus) {
 	g.node.traceEvent("status", uint64(g.id), st.Term, func() string { return fmt.Sprintf("%+v", st) })
 	if st.IsLeading && !g.status.IsLeading {
 		g.node.sim.reference.noteLeader(g.node, g.id, st.Term)
-		if !g.isOfRemovedGroup() {
+		// A displaced member still votes, and a node refuses it only when it has applied the displacement itself.
+		isVoter := slices.Contains(g.node.sim.reference.votersOf(&shardpb.Group{Group: uint64(g.id)}), uint64(g.node.id))
+		if !g.isOfRemovedGroup() && !isVoter {
 			g.node.checkNotRemoved(g.node.sim.reference.topology, "begins to lead a group")
 		}
 	}
