@@ -3,7 +3,6 @@ package systemgroup
 import (
 	"bytes"
 	"errors"
-	"slices"
 	"time"
 
 	"lockd/api"
@@ -21,6 +20,9 @@ const (
 	keepIdempotencyKeys = 10 * time.Minute
 	// maxIdempotencyKeys lets a script create all the tokens and grants that a cluster can have without a pause.
 	maxIdempotencyKeys = 2 * maxTokens
+	// sparedIdempotencyKeys is how many of the latest keys stay whatever their age. Otherwise any command from a node
+	// with a fast clock would delete them all, and the retries of other nodes' clients would take effect again.
+	sparedIdempotencyKeys = 1000
 	// maxKeyFieldBytes bounds the hashes and the seed of a key.
 	maxKeyFieldBytes = 32
 )
@@ -43,10 +45,7 @@ func validateIdempotencyKey(cmd *shardpb.SystemCommand) error {
 // applyOnce applies a command, unless one with the same idempotency key has taken effect. Refusals are not
 // remembered. A full table refuses new keys, because forgetting one early would let its request take effect again.
 func (s *StateMachine) applyOnce(index uint64, cmd *shardpb.SystemCommand) *shardpb.SystemApplied {
-	// A copy, because a refused command must not change the state.
-	records := slices.DeleteFunc(slices.Clone(s.State.IdempotencyRecords), func(r *shardpb.IdempotencyRecord) bool {
-		return r.AtUnixMs < cmd.AtUnixMs-keepIdempotencyKeys.Milliseconds()
-	})
+	records := s.keptIdempotencyRecords(cmd)
 	key := cmd.IdempotencyKey
 	if key != nil {
 		first := find(records, func(r *shardpb.IdempotencyRecord) bool { return bytes.Equal(r.Hash, key.Hash) })
@@ -70,6 +69,21 @@ func (s *StateMachine) applyOnce(index uint64, cmd *shardpb.SystemCommand) *shar
 		s.State.IdempotencyRecords = records
 	}
 	return applied
+}
+
+// keptIdempotencyRecords returns the records that outlast a command. They are a copy, because a refused command must
+// not change the state.
+func (s *StateMachine) keptIdempotencyRecords(cmd *shardpb.SystemCommand) (kept []*shardpb.IdempotencyRecord) {
+	all := s.State.IdempotencyRecords
+	for i, r := range all {
+		hasExpired := r.AtUnixMs < cmd.AtUnixMs-keepIdempotencyKeys.Milliseconds()
+		isReused := bytes.Equal(r.Hash, cmd.IdempotencyKey.GetHash())
+		isSpared := len(all)-i <= sparedIdempotencyKeys && !isReused && !s.followsOldRule(oldPurgesByClock)
+		if !hasExpired || isSpared {
+			kept = append(kept, r)
+		}
+	}
+	return kept
 }
 
 // applyRetry returns what the first attempt of a request has created. It refuses if that is no longer valid, so that

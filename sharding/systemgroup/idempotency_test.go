@@ -117,3 +117,31 @@ func TestRetryCompletesARotationOfTheLeaseKey(t *testing.T) {
 		}
 	}
 }
+
+func TestFastClockDeletesNoIdempotencyKey(t *testing.T) {
+	for format, want := range map[uint64]bool{11: false, 12: true} {
+		m := newTestMachine(t, false)
+		m.State.Format = format
+		m.send(keyedChange("k", 0, access.Change{}), "")
+		m.send(keyedChange("other", fastClock, access.Change{}), "")
+		if isRetry := m.send(keyedChange("k", time.Minute, access.Change{}), "").First != nil; isRetry != want {
+			t.Errorf("format %d recognizes the retry: %t", format, isRetry)
+		}
+		if m.send(keyedChange("k", time.Hour, access.Change{}), "").First != nil {
+			t.Errorf("format %d takes a key that is used again after an hour for a retry", format)
+		}
+	}
+}
+
+func TestOnlyTheLatestExpiredKeysStay(t *testing.T) {
+	m := newTestMachine(t, false)
+	m.State.Format = uint64(oldPurgesByClock) + 1
+	for i := range 2 * sparedIdempotencyKeys {
+		m.State.IdempotencyRecords = append(m.State.IdempotencyRecords, &shardpb.IdempotencyRecord{Hash: fmt.Append(nil, i)})
+	}
+	m.send(keyedChange("new", time.Hour, access.Change{}), "")
+	left := m.State.IdempotencyRecords
+	if len(left) != sparedIdempotencyKeys+1 || string(left[0].Hash) != fmt.Sprint(sparedIdempotencyKeys) {
+		t.Errorf("%d keys are left, from %s on", len(left), left[0].Hash)
+	}
+}

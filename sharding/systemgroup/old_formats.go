@@ -49,7 +49,8 @@ const (
 	// never has a replica.
 	oldRemovalBeforeRejoin oldRule = rejoinFormat - 1
 	// oldPurgesByClock: a command deletes everything that has expired by its sender's clock. A new token does that to
-	// the tokens, after oldTokenRetention, and a new invitation to the invitations.
+	// the tokens, after oldTokenRetention, a new invitation to the invitations, and any command to the
+	// idempotency keys.
 	oldPurgesByClock oldRule = 11
 )
 
