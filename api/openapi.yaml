@@ -1373,7 +1373,7 @@ paths:
       description: |
         In an open cluster, tokens and rules can be changed only through `admin.sock` in a node's data directory.
 
-        A cluster stores up to 10,000 tokens, as hashes. Expired ones stay listed for at least a week, unless new ones
+        A cluster stores up to 10,000 tokens, as hashes. Expired ones stay listed until they are revoked, or new ones
         need their room.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/TokenRequest"}}}}

@@ -14,7 +14,6 @@ import (
 	"lockd/consensus/transport"
 	"lockd/internal/access"
 	"lockd/internal/founding"
-	"lockd/internal/pki"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 	"lockd/sharding/systemgroup"
@@ -159,7 +158,7 @@ func (c *Core) encodeJoinReply(newcomer *shardpb.Node, id uint64) (encoded []byt
 	}
 	reply := &shardpb.JoinReply{Cluster: t.ClusterID, Id: id}
 	if len(t.Authorities) > 0 && !c.system.OwnCertificates {
-		if reply.Certificate, err = issueNodeCertificate(t, id, newcomer.Nonce, nil, pki.NodeLifetime); err != nil {
+		if reply.Certificate, err = issueFirstCertificate(t, id, newcomer.Nonce); err != nil {
 			return nil, err
 		}
 		reply.Authorities = t.AccessPolicy.Authorities

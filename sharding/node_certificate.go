@@ -244,14 +244,12 @@ func parseNodeKey(public []byte) (*ecdsa.PublicKey, error) {
 	return nil, errNoNodeKey
 }
 
-// issueNodeCertificate returns the first certificate of a node that joins, as signNodeKey does.
+// issueFirstCertificate returns the certificate of a node that joins, as signNodeKey does.
 //
 // The certificate is provisional. The new node can sign its own only after it has connected and received the CA key, so
 // one that a slow clock had made expire early would keep it out for good.
-func issueNodeCertificate(
-	t *routing.Topology, node uint64, public []byte, hosts []string, lifetime time.Duration,
-) ([][]byte, error) {
-	return signNodeKey(t, public, pki.NodeRequest{RaftID: node, Hosts: hosts, Lifetime: lifetime, IsProvisional: true})
+func issueFirstCertificate(t *routing.Topology, node uint64, public []byte) ([][]byte, error) {
+	return signNodeKey(t, public, pki.NodeRequest{RaftID: node, IsProvisional: true})
 }
 
 // signNodeKey returns the chain of a certificate for a node's public key, in DER. It adds the key and the cluster to r.
