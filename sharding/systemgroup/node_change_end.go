@@ -68,7 +68,9 @@ func (o *clusterController) describeTolerance() string {
 		if j.members == nil {
 			return fmt.Sprintf("group %d does not respond, and may have lost its majority", j.group)
 		}
-		up := count(j.members.Voters, func(n uint64) bool { return o.system.findNode(n) != nil && states(n) == ring.HostUp })
+		up := count(j.members.Voters, func(n uint64) bool {
+			return o.system.findNode(n) != nil && states(n) == ring.HostUp && !slices.Contains(j.members.Behind, n)
+		})
 		tolerated = min(tolerated, up-len(j.members.Voters)/2-1)
 	}
 	return ring.DescribeToleratedFailures(tolerated) + " now"
