@@ -785,19 +785,21 @@ func TestReplacedReplicaDoesNotRouteRequests(t *testing.T) {
 func TestLeaderlessReplicaRoutesRequestsOnlyIfItCampaigns(t *testing.T) {
 	w := newWorld(t)
 	core := w.router.core
-	core.AdoptedTopology.Publish(&routing.Topology{
-		Ring:       ring.New([]ring.GroupWeight{{Group: 1, Weight: 1}}),
-		DataGroups: []*shardpb.Group{{Group: 1, Replicas: []uint64{uint64(here), uint64(there)}}},
-	})
 	both := []consensus.NodeID{here, there}
 	for name, test := range map[string]struct {
 		status   consensus.ReplicaStatus
+		wanted   int // replicas
 		isRemote bool
 	}{
-		"voter":                 {consensus.ReplicaStatus{Voters: both}, false},
-		"voter during a change": {consensus.ReplicaStatus{Voters: both, IsChangingMembers: true}, true},
-		"learner":               {consensus.ReplicaStatus{Voters: both[1:], Learners: both[:1]}, true},
+		"voter":                 {consensus.ReplicaStatus{Voters: both}, 2, false},
+		"voter during a change": {consensus.ReplicaStatus{Voters: both, IsChangingMembers: true}, 2, true},
+		"voter during a move":   {consensus.ReplicaStatus{Voters: both}, 1, true},
+		"learner":               {consensus.ReplicaStatus{Voters: both[1:], Learners: both[:1]}, 2, true},
 	} {
+		core.AdoptedTopology.Publish(&routing.Topology{
+			Ring: ring.New([]ring.GroupWeight{{Group: 1, Weight: 1}}), ReplicationFactor: test.wanted,
+			DataGroups: []*shardpb.Group{{Group: 1, Replicas: []uint64{uint64(here), uint64(there)}}},
+		})
 		w.status = test.status
 		if _, isRemote := core.FindGroup(1).(routing.RemoteGroup); isRemote != test.isRemote {
 			t.Errorf("%s: routed by the remote group: %t", name, isRemote)
