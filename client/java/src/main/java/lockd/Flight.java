@@ -121,6 +121,9 @@ final class Flight {
 
     private <T> void deliver(Exchange<T> receiver, HttpResponse http) {
         Response<T> response = receiver.interpret(http);
+        if (isRenewal) {
+            node.pool.noteRenewal(response.needsRetry(), clock.now());
+        }
         giveBack(response.needsRetry()); // first, because the response may cause the next request
         receiver.complete(response);
     }

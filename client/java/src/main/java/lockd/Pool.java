@@ -26,6 +26,8 @@ final class Pool {
     /** They are apart because the silence of a wait is normal, and must not cost renewals a handshake. */
     private final Doubt ofCalls = new Doubt();
     private final Doubt ofRenewals = new Doubt();
+    /** Until then, a renewal that has failed needs the best connection. Calls in a row would keep it for ever. */
+    private long retryExpectedUntil = -Clock.NEVER;
     private boolean isClosed;
 
     /** A connection, with the time of its last response, and that by which it is sorted. */
@@ -62,7 +64,7 @@ final class Pool {
                 idle.remove(0).connection.close();
                 return null;
             }
-            reserved = 0;
+            reserved = now < retryExpectedUntil ? 1 : 0;
         }
         for (int i = idle.size() - 1 - reserved; i >= 0; i--) {
             if (idle.get(i).since > limit && fits.test(idle.get(i).connection)) {
@@ -94,6 +96,10 @@ final class Pool {
         if (idleSince <= doubt.silentSince) {
             doubt.silentSince = Clock.NEVER;
         }
+    }
+
+    synchronized void noteRenewal(boolean needsRetry, long now) {
+        retryExpectedUntil = needsRetry ? now + Attempts.TIMEOUT_MS : -Clock.NEVER;
     }
 
     synchronized void put(Idle entry) {
