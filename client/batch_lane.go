@@ -253,6 +253,7 @@ func (b *batcher) handleResponse(sent *batch, node string, response *batchRespon
 	defer b.mu.Unlock()
 	now, waitingBefore := response.answeredAt, sent.waiting
 	sent.isInDoubt = sent.isInDoubt || response.leavesDoubt()
+	sent.noteSend(response)
 	failure := response.err
 	if failure == nil {
 		if open := b.deliver(sent, response); open != nil {

@@ -73,6 +73,7 @@ type batchQueue struct {
 	inFlight    []*batch // at most one for each sender
 	lastSize    int      // of the batch that was taken last
 	pausedUntil time.Duration
+	bypass      bypass
 }
 
 // batchCall is one operation of one caller.
@@ -122,7 +123,7 @@ func (b *batcher) enqueue(call *batchCall, now time.Duration) bool {
 		return false
 	}
 	q := b.queueOf(call.operation.Namespace)
-	if now < q.pausedUntil {
+	if now < q.pausedUntil || q.takePass(now) {
 		return false
 	}
 	call.queue = q

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -86,9 +87,19 @@ func TestLongWaitsDoNotSlowThePace(t *testing.T) {
 
 func TestCallsStayQueuedBehindAStalledBatch(t *testing.T) {
 	withBatches(t, func(t *testing.T, c *Client, f *batchCluster) {
-		f.onBatch = func(r *fakeRequest, b *api.BatchRequest) any {
-			time.Sleep(5*time.Second - f.elapsed())
-			return f.apply(r, b)
+		// After a pause, the ordinary route is the first to respond.
+		var open atomic.Int32
+		f.answer = func(r *fakeRequest) any {
+			if r.isFor("batch") {
+				time.Sleep(6*time.Second - f.elapsed())
+				return f.respond(r)
+			}
+			defer open.Add(-1)
+			if n := open.Add(1); n > 2*maxSenders { // each batch lets one call try it, which may hedge
+				t.Errorf("%d requests are open on the ordinary route", n)
+			}
+			time.Sleep(max(5*time.Second-f.elapsed(), time.Millisecond))
+			return f.respond(r)
 		}
 		var running sync.WaitGroup
 		for i := range 100 {
@@ -96,9 +107,6 @@ func TestCallsStayQueuedBehindAStalledBatch(t *testing.T) {
 			time.Sleep(50 * time.Millisecond)
 		}
 		running.Wait()
-		if n := len(f.sent("acquire")) + len(f.sent("release")); n > 0 {
-			t.Errorf("%d calls have taken the ordinary route", n)
-		}
 		f.wantAllFree()
 	})
 }
@@ -176,6 +184,45 @@ func TestProxyThatFailsOnlyBatchesBlocksNoLaterCall(t *testing.T) {
 		}
 		running.Wait()
 	})
+}
+
+func TestProxyThatHoldsUpOnlyBatchesBlocksNoLaterCall(t *testing.T) {
+	for name, respond := range map[string]func() any{
+		"hangs":  func() any { return hang() },
+		"breaks": func() any { return errConnection },
+		"fails slowly": func() any {
+			time.Sleep(2 * promptResponse)
+			return problem(http.StatusServiceUnavailable, "")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withBatches(t, func(t *testing.T, c *Client, f *batchCluster) {
+				l := take(t, c, "a/held")
+				f.onBatch = func(*fakeRequest, *api.BatchRequest) any { return respond() }
+				var running sync.WaitGroup
+				for i := range 20 {
+					running.Go(func() {
+						if _, err := c.TryLock(t.Context(), Exclusive(fmt.Sprint("a/", i))); err != nil && i >= 14 {
+							t.Errorf("call %d: %v", i, err)
+						}
+					})
+					time.Sleep(500 * time.Millisecond)
+				}
+				began := f.elapsed()
+				if err := l.Unlock(); err != nil || f.elapsed() != began {
+					t.Errorf("Unlock returned %v after %v", err, f.elapsed()-began)
+				}
+				running.Wait()
+
+				f.onBatch = nil
+				time.Sleep(laneTimeout + refusedBatchPause)
+				f.forgetRequests()
+				if cycle(t, c, "a/afterwards"); len(f.batches()) != 2 {
+					t.Errorf("the client has not returned to batches")
+				}
+			})
+		})
+	}
 }
 
 func TestReleasesPassRefusedAcquires(t *testing.T) {

@@ -276,6 +276,7 @@ func (c *Client) sendTo(
 	ctx context.Context, node string, r *Request, timeout time.Duration, answer any,
 ) (sentAt time.Duration, err error) {
 	sentAt, _, err = c.sendTraced(ctx, node, r, timeout, answer)
+	c.batcher.noteOrdinaryResponse(r, sentAt, err)
 	return sentAt, err
 }
 
