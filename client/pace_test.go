@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"lockd/api"
-	"lockd/internal/overload"
 )
 
 func TestPaceFollowsTheResponses(t *testing.T) {
@@ -119,7 +118,7 @@ func (f *batchCluster) overloadUntil(end time.Duration) {
 			return f.apply(r, b)
 		}
 		response := failAll(b, api.Unavailable)
-		response.Results[0].Detail = (&api.UnavailableError{RetryAfter: time.Second, Reason: overload.ShedDetail}).Error()
+		response.Results[0].Detail = "unavailable: overloaded; try again in 1s"
 		return response
 	}
 }

@@ -2,6 +2,7 @@ package routing
 
 import (
 	"errors"
+	"strings"
 	"testing"
 
 	"lockd/api"
@@ -15,6 +16,9 @@ func TestOnlyShedOperationsAreOverloaded(t *testing.T) {
 		err := new(batchPart).classifyOutcome(response{}, new(leasepb.BatchOperation), outcome).err
 		if e, ok := errors.AsType[*api.UnavailableError](err); !ok || e.Overloaded != want {
 			t.Errorf("%q has become %#v, want Overloaded: %t", detail, err, want)
+		}
+		if strings.Contains(err.Error(), "overloaded") != want {
+			t.Errorf("the Go client, which knows overload by that word, would misread %q", err)
 		}
 	}
 }
