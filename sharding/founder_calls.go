@@ -14,8 +14,8 @@ import (
 // The initial members of founders that have lost their data may lack the members that still have theirs. Those keep
 // calling the founders by name, which is the only sign that a cluster exists (R34).
 
-// foundersListenTime is how long founders that await each other also wait for such a call. Members redial a silent
-// host every second.
+// foundersListenTime is how long founders that await each other also wait for such a call, once all of them are up.
+// Members redial a silent host every second.
 const foundersListenTime = 2 * time.Second
 
 // RunningClusterError is passed to Config.Fatal if a cluster is running while the node waits to create one. The node
@@ -29,9 +29,8 @@ func (e *RunningClusterError) Error() string {
 
 // memberCalls collects the calls that a founder gets from members of a cluster.
 type memberCalls struct {
-	listensUntil time.Time
-	hasCaller    atomic.Bool
-	callers      chan routing.Member
+	hasCaller atomic.Bool
+	callers   chan routing.Member
 }
 
 // newMemberCalls returns nil unless the node is about to create a cluster together with peers.
@@ -39,12 +38,16 @@ func newMemberCalls(cfg *Config) (*memberCalls, error) {
 	if isFounding, err := HasUnfinishedFounding(cfg.Store); err != nil || !isFounding {
 		return nil, err
 	}
-	c := &memberCalls{callers: make(chan routing.Member, 1)}
-	if cfg.Cluster.AwaitAllMembers {
-		timeouts := routing.Config{ElectionTimeout: cfg.ElectionTimeout}
-		c.listensUntil = time.Now().Add(timeouts.ScaleTimeout(foundersListenTime))
+	return &memberCalls{callers: make(chan routing.Member, 1)}, nil
+}
+
+// listenTime returns the ListenTime of the system group.
+func (c *memberCalls) listenTime(cfg *Config) time.Duration {
+	if c == nil || !cfg.Cluster.AwaitAllMembers {
+		return 0
 	}
-	return c, nil
+	timeouts := routing.Config{ElectionTimeout: cfg.ElectionTimeout}
+	return timeouts.ScaleTimeout(foundersListenTime)
 }
 
 // note does not block. Callers retry, so a call that is dropped comes again.
@@ -62,7 +65,7 @@ func (c *memberCalls) note(caller transport.Hello) {
 // mayCreateCluster stays false after a call, even if the caller falls silent. That cannot delay a founder whose peers
 // have created the cluster without it, because it gets their log.
 func (c *memberCalls) mayCreateCluster() bool {
-	return c == nil || !c.hasCaller.Load() && !time.Now().Before(c.listensUntil)
+	return c == nil || !c.hasCaller.Load()
 }
 
 // giveWayToCallers ends the node if a caller's cluster does not expect it as a founder that is merely late.

@@ -157,3 +157,21 @@ func TestR34EmptyMajorityAwaitsTheSurvivor(t *testing.T) {
 		}
 	})
 }
+
+// Only n1 is known to the running cluster, and it starts when the other founders have long elected a leader.
+func TestR34FoundersWaitForCallsToTheLastOne(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		configs := awaitingConfigs(t, 3)
+		early := []*Node{openAgain(t, configs[1]), openAgain(t, configs[2])}
+		for range 2 { // as under a supervisor
+			requireWaitsFor(t, early[0], "n1")
+			c := configs[0]
+			c.Store = unclosedStore{c.Store}
+			last := openAgain(t, c)
+			time.Sleep(early[0].core.ScaleTimeout(foundersListenTime) / 2) // until a member redials it, and it gives way
+			stopNode(t, last)
+		}
+		requireWaitsFor(t, early[1], "n1")
+		awaitReady(t, append(early, openAgain(t, configs[0]))...)
+	})
+}

@@ -23,6 +23,9 @@ type Config struct {
 	ReplicationFactor int // of each data group; 0 means defaultReplicas
 	// AwaitAllMembers creates the cluster only when its first leader is linked to all InitialMembers (R34).
 	AwaitAllMembers bool
+	// ListenTime is how long all those links must have lasted by then. A founder that a running cluster counts on
+	// leaves when a member calls it, and the leader may be one that nobody calls.
+	ListenTime time.Duration
 	// MayCreate, if set, delays the creation of the cluster while it returns false. It must not block.
 	MayCreate func() bool
 	// Restored, if set, is the backup from which the cluster is created.
@@ -91,6 +94,15 @@ func (c *Config) AwaitedMembers(r *routing.Requests) []routing.Member {
 	return slices.DeleteFunc(slices.Clone(c.InitialMembers), func(m routing.Member) bool {
 		return m.ID == r.Self || r.Links.IsLinked(uint64(m.ID))
 	})
+}
+
+// mayCreateCluster must be called regularly by the leader until there is a cluster, so that it notices a lost link.
+func (s *StateMachine) mayCreateCluster(now time.Duration) bool {
+	if len(s.config.AwaitedMembers(s.requests)) > 0 {
+		s.listensUntil = now + s.config.ListenTime
+		return false
+	}
+	return now >= s.listensUntil && (s.config.MayCreate == nil || s.config.MayCreate())
 }
 
 // FirstVoters returns the first voters of the system group of a new cluster.

@@ -50,6 +50,7 @@ type StateMachine struct {
 	term              uint64     // in which this replica leads, or 0
 	bootstrapProposed bool       // a Bootstrap is proposed and not yet applied
 	bootstrapRetryAt  time.Duration
+	listensUntil      time.Duration      // the end of Config.ListenTime
 	raiseRetryAt      time.Duration      // of raiseOldNodes
 	controller        *clusterController // nil unless this replica leads
 	countdowns        countdowns         // of the term in which this replica leads
@@ -261,6 +262,7 @@ func (s *StateMachine) ExpectQuery(time.Duration, any) {}
 // StartLeading implements consensus.StateMachine.
 func (s *StateMachine) StartLeading(now time.Duration, term uint64) {
 	s.term, s.controller, s.countdowns = term, newClusterController(s, now), make(countdowns)
+	s.listensUntil = now + s.config.ListenTime
 }
 
 // StopLeading implements consensus.StateMachine.
@@ -289,7 +291,7 @@ func (s *StateMachine) CollectProposals(now, _ time.Duration) (proposals []conse
 		return slices.Concat(proposals, expired, checkpoints), wake
 	case now < s.bootstrapRetryAt:
 		return nil, s.bootstrapRetryAt
-	case len(s.config.AwaitedMembers(s.requests)) > 0 || s.config.MayCreate != nil && !s.config.MayCreate():
+	case !s.mayCreateCluster(now):
 		return nil, now + systemRetryPause
 	}
 	b := proto.CloneOf(s.bootstrapTemplate)
