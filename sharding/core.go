@@ -112,7 +112,7 @@ type ReplicaHost struct {
 // would begin anew, and grant locks that are held, and a deleted replica would run again (R21).
 func (c *Core) AdoptTopology(t *routing.Topology, host ReplicaHost) error {
 	me := t.Node(c.Self)
-	if slices.ContainsFunc(t.RemovedNodes, func(n *shardpb.Node) bool { return n.Id == uint64(c.Self) }) {
+	if t.IsRemoved(c.Self) {
 		host.OnRetired() // it has returned just as another node took its name (R46)
 	}
 	if t.SystemLogIndex < c.adoption.index || me == nil {

@@ -186,16 +186,19 @@ func (n *Node) leaderlessAdvice(g *consensus.Group) string {
 	if len(n.awaitedMembers()) > 0 {
 		return "" // there is nothing to restore yet, and reportAwaitedMembers names them
 	}
-	up := n.connectedNodes()
+	up, t := n.connectedNodes(), n.core.Topology()
 	var missing []string
+	reached := 0
 	for _, id := range st.Voters {
-		if !up[id] {
+		if up[id] {
+			reached++
+		} else if t == nil || !t.IsRemoved(id) { // nobody can start a displaced voter, or name it in a command
 			missing = append(missing, n.memberName(id))
 		}
 	}
 	system := n.raftNode.Group(routing.SystemGroup)
 	hasSystemLeader := system != nil && n.knownLeader(system.Status()) != 0
-	return describeLostMajority(g.ID(), len(st.Voters), missing, hasSystemLeader)
+	return describeLostMajority(g.ID(), missing, reached > len(st.Voters)/2, hasSystemLeader)
 }
 
 // memberName returns the name of a node, also before this process has a topology.
@@ -213,13 +216,13 @@ func (n *Node) memberName(id consensus.NodeID) string {
 
 // describeLostMajority names the missing voters. It names a command that loses data only if they
 // are so many that the group cannot elect a leader without them.
-func describeLostMajority(group consensus.GroupID, voters int, missing []string, hasSystemLeader bool) string {
+func describeLostMajority(group consensus.GroupID, missing []string, hasMajority, hasSystemLeader bool) string {
 	if len(missing) == 0 {
 		return "no leader is known, although all voters are connected"
 	}
 	text := "no leader is known, and this node cannot reach " + strings.Join(missing, ", ")
 	switch {
-	case voters-len(missing) > voters/2:
+	case hasMajority:
 		return text
 	case group != routing.SystemGroup && hasSystemLeader:
 		return fmt.Sprintf("%s: start them; only if they are lost for good, see lockd cluster groups reset %d --lost %s", text, group, strings.Join(missing, ","))
@@ -239,6 +242,10 @@ func noteLostMajorities(c *api.Cluster) {
 		if g.Leader != "" || len(g.Replicas)-len(down) > len(g.Replicas)/2 {
 			continue
 		}
+		down = slices.DeleteFunc(down, func(name string) bool {
+			_, isMember := isUp[name]
+			return !isMember // a displaced voter cannot return
+		})
 		for i := range c.Nodes {
 			if node := &c.Nodes[i]; node.NextStep != "" && slices.Contains(down, node.Name) {
 				node.NextStep = fmt.Sprintf("group %d has no majority without %s, and cannot be repaired until enough "+

@@ -103,6 +103,23 @@ func TestJoiningNodeSaysWhatItWaitsFor(t *testing.T) {
 	}
 }
 
+// The disk of a displaced member is refused, and no command accepts its name.
+func TestAdviceOmitsADisplacedVoter(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		nodes := startNodes(t, 3)
+		awaitTopologyThat(t, nodes, "one with n3's store", func(t *routing.Topology) bool { return t.Nodes[2].Store != "" })
+		c := loseDisk(t, nodes[2])
+		c.Join = JoinConfig{Addrs: []string{nodes[0].cfg.Hello.PeerListen}, RejoinIfEmpty: true}
+		stopNode(t, openAgain(t, c))
+		stopNode(t, nodes[1])
+		time.Sleep(leaderlessPatience + time.Second) // in virtual time
+		advice := nodes[0].leaderlessAdvice(nodes[0].raftNode.Group(1))
+		if !strings.Contains(advice, "cannot reach n2: start them") {
+			t.Errorf("got %q", advice)
+		}
+	})
+}
+
 func TestStatusPromisesNoRepairThatNeedsALostGroup(t *testing.T) {
 	const repair = "its replicas move to other nodes in 9m0s"
 	c := api.Cluster{
@@ -115,7 +132,8 @@ func TestStatusPromisesNoRepairThatNeedsALostGroup(t *testing.T) {
 		},
 	}
 	noteLostMajorities(&c)
-	if c.Nodes[2].NextStep != repair || !strings.Contains(c.Nodes[3].NextStep, "group 2 has no majority") {
+	namesOnlyMembers := strings.Contains(c.Nodes[3].NextStep, "group 2 has no majority without n4, and")
+	if c.Nodes[2].NextStep != repair || !namesOnlyMembers {
 		t.Errorf("got %+v", c.Nodes)
 	}
 }

@@ -77,6 +77,11 @@ func (t *Topology) Node(id consensus.NodeID) *shardpb.Node {
 	return nil
 }
 
+// IsRemoved reports whether a node has left the cluster. A displaced one may still be a voter (R46).
+func (t *Topology) IsRemoved(id consensus.NodeID) bool {
+	return slices.ContainsFunc(t.RemovedNodes, func(n *shardpb.Node) bool { return n.Id == uint64(id) })
+}
+
 // PendingChange returns a change of a node that is queued or running, or nil.
 func (t *Topology) PendingChange(kind shardpb.ChangeKind, node uint64) *shardpb.Change {
 	for _, c := range t.PendingChanges {
