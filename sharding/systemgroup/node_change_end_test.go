@@ -120,6 +120,42 @@ func TestLearnerThatStopsCostsNoVoters(t *testing.T) {
 	}
 }
 
+// The placement cannot tell a dead voter from a dead learner, and prefers the lower id.
+func TestRepairEndsIfItsLearnerDiesToo(t *testing.T) {
+	c := newRealm(t, 1, "n1", "n2", "n3", "n4", "n5")
+	c.sys.config.ReplaceAfter = time.Minute
+	c.ask(&shardpb.Change{Kind: shardpb.ChangeKind_CHANGE_DRAIN_NODE, Name: "n2"})
+	c.ask(removeNode("n5"))
+	c.ask(&shardpb.Change{Kind: shardpb.ChangeKind_CHANGE_UNDRAIN_NODE, Name: "n2"})
+	c.down, c.late = []uint64{4}, []uint64{2}
+	c.leadAllGroupsBy(1)
+	c.runUntil(2*time.Minute, func() bool { return slices.Equal(c.nodes[1].Learners, []uint64{2}) })
+	c.down, c.late = []uint64{2, 4}, nil
+	c.runKeepingVoters(3, 2*time.Minute)
+
+	before := c.sys.State.Index
+	if c.idle(time.Minute); c.sys.State.Index != before {
+		t.Errorf("repairs continue, with %d entries in a minute", c.sys.State.Index-before)
+	}
+	c.down = []uint64{4}
+	c.runUntil(time.Minute, func() bool { return slices.Contains(c.nodes[1].Voters, 2) })
+}
+
+// Every node has a replica, so none can move, and the dead node has no vote in the system group to lose.
+func TestLearnerTakesTheVoteOfADeadNode(t *testing.T) {
+	c := newRealm(t, 3, "n1", "n2", "n3", "n4")
+	c.sys.config.ReplaceAfter = time.Minute
+	c.ask(&shardpb.Change{Kind: shardpb.ChangeKind_CHANGE_SET_REPLICAS, Number: 4})
+	c.down = []uint64{4}
+	c.leadAllGroupsBy(1)
+	if c.idle(time.Minute / 2); c.votesOf(4) == 0 {
+		t.Fatal("the node has no vote before ReplaceAfter")
+	}
+	if c.runKeepingVoters(3, time.Minute); c.votesOf(4) > 0 {
+		t.Errorf("the dead node still has %d votes", c.votesOf(4))
+	}
+}
+
 // leadAllGroupsBy stands for the elections in the groups whose leader is down. Each gets node, or its first other voter
 // that is up.
 func (c *realm) leadAllGroupsBy(node uint64) {

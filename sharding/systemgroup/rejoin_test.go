@@ -146,6 +146,25 @@ func TestR46DisplacedVoterOutlastsLostSuccessors(t *testing.T) {
 	}
 }
 
+// The displaced member has no data replica, and nothing is due for the node that returns.
+func TestR46DisplacedSystemVoterYieldsToANodeThatReturns(t *testing.T) {
+	c := newRealm(t, 1, "n1", "n2", "n3", "n4", "n5", "n6")
+	c.sys.config.ReplaceAfter = time.Minute
+	c.down = []uint64{3, 6, 7}
+	c.leadAllGroupsBy(1)
+	c.idle(2 * downAfter)
+	c.vacate(rejoining())
+	c.idle(time.Minute)
+	if c.votesOf(3) != 1 || c.votesOf(6) != 0 {
+		t.Fatalf("the groups are %v", c.nodes)
+	}
+	c.down = []uint64{3, 7}
+	c.runKeepingVoters(3, 2*time.Minute)
+	if c.votesOf(3) != 0 || c.votesOf(6) != 1 {
+		t.Errorf("the system group has the voters %v", c.nodes[routing.SystemGroup].Voters)
+	}
+}
+
 func TestR46OlderFormatRemovesTheMemberFirst(t *testing.T) {
 	c := newBereavedRealm(t)
 	c.setFormat(rejoinFormat - 1)

@@ -170,13 +170,19 @@ func (w *worker) inspectGroups() {
 	})
 }
 
-// addVoter queues a repair for a learner that should vote.
+// addVoter queues a repair for a learner that should vote, in addition or in place of a voter that is gone.
+// queueRepair misses a displaced voter, and a dead one whose replica has no other node to go to.
 func (o *clusterController) addVoter(groups []ledGroup) bool {
-	hosts := dataHosts(o.system.State, o.idleHostState())
+	state := o.idleHostState()
+	hosts := dataHosts(o.system.State, state)
+	isGone := func(n uint64) bool {
+		return o.system.findNode(n) == nil || state(n) == ring.HostReplaceable && !o.isRepairDeclined(n)
+	}
 	for _, g := range groups {
 		voters := o.idleVoters(g, hosts)
 		i := slices.IndexFunc(voters, func(n uint64) bool { return !slices.Contains(g.Voters, n) })
-		if len(voters) > len(g.Voters) && i >= 0 && !o.isRepairDeclined(voters[i]) {
+		isShort := len(voters) > len(g.Voters) || slices.ContainsFunc(g.Voters, isGone)
+		if isShort && i >= 0 && !o.isRepairDeclined(voters[i]) {
 			o.replicaChanger.proposeRepair(shardpb.ChangeKind_CHANGE_REPAIR, o.system.findNode(voters[i]).GetName())
 			return true
 		}

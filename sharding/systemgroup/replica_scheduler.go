@@ -271,7 +271,9 @@ func (j *replicaJob) repairMembers(g *shardpb.Group, m *shardpb.Members) {
 		j.transferLeadership(to)
 		return
 	}
-	if j.addReplica(g, m) || j.changeVoters(g, m, j.chooseVoters(m)) {
+	voters := j.chooseVoters(m)
+	j.giveUpDeadLearners(m, voters)
+	if j.addReplica(g, m) || j.changeVoters(g, m, voters) {
 		return
 	}
 	if to := j.findSuccessor(m, m.Voters); to != 0 && mustHandOver {

@@ -30,6 +30,22 @@ func (j *replicaJob) chooseVoters(m *shardpb.Members) []uint64 {
 	return j.votersAmong(hosts, j.group, m.Voters)
 }
 
+// giveUpDeadLearners stops wanting one dead learner of a data group for each member that keeps its vote against the
+// plan. With both, the group would have a replica too many, and the controller would repeat the repair without end.
+func (j *replicaJob) giveUpDeadLearners(m *shardpb.Members, voters []uint64) {
+	kept := count(voters, func(n uint64) bool { return !j.isWanted(n) && j.system.findNode(n) != nil })
+	isDeadLearner := func(h ring.Host) bool {
+		return h.State == ring.HostReplaceable && !slices.Contains(m.Voters, h.Node)
+	}
+	for !j.isSystemGroup() && len(j.want)+kept > int(j.system.State.Replication) {
+		i := slices.IndexFunc(j.want, isDeadLearner)
+		if i < 0 {
+			return
+		}
+		j.want = slices.Delete(j.want, i, i+1)
+	}
+}
+
 // votersAmong returns the nodes that should vote in a group that has some voters now, and should be on hosts.
 //
 // A voter outside hosts stays while the host that is to replace it cannot vote, because it is down or has not been
