@@ -36,12 +36,16 @@ func (n *Node) ClockOffset() (offset time.Duration, ok bool) {
 	return offset, ok
 }
 
+// IsClockWrong reports whether ClockOffset was a minute or more at its last check, up to a second ago.
+func (n *Node) IsClockWrong() bool { return n.isClockWrong.Load() }
+
 // watchClock logs when this node's clock becomes wrong, and when it is right again.
 func (n *Node) watchClock(ctx context.Context) {
 	var remindAt time.Duration // 0 while the clock is not known to be wrong
 	for pause(ctx, nil, clockCheckInterval) {
 		offset, ok := n.ClockOffset()
 		isWrong := clocks.IsWrong(offset)
+		n.isClockWrong.Store(isWrong)
 		switch {
 		case isWrong && n.core.Now() >= remindAt:
 			remindAt = n.core.Now() + clockReminder

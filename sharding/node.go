@@ -120,6 +120,7 @@ type Node struct {
 	certificateKeeper *certificateKeeper
 	censuses          atomic.Pointer[groupCensuses]
 	tolerance         atomic.Pointer[int] // see sampleTolerance
+	isClockWrong      atomic.Bool         // see watchClock
 	stop              context.CancelFunc
 	backgroundWork    sync.WaitGroup
 	signalStopping    func()

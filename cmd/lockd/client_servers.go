@@ -96,6 +96,7 @@ func newClientServers(
 			CountKeyFetch:   m.CountKeyFetch,
 			NoteTokenUse:    node.NoteTokenUse,
 			ClockOffset:     node.ClockOffset,
+			IsClockWrong:    node.IsClockWrong,
 			ConsulNamespace: c.ConsulNamespace,
 		},
 	}, service)

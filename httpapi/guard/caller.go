@@ -103,7 +103,7 @@ func (g *Guard) Identify(r *http.Request, c *Caller) error {
 
 // identifyByToken sets c to the caller that has a token of this cluster.
 func (g *Guard) identifyByToken(p *access.Policy, token string, c *Caller) error {
-	if caller, ok := p.CallerWithToken(token, time.Now()); ok {
+	if caller, ok := p.CallerWithToken(token, time.Now()); ok && !g.hasExpiredForMajority(caller.ExpiresAt) {
 		g.noteTokenUse(caller.TokenID)
 		c.Caller, c.policy = caller, p
 		return nil
@@ -169,7 +169,7 @@ func (g *Guard) IsCurrent(ctx context.Context, c *Caller) (bool, error) {
 		return true, nil
 	}
 	p, err := g.policies.AccessPolicy(ctx)
-	return err == nil && c.isCheckedBy(p), err
+	return err == nil && c.isCheckedBy(p) && !g.hasExpiredForMajority(c.ExpiresAt), err
 }
 
 func (c *Caller) isCheckedBy(p *access.Policy) bool {
@@ -197,10 +197,13 @@ func (g *Guard) LostAccess(ctx context.Context, c *Caller) error {
 	return lost
 }
 
-// findLoss is LostAccess by this node's clock alone.
+// findLoss is LostAccess without the question whether this node's clock is to blame.
 func (g *Guard) findLoss(ctx context.Context, c *Caller) error {
 	if lost, ok := errors.AsType[*UnauthenticatedError](context.Cause(ctx)); ok {
 		return lost
+	}
+	if g.hasExpiredForMajority(c.ExpiresAt) {
+		return c.expiryError()
 	}
 	p, err := g.policies.AccessPolicy(ctx)
 	if err != nil || c.isCheckedBy(p) {

@@ -41,8 +41,10 @@ type Config struct {
 	// CountKeyFetch is called after each attempt to fetch the keys of a JWT issuer.
 	CountKeyFetch func(issuer string, succeeded bool)
 	// ClockOffset returns how far this node's time of day is ahead of that of a majority whose clocks agree, if there
-	// is one. It is called only for a token that would be refused.
+	// is one. It is called only for a token that would be refused, or while IsClockWrong.
 	ClockOffset func() (offset time.Duration, ok bool)
+	// IsClockWrong reports whether a recent ClockOffset was too large. It is called for each request, and must be cheap.
+	IsClockWrong func() bool
 	// ConsulNamespace has the locks of the handler of ProtectConsul.
 	ConsulNamespace string
 }

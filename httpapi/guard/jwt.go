@@ -22,6 +22,9 @@ func (g *Guard) identifyByJWT(ctx context.Context, p *access.Policy, text string
 		return false, nil
 	}
 	caller, err := g.jwts.Verify(ctx, p, text, time.Now())
+	if err == nil && g.hasExpiredForMajority(caller.ExpiresAt) {
+		return false, errJWTExpired
+	}
 	if err == nil {
 		c.Caller, c.policy = caller, p
 		return true, nil

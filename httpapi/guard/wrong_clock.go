@@ -22,3 +22,13 @@ func (g *Guard) isClockToBlame(isValidAt func(time.Time) bool) bool {
 	offset, ok := g.cfg.ClockOffset()
 	return ok && clocks.IsWrong(offset) && isValidAt(time.Now().Add(-offset))
 }
+
+// hasExpiredForMajority reports whether this node's clock is wrong, and an expiry has passed by the time of the
+// majority. Expired tokens stay stored, so a node that boots in the past would otherwise accept them all again.
+func (g *Guard) hasExpiredForMajority(expiresAt time.Time) bool {
+	if expiresAt.IsZero() || g.cfg.IsClockWrong == nil || !g.cfg.IsClockWrong() {
+		return false
+	}
+	offset, ok := g.cfg.ClockOffset()
+	return ok && clocks.IsWrong(offset) && !time.Now().Add(-offset).Before(expiresAt)
+}

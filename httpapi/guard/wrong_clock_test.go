@@ -26,7 +26,10 @@ func statusOfRefusal(err error) int {
 func guardWithClock(t *testing.T, p *access.Policy, offset time.Duration, hasMajority bool) *Guard {
 	policies := new(fixedPolicy)
 	policies.policy.Store(p)
-	return New(t.Context(), Config{ClockOffset: func() (time.Duration, bool) { return offset, hasMajority }}, policies)
+	return New(t.Context(), Config{
+		ClockOffset:  func() (time.Duration, bool) { return offset, hasMajority },
+		IsClockWrong: func() bool { return true }, // a hint, which may be stale
+	}, policies)
 }
 
 func TestOnlyAWrongClockTurnsARefusalInto503(t *testing.T) {
@@ -88,6 +91,42 @@ func TestWaitThatAWrongClockEndsGets503(t *testing.T) {
 		err := guardWithClock(t, test.policy, test.offset, true).LostAccess(t.Context(), waiter)
 		if statusOfRefusal(err) != test.want {
 			t.Errorf("%s: got %v, want the status %d", name, err, test.want)
+		}
+	}
+}
+
+func TestSlowClockRevivesNoToken(t *testing.T) {
+	issuer := testissuer.New(t)
+	token, id, hash := access.NewToken([access.TokenRandomBytes]byte{1})
+	p := policyWithIssuer(issuer)
+	p.Issuers[0].JWKS = issuer.JWKS()
+	p.Tokens = []access.Token{{ID: id, Name: "job", Hash: hash, ExpiresAt: time.Now().Add(time.Hour)}}
+	for _, text := range []string{token, issuer.JWT("job", time.Hour)} {
+		r := httptest.NewRequest("GET", "/", nil)
+		r.Header.Set("Authorization", "Bearer "+text)
+		var earlier Caller
+		if err := guardWithClock(t, p, 0, true).Identify(r, &earlier); err != nil {
+			t.Fatal(err)
+		}
+		for name, test := range map[string]struct {
+			offset      time.Duration
+			hasMajority bool
+			want        int
+		}{
+			"expired for the majority": {-2 * time.Hour, true, 401},
+			"valid for the majority":   {-30 * time.Minute, true, 200},
+			"no majority":              {-2 * time.Hour, false, 200},
+		} {
+			g := guardWithClock(t, p, test.offset, test.hasMajority)
+			if err := g.Identify(r, new(Caller)); statusOfRefusal(err) != test.want {
+				t.Errorf("%s: a new request got %v, want the status %d", name, err, test.want)
+			}
+			if err := g.LostAccess(t.Context(), &earlier); statusOfRefusal(err) != test.want {
+				t.Errorf("%s: a wait got %v, want the status %d", name, err, test.want)
+			}
+			if isCurrent, err := g.IsCurrent(t.Context(), &earlier); err != nil || isCurrent != (test.want == 200) {
+				t.Errorf("%s: IsCurrent returned %v, %v", name, isCurrent, err)
+			}
 		}
 	}
 }
