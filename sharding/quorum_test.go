@@ -50,12 +50,15 @@ func TestRemovalCountsOnlyNodesThatAreUp(t *testing.T) {
 	for name, c := range map[string]struct {
 		nodes  int
 		down   []uint64
+		lost   uint64 // a node that runs without its data
 		queued uint64 // a node whose removal is queued
 		says   string // empty: the receiving node allows the removal of node 1
 	}{
 		"a spare":              {nodes: 4},
 		"no spare":             {nodes: 3}, // the system group refuses
 		"a dead spare":         {nodes: 4, down: []uint64{4}, says: "d is down; each group is to have 3 replicas, and 2"},
+		"a spare without data": {nodes: 4, lost: 4, says: "d has lost its data; each group"},
+		"the one without data": {nodes: 4, down: []uint64{4}, lost: 1},
 		"one of two spares":    {nodes: 5, down: []uint64{5}},
 		"the dead one":         {nodes: 4, down: []uint64{1}},
 		"one of two dead ones": {nodes: 4, down: []uint64{1, 4}},
@@ -67,7 +70,8 @@ func TestRemovalCountsOnlyNodesThatAreUp(t *testing.T) {
 		for i := range c.nodes {
 			topology.Nodes = append(topology.Nodes, &shardpb.Node{Id: uint64(i + 1), Name: "abcde"[i : i+1]})
 		}
-		err := deadSpareError(topology, "a", func(id uint64) bool { return !slices.Contains(c.down, id) })
+		isUp := func(id uint64) bool { return !slices.Contains(c.down, id) }
+		err := deadSpareError(topology, "a", isUp, func(id uint64) bool { return id == c.lost })
 		refused, isRefused := errors.AsType[*api.RefusedError](err)
 		if c.says == "" && err != nil {
 			t.Errorf("%s: %v", name, err)

@@ -25,15 +25,15 @@ func (n *Node) checkRemoval(req api.ChangeRequest) error {
 	if err := quorumLossError(t, req.Node, n.knownVoters, isUp); err != nil {
 		return err
 	}
-	// A node that has lost its data still votes, but is as good as down for the time after the removal.
-	return deadSpareError(t, req.Node, func(id uint64) bool { return isUp(id) && !disks[id].HasLostData })
+	return deadSpareError(t, req.Node, isUp, func(id uint64) bool { return disks[id].HasLostData })
 }
 
 // deadSpareError returns an error if a node is up, and enough others would be left for the replicas only because some
-// of them are down, or are about to be removed too. The system group refuses if there are too few even with those.
-func deadSpareError(t *routing.Topology, name string, isUp func(uint64) bool) error {
+// of them are down, have lost their data, or are about to be removed too. The system group refuses if there are too few
+// even with those.
+func deadSpareError(t *routing.Topology, name string, isUp, hasLostData func(uint64) bool) error {
 	i := slices.IndexFunc(t.Nodes, func(n *shardpb.Node) bool { return n.Name == name })
-	if i < 0 || !isUp(t.Nodes[i].Id) {
+	if i < 0 || !isUp(t.Nodes[i].Id) || hasLostData(t.Nodes[i].Id) {
 		return nil // a dead node serves nothing, so the cluster is no worse without it
 	}
 	left, missing := 0, ""
@@ -45,6 +45,8 @@ func deadSpareError(t *routing.Topology, name string, isUp func(uint64) bool) er
 		switch {
 		case !isUp(n.Id):
 			missing += fmt.Sprintf("%s is down; ", n.Name)
+		case hasLostData(n.Id):
+			missing += fmt.Sprintf("%s has lost its data; ", n.Name)
 		case removal != nil && !removal.Cancelled:
 			missing += fmt.Sprintf("%s is about to be removed; ", n.Name)
 		default:
