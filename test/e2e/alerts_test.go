@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -41,6 +42,9 @@ func TestEveryAlertHasAScenario(t *testing.T) {
 	rules := manual.Read(t, "deploy/lockd.rules.yml")
 	for _, match := range regexp.MustCompile(`\balert: (\w+)`).FindAllStringSubmatch(rules, -1) {
 		defined = append(defined, match[1])
+	}
+	if runtime.GOOS != "linux" || runtime.GOARCH != "amd64" { // its scenario needs proc.Clock
+		defined = slices.DeleteFunc(defined, func(alert string) bool { return alert == "LockdClockWrong" })
 	}
 	slices.Sort(provoked)
 	slices.Sort(defined)
