@@ -2,9 +2,11 @@ package consensus
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"lockd/consensus/storage"
+	"lockd/consensus/transport"
 )
 
 const (
@@ -23,6 +25,16 @@ func (n *Node) DataLoss() error {
 
 // HasLostData reports whether DataLoss returns an error.
 func (n *Node) HasLostData() bool { return n.dataLoss.Load() != nil }
+
+// isWithoutData implements ReplicaConfig.HasLostData.
+func (n *Node) isWithoutData(id NodeID) bool {
+	if id == n.cfg.ID {
+		return n.HasLostData()
+	}
+	return slices.ContainsFunc(n.transport.PeerStatuses(), func(p transport.PeerStatus) bool {
+		return NodeID(p.Node) == id && p.HasLostData
+	})
+}
 
 // watchFiles keeps DataLoss up to date. A node that has lost its files continues: if a majority has, then their memory
 // has the last copy of the locks, and a backup needs them running.

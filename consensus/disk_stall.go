@@ -112,7 +112,7 @@ func (r *Replica) canOthersElect(now time.Duration, minIndex uint64) bool {
 	hasMajority := func(voters []uint64) bool {
 		working := 0
 		for _, id := range voters {
-			if id != r.id && r.isRecentlyActive(now, id) && progress[id].Match >= minIndex {
+			if id != r.id && r.isRecentlyActive(now, id) && progress[id].Match >= minIndex && !r.sharesDataLoss(id) {
 				working++
 			}
 		}
@@ -120,6 +120,13 @@ func (r *Replica) canOthersElect(now time.Duration, minIndex uint64) bool {
 	}
 	members := &r.members.confState
 	return hasMajority(members.Voters) && (!r.isJoint() || hasMajority(members.VotersOutgoing))
+}
+
+// sharesDataLoss reports whether both this node and a peer run without their files. The peer's disk then stalls at
+// about the same entry, most likely before it has voted, and a group without a leader cannot be backed up.
+func (r *Replica) sharesDataLoss(peer uint64) bool {
+	hasLostData := r.config.HasLostData
+	return hasLostData != nil && hasLostData(NodeOf(r.id)) && hasLostData(NodeOf(peer))
 }
 
 // mostAdvancedVoter returns the voter with the longest log among those that respond and have a

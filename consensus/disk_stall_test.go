@@ -98,6 +98,29 @@ func TestR21OvertakenLeaderServesIfNoSuccessorCanBeElected(t *testing.T) {
 	}
 }
 
+// The disks of nodes without their files stall one after the other, each when it needs a new file.
+func TestLeaderWithoutDataStaysIfItsSuccessorsHaveNone(t *testing.T) {
+	for name, test := range map[string]struct {
+		lost  []NodeID
+		stays bool
+	}{
+		"the leader":                {lost: []NodeID{1}},
+		"a follower":                {lost: []NodeID{2}},
+		"the leader and a follower": {lost: []NodeID{1, 2}, stays: true},
+	} {
+		n := newTestNet(t, 3)
+		n.elect(1)
+		n.nodes[1].r.config.HasLostData = func(id NodeID) bool { return slices.Contains(test.lost, id) }
+		n.nodes[1].slow = true
+		n.propose(1, "a")
+		n.deliver()
+		n.runTicks(10 * testElection)
+		if stays := n.nodes[2].sm.leads+n.nodes[3].sm.leads == 0; stays != test.stays {
+			t.Errorf("without the data of %s: the leader stays: %v, want %v", name, stays, test.stays)
+		}
+	}
+}
+
 func TestLeaderIsConfirmedWhileAllDisksHang(t *testing.T) {
 	n := newTestNet(t, 3)
 	n.elect(1)

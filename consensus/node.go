@@ -227,6 +227,7 @@ func (n *Node) StartReplica(id GroupID, replica ReplicaID, voters []NodeID, sm S
 		ID: replica, Boot: n.cfg.Boot, Group: id, InitialVoters: voters, StateMachine: sm, Store: n.store,
 		Heartbeat: n.cfg.Heartbeat, ElectionTimeout: n.cfg.ElectionTimeout, SnapshotBytes: n.cfg.SnapshotBytes, Now: n.cfg.Now,
 		OnRefusal: n.cfg.Observer.OnRefusal, Logger: n.log.With().Uint64("group", uint64(id)).Logger(),
+		HasLostData: n.isWithoutData,
 	})
 	if err != nil {
 		return nil, err

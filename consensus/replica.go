@@ -159,6 +159,8 @@ type ReplicaConfig struct {
 	ReplayBounds ReplayBounds
 	// Now returns the time on the node's monotonic clock. A turn ends early if it takes long.
 	Now func() time.Duration
+	// HasLostData, if set, reports whether this node or a peer is known to run without its files. It must not block.
+	HasLostData func(NodeID) bool
 	// OnRefusal is as in Config.
 	OnRefusal func(from string, reason error)
 	Logger    zerolog.Logger

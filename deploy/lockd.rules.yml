@@ -287,7 +287,7 @@ groups:
         expr: |
           lockd_data_lost == 1
           or instance:lockd_data_lost:lost and on (job, cluster, instance) instance:up:silent
-      # A page, although clients notice nothing yet: the node can exit at any moment, before a backup is taken.
+      # A page, although clients notice nothing yet: a busy node exits within minutes, and a backup must come first.
       - alert: LockdDataLost
         expr: instance:lockd_data_lost:lost
         for: 1m

@@ -136,7 +136,11 @@ func (s *failStopFS) releaseBlocked() { close(s.released) }
 // openForWriting returns the file that open returns, with the checks of this file system.
 func (s *failStopFS) openForWriting(what, name string, open func() (vfs.File, error)) (vfs.File, error) {
 	return changeDisk(s, what, name, func() (vfs.File, error) {
-		f, err := open()
+		var f vfs.File
+		err := s.inOwnDirectory(func() (err error) {
+			f, err = open()
+			return err
+		})
 		if err != nil {
 			return nil, err
 		}
@@ -183,7 +187,9 @@ func (s *failStopFS) Link(oldname, newname string) error {
 
 func (s *failStopFS) Rename(oldname, newname string) error {
 	s.fileCheck.announceRemoval(s.PathJoin(oldname))
-	return s.runOperation("rename", newname, func() error { return s.FS.Rename(oldname, newname) })
+	return s.runOperation("rename", newname, func() error {
+		return s.inOwnDirectory(func() error { return s.FS.Rename(oldname, newname) })
+	})
 }
 
 func (s *failStopFS) MkdirAll(dir string, perm os.FileMode) error {

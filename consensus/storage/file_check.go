@@ -9,7 +9,9 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -32,12 +34,30 @@ type FileChecker interface {
 // removals beforehand, so a file that has vanished without an announcement was taken by somebody else.
 type fileCheck struct {
 	known map[string]bool // the paths that must exist
-	// lastSynced identifies the file lastSyncedFileName, and so tells the directory from a copy with the same names.
-	// The store keeps that file open, so no other one can get its inode.
-	lastSynced os.FileInfo
+	// anchor is nil until the first check.
+	anchor atomic.Pointer[directoryAnchor]
 
 	mu      sync.Mutex
 	removed map[string]bool // by the store
+}
+
+// directoryAnchor identifies the file lastSyncedFileName, and so tells the directory from a copy with the same names.
+// The store keeps that file open, so no other one can get its inode.
+type directoryAnchor struct {
+	path string
+	info os.FileInfo
+}
+
+// check returns ErrDataLost if the path of the data directory leads to other files than at first.
+func (a *directoryAnchor) check() error {
+	info, err := os.Stat(a.path)
+	if isGone(err) {
+		return fmt.Errorf("%w: %s is missing", ErrDataLost, a.path)
+	}
+	if err == nil && !os.SameFile(a.info, info) {
+		return fmt.Errorf("%w: %s is another file now", ErrDataLost, a.path)
+	}
+	return err
 }
 
 // announceRemoval must be called before the store removes or renames a file, with its cleaned path.
@@ -93,26 +113,53 @@ func (s *PebbleStore) CheckFiles() error {
 	return err
 }
 
-// checkSameDirectory returns ErrDataLost if the path of the data directory leads to other files than at first.
+// checkSameDirectory checks the directoryAnchor, which its first call sets.
 func (s *PebbleStore) checkSameDirectory() error {
 	if vfs.Root(s.failStopFS) != vfs.Default {
 		return nil // only the files of the operating system have an identity
 	}
-	c, path := &s.failStopFS.fileCheck, s.failStopFS.PathJoin(s.dataDir, lastSyncedFileName)
-	info, err := os.Stat(path)
-	if isGone(err) {
-		return fmt.Errorf("%w: %s is missing", ErrDataLost, path)
+	c := &s.failStopFS.fileCheck
+	if c.anchor.Load() == nil {
+		path := s.failStopFS.PathJoin(s.dataDir, lastSyncedFileName)
+		info, err := os.Stat(path)
+		if isGone(err) {
+			return fmt.Errorf("%w: %s is missing", ErrDataLost, path)
+		}
+		if err != nil {
+			return err
+		}
+		c.anchor.Store(&directoryAnchor{path, info})
 	}
-	if err != nil {
-		return err
+	return c.anchor.Load().check()
+}
+
+// directoryRetryPause is the time between two attempts of inOwnDirectory.
+const directoryRetryPause = 100 * time.Millisecond
+
+// inOwnDirectory runs an operation that gives a file its name. While the data directory is gone, it waits like a
+// stalled disk, until PebbleConfig.StallLimit.
+//
+// An error would end a busy node within seconds, before anybody could take a backup. And a file that went into a copy
+// or a bare mount point would be missing once the directory is back.
+func (s *failStopFS) inOwnDirectory(op func() error) error {
+	anchor := s.fileCheck.anchor.Load()
+	if anchor == nil {
+		return op()
 	}
-	if c.lastSynced == nil {
-		c.lastSynced = info
+	for {
+		if !errors.Is(anchor.check(), ErrDataLost) {
+			if err := op(); !isGone(err) {
+				return err
+			}
+		}
+		select {
+		case <-time.After(directoryRetryPause):
+		case <-s.failedSignal:
+			return ErrDataLost
+		case <-s.released:
+			return ErrDataLost
+		}
 	}
-	if !os.SameFile(c.lastSynced, info) {
-		return fmt.Errorf("%w: %s is another file now", ErrDataLost, path)
-	}
-	return nil
 }
 
 // isGone reports whether an error proves that a path leads nowhere. A lack of file descriptors, for one, does not.

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.etcd.io/etcd/raft/v3/raftpb"
@@ -104,5 +105,53 @@ func TestOwnRemovalsAreNoLoss(t *testing.T) {
 		entry := raftpb.Entry{Index: index, Term: 2, Data: make([]byte, 300<<10)}
 		must(t, s.Write([]GroupWrite{{Group: 9, HardState: hard(2, 0, index), Entries: []raftpb.Entry{entry}}}, true))
 		must(t, snapshotting("", index, GroupWrite{Group: 9, CompactTo: index, CompactToTerm: 2}).do(s))
+	}
+}
+
+// A store that failed here would end the process, whose memory may have the last copy of the locks.
+func TestNewFilesWaitForTheDirectory(t *testing.T) {
+	growLog := func(s *PebbleStore) (err error) {
+		for index := uint64(1); index <= 20 && err == nil; index++ {
+			entry := raftpb.Entry{Index: index, Term: 2, Data: make([]byte, 300<<10)}
+			err = s.Write([]GroupWrite{{Group: 9, HardState: hard(2, 0, index), Entries: []raftpb.Entry{entry}}}, true)
+		}
+		return err
+	}
+	takeSnapshot := func(s *PebbleStore) error {
+		f, err := s.CreateSnapshot(9, 1)
+		if err != nil {
+			return err
+		}
+		return f.Close()
+	}
+	leaveCopy := func(dir, old string) error { return os.CopyFS(dir, os.DirFS(old)) }
+	leaveNothing := func(_, _ string) error { return nil }
+	for name, test := range map[string]struct {
+		replace func(dir, old string) error
+		write   func(*PebbleStore) error
+	}{
+		"a WAL":           {leaveNothing, growLog},
+		"a snapshot":      {leaveNothing, takeSnapshot},
+		"a WAL in a copy": {leaveCopy, growLog},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, dir := openCheckedStore(t)
+			must(t, os.Rename(dir, dir+".old"))
+			must(t, test.replace(dir, dir+".old"))
+			written := make(chan error, 1)
+			go func() { written <- test.write(s) }()
+			for s.StallTime() == 0 {
+				select {
+				case err := <-written:
+					t.Fatalf("the write has not waited, and returned %v", err)
+				case <-time.After(10 * time.Millisecond):
+				}
+			}
+			must(t, os.RemoveAll(dir))
+			must(t, os.Rename(dir+".old", dir))
+			must(t, <-written)
+			must(t, s.CheckFiles())
+		})
 	}
 }
