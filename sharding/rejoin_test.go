@@ -107,7 +107,8 @@ func TestJoiningNodeSaysWhatItWaitsFor(t *testing.T) {
 func TestAdviceOmitsADisplacedVoter(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		nodes := startNodes(t, 3)
-		awaitTopologyThat(t, nodes, "one with n3's store", func(t *routing.Topology) bool { return t.Nodes[2].Store != "" })
+		isRegistered := func(t *routing.Topology) bool { return t.Nodes[2].Store != "" }
+		awaitTopologyThat(t, nodes, "one with n3's store", isRegistered)
 		c := loseDisk(t, nodes[2])
 		c.Join = JoinConfig{Addrs: []string{nodes[0].cfg.Hello.PeerListen}, RejoinIfEmpty: true}
 		stopNode(t, openAgain(t, c))

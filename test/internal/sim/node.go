@@ -405,7 +405,7 @@ type replicaShell struct {
 	nextWakeup      time.Duration // on the node's clock; 0: not scheduled
 	lastMemberCheck uint64        // applied index at the last CheckMembers
 	status          consensus.ReplicaStatus
-	settledVoters   int       // their number when the replica last led outside a change of members
+	settledVoters   int       // their number when the replica was last outside a change of members
 	statusWatchers  []*func() // each is called once, at the next change of status
 }
 

@@ -201,13 +201,13 @@ func (s *Sim) leaderOf(id consensus.GroupID) (leader *simulatedNode) {
 // noteMemberSteps reports the member changes between two states of a leader, and checks
 // each new voter.
 func (g *replicaShell) noteMemberSteps(was, is consensus.ReplicaStatus) {
+	g.checkVoterCount(is)
 	if !was.IsLeading || !is.IsLeading {
 		return
 	}
 	if !is.IsChangingMembers && len(is.Voters)%2 == 0 && len(was.Voters)%2 == 1 {
 		g.node.sim.reportViolation("group %d has %d voters", g.id, len(is.Voters))
 	}
-	g.checkVoterCount(is)
 	for _, id := range is.Learners {
 		if !slices.Contains(was.Learners, id) {
 			g.noteReplicaStep("add learner", id)

@@ -18,18 +18,21 @@ func (w *referenceModel) followJoins(before *routing.Topology) {
 	if before == nil {
 		return
 	}
-	if slices.ContainsFunc(before.PendingChanges, mayLowerVoters) {
+	if slices.ContainsFunc(before.PendingChanges, w.mayLowerVoters) {
 		w.loweringAllowedAt = w.sim.now
 	}
 	for _, n := range w.topology.Nodes {
-		if id := consensus.NodeID(n.Id); before.IsJoining(id) && !w.topology.IsJoining(id) {
+		id := consensus.NodeID(n.Id)
+		if wasUnready := before.Node(id) == nil || before.IsJoining(id); wasUnready && !w.topology.IsJoining(id) {
 			w.checkShare(n)
 		}
 	}
 }
 
-func mayLowerVoters(c *shardpb.Change) bool {
-	return c.Kind == shardpb.ChangeKind_CHANGE_REMOVE_NODE || c.Kind == shardpb.ChangeKind_CHANGE_SET_REPLICAS
+// mayLowerVoters is false for a removal that the cluster has queued itself, as it might for a rejoin.
+func (w *referenceModel) mayLowerVoters(c *shardpb.Change) bool {
+	isOperatorsRemoval := c.Kind == shardpb.ChangeKind_CHANGE_REMOVE_NODE && w.ownRemovals[c.Node].GetId() != c.Id
+	return isOperatorsRemoval || c.Kind == shardpb.ChangeKind_CHANGE_SET_REPLICAS
 }
 
 // checkShare reports a node that has become ready although a group still needs it.
@@ -39,6 +42,9 @@ func (w *referenceModel) checkShare(n *shardpb.Node) {
 		return // an operator wants it to have nothing
 	}
 	w.sim.eventCounts["nodes that became ready"]++
+	if !slices.Contains(t.SystemGroup.Replicas, n.Id) {
+		w.sim.reportViolation("%s is ready without a replica of the system group", n.Name)
+	}
 	for _, g := range t.DataGroups {
 		if !slices.Contains(g.Replicas, n.Id) && len(g.Replicas) < t.ReplicationFactor && w.committedMembers(g) != nil {
 			w.sim.reportViolation("%s is ready, but group %d has replicas only on %v", n.Name, g.Group, g.Replicas)
@@ -64,18 +70,21 @@ func (w *referenceModel) isLongGone(node uint64) bool {
 	return false
 }
 
-// checkVoterCount reports a group that a leader has taken from several voters to one, although nobody has removed a
-// node or lowered the number of replicas.
+// checkVoterCount reports a group that a leader has taken from several voters to one, although no operator has removed
+// a node or lowered the number of replicas.
 func (g *replicaShell) checkVoterCount(is consensus.ReplicaStatus) {
 	w := g.node.sim.reference
-	if is.IsChangingMembers || w.topology == nil {
+	if is.IsChangingMembers {
 		return
 	}
-	isLowered := len(is.Voters) == 1 && g.settledVoters > 1
+	isLowered := is.IsLeading && len(is.Voters) == 1 && g.settledVoters > 1
 	g.settledVoters = len(is.Voters)
-	isPending := slices.ContainsFunc(w.topology.PendingChanges, mayLowerVoters)
+	if !isLowered || w.topology == nil {
+		return
+	}
+	isPending := slices.ContainsFunc(w.topology.PendingChanges, w.mayLowerVoters)
 	wasPending := w.loweringAllowedAt != 0 && w.sim.now-w.loweringAllowedAt < majorityNoticeTime
-	if isLowered && !isPending && !wasPending && w.topology.ReplicationFactor > 2 {
+	if !isPending && !wasPending && w.topology.ReplicationFactor > 2 {
 		g.node.sim.reportViolation("R46: group %d is left with the voter %v", g.id, is.Voters)
 	}
 }
