@@ -3,10 +3,12 @@ package transport
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 )
 
 // peerConnection is a connection whose two streams have exchanged hellos.
@@ -109,7 +111,7 @@ func (p *peer) handshake(needed context.Context, addr string, limit time.Duratio
 		err = p.confirmIdentity(c.ctx, cc)
 	}
 	if err == nil {
-		c.requests, c.hello, err = p.openStream(c.ctx, cc, methodRequests)
+		c.requests, c.hello, err = p.openStream(withPadding(c.ctx), cc, methodRequests)
 	}
 	if err == nil {
 		c.messages, _, err = p.openStream(c.ctx, cc, methodMessages)
@@ -121,6 +123,16 @@ func (p *peer) handshake(needed context.Context, addr string, limit time.Duratio
 	c.ipAddr = p.resolvedAddr(c.requests)
 	p.handshakeTime.Store(int64(time.Since(began)))
 	return c, nil
+}
+
+// paddingBytes fills a packet of 1,500 bytes, and is within the limits that proxies have for a header.
+const paddingBytes = 2 << 10
+
+// withPadding makes the handshake of a stream fail on a path that drops full packets because of a wrong MTU. A link
+// would otherwise break at each large message, and return so soon that a leader keeps groups which it cannot serve.
+func withPadding(ctx context.Context) context.Context {
+	// The compression of headers needs 8 bits for an X.
+	return metadata.AppendToOutgoingContext(ctx, "lockd-padding", strings.Repeat("X", paddingBytes))
 }
 
 // snapshotHandshakeLimit returns the time in which the connection for a snapshot must be ready. Raft waits for the
