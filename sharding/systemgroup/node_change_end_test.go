@@ -90,12 +90,15 @@ func TestCancelledJoinContinuesAfterTheNextChange(t *testing.T) {
 	c.runUntil(time.Minute, func() bool { return !c.topologies.Current().IsJoining(4) })
 }
 
-func TestOlderFormatJoinsOnce(t *testing.T) {
+func TestOlderFormatKeepsAJoinOpenUntilAnotherChangeWaits(t *testing.T) {
 	c := newRealm(t, 4, "n1", "n2", "n3")
 	c.setFormat(uint64(oldSingleJoin))
 	c.down = []uint64{4}
 	c.join("n4")
-	c.run()
+	if c.idle(time.Minute); !c.topologies.Current().IsJoining(4) {
+		t.Fatalf("the node is ready after %v", c.sys.State.Changes)
+	}
+	c.ask(addGroupsChange(1))
 	if n := c.sys.findNode(4); n.AwaitsShare {
 		t.Errorf("the state has %v, which the replicas of an older release lack", n)
 	}
