@@ -227,7 +227,9 @@ func describeLostMajority(group consensus.GroupID, missing []string, hasMajority
 	case group != routing.SystemGroup && hasSystemLeader:
 		return fmt.Sprintf("%s: start them; only if they are lost for good, see lockd cluster groups reset %d --lost %s", text, group, strings.Join(missing, ","))
 	}
-	return text + ": start them; only if they are lost for good, see lockd restore --from-data-dir"
+	// A node that was removed together with all its peers hears that from nobody.
+	return text + ": start them, unless other nodes have replaced them and this one; only if they are lost for good, " +
+		"and no node of the cluster serves, see lockd restore --from-data-dir"
 }
 
 // noteLostMajorities corrects the next step of the silent nodes without which a group cannot elect a leader. The
