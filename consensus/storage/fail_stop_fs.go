@@ -170,7 +170,13 @@ func (s *failStopFS) OpenReadWrite(name string, category vfs.DiskWriteCategory, 
 
 func (s *failStopFS) ReuseForWrite(oldname, newname string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	s.fileCheck.announceRemoval(s.PathJoin(oldname))
-	return s.openForWriting("reuse", newname, func() (vfs.File, error) { return s.FS.ReuseForWrite(oldname, newname, category) })
+	return s.openForWriting("reuse", newname, func() (vfs.File, error) {
+		f, err := s.FS.ReuseForWrite(oldname, newname, category)
+		if isGone(err) { // the old file had no data, so it is not worth waiting for
+			return s.FS.Create(newname, category)
+		}
+		return f, err
+	})
 }
 
 func (s *failStopFS) OpenDir(name string) (vfs.File, error) {

@@ -155,3 +155,21 @@ func TestNewFilesWaitForTheDirectory(t *testing.T) {
 		})
 	}
 }
+
+// A script that cleans up old *.log files takes the WALs that wait to be reused. Nobody will put them back.
+func TestWritesContinueWithoutTheSpareWALs(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	s, err := OpenPebble(PebbleConfig{FS: vfs.Default, Dir: dir, MemoryBytes: 1, StallLimit: 10 * time.Second})
+	must(t, err)
+	t.Cleanup(func() { must(t, s.Close()) })
+	must(t, s.CheckFiles())
+	for index := uint64(1); index <= 40; index++ {
+		entry := raftpb.Entry{Index: index, Term: 2, Data: make([]byte, 300<<10)}
+		must(t, s.Write([]GroupWrite{{Group: 9, HardState: hard(2, 0, index), Entries: []raftpb.Entry{entry}}}, true))
+		wals, err := filepath.Glob(filepath.Join(dir, "wal", "*.log"))
+		must(t, err)
+		for _, path := range wals[:len(wals)-1] {
+			must(t, os.RemoveAll(path))
+		}
+	}
+}
