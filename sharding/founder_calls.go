@@ -69,8 +69,12 @@ func (c *memberCalls) mayCreateCluster() bool {
 }
 
 // giveWayToCallers ends the node if a caller's cluster does not expect it as a founder that is merely late.
+//
+// The founders' leader may get no call itself, and creates a cluster if this node stays for the time of listening. With
+// such a time, the node therefore also leaves if it cannot query the caller promptly.
 func (n *Node) giveWayToCallers(ctx context.Context, calls *memberCalls) {
 	var warnedAt time.Time
+	patience := calls.listenTime(&n.cfg) / 4 // a call can take half of that time to arrive
 	for calls != nil && n.IsFounding() {
 		var caller routing.Member
 		select {
@@ -78,12 +82,12 @@ func (n *Node) giveWayToCallers(ctx context.Context, calls *memberCalls) {
 		case <-ctx.Done():
 			return
 		}
-		standing, err := inquire(ctx, &n.cfg, caller.PeerAddr, founding.Inquiry{From: n.cfg.Name, To: caller.Name})
+		standing, err := n.queryCaller(ctx, caller, patience)
 		// A founder registers its store only after it has a topology. Without one, the name is taken by another store.
 		if !n.IsFounding() || ctx.Err() != nil {
 			return
 		}
-		if standing == founding.Taken || standing == founding.Vacant {
+		if standing == founding.Taken || standing == founding.Vacant || err != nil && patience > 0 {
 			n.cfg.Fatal(&RunningClusterError{Caller: caller})
 			return
 		}
@@ -93,4 +97,14 @@ func (n *Node) giveWayToCallers(ctx context.Context, calls *memberCalls) {
 				Msg("a member of a cluster calls this node, which therefore creates none, but cannot query that member")
 		}
 	}
+}
+
+// queryCaller returns what a caller's cluster knows about this node. A limit of 0 means that of any inquiry.
+func (n *Node) queryCaller(ctx context.Context, caller routing.Member, limit time.Duration) (founding.Standing, error) {
+	if limit > 0 {
+		limited, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
+		ctx = limited
+	}
+	return inquire(ctx, &n.cfg, caller.PeerAddr, founding.Inquiry{From: n.cfg.Name, To: caller.Name})
 }

@@ -2,6 +2,7 @@ package sharding
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,6 +14,7 @@ import (
 
 	"lockd/consensus/storage"
 	"lockd/consensus/storage/memstore"
+	"lockd/consensus/transport"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
@@ -173,5 +175,31 @@ func TestR34FoundersWaitForCallsToTheLastOne(t *testing.T) {
 		}
 		requireWaitsFor(t, early[1], "n1")
 		awaitReady(t, append(early, openAgain(t, configs[0]))...)
+	})
+}
+
+// The leader of the founders gets no call itself, and would create a second cluster if n1 stayed.
+func TestR34FounderLeavesIfItCannotQueryItsCaller(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		configs := awaitingConfigs(t, 3)
+		early := []*Node{openAgain(t, configs[1]), openAgain(t, configs[2])}
+		requireWaitsFor(t, early[0], "n1")
+
+		failed, fail := context.WithCancelCause(t.Context())
+		defer fail(nil)
+		configs[0].Fatal = fail
+		last := openAgain(t, configs[0])
+		silent := listen(t)
+		defer silent.Close()
+		calls := &memberCalls{callers: make(chan routing.Member, 1)}
+		calls.note(transport.Hello{Name: "n4", PeerListen: silent.Addr().String()})
+		listening, cancel := context.WithTimeout(t.Context(), calls.listenTime(&last.cfg)/2) // a call can take the rest
+		defer cancel()
+		last.giveWayToCallers(listening, calls)
+		if cause := context.Cause(failed); !errors.As(cause, new(*RunningClusterError)) {
+			t.Fatalf("the founder stays, or has failed with %v", cause)
+		}
+		stopNode(t, last)
+		requireWaitsFor(t, early[1], "n1")
 	})
 }
