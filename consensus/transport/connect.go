@@ -19,6 +19,7 @@ type peerConnection struct {
 	requests, messages grpc.ClientStream
 	hello              Hello  // of the peer
 	ipAddr             string // with the port, if the peer has a DNS name
+	isPadded           bool
 }
 
 func (c *peerConnection) close() {
@@ -61,7 +62,7 @@ func (p *peer) connectTo(ctx context.Context, addr string, elsewhere <-chan *pee
 	needed, abandon := context.WithCancel(ctx)
 	defer abandon()
 	attempt := func(limit time.Duration, isFirst bool) {
-		conn, err := p.handshake(needed, addr, limit)
+		conn, err := p.handshake(needed, addr, limit, isFirst || p.transport.hasPaddedMajority())
 		select {
 		case outcomes <- outcome{conn, err, isFirst}:
 		case <-needed.Done():
@@ -94,12 +95,14 @@ func (p *peer) connectTo(ctx context.Context, addr string, elsewhere <-chan *pee
 
 // handshake is one attempt to connect. It fails after limit, or when needed ends. Neither affects the connection
 // that it returns.
-func (p *peer) handshake(needed context.Context, addr string, limit time.Duration) (*peerConnection, error) {
+func (p *peer) handshake(
+	needed context.Context, addr string, limit time.Duration, isPadded bool,
+) (*peerConnection, error) {
 	cc, err := p.newClientConn(addr)
 	if err != nil {
 		return nil, err
 	}
-	c, began := &peerConnection{cc: cc}, time.Now()
+	c, began := &peerConnection{cc: cc, isPadded: isPadded}, time.Now()
 	c.ctx, c.cancel = context.WithCancelCause(p.ctx)
 	context.AfterFunc(c.ctx, cc.close)
 	defer context.AfterFunc(needed, func() { c.cancel(nil) })()
@@ -110,8 +113,12 @@ func (p *peer) handshake(needed context.Context, addr string, limit time.Duratio
 	} else {
 		err = p.confirmIdentity(c.ctx, cc)
 	}
+	first := c.ctx
+	if isPadded {
+		first = withPadding(c.ctx)
+	}
 	if err == nil {
-		c.requests, c.hello, err = p.openStream(withPadding(c.ctx), cc, methodRequests)
+		c.requests, c.hello, err = p.openStream(first, cc, methodRequests)
 	}
 	if err == nil {
 		c.messages, _, err = p.openStream(c.ctx, cc, methodMessages)
@@ -133,6 +140,21 @@ const paddingBytes = 2 << 10
 func withPadding(ctx context.Context) context.Context {
 	// The compression of headers needs 8 bits for an X.
 	return metadata.AppendToOutgoingContext(ctx, "lockd-padding", strings.Repeat("X", paddingBytes))
+}
+
+// hasPaddedMajority reports whether this node can do without paths that drop full packets. Otherwise it tries those
+// too, because the whole network may be like that, and heartbeats and renewals are small. A single node behind such a
+// path still stays out: its peers have a majority, and make no link to it.
+func (t *Transport) hasPaddedMajority() bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	reached := 1 // this node
+	for _, p := range t.peers {
+		if l := p.activeLink.Load(); l != nil && l.isPadded {
+			reached++
+		}
+	}
+	return reached > (len(t.peers)+1)/2
 }
 
 // snapshotHandshakeLimit returns the time in which the connection for a snapshot must be ready. Raft waits for the

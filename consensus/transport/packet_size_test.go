@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"net"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -26,27 +27,49 @@ func (c *narrowConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
+// startBehindMTU starts three nodes, and returns the first. Its connections to some of the others have an MTU.
+func startBehindMTU(t *testing.T, mtu *atomic.Int64, narrowPeers ...uint64) *Transport {
+	cfgs := configs(t, newPipes(), 3)
+	dial, addrs := cfgs[0].Dialer, cfgs[0].PeerAddresses
+	cfgs[0].Dialer = func(ctx context.Context, addr string) (net.Conn, error) {
+		conn, err := dial(ctx, addr)
+		if err != nil || !slices.ContainsFunc(narrowPeers, func(id uint64) bool { return addrs[id] == addr }) {
+			return conn, err
+		}
+		return &narrowConn{Conn: conn, mtu: mtu}, nil
+	}
+	startNode(t, cfgs[1], &fakeHandler{})
+	startNode(t, cfgs[2], &fakeHandler{})
+	return startNode(t, cfgs[0], &fakeHandler{})
+}
+
 func TestNoLinkOverAPathThatDropsFullPackets(t *testing.T) {
 	useRealLimits(t)
 	synctest.Test(t, func(t *testing.T) {
 		var mtu atomic.Int64
 		mtu.Store(1450)
-		cfgs := configs(t, newPipes(), 2)
-		dial := cfgs[0].Dialer
-		cfgs[0].Dialer = func(ctx context.Context, addr string) (net.Conn, error) {
-			conn, err := dial(ctx, addr)
-			if err != nil {
-				return nil, err
-			}
-			return &narrowConn{Conn: conn, mtu: &mtu}, nil
-		}
-		startNode(t, cfgs[1], &fakeHandler{})
-		one := startNode(t, cfgs[0], &fakeHandler{})
+		one := startBehindMTU(t, &mtu, 2)
 		time.Sleep(5 * time.Second)
 		if one.PeerStatuses()[0].Connected {
 			t.Fatal("the link is up, although it can carry only small messages")
 		}
 		mtu.Store(1 << 20)
 		waitLinks(t, one)
+	})
+}
+
+// If the whole network has a wrong MTU, such links still carry the heartbeats and renewals.
+func TestPathsThatDropFullPacketsServeIfNoMajorityHasOthers(t *testing.T) {
+	useRealLimits(t)
+	synctest.Test(t, func(t *testing.T) {
+		var mtu atomic.Int64
+		mtu.Store(1450)
+		one := startBehindMTU(t, &mtu, 2, 3)
+		time.Sleep(5 * time.Second)
+		for _, p := range one.PeerStatuses() {
+			if !p.Connected {
+				t.Errorf("node %d has no link", p.Node)
+			}
+		}
 	})
 }

@@ -29,6 +29,7 @@ var (
 type peerLink struct {
 	peer          *peer
 	startedAt     time.Time
+	isPadded      bool // its handshake has filled a packet
 	messageQueue  *messageQueue
 	pendingCalls  *pendingCalls
 	watchdog      watchdog
@@ -49,6 +50,7 @@ func (p *peer) connectAndRun() (wasUp bool, err error) {
 	ctx, cancel, requests, messages := c.ctx, c.cancel, c.requests, c.messages
 
 	l := &peerLink{peer: p, startedAt: time.Now(), messageQueue: &messageQueue{frameQueue: newFrameQueue(maxMessageBytes)}}
+	l.isPadded = c.isPadded
 	l.pendingCalls = newPendingCalls(func(pong streamRecord) { l.handlePong(c.hello, pong) })
 	l.reportedLinks.Store(links.Unreported)
 	p.activeLink.Store(l)
