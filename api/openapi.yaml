@@ -897,7 +897,7 @@ paths:
       operationId: cluster
       x-lockd-needs: read
       x-lockd-or-needs: operate
-      summary: Show the nodes, groups and their use, as this node knows them.
+      summary: Show the nodes, groups, their use and `tolerated_failures`, as this node knows them.
       responses:
         "200":
           description: The cluster.

@@ -198,6 +198,9 @@ func (s *site) monitorAndBackUp(t *testing.T) {
 		t.Errorf("the backup makes cron send mail: %q", output)
 	}
 	await("absent(" + noBackup + ")")
+	if output := s.host1.enter(b[3]); !strings.Contains(output, "intact") {
+		t.Errorf("the backup does not pass its check: %q", output)
+	}
 }
 
 var (
