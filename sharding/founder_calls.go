@@ -3,6 +3,7 @@ package sharding
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -50,6 +51,18 @@ func (c *memberCalls) listenTime(cfg *Config) time.Duration {
 	return timeouts.ScaleTimeout(foundersListenTime)
 }
 
+// patienceWith returns the time in which this node must query a caller or leave, or 0 if it may stay.
+//
+// The founders' leader may get no call itself, and creates a cluster if this node stays for the time of listening. It
+// cannot do that if the caller is one of the nodes that it awaits. A late founder may then be slow to reach its peers.
+func (c *memberCalls) patienceWith(caller routing.Member, cfg *Config) time.Duration {
+	isCaller := func(m routing.Member) bool { return m.Name == caller.Name && m.PeerAddr == caller.PeerAddr }
+	if slices.ContainsFunc(cfg.Cluster.InitialMembers, isCaller) {
+		return 0
+	}
+	return c.listenTime(cfg) / 4 // a call can take half of that time to arrive
+}
+
 // note does not block. Callers retry, so a call that is dropped comes again.
 func (c *memberCalls) note(caller transport.Hello) {
 	if c == nil {
@@ -69,12 +82,9 @@ func (c *memberCalls) mayCreateCluster() bool {
 }
 
 // giveWayToCallers ends the node if a caller's cluster does not expect it as a founder that is merely late.
-//
-// The founders' leader may get no call itself, and creates a cluster if this node stays for the time of listening. With
-// such a time, the node therefore also leaves if it cannot query the caller promptly.
+// It also does so if it cannot query the caller in time: see patienceWith.
 func (n *Node) giveWayToCallers(ctx context.Context, calls *memberCalls) {
 	var warnedAt time.Time
-	patience := calls.listenTime(&n.cfg) / 4 // a call can take half of that time to arrive
 	for calls != nil && n.IsFounding() {
 		var caller routing.Member
 		select {
@@ -82,19 +92,20 @@ func (n *Node) giveWayToCallers(ctx context.Context, calls *memberCalls) {
 		case <-ctx.Done():
 			return
 		}
+		patience := calls.patienceWith(caller, &n.cfg)
 		standing, err := n.queryCaller(ctx, caller, patience)
 		// A founder registers its store only after it has a topology. Without one, the name is taken by another store.
 		if !n.IsFounding() || ctx.Err() != nil {
-			return
-		}
-		if standing == founding.Taken || standing == founding.Vacant || err != nil && patience > 0 {
-			n.cfg.Fatal(&RunningClusterError{Caller: caller})
 			return
 		}
 		if err != nil && time.Since(warnedAt) >= awaitedReminder {
 			warnedAt = time.Now()
 			n.cfg.Logger.Warn().Err(err).Str("peer", caller.Name).Str("addr", caller.PeerAddr).
 				Msg("a member of a cluster calls this node, which therefore creates none, but cannot query that member")
+		}
+		if standing == founding.Taken || standing == founding.Vacant || err != nil && patience > 0 {
+			n.cfg.Fatal(&RunningClusterError{Caller: caller})
+			return
 		}
 	}
 }

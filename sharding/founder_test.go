@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -201,5 +202,31 @@ func TestR34FounderLeavesIfItCannotQueryItsCaller(t *testing.T) {
 		}
 		stopNode(t, last)
 		requireWaitsFor(t, early[1], "n1")
+	})
+}
+
+// No second cluster can be created without the callers, so a founder has time to query them, even with slow DNS.
+func TestR34LateFounderStaysIfOtherFoundersAreSlowToReach(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		configs := awaitingConfigs(t, 3)
+		configs[0].Cluster.AwaitAllMembers, configs[1].Cluster.AwaitAllMembers = false, false
+		awaitReady(t, openAgain(t, configs[0]), openAgain(t, configs[1]))
+
+		failed, fail := context.WithCancelCause(t.Context())
+		defer fail(nil)
+		late, dial := configs[2], configs[2].Dialer
+		late.Fatal = fail
+		late.Dialer = func(ctx context.Context, addr string) (net.Conn, error) {
+			select {
+			case <-time.After(foundersListenTime):
+				return dial(ctx, addr)
+			case <-ctx.Done():
+				return nil, ctx.Err()
+			}
+		}
+		awaitReady(t, openAgain(t, late))
+		if cause := context.Cause(failed); cause != nil {
+			t.Fatalf("the late founder has failed: %v", cause)
+		}
 	})
 }
