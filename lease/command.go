@@ -42,7 +42,7 @@ func DecodeCommand(data []byte) (*leasepb.Command, error) {
 }
 
 // operation is the part of a command that depends on its kind. Each kind has a type for its
-// protobuf message. The type can have more methods: see operation_kinds.go.
+// protobuf message. The type can have more methods: see command_kinds.go.
 type operation interface {
 	// validate returns the problem of a malformed command, which the API never proposes, or "".
 	validate() string

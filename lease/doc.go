@@ -1,11 +1,26 @@
 // Package lease is the replicated state machine of one raft group. It stores the group's
 // leases, its locks with their holders and queues, transactions, idempotency keys, and the
-// records of lanes (lane.go).
+// records of lanes (batch_lane.go).
 //
 // The package is pure: Apply depends only on the state and the log entry. It has no
 // clock, and knows neither raft nor HTTP nor the other groups. Apply returns timers
 // (Outcome.Timers) to its caller. The group's leader measures them, and proposes the
 // entries that end a lease, a wait, a lock-delay, an idempotency key or the record of a lane.
+//
+// # Files
+//
+// A file's prefix is its subject. Read the eight files of the first row first, in that order: they are a whole lock
+// service. Each later row adds to it.
+//
+//	state.go, command.go, lease.go, lock.go, lock_entry.go, acquire.go, release.go, lease_end.go
+//	acquire_*, lock_*, slot*  queues, and the kinds of locks
+//	key*, batch*              retries that take effect once
+//	lease_*, txn*, release_*  leases and locks in different groups
+//	move*                     ranges that change their group
+//	limit_*                   what a full or busy group refuses
+//	snapshot*, restore*       the encoding of the state, and recovery
+//	view*, history*           reads and reports, on which no grant depends
+//	old_*                     the rules of earlier formats
 //
 // # Records
 //
@@ -23,7 +38,7 @@
 //	intent         txn_prepare.go    replacement      the coordinator's Prepare and Finish
 //	endedLease     lease_end.go      replacement      the end of a lease, until other groups have dropped it
 //	keyRecord      key_record.go     setKeyRecord     the events in key_states.go
-//	laneRecord     lane.go           replacement      batches; the leader's AgeRecords
+//	laneRecord     batch_lane.go     replacement      batches; the leader's AgeRecords
 //
 // The indexes and totals in state_derived.go follow from the records, and are rebuilt from a snapshot.
 //
@@ -31,10 +46,10 @@
 //
 //  1. State.Apply (state.go) raises the group's format if the command names a newer one.
 //  2. applyOperation validates the operation (command.go), and checks its term and that the group owns its namespaces.
-//  3. A command with a key or a number looks up its record (session.go). A retry usually ends here.
+//  3. A command with a key or a number looks up its record (key.go). A retry usually ends here.
 //  4. The operation's apply method changes the records: see applyAcquire (acquire.go) and releaseLocks
-//     (lock_release.go). It notes which locks may have become available.
-//  5. endEntry grants those locks to their queues, within the entry's budget (budget.go).
+//     (release.go). It notes which locks may have become available.
+//  5. endEntry grants those locks to their queues, within the entry's budget (limit_work.go).
 //  6. The Outcome has the result, the events, the timers, and the results of requests that waited.
 //
 // # Earlier releases
@@ -51,7 +66,7 @@
 //  3. the tokens granted for one lock strictly increase, and none is above the group's
 //     counter;
 //  4. a queue is in order of arrival, and a request that can be granted does not wait,
-//     unless an entry ran out of its budget (budget.go);
+//     unless an entry ran out of its budget (limit_work.go);
 //  5. a request for several locks gets all of them or none, or one of its alternatives: while it
 //     waits, it is in the queue of each lock that its lease does not hold;
 //  6. a lock without holders, queue, intent, rank and lock-delay has no record, and a one-shot
@@ -71,6 +86,4 @@
 //
 // All methods of State must be called by one goroutine. Any goroutine may encode a
 // Snapshot while Apply runs.
-//
-// Reads are in view.go, the encoding of the state in snapshot.go, and its invariants in state_check.go.
 package lease

@@ -47,7 +47,7 @@ type keyRecord struct {
 	index           uint64 // identifies the record for ForgetKeys; 0 while it is pending
 	remainingMillis int64  // what was left at the last move or checkpoint, or 0
 	waitMillis      int64  // a numbered, superseding or withdrawn acquire may be sent again for so much longer
-	isInSpare       bool   // it counts towards the spare, and not the budget for keys (key_budget.go)
+	isInSpare       bool   // it counts towards the spare, and not the budget for keys (limit_keys.go)
 
 	// Only for acquires.
 	isRepeated  bool       // the grant was not new to the request
@@ -213,7 +213,7 @@ func (s *State) dropPendingKey(ref keyRef) {
 }
 
 // forgetKeys deletes keys when their retention has ended on the leader's clock. Its timers date from before
-// format 7; see retention.go.
+// format 7; see key_retention.go.
 type forgetKeys struct{ *leasepb.ForgetKeys }
 
 func (cmd forgetKeys) validate() string {

@@ -48,7 +48,7 @@ type lockRecord struct {
 	intent *intent
 	// slots is set while the lock has a pool or a taken slot (slot.go).
 	slots *slotTable
-	// barrier is set while a forced release waits for other groups (lock_barrier.go). It is never changed in place.
+	// barrier is set while a forced release waits for other groups (release_barrier.go). It is never changed in place.
 	barrier *lockDelay
 	// newest is set once a superseding acquire was queued or granted (acquire_supersede.go).
 	newest *newestRequest

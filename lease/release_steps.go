@@ -20,7 +20,7 @@ import (
 //   - FORGET deletes the record at home if no step found anything, because refusals are not remembered. A later
 //     request with the key gets another number, and so does not see the old parts.
 //
-// A step that finds nothing may have no room for its key (key_budget.go). Then PROBE asks the remaining namespaces
+// A step that finds nothing may have no room for its key (limit_keys.go). Then PROBE asks the remaining namespaces
 // whether the release ends anything, and if so, the steps continue with EndsSomething and are not refused.
 
 // ReleaseStepsFormat is the first format with releases in steps.

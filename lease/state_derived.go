@@ -26,7 +26,7 @@ type derivedState struct {
 	jobHolders            *btree.BTreeG[*lockEntry] // see indexJobHolder
 	firstRuns             *FirstRuns                // a view of jobHolders; nil if it is outdated
 	leasesByMaker         leaseCounts
-	// These find the leases that use a namespace other than their home (lease_index.go).
+	// These find the leases that use a namespace other than their home (view_lease_index.go).
 	guestEntries           *btree.BTreeG[*lockEntry]
 	remoteNamespacesByName *btree.BTreeG[namespaceLease]
 	laneRetentions         retentionIndex
@@ -40,7 +40,7 @@ type totals struct {
 	furtherAlternatives int
 	remoteLeaseCount    int
 	lostLockCount       int   // in the records of all leases
-	recordBytes         int64 // size of most records, in bytes (state_size.go)
+	recordBytes         int64 // size of most records, in bytes (limit_size.go)
 	laneBytes           int64 // what the records of lanes take of their budget
 	laneMemoryBytes     int64 // with the copies of moves
 	rankCount           int

@@ -33,7 +33,7 @@ const (
 )
 
 // stateBytes returns the size of the group's records, in O(1). Records that are few or
-// short-lived are not counted, nor are keys, which have their own budget (key_budget.go).
+// short-lived are not counted, nor are keys, which have their own budget (limit_keys.go).
 func (s *State) stateBytes() int64 {
 	size := s.derived.recordBytes + s.derived.rankBytes
 	if s.followsOldRule(oldKeysAmongLocks) {
