@@ -346,7 +346,7 @@ func (s *Server) getWaits(x *requestContext, r *http.Request) error {
 		return q.err
 	}
 	mayReadAll := x.caller.May(access.Need{Verb: access.Read})
-	if scan := waitscan.ResultOf(r.Context()); scan != nil {
+	if scan := pagequery.Of(r.Context()).Waits; scan != nil {
 		var err error
 		if *scan, err = s.waitScanner.Scan(r.Context()); err != nil {
 			return err

@@ -4,7 +4,7 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"lockd/httpapi/internal/reopen"
+	"lockd/httpapi/internal/pagequery"
 )
 
 func TestReopeningAlwaysBoundsTheTokens(t *testing.T) {
@@ -13,7 +13,8 @@ func TestReopeningAlwaysBoundsTheTokens(t *testing.T) {
 		server := prepare(t, svc).server
 		r := localRequest("POST", "/v1/namespaces/jobs/locks/x/force-release", `{"reason":"r","lock_delay":"0s"}`)
 		response := httptest.NewRecorder()
-		server.Handler().ServeHTTP(response, r.WithContext(reopen.WithLastToken(r.Context(), shown)))
+		ctx := pagequery.With(r.Context(), pagequery.Options{LastToken: &shown})
+		server.Handler().ServeHTTP(response, r.WithContext(ctx))
 		if len(svc.sent()) != 1 || svc.last().GetForceRelease().GetLastToken() != want {
 			t.Errorf("after token %d: sent %v, want the bound %d: %s", shown, svc.sent(), want, response.Body)
 		}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
-	"lockd/httpapi/internal/reopen"
+	"lockd/httpapi/internal/pagequery"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )
@@ -273,7 +273,7 @@ func (s *Server) forceReleaseLock(x *requestContext, r *http.Request, req *force
 		Reason: string(req.Reason),
 
 		LockDelayMs: req.lockDelayMs(),
-		LastToken:   reopen.LastToken(r.Context()),
+		LastToken:   pagequery.Of(r.Context()).TokenBound(),
 	}
 	cmd := &leasepb.Command{Ending: x.forcedEnding(), Op: &leasepb.Command_ForceRelease{ForceRelease: op}}
 	forced, err := s.executeWithKey(r.Context(), x, r, cmd)

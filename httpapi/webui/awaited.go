@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"lockd/api"
+	"lockd/httpapi/internal/pagequery"
 	"lockd/httpapi/internal/waitscan"
 )
 
@@ -20,8 +21,8 @@ type awaitedLock struct {
 
 func (c restCaller) scanWaits() (*waitscan.Result, error) {
 	scan := new(waitscan.Result)
-	r := c.newRequest(http.MethodGet, "/v1/waits", http.NoBody)
-	_, err := c.send(r.WithContext(waitscan.WithResult(r.Context(), scan)))
+	c = c.with(pagequery.Options{Waits: scan})
+	_, err := c.send(c.newRequest(http.MethodGet, "/v1/waits", http.NoBody))
 	return scan, err
 }
 

@@ -9,7 +9,7 @@ import (
 	"strconv"
 
 	"lockd/api"
-	"lockd/httpapi/internal/reopen"
+	"lockd/httpapi/internal/pagequery"
 )
 
 // openLock ends the lock-delay that the page has shown, and no later one.
@@ -50,7 +50,7 @@ func (c restCaller) endLockDelay(name api.LockName, lastToken uint64, reason str
 	if err != nil {
 		return err
 	}
-	r := c.newRequest(http.MethodPost, name.Path()+"/force-release", bytes.NewReader(body))
-	_, err = c.send(r.WithContext(reopen.WithLastToken(r.Context(), lastToken)))
+	c = c.with(pagequery.Options{LastToken: &lastToken})
+	_, err = c.send(c.newRequest(http.MethodPost, name.Path()+"/force-release", bytes.NewReader(body)))
 	return err
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"lockd/api"
+	"lockd/httpapi/internal/pagequery"
 	"lockd/httpapi/internal/waitscan"
 )
 
@@ -54,7 +55,7 @@ func (f *fakeREST) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case path == "/v1/cluster/activity":
 		f.write(w, f.activity)
 	case path == "/v1/waits":
-		*waitscan.ResultOf(r.Context()) = waitscan.Result{Waits: f.waits, IsCut: f.hasMoreWaits}
+		*pagequery.Of(r.Context()).Waits = waitscan.Result{Waits: f.waits, IsCut: f.hasMoreWaits}
 	case path == "/v1/jobs":
 		f.writeJobs(w, r.URL.Query())
 	case path == "/v1/namespaces":

@@ -18,10 +18,10 @@ var layers = [][]string{
 	{"bench/load", "consulapi", "httpapi", "httpapi/webui", "internal/listener", "sharding"},
 	{"sharding/datagroup", "sharding/systemgroup"},
 	{"internal/jobtext", "internal/listener/handshake", "sharding/routing"},
-	{"httpapi/guard", "httpapi/internal/reopen", "httpapi/internal/waitscan", "internal/hostleases", "sharding/ring"},
+	{"httpapi/guard", "httpapi/internal/pagequery", "internal/hostleases", "sharding/ring"},
 	{"internal/nodetrouble"},
 	{"client", "cmd/lockd/cli", "consensus", "internal/capacity", "internal/jobverdict", "internal/oidc", "metrics"},
-	{"consensus/transport"},
+	{"consensus/transport", "httpapi/internal/waitscan"},
 	{"internal/cmdline", "internal/founding", "internal/scheduled", "httpapi/internal/leasemakers"},
 	{"consensus/storage", "internal/longlease", "internal/overdue"},
 	{
@@ -29,7 +29,7 @@ var layers = [][]string{
 		"internal/misconfig", "internal/pki", "internal/source", "internal/supervisor", "lease",
 	},
 	{
-		"httpapi/internal/pagequery", "internal/batchstream",
+		"internal/batchstream",
 		"docs", "internal/boundedlog", "internal/formats", "internal/holding", "internal/links",
 		"internal/clocks", "internal/literal", "internal/lockhistory",
 		"internal/overload", "internal/platform",

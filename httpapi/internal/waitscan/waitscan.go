@@ -1,15 +1,11 @@
 // Package waitscan lets a web page examine more waits than a response of the REST API may have.
 //
 // The API lists the longest waits, and those are often healthy: standbys wait for months. To find the few that are in
-// trouble, the page adds a Result to the context of its request. The handler authorizes and filters as always, but
-// fills in the Result instead of encoding megabytes of JSON.
+// trouble, the page passes a Result in pagequery.Options. The handler authorizes and filters as always, but fills in
+// the Result instead of encoding megabytes of JSON.
 package waitscan
 
-import (
-	"context"
-
-	"lockd/api"
-)
+import "lockd/api"
 
 // MaxWaits bounds the waits that one scan reads, the longest ones.
 const MaxWaits = 10_000
@@ -20,17 +16,4 @@ type Result struct {
 	// IsCut reports that there are shorter waits. It is false for a caller who may not read all locks, because the
 	// waits for other locks could be the cause.
 	IsCut bool
-}
-
-type resultKey struct{}
-
-// WithResult makes GET /v1/waits fill in result.
-func WithResult(ctx context.Context, result *Result) context.Context {
-	return context.WithValue(ctx, resultKey{}, result)
-}
-
-// ResultOf returns the Result of WithResult, or else nil.
-func ResultOf(ctx context.Context) *Result {
-	result, _ := ctx.Value(resultKey{}).(*Result)
-	return result
 }
