@@ -46,16 +46,8 @@ func (x *requestContext) markJWTLease(l *leasepb.NewLease) {
 	}
 }
 
-// readHomeLease reads a lease without depending on the groups of its locks, if the service can.
-func (s *Server) readHomeLease(ctx context.Context, id lease.ID) (*leasepb.LeaseView, error) {
-	if home, ok := s.service.(HomeLeaseService); ok {
-		return home.ReadHomeLease(ctx, id)
-	}
-	return s.service.ReadLease(ctx, id)
-}
-
 func (s *Server) readLeaseMaker(ctx context.Context, id lease.ID) (string, error) {
-	view, err := s.readHomeLease(ctx, id)
+	view, err := s.service.ReadHomeLease(ctx, id)
 	if err != nil || !view.MadeWithJwt {
 		return "", err
 	}

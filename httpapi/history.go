@@ -9,11 +9,10 @@ import (
 )
 
 func (s *Server) getHistory(x *requestContext, r *http.Request) error {
-	service, ok := s.service.(HistoryService)
-	if !ok {
+	if s.service.history == nil {
 		return errNoRoute
 	}
-	history, err := service.ReadHistory(r.Context(), x.namespace, x.pathVars[1])
+	history, err := s.service.history.ReadHistory(r.Context(), x.namespace, x.pathVars[1])
 	if err != nil {
 		return err
 	}

@@ -85,17 +85,13 @@ func (v verdictReader) ReadLock(ctx context.Context, name api.LockName) (*leasep
 }
 
 func (v verdictReader) ReadLease(ctx context.Context, id lease.ID) (*leasepb.LeaseView, error) {
-	read := v.x.server.service.ReadLease
-	if service, ok := v.x.server.service.(HomeLeaseService); ok {
-		read = service.ReadHomeLease
-	}
-	view, err := read(ctx, id)
+	view, err := v.x.server.service.ReadHomeLease(ctx, id)
 	return view, v.forCaller(err)
 }
 
 func (v verdictReader) ReadHolds(ctx context.Context, name api.LockName) ([]api.Hold, error) {
-	service, ok := v.x.server.service.(HistoryService)
-	if !ok {
+	service := v.x.server.service.history
+	if service == nil {
 		return nil, errNotOffered
 	}
 	history, err := service.ReadHistory(ctx, name.Namespace, name.Lock)

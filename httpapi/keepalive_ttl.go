@@ -76,7 +76,7 @@ func (s *Server) checkRepeatedTTL(ctx context.Context, id lease.ID, ttl keepaliv
 	if ttl.ifDifferent == nil {
 		return nil
 	}
-	view, err := s.readHomeLease(ctx, id)
+	view, err := s.service.ReadHomeLease(ctx, id)
 	if errors.Is(err, lease.ErrLeaseNotFound) {
 		return lease.ErrLeaseNotFound // as the renewal would
 	}

@@ -55,8 +55,8 @@ func (s *Server) renewBySecret(
 		}
 	}
 	var renewed lease.KeepaliveResult
-	if locks, ok := s.service.(LockKeepaliveService); ok && len(checks) > 0 {
-		renewed = locks.KeepaliveLocks(r.Context(), id, checks)
+	if len(checks) > 0 {
+		renewed = s.service.KeepaliveLocks(r.Context(), id, checks)
 	} else {
 		renewed = s.service.Keepalive(r.Context(), []lease.ID{id})[0]
 	}

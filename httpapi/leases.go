@@ -132,27 +132,20 @@ func (s *Server) readLeases(
 	if namespace != "" && !x.mayReadNamespace(namespace) {
 		return nil, "", nil // a lease that is visible through one of its locks would give its home away
 	}
-	if index, hasIndex := s.service.(LongLeaseService); hasIndex && filter.longOnly {
-		return index.ListLongLeases(r.Context(), namespace, after, limit)
+	switch ctx := r.Context(); {
+	case filter.longOnly:
+		return s.service.ListLongLeases(ctx, namespace, after, limit)
+	case filter.page.DayLeasesOnly:
+		return s.service.ListDayLeases(ctx, namespace, after, limit)
+	case !x.caller.May(access.Need{Verb: access.Read}): // the groups must not get its text: see search.go
+		return s.service.ListLeasesMatching(ctx, x.readablePatterns(), namespace, after, limit)
+	case filter.owner == "":
+		return s.service.ListLeases(ctx, namespace, after, limit)
+	case filter.page.IgnoreCase:
+		return s.service.ListLeasesOfOwnerInAnyCase(ctx, filter.owner, namespace, after, limit)
+	default:
+		return s.service.ListLeasesOfOwner(ctx, filter.owner, namespace, after, limit)
 	}
-	pageSearch, hasPageSearch := s.service.(PageSearchService)
-	if hasPageSearch && filter.page.DayLeasesOnly {
-		return pageSearch.ListDayLeases(r.Context(), namespace, after, limit)
-	}
-	search, canSearch := s.service.(LeaseSearchService)
-	mayReadAll := x.caller.May(access.Need{Verb: access.Read})
-	if mayReadAll && filter.owner != "" {
-		if hasPageSearch && filter.page.IgnoreCase {
-			return pageSearch.ListLeasesOfOwnerInAnyCase(r.Context(), filter.owner, namespace, after, limit)
-		}
-		if canSearch && !filter.page.IgnoreCase {
-			return search.ListLeasesOfOwner(r.Context(), filter.owner, namespace, after, limit)
-		}
-	}
-	if !canSearch || mayReadAll {
-		return s.service.ListLeases(r.Context(), namespace, after, limit)
-	}
-	return search.ListLeasesMatching(r.Context(), x.readablePatterns(), namespace, after, limit)
 }
 
 // writeLeaseView writes the members of a lease that every client may see.

@@ -107,9 +107,7 @@ func needsMoreChecks(checks []*lease.LockCheck) bool {
 
 // decideOpenChecks gives each check a result, unless it finds a loss first.
 func (s *Server) decideOpenChecks(ctx context.Context, id lease.ID, checks []*lease.LockCheck) {
-	if locks, ok := s.service.(LockKeepaliveService); ok {
-		locks.CheckLocks(ctx, id, checks)
-	}
+	s.service.CheckLocks(ctx, id, checks)
 	if !needsMoreChecks(checks) {
 		return
 	}
