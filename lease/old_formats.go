@@ -9,7 +9,7 @@ package lease
 // Code that only old logs or old nodes reach is in the other files named old_*.go.
 //
 // To change what an entry does, name the released behaviour here, with the last released format as its value. Raise
-// Format if it is released. Then add a log that fails without the rule (docs/design/testing-releases.md). Nothing else
+// Format if it is released. Then add a log that fails without the rule (CONTRIBUTING.md has the steps). Nothing else
 // in the package may branch on a format.
 
 // firstFormat is the format of a group until a command names another one. Version 0.1.0 named none.
@@ -181,6 +181,7 @@ const (
 const (
 	// oldNoMonitoredJobs: the history ignores overdue_after, does not tell a job that recurs from a name that is used
 	// once, and lets plain holds push out a lock's last run.
+	// Its entries mark no lock as monitored or as used once, and so evict by the rule of format 9.
 	oldNoMonitoredJobs oldRule = 9
 	// oldNoRaisedTTLs: a lease forgets that its TTL was raised, so a forced release with the earlier TTL is not extended.
 	oldNoRaisedTTLs oldRule = 9

@@ -8,6 +8,16 @@ import (
 
 // Earlier releases stored idempotency keys in other places, and under other hashes. A retry after an upgrade must find
 // them there, or it would take effect a second time (R8).
+//
+// A lease from before format 6 can have the keys of its acquires at home, and not with their locks. So the registration
+// (R29) looks up every new key of that lease there, and the acquire continues at home if the key is found. It also
+// continues there if it meets a transaction of the lease, and the home group then stores the new key if the transaction
+// is still pending. In this one case, a concurrent try that misses the transaction can take effect too. The home
+// refuses any other new key for another namespace, and the node starts again at the group of the lock.
+//
+// A withdrawal (R30) must find such a key too. If the group of the lock cannot rule out that the key is at home, it
+// voids the key, and the serving node sends the withdrawal to the home group as well. A grant from before format 6 has
+// no recipients, and stays.
 
 // keyHashes returns the hashes by which the key and the body are recognized.
 func (s *State) keyHashes(home uint64, k *leasepb.IdempotencyKey) (hash, body KeyHash) {

@@ -18,6 +18,18 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
+// Every alert must have these tests:
+//
+//   - deploy/lockd.rules_test.yml checks its thresholds and delays with made-up samples, also with ranges that are open
+//     on the left as in Prometheus 3.
+//   - TestNoAlertClearsWhenItsTroubleGetsWorse checks that it keeps firing when nodes, leaders or targets disappear,
+//     and clears afterwards. TestHealthyClusterHidesNoAlertOfAnother checks the same beside a second cluster.
+//   - TestAlerts or TestSlowAlerts in test/e2e checks that real trouble makes it pending under Debian's Prometheus, and
+//     that the repair clears it.
+//
+// The scenarios on real nodes that wait for minutes have the tag soak; the longest takes 16 minutes. Further ones
+// require that contention, a rolling restart and the recipes fire no alert.
+
 // scrapes has the samples of one moment, by instance and time series. A node without an entry is not a target.
 type scrapes map[string]map[string]float64
 

@@ -3,4 +3,23 @@
 // A client is driven through its adapter (package adapter), and reaches real nodes through a proxy that injects
 // faults. Scenarios check what the client tells its user, and what a rival for the same lock gets. They do not check
 // which requests the client sends. docs/design/testing.md describes the suite, which needs the build tag conformance.
+//
+// scenarios_test.go lists the scenarios. The subtests under wrong give the Go client a flaw, such as ignoring lost, and
+// require that a scenario fails. Java has no fallbacks for older nodes, so it leaves out the scenarios marked
+// isForOlderNodes.
+//
+// The scenarios named job-* hold each library's call for a scheduled job, and lockd run, to the same rules. Those with
+// older-node in their name test the fallback for nodes that send no verdict. job-forgotten-key needs an outage of 95 s,
+// so -skip Conformance//job-forgotten-key shortens a run.
+//
+// Those named nested-* make calls inside the blocks of other calls. nested-programs runs seeded random trees of them,
+// with errors, cancellations and losses, against a fenced store.
+//
+// Those named trouble-* disturb the process of a holder, or fill its proxy. Each also runs against three secured nodes.
+// test/conformance/troubles_test.go has the table, which says where a runtime cannot have a trouble, or dies of it.
+// They need Linux, and start when the other scenarios have ended.
+//
+// Two scenarios test R47: dead-waiters counts a waiter's requests and the grants that expire unused, and living-waiters
+// watches the queue while the client's network is interrupted. Where a loaded machine can fail a correct client, a
+// scenario allows several attempts, all of which a wrong client fails.
 package conformance

@@ -60,6 +60,26 @@ func (r *repository) has(name string) bool {
 	return isFile || r.dirs[name]
 }
 
+// ruleSection is the text of one rule on a design page.
+type ruleSection struct {
+	page, id, title, text string
+}
+
+// rules returns the rules of all design pages, in the order of the pages' names.
+func (r *repository) rules() (rules []ruleSection) {
+	for _, page := range slices.Sorted(maps.Keys(r.files)) {
+		if path.Dir(page) != path.Dir(protocol) {
+			continue
+		}
+		for _, text := range strings.Split(r.files[page], "\n## ")[1:] {
+			if m := ruleHeading.FindStringSubmatch(text); m != nil {
+				rules = append(rules, ruleSection{page: page, id: m[1], title: m[2], text: text})
+			}
+		}
+	}
+	return rules
+}
+
 // goText returns the comments and string literals of a Go file, and its identifiers.
 func goText(src string) (text string, identifiers []string) {
 	file := token.NewFileSet().AddFile("", -1, len(src))
@@ -79,8 +99,8 @@ func goText(src string) (text string, identifiers []string) {
 }
 
 var (
-	rule      = regexp.MustCompile(`^(R-time|R[0-9]{1,2}|S[0-9])$`)
-	ruleEntry = regexp.MustCompile(`(?m)^(?:### (R[^ :]+): |\| (S[0-9]) )`)
+	rule       = regexp.MustCompile(`^(R-time|R[0-9]{1,2}|S[0-9])$`)
+	promiseRow = regexp.MustCompile(`(?m)^\| (S[0-9]) `)
 )
 
 // citations lists the rules and promises that a text names, each once and in order. A citation is a word of its own,
@@ -110,14 +130,17 @@ func isProduct(name string) bool {
 		!strings.HasPrefix(name, "internal/") && !strings.HasPrefix(name, "test/") && !strings.HasPrefix(name, "docs/")
 }
 
-// Every rule that a file cites has an entry in docs/design/protocol.md, and the code that keeps a rule cites it.
+// Every rule that a file cites has an entry on a design page, and the code that keeps a rule cites it.
 func TestRulesHaveEntries(t *testing.T) {
 	r := readRepository(t)
 	entries := make(map[string]bool) // whether the product's code cites it
-	for _, m := range ruleEntry.FindAllStringSubmatch(r.files[protocol], -1) {
-		id := m[1] + m[2]
+	ids := firstGroups(promiseRow, r.files[protocol])
+	for _, section := range r.rules() {
+		ids = append(ids, section.id)
+	}
+	for _, id := range ids {
 		if _, twice := entries[id]; twice {
-			t.Errorf("%s has two entries for %s", protocol, id)
+			t.Errorf("the design pages have two entries for %s", id)
 		}
 		entries[id] = false
 	}
@@ -131,7 +154,7 @@ func TestRulesHaveEntries(t *testing.T) {
 		}
 		for _, id := range citations(text) {
 			if _, found := entries[id]; !found {
-				t.Errorf("%s cites %s, which has no entry in %s", name, id, protocol)
+				t.Errorf("%s cites %s, which has no entry on a design page", name, id)
 			} else if isProduct(name) {
 				entries[id] = true
 			}
@@ -139,13 +162,13 @@ func TestRulesHaveEntries(t *testing.T) {
 	}
 	for _, id := range slices.Sorted(maps.Keys(entries)) {
 		if strings.HasPrefix(id, "R") && !entries[id] {
-			t.Errorf("%s has an entry for %s, which no code cites", protocol, id)
+			t.Errorf("the design pages have an entry for %s, which no code cites", id)
 		}
 	}
 }
 
 var (
-	ruleHeading    = regexp.MustCompile(`(?m)^### (R[^ :]+): `)
+	ruleHeading    = regexp.MustCompile(`^(R-time|R[0-9]+): (.*)`)
 	ruleInTestName = regexp.MustCompile(`^Test(R[0-9]+|RTime)`)
 	codeSpan       = regexp.MustCompile("`([^`]+)`")
 )
@@ -214,9 +237,9 @@ func TestEveryRuleHasATest(t *testing.T) {
 			tested[id] = true
 		}
 	}
-	for _, m := range ruleHeading.FindAllStringSubmatch(r.files[protocol], -1) {
-		if !tested[m[1]] {
-			t.Errorf("no test names %s, in its name or in its comment", m[1])
+	for _, section := range r.rules() {
+		if !tested[section.id] {
+			t.Errorf("no test names %s, in its name or in its comment", section.id)
 		}
 	}
 }
@@ -237,18 +260,14 @@ func TestSearchFindsTheTestsOfARule(t *testing.T) {
 	}
 }
 
-// The table at the top of the protocol links to every rule, under the words of its heading.
+// The index in the protocol links to every rule, under the words of its heading.
 func TestProtocolListsEveryRule(t *testing.T) {
-	text := readRepository(t).files[protocol]
-	top, _, _ := strings.Cut(text, "\n## ")
-	for line := range strings.Lines(text) {
-		if !ruleHeading.MatchString(line) {
-			continue
-		}
-		id, title, _ := strings.Cut(strings.TrimSpace(strings.TrimPrefix(line, "###")), ": ")
-		for anchor := range anchors(line) {
-			if cell := "| [" + id + "](#" + anchor + "): " + title + " |"; !strings.Contains(top, cell) {
-				t.Errorf("the table of rules in %s lacks %s", protocol, cell)
+	r := readRepository(t)
+	for _, section := range r.rules() {
+		for anchor := range anchors("## " + section.id + ": " + section.title) {
+			item := "- [" + section.id + "](" + path.Base(section.page) + "#" + anchor + "): " + section.title + "\n"
+			if !strings.Contains(r.files[protocol], item) {
+				t.Errorf("the index of rules in %s lacks %s", protocol, item)
 			}
 		}
 	}

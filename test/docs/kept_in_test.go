@@ -23,9 +23,8 @@ func keptIn(section string) (files []string) {
 // rulesWithoutCode describes the rules of the protocol that do not lead a reader to their code. A file that merely
 // exists may have lost that code to another, so one of a rule's files must also cite it.
 func (r *repository) rulesWithoutCode() (problems []string) {
-	for _, section := range strings.Split(r.files[protocol], "\n### ")[1:] {
-		id, _, _ := strings.Cut(section, ":")
-		files := keptIn(section)
+	for _, section := range r.rules() {
+		id, files := section.id, keptIn(section.text)
 		if len(files) < 1 || len(files) > 2 {
 			problems = append(problems, fmt.Sprintf("%s is kept in %d files, want one or two", id, len(files)))
 			continue
@@ -60,7 +59,7 @@ func TestRulesWithoutCode(t *testing.T) {
 		{"Kept in " + b, "R1 is cited by none of its files"},
 	} {
 		r := &repository{files: map[string]string{
-			protocol:     "# Rules\n\n### R1: one\n\n" + c.text + "\n\n### R2: two\n\nKept in " + b + ".\n",
+			protocol:     "# Rules\n\n## R1: one\n\n" + c.text + "\n\n## R2: two\n\nKept in " + b + ".\n",
 			"lease/a.go": "// (R1)", "lease/b.go": "// (R2)", "a_test.go": "// (R1)",
 		}}
 		if got := strings.Join(r.rulesWithoutCode(), "; "); got != c.want {
@@ -72,6 +71,6 @@ func TestRulesWithoutCode(t *testing.T) {
 // Every rule links to the one or two files that keep it.
 func TestRulesLeadToTheirCode(t *testing.T) {
 	for _, problem := range readRepository(t).rulesWithoutCode() {
-		t.Errorf("%s: %s", protocol, problem)
+		t.Error(problem)
 	}
 }

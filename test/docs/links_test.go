@@ -90,3 +90,17 @@ func TestLinksLeadSomewhere(t *testing.T) {
 		}
 	}
 }
+
+// The pages of released versions link to these anchors, so they stay when their text moves.
+func TestReleasedAnchorsStay(t *testing.T) {
+	r := readRepository(t)
+	for _, target := range []string{
+		"moves.md#the-system-group", "protocol.md#promises", "storage.md#limits-of-a-backup",
+		"storage.md#tokens-after-a-restore", "transactions.md#a-multi-lock",
+	} {
+		page, anchor, _ := strings.Cut(target, "#")
+		if !anchors(r.files["docs/design/"+page])[anchor] {
+			t.Errorf("docs/design/%s is gone", target)
+		}
+	}
+}

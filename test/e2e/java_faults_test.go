@@ -21,6 +21,8 @@ import (
 )
 
 // Two services share a lock, a semaphore and a leader through a killed node, a paused node and a paused JVM.
+//
+// They update a fenced store, and no check may pass once the store has seen a successor.
 func TestJavaFaultsCauseNoOverlap(t *testing.T) {
 	t.Parallel()
 	const ttl = 4 * time.Second

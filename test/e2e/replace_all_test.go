@@ -21,6 +21,12 @@ const (
 // A script replaces all machines of a secured cluster, and knows nothing but /readyz. The first newcomer is
 // unreachable, and the others crash. DNS fails from the crash of the second one on, so that one restarts without it.
 // No holder may lose its lock.
+//
+// No newcomer may be ready without votes, and no group may have fewer than three voters. The machines are replaced once
+// under new names, and once under the same names with rejoin-if-empty.
+//
+// The test runs its own name server, which can fail or hang (proc.NameServer). Each node finds it through a resolv.conf
+// in its own mount namespace. So the test needs root: go test -tags slow,chaos,soak -run ScriptReplaces ./test/e2e
 func TestScriptReplacesAllMachines(t *testing.T) {
 	t.Parallel()
 	for name, keepsNames := range map[string]bool{"new names": false, "same names": true} {

@@ -20,6 +20,13 @@ import (
 
 // Both releases must evict the same holds. The end of an upgrade cannot show that: by then, today's code has replayed
 // the end of every log, and later evictions may have removed the difference.
+//
+// A flood of new names keeps the history at its limit. At each stage, every data group must record a hold and then
+// evict it, and each of today's clients runs a job with overdue_after.
+//
+// To compare replicas, this test and TestHoldersKeepTheirLocksThroughAnUpgrade make every node snapshot its data
+// groups, and stop the cluster. They bring each replica to the same log index, from its own snapshot and log. The
+// encoded states, which include the history, must be identical. The system group is compared too.
 func TestMixedReplicasEvictTheSameHistory(t *testing.T) {
 	c := newCluster(t, 3, append([]string{"--groups", "2"}, snapshotArgs...)...)
 	c.start(previous.binary(t), c.Nodes...)

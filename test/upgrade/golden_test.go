@@ -144,6 +144,6 @@ func TestWindowBeginsAtThePreviousRelease(t *testing.T) {
 	}
 	if formats.PreviousRelease != name || fmt.Sprint(formats.Oldest) != format || lease.Format != formats.Oldest+1 {
 		t.Errorf("the previous release is %s with format %s, but nodes mix with %s, in formats %d to %d: "+
-			"see docs/design/testing-releases.md", name, format, formats.PreviousRelease, formats.Oldest, lease.Format)
+			"see CONTRIBUTING.md", name, format, formats.PreviousRelease, formats.Oldest, lease.Format)
 	}
 }

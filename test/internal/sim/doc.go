@@ -16,6 +16,32 @@
 // the safety properties of the Raft paper against what the disks hold, and pastHolds compares
 // the histories of locks with what the clients have sent and were told.
 //
+// Clients also send batches, ask for slots and for any of several locks, and supersede each other, with and without
+// ranks. Each lock's history must agree with what clients sent and were told. With an even seed all nodes have the same
+// wall clock, and a hold must begin with its grant. The files reference_*.go describe these checks.
+//
+// Two scenarios destroy two of five nodes and reset the groups that have lost their majority, while no move is open. No
+// lock may be granted while a holder from before relies on it. At the end of every run, and while a reset group is
+// closed, a cluster without clients must be quiet: the simulator counts each group's entries and requests.
+//
+// Machines come and go in the random runs, and in the stories of machines_test.go. Disks are emptied or return late,
+// twins request the names of living nodes, and copies of those requests keep arriving. Zones are even, uneven, missing
+// or named later, and they fail and flap. Silent nodes are removed automatically, an operator cancels some removals,
+// and a script replaces machines as soon as their successors have joined. Each removal that the cluster queues is
+// judged by which machines could really talk to each other:
+//
+//   - No group loses its majority for good, no connected member is removed, and a cancelled removal stays cancelled.
+//   - A displacement needs living majorities, and never hits the successor. The displaced disk neither leads nor
+//     connects.
+//   - An automatic removal spares a node that has data, or whose whole zone is away, or that leaves too few nodes up.
+//   - After the faults, the cluster stops changing, and survives the loss of any zone if the sizes of the zones allow
+//     that.
+//
+// Scenarios with long leases skip time, as if all machines were paused. Their locks must stay closed for the whole TTL
+// through crashes and moves, or for an hour after a reset or a forced end, and must then open. In the soak,
+// TestRandomUsersWithLongLeases compiles the simulator with a day of three seconds and an hour of one, so that a third
+// of the random users' leases are long.
+//
 // The package is for tests only. Run simulates one cluster at a time, because the raft
 // library draws its election timeouts from a package variable.
 package sim

@@ -32,6 +32,8 @@ const (
 // the namespace of the locks, the other in a namespace of another group. They must get the same responses and see the
 // same locks and leases after each step, while leaders change, nodes restart and namespaces move. In the end, no group
 // may store anything.
+//
+// Only ids, times, the values of tokens and the text of errors may differ.
 func TestLeaseBehavesTheSameInEveryGroup(t *testing.T) {
 	seen := make(map[string]int)
 	for seed := *seedFlag; seed < *seedFlag+*homeRoundsFlag && !t.Failed(); seed++ {
