@@ -105,7 +105,8 @@ func (r *repository) checkGoCommand(verb string, args []string) error {
 	if goFlags["-bench"] != "" {
 		return requireMatch("benchmark", goFlags["-bench"], firstGroups(benchmarkFunc, source))
 	}
-	return requireMatch("test", goFlags["-run"], firstGroups(testFunc, source))
+	test, _, _ := strings.Cut(goFlags["-run"], "/") // the names of subtests are not in the source
+	return requireMatch("test", test, firstGroups(testFunc, source))
 }
 
 func requireMatch(kind, pattern string, names []string) error {
@@ -167,7 +168,7 @@ func firstGroups(re *regexp.Regexp, text string) (groups []string) {
 func TestSuiteCommandsNameWhatExists(t *testing.T) {
 	r := readRepository(t)
 	for _, page := range []string{
-		"docs/design/testing.md", "docs/performance.md", "bench/README.md", "test/lifetime/README.md",
+		"docs/design/testing.md", "docs/performance.md", "bench/README.md", "test/lifetime/README.md", "CONTRIBUTING.md",
 	} {
 		checked := 0
 		for _, span := range firstGroups(inlineCode, r.files[page]) {
