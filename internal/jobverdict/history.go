@@ -27,6 +27,7 @@ func (l *lockCase) judgeLastRun(ctx context.Context) api.JobVerdict {
 		return l.verdictf(api.VerdictUnknown, "%s; lockd has no record of its last run", l.describeOpening())
 	}
 	last := &holds[0]
+	l.lastRun = last
 	v := l.judgeHold(last)
 	if age := now().Sub(last.EndedAt.Time); v.Harmless && l.query.isScheduled() && age > standsFor(l.query.Hold) {
 		return l.verdictf(api.VerdictOutdated, "%s, which was %s ago and so does not stand for this run; %s",

@@ -6,7 +6,6 @@
 package jobverdict
 
 import (
-	"bytes"
 	"context"
 	"slices"
 	"sync"
@@ -62,34 +61,17 @@ func OfRefusal(
 		readUntilSettled(ctx, locks)
 	}
 	worst := locks[0].judge(ctx)
-	for _, l := range locks[1:] {
-		if v := l.judge(ctx); severity(v.Verdict) > severity(worst.Verdict) {
+	for i := 1; i < len(locks); i++ {
+		if v := locks[i].judge(ctx); severity(v.Verdict) > severity(worst.Verdict) {
 			worst = v
 		}
 	}
 	if worst.Harmless && q.isScheduled() {
-		if a, b, found := heldApart(locks); found {
-			return b.verdictf(api.VerdictQueued, "no run has both %s and %s, which %s and %s hold", a.fullName(),
-				b.fullName(), quoteOwner(a.view.Holders[0].Owner), quoteOwner(b.view.Holders[0].Owner))
+		if v, found := judgeSeparateRuns(locks); found {
+			return v
 		}
 	}
 	return worst
-}
-
-// heldApart returns two locks that different leases hold exclusively. One run would have them under one lease.
-func heldApart(locks []lockCase) (a, b *lockCase, found bool) {
-	for i := range locks {
-		holders := locks[i].view.GetHolders()
-		if len(holders) == 0 || holders[0].Mode != leasepb.Mode_MODE_EXCLUSIVE {
-			continue
-		}
-		if a == nil {
-			a = &locks[i]
-		} else if !bytes.Equal(a.view.Holders[0].Lease, holders[0].Lease) {
-			return a, &locks[i], true
-		}
-	}
-	return nil, nil, false
 }
 
 // OfLock judges a lock that was just read, usually for a recheck.

@@ -17,6 +17,7 @@ type lockCase struct {
 	name    api.LockName
 	view    *leasepb.LockView // nil if the lock was not read; other requests may share it
 	readErr error
+	lastRun *api.Hold // that has closed the lock, once judge has read it
 }
 
 func (l lockCase) isFree() bool {

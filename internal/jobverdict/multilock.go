@@ -1,0 +1,70 @@
+package jobverdict
+
+import (
+	"bytes"
+	"time"
+
+	"lockd/api"
+	"lockd/lease/leasepb"
+)
+
+// maxClockDifference is how far apart two groups may date one moment.
+const maxClockDifference = time.Minute
+
+// lockUse is the run that has one exclusive lock of a multi-lock, or has left it closed.
+type lockUse struct {
+	lock  *lockCase
+	owner string
+	lease []byte    // nil if the run has ended, because the history has no leases
+	ended *api.Hold // nil if it has not
+}
+
+// judgeSeparateRuns finds two locks that different runs have or had. Each run may be fine, but none has done the work
+// that needs both locks. The locks must have been judged.
+func judgeSeparateRuns(locks []lockCase) (v api.JobVerdict, found bool) {
+	var uses []lockUse
+	for i := range locks {
+		b, isUsed := locks[i].exclusiveUse()
+		if !isUsed {
+			continue
+		}
+		for _, a := range uses {
+			if a.mayBeSameRun(b) {
+				continue
+			}
+			verb := "hold"
+			if a.ended != nil || b.ended != nil {
+				verb = "took separately"
+			}
+			return b.lock.verdictf(api.VerdictQueued, "no run has both %s and %s, which %s and %s %s",
+				a.lock.fullName(), b.lock.fullName(), quoteOwner(a.owner), quoteOwner(b.owner), verb), true
+		}
+		uses = append(uses, b)
+	}
+	return api.JobVerdict{}, false
+}
+
+// exclusiveUse ignores shared locks and semaphores, whose last hold can belong to any of their users.
+func (l *lockCase) exclusiveUse() (use lockUse, found bool) {
+	if holders := l.view.GetHolders(); len(holders) > 0 {
+		h := holders[0]
+		return lockUse{lock: l, owner: h.Owner, lease: h.Lease}, h.Mode == leasepb.Mode_MODE_EXCLUSIVE
+	}
+	if l.lastRun == nil || l.query.Mode != leasepb.Mode_MODE_EXCLUSIVE {
+		return lockUse{}, false
+	}
+	return lockUse{lock: l, owner: l.lastRun.Owner, ended: l.lastRun}, true
+}
+
+// mayBeSameRun allows for one run that has released only some of its locks, because groups do that one by one.
+func (a lockUse) mayBeSameRun(b lockUse) bool {
+	if a.ended == nil && b.ended == nil {
+		return bytes.Equal(a.lease, b.lease)
+	}
+	return a.owner == b.owner && !endedBefore(a.ended, b.ended) && !endedBefore(b.ended, a.ended)
+}
+
+// endedBefore reports whether one hold was certainly over when another began. It tells two jobs of one program apart.
+func endedBefore(first, second *api.Hold) bool {
+	return first != nil && second != nil && second.AcquiredAt.Sub(first.EndedAt.Time) > maxClockDifference
+}
