@@ -30,7 +30,7 @@ type Hold struct {
 	Reason string `json:"reason,omitzero"`
 	// ForcedBy is shown only to callers that may force the lock.
 	ForcedBy string `json:"forced_by,omitzero"`
-	// NoRun marks a hold that kept a job out without doing its work, such as a freeze. It had no exit status, and either
-	// a long lease, or no MetadataOverdueAfter while the job was monitored. How it ended says nothing about the job.
+	// NoRun marks a hold that kept a job out without doing its work, such as a freeze. It had no exit status, and how
+	// it ended says nothing about the job.
 	NoRun bool `json:"no_run,omitzero"`
 }

@@ -226,6 +226,8 @@ type Holder struct {
 	// HeardMillis is the time since the last sign of life of the lease's client, nil if it is not known.
 	HeardMillis *int64 `json:"heard_ms,omitzero"`
 	TTLMillis   int64  `json:"ttl_ms,omitzero"` // of the lease; 0 if not known
+	// Freeze is set if the holder keeps the lock for a person, without a process that renews it.
+	Freeze bool `json:"freeze,omitzero"`
 }
 
 // IsSilent reports whether the holder is known to have sent nothing for longer than its own TTL. Only a minimum hold,
@@ -274,6 +276,7 @@ type LeaseState struct {
 	ExpiresInMillis int64  `json:"expires_in_ms"` // 0 if not known
 	// HeardMillis is the time since the last sign of life of the client, nil if it is not known.
 	HeardMillis *int64 `json:"heard_ms"`
+	Freeze      bool   `json:"freeze,omitzero"` // as in Holder
 }
 
 // SafeLockDelay returns how long a lock must stay closed if it is taken from this lease now: as long
@@ -377,6 +380,7 @@ type WaitHolder struct {
 	HeardMillis     *int64 `json:"heard_ms,omitzero"`
 	ExpiresInMillis int64  `json:"expires_in_ms,omitzero"` // 0 if not known
 	TTLMillis       int64  `json:"ttl_ms,omitzero"`        // 0 if not known
+	Freeze          bool   `json:"freeze,omitzero"`        // as in Holder
 }
 
 // DeadlockedLease is a lease in a deadlock, with the lock for which it waits.

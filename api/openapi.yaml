@@ -2150,6 +2150,16 @@ components:
     Time: {type: string, format: date-time}
     Owner: {type: string, maxLength: 256, description: "Free text, shown to others."}
     Metadata: {type: object, additionalProperties: {type: string}, description: At most 4 KiB of keys and values.}
+    Freeze:
+      type: boolean
+      description: |
+        Present and true for a holder that keeps its lock for a person, without a process that renews it. A long lease
+        always does. Otherwise the holder has no `overdue_after`, and its metadata `lockd_holder` decides:
+
+        - `unattended` or `unattended-day`, as `lockd acquire` sends for a TTL above an hour or of a day: a freeze while
+          the TTL is a day, or above an hour on a monitored job.
+        - `process`, as `lockd run` and `lockd hold` send for a TTL of a day: no freeze.
+        - Unmarked: a freeze while the TTL is a day.
     LeaseID: {type: string, pattern: "^[0-9a-v]{32}$", description: A lease's name. Knowing it gives no power over the lease.}
     LeaseSecret: {type: string, pattern: "^[0-9a-v]{32}\\.[A-Za-z0-9_-]{22,42}$", description: A lease's id and the proof that this is its holder. Not to be shown to others.}
     MillisHeard: {type: integer, format: int64, minimum: 0, description: The time since the lease's client was last seen. Absent if unknown.}
@@ -2251,8 +2261,9 @@ components:
         no_run:
           type: boolean
           description: |
-            Present and true for a hold such as a freeze, whose end says nothing about the job. It had no `exit_status`,
-            and either a long lease, or no `overdue_after` while the job was monitored.
+            Present and true for a hold without an `exit_status` whose end says nothing about the job: a `Freeze`, a
+            retirement, or a holder of a monitored job without `overdue_after` that was a reader or has released the
+            lock. An unmarked lease of a day is a freeze here only if the job is monitored.
     JobPage:
       type: object
       required: [jobs]
@@ -2414,6 +2425,7 @@ components:
           description: |
             The current TTL of the holder's lease; absent if unknown. If `heard_ms` is greater, the holder is dead or
             cut off, and may still be working: only an earlier, longer TTL keeps its lock.
+        freeze: {$ref: "#/components/schemas/Freeze"}
     Waiter:
       type: object
       required: [lease_id, owner, mode, permits, position, metadata]
@@ -2469,11 +2481,12 @@ components:
 
             - `failed`: the run has failed, has expired or was taken away.
             - `silent`: no holder has renewed its lease within its TTL.
-            - `no_run`: something else keeps the job out. That is a long lease, a lease of one day unless the job's own
-              hold or TTL is a day, a holder in another mode, or the retirement of the job.
+            - `no_run`: something else keeps the job out. That is a `Freeze`, a holder in another mode, or the
+              retirement of the job. An unmarked lease of a day counts as a run if the job's own hold or TTL is a day.
             - `outdated`: the lock is still closed after the run of an earlier period. That run has ended more than the
               hold ago, plus a margin of half the hold and at least ten seconds.
-            - `queued`: no run has all of the job's locks, because one is free, or two have different holders.
+            - `queued`: no run has all of the job's locks, because one is free, or two are held, or were left
+              closed, by different runs.
             - `unknown`: the holder's lease or the end of the last run cannot be read, or is not recorded.
         harmless: {type: boolean, description: "Another run stands for the refused one. Otherwise the job may be done on no host."}
         detail: {type: string, description: One sentence for people. It contains users' text.}
@@ -2559,6 +2572,7 @@ components:
               heard_ms: {$ref: "#/components/schemas/MillisHeard"}
               expires_in_ms: {type: integer, format: int64, minimum: 1, description: The time that is left of its lease. Absent if unknown.}
               ttl_ms: {type: integer, format: int64, minimum: 1, description: The TTL of its lease. Absent if unknown.}
+              freeze: {$ref: "#/components/schemas/Freeze"}
         behind_count: {type: integer, format: int64, minimum: 0, description: All holders of the lock.}
         reserved: {type: boolean, description: Present if a multi-lock or a forced release has reserved the lock.}
         closed_for_ms: {type: integer, format: int64, minimum: 1, description: Present while a lock-delay keeps the lock closed.}
@@ -2620,6 +2634,7 @@ components:
         heard_ms: {$ref: "#/components/schemas/MillisHeard"}
         lock_delay: {$ref: "#/components/schemas/AnsweredDuration"}
         metadata: {$ref: "#/components/schemas/Metadata"}
+        freeze: {$ref: "#/components/schemas/Freeze"}
         locks: {type: array, items: {$ref: "#/components/schemas/Hold"}}
         waiting:
           type: array

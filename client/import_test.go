@@ -11,18 +11,19 @@ import (
 )
 
 // A program that imports this package or package fence gets the standard library, the
-// packages api, batchstream, holding, literal, longlease, redact and scheduled, and no other module. That includes the
-// tests: go mod tidy would add their modules to the go.sum of the program.
+// packages api, batchstream, holderkind, holding, literal, longlease, redact and scheduled, and no other module. That
+// includes the tests: go mod tidy would add their modules to the go.sum of the program.
 func TestImports(t *testing.T) {
 	checked := 0
 	allowed := []string{
 		"lockd/api", "lockd/client", "lockd/client/fence", "lockd/internal/holding", "lockd/internal/redact",
 		"lockd/internal/literal", "lockd/internal/longlease", "lockd/internal/scheduled",
-		"lockd/internal/batchstream", "lockd/internal/testing/testenv",
+		"lockd/internal/batchstream", "lockd/internal/holderkind", "lockd/internal/testing/testenv",
 	}
 	dirs := []string{
 		".", "fence", "../api", "../internal/holding", "../internal/redact", "../internal/scheduled",
 		"../internal/literal", "../internal/longlease", "../internal/batchstream", "../internal/testing/testenv",
+		"../internal/holderkind",
 	}
 	for _, dir := range dirs {
 		files, err := filepath.Glob(filepath.Join(dir, "*.go"))

@@ -100,3 +100,93 @@ func TestVerdictHidesWhatTheHistoryHides(t *testing.T) {
 		}
 	})
 }
+
+// The verdict, the fields that the pages read, and the history agree, also on a lock outside the home of its lease.
+func TestOneJudgeOfAHolder(t *testing.T) {
+	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+		for lock, test := range map[string]struct {
+			ttl, mark             string
+			isMonitored, isFreeze bool
+		}{
+			"night":         {"12h", "unattended", true, true},
+			"script":        {"12h", "unattended", false, false},
+			"day":           {"1d", "unattended-day", false, true},
+			"unmarked":      {"12h", "", true, false},
+			"run-for-a-day": {"1d", "process", true, false},
+		} {
+			paths := []string{pathOfJob("jobs/" + lock), pathOfJob(f.remote + "/" + lock)}
+			for _, path := range paths {
+				if test.isMonitored {
+					f.post(path+"/release?exit_status=0", f.post(path+"/acquire", `{"metadata":{"overdue_after":"26h"}}`))
+				}
+			}
+			var grant api.Grant
+			decode := func(text string, into any) {
+				if err := json.Unmarshal([]byte(text), into); err != nil {
+					t.Fatal(err)
+				}
+			}
+			decode(f.post(multiAcquire, `{"ttl":"`+test.ttl+`","metadata":{"lockd_holder":"`+test.mark+`"},"locks":[`+
+				`{"namespace":"jobs","lock":"`+lock+`"},{"namespace":"`+f.remote+`","lock":"`+lock+`"}]}`), &grant)
+			var held api.Lease
+			if decode(f.call("GET", "/v1/leases/"+grant.LeaseID, "").text, &held); held.Freeze != test.isFreeze {
+				t.Errorf("%s: the lease is %+v", lock, held)
+			}
+			want := api.VerdictBusy
+			if test.isFreeze {
+				want = api.VerdictNoRun
+			}
+			for _, path := range paths {
+				f.call("POST", path+"/acquire", "", api.JobHeader, "hold=24h").wantVerdict(want)
+				var state api.LockState
+				decode(f.call("GET", path, "").text, &state)
+				f.post(path+"/force-release", `{"reason":"over"}`)
+				var history api.LockHistory
+				decode(f.call("GET", path+"/history", "").text, &history)
+				if state.Holders[0].Freeze != test.isFreeze || history.Holds[0].NoRun != test.isFreeze {
+					t.Errorf("%s: the holder is %+v, and its hold %+v", path, state.Holders[0], history.Holds[0])
+				}
+			}
+		}
+	})
+}
+
+func TestVerdictOnAClosedMultilockNeedsOneRun(t *testing.T) {
+	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+		const succeed = "?exit_status=0&lock_delay=1h"
+		for lock, test := range map[string]struct {
+			secondOwner string // "" if one run has both locks
+			pause       time.Duration
+			isRunning   bool // the second
+			want        api.Verdict
+		}{
+			"one-run":           {want: api.VerdictDone},
+			"one-run-releasing": {isRunning: true, want: api.VerdictDone},
+			"two-owners":        {secondOwner: "b", want: api.VerdictQueued},
+			"two-one-running":   {secondOwner: "b", isRunning: true, want: api.VerdictQueued},
+			"one-after-another": {secondOwner: "a", pause: 2 * time.Minute, want: api.VerdictQueued},
+		} {
+			first, second := pathOfJob("jobs/"+lock), pathOfJob(f.remote+"/"+lock)
+			both := `{"ttl":"1h","owner":"a","locks":[{"namespace":"jobs","lock":"` + lock + `"},` +
+				`{"namespace":"` + f.remote + `","lock":"` + lock + `"}]}`
+			acquire := func(path, body string) string {
+				return `{"lease":"` + f.call("POST", path, body).header.Get("Lockd-Lease") + `"}`
+			}
+			var grant string
+			if test.secondOwner == "" {
+				grant = acquire(multiAcquire, both)
+			} else {
+				grant = acquire(first+"/acquire", `{"owner":"a"}`)
+			}
+			f.post(first+"/release"+succeed, grant)
+			time.Sleep(test.pause)
+			if test.secondOwner != "" {
+				grant = acquire(second+"/acquire", `{"ttl":"1h","owner":"`+test.secondOwner+`"}`)
+			}
+			if !test.isRunning {
+				f.post(second+"/release"+succeed, grant)
+			}
+			f.call("POST", multiAcquire, both, hourlyJob...).wantVerdict(test.want)
+		}
+	})
+}

@@ -159,6 +159,9 @@ func (a *jsonWriter) writeLeaseView(v *leasepb.LeaseView) {
 	a.writeDuration("ttl", v.TtlMs)
 	a.writeMillisIfKnown("expires_in_ms", v.ExpiresInMs)
 	a.writeLastSign(v.HeardMs)
+	if lease.IsFreezeLease(v) {
+		a.writeBool("freeze", true)
+	}
 	a.writeDuration("lock_delay", v.LockDelayMs)
 	a.writeMetadata(v.Metadata)
 	writeDetails := func(g *leasepb.Grant, timeName string) {

@@ -287,6 +287,9 @@ func (a *jsonWriter) writeHolders(v *leasepb.LockView) {
 		if h.TtlMs > 0 {
 			a.writeInt64("ttl_ms", h.TtlMs)
 		}
+		if lease.IsFreezeHolder(h) {
+			a.writeBool("freeze", true)
+		}
 	})
 	a.writeInt64("holders_count", v.HoldersCount)
 	a.writeHoldersNext(v)

@@ -81,7 +81,7 @@ func (s *State) recordEnd(l *lease, p *lockEntry, how endCause) {
 	h := &lockhistory.Hold{
 		Token: p.token, Owner: p.owner, AcquiredAtMs: p.grantedAtMillis, EndedAtMs: event.AtUnixMs,
 		HasStatus: report.hasStatus, ExitStatus: report.exitStatus, Reason: report.reason,
-		IsNoRun: !report.hasStatus && s.isFreeze(l, p),
+		IsNoRun: !report.hasStatus && s.isNoRun(l, p, how.eventType),
 	}
 	switch how.eventType {
 	case leasepb.EventType_EVENT_EXPIRED:
@@ -96,7 +96,18 @@ func (s *State) recordEnd(l *lease, p *lockEntry, how endCause) {
 		return
 	}
 	budget := lockhistory.Budget{Share: s.historyBudget(), ForMonitored: monitoredJobsBudget}
+	if h.End == lockhistory.Released && how.lockDelayMillis > 0 && !s.followsOldRule(oldClosedLocksAreForgotten) {
+		s.history.AddClosed(historyName(p.lock), h, monitoring, event.Index, budget)
+		return
+	}
 	s.history.Add(historyName(p.lock), h, monitoring, event.Index, budget)
+}
+
+// recordOpening lets the history forget a lock as any other, once its last lock-delay has ended.
+func (s *State) recordOpening(l *lockRecord) {
+	if len(l.lockDelays) == 0 {
+		s.history.Open(historyName(l.name))
+	}
 }
 
 func (s *State) isWorthRecording(end *Event, how endCause, m lockhistory.Monitoring) bool {
@@ -237,7 +248,8 @@ func (s *replicatedState) codeHistories(c *snapshotCodec) {
 func codeHistory(l *lockhistory.Lock, c *snapshotCodec) {
 	c.codeSharedText(&l.Namespace)
 	c.codeText(&l.Lock)
-	c.codeFlags(&l.IsJob, &l.HasRun, &l.LastSucceeded, &l.IsUsedOnce, &l.IsMonitored) // the last two since format 10
+	// IsUsedOnce and IsMonitored exist since format 10, and IsClosed since format 12.
+	c.codeFlags(&l.IsJob, &l.HasRun, &l.LastSucceeded, &l.IsUsedOnce, &l.IsMonitored, &l.IsClosed)
 	if l.IsMonitored {
 		c.codeText(&l.OverdueAfter)
 	}

@@ -1,6 +1,10 @@
 package lease
 
-import "lockd/internal/lockhistory"
+import (
+	"lockd/internal/holderkind"
+	"lockd/internal/lockhistory"
+	"lockd/lease/leasepb"
+)
 
 // JobsFormat is the first format in which the history remembers when a job is overdue.
 const JobsFormat = uint64(oldNoMonitoredJobs) + 1
@@ -30,13 +34,27 @@ func (p *lockEntry) monitoring() (m lockhistory.Monitoring) {
 	return m
 }
 
-// isFreeze reports whether a holder that ends without an exit status has only kept the job out. No program renews a
-// long lease, and the runs of a monitored job send overdue_after.
-func (s *State) isFreeze(l *lease, p *lockEntry) bool {
+// isNoRun reports whether a holder that ends without an exit status has only kept the job out.
+func (s *State) isNoRun(l *lease, p *lockEntry, end leasepb.EventType) bool {
 	if s.followsOldRule(oldFreezesAreRuns) {
 		return false
 	}
-	return l.isLong() || p.monitoring() == lockhistory.Monitoring{} && s.isMonitored(historyName(p.lock))
+	isMonitored, marks := s.isMonitored(historyName(p.lock)), p.marks()
+	if s.followsOldRule(oldManualRunsAreFreezes) {
+		return l.isLong() || isMonitored && !marks.HasOverdueAfter()
+	}
+	holder := holderkind.Holder{
+		Owner: p.owner, TTL: milliseconds(l.ttlMillis), IsLong: l.isLong(), Marks: marks,
+		HasLeftWithoutStatus: end == leasepb.EventType_EVENT_RELEASED,
+	}
+	// The history does not know the mode and the TTL that the job asks for. But the scheduled runs of a monitored job
+	// send overdue_after, so a reader or a lease of a day without it is none of them.
+	job := holderkind.Job{
+		IsMonitored:   isMonitored,
+		HasOtherMode:  isMonitored && !marks.HasOverdueAfter() && p.mode == modeShared,
+		MayAskForADay: !isMonitored,
+	}
+	return holderkind.Of(holder, job) != holderkind.Run
 }
 
 func (s *State) isMonitored(name lockhistory.Name) bool {

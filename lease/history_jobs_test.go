@@ -86,7 +86,7 @@ func TestFreezeIsNoRun(t *testing.T) {
 		"a long lease with the key":         {overdue, long + overdue, "expire b", true, false},
 		"a long lease reports a failure":    {overdue, long, "release jobs/x b status=1", false, true},
 		"a day is not long":                 {"", " ttl=24h", "expire b", false, true},
-		"a monitored job without the key":   {overdue, "", "expire b", true, false},
+		"a monitored job without the key":   {overdue, "", "release jobs/x b delay=1s", true, false},
 		"a manual run reports a failure":    {overdue, "", "release jobs/x b status=1", false, true},
 		"a monitored job's own run expires": {overdue, overdue, "expire b", false, true},
 		"a retiring run expires":            {overdue, " meta=never metakey=overdue_after", "expire b", false, true},
@@ -107,6 +107,55 @@ func TestFreezeIsNoRun(t *testing.T) {
 			if !fails && (len(jobs[0].RecentRuns) != 1 || jobs[0].LastRun.GetToken() != holds[1].Token) {
 				t.Errorf("%s, format %d: the freeze is among the runs of %v", name, format, jobs[0])
 			}
+		}
+	}
+}
+
+func TestHistoryJudgesTheKindOfAHolder(t *testing.T) {
+	const overdue, mark = " meta=26h metakey=overdue_after", " metakey=lockd_holder meta="
+	const expire, force = "expire b", "force jobs/x reason=over"
+	for _, c := range []struct {
+		name, firstRun, hold, end string
+		isNoRun, wasNoRun         bool // the second under oldManualRunsAreFreezes
+	}{
+		{"a manual run crashes", overdue, " b oneshot", expire, false, true},
+		{"a manual run hangs", overdue, " b oneshot", force, false, true},
+		{"a manual run of a day crashes", overdue, " b oneshot ttl=24h" + mark + "process", expire, false, true},
+		{"a reader crashes", overdue, ":shared b oneshot", expire, true, true},
+		{"a night's pause", overdue, " b oneshot ttl=12h" + mark + "unattended", force, true, true},
+		{"an unmarked day", overdue, " b oneshot ttl=24h", expire, true, true},
+		{"a script, not monitored", "", " b oneshot ttl=12h" + mark + "unattended", expire, false, false},
+		{"a day's pause, not monitored", "", " b oneshot ttl=24h" + mark + "unattended-day", expire, true, false},
+		{"a pause with a status", overdue, " b oneshot ttl=12h" + mark + "unattended", "release jobs/x b status=0", false, false},
+	} {
+		for format, want := range map[uint64]bool{uint64(oldManualRunsAreFreezes): c.wasNoRun, Format: c.isNoRun} {
+			s := formatScript{newScript(t), format}
+			s.do("own all", "acquire jobs/x a oneshot"+c.firstRun, "release jobs/x a status=0")
+			s.do("acquire jobs/x"+c.hold, c.end, "snapshot")
+			if holds := s.state.History("jobs", "x").Holds; len(holds) != 2 || holds[0].NoRun != want {
+				t.Errorf("%s, format %d: the holds are %v", c.name, format, holds)
+			}
+		}
+	}
+}
+
+func TestHistoryKnowsWhileALockIsClosed(t *testing.T) {
+	for _, isForced := range []bool{false, true} {
+		s := formatScript{newScript(t), Format}
+		isClosed := func() bool { return s.state.history.Find(historyName(lockName{"jobs", "x"})).IsClosed }
+		s.do("own all", "acquire jobs/x:shared a oneshot", "acquire jobs/x:shared b oneshot")
+		s.do("release jobs/x a status=0 delay=1h", "release jobs/x b status=0 delay=1h", "snapshot")
+		openFirst := func() { s.do(fmt.Sprint("open jobs/x index=", s.state.Lock("jobs", "x").LockDelayIndex)) }
+		if openFirst(); !isClosed() {
+			t.Error("the lock counts as open while a lock-delay runs")
+		}
+		if isForced {
+			s.do("force jobs/x reason=retry delay=0s")
+		} else {
+			openFirst()
+		}
+		if isClosed() {
+			t.Errorf("forced %t: the lock still counts as closed", isForced)
 		}
 	}
 }

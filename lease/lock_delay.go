@@ -74,6 +74,7 @@ func (s *State) endLockDelay(l *lockRecord, c *lockDelay) {
 		s.freeSlotRanges(l, c.slots.all)
 	}
 	s.removeLockDelay(l, c)
+	s.recordOpening(l)
 }
 
 // removeLockDelay is endLockDelay, except that the slots stay taken.

@@ -197,6 +197,15 @@ const (
 	oldUncountedIntents oldRule = 10
 )
 
+// The rules that ended with format 11.
+const (
+	// oldManualRunsAreFreezes: a hold without a status is no run if its lease is long, or if it lacks overdue_after on a
+	// monitored job. Nothing else about its holder counts.
+	oldManualRunsAreFreezes oldRule = 11
+	// oldClosedLocksAreForgotten: the history evicts a lock that its last holder has left closed like any other.
+	oldClosedLocksAreForgotten oldRule = 11
+)
+
 // followsOldRule reports whether the group's format is old enough for the rule to apply.
 func (s *replicatedState) followsOldRule(r oldRule) bool { return s.format <= uint64(r) }
 

@@ -173,6 +173,15 @@ var oldRuleCases = []struct {
 		s.do("lost far delay=1m")
 		return s.state.Lock("jobs", "x").LastToken < token
 	}},
+	{"oldManualRunsAreFreezes", 11, func(s formatScript) bool {
+		s.do("group c", "own all", "acquire jobs/x a oneshot meta=26h metakey=overdue_after", "release jobs/x a status=1")
+		s.do("acquire jobs/x b oneshot", "expire b")
+		return s.state.History("jobs", "x").Holds[0].NoRun
+	}},
+	{"oldClosedLocksAreForgotten", 11, func(s formatScript) bool {
+		s.do("group c", "own all", "acquire jobs/x a oneshot", "release jobs/x a status=0 delay=1h")
+		return !s.state.history.Find(historyName(lockName{"jobs", "x"})).IsClosed
+	}},
 }
 
 // Each rule holds in the last format that had it, and not in the next one. test/upgrade gives these commands to the

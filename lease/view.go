@@ -84,9 +84,7 @@ func (s *State) buildLockView(l *lockRecord, holdersAfter uint64) *leasepb.LockV
 			v.MoreHolders = true
 			break
 		}
-		h := p.holderMessage()
-		h.Metadata = metadataMessages(p.metadata)
-		v.Holders = append(v.Holders, h)
+		v.Holders = append(v.Holders, s.fullHolderMessage(p))
 	}
 	size = 0
 	for p := range l.queue.allEntries {
@@ -272,6 +270,7 @@ func (s *State) buildLeaseView(l *lease) *leasepb.LeaseView {
 			v.Waiting = append(v.Waiting, s.waitMessage(p))
 		} else {
 			v.Locks = append(v.Locks, list.grantMessage(p))
+			v.HoldsMonitoredJob = v.HoldsMonitoredJob || s.isMarkedOnMonitoredJob(p)
 		}
 		if len(v.Waiting)+len(v.Locks) == maxLockEntriesPerLease {
 			break
@@ -433,7 +432,7 @@ func (s *State) buildWaitView(r *queuedRequest, w *requestedLock, maxHolders int
 		if len(v.Holders) == maxHolders {
 			break
 		}
-		v.Holders = append(v.Holders, p.holderMessage())
+		v.Holders = append(v.Holders, s.briefHolderMessage(p))
 	}
 	v.NextPermits = int64(l.queue.firstEntry().permits)
 	waiter := r.waiterIdentity()

@@ -139,9 +139,7 @@ func (s *State) buildJobHolders(name lockName) *leasepb.LockView {
 		if len(v.Holders) == maxJobHolders {
 			break
 		}
-		h := p.holderMessage()
-		h.Metadata = metadataMessages(p.metadata)
-		v.Holders = append(v.Holders, h)
+		v.Holders = append(v.Holders, s.fullHolderMessage(p))
 	}
 	return v
 }

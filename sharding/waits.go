@@ -96,6 +96,7 @@ func waitOf(v *leasepb.LockView, nowMillis int64) api.Wait {
 		wait.Behind = append(wait.Behind, api.WaitHolder{
 			LeaseID: lease.IDFromBytes(h.Lease).String(), Owner: h.Owner, HeldMillis: max(0, nowMillis-h.AtUnixMs),
 			HeardMillis: h.HeardMs, ExpiresInMillis: max(0, h.ExpiresInMs), TTLMillis: h.TtlMs,
+			Freeze: lease.IsFreezeHolder(h),
 		})
 	}
 	return wait

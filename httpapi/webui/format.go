@@ -122,6 +122,7 @@ func lastSignOfLease(l api.LeaseState) (*lastSign, error) {
 	}
 	return newLastSign(api.Holder{
 		Owner: l.Owner, HeardMillis: l.HeardMillis, TTLMillis: ttl.Milliseconds(), ExpiresInMillis: l.ExpiresInMillis,
+		Freeze: l.Freeze,
 	}), nil
 }
 
@@ -129,6 +130,7 @@ func lastSignOfLease(l api.LeaseState) (*lastSign, error) {
 func lastSignOf(h api.WaitHolder) *lastSign {
 	return newLastSign(api.Holder{
 		Owner: h.Owner, HeardMillis: h.HeardMillis, TTLMillis: h.TTLMillis, ExpiresInMillis: h.ExpiresInMillis,
+		Freeze: h.Freeze,
 	})
 }
 

@@ -1,36 +1,15 @@
 package webui
 
 import (
-	"regexp"
 	"slices"
 	"time"
 
 	"lockd/api"
 )
 
-// The default owners of programs. A person's text can look like the second, as "ann on call" does.
-var (
-	processOwner = regexp.MustCompile(`, process \d+$`) // lockd run and lockd hold
-	libraryOwner = regexp.MustCompile(` on [\w.-]+$`)   // the libraries and run-job
-)
-
-// maxFirstRenewal is the time within which a job replaces the TTL of its acquire.
-const maxFirstRenewal = time.Minute
-
-// isFreeze reports whether a holder keeps its lock for a person, without a process that renews it.
-func isFreeze(h api.Holder) bool { return h.HasLongLease() || isDayFreeze(h) }
-
-// isDayFreeze reports whether a holder is a freeze although its lease is an ordinary one, as after lockd acquire
-// --ttl 1d. A job with a minimum hold of a day has the same TTL until its first renewal, so signs of a job count first.
-func isDayFreeze(h api.Holder) bool {
-	if h.TTLMillis != api.MaxOrdinaryTTL.Milliseconds() {
-		return false
-	}
-	_, isMonitored := h.Metadata[api.MetadataOverdueAfter]
-	isFresh := h.HeardMillis == nil || *h.HeardMillis < maxFirstRenewal.Milliseconds()
-	isJob := isMonitored || processOwner.MatchString(h.Owner) || isFresh && libraryOwner.MatchString(h.Owner)
-	return !isJob
-}
+// isFreeze reports whether a holder keeps its lock for a person, without a process that renews it. The REST API decides
+// that, with package holderkind.
+func isFreeze(h api.Holder) bool { return h.Freeze }
 
 // firstFreeze returns nil if no holder is known to be a freeze.
 func firstFreeze(holders []api.Holder) *api.Holder {
@@ -44,7 +23,7 @@ func firstFreeze(holders []api.Holder) *api.Holder {
 type leaseEnd struct {
 	Left   countdown // zero if it is not known
 	At     moment
-	IsLong bool // or else the TTL is a day
+	IsLong bool // or else the TTL is at most a day
 }
 
 // endOfFreeze returns nil for any other holder, whose end moves with each keepalive.

@@ -13,37 +13,16 @@ import (
 	"lockd/httpapi/internal/pagequery"
 )
 
-const dayMillis int64 = 86_400_000
-
-func TestIsFreeze(t *testing.T) {
-	for _, tt := range []struct {
-		owner              string
-		ttl, heard         int64
-		isMonitored, wants bool
-	}{
-		{"ann@laptop", dayMillis, 0, false, true},
-		{"ann@laptop", dayMillis - 1, 0, false, false},
-		{"ann: migration", dayMillis, 0, false, true},
-		{"ann on call", dayMillis, 60_000, false, true},
-		{"run-job 7 on web-1", dayMillis, 20, false, false},
-		{"app@web-1: report, process 7", dayMillis, 3_600_000, false, false},
-		{"web-1", dayMillis, 0, true, false},
-		{"worker.py on web-1", dayMillis + 1, 0, true, true},
-	} {
-		h := api.Holder{Owner: tt.owner, TTLMillis: tt.ttl, HeardMillis: &tt.heard}
-		if tt.isMonitored {
-			h.Metadata = map[string]string{api.MetadataOverdueAfter: "26h"}
-		}
-		if isFreeze(h) != tt.wants {
-			t.Errorf("%+v", tt)
-		}
-	}
-}
+const (
+	dayMillis int64 = 86_400_000
+	jobOwner        = "run-job 7 on web-1"
+)
 
 func TestPagesOfAFreezeSpeakOfAFreeze(t *testing.T) {
 	day := newLeaseREST(t)
 	day.whole.TTL, day.whole.HeardMillis = "86400s", new(dayMillis-6000)
 	day.lock.Holders[0].TTLMillis = dayMillis
+	day.whole.Freeze, day.lock.Holders[0].Freeze = true, true
 	for _, f := range []*leaseREST{day, newFreezeREST(t)} {
 		for _, path := range []string{lockPage, "/ui/leases/a1"} {
 			_, page := visit(t, f, httptest.NewRequest("GET", path, nil))
@@ -56,13 +35,16 @@ func TestPagesOfAFreezeSpeakOfAFreeze(t *testing.T) {
 	}
 }
 
-// serveDayLeases has a long lease of "bob", and a lease of a day for each owner, with its index as its id.
+// serveDayLeases has a long lease of "bob", and a lease of a day for each owner, with its index as its id. All
+// but those of jobOwner are freezes.
 func serveDayLeases(t *testing.T, owners ...string) http.Handler {
 	f := newFakeREST(t)
 	lease := func(id, owner, ttl string) api.Lease {
 		return api.Lease{
-			LeaseState: api.LeaseState{LeaseID: id, Owner: owner, TTL: ttl, ExpiresInMillis: dayMillis},
-			Locks:      []api.LeaseLock{{LockName: f.lock.LockName, AcquiredAt: api.Time{Time: time.Now()}}},
+			LeaseState: api.LeaseState{
+				LeaseID: id, Owner: owner, TTL: ttl, ExpiresInMillis: dayMillis, Freeze: owner != jobOwner,
+			},
+			Locks: []api.LeaseLock{{LockName: f.lock.LockName, AcquiredAt: api.Time{Time: time.Now()}}},
 		}
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -91,7 +73,7 @@ func serveDayLeases(t *testing.T, owners ...string) http.Handler {
 }
 
 func TestFreezesOfADayAreListedWithLongLeases(t *testing.T) {
-	rest := serveDayLeases(t, append(slices.Repeat([]string{"run-job 7 on web-1"}, 1500), "ann")...)
+	rest := serveDayLeases(t, append(slices.Repeat([]string{jobOwner}, 1500), "ann")...)
 	for _, path := range []string{"/ui/", "/ui/locks?show=long"} {
 		page := pageAt(t, rest, path)
 		mustBeInOrder(t, page, "Long leases", "./leases/long", "./leases/1500", "24 hours</span> left")
@@ -101,7 +83,7 @@ func TestFreezesOfADayAreListedWithLongLeases(t *testing.T) {
 
 func TestFreezesOfADayArePaged(t *testing.T) {
 	for owner, count := range map[string]int{
-		"eve": leasesPerPage, "run-job 7 on web-1": maxDayLeaseRequests * api.MaxPageItems,
+		"eve": leasesPerPage, jobOwner: maxDayLeaseRequests * api.MaxPageItems,
 	} {
 		rest := serveDayLeases(t, append(slices.Repeat([]string{owner}, count), "ann")...)
 		cursor, last := "days_after="+strconv.Itoa(count-1), "./leases/"+strconv.Itoa(count)

@@ -277,7 +277,7 @@ func (l *awaitedLock) state() api.LockState {
 	for _, h := range l.Behind {
 		state.Holders = append(state.Holders, api.Holder{
 			LeaseID: h.LeaseID, Owner: h.Owner, AcquiredAt: api.Time{Time: millisAgo(h.HeldMillis).Time},
-			TTLMillis: h.TTLMillis, ExpiresInMillis: h.ExpiresInMillis,
+			TTLMillis: h.TTLMillis, ExpiresInMillis: h.ExpiresInMillis, Freeze: h.Freeze,
 		})
 	}
 	return state

@@ -80,11 +80,7 @@ func (c restCaller) readDayFreezes(after string) (freezes api.LeasePage, err err
 			return api.LeasePage{}, err
 		}
 		for _, l := range found.Leases {
-			h := api.Holder{
-				Owner: l.Owner, Metadata: l.Metadata, HeardMillis: l.HeardMillis,
-				TTLMillis: api.MaxOrdinaryTTL.Milliseconds(),
-			}
-			if len(l.Locks) == 0 || !isDayFreeze(h) {
+			if len(l.Locks) == 0 || !l.Freeze {
 				continue
 			}
 			if len(freezes.Leases) == leasesPerPage {

@@ -19,6 +19,7 @@ func newFreezeREST(t *testing.T) *leaseREST {
 	f.lock.Holders[0].TTLMillis, f.lock.Holders[0].ExpiresInMillis = 14*day, 3*day
 	h := &f.waits.Waits[0].Behind[0]
 	h.TTLMillis, h.HeardMillis, h.ExpiresInMillis = 14*day, new(11*day), 3*day
+	f.whole.Freeze, f.lock.Holders[0].Freeze, h.Freeze = true, true, true
 	return f
 }
 

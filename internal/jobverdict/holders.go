@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"lockd/api"
+	"lockd/internal/holderkind"
 	"lockd/internal/longlease"
-	"lockd/internal/scheduled"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )
@@ -85,22 +85,23 @@ func (l *lockCase) follow(h *leasepb.Holder) {
 	}
 }
 
-// mayBeRun reports whether a holder can be another run of the caller's job.
+func (l *lockCase) kindOf(h *leasepb.Holder) holderkind.Kind {
+	return lease.KindOfHolder(h, holderkind.Job{
+		HasOtherMode:  h.Mode != l.query.Mode,
+		MayAskForADay: max(l.query.Hold, l.query.TTL) >= api.MaxOrdinaryTTL,
+	})
+}
+
+// mayBeRun reports whether a holder can be another run of the caller's job. A caller that is no scheduled job expects
+// other work to have the lock, so only a retirement and a long lease are worth a message.
 func (l *lockCase) mayBeRun(h *leasepb.Holder) bool {
-	if isRetirement(h) || lease.IsLongTTL(h.TtlMs) {
-		return false
-	}
 	if !l.query.isScheduled() {
-		return true
+		return l.kindOf(h) != holderkind.Retirement && !lease.IsLongTTL(h.TtlMs)
 	}
-	// A day is what a person gives a freeze. A run has that TTL only if the job itself asks for it.
-	isDayFreeze := millis(h.TtlMs) == api.MaxOrdinaryTTL && max(l.query.Hold, l.query.TTL) < api.MaxOrdinaryTTL
-	return h.Mode == l.query.Mode && !isDayFreeze
+	return l.kindOf(h) == holderkind.Run
 }
 
 func (l *lockCase) isOutsider(h *leasepb.Holder) bool { return !l.mayBeRun(h) }
-
-func isRetirement(h *leasepb.Holder) bool { return scheduled.IsRetirement(api.Holder{Owner: h.Owner}) }
 
 func byEnd(a, b *leasepb.Holder) int {
 	return cmp.Or(cmp.Compare(a.ExpiresInMs, b.ExpiresInMs), cmp.Compare(a.TtlMs, b.TtlMs))
@@ -108,7 +109,7 @@ func byEnd(a, b *leasepb.Holder) int {
 
 func (l *lockCase) describeOutsider(h *leasepb.Holder) api.JobVerdict {
 	const noRun = ", which does not run the job"
-	if isRetirement(h) {
+	if l.kindOf(h) == holderkind.Retirement {
 		return l.verdictf(api.VerdictNoRun, "%s is held by %s"+noRun, l.fullName(), quoteOwner(h.Owner))
 	}
 	if lease.IsLongTTL(h.TtlMs) {

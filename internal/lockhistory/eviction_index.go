@@ -43,6 +43,12 @@ func compareForEviction(a, b *Lock) int {
 	if c := cmp.Compare(b.spareHolds, a.spareHolds); c != 0 {
 		return c
 	}
+	if a.IsClosed != b.IsClosed {
+		if a.IsClosed {
+			return 1
+		}
+		return -1
+	}
 	if a.IsUsedOnce != b.IsUsedOnce {
 		if a.IsUsedOnce {
 			return -1

@@ -32,7 +32,7 @@ type Hold struct {
 	// ExitStatus counts only with HasStatus. A holder can report it with its release.
 	HasStatus  bool
 	ExitStatus uint8
-	// IsNoRun marks a hold without a status that only kept the job out, such as a freeze.
+	// IsNoRun marks a hold without a status that only kept the job out. Package holderkind decides that.
 	IsNoRun  bool
 	Reason   string // of the holder, or of whoever has forced the lock
 	ForcedBy string
@@ -90,6 +90,9 @@ type Lock struct {
 	// IsUsedOnce is set from the hold that makes the lock a job, by an exit status or by monitoring, until the next
 	// such hold. A name with a date in it never loses this mark.
 	IsUsedOnce bool
+	// IsClosed is set from a release with a lock-delay until the lock opens. A job that is refused meanwhile needs the
+	// last hold, to learn whether its work is done.
+	IsClosed bool
 
 	spareHolds int // that may go before the lock itself does
 }

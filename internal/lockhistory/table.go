@@ -16,7 +16,7 @@
 //  2. If one namespace has more than a quarter of that kind's bytes, the largest namespace pays. Otherwise all do.
 //  3. The lock with the most holds loses its oldest. A lock's last hold, last run and last success go only with the
 //     lock itself, when no lock has anything else. A name that was used once goes first, and then the lock that was
-//     used longest ago.
+//     used longest ago. A lock that its holder has left closed goes last, until it opens.
 package lockhistory
 
 import (
@@ -102,11 +102,31 @@ func (t *Table) Between(first, last uint64) iter.Seq[*Lock] {
 
 // Add records the end of a hold, which had the event with the given index. It then forgets what exceeds the budget.
 func (t *Table) Add(name Name, h *Hold, m Monitoring, index uint64, budget Budget) {
-	t.Put(*t.findOrEmpty(name).withJobHold(h, m, index))
+	t.putAndShrink(t.findOrEmpty(name).withJobHold(h, m, index), h.EndedAtMs, budget)
+}
+
+// AddClosed is Add for a release that leaves its lock closed. Open ends that.
+func (t *Table) AddClosed(name Name, h *Hold, m Monitoring, index uint64, budget Budget) {
+	l := t.findOrEmpty(name).withJobHold(h, m, index)
+	l.IsClosed = true
+	t.putAndShrink(l, h.EndedAtMs, budget)
+}
+
+// Open records that a lock is not closed.
+func (t *Table) Open(name Name) {
+	if l := t.Find(name); l != nil && l.IsClosed {
+		open := *l
+		open.IsClosed = false
+		t.Put(open)
+	}
+}
+
+func (t *Table) putAndShrink(l *Lock, nowMs int64, budget Budget) {
+	t.Put(*l)
 	evictedBefore := t.EvictedJobs
 	t.shrink(max(budget.Share, min(2*t.monitored.bytes, budget.ForMonitored)))
 	if t.EvictedJobs > evictedBefore {
-		t.LastEvictedMs = h.EndedAtMs
+		t.LastEvictedMs = nowMs
 	}
 }
 

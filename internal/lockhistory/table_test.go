@@ -166,6 +166,29 @@ func TestOlderHoldsGoBeforeLastRuns(t *testing.T) {
 	}
 }
 
+func TestClosedLockGoesLast(t *testing.T) {
+	r, night := newRig(100_000), nameOf("jobs/nightly-2027-01-01")
+	flood := func(prefix string) {
+		for i := range 2000 {
+			r.add(fmt.Sprint(prefix, i), succeeded)
+		}
+	}
+	r.AddClosed(night, new(succeeded), Monitoring{}, 0, Budget{Share: r.budget})
+	if flood("jobs/a"); r.Find(night) == nil {
+		t.Error("the success of a closed lock is forgotten")
+	}
+	r.Open(night)
+	if flood("jobs/b"); r.Find(night) != nil {
+		t.Error("the lock is still preferred after it has opened")
+	}
+	for i := range 2000 {
+		r.AddClosed(nameOf(fmt.Sprint("jobs/c", i)), new(succeeded), Monitoring{}, r.index, Budget{Share: r.budget})
+	}
+	if r.Bytes() > r.budget {
+		t.Errorf("closed locks take %d bytes", r.Bytes())
+	}
+}
+
 func TestHoldLargerThanTheBudget(t *testing.T) {
 	r := newRig(0)
 	if r.add("jobs/a", released, failed); r.Bytes() != 0 || len(r.all()) != 0 {

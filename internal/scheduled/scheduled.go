@@ -1,7 +1,8 @@
 // Package scheduled has what lockd run and the Go client share for a job that several hosts start at about the same
 // time: how long it waits for the cluster, and how it learns whether another run stands for it (R48).
 //
-// Package client imports this one, so it may use only the standard library and the packages api and longlease.
+// Package client imports this one, so it may use only the standard library and the packages api, holderkind and
+// longlease.
 package scheduled
 
 import (
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"lockd/api"
+	"lockd/internal/holderkind"
 )
 
 const (
@@ -25,9 +27,8 @@ const (
 	retryPause = time.Second
 )
 
-// RetireActivity ends the owner of the brief hold that retires a job, which tells it from a real run with
-// overdue_after=never. The Python and JavaScript clients have the same text.
-const RetireActivity = ": lockd jobs retire"
+// RetireActivity ends the owner of the brief hold that retires a job.
+const RetireActivity = holderkind.RetireActivity
 
 // IsRetirement reports whether the holder is lockd jobs retire.
 func IsRetirement(h api.Holder) bool { return strings.HasSuffix(h.Owner, RetireActivity) }

@@ -6700,9 +6700,10 @@ type Holder struct {
 	Resources   []string               `protobuf:"bytes,61,rep,name=resources,proto3" json:"resources,omitempty"`                          // the names of the slots, if the lock has a pool
 	TtlMs       int64                  `protobuf:"varint,100,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`                   // of the lease; 0 if unknown
 	// Changes with each renewal, but unlike heard_ms not with an election; see lease.RenewalUnknown.
-	RenewalMark   int64 `protobuf:"zigzag64,110,opt,name=renewal_mark,json=renewalMark,proto3" json:"renewal_mark,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RenewalMark    int64 `protobuf:"zigzag64,110,opt,name=renewal_mark,json=renewalMark,proto3" json:"renewal_mark,omitempty"`
+	JobIsMonitored bool  `protobuf:"varint,120,opt,name=job_is_monitored,json=jobIsMonitored,proto3" json:"job_is_monitored,omitempty"` // set only for a holder with holderkind.MarkKey
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Holder) Reset() {
@@ -6831,6 +6832,13 @@ func (x *Holder) GetRenewalMark() int64 {
 		return x.RenewalMark
 	}
 	return 0
+}
+
+func (x *Holder) GetJobIsMonitored() bool {
+	if x != nil {
+		return x.JobIsMonitored
+	}
+	return false
 }
 
 type Waiter struct {
@@ -7196,25 +7204,26 @@ func (x *LockView) GetRank() uint64 {
 }
 
 type LeaseView struct {
-	state            protoimpl.MessageState `protogen:"open.v1"`
-	Lease            []byte                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
-	Namespace        string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Owner            string                 `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`
-	TtlMs            int64                  `protobuf:"varint,4,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
-	Metadata         []*MetadataPair        `protobuf:"bytes,5,rep,name=metadata,proto3" json:"metadata,omitempty"`
-	LockDelayMs      int64                  `protobuf:"varint,6,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"`
-	OneShot          bool                   `protobuf:"varint,7,opt,name=one_shot,json=oneShot,proto3" json:"one_shot,omitempty"`
-	ExpiresInMs      int64                  `protobuf:"varint,8,opt,name=expires_in_ms,json=expiresInMs,proto3" json:"expires_in_ms,omitempty"` // -1 if unknown, as for a one-shot lease that still waits
-	Locks            []*Grant               `protobuf:"bytes,9,rep,name=locks,proto3" json:"locks,omitempty"`
-	Waiting          []*Grant               `protobuf:"bytes,10,rep,name=waiting,proto3" json:"waiting,omitempty"`                                           // token 0
-	RemoteNamespaces []string               `protobuf:"bytes,11,rep,name=remote_namespaces,json=remoteNamespaces,proto3" json:"remote_namespaces,omitempty"` // namespaces of other groups in which it may hold locks
-	PromisedMs       int64                  `protobuf:"varint,12,opt,name=promised_ms,json=promisedMs,proto3" json:"promised_ms,omitempty"`                  // the lease may live for this time, if it is longer than ttl_ms, else 0
-	MadeBy           string                 `protobuf:"bytes,13,opt,name=made_by,json=madeBy,proto3" json:"made_by,omitempty"`
-	MadeWithJwt      bool                   `protobuf:"varint,90,opt,name=made_with_jwt,json=madeWithJwt,proto3" json:"made_with_jwt,omitempty"`  // as in NewLease
-	HeardMs          *int64                 `protobuf:"varint,14,opt,name=heard_ms,json=heardMs,proto3,oneof" json:"heard_ms,omitempty"`          // as in Holder
-	RenewalMark      int64                  `protobuf:"zigzag64,110,opt,name=renewal_mark,json=renewalMark,proto3" json:"renewal_mark,omitempty"` // as in Holder
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Lease             []byte                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
+	Namespace         string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Owner             string                 `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`
+	TtlMs             int64                  `protobuf:"varint,4,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
+	Metadata          []*MetadataPair        `protobuf:"bytes,5,rep,name=metadata,proto3" json:"metadata,omitempty"`
+	LockDelayMs       int64                  `protobuf:"varint,6,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"`
+	OneShot           bool                   `protobuf:"varint,7,opt,name=one_shot,json=oneShot,proto3" json:"one_shot,omitempty"`
+	ExpiresInMs       int64                  `protobuf:"varint,8,opt,name=expires_in_ms,json=expiresInMs,proto3" json:"expires_in_ms,omitempty"` // -1 if unknown, as for a one-shot lease that still waits
+	Locks             []*Grant               `protobuf:"bytes,9,rep,name=locks,proto3" json:"locks,omitempty"`
+	Waiting           []*Grant               `protobuf:"bytes,10,rep,name=waiting,proto3" json:"waiting,omitempty"`                                           // token 0
+	RemoteNamespaces  []string               `protobuf:"bytes,11,rep,name=remote_namespaces,json=remoteNamespaces,proto3" json:"remote_namespaces,omitempty"` // namespaces of other groups in which it may hold locks
+	PromisedMs        int64                  `protobuf:"varint,12,opt,name=promised_ms,json=promisedMs,proto3" json:"promised_ms,omitempty"`                  // the lease may live for this time, if it is longer than ttl_ms, else 0
+	MadeBy            string                 `protobuf:"bytes,13,opt,name=made_by,json=madeBy,proto3" json:"made_by,omitempty"`
+	MadeWithJwt       bool                   `protobuf:"varint,90,opt,name=made_with_jwt,json=madeWithJwt,proto3" json:"made_with_jwt,omitempty"`                    // as in NewLease
+	HeardMs           *int64                 `protobuf:"varint,14,opt,name=heard_ms,json=heardMs,proto3,oneof" json:"heard_ms,omitempty"`                            // as in Holder
+	RenewalMark       int64                  `protobuf:"zigzag64,110,opt,name=renewal_mark,json=renewalMark,proto3" json:"renewal_mark,omitempty"`                   // as in Holder
+	HoldsMonitoredJob bool                   `protobuf:"varint,120,opt,name=holds_monitored_job,json=holdsMonitoredJob,proto3" json:"holds_monitored_job,omitempty"` // Holder.job_is_monitored is set for one of its locks in the home group
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *LeaseView) Reset() {
@@ -7357,6 +7366,13 @@ func (x *LeaseView) GetRenewalMark() int64 {
 		return x.RenewalMark
 	}
 	return 0
+}
+
+func (x *LeaseView) GetHoldsMonitoredJob() bool {
+	if x != nil {
+		return x.HoldsMonitoredJob
+	}
+	return false
 }
 
 // Event is a change of a lock that is reported to clients. Its index is a number of the
@@ -8280,7 +8296,7 @@ const file_lease_proto_rawDesc = "" +
 	"\n" +
 	"at_unix_ms\x18\b \x01(\x03R\batUnixMs\x12\x14\n" +
 	"\x05slots\x18< \x03(\x05R\x05slots\x12\x1c\n" +
-	"\tresources\x18= \x03(\tR\tresources\"\xc2\x03\n" +
+	"\tresources\x18= \x03(\tR\tresources\"\xec\x03\n" +
 	"\x06Holder\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12(\n" +
@@ -8297,7 +8313,8 @@ const file_lease_proto_rawDesc = "" +
 	"\x05slots\x18< \x03(\x05R\x05slots\x12\x1c\n" +
 	"\tresources\x18= \x03(\tR\tresources\x12\x15\n" +
 	"\x06ttl_ms\x18d \x01(\x03R\x05ttlMs\x12!\n" +
-	"\frenewal_mark\x18n \x01(\x12R\vrenewalMarkB\v\n" +
+	"\frenewal_mark\x18n \x01(\x12R\vrenewalMark\x12(\n" +
+	"\x10job_is_monitored\x18x \x01(\bR\x0ejobIsMonitoredB\v\n" +
 	"\t_heard_ms\"\xa7\x03\n" +
 	"\x06Waiter\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x14\n" +
@@ -8341,7 +8358,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x05ahead\x18\x14 \x01(\v2\x16.lockd.lease.v1.WaiterR\x05ahead\x12\x12\n" +
 	"\x04pool\x18< \x03(\tR\x04pool\x129\n" +
 	"\ffound_holder\x18E \x01(\v2\x16.lockd.lease.v1.HolderR\vfoundHolder\x12\x12\n" +
-	"\x04rank\x18d \x01(\x04R\x04rank\"\xc2\x04\n" +
+	"\x04rank\x18d \x01(\x04R\x04rank\"\xf2\x04\n" +
 	"\tLeaseView\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x14\n" +
@@ -8360,7 +8377,8 @@ const file_lease_proto_rawDesc = "" +
 	"\amade_by\x18\r \x01(\tR\x06madeBy\x12\"\n" +
 	"\rmade_with_jwt\x18Z \x01(\bR\vmadeWithJwt\x12\x1e\n" +
 	"\bheard_ms\x18\x0e \x01(\x03H\x00R\aheardMs\x88\x01\x01\x12!\n" +
-	"\frenewal_mark\x18n \x01(\x12R\vrenewalMarkB\v\n" +
+	"\frenewal_mark\x18n \x01(\x12R\vrenewalMark\x12.\n" +
+	"\x13holds_monitored_job\x18x \x01(\bR\x11holdsMonitoredJobB\v\n" +
 	"\t_heard_ms\"\x8a\x03\n" +
 	"\x05Event\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12-\n" +

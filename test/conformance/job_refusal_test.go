@@ -9,6 +9,7 @@ import (
 
 	"lockd/api"
 	"lockd/client"
+	"lockd/internal/holderkind"
 	"lockd/internal/scheduled"
 	"lockd/test/internal/adapter"
 )
@@ -87,7 +88,7 @@ func jobBehindLongLease(s *scene) {
 	s.requireBlocked(c, s.other, "ann: freeze")
 }
 
-// Neither is a reader, the holder of a permit, or a lease of one day, unless the job's own hold is a day.
+// Neither is a reader, the holder of a permit, or an unmarked lease of one day, unless the job's own hold is a day.
 func jobBehindOutsider(s *scene) {
 	c, daily := s.startClient(longTTL), s.lock+"-daily"
 	s.rivalAbandons(s.lock, "shared")
@@ -97,6 +98,30 @@ func jobBehindOutsider(s *scene) {
 	s.holdAs("ann: migration", daily, "exclusive", "1d")
 	s.requireBlocked(c, daily, "ann: migration", "does not run the job", "until 2")
 	s.requireOutcome(s.requireNoGrant(c.Begin(adapter.Job(24*time.Hour, daily))), adapter.Skipped)
+}
+
+// Neither is a pause that lockd acquire has marked: one of a day, or one of some hours on a monitored job.
+func jobBehindPause(s *scene) {
+	c := s.startClient(longTTL)
+	acquire := func(lock string, ttl time.Duration, key, value string) (grant api.Grant) {
+		body := map[string]any{"owner": "ann: pause", "ttl": ttl.String(), "metadata": map[string]string{key: value}}
+		s.cluster.do(s.t, post(s.path(lock)+"/acquire", body), &grant)
+		return grant
+	}
+	pause := func(lock string, ttl time.Duration) {
+		acquire(lock, ttl, holderkind.MarkKey, holderkind.MarkUnattended(ttl))
+	}
+	daily, monitored := s.lock+"-daily", s.lock+"-monitored"
+	pause(daily, 24*time.Hour)
+	s.requireOutcome(s.requireNoGrant(c.Begin(adapter.Job(24*time.Hour, daily))), adapter.Blocked, "ann: pause")
+
+	pause(s.lock, 12*time.Hour)
+	s.requireSkipped(c, s.lock)
+
+	run := acquire(monitored, time.Minute, api.MetadataOverdueAfter, "26h")
+	s.cluster.do(s.t, post(s.path(monitored)+"/release", map[string]any{"lease": run.Lease, "exit_status": 0}), new(any))
+	pause(monitored, 12*time.Hour)
+	s.requireBlocked(c, monitored, "ann: pause", "does not run the job")
 }
 
 // Neither is the brief hold of lockd jobs retire.

@@ -150,6 +150,7 @@ var scenarios = append(troubleScenarios(), []scenario{
 	{name: "job-behind-long-lease", run: jobBehindLongLease},
 	{name: "job-behind-retirement", run: jobBehindRetirement},
 	{name: "job-behind-outsider", run: jobBehindOutsider},
+	{name: "job-behind-pause", run: jobBehindPause},
 	{name: "job-after-earlier-period", run: jobAfterEarlierPeriod},
 	{name: "job-with-new-verdict", run: jobWithNewVerdict},
 	{name: "job-awaits-renewal", run: jobAwaitsRenewal},

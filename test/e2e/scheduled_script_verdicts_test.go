@@ -76,6 +76,7 @@ func testJobVerdicts(job example, run siteRunner) {
 		"failed":     {m{"ttl": "1h", "owner": oddText + "<&>"}, "exit_status=3", "failed"},
 		"reader":     {m{"ttl": "1h", "mode": "shared"}, "", "no_run"},
 		"one-day":    {m{"ttl": "24h"}, "", "no_run"},
+		"pause":      {m{"ttl": "24h", "metadata": m{"lockd_holder": "unattended-day"}}, "", "no_run"},
 		"long-lease": {m{"ttl": "2d", "metadata": m{"harmless": "true"}}, "", "no_run"},
 		"retirement": {m{"ttl": "1h", "owner": retirer}, "", "no_run"},
 	} {

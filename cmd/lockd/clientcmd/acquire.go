@@ -24,7 +24,7 @@ import (
 // acquireCommand is lockd acquire: it takes locks and prints their lease, which then has
 // to be renewed and released by other commands.
 func acquireCommand(f *pflag.FlagSet) cli.RunFunc {
-	o := lockOptions{allowsLongLease: true}
+	o := lockOptions{allowsLongLease: true, isUnattended: true}
 	o.bindFlags(f)
 	out := new(call)
 	bindOutputFlag(f, &out.output)

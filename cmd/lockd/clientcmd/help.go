@@ -12,6 +12,9 @@ A --ttl above 24h, up to 90d, makes a long lease, as for a freeze or a booking. 
 for its whole TTL without renewals. But lockd take and a restore wait only an hour for its holder,
 so work may rely on it only for an hour after lockd acquire or lockd keepalive.
 
+Scheduled jobs report the lease as a pause if its TTL is a day or more, or above an hour on a
+monitored job. A script that does the job's work says so with --meta lockd_holder=process.
+
 Assign the variable first and export it in a separate command: export always succeeds, so it would
 hide a refusal from set -e. With --held-exit 0, a refusal prints nothing and is not an error,
 so the script must check that it got a lease.`
@@ -68,7 +71,7 @@ With --quiet, a refusal prints nothing. But lockd run says why, and exits with 1
     - an exclusive holder has been silent for longer than its own TTL: it is dead or cut off, and
       may still be working;
     - with --hold, all holders of a semaphore are silent;
-    - with --hold, the holder has another mode, or a TTL of a day that this job does not have;
+    - with --hold, the holder has another mode, or is a pause (see lockd acquire --help);
     - with --hold, the lock is still closed after the run of an earlier period;
     - with --hold, one of the named locks is taken, but another is free or cannot be read. A host
       that ran the job would have both. Take locks that other jobs use too in a nested lockd run.

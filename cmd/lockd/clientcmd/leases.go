@@ -96,8 +96,8 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 				writeKeptEnd(out, ttl)
 			}
 			if endsFreeze {
-				fmt.Fprintln(out, "scheduled jobs now take this holder for a run, and skip silently: "+
-					"only a TTL of a day or more is a freeze to them")
+				fmt.Fprintln(out, "scheduled jobs can now take this holder for a run, and skip silently: "+
+					"a freeze needs a TTL of a day or more, or above an hour on a monitored job")
 			}
 		})
 		if err == nil && len(renewed.Lost) > 0 {

@@ -29,7 +29,9 @@ type lockOptions struct {
 	ttl      time.Duration
 	owner    string
 	metadata metadataValue
-	heldExit int
+	// isUnattended is set if the command exits with the lock, so that no process renews its lease.
+	isUnattended bool
+	heldExit     int
 
 	maxOutage time.Duration // for which a minimum hold waits for the cluster; 0 for the client's default
 	holdFlag  string        // the flag of a minimum hold, if that has set noWait

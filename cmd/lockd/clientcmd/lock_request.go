@@ -28,7 +28,7 @@ func (o *lockOptions) newClient(activity string, report func(string)) (*client.C
 		report("warning: --addr has no effect: its value is empty")
 	}
 	c := o.nodes.newClient(report)
-	c.TTL, c.MaxWait, c.Metadata = o.ttl, o.maxWait.Duration, o.metadata
+	c.TTL, c.MaxWait, c.Metadata = o.ttl, o.maxWait.Duration, o.markedMetadata()
 	if c.Owner = o.owner; o.owner == "" {
 		c.Owner = userAndHost() + activity
 	}

@@ -1,0 +1,88 @@
+// Package holderkind decides whether a holder is a run of a job, or only keeps the job out. The history, the verdict
+// on a refused job (R48) and the web pages all use Of, so that they agree about one holder.
+//
+// A lease does not show why it was taken: a person's pause of twelve hours looks like a script with a generous TTL.
+// Where that matters, the client says what it knows in the holder's metadata, which every release accepts.
+//
+// The history is replicated, so Of is a part of the data format. A change needs an old rule in package lease. The Go
+// client imports this package, so it may use only the standard library.
+package holderkind
+
+import (
+	"strings"
+	"time"
+)
+
+// Kind is what a holder is to a job that needs its lock.
+type Kind int
+
+// The kinds of holders.
+const (
+	Run        Kind = iota // may be doing the job's work
+	Freeze                 // keeps the lock for a person, without a process that renews it
+	Bystander              // uses the lock for other work, as a reader does
+	Retirement             // the brief hold of lockd jobs retire
+)
+
+// RetireActivity ends the owner of the hold that retires a job, which tells it from a real run with
+// overdue_after=never. The Python and JavaScript clients have the same text.
+const RetireActivity = ": lockd jobs retire"
+
+const (
+	day = 24 * time.Hour
+	// maxScriptTTL is the greatest TTL with which an unattended holder counts as a run of a monitored job.
+	maxScriptTTL = time.Hour
+)
+
+// Holder has the facts about a holder.
+type Holder struct {
+	Owner string
+	TTL   time.Duration // 0 if unknown, as in a group that is not the home of the lease
+	// IsLong is for a long lease whose TTL is unknown.
+	IsLong bool
+	Marks
+	// HasLeftWithoutStatus is set once the holder has released the lock without an exit status.
+	HasLeftWithoutStatus bool
+}
+
+// Job has the facts about the job that needs the lock.
+type Job struct {
+	IsMonitored bool
+	// HasOtherMode is set if the job's runs take the lock in another mode than the holder has.
+	HasOtherMode bool
+	// MayAskForADay is set if the job's own runs may have a TTL of a day, which is otherwise that of a freeze.
+	MayAskForADay bool
+}
+
+// Of returns the kind of a holder. A hold that ends with an exit status is a run, whatever it was until then.
+func Of(h Holder, job Job) Kind {
+	if strings.HasSuffix(h.Owner, RetireActivity) {
+		return Retirement
+	}
+	if isFreeze(h, job) {
+		return Freeze
+	}
+	// Every run of a monitored job sends overdue_after, except a manual one, and that reports its status.
+	isOtherWork := job.IsMonitored && !h.hasOverdueAfter && h.HasLeftWithoutStatus
+	if job.HasOtherMode || isOtherWork {
+		return Bystander
+	}
+	return Run
+}
+
+func isFreeze(h Holder, job Job) bool {
+	if h.IsLong || h.TTL > day {
+		return true
+	}
+	if h.hasOverdueAfter || h.mark == process {
+		return false
+	}
+	if h.mark != unattended && h.mark != unattendedDay {
+		return h.TTL == day && !job.MayAskForADay
+	}
+	// Scripts use lockd acquire too, and the other hosts of a job that works must not report them.
+	if h.TTL == 0 {
+		return h.mark == unattendedDay || job.IsMonitored
+	}
+	return h.TTL == day || h.TTL > maxScriptTTL && job.IsMonitored
+}

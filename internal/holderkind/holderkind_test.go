@@ -1,0 +1,63 @@
+package holderkind
+
+import (
+	"testing"
+	"time"
+)
+
+func marks(pairs ...string) (m Marks) {
+	for i := 0; i < len(pairs); i += 2 {
+		m.Add(pairs[i], pairs[i+1])
+	}
+	return m
+}
+
+// acquired returns the holder that lockd acquire leaves.
+func acquired(ttl time.Duration, pairs ...string) Holder {
+	return Holder{TTL: ttl, Marks: marks(append(pairs, MarkKey, MarkUnattended(ttl))...)}
+}
+
+func withTTL(h Holder, ttl time.Duration) Holder {
+	h.TTL = ttl
+	return h
+}
+
+func TestOf(t *testing.T) {
+	const night = 12 * time.Hour
+	monitored, daily := Job{IsMonitored: true}, Job{MayAskForADay: true}
+	key := marks("overdue_after", "26h")
+	for name, test := range map[string]struct {
+		holder Holder
+		job    Job
+		want   Kind
+	}{
+		"long":                         {Holder{TTL: day + 1, Marks: key}, daily, Freeze},
+		"long, in another group":       {Holder{IsLong: true}, Job{}, Freeze},
+		"a night, monitored":           {acquired(night), monitored, Freeze},
+		"a night, not monitored":       {acquired(night), Job{}, Run},
+		"an hour, monitored":           {acquired(time.Hour), monitored, Run},
+		"above an hour, monitored":     {acquired(time.Hour + time.Millisecond), monitored, Freeze},
+		"a day, as the job's hold":     {acquired(day), daily, Freeze},
+		"a day, with the key":          {acquired(day, "overdue_after", "26h"), monitored, Run},
+		"the key's other spelling":     {acquired(night, "overdue-after", "26h"), monitored, Run},
+		"shortened":                    {withTTL(acquired(day), time.Minute), monitored, Run},
+		"lengthened":                   {withTTL(acquired(night), day), daily, Freeze},
+		"a day, in another group":      {withTTL(acquired(day), 0), daily, Freeze},
+		"a night, in another group":    {withTTL(acquired(night), 0), monitored, Freeze},
+		"the same, not monitored":      {withTTL(acquired(night), 0), Job{}, Run},
+		"a process with a day":         {Holder{TTL: day, Marks: marks(MarkKey, MarkProcess(day))}, Job{}, Run},
+		"unmarked night":               {Holder{TTL: night}, monitored, Run},
+		"unknown mark":                 {Holder{TTL: night, Marks: marks(MarkKey, "new")}, monitored, Run},
+		"unmarked day":                 {Holder{TTL: day, Owner: "bob: freeze on staging"}, Job{}, Freeze},
+		"unmarked day, as the job has": {Holder{TTL: day}, daily, Run},
+		"another mode":                 {Holder{Marks: key}, Job{HasOtherMode: true}, Bystander},
+		"no status, monitored":         {Holder{HasLeftWithoutStatus: true}, monitored, Bystander},
+		"no status, with the key":      {Holder{HasLeftWithoutStatus: true, Marks: key}, monitored, Run},
+		"no status, not monitored":     {Holder{HasLeftWithoutStatus: true}, Job{}, Run},
+		"retirement":                   {Holder{Owner: "ann" + RetireActivity, Marks: key}, monitored, Retirement},
+	} {
+		if got := Of(test.holder, test.job); got != test.want {
+			t.Errorf("%s: got the kind %d, want %d", name, got, test.want)
+		}
+	}
+}

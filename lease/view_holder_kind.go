@@ -1,0 +1,68 @@
+package lease
+
+import (
+	"slices"
+
+	"lockd/internal/holderkind"
+	"lockd/lease/leasepb"
+)
+
+// A view carries the facts for package holderkind, and not its result. The TTL of a remote lease is added later, and
+// only a refused job knows its own mode and hold.
+
+// KindOfHolder returns the kind of a holder in a view. job has what the caller knows beyond the view.
+func KindOfHolder(h *leasepb.Holder, job holderkind.Job) holderkind.Kind {
+	job.IsMonitored = h.JobIsMonitored
+	return holderkind.Of(holderkind.Holder{Owner: h.Owner, TTL: milliseconds(h.TtlMs), Marks: marksOf(h.Metadata)}, job)
+}
+
+// IsFreezeHolder reports whether a holder in a view is a freeze.
+func IsFreezeHolder(h *leasepb.Holder) bool {
+	return KindOfHolder(h, holderkind.Job{}) == holderkind.Freeze
+}
+
+// IsFreezeLease reports whether a lease in a view is a freeze.
+func IsFreezeLease(v *leasepb.LeaseView) bool {
+	return IsFreezeHolder(&leasepb.Holder{
+		Owner: v.Owner, TtlMs: v.TtlMs, Metadata: v.Metadata, JobIsMonitored: v.HoldsMonitoredJob,
+	})
+}
+
+func marksOf(metadata []*leasepb.MetadataPair) (marks holderkind.Marks) {
+	for _, pair := range metadata {
+		marks.Add(pair.Key, pair.Value)
+	}
+	return marks
+}
+
+func (p *lockEntry) marks() (marks holderkind.Marks) {
+	for _, pair := range p.metadata {
+		marks.Add(pair.key, pair.value)
+	}
+	return marks
+}
+
+// isMarkedOnMonitoredJob spares unmarked holders the search of the history, which cannot change their kind.
+func (s *State) isMarkedOnMonitoredJob(p *lockEntry) bool {
+	isMarked := slices.ContainsFunc(p.metadata, func(pair metadataPair) bool { return pair.key == holderkind.MarkKey })
+	return isMarked && s.isMonitored(historyName(p.lock))
+}
+
+// fullHolderMessage describes a holder with its metadata.
+func (s *State) fullHolderMessage(p *lockEntry) *leasepb.Holder {
+	h := p.holderMessage()
+	h.Metadata, h.JobIsMonitored = metadataMessages(p.metadata), s.isMarkedOnMonitoredJob(p)
+	return h
+}
+
+// briefHolderMessage describes a holder with only the metadata that decides its kind.
+func (s *State) briefHolderMessage(p *lockEntry) *leasepb.Holder {
+	h := p.holderMessage()
+	h.JobIsMonitored = s.isMarkedOnMonitoredJob(p)
+	for _, pair := range p.metadata {
+		if holderkind.IsMark(pair.key) {
+			h.Metadata = append(h.Metadata, &leasepb.MetadataPair{Key: pair.key, Value: pair.value})
+		}
+	}
+	return h
+}
