@@ -14,28 +14,73 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// pendingGrant is a grant that its client does not know yet.
+// pendingGrant is a grant that has not been delivered to its client yet.
 type pendingGrant struct {
 	result      *leasepb.Result
 	leaseSecret string
-	// releaseIfUndelivered is set if the request had no Idempotency-Key. If the response
-	// is lost, such a client cannot repeat the request to learn of the grant.
+	// releaseIfUndelivered is set if the request had no Idempotency-Key. If the response is lost, such a client cannot
+	// retry to learn of the grant, so the lock would stay held by nobody until its lease expires.
 	releaseIfUndelivered bool
 	clientWaited         bool // the request had a wait; a closed connection then means that the client has left
-	isOneShot            bool
+	isOneShot            bool // the request has created the lease
 }
 
-// acquireForClient acquires locks on the terms of a request, and waits as long as they say.
-func (s *Server) acquireForClient(x *requestContext, r *http.Request, t *acquireOptions, locks []*leasepb.LockRequest) (*pendingGrant, error) {
-	r, err := x.limitNewWaits(r, time.Duration(t.Wait))
+// acquireForClient acquires locks for an HTTP request, and waits for as long as its options allow. The caller must
+// pass the result to deliverGrant.
+func (s *Server) acquireForClient(
+	x *requestContext, r *http.Request, o *acquireOptions, locks []*leasepb.LockRequest,
+) (*pendingGrant, error) {
+	wait := time.Duration(o.Wait)
+	r, err := x.limitNewWaits(r, wait)
 	if err != nil {
 		return nil, err
 	}
+	cmd, err := s.buildAcquire(x, r, o, locks)
+	if err != nil {
+		return nil, err
+	}
+	jobQuery, err := o.jobQuery(r)
+	if err != nil {
+		return nil, err
+	}
+
+	x.waitsFor = x.describeWait(r, locks[0], wait)
+	ctx, done, err := s.waitContext(x, r, wait, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
+	if silence, needsProbes := maxClientSilence(cmd.GetAcquire(), x.waitsFor.hasKey); needsProbes {
+		defer s.guard.ProbeConnection(x.clientContext, silence)()
+	}
+	result, err := s.executeAcquire(ctx, x, r, cmd, wait)
+	if x.rateRefusal != nil && errors.Is(err, x.rateRefusal) { // see limitNewWaits
+		return nil, s.guard.NoteRefusal(err)
+	}
+	s.noteWaitOutcome(x, wait, err)
+
+	lostAccess := s.checkAccessAfterWait(ctx, x, err)
+	if err == nil {
+		return s.prepareDelivery(x, r, o, result, lostAccess)
+	}
+	if lostAccess != nil {
+		return nil, lostAccess
+	}
+	if jobQuery != nil {
+		return nil, x.withVerdict(r.Context(), *jobQuery, locks, err)
+	}
+	return nil, err
+}
+
+// buildAcquire returns the command for an acquire by this request's caller.
+func (s *Server) buildAcquire(
+	x *requestContext, r *http.Request, o *acquireOptions, locks []*leasepb.LockRequest,
+) (*leasepb.Command, error) {
 	secrets, err := s.loadLeaseProofs(r.Context())
 	if err != nil {
 		return nil, err
 	}
-	op, err := t.acquireCommand(secrets, locks)
+	op, err := o.acquireCommand(secrets, locks)
 	if err != nil {
 		return nil, err
 	}
@@ -43,73 +88,84 @@ func (s *Server) acquireForClient(x *requestContext, r *http.Request, t *acquire
 		op.OneShot.MadeBy = x.caller.LeaseMaker()
 	}
 	cmd := &leasepb.Command{Op: &leasepb.Command_Acquire{Acquire: op}}
-	if t.Wait > 0 {
+	if o.Wait > 0 {
 		if cmd.HeldLeases, err = readHeldLeases(r); err != nil {
 			return nil, err
 		}
 	}
-	jobQuery, err := t.jobQuery(r)
-	if err != nil {
-		return nil, err
+	return cmd, nil
+}
+
+// describeWait returns what the waitRoom needs to recognize the overlapping requests of one wait (R47).
+func (x *requestContext) describeWait(r *http.Request, first *leasepb.LockRequest, wait time.Duration) waitRequest {
+	w := waitRequest{target: waitTarget{namespace: first.Namespace, lock: first.Lock}}
+	if keys := r.Header[idempotencyHeader]; len(keys) > 0 {
+		w.id = waitID{caller: x.caller.Name, key: keys[0]}
+		w.hasKey = true
+		w.mayOverlap = mayOverlap(wait)
 	}
-	oneShot := op.OneShot != nil
-	hasKey := len(r.Header[idempotencyHeader]) > 0
-	x.waitsFor = waitRequest{
-		target:     waitTarget{namespace: locks[0].Namespace, lock: locks[0].Lock},
-		hasKey:     hasKey,
-		mayOverlap: hasKey && mayOverlap(time.Duration(t.Wait)),
+	return w
+}
+
+// executeAcquire blocks until the acquire is granted, refused or cancelled.
+func (s *Server) executeAcquire(
+	ctx context.Context, x *requestContext, r *http.Request, cmd *leasepb.Command, wait time.Duration,
+) (*leasepb.Result, error) {
+	result, err := s.executeWithKey(ctx, x, r, cmd)
+	x.hasWaited = wait > 0 && (err != nil || result.WaitedMs > 0)
+	// The outcome of a keyed wait stays unknown when its client disconnects (R13). That is no failure of the cluster,
+	// unless the response was already overdue.
+	if errors.Is(err, api.ErrOutcomeUnknown) && x.clientContext.Err() != nil && time.Since(x.startedAt) < wait {
+		return nil, context.Canceled
 	}
-	if hasKey {
-		x.waitsFor.id = waitID{caller: x.caller.Name, key: r.Header[idempotencyHeader][0]}
-	}
-	ctx, done, err := s.waitContext(x, r, time.Duration(t.Wait), 0)
-	if err != nil {
-		return nil, err
-	}
-	defer done()
-	if silence, needsProbes := maxClientSilence(op, hasKey); needsProbes {
-		defer s.guard.ProbeConnection(x.clientContext, silence)()
-	}
-	granted, err := s.executeWithKey(ctx, x, r, cmd)
-	x.hasWaited = t.Wait > 0 && (err != nil || granted.WaitedMs > 0)
-	// The outcome of a keyed wait stays open when its client leaves (R13). That is no failure of the cluster, unless the
-	// response was already overdue.
-	if errors.Is(err, api.ErrOutcomeUnknown) && x.clientContext.Err() != nil {
-		if time.Since(x.startedAt) < time.Duration(t.Wait) {
-			err = context.Canceled
-		}
-	}
+	return result, err
+}
+
+// noteWaitOutcome counts a refusal for lack of room, or notifies the waitRoom that the client's next request is due.
+func (s *Server) noteWaitOutcome(x *requestContext, wait time.Duration, acquireErr error) {
 	switch {
-	case x.rateRefusal != nil && errors.Is(err, x.rateRefusal):
-		return nil, s.guard.NoteRefusal(err)
-	case errors.Is(err, guard.ErrTooManyWaits):
+	case errors.Is(acquireErr, guard.ErrTooManyWaits):
 		s.countFullWaitRoom()
-	case x.waitsFor.mayOverlap && hasTimedOut(err):
-		s.waitRoom.expectSuccessor(x.waitsFor.id, x.body.Len(), time.Duration(t.Wait))
+	case x.waitsFor.mayOverlap && hasTimedOut(acquireErr):
+		s.waitRoom.expectSuccessor(x.waitsFor.id, x.body.Len(), wait)
 	}
+}
+
+// checkAccessAfterWait returns the error for a caller that has lost access during its acquire, or else nil.
+func (s *Server) checkAccessAfterWait(ctx context.Context, x *requestContext, acquireErr error) error {
 	lost := s.guard.LostAccess(ctx, &x.caller)
-	mayHaveEffect := err == nil && hasKey || errors.Is(err, api.ErrOutcomeUnknown)
+	keepsGrant := acquireErr == nil && x.waitsFor.hasKey // prepareDelivery releases a grant without a key
+	mayHaveEffect := keepsGrant || errors.Is(acquireErr, api.ErrOutcomeUnknown)
 	if mayHaveEffect && matchesType[*api.UnavailableError](lost) {
-		lost = api.ErrOutcomeUnknown // a 503 would say that nothing was granted
+		return api.ErrOutcomeUnknown // a 503 would say that nothing was granted
 	}
-	if err != nil && lost == nil && jobQuery != nil {
-		return nil, x.withVerdict(r.Context(), *jobQuery, locks, err)
-	}
+	return lost
+}
+
+// prepareDelivery adds the lease's secret to a grant. If lostAccess is not nil, it withholds the grant and returns
+// that error.
+func (s *Server) prepareDelivery(
+	x *requestContext, r *http.Request, o *acquireOptions, result *leasepb.Result, lostAccess error,
+) (*pendingGrant, error) {
+	secrets, err := s.loadLeaseProofs(r.Context()) // the lease key may have been rotated during the wait
 	if err != nil {
-		return nil, cmp.Or(lost, err)
-	}
-	if secrets, err = s.loadLeaseProofs(r.Context()); err != nil { // the key may have changed during the wait
 		return nil, err
 	}
-	g := &pendingGrant{result: granted, leaseSecret: secrets.leaseSecret(lease.ID(granted.Lease)), releaseIfUndelivered: !hasKey, clientWaited: t.Wait > 0, isOneShot: oneShot}
-	if lost != nil {
-		if g.releaseIfUndelivered {
-			s.releaseUndeliveredGrant(x, r, g, false) // the client is waiting for the error
-		}
-		return nil, lost
+	g := &pendingGrant{
+		result:               result,
+		leaseSecret:          secrets.leaseSecret(lease.ID(result.Lease)),
+		releaseIfUndelivered: !x.waitsFor.hasKey,
+		clientWaited:         o.Wait > 0,
+		isOneShot:            o.Lease == nil,
 	}
-	if !lease.IsNewGrant(granted) {
-		x.uncounted = 0
+	if lostAccess != nil {
+		if g.releaseIfUndelivered {
+			s.releaseUndeliveredGrant(x, r, g, false) // no retries, because the client is waiting for the error
+		}
+		return nil, lostAccess
+	}
+	if !lease.IsNewGrant(result) {
+		x.uncounted = 0 // the metrics count each grant once
 	}
 	return g, nil
 }
@@ -119,13 +175,17 @@ func hasTimedOut(err error) bool {
 	return ok && !held.Cancelled
 }
 
-func (s *Server) executeWithKey(ctx context.Context, x *requestContext, r *http.Request, cmd *leasepb.Command) (*leasepb.Result, error) {
+// executeWithKey executes a command under the request's Idempotency-Key, if it has one.
+func (s *Server) executeWithKey(
+	ctx context.Context, x *requestContext, r *http.Request, cmd *leasepb.Command,
+) (*leasepb.Result, error) {
 	key, err := x.idempotencyKey(r, func() []byte { return canonicalCommand(cmd) })
 	if err != nil {
 		return nil, err
 	}
-	cmd.Key, cmd.AtUnixMs = key, x.startedAt.UnixMilli()
-	// Only now, because the hashes of stored keys do not cover the mark.
+	cmd.Key = key
+	cmd.AtUnixMs = x.startedAt.UnixMilli()
+	// The lease is marked after the command was hashed, because the hashes of stored keys do not cover the mark.
 	x.markJWTLease(cmp.Or(cmd.GetAcquire().GetOneShot(), cmd.GetCreateLease().GetNew()))
 	return s.service.ExecuteCommand(ctx, cmd)
 }
@@ -133,12 +193,13 @@ func (s *Server) executeWithKey(ctx context.Context, x *requestContext, r *http.
 // waitContext returns the context of a request that may wait: connectedContext, or the
 // request's own context if wait is 0. It extends the write deadline by the wait. The read
 // deadline needs no extension, because net/http removes it at the end of the body.
-func (s *Server) waitContext(x *requestContext, r *http.Request, wait, grace time.Duration) (ctx context.Context, done func(), err error) {
+func (s *Server) waitContext(
+	x *requestContext, r *http.Request, wait, grace time.Duration,
+) (ctx context.Context, done func(), err error) {
 	if wait == 0 {
 		return r.Context(), func() {}, nil
 	}
-	// SetWriteDeadline fails only on a closed connection, which also ends
-	// x.clientContext.
+	// SetWriteDeadline fails only on a closed connection, which also cancels x.clientContext.
 	http.NewResponseController(x.ResponseWriter).SetWriteDeadline(time.Now().Add(wait + guard.WriteTimeout))
 	return s.connectedContext(x, r, grace, false)
 }
@@ -147,16 +208,18 @@ func (s *Server) waitContext(x *requestContext, r *http.Request, wait, grace tim
 // the connection right after the request, and still read the response.
 const minKeyedWait = time.Second
 
-// connectedContext returns a context that ends when the server stops, or a grace period
-// after the client closed its side of the connection, or when its caller loses the right to
-// the request: see guard.LostAccess. It returns an error if too many requests of the caller wait.
-func (s *Server) connectedContext(x *requestContext, r *http.Request, grace time.Duration, isStream bool) (ctx context.Context, done func(), err error) {
+// connectedContext returns the context of a wait or a stream. It is cancelled when the server stops, when the caller
+// loses access (see guard.LostAccess), or a grace period after the client has closed its side of the connection.
+// connectedContext returns an error if the caller or the node has too many waiting requests.
+func (s *Server) connectedContext(
+	x *requestContext, r *http.Request, grace time.Duration, isStream bool,
+) (ctx context.Context, done func(), err error) {
 	ctx, endWait, err := s.beginWait(r.Context(), x)
 	if err != nil {
 		return nil, nil, err
 	}
-	ctx, end := context.WithCancelCause(ctx)
-	cancel := func() { end(nil) }
+	ctx, cancelWithCause := context.WithCancelCause(ctx)
+	cancel := func() { cancelWithCause(nil) }
 	unhookDraining := context.AfterFunc(s.servingContext, cancel)
 	earliestEnd := time.Now()
 	if len(r.Header[idempotencyHeader]) > 0 {
@@ -165,8 +228,14 @@ func (s *Server) connectedContext(x *requestContext, r *http.Request, grace time
 	unhookClient := context.AfterFunc(x.clientContext, func() {
 		time.AfterFunc(max(grace, time.Until(earliestEnd)), cancel)
 	})
-	closeRequest := s.guard.Open(r.Context(), &x.caller, isStream, end)
-	return ctx, func() { unhookDraining(); unhookClient(); closeRequest(); cancel(); endWait() }, nil
+	closeRequest := s.guard.Open(r.Context(), &x.caller, isStream, cancelWithCause)
+	return ctx, func() {
+		unhookDraining()
+		unhookClient()
+		closeRequest()
+		cancel()
+		endWait()
+	}, nil
 }
 
 // deliverGrant sends a grant; x.response has its JSON. If that fails, or if a waiting
@@ -174,20 +243,19 @@ func (s *Server) connectedContext(x *requestContext, r *http.Request, grace time
 // kernel has accepted the whole response, the grant stays: a connection that closes later
 // may belong to a client that has read the response.
 func (s *Server) deliverGrant(x *requestContext, r *http.Request, g *pendingGrant) error {
-	h := x.Header()
-	h["Lockd-Lease"] = []string{g.leaseSecret}
+	x.Header()["Lockd-Lease"] = []string{g.leaseSecret}
 	if !g.releaseIfUndelivered {
 		return x.replyBuffered(http.StatusOK)
 	}
 	var err error
-	if g.clientWaited && (x.clientContext.Err() != nil || guard.ClientHasClosed(x.clientContext)) {
+	clientHasLeft := g.clientWaited && (x.clientContext.Err() != nil || guard.ClientHasClosed(x.clientContext))
+	if clientHasLeft {
 		err = context.Canceled
-	}
-	if err == nil {
+	} else {
 		err = x.replyFlushed()
 	}
 	if err != nil {
-		// Nobody else has the secret of a one-shot lease.
+		// Nobody else has the secret of a one-shot lease, so only this node can release it: keep retrying.
 		s.releaseUndeliveredGrant(x, r, g, g.isOneShot)
 	}
 	return err
@@ -210,9 +278,9 @@ const (
 	undeliveredReleasePause   = time.Second
 )
 
-// releaseUndeliveredGrant takes back a grant that was not delivered. It ends a one-shot
-// lease; under any other lease, it cancels only the locks that this request was granted.
-// With untilResponse, it retries until a leader responds or the server stops.
+// releaseUndeliveredGrant undoes a grant that was not delivered. It revokes a one-shot lease; under any other lease, it
+// releases only the locks that this request was granted. With untilResponse, it retries until a leader responds or the
+// server stops.
 func (s *Server) releaseUndeliveredGrant(x *requestContext, r *http.Request, g *pendingGrant, untilResponse bool) {
 	for {
 		err := s.undoGrant(context.WithoutCancel(r.Context()), g)
