@@ -16,7 +16,7 @@ import (
 // lockActions are the last path segments of the routes that act on one lock.
 var lockActions = []string{"acquire", "keepalive", "release", "verify", "force-release", "clear-rank", "history"}
 
-// requestedMode is how a lock is asked for.
+// requestedMode has the JSON fields that say in which mode a lock is requested.
 type requestedMode struct {
 	Mode    lockMode     `json:"mode"`
 	Permits permitCount  `json:"permits"`
@@ -25,38 +25,38 @@ type requestedMode struct {
 	Pool    resourcePool `json:"pool"`
 }
 
-// checkAndFillDefaults checks the combination of the members, and sets the
-// defaults. prefix is put before field names in errors.
-func (p *requestedMode) checkAndFillDefaults(prefix string) error {
-	if err := p.fillFromPool(prefix); err != nil {
+// checkAndFillDefaults validates the combination of the fields, and sets the defaults. prefix is put before field
+// names in errors.
+func (m *requestedMode) checkAndFillDefaults(prefix string) error {
+	if err := m.fillFromPool(prefix); err != nil {
 		return err
 	}
-	if p.Mode == namedExclusive {
-		p.Mode = lockMode(leasepb.Mode_MODE_EXCLUSIVE)
+	if m.Mode == namedExclusive {
+		m.Mode = lockMode(leasepb.Mode_MODE_EXCLUSIVE)
 	}
-	if leasepb.Mode(p.Mode) != leasepb.Mode_MODE_PERMIT {
-		if p.Permits != 0 {
+	if leasepb.Mode(m.Mode) != leasepb.Mode_MODE_PERMIT {
+		if m.Permits != 0 {
 			return invalidField(prefix+"permits", `needs mode "permit"`)
 		}
-		if p.Limit != 0 {
+		if m.Limit != 0 {
 			return invalidField(prefix+"limit", `needs mode "permit"`)
 		}
-		if p.Slots {
+		if m.Slots {
 			return invalidField(prefix+"slots", `needs mode "permit"`)
 		}
-		p.Permits = 1
+		m.Permits = 1
 		return nil
 	}
-	if p.Limit == 0 {
+	if m.Limit == 0 {
 		return invalidFieldf(prefix+"limit", `is needed with mode "permit", from 1 to %d`, lease.MaxPermitLimit)
 	}
-	if p.Permits == 0 {
-		p.Permits = 1
+	if m.Permits == 0 {
+		m.Permits = 1
 	}
-	if p.Permits > p.Limit {
-		return invalidFieldf(prefix+"permits", "must not be over the limit of %d", p.Limit)
+	if m.Permits > m.Limit {
+		return invalidFieldf(prefix+"permits", "must not be over the limit of %d", m.Limit)
 	}
-	if p.Slots && p.Permits > lease.MaxSlotsPerHolder {
+	if m.Slots && m.Permits > lease.MaxSlotsPerHolder {
 		return invalidFieldf(prefix+"permits", "must be at most %d with slots", lease.MaxSlotsPerHolder)
 	}
 	return nil
@@ -70,8 +70,8 @@ var modeNames = [...]string{
 
 type lockMode leasepb.Mode
 
-// namedExclusive stands for "exclusive" until checkAndFillDefaults, which must tell it from an absent mode: a pool
-// contradicts only the first.
+// namedExclusive stands for "exclusive" until checkAndFillDefaults, which must distinguish it from an absent mode.
+// A pool implies the mode "permit" if none is given, but is an error with an explicit "exclusive".
 const namedExclusive lockMode = -1
 
 // UnmarshalText implements encoding.TextUnmarshaler.
@@ -87,65 +87,80 @@ func (m *lockMode) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// acquireOptions are the members of an acquire that do not concern a single lock.
+// acquireOptions are the fields of an acquire that apply to all of its locks.
 type acquireOptions struct {
 	Lease    *plainText `json:"lease"` // nil: the acquire creates a one-shot lease
 	TTL      leaseTTL   `json:"ttl"`
 	Owner    ownerText  `json:"owner"`
 	Wait     waitTime   `json:"wait"`
 	Metadata metadata   `json:"metadata"`
-	// supersede and rank are members only of the acquire of one lock.
+	// supersede and rank are set only by the acquire of a single lock.
 	supersede bool
 	rank      uint64
-	// wantsAny is the member "any" of a multi-lock.
+	// wantsAny is the field "any" of a multi-lock.
 	wantsAny bool
 }
 
 // acquireCommand builds the command. Without a lease in the request, the acquire creates
 // a one-shot lease, and the Service chooses its id.
-func (t *acquireOptions) acquireCommand(secrets *leaseProofs, locks []*leasepb.LockRequest) (*leasepb.Acquire, error) {
-	a := &leasepb.Acquire{Locks: locks, WaitMs: roundUpToMillis(t.Wait), Metadata: t.Metadata, Supersede: t.supersede}
-	a.Any = t.wantsAny
-	a.Rank = t.rank
-	if t.Lease == nil {
-		a.OneShot = &leasepb.NewLease{Owner: string(t.Owner), TtlMs: roundUpToMillis(cmp.Or(t.TTL, defaultTTL)), Metadata: t.Metadata}
+func (o *acquireOptions) acquireCommand(
+	secrets *leaseProofs, locks []*leasepb.LockRequest,
+) (*leasepb.Acquire, error) {
+	a := &leasepb.Acquire{
+		Locks: locks, WaitMs: roundUpToMillis(o.Wait), Metadata: o.Metadata,
+		Supersede: o.supersede, Rank: o.rank, Any: o.wantsAny,
+	}
+	if o.Lease == nil {
+		a.OneShot = &leasepb.NewLease{
+			Owner: string(o.Owner), TtlMs: roundUpToMillis(cmp.Or(o.TTL, defaultTTL)), Metadata: o.Metadata,
+		}
 		return a, nil
 	}
-	if t.TTL != 0 {
+	if o.TTL != 0 {
 		return nil, invalidField("ttl", "belongs to a new lease: give either lease or ttl")
 	}
-	id, err := secrets.verifySecret(string(*t.Lease))
+	id, err := secrets.verifySecret(string(*o.Lease))
 	if err != nil {
 		return nil, err
 	}
-	a.Lease, a.Owner = id[:], string(t.Owner)
+	a.Lease, a.Owner = id[:], string(o.Owner)
 	return a, nil
 }
 
 type acquireRequest struct {
 	acquireOptions
 	requestedMode
-	Resize    bool   `json:"resize"` // the limit becomes that of the lock
+	Resize    bool   `json:"resize"` // the request's limit replaces the lock's
 	Supersede *bool  `json:"supersede"`
 	Rank      number `json:"rank"`
 }
 
-func (s *Server) acquireLock(x *requestContext, r *http.Request, req *acquireRequest) error {
+// check validates the request and sets its defaults, including supersede and rank of its acquireOptions.
+func (req *acquireRequest) check() error {
 	if err := req.checkAndFillDefaults(""); err != nil {
 		return err
 	}
 	if req.Resize && leasepb.Mode(req.Mode) != leasepb.Mode_MODE_PERMIT {
 		return invalidField("resize", `needs mode "permit"`)
 	}
-	wanted := req.lockRequest(x.namespace, x.pathVars[1])
-	wanted.Resize = req.Resize
-	req.supersede, req.rank = req.Rank != 0, uint64(req.Rank)
+	req.rank = uint64(req.Rank)
+	req.supersede = req.rank != 0 // a rank implies it
 	if req.Supersede != nil {
 		req.supersede = *req.Supersede
 	}
 	if req.rank != 0 && !req.supersede {
 		return invalidField("supersede", "cannot be false with a rank")
 	}
+	return nil
+}
+
+// acquireLock handles the acquire of a single lock, and its withdrawal.
+func (s *Server) acquireLock(x *requestContext, r *http.Request, req *acquireRequest) error {
+	if err := req.check(); err != nil {
+		return err
+	}
+	wanted := req.lockRequest(x.namespace, x.pathVars[1])
+	wanted.Resize = req.Resize
 	locks := []*leasepb.LockRequest{wanted}
 	if isWithdrawal(r) {
 		return s.withdrawAcquire(x, r, &req.acquireOptions, locks)
@@ -154,8 +169,15 @@ func (s *Server) acquireLock(x *requestContext, r *http.Request, req *acquireReq
 	if err != nil {
 		return err
 	}
+	x.response.writeSingleGrant(g)
+	x.Header()["Lockd-Token"] = []string{strconv.FormatUint(g.result.Grants[0].Token, 10)}
+	return s.deliverGrant(x, r, g)
+}
+
+// writeSingleGrant writes the whole response to the acquire of a single lock.
+func (a *jsonWriter) writeSingleGrant(g *pendingGrant) {
 	hold := g.result.Grants[0]
-	a := x.response.beginDocument()
+	a.beginDocument()
 	a.writeLockName(hold.Namespace, hold.Lock)
 	a.writeString("mode", modeNames[hold.Mode])
 	a.writeInt64("permits", hold.Permits)
@@ -170,8 +192,6 @@ func (s *Server) acquireLock(x *requestContext, r *http.Request, req *acquireReq
 	a.writeTimestamp("acquired_at", hold.AtUnixMs)
 	a.writeRepeated(g.result)
 	a.endObject()
-	x.Header()["Lockd-Token"] = []string{strconv.FormatUint(hold.Token, 10)}
-	return s.deliverGrant(x, r, g)
 }
 
 // writeSuccessor names the request that has superseded another. Whoever may acquire a lock may read it, and so could
@@ -184,17 +204,17 @@ func (a *jsonWriter) writeSuccessor(e *lease.SupersededError) {
 	a.endObject()
 }
 
-// writeRepeated marks the answer to an acquire that made no new grant.
+// writeRepeated marks the response to an acquire that made no new grant.
 func (a *jsonWriter) writeRepeated(r *leasepb.Result) {
 	if r.Repeated {
 		a.writeBool("repeated", true)
 	}
 }
 
-func (p *requestedMode) lockRequest(namespace, lock string) *leasepb.LockRequest {
+func (m *requestedMode) lockRequest(namespace, lock string) *leasepb.LockRequest {
 	return &leasepb.LockRequest{
-		Namespace: namespace, Lock: lock, Mode: leasepb.Mode(p.Mode), Permits: int64(p.Permits), Limit: int64(p.Limit),
-		Slots: p.Slots, Pool: p.Pool,
+		Namespace: namespace, Lock: lock, Mode: leasepb.Mode(m.Mode), Permits: int64(m.Permits), Limit: int64(m.Limit),
+		Slots: m.Slots, Pool: m.Pool,
 	}
 }
 
@@ -250,7 +270,7 @@ func (s *Server) verifyLeaseSecret(r *http.Request, secret string) (lease.ID, er
 type forceReleaseRequest struct {
 	Reason    reasonText    `json:"reason"`
 	Token     number        `json:"token"`
-	LockDelay *releaseDelay `json:"lock_delay"` // nil: that of the lease
+	LockDelay *releaseDelay `json:"lock_delay"` // nil: the lease's lock-delay
 }
 
 // lockDelayMs returns nil if no lock-delay is given.
@@ -281,11 +301,12 @@ func (s *Server) forceReleaseLock(x *requestContext, r *http.Request, req *force
 		return err
 	}
 	a := x.response.beginDocument()
-	writeObjects(a, "released", forced.Released[:min(len(forced.Released), lease.MaxReleased)], func(g *leasepb.Grant) {
+	listed := forced.Released[:min(len(forced.Released), lease.MaxReleased)]
+	writeObjects(a, "released", listed, func(g *leasepb.Grant) {
 		a.writeLeaseID(g.Lease)
 		a.writeUint64("token", g.Token)
 	})
-	a.writeReleasedCount(forced, min(len(forced.Released), lease.MaxReleased))
+	a.writeReleasedCount(forced, len(listed))
 	a.endObject()
 	x.auditedResult = jsontext.Value(a.buffer)
 	return x.replyBuffered(http.StatusOK)

@@ -2,12 +2,12 @@ package httpapi
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/url"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -21,16 +21,18 @@ import (
 
 type handler func(*requestContext, *http.Request) error
 
+// route is an endpoint of the REST API. findRoute selects it for a request, which then passes through checkAndHandle,
+// handle and checkPathAndHandle before it reaches the handler.
 type route struct {
-	method         string // GET answers HEAD too
+	method         string // a GET route also serves HEAD
 	path           string
-	needs          access.Verb // of its caller: a verb, needsNothing, needsName or needsIdentity
-	orNeeds        access.Verb // a verb for the whole cluster that also suffices, because its commands read this route
+	needs          access.Verb // what the caller needs: a verb, needsNothing, needsName or needsIdentity
+	orNeeds        access.Verb // a cluster-wide verb that also suffices, because its commands read this route
 	knownParams    []string    // allowed query parameters
 	checksOwnQuery bool        // the handler checks the query parameters
 	action         string      // its name in the audit log, if it needs one of auditedVerbs
-	countedAs      countedAs
-	secretSuffices bool // for the leases of some callers with JWTs: see access_by_secret.go
+	countedAs      countedAs   // whether the metrics count its results as acquires or renewals
+	secretSuffices bool        // a lease's secret can stand in for a JWT: see access_by_secret.go
 	handler        handler
 
 	variables []string // names of the path's variables, in order; at most maxPathVars
@@ -61,24 +63,30 @@ func (s *Server) allRoutes() []*route {
 		{method: http.MethodPost, path: lockPathPattern + "/keepalive", needs: needsName, countedAs: asRenewal,
 			secretSuffices: true, handler: withBodyOrGrant(maxBodyBytes, keepaliveOfGrant, s.renewLock)},
 		{method: http.MethodPost, path: lockPathPattern + "/verify", needs: access.Read, handler: s.verifyToken},
-		{method: http.MethodGet, path: lockPathPattern + "/verify", needs: access.Read, handler: s.verifyToken, knownParams: []string{"token", "holders_after"}},
-		{method: http.MethodPost, path: lockPathPattern + "/force-release", needs: access.Force, action: "force_release",
-			handler: withBody(maxBodyBytes, s.forceReleaseLock)},
+		{method: http.MethodGet, path: lockPathPattern + "/verify", needs: access.Read, handler: s.verifyToken,
+			knownParams: []string{"token", "holders_after"}},
+		{method: http.MethodPost, path: lockPathPattern + "/force-release", needs: access.Force,
+			action: "force_release", handler: withBody(maxBodyBytes, s.forceReleaseLock)},
 		{method: http.MethodPost, path: lockPathPattern + "/clear-rank", needs: access.Force, action: "clear_rank",
 			handler: withBody(maxBodyBytes, s.clearRank)},
 		{method: http.MethodGet, path: lockPathPattern + "/history", needs: access.Read, handler: s.getHistory},
-		{method: http.MethodGet, path: lockPathPattern, needs: access.Read, handler: s.getLock, knownParams: []string{"consistency", "index", "wait", "holders_after"}},
-		{method: http.MethodGet, path: "/v1/namespaces/{namespace}/locks", needs: access.Read, handler: s.getLocks, knownParams: []string{"prefix", "contains", "held", "limit", "after"}},
+		{method: http.MethodGet, path: lockPathPattern, needs: access.Read, handler: s.getLock,
+			knownParams: []string{"consistency", "index", "wait", "holders_after"}},
+		{method: http.MethodGet, path: "/v1/namespaces/{namespace}/locks", needs: access.Read, handler: s.getLocks,
+			knownParams: []string{"prefix", "contains", "held", "limit", "after"}},
 		{method: http.MethodGet, path: "/v1/jobs", needs: access.Read, handler: s.getJobs,
 			knownParams: []string{"namespace", "lock", "monitored", "contains", "limit", "after"}},
-		{method: http.MethodGet, path: "/v1/waits", needs: access.Read, handler: s.getWaits, knownParams: []string{"limit"}},
-		{method: http.MethodGet, path: "/v1/namespaces", needs: access.Read, handler: s.getNamespaces, knownParams: []string{"limit", "after"}},
+		{method: http.MethodGet, path: "/v1/waits", needs: access.Read, handler: s.getWaits,
+			knownParams: []string{"limit"}},
+		{method: http.MethodGet, path: "/v1/namespaces", needs: access.Read, handler: s.getNamespaces,
+			knownParams: []string{"limit", "after"}},
 
 		{method: http.MethodPost, path: "/v1/leases/keepalive", needs: needsName, countedAs: asRenewal,
 			secretSuffices: true, handler: withBody(maxLongBodyBytes, s.renewLeases)},
 		{method: http.MethodPost, path: "/v1/leases/{lease}/keepalive", needs: needsName, countedAs: asRenewal,
 			secretSuffices: true, handler: withBody(maxBodyBytes, s.renewLease)},
-		{method: http.MethodPost, path: "/v1/leases", needs: access.Lock, handler: withBody(maxBodyBytes, s.createLease)},
+		{method: http.MethodPost, path: "/v1/leases", needs: access.Lock,
+			handler: withBody(maxBodyBytes, s.createLease)},
 		{method: http.MethodGet, path: "/v1/leases", needs: access.Read, handler: s.getLeases,
 			knownParams: []string{"namespace", "owner", "long", "limit", "after"}},
 		{method: http.MethodGet, path: "/v1/leases/{lease}", needs: access.Read, handler: s.getLease},
@@ -86,79 +94,118 @@ func (s *Server) allRoutes() []*route {
 			handler: withBody(maxBodyBytes, s.deleteLease)},
 		{method: http.MethodPost, path: "/v1/leases/revoke", needs: needsName, secretSuffices: true,
 			handler: withBodyOrGrant(maxBodyBytes, revocationOfLease, s.revokeLease)},
-		{method: http.MethodPost, path: "/v1/leases/{lease}/force-release", needs: access.Force, action: "force_release", handler: withBody(maxBodyBytes, s.forceReleaseLease)},
+		{method: http.MethodPost, path: "/v1/leases/{lease}/force-release", needs: access.Force,
+			action: "force_release", handler: withBody(maxBodyBytes, s.forceReleaseLease)},
 
 		{method: http.MethodPost, path: "/v1/multilock/acquire", needs: access.Lock, knownParams: cancel,
 			countedAs: asAcquire, handler: withBody(maxLongBodyBytes, s.acquireMultilock)},
 		{method: http.MethodPost, path: "/v1/multilock/release", needs: needsName, secretSuffices: true,
-			knownParams: releaseParams, handler: withBodyOrGrant(maxLongBodyBytes, multilockReleaseOfGrant, s.releaseMultilock)},
+			knownParams: releaseParams,
+			handler:     withBodyOrGrant(maxLongBodyBytes, multilockReleaseOfGrant, s.releaseMultilock)},
 		{method: http.MethodPost, path: "/v1/multilock/keepalive", needs: needsName, countedAs: asRenewal,
-			secretSuffices: true, handler: withBodyOrGrant(maxLongBodyBytes, multilockKeepaliveOfGrant, s.renewMultilock)},
+			secretSuffices: true,
+			handler:        withBodyOrGrant(maxLongBodyBytes, multilockKeepaliveOfGrant, s.renewMultilock)},
 
-		{method: http.MethodGet, path: "/v1/namespaces/{namespace}/events", needs: access.Read, handler: s.getEvents, knownParams: []string{"prefix", "until"}},
+		{method: http.MethodGet, path: "/v1/namespaces/{namespace}/events", needs: access.Read, handler: s.getEvents,
+			knownParams: []string{"prefix", "until"}},
 
-		{method: http.MethodGet, path: "/v1/cluster", needs: access.Read, orNeeds: access.Operate, handler: s.getCluster},
-		{method: http.MethodGet, path: "/v1/cluster/ring", needs: access.Read, handler: s.getRing, knownParams: []string{"namespace"}},
+		{method: http.MethodGet, path: "/v1/cluster", needs: access.Read, orNeeds: access.Operate,
+			handler: s.getCluster},
+		{method: http.MethodGet, path: "/v1/cluster/ring", needs: access.Read, handler: s.getRing,
+			knownParams: []string{"namespace"}},
 		{method: http.MethodGet, path: "/v1/cluster/transactions", needs: access.Read, handler: s.getTransactions},
 		{method: http.MethodGet, path: "/v1/cluster/activity", needs: access.Read, handler: s.getActivity},
-		{method: http.MethodGet, path: "/v1/cluster/backup", needs: access.Backup, action: "backup", handler: s.getBackup},
+		{method: http.MethodGet, path: "/v1/cluster/backup", needs: access.Backup, action: "backup",
+			handler: s.getBackup},
 
-		{method: http.MethodDelete, path: nodePathPattern, needs: access.Operate, action: "remove_node", handler: s.changeNode(api.RemoveNode), knownParams: []string{"force", "dry_run"}},
-		{method: http.MethodPost, path: nodePathPattern + "/drain", needs: access.Operate, action: "drain_node", handler: s.changeNode(api.DrainNode), knownParams: dryRun},
-		{method: http.MethodDelete, path: nodePathPattern + "/drain", needs: access.Operate, action: "undrain_node", handler: s.changeNode(api.UndrainNode), knownParams: dryRun},
-		{method: http.MethodPut, path: nodePathPattern + "/weight", needs: access.Operate, action: "set_weight", handler: s.changeByNumber(api.SetWeight, "weight", api.MaxNodeWeight), knownParams: dryRun},
-		{method: http.MethodPut, path: "/v1/cluster/replicas", needs: access.Operate, action: "set_replicas", handler: s.changeByNumber(api.SetReplicas, "replicas", api.MaxReplicas), knownParams: dryRun},
+		{method: http.MethodDelete, path: nodePathPattern, needs: access.Operate, action: "remove_node",
+			handler: s.changeNode(api.RemoveNode), knownParams: []string{"force", "dry_run"}},
+		{method: http.MethodPost, path: nodePathPattern + "/drain", needs: access.Operate, action: "drain_node",
+			handler: s.changeNode(api.DrainNode), knownParams: dryRun},
+		{method: http.MethodDelete, path: nodePathPattern + "/drain", needs: access.Operate, action: "undrain_node",
+			handler: s.changeNode(api.UndrainNode), knownParams: dryRun},
+		{method: http.MethodPut, path: nodePathPattern + "/weight", needs: access.Operate, action: "set_weight",
+			handler: s.changeByNumber(api.SetWeight, "weight", api.MaxNodeWeight), knownParams: dryRun},
+		{method: http.MethodPut, path: "/v1/cluster/replicas", needs: access.Operate, action: "set_replicas",
+			handler: s.changeByNumber(api.SetReplicas, "replicas", api.MaxReplicas), knownParams: dryRun},
 		{method: http.MethodPost, path: "/v1/cluster/groups", needs: access.Operate, action: "add_groups",
 			handler:     s.changeByNumber(api.AddGroups, "add", api.MaxGroups),
 			knownParams: []string{"force", "dry_run"}},
 		{method: http.MethodDelete, path: groupPathPattern, needs: access.Operate, action: "remove_group",
 			handler: withBody(maxBodyBytes, s.removeGroup), knownParams: []string{"force", "dry_run"}},
-		{method: http.MethodPost, path: groupPathPattern + "/reset", needs: access.Operate, action: "reset_group", handler: s.resetGroup},
-		{method: http.MethodPost, path: groupPathPattern + "/leader", needs: access.Operate, action: "lead", handler: s.transferLeadership},
+		{method: http.MethodPost, path: groupPathPattern + "/reset", needs: access.Operate, action: "reset_group",
+			handler: s.resetGroup},
+		{method: http.MethodPost, path: groupPathPattern + "/leader", needs: access.Operate, action: "lead",
+			handler: s.transferLeadership},
 		{method: http.MethodGet, path: changesPath, needs: access.Read, orNeeds: access.Operate, handler: s.getChanges},
-		{method: http.MethodGet, path: changesPath + "/{change}", needs: access.Read, orNeeds: access.Operate, handler: s.getChange},
-		{method: http.MethodDelete, path: changesPath + "/{change}", needs: access.Operate, action: "cancel_change", handler: withBody(maxBodyBytes, s.cancelChange)},
-		{method: http.MethodGet, path: "/v1/cluster/moves", needs: access.Read, orNeeds: access.Operate, handler: s.getMoves},
+		{method: http.MethodGet, path: changesPath + "/{change}", needs: access.Read, orNeeds: access.Operate,
+			handler: s.getChange},
+		{method: http.MethodDelete, path: changesPath + "/{change}", needs: access.Operate, action: "cancel_change",
+			handler: withBody(maxBodyBytes, s.cancelChange)},
+		{method: http.MethodGet, path: "/v1/cluster/moves", needs: access.Read, orNeeds: access.Operate,
+			handler: s.getMoves},
 
 		{method: http.MethodGet, path: "/v1/whoami", needs: needsIdentity, handler: s.getCaller},
 		{method: http.MethodGet, path: "/v1/access", needs: access.Admin, action: "list_access", handler: s.getAccess},
-		{method: http.MethodGet, path: "/v1/access/check", needs: access.Admin, action: "check_access", handler: s.checkAccess, knownParams: []string{"name", "needs"}},
-		{method: http.MethodPost, path: tokenPath, needs: access.Admin, action: "create_token", handler: withBody(maxBodyBytes, s.createToken)},
-		{method: http.MethodPost, path: tokenPath + "/{token}/rotate", needs: access.Admin, action: "rotate_token", handler: s.rotateToken},
-		{method: http.MethodDelete, path: tokenPath + "/{token}", needs: access.Admin, action: "revoke_token", handler: withBody(maxBodyBytes, s.revokeToken)},
-		{method: http.MethodPut, path: "/v1/access/grants/{name}", needs: access.Admin, action: "grant", handler: s.putGrant},
+		{method: http.MethodGet, path: "/v1/access/check", needs: access.Admin, action: "check_access",
+			handler: s.checkAccess, knownParams: []string{"name", "needs"}},
+		{method: http.MethodPost, path: tokenPath, needs: access.Admin, action: "create_token",
+			handler: withBody(maxBodyBytes, s.createToken)},
+		{method: http.MethodPost, path: tokenPath + "/{token}/rotate", needs: access.Admin, action: "rotate_token",
+			handler: s.rotateToken},
+		{method: http.MethodDelete, path: tokenPath + "/{token}", needs: access.Admin, action: "revoke_token",
+			handler: withBody(maxBodyBytes, s.revokeToken)},
+		{method: http.MethodPut, path: "/v1/access/grants/{name}", needs: access.Admin, action: "grant",
+			handler: s.putGrant},
 		{method: http.MethodGet, path: issuersPath, needs: access.Admin, action: "list_issuers", handler: s.getIssuers},
 		{method: http.MethodPut, path: issuersPath + "/{issuer}", needs: access.Admin, action: "add_issuer",
 			handler: withBody(maxBodyBytes, s.putIssuer)},
 		{method: http.MethodDelete, path: issuersPath + "/{issuer}", needs: access.Admin, action: "remove_issuer",
 			handler: withBody(maxBodyBytes, s.removeIssuer)},
-		{method: http.MethodPost, path: "/v1/access/secure", needs: access.Admin, action: "secure", handler: s.changePolicy(access.Change{Secure: true})},
-		{method: http.MethodPost, path: "/v1/access/invitations", needs: access.Admin, action: "invite", handler: withBody(maxBodyBytes, s.createInvitation)},
+		{method: http.MethodPost, path: "/v1/access/secure", needs: access.Admin, action: "secure",
+			handler: s.changePolicy(access.Change{Secure: true})},
+		{method: http.MethodPost, path: "/v1/access/invitations", needs: access.Admin, action: "invite",
+			handler: withBody(maxBodyBytes, s.createInvitation)},
 		{method: http.MethodDelete, path: "/v1/access/invitations/{invitation}", needs: access.Admin,
 			action: "revoke_invitation", handler: withBody(maxBodyBytes, s.revokeInvitation)},
-		{method: http.MethodPost, path: "/v1/access/rotate-authority", needs: access.Admin, action: "rotate_authority", handler: s.changePolicy(access.Change{ReplaceAuthority: true})},
-		{method: http.MethodPost, path: "/v1/access/rotate-lease-key", needs: access.Admin, action: "rotate_lease_key", handler: s.rotateLeaseKey},
+		{method: http.MethodPost, path: "/v1/access/rotate-authority", needs: access.Admin, action: "rotate_authority",
+			handler: s.changePolicy(access.Change{ReplaceAuthority: true})},
+		{method: http.MethodPost, path: "/v1/access/rotate-lease-key", needs: access.Admin, action: "rotate_lease_key",
+			handler: s.rotateLeaseKey},
 
-		{method: http.MethodGet, path: "/healthz", needs: needsNothing, handler: serveFile("application/json", `{"status":"ok"}`)}, // whatever the state of the groups
+		// A node is healthy whatever the state of its groups.
+		{method: http.MethodGet, path: "/healthz", needs: needsNothing,
+			handler: serveFile("application/json", `{"status":"ok"}`)},
 		{method: http.MethodGet, path: "/readyz", needs: needsNothing, handler: s.getReadiness},
-		{method: http.MethodGet, path: "/openapi.yaml", needs: needsNothing, handler: serveFile("application/yaml", api.OpenAPI)},
-		{method: http.MethodGet, path: "/clients/lockd.py", needs: needsNothing, handler: serveFile("text/x-python; charset=utf-8", python.Client)},
+		{method: http.MethodGet, path: "/openapi.yaml", needs: needsNothing,
+			handler: serveFile("application/yaml", api.OpenAPI)},
+		{method: http.MethodGet, path: "/clients/lockd.py", needs: needsNothing,
+			handler: serveFile("text/x-python; charset=utf-8", python.Client)},
 		{method: http.MethodGet, path: "/clients/lockd_asyncio.py", needs: needsNothing,
 			handler: serveFile("text/x-python; charset=utf-8", python.AsyncioClient)},
 	}
 	if s.cfg.MetricsPage != nil {
-		routes = append(routes, &route{method: http.MethodGet, path: "/metrics", needs: access.Metrics, handler: s.getMetrics, checksOwnQuery: true})
+		routes = append(routes, &route{
+			method: http.MethodGet, path: "/metrics", needs: access.Metrics,
+			checksOwnQuery: true, handler: s.getMetrics,
+		})
 	}
-	if s.webPages != nil { // they need no rule, because they have no data of their own: they call the REST API as their visitor
+	if s.webPages != nil {
 		routes = append(routes,
-			&route{method: http.MethodGet, path: guard.WebPagesPath + "{page}", needs: needsNothing, checksOwnQuery: true, handler: s.serveWebPage},
-			&route{method: http.MethodGet, path: webLockPattern, needs: needsNothing, checksOwnQuery: true, handler: s.serveWebPage},
-			&route{method: http.MethodPost, path: webLockPattern, needs: needsNothing, checksOwnQuery: true, handler: s.serveWebPage},
-			&route{method: http.MethodGet, path: webLeasePattern, needs: needsNothing, checksOwnQuery: true, handler: s.serveWebPage},
-			&route{method: http.MethodPost, path: webLeasePattern, needs: needsNothing, checksOwnQuery: true, handler: s.serveWebPage},
+			s.webPageRoute(http.MethodGet, guard.WebPagesPath+"{page}"),
+			s.webPageRoute(http.MethodGet, webLockPattern),
+			s.webPageRoute(http.MethodPost, webLockPattern),
+			s.webPageRoute(http.MethodGet, webLeasePattern),
+			s.webPageRoute(http.MethodPost, webLeasePattern),
 		)
 	}
 	return routes
+}
+
+// webPageRoute returns a route that needs no access rule. The pages have no data of their own: they call the REST API
+// with their visitor's credentials.
+func (s *Server) webPageRoute(method, path string) *route {
+	return &route{method: method, path: path, needs: needsNothing, checksOwnQuery: true, handler: s.serveWebPage}
 }
 
 var pathVariable = regexp.MustCompile(`\{(\w+)\}`)
@@ -167,38 +214,58 @@ var pathVariable = regexp.MustCompile(`\{(\w+)\}`)
 // them, and never lead to a redirect. So a%2Fb is one segment, and ".." is refused as a name instead of
 // being resolved.
 func (s *Server) prepareRoutes() {
-	s.router, s.routes, s.lockActionRoutes = mux.NewRouter().UseEncodedPath(), make(map[*mux.Route]*route), make(map[string]*route)
+	s.router = mux.NewRouter().UseEncodedPath()
+	s.routes = make(map[*mux.Route]*route)
+	s.lockActionRoutes = make(map[string]*route)
 	s.fixedPostRoutes = make(map[string]*route)
 	for _, rt := range s.allRoutes() {
-		if rt.needs == "" {
-			panic("the route " + rt.method + " " + rt.path + " does not say what it needs")
-		}
-		if slices.Contains(auditedVerbs, rt.needs) != (rt.action != "") {
-			panic("the route " + rt.method + " " + rt.path + " needs " + string(rt.needs) + " and has the action " + strconv.Quote(rt.action) + " for the audit log")
-		}
+		rt.mustDeclareAccess()
 		if rt.needs != needsNothing { // the web pages check their own names
 			for _, found := range pathVariable.FindAllStringSubmatch(rt.path, -1) {
 				rt.variables = append(rt.variables, found[1])
 			}
 		}
 		rt.observer = s.routeObserver(rt.method, rt.path)
-		if action, ok := strings.CutPrefix(rt.path, lockPathPattern+"/"); ok && rt.method == http.MethodPost {
-			s.lockActionRoutes[action] = rt
-		}
-		if rt.method == http.MethodPost && !pathVariable.MatchString(rt.path) {
-			s.fixedPostRoutes[rt.path] = rt
-		}
-		methods := []string{rt.method}
-		if rt.method == http.MethodGet {
-			methods = append(methods, http.MethodHead)
-		}
-		// An empty name is reported as invalid, and not as an unknown route.
-		s.routes[s.router.Path(pathVariable.ReplaceAllString(rt.path, "{$1:[^/]*}")).Methods(methods...)] = rt
+		s.addRoute(rt)
 	}
-	s.unmatchedRoute = &route{path: "unmatched", needs: needsNothing, checksOwnQuery: true, handler: s.refusePath, observer: s.routeObserver("any", "unmatched")}
+	s.unmatchedRoute = &route{
+		path: "unmatched", needs: needsNothing, checksOwnQuery: true, handler: s.refusePath,
+		observer: s.routeObserver("any", "unmatched"),
+	}
 }
 
-// findRoute returns the route of a request, which is a pseudo-route for all requests without one.
+// mustDeclareAccess panics unless the route says what its caller needs, and has an action exactly if that is audited.
+// So no new route is left open or unaudited by mistake.
+func (rt *route) mustDeclareAccess() {
+	name := "the route " + rt.method + " " + rt.path
+	if rt.needs == "" {
+		panic(name + " does not say what it needs")
+	}
+	if isAudited := slices.Contains(auditedVerbs, rt.needs); isAudited != (rt.action != "") {
+		panic(fmt.Sprintf("%s needs %s and has the action %q for the audit log", name, rt.needs, rt.action))
+	}
+}
+
+// addRoute adds a route to the router, and to the tables of matchCommonPost.
+func (s *Server) addRoute(rt *route) {
+	if rt.method == http.MethodPost {
+		if action, isLockAction := strings.CutPrefix(rt.path, lockPathPattern+"/"); isLockAction {
+			s.lockActionRoutes[action] = rt
+		}
+		if !pathVariable.MatchString(rt.path) {
+			s.fixedPostRoutes[rt.path] = rt
+		}
+	}
+	methods := []string{rt.method}
+	if rt.method == http.MethodGet {
+		methods = append(methods, http.MethodHead)
+	}
+	// Variables also match an empty name, so that it is reported as invalid, and not as an unknown route.
+	pattern := pathVariable.ReplaceAllString(rt.path, "{$1:[^/]*}")
+	s.routes[s.router.Path(pattern).Methods(methods...)] = rt
+}
+
+// findRoute returns the route of a request, or s.unmatchedRoute if it has none.
 func (s *Server) findRoute(r *http.Request) (*route, pathVars) {
 	if rt, vars := s.matchCommonPost(r); rt != nil {
 		return rt, vars
@@ -210,7 +277,7 @@ func (s *Server) findRoute(r *http.Request) (*route, pathVars) {
 	}
 	rt := s.routes[match.Route]
 	for i, name := range rt.variables {
-		vars[i], _ = url.PathUnescape(match.Vars[name]) // URL.EscapedPath returns no wrong escapes
+		vars[i], _ = url.PathUnescape(match.Vars[name]) // cannot fail: URL.EscapedPath returns only valid escapes
 	}
 	return rt, vars
 }
@@ -241,6 +308,8 @@ func (s *Server) routeObserver(method, path string) Observer {
 	return s.cfg.RouteObserver(method, path)
 }
 
+// checkAndHandle authorizes the caller and handles the request. If the caller has only a lease's secret, the decision
+// is deferred until the handler has read it.
 func (rt *route) checkAndHandle(x *requestContext, r *http.Request) error {
 	if err := x.resolveLockParam(r); err != nil {
 		return err
@@ -255,9 +324,11 @@ func (rt *route) checkAndHandle(x *requestContext, r *http.Request) error {
 	return err
 }
 
+// handle applies the rate limit and validates the query before it calls checkPathAndHandle, audited if necessary.
 func (rt *route) handle(x *requestContext, r *http.Request) error {
 	// A withdrawal counts only if its key is new, which executeWithdrawal finds out.
-	if rt.needs == access.Read || rt.needs == access.Lock && !isWithdrawal(r) {
+	isRateLimited := rt.needs == access.Read || (rt.needs == access.Lock && !isWithdrawal(r))
+	if isRateLimited {
 		if err := x.chargeRateOrDefer(rt, r); err != nil {
 			return err
 		}
@@ -287,7 +358,9 @@ func (s *Server) refusePath(x *requestContext, r *http.Request) error {
 		return nil
 	}
 	var allowed []string
-	for _, method := range []string{http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete} {
+	for _, method := range []string{
+		http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete,
+	} {
 		if s.router.Match(&http.Request{Method: method, URL: r.URL}, new(mux.RouteMatch)) {
 			allowed = append(allowed, method)
 		}
@@ -318,7 +391,8 @@ func (rt *route) checkPathAndHandle(x *requestContext, r *http.Request) (err err
 	for i, variable := range rt.variables {
 		switch name := x.pathVars[i]; variable {
 		case "namespace":
-			x.namespace, err = name, checkNamespace(variable, name)
+			x.namespace = name
+			err = checkNamespace(variable, name)
 		case "lock":
 			err = checkLockName(variable, name)
 		case "node":
@@ -357,7 +431,7 @@ func (a *jsonWriter) writeNotReadyGroups(groups []api.GroupNotReady) {
 }
 
 // serveFile returns the handler of a file that is a part of the program.
-func serveFile[T string | []byte](contentType string, text T) func(*requestContext, *http.Request) error {
+func serveFile[T string | []byte](contentType string, text T) handler {
 	return func(x *requestContext, _ *http.Request) error {
 		x.Header()["Content-Type"] = []string{contentType}
 		x.response.buffer = append(x.response.buffer[:0], text...)

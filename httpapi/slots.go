@@ -67,16 +67,16 @@ func (p resourcePool) sizeBytes() (size int) {
 }
 
 // fillFromPool sets what a pool implies, and refuses members that contradict it.
-func (p *requestedMode) fillFromPool(prefix string) error {
+func (m *requestedMode) fillFromPool(prefix string) error {
 	switch {
-	case p.Pool == nil:
+	case m.Pool == nil:
 		return nil
-	case p.Mode != 0 && leasepb.Mode(p.Mode) != leasepb.Mode_MODE_PERMIT:
+	case m.Mode != 0 && leasepb.Mode(m.Mode) != leasepb.Mode_MODE_PERMIT:
 		return invalidField(prefix+"mode", `must be "permit" with a pool, or absent`)
-	case p.Limit != 0 && int(p.Limit) != len(p.Pool):
-		return invalidFieldf(prefix+"limit", "must be %d, the length of the pool, or absent", len(p.Pool))
+	case m.Limit != 0 && int(m.Limit) != len(m.Pool):
+		return invalidFieldf(prefix+"limit", "must be %d, the length of the pool, or absent", len(m.Pool))
 	}
-	p.Mode, p.Limit, p.Slots = lockMode(leasepb.Mode_MODE_PERMIT), permitCount(len(p.Pool)), true
+	m.Mode, m.Limit, m.Slots = lockMode(leasepb.Mode_MODE_PERMIT), permitCount(len(m.Pool)), true
 	return nil
 }
 
