@@ -122,57 +122,115 @@ func (p *streamPolicy) noteResponse(r *batchResponse) {
 func (c *Client) sendOnStream(
 	ctx context.Context, node string, r *Request, timeout time.Duration, answer any,
 ) (sentAt time.Duration, wasResent bool, err error) {
-	sentAt = c.clock()
-	isBusy := c.streamPolicy.noteBatch(sentAt)
-	pool, err := c.transports.pool(&c.Credentials, streamPoolKey(c.poolKey(node)))
-	if err != nil || pool.takeDueRequest(sentAt) || !isBusy || c.streamPolicy.takeLeaderQuery(r.namespace, sentAt) {
+	b := streamedBatch{client: c, node: node, request: r, timeout: timeout, answer: answer, sentAt: c.clock()}
+	pool, wantsStream := b.choosePool()
+	if !wantsStream {
+		return c.sendTraced(ctx, node, r, timeout, answer)
+	}
+	key, hasKey := b.resolveKey()
+	if !hasKey {
 		return c.sendTraced(ctx, node, r, timeout, answer) // which reports the error
 	}
-	token, tokenErr := c.accessToken()
-	wantedCluster, clusterErr := c.wantedCluster()
-	if tokenErr != nil || clusterErr != nil {
-		return c.sendTraced(ctx, node, r, timeout, answer) // likewise
-	}
-	hintedCluster := c.nodes.clusterFor(node)
-	key := streamKey{node, token, cmp.Or(wantedCluster, hintedCluster)}
 	stream := pool.streams.take(key)
 	if stream == nil {
-		request := *r
-		if request.opensStream = c.streamPolicy.beginOpening(sentAt); request.opensStream {
-			defer c.streamPolicy.endOpening()
-		}
-		if pool.streams.closeOutdated(key) { // a token that changes for each batch must not cost a handshake each time
-			c.streamPolicy.pauseUntil(sentAt + briefPause)
-		}
-		return c.sendTraced(ctx, node, &request, timeout, answer)
+		return b.sendWithoutStream(ctx, pool, key)
 	}
-
 	c.refreshNames(lookupInterval)
-	resp, err := stream.roundTrip(ctx, timeout, r.Body)
-	if err == nil {
-		if cutLeader(resp) && !c.IgnoreLeaderHints {
-			c.streamPolicy.noteMisrouted(r.namespace)
-		}
-		resp, err = c.checkResponse(node, wantedCluster, resp)
-		status, err := c.readResponse(node, hintedCluster, r, resp, err, answer)
-		if foreign, _ := errors.AsType[foreignError](err); foreign.isRefusal {
-			err = unsentError{err}
-		}
-		return sentAt, false, c.noteOutcome(ctx, node, r, sentAt, status, err)
+	frame, err := stream.roundTrip(ctx, timeout, r.Body)
+	if err != nil {
+		wasResent, err = b.handleStreamFailure(ctx, err)
+		return b.sentAt, wasResent, err
 	}
+	return b.sentAt, false, b.handleFrame(ctx, frame)
+}
+
+// streamedBatch is the state of one call of sendOnStream.
+type streamedBatch struct {
+	client  *Client
+	node    string
+	request *Request
+	timeout time.Duration
+	answer  any
+	sentAt  time.Duration
+
+	wantedCluster, hintedCluster string // set by resolveKey
+}
+
+// choosePool returns the pool with the node's streams, or false if the batch should be sent as a plain request. It
+// counts the batch, and consumes a request or a leader query that is due.
+func (b *streamedBatch) choosePool() (*connectionPool, bool) {
+	c := b.client
+	isBusy := c.streamPolicy.noteBatch(b.sentAt)
+	pool, err := c.transports.pool(&c.Credentials, streamPoolKey(c.poolKey(b.node)))
+	if err != nil {
+		return nil, false // the request reports the error
+	}
+	if pool.takeDueRequest(b.sentAt) || !isBusy || c.streamPolicy.takeLeaderQuery(b.request.namespace, b.sentAt) {
+		return nil, false
+	}
+	return pool, true
+}
+
+// resolveKey returns the key of the streams that may carry the batch, or false if the access token or the wanted
+// cluster cannot be determined.
+func (b *streamedBatch) resolveKey() (streamKey, bool) {
+	token, tokenErr := b.client.accessToken()
+	wantedCluster, clusterErr := b.client.wantedCluster()
+	if tokenErr != nil || clusterErr != nil {
+		return streamKey{}, false
+	}
+	b.wantedCluster = wantedCluster
+	b.hintedCluster = b.client.nodes.clusterFor(b.node)
+	return streamKey{b.node, token, cmp.Or(b.wantedCluster, b.hintedCluster)}, true
+}
+
+// sendWithoutStream sends the batch as a request because no stream is idle. If the policy allows, it opens one.
+func (b *streamedBatch) sendWithoutStream(
+	ctx context.Context, pool *connectionPool, key streamKey,
+) (sentAt time.Duration, wasResent bool, err error) {
+	c := b.client
+	request := *b.request
+	request.opensStream = c.streamPolicy.beginOpening(b.sentAt)
+	if request.opensStream {
+		defer c.streamPolicy.endOpening()
+	}
+	if pool.streams.closeOutdated(key) { // a token that changes for each batch must not cost a handshake each time
+		c.streamPolicy.pauseUntil(b.sentAt + briefPause)
+	}
+	return c.sendTraced(ctx, b.node, &request, b.timeout, b.answer)
+}
+
+// handleFrame checks and decodes a response frame like the response to a request.
+func (b *streamedBatch) handleFrame(ctx context.Context, frame *http.Response) error {
+	c := b.client
+	if cutLeader(frame) && !c.IgnoreLeaderHints {
+		c.streamPolicy.noteMisrouted(b.request.namespace)
+	}
+	resp, err := c.checkResponse(b.node, b.wantedCluster, frame)
+	status, err := c.readResponse(b.node, b.hintedCluster, b.request, resp, err, b.answer)
+	if foreign, _ := errors.AsType[foreignError](err); foreign.isRefusal {
+		err = unsentError{err}
+	}
+	return c.noteOutcome(ctx, b.node, b.request, b.sentAt, status, err)
+}
+
+// handleStreamFailure pauses the opening of streams. It resends the batch as a request, unless the call was cancelled
+// or has timed out.
+func (b *streamedBatch) handleStreamFailure(ctx context.Context, failure error) (wasResent bool, err error) {
+	c := b.client
 	now := c.clock()
 	if ctx.Err() != nil {
 		c.streamPolicy.pauseUntil(now + briefPause)
-		return sentAt, false, c.noteOutcome(ctx, node, r, sentAt, 0, context.Cause(ctx))
+		return false, c.noteOutcome(ctx, b.node, b.request, b.sentAt, 0, context.Cause(ctx))
 	}
 	c.streamPolicy.pauseUntil(now + streamPause)
-	if errors.Is(err, errSilentNode) {
-		c.closeIdleConnectionsTo(node)
-		return sentAt, false, c.noteOutcome(ctx, node, r, sentAt, 0, err)
+	if errors.Is(failure, errSilentNode) {
+		c.closeIdleConnectionsTo(b.node)
+		return false, c.noteOutcome(ctx, b.node, b.request, b.sentAt, 0, failure)
 	}
-	// A grant may be from the frame, so its time counts from then.
-	_, _, err = c.sendTraced(ctx, node, r, timeout-(now-sentAt), answer)
-	return sentAt, true, err
+	// The request's own send time is dropped: the frame may have caused a grant, whose TTL counts from b.sentAt.
+	_, _, err = c.sendTraced(ctx, b.node, b.request, b.timeout-(now-b.sentAt), b.answer)
+	return true, err
 }
 
 // cutLeader removes leaderHeader from a frame, and reports whether it had one. Its value must not be used: a proxy that
