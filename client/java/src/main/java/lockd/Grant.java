@@ -5,7 +5,9 @@ import java.util.concurrent.CompletableFuture;
 
 /** The locks that one acquire has got from the cluster, with their lease and their deadline. */
 final class Grant {
-    /** Others may get the locks this long after the deadline, beside the 2 % for the drift of clocks. */
+    /** The share of a promise that is given up, because the cluster's clock may run faster than this one. */
+    private static final int DRIFT_PERCENT = 2;
+    /** How long the work has to stop after it is notified of a loss, before others may get the locks. */
     private static final long MARGIN_MS = 100;
     /** A holder that dies while its lease has the hold as its TTL looks alive for the whole hold. */
     private static final long MAX_SHORTEN_DELAY_MS = 10_000;
@@ -102,9 +104,14 @@ final class Grant {
 
     /** Applies the promise of a grant or a renewal. An earlier one holds in any case. */
     synchronized void extend(long sentAt, long promisedMs) {
-        deadline = Math.max(deadline, sentAt + promisedMs * 98 / 100 - MARGIN_MS - Loop.TICK_MS);
-        // A third of the TTL after the lease was renewed, or soon if the response was late or promised little.
-        renewal.dueAt = Math.max(sentAt + Math.min(promisedMs, ttlMs()) - ttlMs() * 2 / 3, clock.now() + ttlMs() / 10);
+        long promisedDespiteDriftMs = promisedMs * (100 - DRIFT_PERCENT) / 100;
+        long timeToStopMs = Loop.TICK_MS + MARGIN_MS; // a loss is noticed only at the next tick
+        deadline = Math.max(deadline, sentAt + promisedDespiteDriftMs - timeToStopMs);
+
+        long expiresAt = sentAt + Math.min(promisedMs, ttlMs());
+        long twoThirdsLeftAt = expiresAt - ttlMs() * 2 / 3;
+        long earliestAt = clock.now() + ttlMs() / 10; // if the response was late, or promised little
+        renewal.dueAt = Math.max(twoThirdsLeftAt, earliestAt);
     }
 
     /** Returns whether the locks are still held. If their deadline has passed, it loses them. */
