@@ -129,7 +129,7 @@ func (c *Client) acquire(
 		}
 		a.names = append(a.names, name)
 	}
-	if err := cmp.Or(checkWants(wants), o.check(ctx, c)); err != nil {
+	if err := cmp.Or(checkWants(wants), o.check(c)); err != nil {
 		return nil, a.describe(err)
 	}
 	if rank := wants[0].Rank; rank != nil {

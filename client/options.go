@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"lockd/api"
-	"lockd/internal/longlease"
 )
 
 // Options replace fields of a Client for one call. A field with its zero value keeps the Client's.
@@ -27,6 +26,10 @@ type Options struct {
 	// the node's verdict in Error.Job, for AwaitVerdict. With a Hold, the call gives its lease the real TTL before it
 	// returns, so that others can notice a crash. If that takes more than a few seconds, it continues in the background.
 	ForJob bool
+	// AllowLongLease permits a TTL above a day, for a lease that is handed to a person, as "lockd acquire" does. After
+	// a crash, it keeps others out for all that time. Do not work under such a Lock: a node promises an hour at a time,
+	// and the Client does not renew it that often.
+	AllowLongLease bool
 	// OnWait, if set, is called once before the call joins the queue, with the refusal that names the holders. That
 	// costs a request. A superseding call never calls it.
 	//
@@ -80,12 +83,12 @@ func (c *Client) withDefaults(o Options) Options {
 }
 
 // check refuses what the cluster would accept, or blame on another field: it sees a Hold as the TTL of the lease.
-func (o *Options) check(ctx context.Context, c *Client) error {
+func (o *Options) check(c *Client) error {
 	const maxHold = 24 * time.Hour
 	switch {
 	case o.Hold > maxHold, o.Hold != c.Hold && o.Hold < time.Millisecond:
 		return fmt.Errorf("a Hold of %v is not from 1ms to %v", o.Hold, maxHold)
-	case api.IsLongTTL(o.TTL) && !longlease.IsAllowed(ctx):
+	case api.IsLongTTL(o.TTL) && !o.AllowLongLease:
 		return newLongTTLError(o.TTL)
 	case o.TTL < time.Second && o.Hold > o.TTL:
 		return fmt.Errorf("a TTL of %v is less than 1s", o.TTL)

@@ -5,7 +5,6 @@ package longlease
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"slices"
 	"time"
@@ -14,15 +13,6 @@ import (
 )
 
 const day = 24 * time.Hour
-
-type allowedKey struct{}
-
-// Allow returns a context whose acquires may create a long lease. It is for lockd acquire, which hands the lease to a
-// person. A program that renews its lock gains nothing from such a TTL, and its crash would keep others out for weeks.
-func Allow(ctx context.Context) context.Context { return context.WithValue(ctx, allowedKey{}, true) }
-
-// IsAllowed reports whether ctx is derived from a result of Allow.
-func IsAllowed(ctx context.Context) bool { return ctx.Value(allowedKey{}) != nil }
 
 // IsLong reports whether a lease is known to be long.
 func IsLong(l *api.LeaseState) bool {

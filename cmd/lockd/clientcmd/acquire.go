@@ -42,7 +42,7 @@ func acquireCommand(f *pflag.FlagSet) cli.RunFunc {
 		}
 		c, _ := o.newClient("", report)
 		defer o.nodes.github.close()
-		l, err := o.lock(longlease.Allow(ctx), c, line.Args, report)
+		l, err := o.lock(ctx, c, line.Args, report)
 		if err != nil {
 			return o.acquireError(errors.Join(err, c.Close(), o.doubtOfLongLease(err)))
 		}

@@ -152,13 +152,16 @@ type lockFunc func(context.Context, ...client.Want) (*client.Lock, error)
 // lockFunc returns the one call that acquires the locks. A second call may follow only a refusal: after an unknown
 // outcome, it could wait behind the grant of the first.
 func (o *lockOptions) lockFunc(c *client.Client, onWait func(*client.Error)) lockFunc {
+	options := client.Options{ForJob: o.isJob, AllowLongLease: o.allowsLongLease}
 	if o.noWait {
+		options.MaxOutage = o.maxOutage
 		return func(ctx context.Context, wants ...client.Want) (*client.Lock, error) {
-			return c.TryLockWith(ctx, client.Options{MaxOutage: o.maxOutage, ForJob: o.isJob}, wants...)
+			return c.TryLockWith(ctx, options, wants...)
 		}
 	}
+	options.OnWait = onWait
 	return func(ctx context.Context, wants ...client.Want) (*client.Lock, error) {
-		return c.LockWith(ctx, client.Options{OnWait: onWait, ForJob: o.isJob}, wants...)
+		return c.LockWith(ctx, options, wants...)
 	}
 }
 
