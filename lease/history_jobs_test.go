@@ -126,7 +126,7 @@ func TestHistoryJudgesTheKindOfAHolder(t *testing.T) {
 		{"an unmarked day", overdue, " b oneshot ttl=24h", expire, true, true},
 		{"a script, not monitored", "", " b oneshot ttl=12h" + mark + "unattended", expire, false, false},
 		{"a day's pause, not monitored", "", " b oneshot ttl=24h" + mark + "unattended-day", expire, true, false},
-		{"a pause with a status", overdue, " b oneshot ttl=12h" + mark + "unattended", "release jobs/x b status=0", false, false},
+		{"a status", overdue, " b oneshot ttl=12h" + mark + "unattended", "release jobs/x b status=0", false, false},
 	} {
 		for format, want := range map[uint64]bool{uint64(oldManualRunsAreFreezes): c.wasNoRun, Format: c.isNoRun} {
 			s := formatScript{newScript(t), format}

@@ -92,6 +92,7 @@ var goldenChecksums = map[string]string{
 	"lease/testdata/formats/10.ended_intents.json.gz":            "47df2b480d04d093d64da8b186a78a9d",
 	"lease/testdata/formats/11.history.log":                      "bf36548b8f3b21575ab04660810919bc",
 	"lease/testdata/formats/11.history.snapshot":                 "77bfd123c6c5e1f63d27f1923aee8282",
+	"lease/testdata/formats/11.holder_kinds.json.gz":             "0aa7d87a542438b0a1b696ed3edf03bb",
 	"lease/testdata/formats/11.log":                              "312fb17d34eb3ece189d9fe6fdc17267",
 	"lease/testdata/formats/11.snapshot":                         "66acb4417cdfa8f177511fd8035c54f4",
 	"lease/testdata/formats/11.tests.json.gz":                    "8923adf6d2fcd9f2a43bb08047b3c9da",
