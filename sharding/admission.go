@@ -29,7 +29,7 @@ func (n *Node) answerJoinRequest(ctx context.Context, from transport.PeerIdentit
 	}
 	t, err := n.awaitFormat(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", consensus.ErrUnreachable, err)
+		return nil, transport.Postponef("%w", err)
 	}
 	add, err := n.core.decodeJoinRequest(from, payload)
 	if err != nil {
@@ -43,7 +43,7 @@ func (n *Node) answerJoinRequest(ctx context.Context, from transport.PeerIdentit
 		checked, err := queryGroup[*shardpb.SystemApplied](ctx, n.Router, routing.SystemGroup, add)
 		switch {
 		case err != nil:
-			return nil, fmt.Errorf("%w: %w", consensus.ErrUnreachable, err)
+			return nil, transport.Postponef("%w", err)
 		case checked.Refused != "":
 			return nil, routing.RefusalError(checked)
 		case checked.Node == 0: // otherwise it is a member that has missed the reply
@@ -67,7 +67,7 @@ func (n *Node) admit(ctx context.Context, add *shardpb.AddNode) ([]byte, error) 
 		return nil, err
 	}
 	if err := n.runRequest(ctx, e); err != nil {
-		return nil, fmt.Errorf("%w: %w", consensus.ErrUnreachable, err)
+		return nil, transport.Postponef("%w", err)
 	}
 	return n.awaitJoinReply(ctx, answer)
 }
@@ -86,8 +86,9 @@ func (n *Node) awaitJoinReply(ctx context.Context, answer func() ([]byte, error)
 }
 
 // ErrAdmissionNotAdopted means that the cluster has added a node, but the topology of this node
-// does not have it yet. It wraps consensus.ErrUnreachable, so the new node retries.
-var ErrAdmissionNotAdopted = fmt.Errorf("%w: this node lags behind the system group", consensus.ErrUnreachable)
+// does not have it yet. It matches transport.ErrJoinPostponed, so the new node retries, and also
+// consensus.ErrUnreachable.
+var ErrAdmissionNotAdopted = transport.Postponef("this node lags behind the system group")
 
 // NewAdmission makes the leader request that adds a process to an open cluster. After the
 // request is done, answer returns the reply for that process. Its errors are those of
@@ -127,14 +128,14 @@ func (c *Core) decodeJoinRequest(from transport.PeerIdentity, payload []byte) (*
 func (c *Core) newAdmission(add *shardpb.AddNode) (e *routing.LeaderRequest, answer func() ([]byte, error), err error) {
 	e, applied, err := c.NewSystemRequest(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_AddNode{AddNode: add}})
 	if err != nil {
-		return nil, nil, fmt.Errorf("%w: %w", consensus.ErrUnreachable, err)
+		return nil, nil, transport.Postponef("%w", err)
 	}
 	return e, func() ([]byte, error) {
 		a, err := applied()
 		var unavailable *api.UnavailableError
 		switch {
 		case errors.As(err, &unavailable):
-			return nil, fmt.Errorf("%w: %w", consensus.ErrUnreachable, err)
+			return nil, transport.Postponef("%w", err)
 		case errors.Is(err, api.ErrOutcomeUnknown):
 			return nil, fmt.Errorf("%w: %w", consensus.ErrLinkLost, err)
 		case err != nil:
@@ -186,16 +187,16 @@ func (n *Node) vacateName(ctx context.Context, from transport.PeerIdentity, add 
 		}
 	}
 	if n.connectedNodes()[consensus.NodeID(member)] { // the leaders may be the ones who are cut off from it
-		return fmt.Errorf("%w: the member %s is connected to %s", consensus.ErrUnreachable, add.Node.Name, n.cfg.Name)
+		return transport.Postponef("the member %s is connected to %s", add.Node.Name, n.cfg.Name)
 	}
 	err = n.auditProcess("displace", from, add, func() error {
 		removed, err := n.queryVacancy(ctx, &shardpb.VacateQuery{Add: add, Rejoin: req.Rejoin, Member: member})
 		if err == nil && removed != member {
-			return fmt.Errorf("%w: the name %s has become free meanwhile", consensus.ErrUnreachable, add.Node.Name)
+			return transport.Postponef("the name %s has become free meanwhile", add.Node.Name)
 		}
 		return err
 	})
-	return cmp.Or(err, fmt.Errorf("%w: the former node %s is being removed", consensus.ErrUnreachable, add.Node.Name))
+	return cmp.Or(err, transport.Postponef("the former node %s is being removed", add.Node.Name))
 }
 
 // queryVacancy returns the member that the response names, or 0. Its errors are those of
@@ -204,10 +205,10 @@ func (n *Node) queryVacancy(ctx context.Context, q *shardpb.VacateQuery) (member
 	v, err := queryGroup[*shardpb.Vacancy](ctx, n.Router, routing.SystemGroup, q)
 	switch {
 	case err != nil:
-		return 0, fmt.Errorf("%w: a node takes its name back only while every group has a majority without it: %w",
-			consensus.ErrUnreachable, err)
+		return 0, transport.Postponef(
+			"a node takes its name back only while every group has a majority without it: %w", err)
 	case v.Obstacle != "":
-		return 0, fmt.Errorf("%w: %s", consensus.ErrUnreachable, v.Obstacle)
+		return 0, transport.Postponef("%s", v.Obstacle)
 	case v.Refused != "":
 		return 0, errors.New(v.Refused)
 	}

@@ -33,8 +33,10 @@ func TestJoinReplyHasAllEarlierMembers(t *testing.T) {
 			core := NewCore(CoreConfig{Requests: routing.Config{Self: 1, Now: func() time.Duration { return 0 }}})
 			core.AdoptedTopology.Publish(&routing.Topology{Ring: ring.New(nil), Nodes: c.known})
 			encoded, err := core.encodeJoinReply(&shardpb.Node{Name: n3.Name}, n3.Id)
-			if errors.Is(err, consensus.ErrUnreachable) != (c.want == "") {
-				t.Errorf("error %v, want members %q", err, c.want)
+			for _, retry := range []error{transport.ErrJoinPostponed, consensus.ErrUnreachable} {
+				if errors.Is(err, retry) != (c.want == "") {
+					t.Errorf("error %v, want members %q", err, c.want)
+				}
 			}
 			var reply shardpb.JoinReply
 			if err := proto.Unmarshal(encoded, &reply); err != nil {

@@ -29,25 +29,32 @@ type RefusedError struct{ Reason string }
 
 func (e *RefusedError) Error() string { return "refused by the peer: " + e.Reason }
 
-// ErrJoinPostponed means that a node has responded to a request to join, and cannot admit the process yet. An error that
-// matches it also matches ErrUnreachable.
+// ErrJoinPostponed means that a node has responded to a request to join, and cannot admit the process yet. The process
+// should retry later.
+//
+// For callers that were written before this error existed, an error that matches it also matches ErrUnreachable.
 var ErrJoinPostponed = errors.New("the node cannot admit this process yet")
 
-// postponedError is the reason that the node has given.
-type postponedError string
+// Postponef returns the error with which Config.AnswerJoinRequest makes the process retry later. It matches
+// ErrJoinPostponed. Its text is only the reason, which is formatted as by fmt.Errorf.
+func Postponef(format string, args ...any) error { return &postponedError{fmt.Errorf(format, args...)} }
 
-func (e postponedError) Error() string { return string(e) }
+type postponedError struct{ reason error }
 
-func (postponedError) Is(target error) bool {
+func (e *postponedError) Error() string { return e.reason.Error() }
+
+func (e *postponedError) Unwrap() error { return e.reason }
+
+func (*postponedError) Is(target error) bool {
 	return target == ErrJoinPostponed || target == ErrUnreachable
 }
 
 // SendJoinRequest asks the process at addr to add this process, which has no raft id yet,
 // to its cluster (Config.AnswerJoinRequest). It returns a *RefusedError after a refusal.
-// A wrapped ErrUnreachable means that the process was not added; the caller can retry, or
-// ask another address. After a wrapped ErrLinkLost the outcome is unknown. A nil dialer
-// means TCP, and without certificates the connection is not encrypted. ctx should have a
-// deadline, because an address may be silent.
+// After ErrJoinPostponed or ErrUnreachable, the caller can retry, or try another address.
+// After a wrapped ErrLinkLost the outcome is unknown. A nil dialer means TCP, and without
+// certificates the connection is not encrypted. ctx should have a deadline, because an
+// address may be silent.
 func SendJoinRequest(ctx context.Context, dialer func(ctx context.Context, addr string) (net.Conn, error), certificates *Certificates, addr string, payload []byte) ([]byte, error) {
 	if len(payload) > maxJoinBytes {
 		return nil, ErrTooLarge
@@ -89,7 +96,8 @@ func askToJoin(ctx context.Context, cc *clientConn, payload []byte) ([]byte, err
 	case codes.Unimplemented:
 		return nil, &RefusedError{Reason: "the node's version cannot accept join requests: " + status.Convert(err).Message()}
 	case codes.Aborted:
-		return nil, postponedError(strings.TrimPrefix(status.Convert(err).Message(), ErrUnreachable.Error()+": "))
+		// v0.8.0 begins its reasons with the text of ErrUnreachable, which is untrue of a node that has responded.
+		return nil, Postponef("%s", strings.TrimPrefix(status.Convert(err).Message(), ErrUnreachable.Error()+": "))
 	default:
 		return nil, fmt.Errorf("%w: %w", ErrLinkLost, plainError(err))
 	}
@@ -140,7 +148,7 @@ func (t *Transport) serveJoin(_ any, stream grpc.ServerStream) error {
 		return status.Error(codes.Internal, "the answer is too large to send")
 	case err == nil:
 		return sendFrame(stream, answer)
-	case errors.Is(err, ErrUnreachable):
+	case errors.Is(err, ErrJoinPostponed), errors.Is(err, ErrUnreachable): // Config.AnswerJoinRequest permits both
 		return status.Error(codes.Aborted, err.Error())
 	case errors.Is(err, ErrLinkLost) || stream.Context().Err() != nil:
 		return status.Error(codes.Unknown, err.Error())

@@ -30,6 +30,28 @@ func TestJoin(t *testing.T) {
 	})
 }
 
+// A postponed process gets the reason and nothing else, in whichever way the member has postponed it.
+func TestJoinIsPostponed(t *testing.T) {
+	const reason = "the member n2 is 100% connected"
+	for name, postponement := range map[string]error{
+		"Postponef":      Postponef("%w", errors.New(reason)),
+		"as v0.8.0 does": fmt.Errorf("%w: %s", ErrUnreachable, reason),
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, addr := joinable(t, loopback{}, func(context.Context, PeerIdentity, []byte) ([]byte, error) {
+				return nil, postponement
+			})
+			_, err := SendJoinRequest(t.Context(), nil, nil, addr, []byte("n2"))
+			if !errors.Is(err, ErrJoinPostponed) || !errors.Is(err, ErrUnreachable) {
+				t.Fatalf("got %v, want an error that matches ErrJoinPostponed and ErrUnreachable", err)
+			}
+			if want := "join through " + addr + ": " + reason; err.Error() != want {
+				t.Errorf("got %q, want %q", err, want)
+			}
+		})
+	}
+}
+
 // The caller must learn from the error whether to give up, to ask another node, or to
 // find out the outcome first.
 func TestJoinFails(t *testing.T) {

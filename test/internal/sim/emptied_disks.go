@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"lockd/consensus"
+	"lockd/consensus/transport"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
@@ -97,7 +97,7 @@ func (n *simulatedNode) vacateName(payload []byte, done func(error)) {
 		}
 		isMember := func(o *simulatedNode) bool { return uint64(o.id) == member }
 		if isMember(n) || slices.ContainsFunc(n.linkedPeers(), isMember) {
-			done(consensus.ErrUnreachable)
+			done(transport.ErrJoinPostponed)
 			return
 		}
 		q := &shardpb.VacateQuery{Add: add, Rejoin: req.Rejoin, Member: member}
@@ -105,7 +105,7 @@ func (n *simulatedNode) vacateName(payload []byte, done func(error)) {
 		n.sim.sendCopiesLater(q)
 		n.queryVacancy(q, func(_ uint64, err error) {
 			if err == nil {
-				err = consensus.ErrUnreachable // the process retries until the member is gone
+				err = transport.ErrJoinPostponed // the process retries until the member is gone
 			}
 			done(err)
 		})
@@ -122,7 +122,7 @@ func (n *simulatedNode) queryVacancy(q *shardpb.VacateQuery, done func(member ui
 		n.traceEvent("vacancy", q.Member, v.GetMember(), func() string { return fmt.Sprint(q, v, err) })
 		switch {
 		case err != nil || v.Obstacle != "":
-			done(0, consensus.ErrUnreachable)
+			done(0, transport.ErrJoinPostponed)
 		case v.Refused != "":
 			done(0, errors.New(v.Refused))
 		default:

@@ -143,6 +143,8 @@ func (n *simulatedNode) awaitJoinReply(end time.Duration, answer func() ([]byte,
 func (n *simulatedNode) handleJoinAnswer(answer []byte, err error) {
 	n.traceEvent("joined", 0, 0, func() string { return fmt.Sprint(err) })
 	switch {
+	case errors.Is(err, transport.ErrJoinPostponed):
+		return
 	case errors.Is(err, consensus.ErrUnreachable), errors.Is(err, consensus.ErrLinkLost):
 		return
 	case err != nil:
