@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -28,67 +27,106 @@ import (
 	"lockd/sharding/systemgroup"
 )
 
-// nodeSecurity is what a node begins with if it is protected.
+// nodeSecurity has the credentials and the audit log with which a node starts.
 type nodeSecurity struct {
 	// certificates are for the connections between nodes. If nil, these are not encrypted.
 	certificates *transport.Certificates
-	// firstToken is that of a new cluster, which is open if it is nil.
+	// firstToken is the admin token of the cluster that this node may found. If nil, that cluster is open.
 	firstToken *access.Token
 	// auditLog records the processes that the node admits or refuses.
 	auditLog *audit.Log
 }
 
-// openClusterNode opens the data directory and starts the node on it. The node closes
-// peers. ctx bounds the time for joining a cluster.
-func openClusterNode(ctx context.Context, c Config, rest net.Addr, peers net.Listener, by nodeSecurity, logger zerolog.Logger, m *metrics.Metrics, retired func(), fatal func(error)) (*sharding.Node, error) {
+// openNode opens the data directory and starts the node on it. ctx bounds the time for joining a cluster. If it
+// succeeds, the node owns the store, and closes it together with the listener for peers.
+func (r *nodeRun) openNode(ctx context.Context) error {
+	c := r.config
 	store, err := openStoreWithLimits(
-		c.DataDir, c.DiskTimeout, c.storeMemory(memorySize()), logger, exitOnStall(fatal, logger))
+		c.DataDir, c.DiskTimeout, c.storeMemory(memorySize()), r.logger, exitOnStall(r.fatal, r.logger))
 	if err != nil {
-		return nil, markWrongSetting(explainStall(err))
+		return markWrongSetting(explainStall(err))
 	}
 	if err := c.prepareFounder(store); err != nil {
-		return nil, errors.Join(err, store.Close())
+		return errors.Join(err, store.Close())
 	}
-	listen, peerListen := c.advertisedAddrs(rest.String(), peers.Addr().String())
-	namedLocks, _ := c.MetricsLocks.parse() // Validate has reported the problems
-	config := sharding.Config{
-		Name: c.Name, Zone: c.Zone, Listener: peers, Store: store,
-		Hello: transport.Hello{Listen: listen, PeerListen: peerListen, Version: version},
-		Cluster: systemgroup.Config{
-			InitialMembers: c.initialMembers(peerListen), GroupCount: c.Cluster.GroupCount, ReplicationFactor: c.Cluster.ReplicationFactor, ReplaceAfter: c.ReplaceAfter, FirstToken: by.firstToken,
-			AwaitAllMembers: c.Cluster.AwaitAllNodes, RemoveAfter: c.RemoveAfter,
-		},
-		Join: sharding.JoinConfig{
-			Addrs: c.Cluster.JoinAddrs, Invitation: c.Cluster.Invitation, RejoinIfEmpty: c.Cluster.RejoinIfEmpty,
-			Callers: c.callers,
-		},
-		Certificates: by.certificates, RequireTLS: c.Secure, IsInsecure: c.Insecure, AuditLog: by.auditLog,
-		Certificate: sharding.CertificateConfig{Hosts: c.certificateHosts(rest.String()), OnChange: observeCertificate(c, logger, m)},
-		Quotas:      c.groupQuotas(), Heartbeat: c.HeartbeatInterval, ElectionTimeout: c.ElectionTimeout, SnapshotBytes: uint64(c.SnapshotBytes),
-		MemoryBytes: c.memoryBudget(memorySize()), MetricsNamespaces: c.MetricsNamespaces,
-		DataGroups: datagroup.Config{
-			TransactionPhase: m.ObservePhase, HoldEnded: observeHoldEnd(m), HoldExpired: logExpiries(logger),
-			NamedLocks: datagroup.NewNamedLocks(namedLocks),
-		},
-		Observer: consensus.Observer{
-			Fsync:   m.ObserveFsync,
-			Applied: func(id consensus.GroupID) func(time.Duration) { return m.ApplyObserver(uint64(id)) },
-			OnRefusal: func(from string, reason error) {
-				by.auditLog.CountRefusal(audit.Entry{Address: from, Action: "connect", Outcome: "refused", Reason: reason.Error()})
-			},
-		},
-		OnRetired: retired, Fatal: fatal, Logger: logger,
-	}
+	config := r.shardingConfig(store)
 	if config.Join.Addrs, err = queryPeers(ctx, config, store); err != nil {
-		return nil, errors.Join(err, store.Close())
+		return errors.Join(err, store.Close())
 	}
-	node, err := sharding.Open(ctx, config)
-	if err != nil {
-		return nil, errors.Join(err, store.Close())
+	if r.node, err = sharding.Open(ctx, config); err != nil {
+		return errors.Join(err, store.Close())
 	}
-	return node, nil
+	return nil
 }
 
+// shardingConfig translates the settings into the configuration of a sharding.Node.
+func (r *nodeRun) shardingConfig(store *storage.PebbleStore) sharding.Config {
+	c, m := r.config, r.metrics
+	restAddr := r.restAddr().String()
+	peers := r.exposure.peerListener(r.peers)
+	listen, peerListen := c.advertisedAddrs(restAddr, peers.Addr().String())
+	namedLocks, _ := c.MetricsLocks.parse() // Validate has reported the problems
+	return sharding.Config{
+		Name:     c.Name,
+		Zone:     c.Zone,
+		Listener: peers,
+		Store:    store,
+		Hello:    transport.Hello{Listen: listen, PeerListen: peerListen, Version: version},
+		Cluster: systemgroup.Config{
+			InitialMembers:    c.initialMembers(peerListen),
+			GroupCount:        c.Cluster.GroupCount,
+			ReplicationFactor: c.Cluster.ReplicationFactor,
+			AwaitAllMembers:   c.Cluster.AwaitAllNodes,
+			ReplaceAfter:      c.ReplaceAfter,
+			RemoveAfter:       c.RemoveAfter,
+			FirstToken:        r.security.firstToken,
+		},
+		Join: sharding.JoinConfig{
+			Addrs:         c.Cluster.JoinAddrs,
+			Invitation:    c.Cluster.Invitation,
+			RejoinIfEmpty: c.Cluster.RejoinIfEmpty,
+			Callers:       c.callers,
+		},
+
+		Certificates: r.security.certificates,
+		RequireTLS:   c.Secure,
+		IsInsecure:   c.Insecure,
+		AuditLog:     r.security.auditLog,
+		Certificate: sharding.CertificateConfig{
+			Hosts:    c.certificateHosts(restAddr),
+			OnChange: observeCertificate(c, r.logger, m),
+		},
+
+		Quotas:          c.groupQuotas(),
+		Heartbeat:       c.HeartbeatInterval,
+		ElectionTimeout: c.ElectionTimeout,
+		SnapshotBytes:   uint64(c.SnapshotBytes),
+		MemoryBytes:     c.memoryBudget(memorySize()),
+
+		MetricsNamespaces: c.MetricsNamespaces,
+		DataGroups: datagroup.Config{
+			TransactionPhase: m.ObservePhase,
+			HoldEnded:        observeHoldEnd(m),
+			HoldExpired:      logExpiries(r.logger),
+			NamedLocks:       datagroup.NewNamedLocks(namedLocks),
+		},
+		Observer: consensus.Observer{
+			Fsync:     m.ObserveFsync,
+			Applied:   func(id consensus.GroupID) func(time.Duration) { return m.ApplyObserver(uint64(id)) },
+			OnRefusal: r.auditRefusedPeer,
+		},
+		OnRetired: func() { close(r.retired) },
+		Fatal:     r.fatal,
+		Logger:    r.logger,
+	}
+}
+
+func (r *nodeRun) auditRefusedPeer(from string, reason error) {
+	entry := audit.Entry{Address: from, Action: "connect", Outcome: "refused", Reason: reason.Error()}
+	r.security.auditLog.CountRefusal(entry)
+}
+
+// openStore opens a store with the default memory, and without a time limit for the disk.
 func openStore(dir string, logger zerolog.Logger, fatal func(error)) (*storage.PebbleStore, error) {
 	return openStoreWithLimits(dir, 0, Config{}.storeMemory(memorySize()), logger, fatal)
 }
@@ -97,7 +135,7 @@ func openStore(dir string, logger zerolog.Logger, fatal func(error)) (*storage.P
 func openStoreWithLimits(
 	dir string, timeout time.Duration, memoryBytes int64, logger zerolog.Logger, fatal func(error),
 ) (*storage.PebbleStore, error) {
-	// The store could not tell this from a directory that another process has locked.
+	// The store would report a directory without access like one that another process has locked.
 	if err := platform.CheckDirAccess(dir); err != nil {
 		return nil, fmt.Errorf("data-dir: %s must be a directory to which this user can write: %w", dir, err)
 	}
@@ -110,13 +148,13 @@ func openStoreWithLimits(
 		return nil, err
 	}
 	return storage.OpenPebble(storage.PebbleConfig{
-		FS: vfs.Default, Dir: dir, MaxOpenFiles: files.storeTables, NewestFormat: lease.Format, Logger: logger, OnFatal: fatal,
-		StallLimit: timeout, MemoryBytes: memoryBytes,
+		FS: vfs.Default, Dir: dir, NewestFormat: lease.Format,
+		MaxOpenFiles: files.storeTables, MemoryBytes: memoryBytes, StallLimit: timeout,
+		Logger: logger, OnFatal: fatal,
 	})
 }
 
-// initialMembers returns the first nodes of a new cluster: those of InitialCluster, or
-// this node alone.
+// initialMembers returns the founders of a new cluster: the configured nodes, or else this node alone.
 func (c Config) initialMembers(peerListen string) []routing.Member {
 	if len(c.Cluster.Nodes) == 0 {
 		return []routing.Member{{Name: c.Name, PeerAddr: peerListen}}
@@ -131,7 +169,10 @@ func (c Config) initialMembers(peerListen string) []routing.Member {
 // registerMetrics registers the metrics that are read from the node and the process at
 // each scrape.
 func registerMetrics(registry *prometheus.Registry, m *metrics.Metrics, c Config, node *sharding.Node, e exposure) {
-	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	registry.MustRegister(
+		collectors.NewGoCollector(),
+		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
+	)
 	process := metrics.ProcessInfo{Name: c.Name, Version: version, Revision: buildRevision()}
 	m.AddNodeMetricsFunc(process, e.insecurityOf(node), node.RingEpoch, node.GroupCount)
 	m.AddAccessTokens(func() time.Time {
@@ -160,11 +201,11 @@ func registerMetrics(registry *prometheus.Registry, m *metrics.Metrics, c Config
 }
 
 func (c Config) groupQuotas() routing.Quotas {
-	most := int64(c.Quotas.GroupBytes)
-	if most == 0 {
-		most = defaultMaxGroupBytes(memorySize())
+	groupBytes := int64(c.Quotas.GroupBytes)
+	if groupBytes == 0 {
+		groupBytes = defaultMaxGroupBytes(memorySize())
 	}
-	return routing.Quotas{GroupBytes: most, LeasesPerCaller: int64(c.Quotas.CallerLeases)}
+	return routing.Quotas{GroupBytes: groupBytes, LeasesPerCaller: int64(c.Quotas.CallerLeases)}
 }
 
 func (c Config) callerQuotas(maxConns int) guard.Quotas {

@@ -37,15 +37,17 @@ import (
 // Docker kills a container by default.
 const (
 	handOverTimeout = 2 * time.Second // for the transfer of all leaderships to other nodes
-	answerTimeout   = 4 * time.Second // for the responses to open requests
+	drainTimeout    = 4 * time.Second // for the responses to open requests
 	auditTimeout    = time.Second     // for the last lines of the audit log
 )
 
 // closeTimeout is the limit of the step that closes the store. Tests that restart a node in one process raise it.
 var closeTimeout = 2 * time.Second
 
-// withConfig returns a command that runs with the configuration of a node.
-func withConfig(run func(ctx context.Context, c Config, stdout, stderr io.Writer) error) func(*pflag.FlagSet) cli.RunFunc {
+// withConfig returns a command that loads the configuration of a node, and calls run with it.
+func withConfig(
+	run func(ctx context.Context, c Config, stdout, stderr io.Writer) error,
+) func(*pflag.FlagSet) cli.RunFunc {
 	return func(flags *pflag.FlagSet) cli.RunFunc {
 		c := defaultConfig()
 		c.bindFlags(flags)
@@ -61,8 +63,8 @@ func withConfig(run func(ctx context.Context, c Config, stdout, stderr io.Writer
 	}
 }
 
-// serveNode runs a node until ctx ends, the node is removed from the cluster, or a fatal
-// error occurs.
+// serveNode runs a node until ctx is cancelled, the node is removed from the cluster, or a fatal error occurs. A node
+// that was about to found a cluster, and finds that one exists, is started a second time.
 func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	err := runNode(ctx, c, stdout, stderr)
 	refused, isRefused := errors.AsType[refusedFoundingError](err)
@@ -79,25 +81,50 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 // node has been closed, and joins that cluster at its next start.
 type refusedFoundingError struct{ error }
 
-// hasMetCluster reports whether a founder has failed because a peer knows it with other data, or not at all. Which error
-// says so depends on who connects first: the peer refuses the node's call, or calls the node itself.
+// hasMetCluster reports whether a founder has failed because a peer knows it with other data, or not at all. The error
+// depends on who connects first: the peer refuses the node's call, or calls the node itself.
 func hasMetCluster(err error) bool {
 	return errors.Is(err, consensus.ErrRefusedByPeer) || errors.As(err, new(*consensus.LostCommitsError)) ||
 		errors.As(err, new(*sharding.RunningClusterError))
 }
 
-// runNode is one start of a node.
+// nodeRun is one run of a node, from its start to its shutdown. runNode calls its methods in order, and each of them
+// sets the fields that the later ones need.
+type nodeRun struct {
+	config   Config
+	stdout   io.Writer
+	logger   zerolog.Logger
+	registry *prometheus.Registry
+	metrics  *metrics.Metrics
+	// background has the goroutines that return when the context of the run is cancelled.
+	background sync.WaitGroup
+
+	security nodeSecurity
+	tlsFiles *listener.TLSFiles
+	clients  clientListeners // the first one is for the REST API
+	peers    *listener.Listener
+	exposure exposure
+
+	node    *sharding.Node
+	servers clientServers
+
+	// failure is cancelled by fatal, which any goroutine may call. Its cause is the first fatal error.
+	failure context.Context
+	fatal   context.CancelCauseFunc
+	retired chan struct{} // closed when the node is removed from the cluster
+}
+
+// runNode starts a node, and returns when it has stopped. The certificates and listeners come before the data
+// directory, so that a node with a wrong file or address fails before it has joined or founded a cluster.
 func runNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
-	// If stderr or stdout is a pipe and its reader exits, a write must fail instead of
-	// ending the process.
+	// If stderr or stdout is a pipe and its reader exits, a write must fail instead of killing the process.
 	signal.Ignore(syscall.SIGPIPE)
-	registry := prometheus.NewRegistry()
-	m := metrics.New(registry, c.MetricsNamespaces...)
-	logger, logs := newLogger(c, stderr, m.CountDroppedLine)
+	r := &nodeRun{config: c, stdout: stdout, registry: prometheus.NewRegistry(), retired: make(chan struct{})}
+	r.metrics = metrics.New(r.registry, c.MetricsNamespaces...)
+	logger, logs := newLogger(c, stderr, r.metrics.CountDroppedLine)
 	defer logs.Close()
-	warnOutsideLinux(runtime.GOOS, logger)
-	c.logIgnoredVariables(logger)
-	c.warnOfSecondCluster(logger)
+	r.logger = logger
+	r.logWarnings()
 	limitGoMemory(logger)
 
 	auditLog, closeAuditLog, err := openAuditLog(c, logger)
@@ -105,54 +132,28 @@ func runNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 		return err
 	}
 	defer closeAuditLog()
-	var background sync.WaitGroup
-	defer background.Wait()
+	r.security.auditLog = auditLog
+
+	defer r.background.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	ctx = reloadOnHangup(ctx, &background, logger)
-	background.Go(func() { overload.WarnOfStarvation(ctx, logger) })
-	certificates, err := openPeerCertificates(c, logger, m)
-	if err != nil {
-		return markWrongCertificate(err)
-	}
-	if certificates != nil {
-		background.Go(func() { certificates.WatchFiles(ctx) })
-	}
-	files, err := readFileLimits()
-	if err != nil {
+	ctx = reloadOnHangup(ctx, &r.background, logger)
+	r.background.Go(func() { overload.WarnOfStarvation(ctx, logger) })
+
+	if err := r.loadPeerCertificates(ctx); err != nil {
 		return err
 	}
-	tlsFiles, err := listener.LoadTLSFiles(c.TLS.Cert, c.TLS.Key, c.TLS.ClientCA, logger)
-	if err != nil {
-		return markWrongCertificate(err)
-	}
-	background.Go(func() { tlsFiles.Follow(ctx) })
-	clients, err := listenForClients(c, c.maxClientConns(memorySize(), files), logger)
-	if err != nil {
+	if err := r.openListeners(ctx); err != nil {
 		return err
 	}
-	defer clients.closeAll()
-	rest := clients[0]
-	peers, err := listenLimited("peer-listen", c.Addrs.PeerListen, files.peerConns, logger)
-	if err != nil {
+	defer r.closeListeners()
+	if err := r.prepareSecurity(); err != nil {
 		return err
 	}
-	defer peers.Close()
-	exposed := c.exposure(clients.addrs(), peers.Addr())
-	exposed.logPlainListeners(logger)
-	if err := c.removeAuthorities(); err != nil {
-		return markWrongSetting(err)
-	}
-	failure, fatal := context.WithCancelCause(context.Background()) // keeps the first error
-	defer fatal(nil)
-	retired := make(chan struct{})
-	by := nodeSecurity{certificates: certificates, auditLog: auditLog}
-	if c.Secure && len(c.Cluster.JoinAddrs) == 0 {
-		if by.firstToken, err = firstToken(c.DataDir); err != nil {
-			return markWrongSetting(fmt.Errorf("--secure: %w", err))
-		}
-	}
-	node, err := openClusterNode(ctx, c, rest.Addr(), exposed.peerListener(peers), by, logger, m, func() { close(retired) }, fatal)
+
+	r.failure, r.fatal = context.WithCancelCause(context.Background())
+	defer r.fatal(nil)
+	err = r.openNode(ctx)
 	if err != nil && ctx.Err() != nil {
 		logger.Info().Err(err).Msg("stopped before the node had joined the cluster")
 		return nil
@@ -160,68 +161,187 @@ func runNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	registerMetrics(registry, m, c, node, exposed)
-	activity := newActivityMonitor(node, m, logger)
-	background.Go(func() { activity.Run(ctx, c.storageReader(node, logger)) })
-	servers, restAPI := newClientServers(c, clients, exposed, node, activity, auditLog, logger, m, registry)
-	tables := newTableSource(c.Name, node, clients, restAPI)
-	m.AddTableUsage(tables.samples)
+
+	restAPI := r.buildServers(ctx)
+	r.serveClients()
+	admin := r.serveAdminSocket(restAPI)
+	defer admin.Close()
+	go r.failIfUnprotected(ctx)
+	r.announce(ctx)
+	return r.awaitShutdown(ctx)
+}
+
+// logWarnings logs what is suspicious about the system and the configuration, but does not prevent a start.
+func (r *nodeRun) logWarnings() {
+	warnOutsideLinux(runtime.GOOS, r.logger)
+	r.config.logIgnoredVariables(r.logger)
+	r.config.warnOfSecondCluster(r.logger)
+}
+
+// loadPeerCertificates loads the certificates for connections between nodes, if there are any, and reloads them when
+// their files change.
+func (r *nodeRun) loadPeerCertificates(ctx context.Context) error {
+	certificates, err := openPeerCertificates(r.config, r.logger, r.metrics)
+	if err != nil {
+		return markWrongCertificate(err)
+	}
+	if certificates != nil {
+		r.background.Go(func() { certificates.WatchFiles(ctx) })
+	}
+	r.security.certificates = certificates
+	return nil
+}
+
+// openListeners loads the TLS files for clients, and binds the addresses for clients and peers. Nothing is served yet.
+// Unless it fails, the caller must call closeListeners.
+func (r *nodeRun) openListeners(ctx context.Context) error {
+	c := r.config
+	files, err := readFileLimits()
+	if err != nil {
+		return err
+	}
+	r.tlsFiles, err = listener.LoadTLSFiles(c.TLS.Cert, c.TLS.Key, c.TLS.ClientCA, r.logger)
+	if err != nil {
+		return markWrongCertificate(err)
+	}
+	r.background.Go(func() { r.tlsFiles.Follow(ctx) })
+
+	r.clients, err = listenForClients(c, c.maxClientConns(memorySize(), files), r.logger)
+	if err != nil {
+		return err
+	}
+	r.peers, err = listenLimited("peer-listen", c.Addrs.PeerListen, files.peerConns, r.logger)
+	if err != nil {
+		r.clients.closeAll()
+		return err
+	}
+	r.exposure = c.exposure(r.clients.addrs(), r.peers.Addr())
+	r.exposure.logPlainListeners(r.logger)
+	return nil
+}
+
+func (r *nodeRun) closeListeners() {
+	r.peers.Close()
+	r.clients.closeAll()
+}
+
+// restAddr returns the address to which the REST API is bound.
+func (r *nodeRun) restAddr() net.Addr { return r.clients[0].Addr() }
+
+// prepareSecurity removes a CA file that no longer applies, and gets the first token if the node may found a secured
+// cluster.
+func (r *nodeRun) prepareSecurity() error {
+	if err := r.config.removeAuthorities(); err != nil {
+		return markWrongSetting(err)
+	}
+	if !r.config.Secure || len(r.config.Cluster.JoinAddrs) > 0 {
+		return nil
+	}
+	token, err := firstToken(r.config.DataDir)
+	if err != nil {
+		return markWrongSetting(fmt.Errorf("--secure: %w", err))
+	}
+	r.security.firstToken = token
+	return nil
+}
+
+// buildServers makes the servers for clients, and starts the metrics and monitors of the node.
+func (r *nodeRun) buildServers(ctx context.Context) (restAPI *httpapi.Server) {
+	registerMetrics(r.registry, r.metrics, r.config, r.node, r.exposure)
+	activity := newActivityMonitor(r.node, r.metrics, r.logger)
+	r.background.Go(func() { activity.Run(ctx, r.config.storageReader(r.node, r.logger)) })
+
+	r.servers, restAPI = newClientServers(
+		r.config, r.clients, r.exposure, r.node, activity, r.security.auditLog, r.logger, r.metrics, r.registry)
+
+	tables := newTableSource(r.config.Name, r.node, r.clients, restAPI)
+	r.metrics.AddTableUsage(tables.samples)
 	activity.ReportTables(tables)
-	background.Go(func() { tables.logWarnings(ctx, logger) })
+	r.background.Go(func() { tables.logWarnings(ctx, r.logger) })
+	return restAPI
+}
+
+// serveClients begins to accept the connections of clients. It allows plain HTTP only if the node is not configured
+// to serve a certificate, be it from a file or from the cluster's CA.
+func (r *nodeRun) serveClients() {
 	allowsPlain := false
 	switch {
-	case c.TLS.Cert != "":
-		m.AddCertificate("rest", tlsFiles.ExpiresAt)
-	case c.servesIssuedCertificate():
-		m.AddCertificate("rest", node.Certificates().ExpiresAt)
+	case r.config.TLS.Cert != "":
+		r.metrics.AddCertificate("rest", r.tlsFiles.ExpiresAt)
+	case r.config.servesIssuedCertificate():
+		r.metrics.AddCertificate("rest", r.node.Certificates().ExpiresAt)
 	default:
 		allowsPlain = true
 	}
-	servers.startAll(listener.NewTLS(tlsFiles, node.ServedCertificate, allowsPlain), fatal)
+	r.servers.startAll(listener.NewTLS(r.tlsFiles, r.node.ServedCertificate, allowsPlain), r.fatal)
+}
+
+// serveAdminSocket serves the REST API on a socket in the data directory. Whoever can open it has all rights. The
+// caller must close the server.
+func (r *nodeRun) serveAdminSocket(restAPI *httpapi.Server) io.Closer {
 	admin := httpapi.NewHTTPServer(restAPI)
-	admin.BaseContext = func(net.Listener) context.Context { // its callers have all rights
+	admin.BaseContext = func(net.Listener) context.Context {
 		return access.WithCaller(context.Background(), access.Operator(datadir.AdminSocket))
 	}
-	defer admin.Close()
-	if l := listenForAdmin(c.DataDir, logger); l != nil {
+	if l := listenForAdmin(r.config.DataDir, r.logger); l != nil {
 		go admin.Serve(l) // returns when it is closed; the node works without it
 	}
-	go func() {
-		if err := checkProtection(ctx, c, by.firstToken, exposed.anonymousClients, node, logger); err != nil {
-			fatal(err)
-		}
-	}()
-	awaitServedCertificate(ctx, failure.Done(), c, node)
-	if failure.Err() == nil {
-		background.Go(func() { notifySystemdWhenJoined(ctx, node, logger) })
-	}
-	background.Go(func() { announceNode(ctx, stdout, c, c.restURL(localAddress(rest.Addr().String())), node) })
+	return admin
+}
 
+// failIfUnprotected stops the node if checkProtection fails, which it can only do once the node knows its cluster.
+func (r *nodeRun) failIfUnprotected(ctx context.Context) {
+	err := checkProtection(ctx, r.config, r.security.firstToken, r.exposure.anonymousClients, r.node, r.logger)
+	if err != nil {
+		r.fatal(err)
+	}
+}
+
+// announce reports the start to systemd and on stdout. It first waits for the node's certificate, because a script
+// may connect as soon as it sees either.
+func (r *nodeRun) announce(ctx context.Context) {
+	awaitServedCertificate(ctx, r.failure.Done(), r.config, r.node)
+	if r.failure.Err() == nil {
+		r.background.Go(func() { notifySystemdWhenJoined(ctx, r.node, r.logger) })
+	}
+	r.background.Go(func() {
+		url := r.config.restURL(localAddress(r.restAddr().String()))
+		announceNode(ctx, r.stdout, r.config, url, r.node)
+	})
+}
+
+// awaitShutdown blocks while the node runs, and then stops it in the way that the reason requires.
+func (r *nodeRun) awaitShutdown(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
-		logger.Info().Msg("stopping")
-		stopNode(node, servers, logger)
+		r.logger.Info().Msg("stopping")
+		stopNode(r.node, r.servers, r.logger)
 		return nil
-	case <-retired:
-		logger.Info().Msg("removed from the cluster")
-		stopNode(node, servers, logger)
-		fmt.Fprintf(stdout, "lockd %s was removed from the cluster: its data directory %s is no longer used\n", c.Name, c.DataDir)
+	case <-r.retired:
+		r.logger.Info().Msg("removed from the cluster")
+		stopNode(r.node, r.servers, r.logger)
+		fmt.Fprintf(r.stdout, "lockd %s was removed from the cluster: its data directory %s is no longer used\n",
+			r.config.Name, r.config.DataDir)
 		return nil
-	case <-failure.Done():
-		cause := context.Cause(failure)
-		if hasMetCluster(cause) && node.IsFounding() {
-			logger.Info().Err(cause).Msg("starting again, to look for a running cluster")
-			servers.closeAll()
-			if err := node.Close(); err != nil {
-				return errors.Join(cause, err)
-			}
-			return refusedFoundingError{cause}
-		}
-		// The node neither transfers its leaderships nor closes the store: after a fatal
-		// error, its state may be wrong, or the disk may refuse writes.
-		servers.closeAll()
-		return cause
+	case <-r.failure.Done():
+		return r.abort(context.Cause(r.failure))
 	}
+}
+
+// abort stops serving after a fatal error, and returns the error of the run.
+func (r *nodeRun) abort(cause error) error {
+	if hasMetCluster(cause) && r.node.IsFounding() {
+		r.logger.Info().Err(cause).Msg("starting again, to look for a running cluster")
+		r.servers.closeAll()
+		if err := r.node.Close(); err != nil {
+			return errors.Join(cause, err)
+		}
+		return refusedFoundingError{cause}
+	}
+	// The node neither transfers its leaderships nor closes the store: after a fatal error, its state may be wrong,
+	// or the disk may refuse writes.
+	r.servers.closeAll()
+	return cause
 }
 
 // warnOutsideLinux warns on a system where no node has been tested with crashes and disk faults.
@@ -253,7 +373,8 @@ func openAuditLog(c Config, logger zerolog.Logger) (l *audit.Log, closeLog func(
 func listenLimited(setting, addr string, connections int, logger zerolog.Logger) (*listener.Listener, error) {
 	l, err := listener.Listen(addr, connections, logger)
 	if errors.Is(err, platform.ErrAddressInUse) {
-		return nil, fmt.Errorf("%s: %s is in use, perhaps by another lockd; set another address with --%s", setting, addr, setting)
+		return nil, fmt.Errorf("%s: %s is in use, perhaps by another lockd; set another address with --%s",
+			setting, addr, setting)
 	}
 	if err != nil {
 		return nil, markWrongSetting(fmt.Errorf("%s: %w", setting, err))
@@ -261,10 +382,11 @@ func listenLimited(setting, addr string, connections int, logger zerolog.Logger)
 	return l, nil
 }
 
-// notifySystemdWhenJoined tells systemd that the node is ready. A founder or a member is ready for
-// systemd when it serves requests. If that meant ready groups, the start of the first of three
-// nodes would wait for the second one. A new node must have its votes first, because a playbook
-// may stop an old one next.
+// notifySystemdWhenJoined notifies systemd that the node is ready.
+//
+// A founder or a member is ready as soon as it serves requests. If it waited for its groups, the start of the first of
+// three nodes would block until the second one runs. A new node must have its votes first, because a playbook may stop
+// an old node next.
 func notifySystemdWhenJoined(ctx context.Context, node *sharding.Node, logger zerolog.Logger) {
 	for node.IsJoining() {
 		select {
@@ -276,7 +398,7 @@ func notifySystemdWhenJoined(ctx context.Context, node *sharding.Node, logger ze
 	notifySystemd(daemon.SdNotifyReady, logger)
 }
 
-// notifySystemd tells systemd the state of the service, if systemd has started it.
+// notifySystemd reports the state of the service to systemd, if systemd has started it.
 func notifySystemd(state string, logger zerolog.Logger) {
 	if _, err := daemon.SdNotify(false, state); err != nil {
 		logger.Warn().Err(err).Msg("cannot tell systemd the state of the service")
@@ -285,9 +407,8 @@ func notifySystemd(state string, logger zerolog.Logger) {
 
 const readyPollInterval = 20 * time.Millisecond
 
-// announceNode prints the URL of the node at once, and an example request when the node
-// is ready. It writes through a logWriter, so that a blocked stdout does not block the
-// node. It returns soon after ctx ends.
+// announceNode prints the URL of the node immediately, and an example request when the node is ready. It writes
+// through a cli.LogWriter, so that a blocked stdout does not block the node. It returns soon after ctx is cancelled.
 func announceNode(ctx context.Context, stdout io.Writer, c Config, url string, node *sharding.Node) {
 	out := cli.NewLogWriter(stdout, nil, nil)
 	defer out.Close()
@@ -306,7 +427,7 @@ func announceNode(ctx context.Context, stdout io.Writer, c Config, url string, n
 }
 
 // stopNode stops the node in the reverse order of its start. It does not wait for a step
-// that exceeds its time limit: the process ends anyway, and acknowledged data is on disk.
+// that exceeds its time limit: the process exits anyway, and acknowledged data is on disk.
 func stopNode(node *sharding.Node, servers clientServers, logger zerolog.Logger) {
 	notifySystemd(daemon.SdNotifyStopping, logger)
 	step := func(name string, timeout time.Duration, do func(context.Context) error) {
@@ -315,7 +436,7 @@ func stopNode(node *sharding.Node, servers clientServers, logger zerolog.Logger)
 		}
 	}
 	step("hand over leadership", handOverTimeout, node.HandOverLeadership)
-	step("answer requests", answerTimeout, servers.shutDownAll)
+	step("answer requests", drainTimeout, servers.shutDownAll)
 	servers.closeAll()
 	step("close the store", closeTimeout, func(context.Context) error { return node.Close() })
 }
