@@ -8,7 +8,15 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// acquire grants all requested locks, queues the request, begins a transaction, or refuses.
+// acquire is the command that requests one or more locks for a lease. It has one of four outcomes:
+//
+//   - All locks are available in this group, and are granted with new fencing tokens.
+//   - Some are not, and the request may wait. It enters their queues, and a later entry grants it (grantFromQueue).
+//   - Some belong to other groups, or it must wait in several namespaces. It begins a transaction (txn.go).
+//   - It is refused.
+//
+// Clients and nodes retry, so the lease may already hold the locks or wait for them. Such an acquire gets the existing
+// tokens, or joins the existing request. applyAcquire has the steps in their order.
 type acquire struct{ *leasepb.Acquire }
 
 const (
@@ -31,23 +39,8 @@ func (cmd acquire) validate() string {
 	case cmd.EarlyRound != nil && (cmd.OneShot == nil || !isEarlyNumber(cmd.EarlyRound.Number)):
 		return "malformed early round"
 	}
-	for i, r := range cmd.Locks {
-		switch {
-		case !isValidLockName(r.GetNamespace(), r.GetLock()):
-			return "malformed lock"
-		case r.Mode == modePermit && (r.Permits < 1 || r.Permits > r.Limit || r.Limit > MaxPermitLimit):
-			return "permits out of range"
-		case r.Mode != modePermit && (r.Permits != 1 || r.Limit != 0 || r.Resize || (r.Mode != modeExclusive && r.Mode != modeShared)):
-			return "malformed mode"
-		}
-		if problem := validateSlots(r); problem != "" {
-			return problem
-		}
-		for _, before := range cmd.Locks[:i] {
-			if before.Lock == r.Lock && before.Namespace == r.Namespace {
-				return "a lock is named twice"
-			}
-		}
+	if problem := cmd.validateLocks(); problem != "" {
+		return problem
 	}
 	if problem := cmp.Or(cmd.validateOldDirect(), cmd.validateAny()); problem != "" {
 		return problem
@@ -68,7 +61,44 @@ func (cmd acquire) validate() string {
 	return validateNewLease(cmd.OneShot)
 }
 
-// isLeaderOnly: the next leader does not know an early round, and lets the participants remove its intents (R44).
+// validateLocks returns the problem of the first malformed lock, or "".
+func (cmd acquire) validateLocks() string {
+	for i, r := range cmd.Locks {
+		if !isValidLockName(r.GetNamespace(), r.GetLock()) {
+			return "malformed lock"
+		}
+		if problem := validateLockMode(r); problem != "" {
+			return problem
+		}
+		if problem := validateSlots(r); problem != "" {
+			return problem
+		}
+		for _, before := range cmd.Locks[:i] {
+			if before.Lock == r.Lock && before.Namespace == r.Namespace {
+				return "a lock is named twice"
+			}
+		}
+	}
+	return ""
+}
+
+// validateLockMode returns the problem of a request whose permits and limit do not fit its mode, or "".
+func validateLockMode(r *leasepb.LockRequest) string {
+	if r.Mode == modePermit {
+		if r.Permits < 1 || r.Permits > r.Limit || r.Limit > MaxPermitLimit {
+			return "permits out of range"
+		}
+		return ""
+	}
+	isKnownMode := r.Mode == modeExclusive || r.Mode == modeShared
+	if !isKnownMode || r.Permits != 1 || r.Limit != 0 || r.Resize {
+		return "malformed mode"
+	}
+	return ""
+}
+
+// isLeaderOnly is true for an early round of a transaction. The next leader does not know such a round, and lets the
+// participants remove its intents, so the entry must not take effect in a later term (R44).
 func (cmd acquire) isLeaderOnly() bool { return cmd.EarlyRound != nil }
 
 func (cmd acquire) ownership(s *State) ownership {
@@ -101,7 +131,7 @@ func (cmd acquire) apply(s *State) *leasepb.Result {
 }
 
 // applyAcquire grants all requested locks, queues the request, begins a transaction, or
-// refuses. id is the lease; for a repeat with an idempotency key, it is the lease of the
+// refuses. id is the lease; for a retry with an idempotency key, it is the lease of the
 // first request, and isRepeat is set.
 func (s *State) applyAcquire(cmd *leasepb.Acquire, id ID, isRepeat bool) *leasepb.Result {
 	a := acquireContext{cmd: cmd, id: id, lease: s.liveLease(id), keyHash: s.scratch.keyHash, isRepeat: isRepeat}
@@ -162,25 +192,26 @@ func (s *State) refuseWithoutRoom(a *acquireContext) *leasepb.Result {
 		return s.refuseNewLease(a.cmd.OneShot, s.growthOf(a))
 	}
 	entries := l.uses.total() + a.missingCount
-	if entries > maxLockEntriesPerLease || !l.isRemote && entries+l.remoteNamespaces.len() > maxNamespacesAfterMoves {
+	mayOverflowInMove := !l.isRemote && entries+l.remoteNamespaces.len() > maxNamespacesAfterMoves
+	if entries > maxLockEntriesPerLease || mayOverflowInMove {
 		return refuseTooMany()
 	}
 	return s.refuseIfFull(s.growthOf(a))
 }
 
-// grantOrWait decides a new request.
+// grantOrWait decides a new request: it is granted, refused, queued, or begins a transaction.
 func (s *State) grantOrWait(a *acquireContext) *leasepb.Result {
 	if a.cmd.Any {
 		return s.grantAnyOrWait(a)
 	}
-	elsewhere := s.hasLockElsewhere(s.scratch.requestedLocks)
+	needsOtherGroups := s.hasLockElsewhere(s.scratch.requestedLocks)
 	blocked := s.unavailableLocks(s.scratch.requestedLocks)
 	switch {
-	case len(blocked) == 0 && !elsewhere:
+	case len(blocked) == 0 && !needsOtherGroups:
 		return s.grantAcquire(a)
 	case len(blocked) > 0 && a.cmd.WaitMs == 0:
 		return s.refuseBlocked(blocked)
-	case elsewhere, spansNamespaces(s.scratch.requestedLocks):
+	case needsOtherGroups, spansNamespaces(s.scratch.requestedLocks):
 		return s.beginTransaction(a)
 	case a.isOldDirect():
 		return refuseWithoutTransaction()
@@ -193,26 +224,27 @@ func (s *State) hasLockElsewhere(wants []requestedLock) bool {
 	return slices.ContainsFunc(wants, func(w requestedLock) bool { return !s.ownsNamespace(w.lock.namespace) })
 }
 
-// repeatGrant answers an acquire for locks that the lease holds with the tokens of the existing
-// holders.
+// repeatGrant handles an acquire for locks that the lease already holds. It returns the existing tokens: a new one
+// would fence off the work that the holder has begun with the old one.
 func (s *State) repeatGrant(a *acquireContext) *leasepb.Result {
 	update := s.updateOfAcquire(a.cmd)
-	if full := s.refuseLargerHolders(a, update); full != nil {
-		return full
+	if refusal := s.refuseLargerHolders(a, update); refusal != nil {
+		return refusal
 	}
-	if full := s.refuseRankOfHolder(a); full != nil {
-		return full
+	if refusal := s.refuseRankOfHolder(a); refusal != nil {
+		return refusal
 	}
-	wasAnswered := false
-	for _, w := range s.scratch.requestedLocks {
-		p := s.updateHolder(s.mustLockEntry(a.id, w.lock), update)
-		s.scratch.grantedEntries = append(s.scratch.grantedEntries, p)
-		wasAnswered = wasAnswered || p.recipients.indexOfAttempt(attemptIDOf(a.cmd.Attempt)) < 0
-		s.noteRepeatedGrant(p, a)
+	isRepeated := false
+	for _, want := range s.scratch.requestedLocks {
+		holder := s.updateHolder(s.mustLockEntry(a.id, want.lock), update)
+		s.scratch.grantedEntries = append(s.scratch.grantedEntries, holder)
+		// If the attempt is a recipient of the grant, its node has only resent it, and the client sees a first grant.
+		isRepeated = isRepeated || holder.recipients.indexOfAttempt(attemptIDOf(a.cmd.Attempt)) < 0
+		s.noteRepeatedGrant(holder, a)
 	}
 	s.noteRankOfHolder(a, s.scratch.grantedEntries[0].owner)
 	result := resultGranted(a.lease, s.scratch.grantedEntries)
-	result.Repeated = wasAnswered // false if the process sends the request again
+	result.Repeated = isRepeated
 	return result
 }
 
@@ -238,48 +270,70 @@ type acquireContext struct {
 func (s *State) findHeldLocks(a *acquireContext) *leasepb.Result {
 	wants := s.scratch.requestedLocks[:0]
 	for _, r := range a.cmd.Locks {
-		w := newRequestedLock(r)
-		p, k := s.lockEntry(a.id, w.lock), s.lockRecord(w.lock)
-		w.needsGrant = p == nil || p.isWaiting()
-		w.supersedes, w.rank = a.cmd.Supersede, a.cmd.Rank
-		w.isAlternative = a.cmd.Any
-		if p == nil && s.isRetryOfTransaction(a, w) {
+		want := newRequestedLock(r)
+		entry, lock := s.lockEntry(a.id, want.lock), s.lockRecord(want.lock)
+		want.needsGrant = entry == nil || entry.isWaiting()
+		want.supersedes, want.rank = a.cmd.Supersede, a.cmd.Rank
+		want.isAlternative = a.cmd.Any
+		if entry == nil && s.isRetryOfTransaction(a, want) {
 			// Between two rounds, others may have set another pool or limit. Only the transaction may refuse the
 			// request for that: it continues, and can still be granted (S6).
-			k = nil
+			lock = nil
 		}
-		if refusal := s.refuseSlots(k, p, w); refusal != nil {
+		if refusal := s.refuseSlots(lock, entry, want); refusal != nil {
 			return refusal
 		}
-		if p != nil && (w.resizes || w.anyLimit || w.permitLimit == k.permitLimit) {
-			w.permitLimit = p.permitLimit // that of the lock has changed since, or will change
+		if entry != nil && (want.resizes || want.anyLimit || want.permitLimit == lock.permitLimit) {
+			want.permitLimit = entry.permitLimit // the lock's limit has changed since, or will change
 		}
-		switch {
-		case p != nil && !p.matchesRequest(w):
-			return refuseWith(leasepb.Code_MODE_CONFLICT, fmt.Sprintf(
-				"the lease has %v in another mode, or with other permits or another limit; release it first", w.lock))
-		case p != nil && !p.isWaiting() && s.changesOldFixedValues(a, p.owner, p.metadata):
-			return refuseOwnerChange(w.lock)
-		case p != nil && p.isWaiting():
-			a.existingRequest = s.mustQueuedRequest(p.arrivalNumber)
-		case p == nil && w.mode == modePermit:
-			switch {
-			case k == nil || k.permitLimit == 0 || k.permitLimit == w.permitLimit:
-			case k.isLimitUndecided() && !s.followsOldRule(oldUndecidedLimit):
-				return refuseReserved(k.intent)
-			case w.resizes, w.anyLimit:
-			default:
-				return refuseWith(leasepb.Code_MODE_CONFLICT, fmt.Sprintf(
-					"the limit of %v is %d as long as anyone holds it or waits for it; ask with that limit, or resize the lock", w.lock, k.permitLimit))
-			}
+		if refusal := s.refuseConflict(a, lock, entry, want); refusal != nil {
+			return refusal
 		}
-		if w.needsGrant {
+		if entry != nil && entry.isWaiting() {
+			a.existingRequest = s.mustQueuedRequest(entry.arrivalNumber)
+		}
+		if want.needsGrant {
 			a.missingCount++
 		}
-		wants = append(wants, w)
+		wants = append(wants, want)
 	}
 	s.scratch.requestedLocks = wants
 	return nil
+}
+
+// refuseConflict returns a refusal if a request contradicts the entry that its lease has for the lock, else nil. If
+// entry is nil, the request must agree with the other leases instead.
+func (s *State) refuseConflict(
+	a *acquireContext, lock *lockRecord, entry *lockEntry, want requestedLock,
+) *leasepb.Result {
+	switch {
+	case entry == nil:
+		return s.refuseOtherLimit(lock, want)
+	case !entry.matchesRequest(want):
+		return refuseWith(leasepb.Code_MODE_CONFLICT, fmt.Sprintf(
+			"the lease has %v in another mode, or with other permits or another limit; release it first", want.lock))
+	case !entry.isWaiting() && s.changesOldFixedValues(a, entry.owner, entry.metadata):
+		return refuseOwnerChange(want.lock)
+	}
+	return nil
+}
+
+// refuseOtherLimit returns a refusal if a request for permits names another limit than the lock has, else nil. With two
+// limits, the holders of the higher one would break the lower one. lock may be nil.
+func (s *State) refuseOtherLimit(lock *lockRecord, want requestedLock) *leasepb.Result {
+	hasLimit := lock != nil && lock.permitLimit != 0
+	if want.mode != modePermit || !hasLimit || lock.permitLimit == want.permitLimit {
+		return nil
+	}
+	if lock.isLimitUndecided() && !s.followsOldRule(oldUndecidedLimit) {
+		return refuseReserved(lock.intent)
+	}
+	if want.resizes || want.anyLimit {
+		return nil
+	}
+	return refuseWith(leasepb.Code_MODE_CONFLICT, fmt.Sprintf(
+		"the limit of %v is %d as long as anyone holds it or waits for it; ask with that limit, or resize the lock",
+		want.lock, lock.permitLimit))
 }
 
 // applyResizes sets the new limits that a request asks for. They stay even if the request is then refused or queued.
@@ -297,9 +351,9 @@ func (s *State) applyResizes(a *acquireContext) {
 // unavailableLocks returns the requested locks that the lease needs and that cannot be
 // granted now.
 func (s *State) unavailableLocks(wants []requestedLock) (blocked []lockName) {
-	for _, w := range wants {
-		if l := s.lockRecord(w.lock); w.needsGrant && l != nil && !l.canGrantNow(w) {
-			blocked = append(blocked, w.lock)
+	for _, want := range wants {
+		if l := s.lockRecord(want.lock); want.needsGrant && l != nil && !l.canGrantNow(want) {
+			blocked = append(blocked, want.lock)
 		}
 	}
 	return blocked
@@ -322,25 +376,27 @@ func (s *State) leaseForAcquire(a *acquireContext) *lease {
 	return l
 }
 
+// grantAcquire makes the lease a holder of all requested locks, which the caller has found available. Locks that it
+// holds already keep their tokens.
 func (s *State) grantAcquire(a *acquireContext) *leasepb.Result {
 	l := s.leaseForAcquire(a)
 	owner, metadata := cmp.Or(a.cmd.Owner, l.owner), newMetadataPairs(a.cmd.Metadata)
 	if predecessor := s.predecessorOf(a); predecessor != nil { // an earlier entry had no budget left to grant it
 		s.supersedeRequest(predecessor, new(a.asSuccessor(owner)))
 	}
-	var to trackedAttempts
+	var recipients trackedAttempts
 	if !s.isFinal(a.cmd) {
-		to = s.rememberedRecipients(trackedAttempts{a.trackedAttempt()})
+		recipients = s.rememberedRecipients(trackedAttempts{a.trackedAttempt()})
 	}
-	for _, w := range s.scratch.requestedLocks {
-		var p *lockEntry
-		if w.needsGrant {
-			p = s.grantLock(l, w, owner, metadata, to)
+	for _, want := range s.scratch.requestedLocks {
+		var holder *lockEntry
+		if want.needsGrant {
+			holder = s.grantLock(l, want, owner, metadata, recipients)
 		} else {
-			p = s.updateHolder(s.mustLockEntry(l.id, w.lock), s.updateOfAcquire(a.cmd))
-			s.clearRecipients(p)
+			holder = s.updateHolder(s.mustLockEntry(l.id, want.lock), s.updateOfAcquire(a.cmd))
+			s.clearRecipients(holder)
 		}
-		s.scratch.grantedEntries = append(s.scratch.grantedEntries, p)
+		s.scratch.grantedEntries = append(s.scratch.grantedEntries, holder)
 	}
 	s.noteNewestRequest(a, owner)
 	s.noteRank(a, owner)
@@ -351,23 +407,12 @@ func (s *State) grantAcquire(a *acquireContext) *leasepb.Result {
 	return resultGranted(l, s.scratch.grantedEntries)
 }
 
-// queueAcquire adds an entry to the queue of every missing lock, so that all of them can
-// be granted at once.
+// queueAcquire adds an entry to the queue of every missing lock, so that all of them can be granted together. The
+// request goes to the back, unless it supersedes another one (R33) or returns to the place of its last wait (R43).
 func (s *State) queueAcquire(a *acquireContext) *leasepb.Result {
 	predecessor := s.predecessorOf(a)
-	for _, w := range s.scratch.requestedLocks {
-		l := s.lockRecord(w.lock)
-		if w.needsGrant && l != nil && l.queue.len() >= maxWaitersPerLock && predecessor == nil {
-			return refuseWith(leasepb.Code_QUOTA_EXCEEDED, fmt.Sprintf("%d others wait for %v already", maxWaitersPerLock, w.lock))
-		}
-	}
-	for _, w := range s.scratch.requestedLocks {
-		if w.needsGrant || s.followsOldRule(oldUnboundedWork) {
-			continue
-		}
-		if len(s.requestsDependingOn(w.lock, a.id)) >= maxDependentRequests {
-			return limitOfDependents.refuse(fmt.Sprintf(" together with %v already; wait for their answers", w.lock))
-		}
+	if refusal := s.refuseLongQueues(a, predecessor); refusal != nil {
+		return refusal
 	}
 	if s.isKeyPendingElsewhere(a, nil) {
 		return refuseMismatch()
@@ -390,15 +435,36 @@ func (s *State) queueAcquire(a *acquireContext) *leasepb.Result {
 	return resultQueued(l, a.cmd.Attempt)
 }
 
+// refuseLongQueues returns a refusal if too many requests wait for one of the locks, or depend on one that the lease
+// holds, else nil. A request that takes the place of a predecessor makes no queue longer.
+func (s *State) refuseLongQueues(a *acquireContext, predecessor *queuedRequest) *leasepb.Result {
+	for _, want := range s.scratch.requestedLocks {
+		l := s.lockRecord(want.lock)
+		if want.needsGrant && l != nil && l.queue.len() >= maxWaitersPerLock && predecessor == nil {
+			return refuseWith(leasepb.Code_QUOTA_EXCEEDED,
+				fmt.Sprintf("%d others wait for %v already", maxWaitersPerLock, want.lock))
+		}
+	}
+	for _, want := range s.scratch.requestedLocks {
+		if want.needsGrant || s.followsOldRule(oldUnboundedWork) {
+			continue
+		}
+		if len(s.requestsDependingOn(want.lock, a.id)) >= maxDependentRequests {
+			return limitOfDependents.refuse(fmt.Sprintf(" together with %v already; wait for their answers", want.lock))
+		}
+	}
+	return nil
+}
+
 func (a *acquireContext) trackedAttempt() trackedAttempt {
-	w := trackedAttempt{
+	attempt := trackedAttempt{
 		attemptID: attemptIDOf(a.cmd.Attempt), sendCount: a.cmd.Attempt.GetSendCount(), waitMillis: a.cmd.WaitMs,
 		keyHash: a.keyHash, forLockGroup: a.cmd.ForLockGroup,
 	}
-	if w.forLockGroup {
-		w.namespaceHash = HashNamespace(a.cmd.Locks[0].Namespace)
+	if attempt.forLockGroup {
+		attempt.namespaceHash = HashNamespace(a.cmd.Locks[0].Namespace)
 	}
-	return w
+	return attempt
 }
 
 func resultQueued(l *lease, attempt *leasepb.Attempt) *leasepb.Result {

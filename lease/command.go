@@ -9,7 +9,7 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// MaxCommandBytes is the greatest size of an encoded command, in bytes.
+// MaxCommandBytes is the maximum size of an encoded command, in bytes.
 const MaxCommandBytes = 1 << 20
 
 // Limits of a command's fields. They protect the replicated state from any command in the
@@ -41,8 +41,9 @@ func DecodeCommand(data []byte) (*leasepb.Command, error) {
 	return cmd, nil
 }
 
-// operation is the part of a command that depends on its kind. Each kind has a type for its
-// protobuf message. The type can have more methods: see command_kinds.go.
+// operation is the part of a command that depends on its kind. Each kind has a type that wraps its protobuf message,
+// and a case in operationOf. The type opts into the checks of applyOperation with further methods: see
+// command_kinds.go.
 type operation interface {
 	// validate returns the problem of a malformed command, which the API never proposes, or "".
 	validate() string
@@ -135,8 +136,8 @@ func operationOf(cmd *leasepb.Command) operation {
 	return nil
 }
 
-// ownership counts the leases and namespaces of a command that are in this group, and those
-// that are not.
+// ownership counts the leases and namespaces of a command that are in this group, and those that are not. A node
+// routes by a topology that may be out of date, so only this count decides whether a group may apply a command (R1).
 type ownership struct {
 	here, elsewhere int
 }
@@ -163,8 +164,8 @@ func ownershipOfLeases[T any](s *State, list []T, leaseOf func(T) []byte) (all o
 	return all
 }
 
-func (o ownership) and(p ownership) ownership {
-	return ownership{here: o.here + p.here, elsewhere: o.elsewhere + p.elsewhere}
+func (o ownership) and(other ownership) ownership {
+	return ownership{here: o.here + other.here, elsewhere: o.elsewhere + other.elsewhere}
 }
 
 // refusal refuses a command for locks or leases that are not in this group (R1).
@@ -178,8 +179,8 @@ func (o ownership) refusal() *leasepb.Result {
 	return refuseWith(leasepb.Code_SPANS_GROUPS, "the locks and the lease of the command are in different groups")
 }
 
-func validateRanges(rs []*leasepb.HashRange) string {
-	for _, r := range rs {
+func validateRanges(ranges []*leasepb.HashRange) string {
+	for _, r := range ranges {
 		if r.GetFirst() > r.GetLast() {
 			return "a range ends before it begins"
 		}
@@ -194,11 +195,11 @@ func validateLeaseIDs[T any](list []T, leaseOf func(T) []byte) string {
 	return ""
 }
 
-func validateNewLease(of *leasepb.NewLease) string {
+func validateNewLease(l *leasepb.NewLease) string {
 	switch {
-	case of.GetTtlMs() < 1 || of.GetTtlMs() > maxDurationMillis:
+	case l.GetTtlMs() < 1 || l.GetTtlMs() > maxDurationMillis:
 		return "the TTL is out of range"
-	case !isValidDelay(of.GetLockDelayMs()):
+	case !isValidDelay(l.GetLockDelayMs()):
 		return "the lock-delay is out of range"
 	}
 	return ""
@@ -241,7 +242,9 @@ type FormatError struct {
 }
 
 func (e *FormatError) Error() string {
-	return fmt.Sprintf("it needs format %d, and this version of lockd speaks %d at most: go on with a newer version, on the same data", e.RequiredFormat, Format)
+	return fmt.Sprintf(
+		"it needs format %d, and this version of lockd speaks %d at most: go on with a newer version, on the same data",
+		e.RequiredFormat, Format)
 }
 
 // CheckFormat is CheckReadable.

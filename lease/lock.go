@@ -35,8 +35,15 @@ func (n lockName) String() string { return n.namespace + "/" + n.lock }
 // maxWaitersPerLock bounds the queue of one lock.
 const maxWaitersPerLock = 100_000
 
-// lockRecord is the record of a lock that has a holder, a queue, an intent, a rank or a
-// lock-delay. Other locks have no record.
+// lockRecord is the record of a lock that has a holder, a queue, an intent, a rank or a lock-delay. Other locks have no
+// record.
+//
+// Two checks decide every grant. hasRoomFor is about safety: it compares the request with the holders, and with what
+// may stand for one, such as the intent of a transaction or the lock-delay of an expired lease. isNextInQueue is about
+// fairness. A command that may have made room grants nothing itself. It calls scheduleRecheck, and at the end of the
+// entry grantAvailableLocks serves the queue, or deletes the record if it is unused.
+//
+// A snapshot may share the record, so change only one that mutableLock has returned.
 type lockRecord struct {
 	name    lockName
 	holders entryList  // in order of token
@@ -60,15 +67,16 @@ type lockRecord struct {
 	// needs permits, else 0. After a resize, holders may have more permits.
 	permitLimit      int32
 	permitEntryCount int32 // entries, intents and lock-delays that need permits
-	changeNoted      bool
+	changeNoted      bool  // the lock waits in Outcome.changedLocks for its new index
 	// recheckScheduled is set while the lock is in applyScratch.locksToRecheck.
 	recheckScheduled bool
 	index            uint64 // of the last change, set at the end of the entry
 	// unfinishedNumber is the number of the lock's unfinishedWork, or 0.
 	unfinishedNumber uint64
-	generation       uint64
+	generation       uint64 // see State.generation
 }
 
+// lockRecord returns the record of a lock for reading, or nil.
 func (s *State) lockRecord(name lockName) *lockRecord {
 	s.scratch.lookupKeys.lock.name = name
 	l, _ := s.locks.GetHint(&s.scratch.lookupKeys.lock, &s.scratch.hints.lock)
@@ -90,7 +98,7 @@ func (s *State) mutableLockSameIndex(name lockName) *lockRecord {
 	case l == nil:
 		n := s.mutableNamespace(name.namespace)
 		n.lockCount++
-		name.namespace = n.name
+		name.namespace = n.name // all locks of a namespace share one string
 		l = &lockRecord{name: name, lastToken: s.indexOfRemovedLock(name), generation: s.generation}
 		s.locks.SetHint(l, &s.scratch.hints.lock)
 	case l.generation != s.generation:
@@ -115,10 +123,10 @@ func (l *lockRecord) isUnused() bool {
 // holder. It ignores the queue.
 func (l *lockRecord) hasRoomFor(mode leasepb.Mode, permits int32) bool {
 	if l.intent != nil {
-		return false // R9
+		return false // the transaction may still commit, and make its lease a holder (R9)
 	}
 	if l.barrier != nil {
-		return false // R24
+		return false // a forced release waits for other groups (R24)
 	}
 	switch inUse, isTaken := l.modeInUse(); {
 	case !isTaken:
@@ -141,11 +149,11 @@ func (l *lockRecord) modeInUse() (mode leasepb.Mode, isTaken bool) {
 	return 0, false
 }
 
-// canGrantNow reports whether a new request can be granted at once. Requests are granted
+// canGrantNow reports whether a new request can be granted immediately. Requests are granted
 // in order of arrival. The only exception is a shared request: it may pass shared
 // requests at the head of the queue that wait only for other locks.
-func (l *lockRecord) canGrantNow(w requestedLock) bool {
-	return l.hasRoomFor(w.mode, w.permits) && l.isNextInQueue(w.mode, math.MaxUint64)
+func (l *lockRecord) canGrantNow(want requestedLock) bool {
+	return l.hasRoomFor(want.mode, want.permits) && l.isNextInQueue(want.mode, math.MaxUint64)
 }
 
 // isNextInQueue reports whether no earlier request must be granted before the one with
@@ -158,17 +166,17 @@ func (l *lockRecord) isNextInQueue(mode leasepb.Mode, arrival uint64) bool {
 	return first == nil || first.arrivalNumber >= arrival
 }
 
-func (l *lockRecord) enqueueEntry(p *lockEntry) {
+func (l *lockRecord) enqueueEntry(entry *lockEntry) {
 	if l.queue == nil {
 		l.queue = new(waitQueue)
 	}
-	l.queue.listFor(p).insertEntry(p)
+	l.queue.listFor(entry).insertEntry(entry)
 }
 
 // dequeueEntry removes an entry from the queue, and returns false if the entry is not
 // there.
-func (l *lockRecord) dequeueEntry(p *lockEntry) bool {
-	if l.queue == nil || !l.queue.listFor(p).removeEntry(p.arrivalNumber) {
+func (l *lockRecord) dequeueEntry(entry *lockEntry) bool {
+	if l.queue == nil || !l.queue.listFor(entry).removeEntry(entry.arrivalNumber) {
 		return false
 	}
 	if l.queue.len() == 0 {
@@ -195,10 +203,12 @@ func (l *lockRecord) countPermitEntry(mode leasepb.Mode, limit int32) {
 }
 
 func (l *lockRecord) uncountPermitEntry(mode leasepb.Mode) {
-	if mode == modePermit {
-		if l.permitEntryCount--; l.permitEntryCount == 0 {
-			l.permitLimit = 0
-		}
+	if mode != modePermit {
+		return
+	}
+	l.permitEntryCount--
+	if l.permitEntryCount == 0 {
+		l.permitLimit = 0
 	}
 }
 
@@ -232,14 +242,18 @@ func (s *State) grantAvailableLocks() {
 		s.removeUnfinishedLock(l)
 		// A request that has left this queue for another alternative has scheduled the lock again.
 		if l.isUnused() && !l.recheckScheduled {
-			s.locks.DeleteHint(l, &s.scratch.hints.lock)
-			n := s.mutableNamespace(l.name.namespace)
-			n.lockCount--
-			s.removeUnusedNamespace(n)
+			s.deleteLockRecord(l)
 		}
 	}
 	s.scratch.locksToRecheck = s.scratch.locksToRecheck[:0]
 	s.indexChangedLocks()
+}
+
+func (s *State) deleteLockRecord(l *lockRecord) {
+	s.locks.DeleteHint(l, &s.scratch.hints.lock)
+	n := s.mutableNamespace(l.name.namespace)
+	n.lockCount--
+	s.removeUnusedNamespace(n)
 }
 
 // grantFromQueue grants requests from the head of the queue. If a shared request at the
@@ -247,29 +261,29 @@ func (s *State) grantAvailableLocks() {
 // too, because they do not delay it. Any other request blocks those behind it.
 // grantFromQueue returns false if the budget ends first.
 func (s *State) grantFromQueue(l *lockRecord) bool {
-	passed := uint64(0)
+	passed := uint64(0) // the arrival number of the last shared request that was skipped
 	if l.queue != nil {
 		passed = l.queue.passedArrival
 	}
 	for !s.isBudgetExhausted() {
 		s.countTouchedRecords(1)
-		p := l.queue.nextCandidate(passed)
-		if p != nil && l.exceedsLimit(p) {
-			s.refuseTooLarge(p)
+		entry := l.queue.nextCandidate(passed)
+		if entry != nil && l.exceedsLimit(entry) {
+			s.refuseTooLarge(entry)
 			continue
 		}
-		if p == nil || !l.hasRoomFor(p.mode, p.permits) {
+		if entry == nil || !l.hasRoomFor(entry.mode, entry.permits) {
 			return true
 		}
-		r := s.mustQueuedRequest(p.arrivalNumber)
+		r := s.mustQueuedRequest(entry.arrivalNumber)
 		s.countTouchedRecords(len(r.requestedLocks))
 		switch {
 		case s.canGrantRequest(r):
 			s.grantQueuedRequest(r)
-		case p.mode != modeShared:
+		case entry.mode != modeShared:
 			return true
 		default:
-			passed = p.arrivalNumber
+			passed = entry.arrivalNumber
 			if !s.followsOldRule(oldQueueScan) {
 				l.queue.passedArrival = passed
 			}
@@ -282,8 +296,8 @@ func lessLockRecord(a, b *lockRecord) bool { return a.name.compare(b.name) < 0 }
 
 // allEntries yields the holders, then the queue.
 func (l *lockRecord) allEntries(yield func(*lockEntry) bool) {
-	for p := range l.holders.allEntries {
-		if !yield(p) {
+	for entry := range l.holders.allEntries {
+		if !yield(entry) {
 			return
 		}
 	}
@@ -318,16 +332,16 @@ func (s *State) noteLockChange(l *lockRecord) {
 // indexChangedLocks gives the changed locks their new index. If the entry has not taken a
 // number from the counter, it takes one here, so that the index grows.
 func (s *State) indexChangedLocks() {
-	t, changed := &s.scratch, s.outcome.changedLocks
-	if t.indexedCount == len(changed) {
+	scratch, changed := &s.scratch, s.outcome.changedLocks
+	if scratch.indexedCount == len(changed) {
 		return
 	}
 	hasOwnIndex := !s.followsOldRule(oldSharedIndex)
-	if hasOwnIndex && s.counter == t.counterBefore {
+	if hasOwnIndex && s.counter == scratch.counterBefore {
 		s.nextNumber()
 	}
-	t.counterBefore = s.counter
-	for _, l := range changed[t.indexedCount:] {
+	scratch.counterBefore = s.counter
+	for _, l := range changed[scratch.indexedCount:] {
 		l.changeNoted = false
 		if !hasOwnIndex {
 			continue
@@ -338,7 +352,7 @@ func (s *State) indexChangedLocks() {
 			l.index = s.counter
 		}
 	}
-	t.indexedCount = len(changed)
+	scratch.indexedCount = len(changed)
 }
 
 // keepRemovedLockIndex stores the index of a lock when its record is deleted.

@@ -10,18 +10,25 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// State is the replicated state of a group. The package comment has the rules that it
+// State is the replicated state of a group: its leases, locks and queues. The package comment has the rules that it
 // keeps.
+//
+// Replicas that apply the same entries must reach the same state, also when they run different releases, and when a
+// later release replays the log. So a change of what Apply does with an existing command needs a new format, and the
+// old rule must stay (old_formats.go). Otherwise two replicas can disagree about who holds a lock.
+//
+// Its data are of three kinds. replicatedState is what a snapshot stores. derived has indexes and totals, which are
+// rebuilt from that. outcome and scratch are valid for one entry.
 type State struct {
 	replicatedState
 	derived derivedState
 	// generation grows with every snapshot. A record of an older generation may be part
 	// of a snapshot, and is copied before a change.
 	generation uint64
-	// recordBudget has another value than the constant only in tests.
+	// recordBudget and laneBudget differ from their defaults only in tests.
 	recordBudget int
-	laneBudget   int64   // in bytes; likewise
-	outcome      Outcome // of the present or last entry
+	laneBudget   int64   // in bytes
+	outcome      Outcome // of the current or last entry
 	scratch      applyScratch
 	stream       *recordStream // of the move that this replica copies ahead, or nil
 }
@@ -143,7 +150,8 @@ func firstOf[T any](items iter.Seq[T]) (first T) {
 	return first
 }
 
-// Outcome is the result of an entry. Its slices are valid until the next Apply.
+// Outcome is the result of an entry, and the work that the entry leaves to the leader, because it needs a clock or
+// another group. Its slices are valid until the next Apply.
 type Outcome struct {
 	Result *leasepb.Result
 	// Events are in order of Index.
@@ -202,11 +210,21 @@ func (s *State) newResult() *leasepb.Result {
 	return &s.scratch.droppedResult
 }
 
+// beginEntry resets the working memory, and raises the format of the group if the command names a newer one.
 func (s *State) beginEntry(index uint64, cmd *leasepb.Command) {
-	s.outcome = Outcome{Events: reused(s.outcome.Events), Timers: reused(s.outcome.Timers), changedLocks: reused(s.outcome.changedLocks)}
+	s.outcome = Outcome{
+		Events:       reused(s.outcome.Events),
+		Timers:       reused(s.outcome.Timers),
+		changedLocks: reused(s.outcome.changedLocks),
+	}
 	s.scratch = applyScratch{
-		entryIndex: index, command: cmd, counterBefore: s.counter, locksToRecheck: reused(s.scratch.locksToRecheck),
-		requestedLocks: reused(s.scratch.requestedLocks), grantedEntries: reused(s.scratch.grantedEntries), releasedEntries: reused(s.scratch.releasedEntries),
+		entryIndex:      index,
+		command:         cmd,
+		counterBefore:   s.counter,
+		locksToRecheck:  reused(s.scratch.locksToRecheck),
+		requestedLocks:  reused(s.scratch.requestedLocks),
+		grantedEntries:  reused(s.scratch.grantedEntries),
+		releasedEntries: reused(s.scratch.releasedEntries),
 	}
 	if newer := cmd.GetFormat(); newer > s.format {
 		s.format = newer
@@ -220,7 +238,7 @@ func (s *State) beginEntry(index uint64, cmd *leasepb.Command) {
 // maxReusedItems bounds the lists that one entry leaves to the next. Those of a full batch fit.
 const maxReusedItems = 3 * MaxBatchOperations
 
-// reused returns an empty list with the memory of a short one.
+// reused empties a slice and keeps its memory, unless one large entry would then pin that memory for ever.
 func reused[T any](list []T) []T {
 	if cap(list) > maxReusedItems {
 		return nil
@@ -234,28 +252,12 @@ func (s *State) endEntry() {
 	s.removeEmptyRemoteLeases()
 }
 
-// applyOperation makes the checks that all commands have in common, and applies the command.
+// applyOperation makes the checks that all commands have in common, and applies the command. One with an idempotency
+// key or a number takes a detour through its record, so that a retry returns the first result (R8, R27).
 func (s *State) applyOperation(term uint64, cmd *leasepb.Command) *leasepb.Result {
 	op := operationOf(cmd)
-	if problem := validateKey(cmd.GetKey(), op); problem != "" {
-		return refuseWith(leasepb.Code_INVALID, problem)
-	}
-	if op == nil {
-		return refuseWith(leasepb.Code_INVALID, "the command has no operation")
-	}
-	if problem := op.validate(); problem != "" {
-		return refuseWith(leasepb.Code_INVALID, problem)
-	}
-	if cmd.Term != term {
-		if timed, ok := op.(timedOperation); cmd.Term != 0 || ok && timed.isLeaderOnly() {
-			// R-time: the proposer no longer led the group when the command was appended.
-			return refuseWith(leasepb.Code_DROPPED, "proposed by the leader of another term")
-		}
-	}
-	if placed, ok := op.(placedOperation); ok {
-		if refusal := placed.ownership(s).refusal(); refusal != nil {
-			return refusal
-		}
+	if refusal := s.refuseInapplicable(term, cmd, op); refusal != nil {
+		return refusal
 	}
 	if r, ok := op.(release); ok && r.Step != leasepb.ReleaseStep_RELEASE_STEP_NONE {
 		result := s.applyReleaseStep(cmd.Key, r)
@@ -273,6 +275,32 @@ func (s *State) applyOperation(term uint64, cmd *leasepb.Command) *leasepb.Resul
 	return op.apply(s)
 }
 
+// refuseInapplicable returns a refusal if a command is malformed, comes from a former leader or belongs to another
+// group, else nil. op is nil if the command has no operation.
+func (s *State) refuseInapplicable(term uint64, cmd *leasepb.Command, op operation) *leasepb.Result {
+	if problem := validateKey(cmd.GetKey(), op); problem != "" {
+		return refuseWith(leasepb.Code_INVALID, problem)
+	}
+	if op == nil {
+		return refuseWith(leasepb.Code_INVALID, "the command has no operation")
+	}
+	if problem := op.validate(); problem != "" {
+		return refuseWith(leasepb.Code_INVALID, problem)
+	}
+	if cmd.Term != term {
+		if timed, ok := op.(timedOperation); cmd.Term != 0 || ok && timed.isLeaderOnly() {
+			// The proposer no longer led the group when the command was appended. Its timers are void: it could
+			// expire a lease that another leader has renewed since (R-time).
+			return refuseWith(leasepb.Code_DROPPED, "proposed by the leader of another term")
+		}
+	}
+	if placed, ok := op.(placedOperation); ok {
+		return placed.ownership(s).refusal()
+	}
+	return nil
+}
+
+// nextNumber advances the counter from which tokens, events and the indexes of locks get their numbers (R16).
 func (s *State) nextNumber() uint64 {
 	s.counter++
 	return s.counter
@@ -280,7 +308,8 @@ func (s *State) nextNumber() uint64 {
 
 // panicInconsistent stops the replica, because its state contradicts itself.
 func (s *State) panicInconsistent(format string, args ...any) {
-	panic(fmt.Sprintf("lease: inconsistent state at log entry %d: ", s.scratch.entryIndex) + fmt.Sprintf(format, args...))
+	problem := fmt.Sprintf(format, args...)
+	panic(fmt.Sprintf("lease: inconsistent state at log entry %d: %s", s.scratch.entryIndex, problem))
 }
 
 // Counter returns the last number given to an event, a token or an idempotency key. It
@@ -301,7 +330,7 @@ type Stats struct {
 	Waiters         int   // entries in queues; a request for any lock counts once
 	LockDelays      int   // that run now
 	IdempotencyKeys int   // remembered or pending, with those of numbered requests
-	Bytes           int64 // memory of the records, for which a group has a greatest size
+	Bytes           int64 // memory of the records, which the quota of a group limits
 	KeyBytes        int64 // memory of the keys, which Bytes includes only before format 6
 	// Transactions are those of leases with their home here, EndedLeases are not yet
 	// acknowledged by all groups, and Intents are locks reserved here.
