@@ -41,14 +41,23 @@ type ReplicaStatus struct {
 	IsChangingMembers bool
 }
 
+// Equal reports whether two statuses of one replica are the same. IsReplacement follows from ReplicaIDs.
 func (s ReplicaStatus) Equal(o ReplicaStatus) bool {
-	return s.Leader == o.Leader && s.Term == o.Term && s.IsLeading == o.IsLeading && s.IsChangingMembers == o.IsChangingMembers &&
-		slices.Equal(s.Voters, o.Voters) && slices.Equal(s.Learners, o.Learners) && slices.Equal(s.ReplicaIDs, o.ReplicaIDs)
+	return s.Leader == o.Leader && s.Term == o.Term && s.IsLeading == o.IsLeading &&
+		s.IsChangingMembers == o.IsChangingMembers && slices.Equal(s.Voters, o.Voters) &&
+		slices.Equal(s.Learners, o.Learners) && slices.Equal(s.ReplicaIDs, o.ReplicaIDs)
 }
 
-// Group is this node's replica of one raft group: the goroutine that owns the Replica and
-// its StateMachine, and the queues to that goroutine. All methods may be called from any
-// goroutine and do not block.
+// Group runs this node's replica of one raft group. Its goroutine, runLoop, owns the Replica and the StateMachine, so
+// neither needs a lock.
+//
+// Other goroutines never call them. They add proposals, queries, messages and ticks to the inbox, and wake the loop.
+// The loop takes the whole inbox, runs one turn of the Replica, and hands the messages to the transport and the writes
+// to the store. Whatever arrives meanwhile forms the next turn, so batches grow with the load. Results return through
+// callbacks, which usually run on the loop and must not block. After each turn, the loop publishes the status and the
+// indexes in atomic fields.
+//
+// All methods may be called from any goroutine, and do not block.
 type Group struct {
 	id         GroupID
 	node       *Node
@@ -78,7 +87,7 @@ type Group struct {
 	progressBuffer    []PeerProgress
 	paceTracker       *paceTracker
 	publishedIndexes  struct{ applied, commit atomic.Uint64 }
-	lastContact       atomic.Int64 // when a leader, or as a leader a quorum, was last heard from
+	lastContact       atomic.Int64 // Replica.LastContact
 	groupMetrics      GroupMetrics
 
 	backgroundWork sync.WaitGroup // goroutines and writes that the loop has started
@@ -94,10 +103,12 @@ type GroupMetrics struct {
 func newGroup(n *Node, r *Replica) *Group {
 	g := &Group{
 		id: r.group, node: n, replica: r, startedAt: n.Now(),
-		observeApply: func(time.Duration) {},
-		wakeSignal:   make(chan struct{}, 1), loopEnded: make(chan struct{}), statusWatchers: make(map[*func()]struct{}),
-		postedReports: make(map[peerReport]struct{}),
-		paceTracker:   newPaceTracker(r.config.Heartbeat, r.config.ElectionTimeout),
+		observeApply:   func(time.Duration) {},
+		wakeSignal:     make(chan struct{}, 1),
+		loopEnded:      make(chan struct{}),
+		statusWatchers: make(map[*func()]struct{}),
+		postedReports:  make(map[peerReport]struct{}),
+		paceTracker:    newPaceTracker(r.config.Heartbeat, r.config.ElectionTimeout),
 	}
 	st := r.Status()
 	g.publishedStatus.Store(&st)
@@ -125,7 +136,7 @@ func (g *Group) ChangeMember(c MemberChangeRequest) {
 	}
 }
 
-// Query sends a linearizable query to the state machine. done gets the answer, or a
+// Query sends a linearizable query to the state machine. done gets the result, or a
 // *NotLeaderError if this replica does not lead.
 func (g *Group) Query(q any, done func(any, error)) { g.enqueueQuery(q, false, done) }
 
@@ -143,7 +154,7 @@ func (g *Group) enqueueQuery(q any, stale bool, done func(any, error)) {
 }
 
 // TransferLeader asks another replica to take over, if this one leads. Status shows
-// whether it did. If Progress shows that the other one cannot lead at once, nothing happens,
+// whether it did. If Progress shows that the other one cannot lead immediately, nothing happens,
 // and the error is ErrCannotTakeOver.
 func (g *Group) TransferLeader(to NodeID) error {
 	if !CanTakeOver(g.Progress(), to) {
@@ -171,8 +182,8 @@ func (g *Group) AppliedIndex() uint64 { return g.publishedIndexes.applied.Load()
 // CommitIndex returns the index up to which this replica knows entries to be committed.
 func (g *Group) CommitIndex() uint64 { return g.publishedIndexes.commit.Load() }
 
-// SinceLastContact returns for how long this replica has not heard from a leader, or, if
-// it leads, from a quorum. Before its first contact, that is the age of the node.
+// SinceLastContact returns for how long this replica has had no message from a leader or, if it leads, from a quorum.
+// Before its first contact, that is the age of the node.
 func (g *Group) SinceLastContact() time.Duration {
 	return g.node.Now() - time.Duration(g.lastContact.Load())
 }
@@ -204,7 +215,10 @@ func (g *Group) OnStatusChange(f func()) (cancel func()) {
 // be short. A stopped group does not call it.
 func (g *Group) PostTask(f func(now time.Duration)) {
 	// The error is ignored: a stopped group needs no events.
-	_ = g.addToInbox(func(in *ReplicaInbox) bool { in.PostedTasks = append(in.PostedTasks, f); return true })
+	_ = g.addToInbox(func(in *ReplicaInbox) bool {
+		in.PostedTasks = append(in.PostedTasks, f)
+		return true
+	})
 }
 
 // peerReport is an event about another node that can recur without limit.
@@ -233,6 +247,7 @@ func (g *Group) postReport(report peerReport, f func(now time.Duration)) {
 	})
 }
 
+// postMessage drops the message if the inbox is full or the group has stopped. raft tolerates lost messages.
 func (g *Group) postMessage(m *raftpb.Message) {
 	_ = g.addToInbox(func(in *ReplicaInbox) bool {
 		return appendWithin(&in.Messages, maxQueuedMessages, *m)
@@ -240,11 +255,17 @@ func (g *Group) postMessage(m *raftpb.Message) {
 }
 
 func (g *Group) postTick() {
-	_ = g.addToInbox(func(in *ReplicaInbox) bool { in.Ticks = min(in.Ticks+1, maxQueuedTicks); return true })
+	_ = g.addToInbox(func(in *ReplicaInbox) bool {
+		in.Ticks = min(in.Ticks+1, maxQueuedTicks)
+		return true
+	})
 }
 
 func (g *Group) postDurableWrite(seq uint64) {
-	_ = g.addToInbox(func(in *ReplicaInbox) bool { in.LastDurableWrite = max(in.LastDurableWrite, seq); return true })
+	_ = g.addToInbox(func(in *ReplicaInbox) bool {
+		in.LastDurableWrite = max(in.LastDurableWrite, seq)
+		return true
+	})
 }
 
 // addToInbox calls add with the inbox and wakes the loop. If add returns false, the error
@@ -294,22 +315,14 @@ func (g *Group) runLoop() {
 		case <-g.wakeSignal:
 		case <-wakeup.C:
 		}
-		// Other goroutines may be about to add to the inbox. They do so first, and under
-		// load turns become fewer and larger.
+		// Let goroutines that are about to add to the inbox run first. Under load, turns become fewer and larger.
 		runtime.Gosched()
-		var ending bool
-		in, ending = g.swapInbox(in)
+		var isLastTurn bool
+		in, isLastTurn = g.swapInbox(in)
 		now := g.node.Now()
-		in.ResumedAt = g.node.standstillDetector.DetectStandstill(now)
-		in.DiskStallTime = g.node.DiskStallTime()
-		g.groupMetrics.Proposals.Add(uint64(len(in.Proposals)))
-		applied := g.replica.applied.Index
-		out := g.replica.ProcessInbox(now, &in)
-		if g.replica.applied.Index > applied {
-			g.observeApply(g.node.Now() - now)
-		}
+		out := g.runTurn(now, &in)
 		g.performActions(out)
-		if ending {
+		if isLastTurn {
 			g.replica.Stop(now)
 			return
 		}
@@ -328,9 +341,22 @@ func (g *Group) runLoop() {
 	}
 }
 
-// swapInbox returns the inbox and replaces it by an empty one, which reuses the slices of
-// used.
-func (g *Group) swapInbox(used ReplicaInbox) (in ReplicaInbox, ending bool) {
+// runTurn adds to the inbox what the node knows about its own health, and has the replica process it.
+func (g *Group) runTurn(now time.Duration, in *ReplicaInbox) *ReplicaActions {
+	in.ResumedAt = g.node.standstillDetector.DetectStandstill(now)
+	in.DiskStallTime = g.node.DiskStallTime()
+	g.groupMetrics.Proposals.Add(uint64(len(in.Proposals)))
+	appliedBefore := g.replica.applied.Index
+	out := g.replica.ProcessInbox(now, in)
+	if g.replica.applied.Index > appliedBefore {
+		g.observeApply(g.node.Now() - now)
+	}
+	return out
+}
+
+// swapInbox returns the inbox, and replaces it with an empty one that reuses the slices of used. They are cleared, so
+// that they do not keep the data of completed requests alive.
+func (g *Group) swapInbox(used ReplicaInbox) (in ReplicaInbox, isLastTurn bool) {
 	clear(used.Messages)
 	clear(used.Proposals)
 	clear(used.MemberChanges)
@@ -352,22 +378,24 @@ func (g *Group) swapInbox(used ReplicaInbox) (in ReplicaInbox, ending bool) {
 func (g *Group) performActions(out *ReplicaActions) {
 	g.node.sendMessages(g, out.Messages)
 	g.node.storeWriter.submitWrites(g, out.Writes)
-	if t := out.TakeSnapshot; t != nil {
-		g.backgroundWork.Go(func() { g.takeSnapshot(t) })
+	if request := out.TakeSnapshot; request != nil {
+		g.backgroundWork.Go(func() { g.takeSnapshot(request) })
 	}
 	if meta := out.InstallSnapshot; meta != nil {
 		g.backgroundWork.Go(func() { g.installSnapshot(*meta) })
 	}
 }
 
-func (g *Group) takeSnapshot(t *SnapshotRequest) {
-	meta := t.Meta
-	if err := WriteSnapshot(g.node.store, g.id, &meta, t.State); err != nil {
+// takeSnapshot writes a snapshot. Like installSnapshot, it runs beside the loop, which must keep sending heartbeats.
+func (g *Group) takeSnapshot(request *SnapshotRequest) {
+	meta := request.Meta
+	if err := WriteSnapshot(g.node.store, g.id, &meta, request.State); err != nil {
 		g.node.reportFatal(err)
 		return
 	}
 	g.groupMetrics.SnapshotBytes.Store(meta.SizeBytes)
-	g.node.log.Info().Uint64("group", uint64(g.id)).Uint64("index", meta.Index).Uint64("bytes", meta.SizeBytes).Msg("snapshot taken")
+	g.node.log.Info().Uint64("group", uint64(g.id)).Uint64("index", meta.Index).Uint64("bytes", meta.SizeBytes).
+		Msg("snapshot taken")
 	g.PostTask(func(now time.Duration) { g.replica.SnapshotWritten(now, meta) })
 }
 
@@ -377,10 +405,12 @@ func (g *Group) installSnapshot(meta storage.SnapshotMeta) {
 		g.node.reportFatal(err)
 		return
 	}
-	g.node.log.Info().Uint64("group", uint64(g.id)).Uint64("index", meta.Index).Uint64("bytes", meta.SizeBytes).Msg("snapshot installed")
+	g.node.log.Info().Uint64("group", uint64(g.id)).Uint64("index", meta.Index).Uint64("bytes", meta.SizeBytes).
+		Msg("snapshot installed")
 	g.PostTask(func(now time.Duration) { g.replica.SnapshotRestored(now, meta, install) })
 }
 
+// publishStatus makes the state after a turn visible to other goroutines.
 func (g *Group) publishStatus() {
 	g.publishedIndexes.applied.Store(g.replica.AppliedIndex())
 	g.publishedIndexes.commit.Store(g.replica.CommitIndex())
@@ -391,20 +421,26 @@ func (g *Group) publishStatus() {
 		return
 	}
 	g.publishedStatus.Store(&s)
-	if s.IsLeading != old.IsLeading && s.IsLeading {
+	if s.IsLeading && !old.IsLeading {
 		g.node.log.Info().Uint64("group", uint64(g.id)).Uint64("term", s.Term).Msg("leading")
 	}
+	g.notifyStatusWatchers()
+}
+
+// notifyStatusWatchers calls the watchers on another goroutine: there may be thousands, and each may send a request.
+func (g *Group) notifyStatusWatchers() {
 	g.mu.Lock()
 	watchers := slices.Collect(maps.Keys(g.statusWatchers))
 	clear(g.statusWatchers)
 	g.mu.Unlock()
-	if len(watchers) > 0 { // there may be thousands, and each may send a request
-		g.backgroundWork.Go(func() {
-			for _, f := range watchers {
-				(*f)()
-			}
-		})
+	if len(watchers) == 0 {
+		return
 	}
+	g.backgroundWork.Go(func() {
+		for _, f := range watchers {
+			(*f)()
+		}
+	})
 }
 
 func (g *Group) publishProgress(now time.Duration) {
@@ -432,7 +468,7 @@ func (g *Group) stop() {
 	left.FailRequests()
 }
 
-// FailRequests ends the requests in the inbox of a replica that has stopped with ErrStopped.
+// FailRequests fails all requests in the inbox with ErrStopped. It is for the inbox of a replica that has stopped.
 func (in *ReplicaInbox) FailRequests() {
 	failProposals(in.Proposals, ErrStopped)
 	for _, c := range in.MemberChanges {

@@ -17,8 +17,8 @@ const (
 	maxMessageBytes     = 64 << 10 // size of the entries in one append message
 	maxInflightMessages = 256      // append messages in flight to one follower; one turn may read and send as many
 	maxUncommittedBytes = 64 << 20 // size of the proposals that are not committed yet
-	maxPendingWrites    = 8        // of one group
-	maxTransferLag      = 1024     // a node must not take over if it has more entries than this left to get or apply
+	maxPendingWrites    = 8        // writes of one group that are not durable yet
+	maxTransferLag      = 1024     // entries that a node may have left to receive or apply when it takes over
 )
 
 // Replica makes the decisions of one raft group on one node. It passes events to the raft
@@ -26,16 +26,20 @@ const (
 // goroutine and no clock, and its only I/O is to read the log. A Group or a simulator
 // delivers events and carries out actions. A Replica is used by one goroutine at a time.
 //
+// It works in turns. The caller collects events in a ReplicaInbox, passes them to ProcessInbox,
+// and carries out the ReplicaActions. A completed write is an event of a later turn, so a
+// replica keeps sending heartbeats while its writes wait for the disk.
+//
 // A turn handles the input, and then repeats these steps in the order that safety needs:
 // notice a lost leadership, append proposals, take the Ready of raft, apply durable
-// entries, answer reads, and collect proposals of the state machine.
+// entries, serve reads, and collect proposals of the state machine.
 //
 // Unlike in the library's examples, Advance is called as soon as a Ready is taken, not
 // when it is durable and applied. Instead, durabilityTracker holds back messages (R2),
 // and entries are applied only when they are durable here. But a Ready with a snapshot or
 // a membership change blocks all later ones until it is done.
 type Replica struct {
-	id           uint64 // a ReplicaID, as all ids that raft has
+	id           uint64 // a ReplicaID, like all ids in raft
 	group        GroupID
 	config       ReplicaConfig // with its defaults
 	rawNode      *raft.RawNode
@@ -69,7 +73,7 @@ type readyState struct {
 	stepped           steppedBacklog
 }
 
-// replicaTurn is the present turn of a replica.
+// replicaTurn is the current turn of a replica.
 type replicaTurn struct {
 	startedAt time.Duration
 	resumedAt time.Duration // see ReplicaInbox.ResumedAt
@@ -78,18 +82,18 @@ type replicaTurn struct {
 	diskStallTime time.Duration // see ReplicaInbox.DiskStallTime
 }
 
-// peerContacts tells when the other replicas were last heard from.
+// peerContacts records when messages of the other replicas last arrived.
 type peerContacts struct {
-	last           time.Duration            // when a leader, or as a leader a quorum, was last heard from
-	lastResponseAt map[uint64]time.Duration // when each peer last answered
+	last           time.Duration            // the result of Replica.LastContact
+	lastResponseAt map[uint64]time.Duration // when each peer last responded
 	caughtUpAt     map[uint64]time.Duration // when each peer last reported that it is not lagging (isLagging)
 	isStalled      map[uint64]bool          // the peers whose last heartbeat response had the stalledHint
 	// promptedSinceTick are the peers for whose heartbeat response raft may have sent an append.
 	promptedSinceTick []uint64
 }
 
-// leadership is the leadership of this replica, as its state machine and its clients see
-// it.
+// leadership is the leadership of this replica, as its state machine and its clients see it. That is narrower than
+// raft's: it is announced only once an entry of the term is applied, and it can be given up while raft still leads.
 type leadership struct {
 	leadingTerm uint64 // the term in which this replica leads, 0 if it does not lead
 	isAnnounced bool   // StateMachine.StartLeading was called
@@ -101,15 +105,15 @@ type leadership struct {
 	deferral       deferral
 }
 
-// ReplicaActions are the actions that a turn asks for, in the order in which they are
-// carried out.
+// ReplicaActions is the output of a turn. The caller carries out the actions in the order of the fields.
 type ReplicaActions struct {
-	Messages        []raftpb.Message
-	Writes          []ReplicaWrite        // ReplicaInbox.LastDurableWrite reports when they are durable
-	TakeSnapshot    *SnapshotRequest      // nil if no snapshot is due
-	InstallSnapshot *storage.SnapshotMeta // pass it to ReadSnapshot, and the result to SnapshotRestored; nil if there is none
-	NextWakeup      time.Duration         // latest time of the next turn; 0: no limit
-	HasMoreWork     bool                  // run another turn at once
+	Messages     []raftpb.Message
+	Writes       []ReplicaWrite   // ReplicaInbox.LastDurableWrite reports when they are durable
+	TakeSnapshot *SnapshotRequest // nil if no snapshot is due
+	// InstallSnapshot, unless it is nil, must be passed to ReadSnapshot, and the result to SnapshotRestored.
+	InstallSnapshot *storage.SnapshotMeta
+	NextWakeup      time.Duration // latest time of the next turn; 0: no limit
+	HasMoreWork     bool          // run another turn immediately
 }
 
 // SnapshotRequest asks the caller to write State with WriteSnapshot, and to pass the
@@ -235,9 +239,11 @@ func newReplica(c ReplicaConfig, st storage.GroupState) (*Replica, error) {
 	logger := raftLogger{c.Logger}
 	r := &Replica{
 		id: uint64(c.ID), group: c.Group, config: c, stateMachine: c.StateMachine,
-		log:       newReplicaLog(c.Store, st, c.ReplayBounds.CachedLogBytes),
-		hardState: st.HardState, durability: durabilityTracker{durableIndex: st.LastIndex, submittedHardState: st.HardState},
-		applied: storage.EntryID{Index: st.Snapshot.Index, Term: st.Snapshot.Term}, campaign: campaignState{tombstone: st.TombstoneEntry},
+		log:        newReplicaLog(c.Store, st, c.ReplayBounds.CachedLogBytes),
+		hardState:  st.HardState,
+		durability: durabilityTracker{durableIndex: st.LastIndex, submittedHardState: st.HardState},
+		applied:    storage.EntryID{Index: st.Snapshot.Index, Term: st.Snapshot.Term},
+		campaign:   campaignState{tombstone: st.TombstoneEntry},
 		contacts: peerContacts{
 			lastResponseAt: map[uint64]time.Duration{}, caughtUpAt: map[uint64]time.Duration{},
 			isStalled: map[uint64]bool{},
@@ -275,8 +281,8 @@ func (r *Replica) ProcessInbox(now time.Duration, in *ReplicaInbox) *ReplicaActi
 		r.handleDurableWrites(in.LastDurableWrite)
 	}
 	r.handleMessages(now, in.Messages)
-	for _, tell := range in.PostedTasks {
-		tell(now)
+	for _, task := range in.PostedTasks {
+		task(now)
 	}
 	r.queueProposals(in.Proposals)
 	r.queueMemberChanges(in.MemberChanges)
@@ -289,6 +295,8 @@ func (r *Replica) ProcessInbox(now time.Duration, in *ReplicaInbox) *ReplicaActi
 
 func (r *Replica) beginTurn(now time.Duration) { r.turn.startedAt = now }
 
+// handleMessages passes the messages of other replicas to raft, except those that are invalid, misdirected, postponed
+// or not needed. They are checked first, because raft trusts its input and panics at some violations.
 func (r *Replica) handleMessages(now time.Duration, messages []raftpb.Message) {
 	for i := range messages {
 		m := &messages[i]
@@ -352,8 +360,8 @@ func (r *Replica) handleTick(now time.Duration) {
 	}
 }
 
-// lastQuorumContact returns the latest time since which a quorum has answered this
-// leader, in a joint configuration a quorum of each half.
+// lastQuorumContact returns the latest time since which a quorum has responded to this leader. In a joint
+// configuration, that needs a quorum of each half.
 func (r *Replica) lastQuorumContact(now time.Duration) time.Duration {
 	at := r.lastMajorityContact(now, r.members.confState.Voters)
 	if r.isJoint() {
@@ -363,18 +371,19 @@ func (r *Replica) lastQuorumContact(now time.Duration) time.Duration {
 }
 
 func (r *Replica) lastMajorityContact(now time.Duration, voters []uint64) time.Duration {
-	var at []time.Duration
+	var times []time.Duration
 	for _, id := range voters {
 		if id == r.id {
-			at = append(at, now)
+			times = append(times, now)
 		} else {
-			at = append(at, r.contacts.lastResponseAt[id])
+			times = append(times, r.contacts.lastResponseAt[id])
 		}
 	}
-	slices.Sort(at)
-	return at[(len(at)-1)/2]
+	slices.Sort(times)
+	return times[(len(times)-1)/2] // this voter and all later ones are a majority
 }
 
+// handleQueries serves stale queries immediately. The others wait until a quorum has confirmed the leadership (R5).
 func (r *Replica) handleQueries(now time.Duration, queries []Query) {
 	for _, q := range queries {
 		if q.AllowStale {
@@ -406,8 +415,8 @@ func (r *Replica) ReportSnapshot(to ReplicaID, ok bool) {
 	r.rawNode.ReportSnapshot(uint64(to), status)
 }
 
-// TransferLeader asks a node to take over, if this replica leads and the node can lead at
-// once (PeerProgress.CanTakeOver).
+// TransferLeader asks a node to take over, if this replica leads and the node can lead
+// immediately (PeerProgress.CanTakeOver).
 func (r *Replica) TransferLeader(now time.Duration, to NodeID) {
 	if CanTakeOver(r.Progress(now), to) {
 		r.rawNode.TransferLeader(r.raftIDOf(to))
@@ -442,22 +451,29 @@ func (r *Replica) finishTurn(now time.Duration) *ReplicaActions {
 	}
 	r.startEarlyElection(now)
 	r.turn.actions.Messages = r.leadership.delayedCommits.appendDue(now, r.turn.actions.Messages)
-	r.turn.actions.NextWakeup = EarlierTime(r.turn.actions.NextWakeup, r.leadership.delayedCommits.sendDueAt)
-	r.turn.actions.NextWakeup = EarlierTime(r.turn.actions.NextWakeup, r.leadership.deferral.until)
-	if at := r.campaign.lostLeader.campaignAt; at > now { // an overdue campaign waits for a write, which begins a turn
-		r.turn.actions.NextWakeup = EarlierTime(r.turn.actions.NextWakeup, at)
-	}
-	r.turn.actions.HasMoreWork = r.ready.held == nil && r.rawNode.HasReady() || r.applicableCount() > 0
-	r.advanceWindow(now)
-	if r.canAdmit() || len(r.pendingReads.confirmedQueries) > 0 {
-		r.turn.actions.HasMoreWork = true
-	}
+	r.scheduleNextTurn(now)
 	out := r.turn.actions
 	r.turn.actions = ReplicaActions{}
 	return &out
 }
 
-// reuseLists lets the next turn use the lists of the last one, whose actions are carried out.
+// scheduleNextTurn sets when the next turn must run even if no event arrives.
+func (r *Replica) scheduleNextTurn(now time.Duration) {
+	actions := &r.turn.actions
+	actions.NextWakeup = EarlierTime(actions.NextWakeup, r.leadership.delayedCommits.sendDueAt)
+	actions.NextWakeup = EarlierTime(actions.NextWakeup, r.leadership.deferral.until)
+	if at := r.campaign.lostLeader.campaignAt; at > now { // an overdue campaign waits for a write, which begins a turn
+		actions.NextWakeup = EarlierTime(actions.NextWakeup, at)
+	}
+	canTakeReady := r.ready.held == nil && r.rawNode.HasReady()
+	actions.HasMoreWork = canTakeReady || r.applicableCount() > 0
+	r.advanceWindow(now)
+	if r.canAdmit() || len(r.pendingReads.confirmedQueries) > 0 {
+		actions.HasMoreWork = true
+	}
+}
+
+// reuseLists lets the next turn reuse the slices of the last one, whose actions have been carried out.
 func (r *Replica) reuseLists(done *ReplicaActions) {
 	clear(done.Messages)
 	clear(done.Writes)
@@ -482,8 +498,8 @@ func (r *Replica) updateLeadership(now time.Duration) {
 	r.announceLeadership(now)
 }
 
-// announceLeadership calls StartLeading once an entry of this leader's term is applied
-// (R5).
+// announceLeadership calls StartLeading once an entry of this leader's term is applied. Before that, the state machine
+// may lack entries that an earlier leader has acknowledged (R5).
 func (r *Replica) announceLeadership(now time.Duration) {
 	if r.leadership.leadingTerm != 0 && !r.leadership.isAnnounced && r.applied.Term == r.leadership.leadingTerm {
 		r.leadership.isAnnounced = true
@@ -492,7 +508,7 @@ func (r *Replica) announceLeadership(now time.Duration) {
 }
 
 // isVoter reports whether this replica is a voter in the applied configuration, in a joint
-// one in either half. Only a voter leads and answers (R5).
+// one in either half. Only a voter leads and serves reads (R5).
 func (r *Replica) isVoter() bool {
 	return r.isMember(r.id) && slices.Contains(r.members.voters, NodeOf(r.id))
 }
@@ -510,6 +526,7 @@ func (r *Replica) stepDown(now time.Duration) {
 	r.failReads()
 }
 
+// notLeaderError returns a refusal that names the node which the caller should try next, if one is known.
 func (r *Replica) notLeaderError() *NotLeaderError {
 	st := r.rawNode.BasicStatus()
 	lead := st.Lead
@@ -525,7 +542,8 @@ func (r *Replica) notLeaderError() *NotLeaderError {
 // appendProposals passes all queued proposals to raft in one message. A leader with too
 // many pending writes leaves them in the queue; its heartbeats continue.
 func (r *Replica) appendProposals() {
-	if len(r.pendingProposals.queued) == 0 || r.leadership.leadingTerm != 0 && len(r.durability.pendingWrites) >= maxPendingWrites {
+	waitsForDisk := r.leadership.leadingTerm != 0 && len(r.durability.pendingWrites) >= maxPendingWrites
+	if len(r.pendingProposals.queued) == 0 || waitsForDisk {
 		return
 	}
 	queue := r.pendingProposals.queued
@@ -546,38 +564,42 @@ func (r *Replica) appendProposals() {
 		}
 		kept = append(kept, r.stampProposal(p))
 	}
-	if r.proposeToRaft(kept) {
-		return
+	if !r.proposeToRaft(kept) {
+		r.retryOwnProposals(kept)
 	}
-	// The state machine's proposals, which end expired leases, are tried again without
-	// those of clients: dead holders must not live on for as long as clients fill the log.
-	refused := r.proposalRefusal()
+}
+
+// retryOwnProposals handles proposals that raft has refused. It fails those of clients, and proposes those of the
+// state machine again. These end expired leases, and a dead holder must not keep its lock for as long as clients fill
+// the log.
+func (r *Replica) retryOwnProposals(refused []Proposal) {
+	err := r.proposalRefusal()
 	var own []Proposal
-	for _, p := range kept {
+	for _, p := range refused {
 		if p.fromStateMachine {
 			own = append(own, p)
 		} else {
-			p.Done(nil, refused)
+			p.Done(nil, err)
 		}
 	}
-	if len(own) == len(kept) || !r.proposeToRaft(own) {
-		failProposals(own, refused)
+	if len(own) == len(refused) || !r.proposeToRaft(own) {
+		failProposals(own, err)
 	}
 }
 
 // proposeToRaft passes proposals to raft, which takes all of them or none.
-func (r *Replica) proposeToRaft(all []Proposal) (taken bool) {
-	if len(all) == 0 {
+func (r *Replica) proposeToRaft(proposals []Proposal) (taken bool) {
+	if len(proposals) == 0 {
 		return true
 	}
-	entries := make([]raftpb.Entry, 0, len(all))
-	for _, p := range all {
+	entries := make([]raftpb.Entry, 0, len(proposals))
+	for _, p := range proposals {
 		entries = append(entries, raftpb.Entry{Data: p.Data})
 	}
 	if r.rawNode.Step(raftpb.Message{Type: raftpb.MsgProp, From: r.id, Entries: entries}) != nil {
 		return false // proposalRefusal returns the reason
 	}
-	for i, p := range all {
+	for i, p := range proposals {
 		// raft has set Index and Term in entries.
 		r.pendingProposals.trackProposal(r.turn.startedAt, entries[i].Index, entries[i].Term, p.Done)
 		r.admission.noteAppended(entries[i].Index, &p)
@@ -593,6 +615,8 @@ func (r *Replica) proposalRefusal() error {
 	return ErrOverloaded
 }
 
+// handleReady takes the output of raft, turns it into writes and messages, and applies what is committed and durable.
+// It takes no further Ready while a turn's worth of entries can be applied, which bounds the memory of a replay.
 func (r *Replica) handleReady(now time.Duration) {
 	for r.ready.held == nil && r.applicableCount() < r.config.ReplayBounds.AppliedPerTurn && r.rawNode.HasReady() {
 		rd := r.rawNode.Ready()
@@ -614,7 +638,7 @@ func (r *Replica) handleReady(now time.Duration) {
 		}
 		r.ready.unappliedEntries = append(r.ready.unappliedEntries, rd.CommittedEntries...)
 		if hasConfChange(rd.CommittedEntries) {
-			r.ready.held = &rd
+			r.ready.held = &rd // Advance would make raft believe that the new members are in effect
 		} else {
 			r.rawNode.Advance(rd)
 		}
@@ -649,28 +673,33 @@ func (r *Replica) persistReady(now time.Duration, rd raft.Ready, commitBefore ui
 	if !rd.MustSync {
 		return
 	}
-	vote := !raft.IsEmptyHardState(rd.HardState) && r.changesVote(rd)
+	isVote := !raft.IsEmptyHardState(rd.HardState) && r.changesVote(rd)
 	var onDurable func()
-	if vote {
+	if isVote {
 		onDurable = r.timeOwnVote(now)
 	}
-	r.submitWrite(now, storage.GroupWrite{HardState: r.hardState, Entries: rd.Entries}, vote, onDurable)
+	r.submitWrite(now, storage.GroupWrite{HardState: r.hardState, Entries: rd.Entries}, isVote, onDurable)
 	if n := len(rd.Entries); n > 0 {
 		r.durability.noteEntryTerm(rd.Entries[n-1].Term, commitBefore)
 	}
 }
 
+// changesVote reports whether a Ready has another term or vote than the last write.
 func (r *Replica) changesVote(rd raft.Ready) bool {
-	return rd.HardState.Term != r.durability.submittedHardState.Term || rd.HardState.Vote != r.durability.submittedHardState.Vote
+	submitted := &r.durability.submittedHardState
+	return rd.HardState.Term != submitted.Term || rd.HardState.Vote != submitted.Vote
 }
 
-func (r *Replica) submitWrite(now time.Duration, part storage.GroupWrite, vote bool, then func()) {
-	part.Group = uint64(r.group)
-	r.durability.submittedHardState = part.HardState
-	r.turn.actions.Writes = append(r.turn.actions.Writes, r.durability.submitWrite(now, part, vote, then))
+// submitWrite adds a write to the actions of the turn. With isVote, no message may overtake it (see sendOrHold).
+// onDurable may be nil.
+func (r *Replica) submitWrite(now time.Duration, write storage.GroupWrite, isVote bool, onDurable func()) {
+	write.Group = uint64(r.group)
+	r.durability.submittedHardState = write.HardState
+	r.turn.actions.Writes = append(r.turn.actions.Writes, r.durability.submitWrite(now, write, isVote, onDurable))
 	r.log.trimCache(r.durability.durableIndex)
 }
 
+// advanceHeldReady lets raft continue after a snapshot or a membership change is done.
 func (r *Replica) advanceHeldReady() {
 	rd := r.ready.held
 	r.ready.held = nil
@@ -681,24 +710,27 @@ func (r *Replica) advanceHeldReady() {
 	}
 }
 
-// sendOrHold sends a message now if it may leave before the pending writes return. Only
-// messages that acknowledge no entries may, and only if no pending write changes Term or
-// Vote (R2): the appends and heartbeats of a leader (raft thesis, section 10.2.1), the
-// answers to heartbeats, so that a leader is confirmed while disks are slow, and the
-// MsgTimeoutNow of a leader with a hung disk, which could not hand over otherwise (R21).
+// sendOrHold sends a message, or holds it until the pending writes are durable. A message that left too early could
+// promise a vote or an entry that a power loss then erases (R2).
+//
+// Unless a pending write changes Term or Vote, these messages overtake the writes, as they acknowledge no entries:
+//   - the appends and heartbeats of a leader (raft thesis, section 10.2.1);
+//   - the responses to heartbeats, so that a leader is confirmed while disks are slow;
+//   - the MsgTimeoutNow of a leader with a hung disk, which could not hand over otherwise (R21).
 func (r *Replica) sendOrHold(m raftpb.Message) {
-	early := m.Type == raftpb.MsgApp || m.Type == raftpb.MsgHeartbeat || m.Type == raftpb.MsgHeartbeatResp ||
-		m.Type == raftpb.MsgTimeoutNow && r.hasGivenUpTerm()
-	if early && !r.durability.hasPendingVote() || !r.durability.holdMessage(m) {
+	acknowledgesNothing := m.Type == raftpb.MsgApp || m.Type == raftpb.MsgHeartbeat ||
+		m.Type == raftpb.MsgHeartbeatResp || m.Type == raftpb.MsgTimeoutNow && r.hasGivenUpTerm()
+	mayOvertake := acknowledgesNothing && !r.durability.hasPendingVote()
+	if mayOvertake || !r.durability.holdMessage(m) {
 		r.sendMessage(m)
 	}
 }
 
-// sendMessage lowers Commit to commitLimit, because raft counts a leader's own entries before
-// they are durable (R2).
+// sendMessage adds a message to the actions of the turn, with the hints that lockd carries in unused fields. It lowers
+// Commit to commitLimit, because raft counts a leader's own entries before they are durable (R2).
 func (r *Replica) sendMessage(m raftpb.Message) {
 	if r.hasGivenUpTerm() && m.To != r.rawNode.BasicStatus().LeadTransferee {
-		return // raft steps down after an election timeout without answers
+		return // raft steps down after an election timeout without responses
 	}
 	if m.To == raft.None {
 		return // the response to the append of followCommitHint
@@ -732,12 +764,19 @@ func hasConfChange(ents []raftpb.Entry) bool {
 // written it, and in a group of one voter raft commits entries before the write.
 //
 // Some entries take 10 ms. After half a heartbeat interval, the others are left to the next
-// turn, so that heartbeats are sent and answered in time.
+// turn, so that heartbeats and their responses leave in time.
 func (r *Replica) applyCommitted(now time.Duration) {
-	n, limit := 0, r.config.Now()+r.config.Heartbeat/2
-	for n < len(r.ready.unappliedEntries) && n < r.config.ReplayBounds.AppliedPerTurn &&
-		r.ready.unappliedEntries[n].Index <= r.durability.commitLimit() && (n == 0 || r.config.Now() < limit) {
-		r.applyEntry(now, &r.ready.unappliedEntries[n])
+	deadline := r.config.Now() + r.config.Heartbeat/2
+	n := 0
+	for n < len(r.ready.unappliedEntries) && n < r.config.ReplayBounds.AppliedPerTurn {
+		e := &r.ready.unappliedEntries[n]
+		if e.Index > r.durability.commitLimit() {
+			break
+		}
+		if n > 0 && r.config.Now() >= deadline { // every turn applies at least one entry
+			break
+		}
+		r.applyEntry(now, e)
 		n++
 	}
 	r.ready.unappliedEntries = r.ready.unappliedEntries[n:]
@@ -749,6 +788,7 @@ func (r *Replica) applyCommitted(now time.Duration) {
 	}
 }
 
+// applyEntry applies the next entry, and completes the proposals whose outcome that decides.
 func (r *Replica) applyEntry(now time.Duration, e *raftpb.Entry) {
 	if e.Index != r.applied.Index+1 {
 		panic(fmt.Sprintf("group %d: apply %d after %d", r.group, e.Index, r.applied.Index))
@@ -777,8 +817,8 @@ func (r *Replica) applyEntry(now time.Duration, e *raftpb.Entry) {
 	r.pendingProposals.resolveApplied(e.Index, e.Term, result, notDone)
 }
 
-// applyConfChange applies a membership change. It skips one at which raft panics, as all
-// replicas do.
+// applyConfChange applies a membership change. It skips an invalid one, at which raft would panic. All replicas skip
+// the same changes, because the decision depends only on the log.
 func (r *Replica) applyConfChange(e *raftpb.Entry) {
 	c, err := decodeConfChange(e)
 	if err != nil {
@@ -802,6 +842,7 @@ func (r *Replica) giveUpLeadership(term uint64) {
 	r.leadership.givenUpTerm = term
 }
 
+// hasGivenUpTerm reports whether raft still leads in a term that giveUpLeadership has ended.
 func (r *Replica) hasGivenUpTerm() bool {
 	if r.leadership.givenUpTerm == 0 {
 		return false
@@ -810,10 +851,14 @@ func (r *Replica) hasGivenUpTerm() bool {
 	return st.RaftState == raft.StateLeader && st.Term == r.leadership.givenUpTerm
 }
 
-// Status returns the present status of this replica.
+// Status returns the current status of this replica.
 func (r *Replica) Status() ReplicaStatus {
 	st := r.rawNode.BasicStatus()
-	s := ReplicaStatus{Leader: NodeOf(st.Lead), Term: st.Term, IsLeading: r.leadership.isAnnounced, Voters: r.members.voters, Learners: r.members.learners, ReplicaIDs: r.members.raftIDs, IsChangingMembers: r.isChangingMembers()}
+	s := ReplicaStatus{
+		Leader: NodeOf(st.Lead), Term: st.Term, IsLeading: r.leadership.isAnnounced,
+		Voters: r.members.voters, Learners: r.members.learners, ReplicaIDs: r.members.raftIDs,
+		IsChangingMembers: r.isChangingMembers(),
+	}
 	s.IsReplacement = !r.isMember(r.id) && r.isMember(r.raftIDOf(NodeOf(r.id)))
 	if st.Lead == r.id && r.leadership.leadingTerm == 0 {
 		s.Leader = 0 // this replica has given up its term, or is no longer a voter
@@ -827,7 +872,7 @@ func (r *Replica) AppliedIndex() uint64 { return r.applied.Index }
 // CommitIndex returns the index up to which entries are known to be committed.
 func (r *Replica) CommitIndex() uint64 { return r.rawNode.BasicStatus().Commit }
 
-// LastContact returns when a leader, or as a leader a quorum, was last heard from.
+// LastContact returns when this replica last had a message from a leader or, if it leads, from a quorum.
 func (r *Replica) LastContact() time.Duration { return r.contacts.last }
 
 // QueuedProposalCount returns how many proposals wait to be appended.
