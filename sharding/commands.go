@@ -14,12 +14,17 @@ import (
 	"lockd/sharding/shardpb"
 )
 
-// ExecuteCommand implements the Service of the REST API.
+// ExecuteCommand has a client's command applied by its group, and returns the result. An acquire that may wait blocks
+// until it is granted or its wait is over. A refusal is returned as an error, such as a *lease.LockHeldError. After
+// api.ErrOutcomeUnknown, the command may have been applied.
+//
+// It changes cmd, which the caller must not use for another request.
 func (r *Router) ExecuteCommand(ctx context.Context, cmd *leasepb.Command) (*leasepb.Result, error) {
 	topology, err := r.awaitFormat(ctx)
 	if err != nil {
 		return nil, err
 	}
+	// An overloaded node refuses new work, but not a caller that only continues its wait (R35).
 	if refusal := overload.NewWorkRefusal(ctx); refusal != nil && !r.isKnownAcquire(ctx, cmd) {
 		return nil, refusal
 	}
@@ -27,21 +32,28 @@ func (r *Router) ExecuteCommand(ctx context.Context, cmd *leasepb.Command) (*lea
 		return nil, err
 	}
 	waits := cmd.GetAcquire().GetWaitMs() > 0
-	e, answer, err := r.core.NewCommand(cmd)
-	result, err := finishRequest(ctx, r, e, answer, err)
-	held, isHeld := errors.AsType[*lease.LockHeldError](err)
-	if !isHeld {
-		return result, err
+	request, getResult, err := r.core.NewCommand(cmd)
+	result, err := finishRequest(ctx, r, request, getResult, err)
+	if held, isHeld := errors.AsType[*lease.LockHeldError](err); isHeld {
+		waitedAsTransaction := waits && needsTransaction(topology.Ring, cmd.GetAcquire())
+		r.describeBlockers(ctx, held, cmd.GetAcquire(), waitedAsTransaction)
 	}
-	ctx, cancel := context.WithTimeout(ctx, r.lookTime())
+	return result, err
+}
+
+// describeBlockers adds to the refusal of an acquire what its group could not know. The refusal is valid without
+// these details, so whatever cannot be read in time is left out.
+func (r *Router) describeBlockers(
+	ctx context.Context, held *lease.LockHeldError, a *leasepb.Acquire, waitedAsTransaction bool,
+) {
+	ctx, cancel := context.WithTimeout(ctx, r.detailsTimeout())
 	defer cancel()
-	if waits && needsTransaction(topology.Ring, cmd.GetAcquire()) {
-		if now := r.blockingLocks(ctx, cmd.GetAcquire()); len(now) > 0 {
-			held.BlockingLocks = now
+	if waitedAsTransaction {
+		if current := r.blockingLocks(ctx, a); len(current) > 0 {
+			held.BlockingLocks = current
 		}
 	}
 	held.BlockingLocks = r.withBlockerTimes(ctx, held.BlockingLocks)
-	return result, err
 }
 
 // needsTransaction reports whether an acquire waits as a transaction: it names several namespaces, or one outside the
@@ -56,14 +68,16 @@ func needsTransaction(ring *ring.Ring, a *leasepb.Acquire) bool {
 	})
 }
 
-// lookWithin is how long the reads may take that only add details to a response. On a slow network they get up to
-// maxLookTime, which still fits between routing.AnswerTimeout and the limit of R13.
+// baseDetailsTimeout limits the reads that only add details to a response. On a slow network they get up to
+// maxDetailsTimeout, which still fits between routing.AnswerTimeout and the limit of R13.
 const (
-	lookWithin  = 500 * time.Millisecond
-	maxLookTime = 1400 * time.Millisecond
+	baseDetailsTimeout = 500 * time.Millisecond
+	maxDetailsTimeout  = 1400 * time.Millisecond
 )
 
-func (r *Router) lookTime() time.Duration { return min(r.core.ScaleTimeout(lookWithin), maxLookTime) }
+func (r *Router) detailsTimeout() time.Duration {
+	return min(r.core.ScaleTimeout(baseDetailsTimeout), maxDetailsTimeout)
+}
 
 // blockingLocks reads the locks that keep a transaction from being granted when its wait is
 // over. The coordinator knows them only as they were when a group last refused the
@@ -82,7 +96,7 @@ func (r *Router) blockingLocks(ctx context.Context, a *leasepb.Acquire) (blocked
 // blocksRequest reports whether the lock in v, as read for the requesting lease, keeps l from being granted now.
 func blocksRequest(v *leasepb.LockView, l *leasepb.LockRequest) bool {
 	switch {
-	case v.Found:
+	case v.Found: // the lease itself holds the lock
 		return false
 	case v.Reserved, v.InLockDelay, v.QueueLength > 0:
 		return true
@@ -100,27 +114,28 @@ var errTTLChangesKind = &api.InvalidError{
 		"or never; release it, and acquire again with the new TTL",
 }
 
-// ChangeTTL implements the Service of the REST API.
+// ChangeTTL renews a lease and gives it another TTL. A shorter TTL does not revoke the time that earlier responses
+// have promised to the holder.
 func (r *Router) ChangeTTL(ctx context.Context, id lease.ID, ttl time.Duration) error {
 	if _, err := r.awaitFormat(ctx); err != nil {
 		return err
 	}
-	v, err := r.readLeaseTimes(ctx, id)
+	current, err := r.readLeaseTimes(ctx, id)
 	if err != nil {
 		return err
 	}
-	if api.IsLongTTL(ttl) != lease.IsLongTTL(v.TtlMs) {
+	if api.IsLongTTL(ttl) != lease.IsLongTTL(current.TtlMs) {
 		return errTTLChangesKind
 	}
-	if err := r.ensureTTLBound(ctx, countedTTL(ttl.Milliseconds(), v.LockDelayMs)); err != nil {
+	if err := r.ensureTTLBound(ctx, countedTTL(ttl.Milliseconds(), current.LockDelayMs)); err != nil {
 		return err
 	}
-	e, answer, err := r.core.NewTTLChange(id, ttl)
+	request, result, err := r.core.NewTTLChange(id, ttl)
 	if err != nil {
 		return err
 	}
-	if err := r.runRequest(ctx, e); err != nil {
+	if err := r.runRequest(ctx, request); err != nil {
 		return err
 	}
-	return answer()
+	return result()
 }

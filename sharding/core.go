@@ -27,13 +27,18 @@ type CoreConfig struct {
 	AdoptedIndex uint64
 }
 
-// Core makes all decisions of a node about requests and the cluster. It makes the state
-// machines of the groups and the leader requests of this node's clients, and answers
-// requests from other nodes. It has no goroutine, connection or clock: a Node runs it,
-// and so does a simulator.
+// Core makes all decisions of a node about requests and the cluster. It has no goroutine, connection or clock: a Node
+// runs it, and so does the simulator, which therefore tests the same decisions. It has three jobs:
 //
-// Its methods may be called from any goroutine, except AdoptTopology. The state machines
-// belong to the goroutines of their groups.
+//   - For this node's clients, it makes the requests that find the leaders of the groups (routing.Requests).
+//   - For other nodes, it passes their requests to the replicas here (ServeRequest).
+//   - It starts and stops these replicas as the topology demands (AdoptTopology).
+//
+// A topology arrives in two steps. It is learned when this node applies it from the system group's log, and adopted
+// once the replicas that it places here are running. Requests are routed only by an adopted topology.
+//
+// Its methods may be called from any goroutine, except AdoptTopology. The state machines belong to the goroutines of
+// their groups.
 type Core struct {
 	*routing.Requests
 	adoption    adoption
@@ -48,8 +53,7 @@ type Core struct {
 
 // adoption is the part of a Core that belongs to the caller of AdoptTopology.
 type adoption struct {
-	// learnedTopology is that of the system group's log. This node routes by
-	// Requests.Topology, which follows when its replicas are started.
+	// learnedTopology is the newest in the system group's log. Requests.Topology follows when it is adopted.
 	learnedTopology *routing.TopologyCache
 	index           uint64                                    // CoreConfig.AdoptedIndex, or a newer one
 	replicaIDs      map[consensus.GroupID]consensus.ReplicaID // of the running replicas of data groups
@@ -60,15 +64,23 @@ type adoption struct {
 // NewCore returns the Core of a process that has just started.
 func NewCore(c CoreConfig) *Core {
 	core := &Core{
-		Requests: routing.NewRequests(c.Requests), dataGroups: c.DataGroups, system: c.SystemGroup,
-		adoption: adoption{learnedTopology: routing.NewTopologyCache(), index: c.AdoptedIndex, knownMembers: c.SystemGroup.InitialMembers},
+		Requests:   routing.NewRequests(c.Requests),
+		dataGroups: c.DataGroups,
+		system:     c.SystemGroup,
+		adoption: adoption{
+			learnedTopology: routing.NewTopologyCache(),
+			index:           c.AdoptedIndex,
+			replicaIDs:      make(map[consensus.GroupID]consensus.ReplicaID),
+			knownMembers:    c.SystemGroup.InitialMembers,
+		},
 	}
-	core.adoption.replicaIDs = make(map[consensus.GroupID]consensus.ReplicaID)
 	core.Dispatch, core.WithPlace = core.Run, core.withPlace
 	core.shards.Store(&map[consensus.GroupID]*datagroup.Shard{})
 	return core
 }
 
+// withPlace lets an acquire return to the place in the queue that its last wait has left (R43). It is for commands
+// that are proposed on this node. Shard.ServeCommand does the same for those of other nodes.
 func (c *Core) withPlace(group consensus.GroupID, command []byte) []byte {
 	if sh := c.FindShard(group); sh != nil {
 		return sh.WithPlace(command)
@@ -94,7 +106,7 @@ type ReplicaHost struct {
 	// SetMembers replaces the nodes of the cluster, unless members is nil. removed has
 	// the names of all removed nodes.
 	SetMembers func(members []routing.Member, removed map[consensus.NodeID]string) error
-	// OnRetired tells that this node is being removed from the cluster: its process must
+	// OnRetired is called when this node is being removed from the cluster: its process must
 	// hand over and exit. It may be called several times.
 	OnRetired func()
 	// StartReplica and StopReplica work as the methods of consensus.Node.
@@ -125,21 +137,8 @@ func (c *Core) AdoptTopology(t *routing.Topology, host ReplicaHost) error {
 		}
 		c.adoption.index = t.SystemLogIndex
 	}
-	// Unchanged members are not set again: at its start, this node may have been given
-	// newer addresses than the log has.
-	members := membersOf(t.Nodes)
-	if slices.Equal(members, c.adoption.knownMembers) {
-		members = nil
-	}
-	if members != nil || len(t.RemovedNodes) > c.adoption.removedCount {
-		removed := make(map[consensus.NodeID]string)
-		for _, r := range t.RemovedNodes {
-			removed[consensus.NodeID(r.Id)] = r.Name
-		}
-		if err := host.SetMembers(members, removed); err != nil {
-			return err
-		}
-		c.adoption.knownMembers, c.adoption.removedCount = membersOf(t.Nodes), len(t.RemovedNodes)
+	if err := c.updateMembers(t, host); err != nil {
+		return err
 	}
 	if me.Retired {
 		host.OnRetired()
@@ -147,27 +146,58 @@ func (c *Core) AdoptTopology(t *routing.Topology, host ReplicaHost) error {
 	if err := c.stopRemovedReplicas(t, host); err != nil {
 		return err
 	}
+	if err := c.startMissingReplicas(t, host); err != nil {
+		return err
+	}
+	c.AdoptedTopology.Publish(t)
+	return c.deleteRemovedReplicas(t, host.Store)
+}
+
+// updateMembers passes the current and the removed nodes to the host, if either have changed.
+func (c *Core) updateMembers(t *routing.Topology, host ReplicaHost) error {
+	// Unchanged members are not set again: at its start, this node may have been given newer addresses than the log
+	// has, and would lose them.
+	members := membersOf(t.Nodes)
+	if slices.Equal(members, c.adoption.knownMembers) {
+		members = nil
+	}
+	if members == nil && len(t.RemovedNodes) <= c.adoption.removedCount {
+		return nil
+	}
+	removed := make(map[consensus.NodeID]string)
+	for _, r := range t.RemovedNodes {
+		removed[consensus.NodeID(r.Id)] = r.Name
+	}
+	if err := host.SetMembers(members, removed); err != nil {
+		return err
+	}
+	c.adoption.knownMembers, c.adoption.removedCount = membersOf(t.Nodes), len(t.RemovedNodes)
+	return nil
+}
+
+// startMissingReplicas starts the replicas of data groups that a topology places on this node.
+func (c *Core) startMissingReplicas(t *routing.Topology, host ReplicaHost) error {
 	for _, g := range t.DataGroups {
 		id := consensus.GroupID(g.Group)
 		shards := *c.shards.Load()
-		begin, hosted := systemgroup.InitialVoters(g, uint64(c.Self))
-		// A leader would raise its group, even in a minority of the cluster, whose nodes could then not go back.
+		voters, isHosted := systemgroup.InitialVoters(g, uint64(c.Self))
+		// A leader would raise the format of its group, even in a minority of the cluster. The nodes of that group
+		// could then not return to their earlier release.
 		isTooOld := !t.AcceptsCommands()
-		if shards[id] != nil || !hosted || isTooOld {
+		if shards[id] != nil || !isHosted || isTooOld {
 			continue
 		}
 		sh := datagroup.NewShard(id, g.Ranges, c.dataGroups, nil, c.Requests)
 		sh.FirstCounter = g.FirstCounter
 		c.adoption.replicaIDs[id] = c.placedReplica(g)
-		if err := host.StartReplica(id, c.adoption.replicaIDs[id], routing.NodeIDs(begin), sh); err != nil {
+		if err := host.StartReplica(id, c.adoption.replicaIDs[id], routing.NodeIDs(voters), sh); err != nil {
 			return err
 		}
-		more := maps.Clone(shards)
-		more[id] = sh
-		c.shards.Store(&more)
+		updated := maps.Clone(shards) // other goroutines read the old map without a lock
+		updated[id] = sh
+		c.shards.Store(&updated)
 	}
-	c.AdoptedTopology.Publish(t)
-	return c.deleteRemovedReplicas(t, host.Store)
+	return nil
 }
 
 // placedReplica returns the replica that this node should have of a group, or 0. g may be nil.
@@ -205,9 +235,10 @@ func (c *Core) deleteRemovedReplicas(t *routing.Topology, store storage.Store) e
 	}
 	for _, st := range states {
 		g := t.Group(consensus.GroupID(st.Group))
-		// The rest of an old log may place the replica here again under the same id, and it needs its data then (R21).
+		// The rest of an old log may place the replica here again with the same id. It then needs its data (R21).
 		mayReturn := g != nil && t.ClusterFormat < systemgroup.NumberedReplicasFormat
-		if st.Group == uint64(routing.SystemGroup) || st.Group > t.LastGroupID || c.placedReplica(g) != 0 || mayReturn {
+		isNewerThanTopology := st.Group > t.LastGroupID
+		if st.Group == uint64(routing.SystemGroup) || isNewerThanTopology || c.placedReplica(g) != 0 || mayReturn {
 			continue
 		}
 		if err := store.DropGroup(st.Group); err != nil {
@@ -227,14 +258,16 @@ func (c *Core) LinkOpened(uint64) {}
 // Deprecated: See LinkOpened.
 func (c *Core) LinkClosed(uint64) {}
 
-// ServeRequest answers a request of the node from. replica returns this node's replica
-// of a group, or nil. reply is called once, now or later. cancel, if not nil, tells that
-// the caller no longer waits, or with linkLost that its link is lost.
-func (c *Core) ServeRequest(from consensus.NodeID, replica func(consensus.GroupID) routing.GroupClient, payload []byte, reply func([]byte)) (cancel func(linkLost bool)) {
+// ServeRequest serves a command or query that the node from has sent. replica returns this node's replica of a group,
+// or nil. reply is called once, before ServeRequest returns or later.
+//
+// If cancel is not nil, the caller calls it when the sender no longer waits for the response, or with linkLost when
+// the link to the sender is lost.
+func (c *Core) ServeRequest(
+	from consensus.NodeID, replica func(consensus.GroupID) routing.GroupClient, payload []byte, reply func([]byte),
+) (cancel func(linkLost bool)) {
 	req, query, err := routing.DecodeRequest(payload)
 	id, command := consensus.GroupID(req.GetGroup()), req.GetCommand()
-	// A newer node can send a command that this version cannot decode. In the log, such a command
-	// would stop every replica, at each start again.
 	if err == nil && query == nil {
 		if err = checkCommand(from, id, command); err != nil {
 			err = fmt.Errorf("%w: %w", routing.ErrMalformed, err)
@@ -244,22 +277,22 @@ func (c *Core) ServeRequest(from consensus.NodeID, replica func(consensus.GroupI
 	if sh == nil && id != routing.SystemGroup {
 		g = nil // AdoptTopology is starting or stopping the replica
 	}
-	answered := func(answer proto.Message, err error) { reply(routing.EncodeAnswer(answer, err)) }
-	switch adoptedQuery, asksAdopted := query.(*shardpb.AdoptedQuery); {
+	respond := func(response proto.Message, err error) { reply(routing.EncodeAnswer(response, err)) }
+	switch adoptedQuery, isAdoptedQuery := query.(*shardpb.AdoptedQuery); {
 	case err != nil:
-		answered(nil, err)
+		respond(nil, err)
 	case req.GetFullNotice() != nil:
 		notice := req.GetFullNotice()
 		c.NoteFullNode(from, routing.GroupLimits{RecordBytes: notice.GroupBytes, KeyBytes: notice.KeyBytes})
-		answered(&shardpb.Adopted{}, nil)
-	case asksAdopted:
-		answered(c.newAdopted(g, adoptedQuery), nil)
+		respond(&shardpb.Adopted{}, nil)
+	case isAdoptedQuery:
+		respond(c.newAdopted(g, adoptedQuery), nil)
 	case g == nil:
-		answered(nil, consensus.ErrNoGroup)
+		respond(nil, consensus.ErrNoGroup)
 	case sh != nil && query == nil:
-		return sh.ServeCommand(g, command, req.Term, answered)
+		return sh.ServeCommand(g, command, req.Term, respond)
 	default:
-		call := &routing.ReplicaCall{Replica: g, Answered: answered}
+		call := &routing.ReplicaCall{Replica: g, Answered: respond}
 		if query != nil {
 			routing.QueryReplica(g, query, call.Applied)
 		} else {
@@ -291,11 +324,14 @@ func (c *Core) NewIntroduction(me *shardpb.Node) *routing.LeaderRequest {
 	if hasAddresses && hasVersion && hasIdentity && known.Zone == me.Zone && !known.RemovalCancelled {
 		return nil
 	}
-	return c.NewLeaderRequest(routing.SystemGroup, &routing.QueryRequest{Command: shardpb.MustMarshal(&shardpb.SystemCommand{
+	register := shardpb.MustMarshal(&shardpb.SystemCommand{
 		Op: &shardpb.SystemCommand_RegisterNode{RegisterNode: &shardpb.RegisterNode{Node: me}},
-	})})
+	})
+	return c.NewLeaderRequest(routing.SystemGroup, &routing.QueryRequest{Command: register})
 }
 
+// checkCommand returns an error for a forwarded command that must not reach the log. A newer node can send one that
+// this version cannot decode. In the log, it would stop every replica, and again after each restart.
 func checkCommand(from consensus.NodeID, group consensus.GroupID, command []byte) error {
 	if group == routing.SystemGroup {
 		return systemgroup.CheckForwarded(from, command)

@@ -42,7 +42,7 @@ func (r *Router) withHolderTimes(ctx context.Context, locks []*leasepb.LockView)
 	if len(ids) == 0 {
 		return locks
 	}
-	ctx, cancel := context.WithTimeout(ctx, r.lookTime())
+	ctx, cancel := context.WithTimeout(ctx, r.detailsTimeout())
 	defer cancel()
 	ring := r.Topology().Ring
 	idsByGroup := make(map[consensus.GroupID][]lease.ID)

@@ -17,9 +17,16 @@ import (
 	"lockd/sharding/shardpb"
 )
 
-// Router sends the requests of this node's clients to the leaders of the groups. It repeats
-// a request whose answer was lost (R27). Its methods may be called from any goroutine.
-// Those with a context wait a while for the first topology of a node that has just started, and then fail.
+// Router is the Service of the REST API. It sends the requests of this node's clients to the leaders of the groups,
+// on this node or on others.
+//
+// A method that sends a request has three steps. It waits for a topology, which maps namespaces to groups. It has the
+// Core make a routing.LeaderRequest, together with a function that returns its result. Then it blocks in runRequest,
+// while the request finds the leader and retries after lost responses (R27). So the Core makes the decisions, and the
+// Router adds what a simulator cannot run: contexts and blocking.
+//
+// Its methods may be called from any goroutine. On a node that has just started, those with a context wait a while
+// for the first topology, and then fail.
 type Router struct {
 	core     *Core
 	founder  *founding.Guard
@@ -29,7 +36,7 @@ type Router struct {
 	load     *overload.Process
 	// homeQueries bounds the queries for the times of holders.
 	homeQueries homeQueryLimits
-	// mayFound is set if the node neither had a cluster at its start, nor has joined one.
+	// mayFound is set if the node may found a cluster: it had none at its start, and has not joined one.
 	mayFound bool
 }
 
@@ -50,27 +57,30 @@ func (r *Router) awaitTopology(ctx context.Context) (*routing.Topology, error) {
 }
 
 // awaitFormat is awaitTopology for a request that sends a command. It also waits until the format of an old cluster
-// is raised. Keepalives must not: their group expires leases even while the system group has no leader.
+// is raised. Keepalives must not wait for that: their group expires leases even while the system group has no leader.
 func (r *Router) awaitFormat(ctx context.Context) (*routing.Topology, error) {
 	return r.awaitTopologyThat(ctx, (*routing.Topology).AcceptsCommands)
 }
 
-func (r *Router) awaitTopologyThat(ctx context.Context, suits func(*routing.Topology) bool) (*routing.Topology, error) {
+// awaitTopologyThat waits up to routing.LeaderTimeout for a topology that isUsable accepts.
+func (r *Router) awaitTopologyThat(
+	ctx context.Context, isUsable func(*routing.Topology) bool,
+) (*routing.Topology, error) {
 	if err := r.founder.Admit(ctx); err != nil {
 		return nil, err
 	}
-	if t := r.core.AdoptedTopology.Current(); suits(t) {
-		return t, nil
+	if t := r.core.AdoptedTopology.Current(); isUsable(t) {
+		return t, nil // the usual case needs no timer
 	}
-	limit := time.After(routing.LeaderTimeout)
+	timeout := time.After(routing.LeaderTimeout)
 	for {
 		t, changed := r.core.AdoptedTopology.Watch()
-		if suits(t) {
+		if isUsable(t) {
 			return t, nil
 		}
 		select {
 		case <-changed:
-		case <-limit:
+		case <-timeout:
 			return nil, r.noClusterError()
 		case <-ctx.Done():
 			return nil, ctx.Err()
@@ -80,8 +90,8 @@ func (r *Router) awaitTopologyThat(ctx context.Context, suits func(*routing.Topo
 	}
 }
 
-// awaitNewestTopology returns a topology with all changes that were acknowledged before the call.
-// This node may have missed the last ones of the topology that it has adopted.
+// awaitNewestTopology returns a topology with all changes that were acknowledged before the call. The adopted one may
+// lag behind, so it queries the system group for its index, and waits until this node has caught up with that.
 func (r *Router) awaitNewestTopology(ctx context.Context) (*routing.Topology, error) {
 	if _, err := r.awaitTopology(ctx); err != nil {
 		return nil, err
@@ -103,9 +113,8 @@ func (r *Router) awaitNewestTopology(ctx context.Context) (*routing.Topology, er
 	}
 }
 
-// AccessPolicy implements the Service of the REST API. The policy is that of the adopted
-// topology: while a node replays the system group's log, it must not accept a token that was
-// revoked later.
+// AccessPolicy returns the tokens and rights by which requests are authorized. They come from the adopted topology:
+// while a node replays the system group's log, it must not accept a token that was revoked later.
 func (r *Router) AccessPolicy(ctx context.Context) (*access.Policy, error) {
 	t, err := r.awaitTopology(ctx)
 	if err != nil {
@@ -114,13 +123,14 @@ func (r *Router) AccessPolicy(ctx context.Context) (*access.Policy, error) {
 	return t.AccessPolicy, nil
 }
 
-// AccessChanged implements the Service of the REST API.
+// AccessChanged returns a channel that is closed when this node adopts another topology, and so perhaps another
+// AccessPolicy.
 func (r *Router) AccessChanged() <-chan struct{} {
 	_, changed := r.core.AdoptedTopology.Watch()
 	return changed
 }
 
-// LeaseKeys implements the Service of the REST API.
+// LeaseKeys returns the keys for leases that the cluster accepts, according to the adopted topology.
 func (r *Router) LeaseKeys(ctx context.Context) (*access.LeaseKeys, error) {
 	t, err := r.awaitTopology(ctx)
 	if err != nil {
@@ -129,7 +139,8 @@ func (r *Router) LeaseKeys(ctx context.Context) (*access.LeaseKeys, error) {
 	return t.LeaseKeys, nil
 }
 
-// LocateNamespace implements the Service of the REST API.
+// LocateNamespace returns the group of a namespace, and its leader if this node knows one. It queries no other node,
+// so the result may be out of date.
 func (r *Router) LocateNamespace(ctx context.Context, namespace string) (api.NamespaceLocation, error) {
 	t, err := r.awaitTopology(ctx)
 	if err != nil {
@@ -143,7 +154,8 @@ func (r *Router) LocateNamespace(ctx context.Context, namespace string) (api.Nam
 	return location, nil
 }
 
-// LeaderElsewhere implements the Service of the REST API.
+// LeaderElsewhere returns the REST address of the leader of the namespace's group. It returns "" if this node is the
+// leader, knows of none, or only guesses.
 func (r *Router) LeaderElsewhere(namespace string) string {
 	t := r.core.Topology()
 	if t == nil {
@@ -168,7 +180,7 @@ func (r *Router) knownLeader(st consensus.ReplicaStatus) consensus.NodeID {
 	return st.Leader
 }
 
-// pause waits until changed is closed, or for a time. It returns false when ctx has ended.
+// pause waits until changed is closed, but no longer than longest. It returns false if ctx is cancelled.
 func pause(ctx context.Context, changed <-chan struct{}, longest time.Duration) bool {
 	select {
 	case <-changed:
@@ -178,15 +190,19 @@ func pause(ctx context.Context, changed <-chan struct{}, longest time.Duration) 
 	return ctx.Err() == nil
 }
 
-// finishRequest runs a request that was made without err, and returns its answer.
-func finishRequest[T any](ctx context.Context, r *Router, e *routing.LeaderRequest, answer func() (T, error), err error) (none T, _ error) {
-	if err == nil {
-		err = r.runRequest(ctx, e)
-	}
+// finishRequest runs a request and returns its result. Its last three arguments are the results of a constructor such
+// as Core.NewCommand. If that has failed, finishRequest returns its error.
+func finishRequest[T any](
+	ctx context.Context, r *Router, request *routing.LeaderRequest, result func() (T, error), err error,
+) (T, error) {
+	var zero T
 	if err != nil {
-		return none, err
+		return zero, err
 	}
-	return answer()
+	if err := r.runRequest(ctx, request); err != nil {
+		return zero, err
+	}
+	return result()
 }
 
 // applySystemCommand has the system group apply a command.
@@ -194,17 +210,17 @@ func (r *Router) applySystemCommand(ctx context.Context, cmd *shardpb.SystemComm
 	if _, err := r.awaitFormat(ctx); err != nil {
 		return nil, err
 	}
-	e, answer, err := r.core.NewSystemRequest(cmd)
-	return finishRequest(ctx, r, e, answer, err)
+	request, result, err := r.core.NewSystemRequest(cmd)
+	return finishRequest(ctx, r, request, result, err)
 }
 
-// runRequest runs a request until it has ended. It returns an error only if the request
-// could not start or lost its group; all other errors belong to the request's job.
-func (r *Router) runRequest(ctx context.Context, e *routing.LeaderRequest) error {
-	if e.Waits() && isChannelClosed(r.stopping) {
+// runRequest blocks until a request has completed. It returns an error only if the request could not start or has
+// lost its group. All other errors are part of the request's result.
+func (r *Router) runRequest(ctx context.Context, request *routing.LeaderRequest) error {
+	if request.Waits() && isChannelClosed(r.stopping) {
 		return routing.ErrStopping
 	}
-	return r.core.RunAndWait(ctx, e, r.stopping)
+	return r.core.RunAndWait(ctx, request, r.stopping)
 }
 
 func isChannelClosed(c <-chan struct{}) bool {

@@ -12,10 +12,18 @@ import (
 	"lockd/sharding/shardpb"
 )
 
-// shardLeader is the part of a shard that exists only while its replica leads: the timers,
-// the queued requests and the commands to propose. A new one is made in every term
-// (R-time). It decides on events alone; the time is an argument. It belongs to the
-// goroutine of its group.
+// shardLeader is the part of a shard that exists only while its replica leads: the timers, the calls that wait, and
+// the commands to propose.
+//
+// It has three inputs. handleApplied follows each applied entry: it starts and stops timers, and responds to the calls
+// that the entry has decided. collectProposals turns the timers that are due into commands. Queries, above all
+// keepalives, are served from State and the timers.
+//
+// None of this is replicated. Clocks of different nodes cannot be compared, so every term gets a new shardLeader,
+// which derives its timers from State (R-time). When the term is over, failAllRequests sends the callers to the next
+// leader.
+//
+// It has no clock of its own, and belongs to the goroutine of its group.
 type shardLeader struct {
 	shard         *Shard
 	term          uint64
@@ -28,7 +36,7 @@ type shardLeader struct {
 	proceedAt     time.Duration // when ContinueUnfinished may be proposed again after a refusal
 	discardAt     time.Duration // when a Discard may be proposed again
 	openEntries   openEntries
-	// proposals are those of the present call of collectProposals.
+	// proposals are those of the current call of collectProposals.
 	proposals []consensus.Proposal
 
 	transactionWindow transactionWindow
@@ -49,9 +57,11 @@ type shardLeader struct {
 func newShardLeader(s *Shard, now time.Duration, term uint64) *shardLeader {
 	l := &shardLeader{
 		shard: s, term: term, now: now,
-		timers:      newTimers(now, s.State.RequestTimers),
-		recordClock: newRecordClock(now, s.State),
-		coordinator: newCoordinator(), participant: newParticipant(), blockingQueries: blockingQueries{waitingByLock: make(map[lockName]*list.List)},
+		timers:          newTimers(now, s.State.RequestTimers),
+		recordClock:     newRecordClock(now, s.State),
+		coordinator:     newCoordinator(),
+		participant:     newParticipant(),
+		blockingQueries: blockingQueries{waitingByLock: make(map[lockName]*list.List)},
 	}
 	l.lockChanges.all = s.requests.Now()
 	l.coordinator.leader, l.participant.leader, l.checkpoints.leader = l, l, l
@@ -63,34 +73,34 @@ func newShardLeader(s *Shard, now time.Duration, term uint64) *shardLeader {
 	return l
 }
 
-// failAllRequests answers all pending requests with an error, because the leadership has ended.
+// failAllRequests fails all pending requests, because the leadership has ended. A request is reported as not done only
+// if its command has never been proposed. Otherwise the next leader may still apply it.
 func (l *shardLeader) failAllRequests() {
 	if l.groupBackup.stopChunks != nil {
 		l.groupBackup.stopChunks()
 	}
 	l.waiting.failAll(routing.ErrLeaderChanged)
 	l.transactionWindow.failWaiting()
-	for _, d := range l.coordinator.sortedAttempts() {
-		for _, p := range d.participants {
+	for _, attempt := range l.coordinator.sortedAttempts() {
+		for _, p := range attempt.participants {
 			p.openPrepare.recall()
 		}
-		if d.early != nil && !d.early.isProposed {
-			d.early.done(nil, l.errNotDone())
+		if attempt.early != nil && !attempt.early.isProposed {
+			attempt.early.done(nil, l.errNotDone())
 		}
 	}
 	for _, p := range l.proposals { // never collected
 		p.Done(nil, l.errNotDone())
 	}
-	for _, d := range l.openPromises {
-		d.Settle(nil, d.ErrLeadershipLost)
+	for _, promise := range l.openPromises {
+		promise.Settle(nil, promise.ErrLeadershipLost)
 	}
 	l.failBlockingQueries()
 }
 
-// handleApplied updates the timers and transactions after an entry, answers the requests
-// that waited for it, and adds to the result the times that only the leader knows. proposed
-// is the time at which this leader appended the entry. The answer is a *leasepb.Result, a
-// *pendingAcquire or an *Promise.
+// handleApplied updates the timers and transactions after an entry, responds to the requests that waited for it, and
+// adds to the result the times that only the leader knows. proposed is the time at which this leader appended the
+// entry. It returns the response to the entry's own command: see responseTo.
 func (l *shardLeader) handleApplied(now, proposed time.Duration, cmd *leasepb.Command, o *lease.Outcome) any {
 	// Timers first: a result contains the time until its lease expires.
 	for i := range o.Timers {
@@ -100,9 +110,9 @@ func (l *shardLeader) handleApplied(now, proposed time.Duration, cmd *leasepb.Co
 		l.checkpoints.distrustMovedTimers(o.Timers, cmd.GetThaw() != nil)
 	}
 	l.blockingLocks = nil
-	for _, n := range o.DecidedTransactions {
-		if d := l.coordinator.transactionAttempts[n]; d != nil {
-			l.blockingLocks = d.blockingLocks
+	for _, id := range o.DecidedTransactions {
+		if attempt := l.coordinator.transactionAttempts[id]; attempt != nil {
+			l.blockingLocks = attempt.blockingLocks
 		}
 	}
 	l.waiting.takeOwnResult(o)
@@ -119,13 +129,15 @@ func (l *shardLeader) handleApplied(now, proposed time.Duration, cmd *leasepb.Co
 	l.wakeChanged(cmd, o)
 	l.lockChanges.noteEntry(l.shard.requests.Now(), cmd, o) // now can be older than the commit
 	l.noteUnusedNamespaces(o.EmptyRemoteLeases)
+	return l.responseTo(now, cmd, o)
+}
+
+// responseTo returns the response to a command that has just been applied. That is its *leasepb.Result if the result
+// is final, a *pendingAcquire if it waits in a queue, and a *routing.Promise if it waits for something else.
+func (l *shardLeader) responseTo(now time.Duration, cmd *leasepb.Command, o *lease.Outcome) any {
 	switch o.Result.Code {
 	case leasepb.Code_RELEASE_PENDING:
-		d := l.newPromise(routing.ErrLeaderChanged) // the lease has ended; the next leader completes the termination
-		id := lease.IDFromBytes(o.Result.Lease)
-		l.coordinator.blockedOnTermination[id] = append(l.coordinator.blockedOnTermination[id], &blockedRequest{blockedUntil: now + 2*routing.AnswerTimeout, promise: d})
-		l.participant.scheduleResolving(now + 2*routing.AnswerTimeout)
-		return d
+		return l.blockOnTermination(now, o.Result)
 	case leasepb.Code_RESERVED:
 		return l.blockOnIntent(now, cmd, o.Result)
 	case leasepb.Code_WITHDRAWN:
@@ -143,24 +155,40 @@ func (l *shardLeader) handleApplied(now, proposed time.Duration, cmd *leasepb.Co
 	return l.waiting.enqueueRequest(now, cmd, o)
 }
 
-// blockOnIntent delays a command that met an intent or a barrier until that is gone, if the
-// command's sender wants to wait for that.
+// blockOnTermination delays the response to the end of a lease until other groups have released its locks too.
+// Otherwise its client could find a lock still held that it has just released.
+func (l *shardLeader) blockOnTermination(now time.Duration, r *leasepb.Result) *routing.Promise {
+	promise := l.newPromise(routing.ErrLeaderChanged) // the lease has ended; the next leader completes the termination
+	id := lease.IDFromBytes(r.Lease)
+	request := &blockedRequest{blockedUntil: now + 2*routing.AnswerTimeout, promise: promise}
+	l.coordinator.blockedOnTermination[id] = append(l.coordinator.blockedOnTermination[id], request)
+	l.participant.scheduleResolving(request.blockedUntil)
+	return promise
+}
+
+// blockOnIntent delays the response to a command that met an intent or a barrier until that is gone, if the sender
+// wants to wait. An intent is no holder: its transaction may abort, so "the lock is held" could be untrue (R4).
 func (l *shardLeader) blockOnIntent(now time.Duration, cmd *leasepb.Command, r *leasepb.Result) any {
 	if !routing.WaitsForTransaction(cmd) {
 		return r
 	}
-	h := &blockedRequest{blockedUntil: now + routing.LeaderTimeout}
-	asks := cmd.GetAcquire()
+	request := &blockedRequest{blockedUntil: now + routing.LeaderTimeout}
+	acquire := cmd.GetAcquire()
 	if p := cmd.GetPrepare(); p != nil && p.Acquire.WaitMs == 0 {
-		asks, h.isPrepare, h.blockedUntil = p.Acquire, true, now+maxVoteDelay
+		acquire = p.Acquire
+		request.isPrepare, request.blockedUntil = true, now+maxVoteDelay
 	}
-	if asks != nil {
-		h.reservedResult = &leasepb.Result{Code: leasepb.Code_RESERVED, Detail: r.Detail, BlockingLocks: l.reservedLocks(now, asks)}
+	if acquire != nil {
+		request.reservedResult = &leasepb.Result{
+			Code: leasepb.Code_RESERVED, Detail: r.Detail, BlockingLocks: l.reservedLocks(now, acquire),
+		}
 	}
-	if r.Transaction == nil {
-		return l.participant.barrierWaits.blockRequest(l, r.BlockingLocks[0], h)
+	if isBarrier := r.Transaction == nil; isBarrier {
+		return l.participant.barrierWaits.blockRequest(l, r.BlockingLocks[0], request)
 	}
-	return l.participant.blockRequest(now, lease.TransactionIDOf(r.Transaction), lease.IDFromBytes(r.Lease), h, cmd.GetForceRelease() != nil || cmd.GetRelease() != nil)
+	abort := cmd.GetForceRelease() != nil || cmd.GetRelease() != nil
+	return l.participant.blockRequest(
+		now, lease.TransactionIDOf(r.Transaction), lease.IDFromBytes(r.Lease), request, abort)
 }
 
 // reservedLocks returns the locks of an acquire that are reserved in this group by transactions.
@@ -175,21 +203,23 @@ func (l *shardLeader) reservedLocks(now time.Duration, a *leasepb.Acquire) (rese
 	return reserved
 }
 
-// renewLeases answers a keepalive. A quorum confirmed the leadership after the keepalive
+// renewLeases serves a keepalive. A quorum confirmed the leadership after the keepalive
 // arrived, so no other leader has ended a lease that is alive in this state (R5).
 func (l *shardLeader) renewLeases(now, received time.Duration, k *shardpb.KeepaliveQuery) *shardpb.Renewals {
-	answer := &shardpb.Renewals{}
+	renewals := &shardpb.Renewals{}
 	for id := range slices.Chunk(k.Leases, len(lease.ID{})) {
 		r := l.renewLease(now, received, lease.ID(id))
 		if r.Outcome == shardpb.Renewed_RENEWED && len(k.Locks) > 0 {
 			// A renewal never waits for an intent. That lock is left to a HeldLocksQuery.
 			r.Holdings, _ = l.shard.findHoldings(lease.ID(id), k.Locks, shardpb.Holding_HOLDING_UNKNOWN)
 		}
-		answer.Renewals = append(answer.Renewals, r)
+		renewals.Renewals = append(renewals.Renewals, r)
 	}
-	return answer
+	return renewals
 }
 
+// renewLease restarts the timer of a lease. It refuses if the leader has proposed the lease's Expire: that entry may
+// still commit, and would take the locks from a holder that was just promised more time (R6).
 func (l *shardLeader) renewLease(now, received time.Duration, id lease.ID) *shardpb.Renewal {
 	if l.isClosed() && lease.InRanges(l.shard.initialRanges, id.HomeHash()) {
 		return &shardpb.Renewal{Outcome: shardpb.Renewed_RENEWED_NOT_FOUND} // it was in a group that is lost
@@ -200,33 +230,34 @@ func (l *shardLeader) renewLease(now, received time.Duration, id lease.ID) *shar
 	if l.isFenced(id) {
 		return &shardpb.Renewal{Outcome: shardpb.Renewed_RENEWED_NOT_FOUND}
 	}
-	if tm := l.timers.leaseTimers.find(id); tm != nil && l.checkpoints.renewCheckpoint(tm) {
+	if timer := l.timers.leaseTimers.find(id); timer != nil && l.checkpoints.renewCheckpoint(timer) {
 		return &shardpb.Renewal{Outcome: shardpb.Renewed_RENEWED_EXPIRING}
 	}
-	tm := l.timers.leaseTimers.renewTimer(received, id)
+	timer := l.timers.leaseTimers.renewTimer(received, id)
 	switch {
-	case tm == nil:
+	case timer == nil:
 		return l.renewWithoutTimer(id)
-	case tm.heapIndex == firingIndex: // R6
+	case timer.heapIndex == firingIndex: // R6
 		return &shardpb.Renewal{Outcome: shardpb.Renewed_RENEWED_EXPIRING}
 	}
-	o := &shardpb.Renewal{TtlMs: tm.fullDuration.Milliseconds(), ExpiresInMs: l.validityMillis(now, tm)}
+	renewal := &shardpb.Renewal{TtlMs: timer.fullDuration.Milliseconds(), ExpiresInMs: l.validityMillis(now, timer)}
 	if l.shard.State.HasLostLocks() {
 		lost, count := l.shard.State.LostLocks(id)
-		o.Lost, o.LostCount = lost, int64(count)
+		renewal.Lost, renewal.LostCount = lost, int64(count)
 	}
-	return o
+	return renewal
 }
 
 // isFenced reports whether a restore has made a lease unrenewable (R26). Such a lease always has a timer.
 func (l *shardLeader) isFenced(id lease.ID) bool {
-	tm := l.timers.leaseTimers.find(id)
-	return tm != nil && tm.isFenced
+	timer := l.timers.leaseTimers.find(id)
+	return timer != nil && timer.isFenced
 }
 
-// changeTTL renews a lease and gives it another TTL. No answer that its holder got before
-// becomes wrong: the timer is never shortened, and the log has for how long the lease must
-// still live if that is longer than the new TTL. The answer is the lease.
+// changeTTL renews a lease and gives it another TTL. The reply is the lease.
+//
+// The holder relies on earlier responses, so none of them may become untrue. The timer is therefore never shortened.
+// If it has more time left than the new TTL, the entry records that time, so that the next leader honors it too.
 func (l *shardLeader) changeTTL(now, received time.Duration, q *shardpb.ChangeTTL) queryReply {
 	id, ttl := lease.IDFromBytes(q.Lease), time.Duration(q.TtlMs)*time.Millisecond
 	if l.isFenced(id) {
@@ -236,12 +267,13 @@ func (l *shardLeader) changeTTL(now, received time.Duration, q *shardpb.ChangeTT
 	if found && lease.IsLongTTL(v.TtlMs) != lease.IsLongTTL(q.TtlMs) {
 		return queryReply{err: errTTLChangesKind}
 	}
-	tm := l.timers.leaseTimers.find(id)
-	if tm != nil && (tm.isTTLChanging || l.checkpoints.renewCheckpoint(tm)) {
-		return queryReply{err: routing.ErrExpiring} // the next change must know what the answer to this one promises
+	timer := l.timers.leaseTimers.find(id)
+	if timer != nil && (timer.isTTLChanging || l.checkpoints.renewCheckpoint(timer)) {
+		// One change at a time: each must know what the response to the previous one has promised.
+		return queryReply{err: routing.ErrExpiring}
 	}
-	if tm != nil {
-		tm.fullDuration = min(tm.fullDuration, ttl) // for keepalives until the entry is applied
+	if timer != nil {
+		timer.fullDuration = min(timer.fullDuration, ttl) // for keepalives until the entry is applied
 	}
 	switch l.renewLease(now, received, id).Outcome {
 	case shardpb.Renewed_RENEWED_WRONG_GROUP:
@@ -252,37 +284,37 @@ func (l *shardLeader) changeTTL(now, received time.Duration, q *shardpb.ChangeTT
 	if !found || v.TtlMs == q.TtlMs {
 		return l.shard.readLease(now, &shardpb.LeaseQuery{Lease: q.Lease})
 	}
-	d := l.newPromise(routing.ErrLeaderChanged)
-	answer := func(err error) {
-		switch tm := l.timers.leaseTimers.find(id); {
+	promise := l.newPromise(routing.ErrLeaderChanged)
+	respond := func(err error) {
+		switch timer := l.timers.leaseTimers.find(id); {
 		case err != nil:
-			d.Settle(nil, err)
-		case tm != nil && tm.heapIndex == firingIndex:
-			d.Settle(nil, routing.ErrExpiring) // the Expire was proposed behind this entry
+			promise.Settle(nil, err)
+		case timer != nil && timer.heapIndex == firingIndex:
+			promise.Settle(nil, routing.ErrExpiring) // the Expire was proposed behind this entry
 		default:
-			l.shard.readLease(l.now, &shardpb.LeaseQuery{Lease: q.Lease}).settle(d)
+			l.shard.readLease(l.now, &shardpb.LeaseQuery{Lease: q.Lease}).settle(promise)
 		}
 	}
-	if tm == nil { // a one-shot lease that waits: nothing is promised
-		l.proposeChangeLease(id, ttl, 0, answer)
-		return queryReply{pending: d}
+	if timer == nil { // a one-shot lease that waits: nothing is promised
+		l.proposeChangeLease(id, ttl, 0, respond)
+		return queryReply{pending: promise}
 	}
-	l.proposeTTL(tm, ttl, l.timers.leaseTimers.remainingTime(now, tm), answer)
-	return queryReply{pending: d}
+	l.proposeTTL(timer, ttl, l.timers.leaseTimers.remainingTime(now, timer), respond)
+	return queryReply{pending: promise}
 }
 
 // proposeTTL proposes another TTL for a lease with a timer. promised is how long the lease must
-// still live because of earlier answers.
-func (l *shardLeader) proposeTTL(tm *leaderTimer[lease.ID], ttl, promised time.Duration, done func(error)) {
+// still live because of earlier responses.
+func (l *shardLeader) proposeTTL(timer *leaderTimer[lease.ID], ttl, promised time.Duration, done func(error)) {
 	if promised <= ttl {
 		promised = 0
 	}
-	tm.isTTLChanging = true
-	l.proposeChangeLease(tm.id, ttl, promised, func(err error) {
-		if v, found := l.shard.State.Lease(tm.id); err != nil && found {
-			tm.isTTLChanging, tm.fullDuration = false, time.Duration(v.TtlMs)*time.Millisecond
-			if timers := &l.timers.leaseTimers; timers.timersByID[tm.id] == tm {
-				timers.checkEarlier(tm, timers.nextCheck(tm)) // a checkpoint that came due meanwhile was skipped
+	timer.isTTLChanging = true
+	l.proposeChangeLease(timer.id, ttl, promised, func(err error) {
+		if v, found := l.shard.State.Lease(timer.id); err != nil && found { // the timer returns to the TTL in the log
+			timer.isTTLChanging, timer.fullDuration = false, time.Duration(v.TtlMs)*time.Millisecond
+			if timers := &l.timers.leaseTimers; timers.timersByID[timer.id] == timer {
+				timers.checkEarlier(timer, timers.nextCheck(timer)) // a checkpoint that came due meanwhile was skipped
 			}
 		}
 		done(err)

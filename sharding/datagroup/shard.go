@@ -44,10 +44,15 @@ type Config struct {
 	Host overload.Host
 }
 
-// Shard is the state machine of a data group on this node. It has the replicated state of
-// leases and locks, the recent events, and, while this replica leads, a shardLeader.
+// Shard is the state machine of a data group on this node. It joins the pure lease.State, which is the same on all
+// replicas, to what needs a clock or a caller.
 //
-// It belongs to the goroutine of its group. Other goroutines may read EventFeed and Metrics.
+// Every replica applies each entry to State, and records the events for watchers. A replica that leads also has a
+// shardLeader, which gets the outcome of each entry. It runs the timers, and keeps the calls of queued acquires open
+// until a later entry grants them. It never changes State itself: when a lease expires, it proposes a command
+// (CollectProposals), which returns through Apply on all replicas.
+//
+// A Shard belongs to the goroutine of its group. Other goroutines may read EventFeed and Metrics.
 type Shard struct {
 	id            consensus.GroupID
 	initialRanges []*leasepb.HashRange // the ranges that the group owns when its log begins
@@ -71,8 +76,8 @@ type Shard struct {
 	lastLedTerm uint64
 	// hasNewFormat is the result of HasNewFormat.
 	hasNewFormat bool
-	// checkedCommands are those that were decoded for a check and that Apply has not used yet, by the address of
-	// the entry's data, which never change.
+	// checkedCommands caches the commands that were decoded for a check, until Apply takes them. The key is the
+	// address of the entry's first byte. That is safe because the data of an entry never change.
 	checkedCommands map[*byte]*leasepb.Command
 	checkedBytes    int // of their entries
 	openScans       int // that Config.Host has not finished
@@ -80,7 +85,9 @@ type Shard struct {
 
 // NewShard returns the replica of a data group that has applied no entry. The first leader claims the
 // given ranges.
-func NewShard(id consensus.GroupID, ranges []*leasepb.HashRange, c Config, _ *ProcessLinks, r *routing.Requests) *Shard {
+func NewShard(
+	id consensus.GroupID, ranges []*leasepb.HashRange, c Config, _ *ProcessLinks, r *routing.Requests,
+) *Shard {
 	s := &Shard{id: id, initialRanges: ranges, config: c, requests: r, State: lease.New(), EventFeed: newEventFeed()}
 	s.policy = s.newOverloadPolicy()
 	s.checkedCommands = make(map[*byte]*leasepb.Command)
@@ -92,13 +99,15 @@ func NewShard(id consensus.GroupID, ranges []*leasepb.HashRange, c Config, _ *Pr
 	return s
 }
 
-// Bounds for Shard.checkedCommands. An entry that arrives twice or is replaced is never applied.
+// Bounds for Shard.checkedCommands. Without them it would leak, because Apply never takes an entry that has arrived
+// twice or was replaced by another leader.
 const (
 	maxCheckedCommands = 512
 	maxCheckedBytes    = 1 << 20
 )
 
-// CheckEntry implements consensus.StateMachine.
+// CheckEntry implements consensus.StateMachine. It keeps an entry that cannot be decoded out of the log, where it would
+// stop the replica after every restart.
 func (s *Shard) CheckEntry(data []byte) error {
 	cmd, err := lease.DecodeCommand(data)
 	if err != nil {
@@ -130,7 +139,7 @@ func (s *Shard) decodeProposal(data []byte) (*leasepb.Command, error) {
 	return cmd, err
 }
 
-// decodeEntry returns the command of an entry with data.
+// decodeEntry returns the command of an entry, and removes it from the cache. data must not be empty.
 func (s *Shard) decodeEntry(data []byte) (*leasepb.Command, error) {
 	if cmd := s.checkedCommands[&data[0]]; cmd != nil {
 		s.forgetDecoded(data)
@@ -145,20 +154,23 @@ func (s *Shard) forgetDecoded(data []byte) {
 	s.checkedBytes -= len(data)
 }
 
-// Apply implements consensus.StateMachine. On a leader its result is that of handleApplied,
-// otherwise a *leasepb.Result.
+// Apply implements consensus.StateMachine. On a leader, it returns the result of handleApplied, which may be one that
+// is still to come. On other replicas, it returns a *leasepb.Result, which is nil if no request waits for it.
 func (s *Shard) Apply(now time.Duration, e consensus.Entry) any {
 	cmd, err := s.decodeEntry(e.Data)
 	if err != nil {
 		panic(routing.UndecodableEntry(e.Index, err))
 	}
-	isFirst, format := !s.State.IsInitialized(), s.State.Format()
+	isFirst, formatBefore := !s.State.IsInitialized(), s.State.Format()
 	apply := s.State.Apply
 	if s.leader == nil && e.DropsResult {
 		apply = s.State.ApplyWithoutResult
 	}
 	outcome := apply(e.Index, e.Term, cmd)
-	s.hasNewFormat = s.hasNewFormat || !isFirst && s.State.Format() != format
+	isFormatRaised := s.State.Format() != formatBefore
+	if isFormatRaised && !isFirst {
+		s.hasNewFormat = true
+	}
 	for i := range outcome.Events {
 		s.EventFeed.recordEvent(now, &outcome.Events[i])
 	}
@@ -166,9 +178,9 @@ func (s *Shard) Apply(now time.Duration, e consensus.Entry) any {
 	if ranges := activatedRanges(cmd); outcome.ActiveRangesChanged && ranges != nil {
 		s.EventFeed.noteMovedRanges(ranges, s.State.Counter())
 	}
-	s.observeNamedLocks(e.Term, &outcome, isFirst || s.State.Format() != format)
+	s.observeNamedLocks(e.Term, &outcome, isFirst || isFormatRaised)
 	if s.leader == nil {
-		if outcome.Result != nil { // a lost leadership may still answer a request with it
+		if outcome.Result != nil { // a former leader may still return it to a client, but has no timers
 			markExpiriesUnknown(outcome.Result)
 		}
 		return outcome.Result
@@ -179,7 +191,8 @@ func (s *Shard) Apply(now time.Duration, e consensus.Entry) any {
 	return s.leader.handleApplied(now, e.ProposedAt, cmd, &outcome)
 }
 
-// StartLeading implements consensus.StateMachine.
+// StartLeading implements consensus.StateMachine. The new leader rebuilds its timers from State, and resumes the
+// transactions that earlier leaders have left open.
 func (s *Shard) StartLeading(now time.Duration, term uint64) {
 	s.leader = newShardLeader(s, now, term)
 	s.lastLedTerm = term
@@ -190,7 +203,8 @@ func (s *Shard) StartLeading(now time.Duration, term uint64) {
 	s.leader.participant.startResolvers()
 }
 
-// StopLeading implements consensus.StateMachine.
+// StopLeading implements consensus.StateMachine. It fails the requests that wait here, so that their senders look for
+// the next leader.
 func (s *Shard) StopLeading() {
 	s.places.forgetAll()
 	l := s.leader
@@ -200,7 +214,8 @@ func (s *Shard) StopLeading() {
 	l.failAllRequests()
 }
 
-// CollectProposals implements consensus.StateMachine.
+// CollectProposals implements consensus.StateMachine. It returns the commands that the leader's timers and transactions
+// need now, and when to call it again.
 func (s *Shard) CollectProposals(now, resumed time.Duration) (proposals []consensus.Proposal, wake time.Duration) {
 	if s.Metrics.statsOutdated {
 		s.Metrics.statsOutdated = false
@@ -232,24 +247,25 @@ type queryReply struct {
 }
 
 // settle passes the reply on to a promise, as soon as it is known.
-func (r queryReply) settle(d *routing.Promise) {
+func (r queryReply) settle(promise *routing.Promise) {
 	if r.pending != nil {
-		r.pending.Then(d.Settle)
+		r.pending.Then(promise.Settle)
 		return
 	}
-	d.Settle(r.message, r.err)
+	promise.Settle(r.message, r.err)
 }
 
 // Query implements consensus.StateMachine. Its result is for routing.ReplicaCall.Applied.
 func (s *Shard) Query(now, received time.Duration, query any) any {
-	r := s.answerQuery(now, received, query)
+	r := s.dispatchQuery(now, received, query)
 	if r.pending != nil {
 		return r.pending
 	}
 	return cmp.Or[any](r.err, r.message)
 }
 
-func (s *Shard) answerQuery(now, received time.Duration, query any) queryReply {
+// dispatchQuery calls the handler of a query. A handler may use s.leader, unless its query can be sent as a stale one.
+func (s *Shard) dispatchQuery(now, received time.Duration, query any) queryReply {
 	switch q := query.(type) {
 	case *shardpb.KeepaliveQuery:
 		return queryReply{message: s.leader.renewLeases(now, received, q)}
@@ -298,7 +314,8 @@ func (s *Shard) answerQuery(now, received time.Duration, query any) queryReply {
 	case *shardpb.TransactionsQuery:
 		return queryReply{message: s.leader.inFlight(now)}
 	case *shardpb.MembersQuery:
-		return queryReply{message: &shardpb.Members{Namespaces: uint64(s.State.Stats().Namespaces)}} // the caller adds the members
+		// The caller adds the members.
+		return queryReply{message: &shardpb.Members{Namespaces: uint64(s.State.Stats().Namespaces)}}
 	case *shardpb.CountQuery:
 		return queryReply{message: s.countInRanges(q)}
 	case *shardpb.ExportedChunkQuery:
@@ -318,7 +335,8 @@ func (s *Shard) Snapshot() consensus.Snapshot {
 // HasNewFormat implements consensus.StateMachine.
 func (s *Shard) HasNewFormat() bool { return s.hasNewFormat }
 
-// Restore implements consensus.StateMachine.
+// Restore implements consensus.StateMachine. It decodes a snapshot beside the goroutine of the group, so only install
+// may change the Shard.
 func (s *Shard) Restore(r io.Reader) (install func(), err error) {
 	state, err := lease.DecodeSnapshot(r)
 	if err != nil {
@@ -333,11 +351,13 @@ func (s *Shard) Restore(r io.Reader) (install func(), err error) {
 	}, nil
 }
 
-// ServeCommand proposes a command that another node has sent, and calls answered with the outcome.
+// ServeCommand proposes a command that another node has sent, and calls respond with the outcome.
 // g is this replica. The caller calls cancel when the sender no longer needs the response, or when the
 // link to the sender is lost.
-func (s *Shard) ServeCommand(g routing.GroupClient, command []byte, term uint64, answered func(answer proto.Message, err error)) (cancel func(linkLost bool)) {
-	c := &routing.ReplicaCall{Replica: g, Answered: answered}
+func (s *Shard) ServeCommand(
+	g routing.GroupClient, command []byte, term uint64, respond func(response proto.Message, err error),
+) (cancel func(linkLost bool)) {
+	c := &routing.ReplicaCall{Replica: g, Answered: respond}
 	g.Propose(consensus.Proposal{Data: s.WithPlace(command), RequiredTerm: term, Done: c.Applied})
 	return func(linkLost bool) {
 		c.Cancel(linkLost, func(r *leasepb.Result, isAbandoned bool) {

@@ -15,27 +15,36 @@ import (
 	"lockd/sharding/shardpb"
 )
 
-// Every request is answered at most five seconds after its wait: AnswerTimeout is for the
-// answer, and settleWithin for cancelling a queue entry if the answer did not come.
+// Every request completes at most five seconds after its wait. AnswerTimeout is the time for the leader's response.
+// If none arrives, cancelTimeout is the time for cancelling the request's entry in a queue.
 const (
 	AnswerTimeout = 3500 * time.Millisecond
-	settleWithin  = 1400 * time.Millisecond
+	cancelTimeout = 1400 * time.Millisecond
 	// GoneWithin is how long a queue entry is followed after its client has disconnected.
 	GoneWithin = 10 * time.Second
-	// maxRepeatDelay is how long after its wait a process relies on the group to remember a request
+	// maxRetryDelay is how long after its wait a process relies on the group to remember a request
 	// (R27). Only a pause of the process takes so long.
-	maxRepeatDelay = lease.KeyRetention / 2
+	maxRetryDelay = lease.KeyRetention / 2
 )
 
-// command is the job of a client's command. The group remembers its outcome under its Idempotency-Key
-// or its number, so the job sends it again until it is answered (R8, R27).
+// command is the job that has a client's command applied exactly once, although responses get lost and leaders change.
+//
+// The group remembers the outcome under the command's Idempotency-Key, or else under a number that this node gives it.
+// So the job can send the command again until it gets a response (R8, R27). Most commands need one send. An acquire
+// can need further steps, each of which is a state of retryTable:
+//
+//   - If its lease has its home in another group, it is registered there, and its grant is confirmed there (R29).
+//   - If its result is replayed, the grants in other groups are verified, because they may have been released since.
+//   - If it is abandoned, it is cancelled. Otherwise it could be granted to a client that never learns of it.
+//
+// buildRequest returns the message for the current state. handleResponse looks up the next state in the table.
 type command struct {
 	requests *Requests
 	cmd      *leasepb.Command
 	acquire  *leasepb.Acquire // of cmd, or nil
 	attempt  *leasepb.Attempt // the number of the request, and of its last send
-	waitEnd  time.Duration    // of acquire
-	// blockedSince is when a transaction was first in its way; 0: none was.
+	waitEnd  time.Duration    // when the wait of acquire is over
+	// blockedSince is when a transaction first blocked the command, or 0 if none has.
 	blockedSince time.Duration
 	state        state
 	sentTo       consensus.GroupID // of the last send
@@ -45,177 +54,185 @@ type command struct {
 	// cancel is the Cancel of the acquire, and cancelCause the error for an acquire that was never granted.
 	cancel      *leasepb.Command
 	cancelCause error
-	// unverifiedGrants are grants of a replayed result in other groups. Before the job answers, it
-	// asks these groups whether the lease still holds them.
+	// unverifiedGrants are grants of a replayed result in other groups. Before the job completes, it
+	// queries these groups whether the lease still holds them.
 	unverifiedGrants []*leasepb.Grant
 
 	result *leasepb.Result
 	err    error
 }
 
-func newCommand(c *Requests, cmd *leasepb.Command, began time.Duration) *command {
-	j := &command{
-		requests: c, cmd: cmd, acquire: cmd.GetAcquire(), attempt: c.NewAttempt(), waitEnd: began, state: sending,
+func newCommand(requests *Requests, cmd *leasepb.Command, now time.Duration) *command {
+	c := &command{
+		requests: requests, cmd: cmd, acquire: cmd.GetAcquire(), attempt: requests.NewAttempt(),
+		waitEnd: now, state: sending,
 	}
 	cmd.Format = max(cmd.Format, formats.Oldest)
 	if cmd.GetCancel() == nil {
-		cmd.Request = j.attempt
+		cmd.Request = c.attempt
 	}
-	if j.acquire != nil {
-		j.waitEnd += time.Duration(j.acquire.WaitMs) * time.Millisecond
-		j.acquire.Attempt = j.attempt
+	if c.acquire != nil {
+		c.waitEnd += time.Duration(c.acquire.WaitMs) * time.Millisecond
+		c.acquire.Attempt = c.attempt
 	}
-	return j
+	return c
 }
 
-// isNumbered tells whether the group remembers the outcome under the number of the request.
-func (j *command) isNumbered() bool { return j.cmd.Request != nil && j.cmd.Key == nil }
+// isNumbered reports whether the group remembers the outcome under the number of the request.
+func (c *command) isNumbered() bool { return c.cmd.Request != nil && c.cmd.Key == nil }
 
-// answer is the result of a command that is done, or its error.
-func (j *command) answer() (*leasepb.Result, error) {
-	if j.err != nil {
-		return nil, j.err
+// answer returns the result of a command that has completed, or its error.
+func (c *command) answer() (*leasepb.Result, error) {
+	if c.err != nil {
+		return nil, c.err
 	}
-	if err := lease.ResultError(j.result); err != nil {
+	if err := lease.ResultError(c.result); err != nil {
 		return nil, err
 	}
-	if j.acquire != nil {
-		j.order(j.result.Grants)
-		j.result.Attempt = j.attempt
+	if c.acquire != nil {
+		c.sortGrants(c.result.Grants)
+		c.result.Attempt = c.attempt
 	}
-	return j.result, nil
+	return c.result, nil
 }
 
-// order puts grants in the requested order. An attempt that waited with others of its
-// lease gets them in the order of the first.
-func (j *command) order(grants []*leasepb.Grant) {
-	asked := func(g *leasepb.Grant) int {
-		return slices.IndexFunc(j.acquire.Locks, func(l *leasepb.LockRequest) bool {
+// sortGrants puts grants in the order of the request. If several attempts of a lease waited together, the group
+// returns the grants to all of them in the order of the first.
+func (c *command) sortGrants(grants []*leasepb.Grant) {
+	position := func(g *leasepb.Grant) int {
+		return slices.IndexFunc(c.acquire.Locks, func(l *leasepb.LockRequest) bool {
 			return l.Namespace == g.Namespace && l.Lock == g.Lock
 		})
 	}
-	slices.SortStableFunc(grants, func(a, b *leasepb.Grant) int { return cmp.Compare(asked(a), asked(b)) })
+	slices.SortStableFunc(grants, func(a, b *leasepb.Grant) int { return cmp.Compare(position(a), position(b)) })
 }
 
-// buildRequest implements job.
-func (j *command) buildRequest(now time.Duration, t Target) Question {
-	switch j.state {
+// buildRequest implements job. It returns the message of the current state.
+func (c *command) buildRequest(now time.Duration, t Target) Question {
+	switch c.state {
 	case verifying:
-		namespaces := []string{j.unverifiedGrants[0].Namespace}
-		return Question{Query: &shardpb.RemoteLeaseQuery{Lease: j.result.Lease, Namespaces: namespaces}}
+		namespaces := []string{c.unverifiedGrants[0].Namespace}
+		return Question{Query: &shardpb.RemoteLeaseQuery{Lease: c.result.Lease, Namespaces: namespaces}}
 	case registering, registeringInDoubt:
-		register := lease.RegisterCommand(j.cmd, j.ticket)
-		register.Format = j.cmd.Format // the home group may not have applied an entry of this format yet
+		register := lease.RegisterCommand(c.cmd, c.ticket)
+		register.Format = c.cmd.Format // the home group may not have applied an entry of this format yet
 		return Question{Command: shardpb.MustMarshal(register)}
 	case confirming, confirmingInDoubt:
-		if j.earlyRead != nil {
-			return Question{awaited: &j.earlyRead.sideRequests}
+		if c.earlyRead != nil {
+			return Question{awaited: &c.earlyRead.sideRequests}
 		}
-		return Question{Query: &shardpb.ConfirmLeaseQuery{Lease: j.acquire.Lease, Grants: j.result.Grants}}
+		return Question{Query: &shardpb.ConfirmLeaseQuery{Lease: c.acquire.Lease, Grants: c.result.Grants}}
 	case cancelling, undoing:
-		return Question{Command: shardpb.MustMarshal(j.cancel)}
+		return Question{Command: shardpb.MustMarshal(c.cancel)}
 	}
-	j.prepareSend(now)
-	j.sentTo = t.Group
-	if j.attempt.SendCount == 1 && j.expectsRemoteLease(t.Group) {
-		j.earlyRead = j.requests.startEarlyRead(now, j.acquire)
+	return c.buildCommand(now, t.Group)
+}
+
+// buildCommand returns the client's command itself, for its first send or for a retry.
+func (c *command) buildCommand(now time.Duration, to consensus.GroupID) Question {
+	c.prepareSend(now)
+	c.sentTo = to
+	if c.attempt.SendCount == 1 && c.expectsRemoteLease(to) {
+		c.earlyRead = c.requests.startEarlyRead(now, c.acquire) // saves the confirmation a round trip
 	}
-	if j.isNumbered() && j.cmd.Heard == nil {
-		j.cmd.Heard = j.requests.session.takeHeard(t.Group)
+	if c.isNumbered() && c.cmd.Heard == nil {
+		c.cmd.Heard = c.requests.session.takeHeard(to) // acknowledges the outcomes of earlier commands
 	}
-	return Question{Command: shardpb.MustMarshal(j.cmd)}
+	return Question{Command: shardpb.MustMarshal(c.cmd)}
 }
 
 // expectsRemoteLease reports whether the result of a send to a group will probably need a confirmation.
-func (j *command) expectsRemoteLease(to consensus.GroupID) bool {
-	return j.acquire.GetForLockGroup() && j.acquire.Withdrawal == nil &&
-		j.requests.Topology().Ring.GroupForHash(j.leaseHash()) != to
+func (c *command) expectsRemoteLease(to consensus.GroupID) bool {
+	return c.acquire.GetForLockGroup() && c.acquire.Withdrawal == nil &&
+		c.requests.Topology().Ring.GroupForHash(c.leaseHash()) != to
 }
 
-// prepareSend gives the command the rest of its wait. Each send that may create a lease has a new id
-// for it, so that no lease returns after its end, however late a send arrives.
-func (j *command) prepareSend(now time.Duration) {
-	j.attempt.SendCount++
-	if j.acquire.GetWaitMs() > 0 {
-		left := j.waitEnd - now + time.Millisecond - 1 // rounded up
-		j.acquire.WaitMs = max(1, left.Milliseconds())
+// prepareSend updates the command for its next send. An acquire gets only the rest of its wait. Each send that may
+// create a lease has a new id for it: otherwise a delayed send could bring back a lease that has already expired.
+func (c *command) prepareSend(now time.Duration) {
+	c.attempt.SendCount++
+	if c.acquire.GetWaitMs() > 0 {
+		left := c.waitEnd - now + time.Millisecond - 1 // rounded up
+		c.acquire.WaitMs = max(1, left.Milliseconds())
 	}
-	if j.acquire.GetOneShot() != nil {
-		id := j.requests.NewLeaseID(j.acquire.Locks[0].Namespace)
-		j.acquire.Lease = id[:]
+	if c.acquire.GetOneShot() != nil {
+		id := c.requests.NewLeaseID(c.acquire.Locks[0].Namespace)
+		c.acquire.Lease = id[:]
 	}
-	if c := j.cmd.GetCreateLease(); c != nil && (len(c.Lease) == 0 || j.state == inDoubt) {
-		id := j.requests.NewLeaseID(c.Namespace)
-		c.Lease = id[:]
+	if create := c.cmd.GetCreateLease(); create != nil && (len(create.Lease) == 0 || c.state == inDoubt) {
+		id := c.requests.NewLeaseID(create.Namespace)
+		create.Lease = id[:]
 	}
 }
 
-// handleResponse implements job.
-func (j *command) handleResponse(now time.Duration, s *leaderSearch, r response) bool {
-	r = j.classify(now, r)
-	a := j.state.advance(now, s, r)
-	j.err = r.errorFor(a)
-	switch a {
+// handleResponse implements job. It carries out the part of an action that needs the data of the command.
+func (c *command) handleResponse(now time.Duration, search *leaderSearch, r response) bool {
+	r = c.classify(now, r)
+	act := c.state.advance(now, search, r)
+	c.err = r.errorFor(act)
+	switch act {
 	case acknowledge:
-		j.acknowledge()
+		c.acknowledge()
 	case failOver:
-		s.patience = j.waitEnd
+		search.patience = c.waitEnd
 	case register:
-		j.earlyRead = nil // Register can start the TTL of a one-shot lease
-		s.moveTo(j.leaseHash())
+		c.earlyRead = nil // Register can start the TTL of a one-shot lease
+		search.moveTo(c.leaseHash())
 	case sendRegistered:
-		if !j.acquire.ForLockGroup { // the home group has refused the key, so the registration has no ticket (R29)
-			j.acquire.ForLockGroup, j.acquire.Registration = true, nil
+		if !c.acquire.ForLockGroup { // the home group has refused the key, so the registration has no ticket (R29)
+			c.acquire.ForLockGroup, c.acquire.Registration = true, nil
 		}
-		s.moveTo(lease.KeyHomeHash(j.cmd))
+		search.moveTo(lease.KeyHomeHash(c.cmd))
 	case sendHome:
-		j.acquire.ForLockGroup, j.acquire.Registration = false, nil
-		s.moveTo(j.leaseHash())
+		c.acquire.ForLockGroup, c.acquire.Registration = false, nil
+		search.moveTo(c.leaseHash())
 	case confirmLease:
-		s.moveTo(j.leaseHash())
-		s.deadline = min(s.deadline, now+AnswerTimeout) // the lease must not occupy the locks for the rest of its wait
+		search.moveTo(c.leaseHash())
+		// The locks are granted, and an unconfirmed lease must not occupy them for the rest of its wait.
+		search.deadline = min(search.deadline, now+AnswerTimeout)
 	case verifyGrants:
-		s.moveTo(lease.HashNamespace(j.unverifiedGrants[0].Namespace))
-	case takeBack:
-		if !j.beginCancel(now, s, r) {
-			j.state = finished
+		search.moveTo(lease.HashNamespace(c.unverifiedGrants[0].Namespace))
+	case revokeGrant:
+		if !c.beginCancel(now, search, r) {
+			c.state = finished
 		}
 	case cancelAcquire:
-		if !j.beginCancel(now, s, r) {
-			j.state, j.err = finished, api.ErrOutcomeUnknown
+		if !c.beginCancel(now, search, r) {
+			c.state, c.err = finished, api.ErrOutcomeUnknown
 		}
 	case detach:
-		j.cancelInBackground(now)
+		c.cancelInBackground(now)
 	}
-	return j.state == finished
+	return c.state == finished
 }
 
 // acknowledge lets the group forget the outcome of a numbered command.
-func (j *command) acknowledge() {
-	if j.isNumbered() {
-		heard := &leasepb.HeardRequest{Id: j.attempt.Id, HomeHash: lease.KeyHomeHash(j.cmd)}
-		j.requests.session.addHeard(j.sentTo, heard)
+func (c *command) acknowledge() {
+	if c.isNumbered() {
+		heard := &leasepb.HeardRequest{Id: c.attempt.Id, HomeHash: lease.KeyHomeHash(c.cmd)}
+		c.requests.session.addHeard(c.sentTo, heard)
 	}
 }
 
 // leaseHash returns the hash of the home namespace of an acquire's lease.
-func (j *command) leaseHash() uint64 { return lease.IDFromBytes(j.acquire.Lease).HomeHash() }
+func (c *command) leaseHash() uint64 { return lease.IDFromBytes(c.acquire.Lease).HomeHash() }
 
-// WaitsForTransaction tells whether the sender of a command wants to wait for the end of a
+// WaitsForTransaction reports whether the sender of a command wants to wait for the end of a
 // transaction that blocks it.
 func WaitsForTransaction(cmd *leasepb.Command) bool {
 	switch op := cmd.Op.(type) {
 	case *leasepb.Command_Release:
-		return op.Release.Multi || op.Release.WaitForIntents // other senders first ask the home group to abort it
+		// Other senders first have the home group abort the transaction.
+		return op.Release.Multi || op.Release.WaitForIntents
 	case *leasepb.Command_Prepare:
 		return op.Prepare.WaitForIntents
 	}
 	return true
 }
 
-// homeOf returns the hash of the namespace to which a command goes first. several tells
-// that the command may concern other groups too.
-func homeOf(ring *ring.Ring, cmd *leasepb.Command) (hash uint64, several bool) {
+// homeOf returns the hash of the namespace to which a command goes first, and whether the command may concern other
+// groups too.
+func homeOf(ring *ring.Ring, cmd *leasepb.Command) (hash uint64, maySpanGroups bool) {
 	switch op := cmd.Op.(type) {
 	case *leasepb.Command_CreateLease:
 		return lease.HashNamespace(op.CreateLease.Namespace), false
@@ -227,9 +244,11 @@ func homeOf(ring *ring.Ring, cmd *leasepb.Command) (hash uint64, several bool) {
 	case *leasepb.Command_Release:
 		home := lease.IDFromBytes(op.Release.Lease).HomeHash()
 		for _, l := range op.Release.Locks {
-			several = several || ring.GroupForHash(lease.HashNamespace(l.Namespace)) != ring.GroupForHash(home)
+			if ring.GroupForHash(lease.HashNamespace(l.Namespace)) != ring.GroupForHash(home) {
+				maySpanGroups = true
+			}
 		}
-		return home, several || len(op.Release.Locks) == 0
+		return home, maySpanGroups || len(op.Release.Locks) == 0
 	case *leasepb.Command_EndLease:
 		return lease.IDFromBytes(op.EndLease.Lease).HomeHash(), false
 	case *leasepb.Command_Cancel:

@@ -37,7 +37,7 @@ func (j *command) beginCancel(now time.Duration, s *leaderSearch, r response) bo
 		cancel.UnclaimedKey, j.cancel.Request = j.result.NewKey, nil
 	}
 	j.cancelCause = cmp.Or(r.err, api.ErrOutcomeUnknown)
-	within := settleWithin
+	within := cancelTimeout
 	if r.hasClientLeft {
 		within = GoneWithin
 	}
@@ -48,13 +48,13 @@ func (j *command) beginCancel(now time.Duration, s *leaderSearch, r response) bo
 // cancelInBackground continues to send the Cancel of a one-shot acquire after its client's request has ended. Nobody
 // has the secret of that lease, so nobody else could release its locks before it expires (R13).
 func (j *command) cancelInBackground(now time.Duration) {
-	if j.acquire.OneShot == nil || now >= j.waitEnd+maxRepeatDelay {
+	if j.acquire.OneShot == nil || now >= j.waitEnd+maxRetryDelay {
 		return
 	}
 	background := *j
 	background.state = undoing
 	hash := lease.KeyHomeHash(j.cmd)
 	request := j.requests.NewRequestByHash(hash, &background)
-	request.search.beginFinalStep(hash, now+maxRepeatDelay)
+	request.search.beginFinalStep(hash, now+maxRetryDelay)
 	j.requests.Dispatch(request, func(error) {}) // if it fails, the lease expires
 }

@@ -169,7 +169,7 @@ func (j *command) classifyCancel(now time.Duration, r response) response {
 	switch {
 	case applied.GetCode() == leasepb.Code_RESERVED || len(applied.GetGrants()) > 0:
 		return r.as(lost, ErrLeaderChanged) // a leader would have continued the Cancel
-	case applied.GetCancelled() && now < j.waitEnd+maxRepeatDelay:
+	case applied.GetCancelled() && now < j.waitEnd+maxRetryDelay:
 		return r.as(result, j.cancelCause)
 	}
 	return r.as(ambiguous, nil)

@@ -8,23 +8,29 @@ import (
 	"lockd/consensus"
 )
 
-// LeaderRequest is a request on its way to the leader of a group. It chooses the node to
-// ask, interprets the answers, and decides whether to ask again and when to give up. It is a
-// plain value: its RequestRunner calls Step with each event and carries out the returned
-// action. The runner abandons unanswered questions only when the request ends: by then, the
-// request has cancelled its queue entry itself. Work that runs beside the request, or outlives
-// it, is started through Requests.Dispatch.
+// LeaderRequest is a request on its way to the leader of a group. It chooses the node to send to, interprets the
+// responses, and decides whether to retry and when to give up.
+//
+// It consists of a leaderSearch, which knows where to send and for how long, and a job, which knows what to send. It
+// does no I/O and has no clock. Its RequestRunner drives it in a loop:
+//
+//  1. The runner calls Step with an event: a response, a cancellation, or just the time.
+//  2. Step returns an action: send the Question, wait for a leader, continue with another group, or finish.
+//  3. The runner carries out the action, and waits for the next event, at most until RequestAction.Until.
+//
+// The runner gives up open calls only when the request is done. By then, the request has cancelled its queue entry
+// itself. Work that runs beside the request, or outlives it, is started through Requests.Dispatch.
 //
 // A LeaderRequest is used by one goroutine at a time.
 type LeaderRequest struct {
 	search     leaderSearch
 	job        job
-	waits      bool // it ends when this node stops
+	waits      bool // it is abandoned when this node stops
 	isCallOpen bool // target has the request and has not responded
 	target     Target
 }
 
-// job is the content of a LeaderRequest.
+// job is the content of a LeaderRequest: the messages to send, and the meaning of their responses.
 type job interface {
 	// buildRequest returns the command or query for a target. It is called before every send.
 	buildRequest(now time.Duration, t Target) Question
@@ -42,31 +48,31 @@ type divisibleJob interface {
 
 // delegatingJob is a job that leaves some of its work to sideRequests.
 type delegatingJob interface {
-	// needsLeader reports whether the next question is for a leader, as opposed to a wait for those requests.
+	// needsLeader reports whether the next message is for a leader, as opposed to a wait for those requests.
 	needsLeader() bool
 }
 
 // RequestEvent is an event for a LeaderRequest. The zero value says that time has passed,
 // that the status of the group has changed, or that the request begins.
 type RequestEvent struct {
-	// Answered: the question asked last has its answer.
+	// Answered is set if the last Question has got its response, which is Answer or Err.
 	Answered bool
 	Answer   proto.Message
 	Err      error
-	// Gone, if not nil, is the reason why the answer is no longer needed.
+	// Gone, if not nil, is the reason why the response is no longer needed.
 	Gone error
-	// Stopping: this node is about to stop.
+	// Stopping is set if this node is about to stop.
 	Stopping bool
-	call     *Call // of the answer, if a RequestRunner has sent the question
+	call     *Call // that has got the response, if a RequestRunner has made it
 }
 
 // RequestAction tells the runner of a LeaderRequest how to continue.
 type RequestAction struct {
-	Done bool // the request has ended
+	Done bool // the request has completed
 	// Moved: the request continues with another group. Call Step with the status of that
 	// group.
 	Moved bool
-	// Ask: send the question of the request to its target.
+	// Ask: send the request's Question to its target.
 	Ask bool
 	// Seek: the request waits for a leader. Call Step when the status of the group
 	// changes.
@@ -77,74 +83,84 @@ type RequestAction struct {
 
 // Group returns the group to which the request goes now. Step changes it when it returns
 // an action with Moved.
-func (e *LeaderRequest) Group() consensus.GroupID { return e.search.group }
+func (lr *LeaderRequest) Group() consensus.GroupID { return lr.search.group }
 
 // WaitForLeader lets the request look for a leader until a time, if that is later than usual.
-func (e *LeaderRequest) WaitForLeader(until time.Duration) { e.search.patience = until }
+func (lr *LeaderRequest) WaitForLeader(until time.Duration) { lr.search.patience = until }
 
-// Question returns the question for the target that Step has chosen.
-func (e *LeaderRequest) Question(now time.Duration) Question {
-	return e.job.buildRequest(now, e.target)
+// Question returns the command or query for the target that Step has chosen. Call it once for each send.
+func (lr *LeaderRequest) Question(now time.Duration) Question {
+	return lr.job.buildRequest(now, lr.target)
 }
 
-// Waits tells whether the request can wait for long, so that it ends when this node stops.
-func (e *LeaderRequest) Waits() bool { return e.waits }
+// Waits reports whether the request can wait for long. Such a request is abandoned when this node stops.
+func (lr *LeaderRequest) Waits() bool { return lr.waits }
 
-// Step handles an event. st is the status of the group as this node knows it.
-func (e *LeaderRequest) Step(now time.Duration, st consensus.ReplicaStatus, ev RequestEvent) RequestAction {
-	group := e.search.group
+// Step handles an event, and returns what to do next. st is the status of the group as this node knows it.
+func (lr *LeaderRequest) Step(now time.Duration, st consensus.ReplicaStatus, ev RequestEvent) RequestAction {
+	group := lr.search.group
 	switch {
-	case ev.Answered && e.isCallOpen:
-		e.isCallOpen = false
-		if e.job.handleResponse(now, &e.search, newResponse(e.target, ev.Answer, ev.Err)) {
+	case ev.Answered && lr.isCallOpen:
+		lr.isCallOpen = false
+		if lr.job.handleResponse(now, &lr.search, newResponse(lr.target, ev.Answer, ev.Err)) {
 			return RequestAction{Done: true}
 		}
-	case ev.Gone != nil && !e.search.isFinalStep:
-		return e.abandon(now, st, response{err: ev.Gone, hasClientLeft: true})
-	case ev.Stopping && e.waits && !e.search.isFinalStep:
-		return e.abandon(now, st, response{err: ErrStopping})
+	case ev.Gone != nil && !lr.search.isFinalStep:
+		return lr.abandon(now, st, response{err: ev.Gone, hasClientLeft: true})
+	case ev.Stopping && lr.waits && !lr.search.isFinalStep:
+		return lr.abandon(now, st, response{err: ErrStopping})
 	}
-	if e.isCallOpen {
-		if now < e.search.deadline {
-			return RequestAction{Until: e.search.deadline}
+	if lr.isCallOpen {
+		if now < lr.search.deadline {
+			return RequestAction{Until: lr.search.deadline}
 		}
-		return e.abandon(now, st, response{err: ErrNoAnswer})
+		return lr.abandon(now, st, response{err: ErrNoAnswer})
 	}
-	if j, ok := e.job.(divisibleJob); ok && j.hasMoved() {
-		return RequestAction{Done: true}
-	}
-	if j, ok := e.job.(delegatingJob); ok && !j.needsLeader() {
-		e.isCallOpen, e.target = true, Target{}
-		return RequestAction{Ask: true, Until: e.search.deadline}
-	}
-	e.search.reroute()
-	if e.search.group != group {
-		return RequestAction{Moved: true}
-	}
-	t, again, err := e.search.nextTarget(now, st)
-	switch {
-	case err != nil:
-		return e.abandon(now, st, response{err: err})
-	case now > e.search.deadline+maxRepeatDelay:
-		return e.abandon(now, st, response{err: ErrNoAnswer})
-	case t.Node == 0 && e.isCutOffRenewal():
-		return e.abandon(now, st, response{err: errCutOff})
-	case t.Node == 0:
-		return RequestAction{Seek: true, Until: again}
-	}
-	e.isCallOpen, e.target = true, t
-	return RequestAction{Ask: true, Until: e.search.deadline}
+	return lr.planSend(now, st, group)
 }
 
-// abandon ends the request without a response, unless its job has a final step.
-func (e *LeaderRequest) abandon(now time.Duration, st consensus.ReplicaStatus, r response) RequestAction {
-	r.kind = abandoned
-	if e.isCallOpen {
-		r.kind = interrupted
-	}
-	e.isCallOpen = false
-	if e.job.handleResponse(now, &e.search, r) {
+// planSend returns the next action of a request that has no open call. st is the status of group, which the request
+// may have left while it handled the last response.
+func (lr *LeaderRequest) planSend(
+	now time.Duration, st consensus.ReplicaStatus, group consensus.GroupID,
+) RequestAction {
+	if j, ok := lr.job.(divisibleJob); ok && j.hasMoved() {
 		return RequestAction{Done: true}
 	}
-	return e.Step(now, st, RequestEvent{})
+	if j, ok := lr.job.(delegatingJob); ok && !j.needsLeader() {
+		lr.isCallOpen, lr.target = true, Target{}
+		return RequestAction{Ask: true, Until: lr.search.deadline}
+	}
+	lr.search.reroute()
+	if lr.search.group != group {
+		return RequestAction{Moved: true}
+	}
+	target, retryAt, err := lr.search.nextTarget(now, st)
+	switch {
+	case err != nil:
+		return lr.abandon(now, st, response{err: err})
+	case now > lr.search.deadline+maxRetryDelay:
+		// The process was paused. The group may have forgotten the outcome, and would apply a retry again (R27).
+		return lr.abandon(now, st, response{err: ErrNoAnswer})
+	case target.Node == 0 && lr.isCutOffRenewal():
+		return lr.abandon(now, st, response{err: errCutOff})
+	case target.Node == 0:
+		return RequestAction{Seek: true, Until: retryAt}
+	}
+	lr.isCallOpen, lr.target = true, target
+	return RequestAction{Ask: true, Until: lr.search.deadline}
+}
+
+// abandon stops waiting for a response. That completes the request, unless its job has a final step, such as the
+// Cancel of an acquire.
+func (lr *LeaderRequest) abandon(now time.Duration, st consensus.ReplicaStatus, r response) RequestAction {
+	r.kind = abandoned
+	if lr.isCallOpen {
+		r.kind = interrupted
+	}
+	lr.isCallOpen = false
+	if lr.job.handleResponse(now, &lr.search, r) {
+		return RequestAction{Done: true}
+	}
+	return lr.Step(now, st, RequestEvent{})
 }

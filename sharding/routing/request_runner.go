@@ -9,17 +9,21 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"lockd/api"
+	"lockd/consensus"
 )
 
-// RequestRunner carries out leader requests, one after the other: it finds the group, sends
-// the questions, and passes the answers and the time on. It has no goroutine. It continues
-// on the goroutine that delivers an event, so that a request does not wait for another
-// goroutine to wake up.
+// RequestRunner does the I/O of leader requests, one request after the other. It finds the group, sends the messages,
+// and passes the responses and the time to LeaderRequest.Step.
+//
+// It has no goroutine of its own, so that a request never waits for one to wake up. Events come from the goroutines of
+// groups, connections, timers and callers, and all enter through Tell. The first goroutine to arrive sets isBusy, and
+// handles events until none is left. Others only queue theirs and return. So Step is never called concurrently, and
+// a response that arrives from within its own send neither recurses nor deadlocks.
 type RequestRunner struct {
 	requests *Requests
 	done     func(error)
 	ended    chan error // receives the argument of done, in a runner of RunAndWait
-	timer    Timer      // nil until the first question
+	timer    Timer      // nil until a request has had to wait
 
 	mu      sync.Mutex
 	request *LeaderRequest // nil if none runs
@@ -27,10 +31,10 @@ type RequestRunner struct {
 	isBusy  bool           // a goroutine handles events
 
 	// Only the goroutine that has set isBusy uses the fields below.
-	group      GroupView
-	unwatch    func()  // ends the call when the group's status changes; may be nil
-	unanswered []*Call // the answer to the last one counts
-	spare      *Call   // was answered, and can be used again
+	group     GroupView
+	unwatch   func()  // stops watching the status of the group; may be nil
+	openCalls []*Call // without a response, oldest first; only the response to the last one counts
+	spare     *Call   // has got its response, and can be reused
 }
 
 // Timer is a *time.Timer with a function.
@@ -39,18 +43,17 @@ type Timer interface {
 	Stop() bool
 }
 
-// NewRunner returns a runner that calls done each time that a request has ended. The error
-// tells that the request could not start or has lost its group; all other errors belong to
-// the request's job. done can be called on any goroutine, and before Start returns.
+// NewRunner returns a runner that calls done each time that a request has completed. done gets an error only if the
+// request could not start or has lost its group. All other errors belong to the request's job. done can be called on
+// any goroutine, and before Start returns.
 func (c *Requests) NewRunner(done func(error)) *RequestRunner {
 	return &RequestRunner{requests: c, done: done}
 }
 
-// Run runs a request that nobody waits for on a goroutine. cancel tells that its answer is
-// not needed any more.
-func (c *Requests) Run(e *LeaderRequest, done func(error)) (cancel func()) {
+// Run starts a request without blocking. cancel notifies the request that its response is no longer needed.
+func (c *Requests) Run(request *LeaderRequest, done func(error)) (cancel func()) {
 	r := c.NewRunner(done)
-	r.Start(e)
+	r.Start(request)
 	return func() { r.Tell(RequestEvent{Gone: context.Canceled}) }
 }
 
@@ -58,14 +61,14 @@ func (c *Requests) Run(e *LeaderRequest, done func(error)) (cancel func()) {
 //
 // If ctx is cancelled or stopping is closed, the request is notified once, and RunAndWait continues to wait: only the
 // request can find out whether it had an effect.
-func (c *Requests) RunAndWait(ctx context.Context, e *LeaderRequest, stopping <-chan struct{}) error {
+func (c *Requests) RunAndWait(ctx context.Context, request *LeaderRequest, stopping <-chan struct{}) error {
 	r, ok := c.idleRunners.Get().(*RequestRunner)
 	if !ok {
 		ended := make(chan error, 1)
 		r = c.NewRunner(func(err error) { ended <- err })
 		r.ended = ended
 	}
-	r.Start(e)
+	r.Start(request)
 	gone := ctx.Done()
 	for {
 		select {
@@ -82,17 +85,18 @@ func (c *Requests) RunAndWait(ctx context.Context, e *LeaderRequest, stopping <-
 	}
 }
 
-// Start begins a request. The one before must have ended.
-func (r *RequestRunner) Start(e *LeaderRequest) {
+// Start begins a request. The previous one must have completed.
+func (r *RequestRunner) Start(request *LeaderRequest) {
 	r.mu.Lock()
-	r.request = e
+	r.request = request
 	r.mu.Unlock()
 	r.wake()
 }
 
+// wake makes the request look at the time and at the status of its group.
 func (r *RequestRunner) wake() { r.Tell(RequestEvent{}) }
 
-// Tell passes an event to the request, unless it has ended. The event is handled on this
+// Tell passes an event to the request, unless it has completed. The event is handled on this
 // goroutine, or on the one that is busy with the request.
 func (r *RequestRunner) Tell(ev RequestEvent) {
 	r.mu.Lock()
@@ -106,30 +110,30 @@ func (r *RequestRunner) Tell(ev RequestEvent) {
 		return
 	}
 	r.isBusy = true
-	var hasEnded bool
+	var isDone bool
 	var err error
-	for !hasEnded && len(r.events) > 0 {
+	for !isDone && len(r.events) > 0 {
 		ev = r.events[0]
 		r.events = slices.Delete(r.events, 0, 1)
 		r.mu.Unlock()
-		if hasEnded, err = r.handle(ev); hasEnded {
+		if isDone, err = r.handle(ev); isDone {
 			r.giveUpCalls()
 		}
 		r.mu.Lock()
 	}
 	r.isBusy = false
-	if hasEnded {
+	if isDone {
 		r.request, r.events = nil, slices.Delete(r.events, 0, len(r.events))
 	}
 	r.mu.Unlock()
-	if hasEnded {
-		r.done(err) // the last step: the next request may start at once
+	if isDone {
+		r.done(err) // comes last, because it may start the next request on this runner
 	}
 }
 
-// handle gives an event to the request and carries out what it asks for.
-func (r *RequestRunner) handle(ev RequestEvent) (hasEnded bool, err error) {
-	if ev.call != nil && !r.takeAnswer(ev.call) {
+// handle passes an event to the request, and carries out the action that the request returns.
+func (r *RequestRunner) handle(ev RequestEvent) (isDone bool, err error) {
+	if ev.call != nil && !r.closeCall(ev.call) {
 		return false, nil
 	}
 	if r.unwatch != nil {
@@ -142,7 +146,7 @@ func (r *RequestRunner) handle(ev RequestEvent) (hasEnded bool, err error) {
 	case isClosed:
 		return true, api.ErrOutcomeUnknown
 	}
-	err = ErrNotStarted
+	err = ErrNotStarted // the outcome if the group is not found
 	for {
 		// This node's replica can have started or stopped meanwhile. The status of a stopped
 		// replica names its last known leader forever.
@@ -159,56 +163,68 @@ func (r *RequestRunner) handle(ev RequestEvent) (hasEnded bool, err error) {
 		case action.Done:
 			return true, nil
 		case action.Moved:
-			r.group, ev, err = nil, RequestEvent{}, api.ErrOutcomeUnknown // the earlier group may have applied the request
+			r.group, ev = nil, RequestEvent{}
+			err = api.ErrOutcomeUnknown // the earlier group may have applied the request
 			continue
 		case action.Ask:
-			r.ask(now)
+			r.send(now)
 		case action.Seek:
-			r.unwatch = r.group.OnStatusChange(r.wake)
-			if !r.group.Status().Equal(status) {
-				r.wake() // it has changed before the call
-			}
+			r.watchStatus(status)
 		}
-		if r.timer == nil {
-			r.timer = r.requests.AfterFunc(action.Until-now, r.wake)
-		} else {
-			r.timer.Reset(action.Until - now)
-		}
+		r.wakeAfter(action.Until - now)
 		return false, nil
 	}
 }
 
-func (r *RequestRunner) ask(now time.Duration) {
+// watchStatus wakes the request when the status of its group is no longer the one that it has seen.
+func (r *RequestRunner) watchStatus(seen consensus.ReplicaStatus) {
+	r.unwatch = r.group.OnStatusChange(r.wake)
+	if !r.group.Status().Equal(seen) {
+		r.wake() // it changed before the watch began
+	}
+}
+
+func (r *RequestRunner) wakeAfter(d time.Duration) {
+	if r.timer == nil {
+		r.timer = r.requests.AfterFunc(d, r.wake)
+		return
+	}
+	r.timer.Reset(d)
+}
+
+// send sends the next message of the request. Its response returns as an event.
+func (r *RequestRunner) send(now time.Duration) {
 	c := r.spare
-	if r.spare = nil; c == nil {
-		c = NewCall(func(answer proto.Message, err error) {
-			r.Tell(RequestEvent{Answered: true, Answer: answer, Err: err, call: c})
+	r.spare = nil
+	if c == nil {
+		c = NewCall(func(response proto.Message, err error) {
+			r.Tell(RequestEvent{Answered: true, Answer: response, Err: err, call: c})
 		})
 	}
-	r.unanswered = append(r.unanswered, c)
+	r.openCalls = append(r.openCalls, c)
 	replica, _ := r.group.(GroupClient) // a RemoteGroup never names a local target
 	c.Ask(now, replica, r.requests.Peers, r.request)
 }
 
-// takeAnswer notes that a call has its answer, and tells whether the answer counts.
-func (r *RequestRunner) takeAnswer(c *Call) bool {
-	i := slices.Index(r.unanswered, c)
+// closeCall notes that a call has got its response, and reports whether the request still waits for it. A late
+// response to an earlier call must not pass for the response to the current one.
+func (r *RequestRunner) closeCall(c *Call) bool {
+	i := slices.Index(r.openCalls, c)
 	if i < 0 {
 		return false // it is from an earlier request
 	}
-	r.unanswered = slices.Delete(r.unanswered, i, i+1)
+	r.openCalls = slices.Delete(r.openCalls, i, i+1)
 	c.Reset()
 	r.spare = c
-	return i == len(r.unanswered)
+	return i == len(r.openCalls)
 }
 
-// giveUpCalls ends a request. Calls without an answer are not used again, because it can
-// still come.
+// giveUpCalls cleans up after a request. Its open calls are not reused, because their responses can still arrive.
 func (r *RequestRunner) giveUpCalls() {
-	for _, c := range r.unanswered {
+	for _, c := range r.openCalls {
 		c.GiveUp()
 	}
-	r.group, r.unanswered = nil, slices.Delete(r.unanswered, 0, len(r.unanswered))
+	r.group, r.openCalls = nil, slices.Delete(r.openCalls, 0, len(r.openCalls))
 	if r.timer != nil {
 		r.timer.Stop()
 	}

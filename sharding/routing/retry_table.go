@@ -10,6 +10,11 @@ import (
 // This file decides what a request does with each response: retry, complete, report "certainly not done" or report
 // "unknown" (R20). Nothing else in the package does. A job only classifies its responses (response.go) and carries out
 // the actions that need its data.
+//
+// A row of retryTable reads: in one of these states, on one of these kinds of response, take this action and enter this
+// state. The states exist to remember one fact: whether an earlier send may have had an effect. An overloaded leader,
+// for example, fails a request that is sending. The same response only makes a request that is inDoubt retry, because
+// "not done" could be untrue, and would leave a lock with a holder that does not know of it.
 
 // state is what a request is sending, and what its earlier sends may have done.
 type state uint8
@@ -71,8 +76,8 @@ const (
 	sendHome
 	// confirmLease reads the lease at its home.
 	confirmLease
-	// takeBack cancels a grant whose lease has ended. A client with a key gets its refusal immediately.
-	takeBack
+	// revokeGrant cancels a grant whose lease has ended. A client with a key gets its refusal immediately.
+	revokeGrant
 	// verifyGrants continues with the next group whose grants are not verified.
 	verifyGrants
 	// readNow replaces a blocking query with one that returns immediately.
@@ -142,7 +147,7 @@ var retryTable = []struct {
 	// The group must remember the outcome until the read has succeeded, because the Cancel needs it.
 	{in{confirming}, on{result}, acknowledge, finished},
 	{in{confirmingInDoubt}, on{result}, complete, finished},
-	{in{confirming, confirmingInDoubt}, on{leaseEnded}, takeBack, undoing},
+	{in{confirming, confirmingInDoubt}, on{leaseEnded}, revokeGrant, undoing},
 	{in{confirming, confirmingInDoubt}, on{unconfirmed}, resend, unchanged},
 	{in{confirming, confirmingInDoubt}, on{wrongGroup}, followMove, unchanged},
 	{in{confirming, confirmingInDoubt}, on{notApplied, unsupported, overloaded, unblocked}, findLeader, unchanged},
@@ -210,6 +215,7 @@ var retryTable = []struct {
 	},
 }
 
+// transition is the right half of a row of retryTable.
 type transition struct {
 	action action
 	next   state
