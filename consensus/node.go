@@ -73,10 +73,11 @@ type Config struct {
 	// transport.Handler.ReceiveRequest describes.
 	ServeRequest func(from transport.Hello, payload []byte, reply func([]byte)) (cancel func(linkLost bool))
 	// AnswerJoinRequest answers a process that calls SendJoinRequest, and returns when
-	// ctx ends. An error that wraps ErrUnreachable means certainly not done, and one that
-	// wraps ErrLinkLost that the outcome is unknown; any other error is a refusal, and
-	// the process gets its text. It must refuse a name that from does not prove. It may be
-	// called before Open returns. If it is nil, all processes are refused.
+	// ctx ends. An error of transport.Postponef makes the process retry later, as does one
+	// that wraps ErrUnreachable. One that wraps ErrLinkLost means that the outcome is unknown.
+	// Any other error is a refusal, and the process gets its text. It must refuse a name that
+	// from does not prove. It may be called before Open returns. If it is nil, all processes
+	// are refused.
 	AnswerJoinRequest func(ctx context.Context, from transport.PeerIdentity, payload []byte) ([]byte, error)
 	// PeerConnected and PeerDisconnected, if set, are called when another process becomes able or
 	// unable to send requests to this node.

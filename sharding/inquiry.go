@@ -6,7 +6,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -180,7 +179,7 @@ func (n *Node) respondToInquiry(
 	}
 	t, err := n.awaitTopology(ctx) // after a restart, the log is being replayed
 	if err != nil {
-		return "", fmt.Errorf("%w: %w", consensus.ErrUnreachable, err)
+		return "", transport.Postponef("%w", err)
 	}
 	if len(t.Authorities) > 0 && !n.core.system.OwnCertificates {
 		return founding.Unknown, nil // the sender has proven nothing, and strangers learn no names

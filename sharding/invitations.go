@@ -53,13 +53,13 @@ func (n *Node) auditProcess(action string, from transport.PeerIdentity, add *sha
 	}
 	e := audit.Entry{Address: from.Address, Action: action, Target: redact.Secrets(add.Node.Name), Request: request}
 	if err := n.cfg.AuditLog.Begin(&e); err != nil {
-		return fmt.Errorf("%w: this node cannot record the join: %w", consensus.ErrUnreachable, err)
+		return transport.Postponef("this node cannot record the join: %w", err)
 	}
 	err = do()
 	switch {
 	case err == nil:
 		e.Outcome = "done"
-	case errors.Is(err, consensus.ErrUnreachable) || errors.Is(err, consensus.ErrLinkLost):
+	case errors.Is(err, transport.ErrJoinPostponed) || errors.Is(err, consensus.ErrLinkLost):
 		e.Outcome, e.Reason = "outcome_unknown", err.Error() // the process retries
 	default:
 		e.Outcome, e.Reason = "refused", err.Error()

@@ -207,7 +207,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		},
 		AnswerJoinRequest: func(ctx context.Context, from transport.PeerIdentity, payload []byte) ([]byte, error) {
 			if started.Load() == nil {
-				return nil, fmt.Errorf("%w: this node is starting", consensus.ErrUnreachable)
+				return nil, transport.Postponef("this node is starting")
 			}
 			return n.answerJoinRequest(ctx, from, payload)
 		},

@@ -76,11 +76,10 @@ type Config struct {
 	Certificates *Certificates
 	// AnswerJoinRequest answers a process that wants to join the cluster
 	// (SendJoinRequest). It must refuse names that from does not prove, and return when ctx
-	// ends. The process receives the error: a
-	// wrapped ErrUnreachable means that the join has certainly not happened and can be
-	// retried, a wrapped ErrLinkLost that it may have happened, and any other error is a
-	// refusal. AnswerJoinRequest may be called concurrently, and before Start has
-	// returned. Nil refuses all processes.
+	// ends. The process receives the error. One of Postponef makes it retry later, as does
+	// a wrapped ErrUnreachable. A wrapped ErrLinkLost means that the join may have happened,
+	// and any other error is a refusal. AnswerJoinRequest may be called concurrently, and
+	// before Start has returned. Nil refuses all processes.
 	AnswerJoinRequest func(ctx context.Context, from PeerIdentity, payload []byte) ([]byte, error)
 	// OnRefusal, if set, is called for each refused process, with its address. It must not
 	// block.

@@ -15,46 +15,46 @@ import (
 // cannot confirm. The lease cannot expire while its home is down, and would block the lock for that long. No other
 // request with the key may have delivered the grant (S1): NewKey says that none has got it along with this one, and the
 // group ignores the Cancel if a retry has got it since (R13).
-func (j *command) beginCancel(now time.Duration, s *leaderSearch, r response) bool {
-	hasUnsharedGrant := j.result.GetNewKey() != nil
-	if j.acquire == nil || !j.isNumbered() && !hasUnsharedGrant {
+func (c *command) beginCancel(now time.Duration, s *leaderSearch, r response) bool {
+	hasUnsharedGrant := c.result.GetNewKey() != nil
+	if c.acquire == nil || !c.isNumbered() && !hasUnsharedGrant {
 		return false
 	}
-	first := j.acquire.Locks[0]
+	first := c.acquire.Locks[0]
 	cancel := &leasepb.Cancel{
-		Lease: j.acquire.Lease, Lock: &leasepb.LockRef{Namespace: first.Namespace, Lock: first.Lock},
-		Attempt: j.attempt, Reason: leasepb.CancelReason_CANCEL_CLIENT_GONE, ForLockGroup: j.acquire.ForLockGroup,
+		Lease: c.acquire.Lease, Lock: &leasepb.LockRef{Namespace: first.Namespace, Lock: first.Lock},
+		Attempt: c.attempt, Reason: leasepb.CancelReason_CANCEL_CLIENT_GONE, ForLockGroup: c.acquire.ForLockGroup,
 	}
-	for _, l := range j.acquire.Locks[1:] {
+	for _, l := range c.acquire.Locks[1:] {
 		if l.Namespace == first.Namespace {
 			cancel.OtherLocks = append(cancel.OtherLocks, l.Lock)
 		}
 	}
-	j.cancel = &leasepb.Command{
-		AtUnixMs: j.cmd.AtUnixMs, Format: j.cmd.Format, Request: j.attempt, Op: &leasepb.Command_Cancel{Cancel: cancel},
+	c.cancel = &leasepb.Command{
+		AtUnixMs: c.cmd.AtUnixMs, Format: c.cmd.Format, Request: c.attempt, Op: &leasepb.Command_Cancel{Cancel: cancel},
 	}
 	if hasUnsharedGrant {
-		cancel.UnclaimedKey, j.cancel.Request = j.result.NewKey, nil
+		cancel.UnclaimedKey, c.cancel.Request = c.result.NewKey, nil
 	}
-	j.cancelCause = cmp.Or(r.err, api.ErrOutcomeUnknown)
+	c.cancelCause = cmp.Or(r.err, api.ErrOutcomeUnknown)
 	within := cancelTimeout
 	if r.hasClientLeft {
 		within = GoneWithin
 	}
-	s.beginFinalStep(lease.KeyHomeHash(j.cmd), now+within)
+	s.beginFinalStep(lease.KeyHomeHash(c.cmd), now+within)
 	return true
 }
 
 // cancelInBackground continues to send the Cancel of a one-shot acquire after its client's request has ended. Nobody
 // has the secret of that lease, so nobody else could release its locks before it expires (R13).
-func (j *command) cancelInBackground(now time.Duration) {
-	if j.acquire.OneShot == nil || now >= j.waitEnd+maxRetryDelay {
+func (c *command) cancelInBackground(now time.Duration) {
+	if c.acquire.OneShot == nil || now >= c.waitEnd+maxRetryDelay {
 		return
 	}
-	background := *j
+	background := *c
 	background.state = undoing
-	hash := lease.KeyHomeHash(j.cmd)
-	request := j.requests.NewRequestByHash(hash, &background)
+	hash := lease.KeyHomeHash(c.cmd)
+	request := c.requests.NewRequestByHash(hash, &background)
 	request.search.beginFinalStep(hash, now+maxRetryDelay)
-	j.requests.Dispatch(request, func(error) {}) // if it fails, the lease expires
+	c.requests.Dispatch(request, func(error) {}) // if it fails, the lease expires
 }

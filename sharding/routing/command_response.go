@@ -16,28 +16,28 @@ var errParted = &api.UnavailableError{
 }
 
 // classify refines the kind of a response by its content and by the time, and keeps what the command needs of it.
-func (j *command) classify(now time.Duration, r response) response {
-	if r.kind == unblocked && (j.state == sending || j.state == inDoubt) {
-		return j.classifyUnblocked(now, r)
+func (c *command) classify(now time.Duration, r response) response {
+	if r.kind == unblocked && (c.state == sending || c.state == inDoubt) {
+		return c.classifyUnblocked(now, r)
 	}
 	if r.kind != result {
 		return r
 	}
-	switch j.state {
+	switch c.state {
 	case registering, registeringInDoubt:
-		return j.classifyRegistration(r)
+		return c.classifyRegistration(r)
 	case confirming, confirmingInDoubt:
-		return j.classifyConfirmation(r)
+		return c.classifyConfirmation(r)
 	case verifying:
-		return j.classifyHeldLocks(r)
+		return c.classifyHeldLocks(r)
 	case cancelling, undoing:
-		return j.classifyCancel(now, r)
+		return c.classifyCancel(now, r)
 	}
-	return j.classifyResult(now, r)
+	return c.classifyResult(now, r)
 }
 
 // classifyResult classifies the result of the command itself.
-func (j *command) classifyResult(now time.Duration, r response) response {
+func (c *command) classifyResult(now time.Duration, r response) response {
 	applied, ok := r.message.(*leasepb.Result)
 	switch {
 	case !ok:
@@ -45,30 +45,30 @@ func (j *command) classifyResult(now time.Duration, r response) response {
 	case applied.Code == leasepb.Code_NEEDS_TRANSACTION:
 		return r.as(needsTransaction, nil)
 	case applied.Code == leasepb.Code_NEEDS_REGISTRATION:
-		j.ticket = applied.Ticket
+		c.ticket = applied.Ticket
 		return r.as(needsRegistration, nil)
 	case applied.Code == leasepb.Code_SPANS_GROUPS:
 		return r.as(spansGroups, errParted)
-	case applied.Code == leasepb.Code_RESERVED && WaitsForTransaction(j.cmd):
+	case applied.Code == leasepb.Code_RESERVED && WaitsForTransaction(c.cmd):
 		// The transaction has ended or is still pending, or the entry was applied after its leader had lost the
 		// leadership.
-		if len(applied.BlockingLocks) == 0 || now < j.waitEnd+LeaderTimeout {
-			return j.classifyUnblocked(now, r)
+		if len(applied.BlockingLocks) == 0 || now < c.waitEnd+LeaderTimeout {
+			return c.classifyUnblocked(now, r)
 		}
 		applied = &leasepb.Result{
 			Code: leasepb.Code_LOCK_HELD, BlockingLocks: applied.BlockingLocks,
-			IsLeaseRemote: j.acquire.GetForLockGroup(),
+			IsLeaseRemote: c.acquire.GetForLockGroup(),
 			Detail:        "a request for several locks has reserved it; try again later, or ask with a longer wait",
 		}
 	}
-	j.result = applied
-	if j.mayHideAnEffect(applied) {
+	c.result = applied
+	if c.mayHideAnEffect(applied) {
 		return r.as(ambiguous, nil)
 	}
 	dependsOnLease := applied.Code != leasepb.Code_WITHDRAWN && applied.Code != leasepb.Code_SUPERSEDED
 	if applied.IsLeaseRemote && dependsOnLease {
-		if j.earlyRead != nil && !j.earlyRead.canConfirm(now, j.requests.ScaleTimeout(maxEarlyReadAge), applied) {
-			j.earlyRead = nil
+		if c.earlyRead != nil && !c.earlyRead.canConfirm(now, c.requests.ScaleTimeout(maxEarlyReadAge), applied) {
+			c.earlyRead = nil
 		}
 		return r.as(unconfirmed, nil)
 	}
@@ -76,35 +76,35 @@ func (j *command) classifyResult(now time.Duration, r response) response {
 		// A namespace that has moved to the home group is queried once more than necessary.
 		home := lease.IDFromBytes(applied.Lease).HomeHash()
 		isAtHome := func(g *leasepb.Grant) bool { return lease.HashNamespace(g.Namespace) == home }
-		j.unverifiedGrants = slices.DeleteFunc(slices.Clone(applied.Grants), isAtHome)
+		c.unverifiedGrants = slices.DeleteFunc(slices.Clone(applied.Grants), isAtHome)
 	}
-	if len(j.unverifiedGrants) > 0 {
+	if len(c.unverifiedGrants) > 0 {
 		return r.as(replayed, nil)
 	}
 	return r
 }
 
 // classifyRegistration classifies the result of Register. A refusal is the result of the acquire.
-func (j *command) classifyRegistration(r response) response {
+func (c *command) classifyRegistration(r response) response {
 	applied, ok := r.message.(*leasepb.Result)
 	switch {
 	case !ok:
 		return r.as(unexpected, ErrUnexpectedAnswer)
 	case applied.Code == leasepb.Code_OK:
-		j.acquire.Registration = applied.Registration
+		c.acquire.Registration = applied.Registration
 		return r.as(registered, nil)
 	case applied.Code == leasepb.Code_NEEDS_TRANSACTION:
 		return r.as(needsTransaction, nil)
 	}
-	j.result = applied
+	c.result = applied
 	return r
 }
 
 // classifyConfirmation completes the result of the acquire with what the home knows about the lease.
-func (j *command) classifyConfirmation(r response) response {
-	wasEarly := j.earlyRead != nil
+func (c *command) classifyConfirmation(r response) response {
+	wasEarly := c.earlyRead != nil
 	if wasEarly {
-		r, j.earlyRead = j.earlyRead.response(r), nil
+		r, c.earlyRead = c.earlyRead.response(r), nil
 	}
 	home, ok := r.message.(*leasepb.Result)
 	switch {
@@ -113,18 +113,18 @@ func (j *command) classifyConfirmation(r response) response {
 	case !ok:
 		return r.as(unexpected, ErrUnexpectedAnswer)
 	}
-	wasGranted := j.result.Code == leasepb.Code_OK
-	j.result = lease.ConfirmedResult(j.result, home)
-	if wasGranted && j.result.Code != leasepb.Code_OK {
+	wasGranted := c.result.Code == leasepb.Code_OK
+	c.result = lease.ConfirmedResult(c.result, home)
+	if wasGranted && c.result.Code != leasepb.Code_OK {
 		return r.as(leaseEnded, nil)
 	}
 	return r
 }
 
 // classifyUnblocked limits the time for which one transaction after another can delay a command.
-func (j *command) classifyUnblocked(now time.Duration, r response) response {
-	j.blockedSince = cmp.Or(j.blockedSince, now)
-	if now >= max(j.blockedSince, j.waitEnd)+LeaderTimeout {
+func (c *command) classifyUnblocked(now time.Duration, r response) response {
+	c.blockedSince = cmp.Or(c.blockedSince, now)
+	if now >= max(c.blockedSince, c.waitEnd)+LeaderTimeout {
 		return r.as(blocked, ErrReserved)
 	}
 	return r.as(unblocked, ErrSettled)
@@ -132,30 +132,30 @@ func (j *command) classifyUnblocked(now time.Duration, r response) response {
 
 // mayHideAnEffect reports whether a refusal is also what the group says after an earlier send has taken effect. A
 // client with a key is told that its grant has ended; other clients have never learned of it.
-func (j *command) mayHideAnEffect(r *leasepb.Result) bool {
-	return j.cmd.Key == nil && r.Code == leasepb.Code_NOT_HOLDER && j.acquire != nil
+func (c *command) mayHideAnEffect(r *leasepb.Result) bool {
+	return c.cmd.Key == nil && r.Code == leasepb.Code_NOT_HOLDER && c.acquire != nil
 }
 
 // classifyHeldLocks compares the replayed grants in one namespace with the locks that the lease holds there.
-func (j *command) classifyHeldLocks(r response) response {
+func (c *command) classifyHeldLocks(r response) response {
 	view, ok := r.message.(*leasepb.LeaseView)
 	if !ok {
 		return r.as(unexpected, ErrUnexpectedAnswer)
 	}
-	namespace := j.unverifiedGrants[0].Namespace
-	j.unverifiedGrants = slices.DeleteFunc(j.unverifiedGrants, func(g *leasepb.Grant) bool {
+	namespace := c.unverifiedGrants[0].Namespace
+	c.unverifiedGrants = slices.DeleteFunc(c.unverifiedGrants, func(g *leasepb.Grant) bool {
 		isSame := func(held *leasepb.Grant) bool { return held.Lock == g.Lock && held.Token == g.Token }
 		return g.Namespace == namespace && slices.ContainsFunc(view.Locks, isSame)
 	})
 	switch {
-	case len(j.unverifiedGrants) == 0:
+	case len(c.unverifiedGrants) == 0:
 		return r
-	case !slices.ContainsFunc(j.unverifiedGrants, func(g *leasepb.Grant) bool { return g.Namespace == namespace }):
+	case !slices.ContainsFunc(c.unverifiedGrants, func(g *leasepb.Grant) bool { return g.Namespace == namespace }):
 		return r.as(replayed, nil)
-	case j.cmd.Key == nil:
+	case c.cmd.Key == nil:
 		return r.as(ambiguous, nil)
 	}
-	j.result = &leasepb.Result{
+	c.result = &leasepb.Result{
 		Code:   leasepb.Code_NOT_HOLDER,
 		Detail: "what the first request was granted has been released since; use a new idempotency key",
 	}
@@ -164,13 +164,13 @@ func (j *command) classifyHeldLocks(r response) response {
 
 // classifyCancel classifies the result of the Cancel. It counts as a result only if it proves that the acquire was
 // never granted.
-func (j *command) classifyCancel(now time.Duration, r response) response {
+func (c *command) classifyCancel(now time.Duration, r response) response {
 	applied, _ := r.message.(*leasepb.Result)
 	switch {
 	case applied.GetCode() == leasepb.Code_RESERVED || len(applied.GetGrants()) > 0:
 		return r.as(lost, ErrLeaderChanged) // a leader would have continued the Cancel
-	case applied.GetCancelled() && now < j.waitEnd+maxRetryDelay:
-		return r.as(result, j.cancelCause)
+	case applied.GetCancelled() && now < c.waitEnd+maxRetryDelay:
+		return r.as(result, c.cancelCause)
 	}
 	return r.as(ambiguous, nil)
 }

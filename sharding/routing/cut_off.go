@@ -14,13 +14,13 @@ var errCutOff = &api.UnavailableError{
 
 // isCutOffRenewal reports whether the request should fail instead of waiting for a leader (R39). A balancer may send
 // several retries in a row to this node, and a TTL of 10 s has room for only four searches.
-func (e *LeaderRequest) isCutOffRenewal() bool {
+func (lr *LeaderRequest) isCutOffRenewal() bool {
 	isRenewal := false
-	switch j := e.job.(type) {
+	switch j := lr.job.(type) {
 	case *KeepaliveBatch, *LockCheckBatch:
 		isRenewal = true
 	case *QueryRequest:
 		_, isRenewal = j.Query.(*shardpb.ChangeTTL)
 	}
-	return isRenewal && e.search.requests.Links.IsCutOffFrom(uint64(e.search.group))
+	return isRenewal && lr.search.requests.Links.IsCutOffFrom(uint64(lr.search.group))
 }
