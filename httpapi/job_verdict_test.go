@@ -117,7 +117,8 @@ func TestOneJudgeOfAHolder(t *testing.T) {
 			paths := []string{pathOfJob("jobs/" + lock), pathOfJob(f.remote + "/" + lock)}
 			for _, path := range paths {
 				if test.isMonitored {
-					f.post(path+"/release?exit_status=0", f.post(path+"/acquire", `{"metadata":{"overdue_after":"26h"}}`))
+					run := f.post(path+"/acquire", `{"metadata":{"overdue_after":"26h"}}`)
+					f.post(path+"/release?exit_status=0", run)
 				}
 			}
 			var grant api.Grant

@@ -174,8 +174,8 @@ var oldRuleCases = []struct {
 		return s.state.Lock("jobs", "x").LastToken < token
 	}},
 	{"oldManualRunsAreFreezes", 11, func(s formatScript) bool {
-		s.do("group c", "own all", "acquire jobs/x a oneshot meta=26h metakey=overdue_after", "release jobs/x a status=1")
-		s.do("acquire jobs/x b oneshot", "expire b")
+		s.do("group c", "own all", "acquire jobs/x a oneshot meta=26h metakey=overdue_after")
+		s.do("release jobs/x a status=1", "acquire jobs/x b oneshot", "expire b")
 		return s.state.History("jobs", "x").Holds[0].NoRun
 	}},
 	{"oldClosedLocksAreForgotten", 11, func(s formatScript) bool {

@@ -107,7 +107,8 @@ func TestKeepaliveExplainsAShorterTTL(t *testing.T) {
 	const keptEnd = `^renewed for 2[34]h\S+\nits TTL is \S+, but it keeps .*"lockd release" ends it sooner\n`
 	wantOutput(t, addr, "keepalive --ttl=1d", cli.ExitOK, `^renewed for \S+\n$`)
 	wantOutput(t, addr, "keepalive --ttl=2d", cli.ExitFailed, "release it, and acquire again")
-	wantOutput(t, addr, "keepalive --ttl=12h", cli.ExitOK, keptEnd+`scheduled jobs can now take this holder for a run.*\n$`)
+	wantOutput(t, addr, "keepalive --ttl=12h", cli.ExitOK,
+		keptEnd+`scheduled jobs can now take this holder for a run.*\n$`)
 	wantOutput(t, addr, "keepalive --ttl=1h", cli.ExitOK, keptEnd+`$`)
 	wantOutput(t, addr, "take a --reason=over", cli.ExitOK, `--now`)
 }
