@@ -84,7 +84,7 @@ func (s *State) lockRecord(name lockName) *lockRecord {
 }
 
 // mutableLock returns the record of a lock for a change, and creates it if there is none.
-// The lock gets a new index.
+// The lock gets a new index, by which a blocking read notices the change. That is no index of the raft log.
 func (s *State) mutableLock(name lockName) *lockRecord {
 	l := s.mutableLockSameIndex(name)
 	s.noteLockChange(l)
