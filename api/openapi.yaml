@@ -2482,7 +2482,8 @@ components:
             - `failed`: the run has failed, has expired or was taken away.
             - `silent`: no holder has renewed its lease within its TTL.
             - `no_run`: something else keeps the job out. That is a `Freeze`, a holder in another mode, or the
-              retirement of the job. An unmarked lease of a day counts as a run if the job's own hold or TTL is a day.
+              retirement of the job. An unmarked lease of a day, with or without `overdue_after`, counts as a run only
+              if the job's own hold or TTL is a day.
             - `outdated`: the lock is still closed after the run of an earlier period. That run has ended more than the
               hold ago, plus a margin of half the hold and at least ten seconds.
             - `queued`: no run has all of the job's locks, because one is free, or two are held, or were left

@@ -152,6 +152,18 @@ func TestOneJudgeOfAHolder(t *testing.T) {
 	})
 }
 
+// A person can copy overdue_after from the job's request. Only the refused job knows that its runs never ask for a day.
+func TestVerdictOnAnUnmarkedDayIgnoresOverdueAfter(t *testing.T) {
+	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+		f.post(acquirePath, `{"ttl":"1d","metadata":{"overdue_after":"26h"}}`)
+		f.call("POST", acquirePath, "", hourlyJob...).wantVerdict(api.VerdictNoRun)
+		f.call("POST", acquirePath, "", api.JobHeader, "hold=24h").wantVerdict(api.VerdictBusy)
+		if text := f.call("GET", nightlyPath, "").text; strings.Contains(text, `"freeze"`) {
+			t.Errorf("what may be a daily run shows as a freeze: %s", text)
+		}
+	})
+}
+
 func TestVerdictOnAClosedMultilockNeedsOneRun(t *testing.T) {
 	onOpenNode(t, func(t *testing.T, f *rateFixture) {
 		const succeed = "?exit_status=0&lock_delay=1h"

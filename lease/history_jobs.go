@@ -52,7 +52,7 @@ func (s *State) isNoRun(l *lease, p *lockEntry, end leasepb.EventType) bool {
 	job := holderkind.Job{
 		IsMonitored:   isMonitored,
 		HasOtherMode:  isMonitored && !marks.HasOverdueAfter() && p.mode == modeShared,
-		MayAskForADay: !isMonitored,
+		MayAskForADay: !isMonitored || marks.HasOverdueAfter(),
 	}
 	return holderkind.Of(holder, job) != holderkind.Run
 }

@@ -121,6 +121,7 @@ func TestHistoryJudgesTheKindOfAHolder(t *testing.T) {
 		{"a manual run crashes", overdue, " b oneshot", expire, false, true},
 		{"a manual run hangs", overdue, " b oneshot", force, false, true},
 		{"a manual run of a day crashes", overdue, " b oneshot ttl=24h" + mark + "process", expire, false, true},
+		{"a scheduled run of a day crashes", overdue, " b oneshot ttl=24h" + overdue, expire, false, false},
 		{"a reader crashes", overdue, ":shared b oneshot", expire, true, true},
 		{"a night's pause", overdue, " b oneshot ttl=12h" + mark + "unattended", force, true, true},
 		{"an unmarked day", overdue, " b oneshot ttl=24h", expire, true, true},

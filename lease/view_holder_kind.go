@@ -18,7 +18,8 @@ func KindOfHolder(h *leasepb.Holder, job holderkind.Job) holderkind.Kind {
 
 // IsFreezeHolder reports whether a holder in a view is a freeze.
 func IsFreezeHolder(h *leasepb.Holder) bool {
-	return KindOfHolder(h, holderkind.Job{}) == holderkind.Freeze
+	job := holderkind.Job{MayAskForADay: marksOf(h.Metadata).HasOverdueAfter()}
+	return KindOfHolder(h, job) == holderkind.Freeze
 }
 
 // IsFreezeLease reports whether a lease in a view is a freeze.

@@ -30,8 +30,8 @@ const RetireActivity = ": lockd jobs retire"
 
 const (
 	day = 24 * time.Hour
-	// maxScriptTTL is the greatest TTL with which an unattended holder counts as a run of a monitored job.
-	maxScriptTTL = time.Hour
+	// MaxScriptTTL is the greatest TTL with which an unattended holder counts as a run of a monitored job.
+	MaxScriptTTL = time.Hour
 )
 
 // Holder has the facts about a holder.
@@ -50,7 +50,8 @@ type Job struct {
 	IsMonitored bool
 	// HasOtherMode is set if the job's runs take the lock in another mode than the holder has.
 	HasOtherMode bool
-	// MayAskForADay is set if the job's own runs may have a TTL of a day, which is otherwise that of a freeze.
+	// MayAskForADay is set if the job's own runs may have a TTL of a day, which is otherwise that of a freeze. Only a
+	// refused job knows that. Other callers set it for a holder with overdue_after.
 	MayAskForADay bool
 }
 
@@ -74,15 +75,15 @@ func isFreeze(h Holder, job Job) bool {
 	if h.IsLong || h.TTL > day {
 		return true
 	}
-	if h.hasOverdueAfter || h.mark == process {
+	if h.mark == process {
 		return false
 	}
-	if h.mark != unattended && h.mark != unattendedDay {
+	if h.hasOverdueAfter || h.mark != unattended && h.mark != unattendedDay {
 		return h.TTL == day && !job.MayAskForADay
 	}
 	// Scripts use lockd acquire too, and the other hosts of a job that works must not report them.
 	if h.TTL == 0 {
 		return h.mark == unattendedDay || job.IsMonitored
 	}
-	return h.TTL == day || h.TTL > maxScriptTTL && job.IsMonitored
+	return h.TTL == day || h.TTL > MaxScriptTTL && job.IsMonitored
 }

@@ -41,7 +41,7 @@ func MarkUnattended(ttl time.Duration) string {
 	if ttl == day {
 		return unattendedDay
 	}
-	if ttl > maxScriptTTL && ttl < day {
+	if ttl > MaxScriptTTL && ttl < day {
 		return unattended
 	}
 	return ""
