@@ -164,6 +164,47 @@ func TestVerdictOnAnUnmarkedDayIgnoresOverdueAfter(t *testing.T) {
 	})
 }
 
+func TestVerdictTellsTwoJobsOfOneOwnerApartInANamespace(t *testing.T) {
+	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+		const succeed = "/release?exit_status=0&lock_delay=1h"
+		acquire := func(path, body string) string {
+			return `{"lease":"` + f.call("POST", path, body).header.Get("Lockd-Lease") + `"}`
+		}
+		request := func(names ...string) string {
+			var locks []string
+			for _, name := range names {
+				namespace, lock, _ := strings.Cut(name, "/")
+				locks = append(locks, `{"namespace":"`+namespace+`","lock":"`+lock+`"}`)
+			}
+			return `{"ttl":"1h","owner":"app","locks":[` + strings.Join(locks, ",") + `]}`
+		}
+
+		first := acquire(multiAcquire, request("db/shop"))
+		time.Sleep(time.Second)
+		second := acquire(multiAcquire, request("db/crm"))
+		for lock, grant := range map[string]string{"db/shop": first, "db/crm": second} {
+			time.Sleep(time.Second)
+			f.post(pathOfJob(lock)+succeed, grant)
+			f.call("POST", multiAcquire, request("db/shop", "db/crm"), hourlyJob...).wantVerdict(api.VerdictQueued)
+		}
+
+		// Releases that overtake the Finish of one transaction leave such holds.
+		for _, lock := range []string{"db/a", "db/b"} {
+			time.Sleep(time.Second)
+			f.post(pathOfJob(lock)+succeed, acquire(multiAcquire, request(lock)))
+		}
+		f.call("POST", multiAcquire, request("db/a", "db/b"), hourlyJob...).wantVerdict(api.VerdictDone)
+
+		all := []string{"jobs/a", "jobs/b", f.remote + "/a", f.remote + "/b"}
+		grant := acquire(multiAcquire, request(all...))
+		for _, lock := range all {
+			time.Sleep(time.Second)
+			f.post(pathOfJob(lock)+succeed, grant)
+			f.call("POST", multiAcquire, request(all...), hourlyJob...).wantVerdict(api.VerdictDone)
+		}
+	})
+}
+
 func TestVerdictOnAClosedMultilockNeedsOneRun(t *testing.T) {
 	onOpenNode(t, func(t *testing.T, f *rateFixture) {
 		const succeed = "?exit_status=0&lock_delay=1h"

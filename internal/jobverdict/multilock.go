@@ -17,6 +17,8 @@ type lockUse struct {
 	owner string
 	lease []byte    // nil if the run has ended, because the history has no leases
 	ended *api.Hold // nil if it has not
+	// grantedAtMs is the time of the entry that granted the lock, or 0 if it is unknown.
+	grantedAtMs int64
 }
 
 // judgeSeparateRuns finds two locks that different runs have or had. Each run may be fine, but none has done the work
@@ -48,12 +50,18 @@ func judgeSeparateRuns(locks []lockCase) (v api.JobVerdict, found bool) {
 func (l *lockCase) exclusiveUse() (use lockUse, found bool) {
 	if holders := l.view.GetHolders(); len(holders) > 0 {
 		h := holders[0]
-		return lockUse{lock: l, owner: h.Owner, lease: h.Lease}, h.Mode == leasepb.Mode_MODE_EXCLUSIVE
+		use = lockUse{lock: l, owner: h.Owner, lease: h.Lease, grantedAtMs: h.AtUnixMs}
+		return use, h.Mode == leasepb.Mode_MODE_EXCLUSIVE
 	}
 	if l.lastRun == nil || l.query.Mode != leasepb.Mode_MODE_EXCLUSIVE {
 		return lockUse{}, false
 	}
-	return lockUse{lock: l, owner: l.lastRun.Owner, ended: l.lastRun}, true
+	use = lockUse{lock: l, owner: l.lastRun.Owner, ended: l.lastRun}
+	// A release that overtakes the Finish of its transaction also grants the lock, so that hold has no length.
+	if l.lastRun.EndedAt.After(l.lastRun.AcquiredAt.Time) {
+		use.grantedAtMs = l.lastRun.AcquiredAt.UnixMilli()
+	}
+	return use, true
 }
 
 // mayBeSameRun allows for one run that has released only some of its locks, because groups do that one by one.
@@ -61,7 +69,14 @@ func (a lockUse) mayBeSameRun(b lockUse) bool {
 	if a.ended == nil && b.ended == nil {
 		return bytes.Equal(a.lease, b.lease)
 	}
-	return a.owner == b.owner && !endedBefore(a.ended, b.ended) && !endedBefore(b.ended, a.ended)
+	return a.owner == b.owner && !grantedApart(a, b) && !endedBefore(a.ended, b.ended) && !endedBefore(b.ended, a.ended)
+}
+
+// grantedApart reports whether two locks of one namespace were granted at different times. One entry grants all that
+// a multi-lock has in a namespace.
+func grantedApart(a, b lockUse) bool {
+	areKnown := a.grantedAtMs > 0 && b.grantedAtMs > 0
+	return areKnown && a.lock.name.Namespace == b.lock.name.Namespace && a.grantedAtMs != b.grantedAtMs
 }
 
 // endedBefore reports whether one hold was certainly over when another began. It tells two jobs of one program apart.
