@@ -101,6 +101,15 @@ func TestTakeMentionsNowIfTheLeaseWouldHaveEndedSooner(t *testing.T) {
 	}
 }
 
+func TestKeepaliveWarnsIfItEndsANightsPause(t *testing.T) {
+	addr := lockdtest.Start(t).Addr()
+	t.Setenv("LOCKD_LEASE", strings.TrimSpace(mustRun(t, "acquire", "--meta=overdue_after=26h", "--addr", addr, "a")))
+	mustRun(t, "release", "--exit-status=0", "--addr", addr)
+	t.Setenv("LOCKD_LEASE", strings.TrimSpace(mustRun(t, "acquire", "--ttl=12h", "--addr", addr, "a")))
+	wantOutput(t, addr, "keepalive --ttl=2h", cli.ExitOK, `ends it sooner\n$`)
+	wantOutput(t, addr, "keepalive --ttl=1h", cli.ExitOK, `scheduled jobs can now take this holder for a run`)
+}
+
 func TestKeepaliveExplainsAShorterTTL(t *testing.T) {
 	addr := lockdtest.Start(t).Addr()
 	t.Setenv("LOCKD_LEASE", strings.TrimSpace(mustRun(t, "acquire", "--ttl=1d", "--addr", addr, "a")))

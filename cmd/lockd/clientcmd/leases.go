@@ -15,6 +15,7 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/holderkind"
 	"lockd/internal/longlease"
 )
 
@@ -65,7 +66,7 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 		if c.output == "json" {
 			c.WarnUnused(`the JSON has "lease" if the lease has changed`, "print-lease")
 		}
-		endsFreeze := *ttl != 0 && *ttl < api.MaxOrdinaryTTL && c.mayHaveTTLOfADay(ctx, secret)
+		endsFreeze := *ttl != 0 && *ttl < api.MaxOrdinaryTTL && c.mayEndFreeze(ctx, secret, *ttl)
 		renewed, text, err := c.renewLease(ctx, secret, *ttl)
 		if hasCode(err, api.LeaseNotFound) {
 			return c.explainUnrenewable(ctx, secret, err)
@@ -111,14 +112,15 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 	})
 }
 
-// mayHaveTTLOfADay is also true if the lease cannot be read.
-func (c *call) mayHaveTTLOfADay(ctx context.Context, secret string) bool {
+// mayEndFreeze reports whether a new TTL below a day can make a freeze pass for a run. It is also true if the lease
+// cannot be read.
+func (c *call) mayEndFreeze(ctx context.Context, secret string, newTTL time.Duration) bool {
 	l, err := c.readOwnLease(ctx, secret)
 	if err != nil {
 		return true
 	}
 	ttl, err := time.ParseDuration(l.TTL)
-	return err != nil || ttl == api.MaxOrdinaryTTL
+	return err != nil || ttl == api.MaxOrdinaryTTL || l.Freeze && newTTL <= holderkind.MaxScriptTTL
 }
 
 // writeKeptEnd explains why a lease outlasts its TTL.
