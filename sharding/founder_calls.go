@@ -4,8 +4,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/rs/zerolog"
 
 	"lockd/consensus/transport"
 	"lockd/internal/founding"
@@ -84,30 +87,50 @@ func (c *memberCalls) mayCreateCluster() bool {
 // giveWayToCallers ends the node if a caller's cluster does not expect it as a founder that is merely late.
 // It also does so if it cannot query the caller in time: see patienceWith.
 func (n *Node) giveWayToCallers(ctx context.Context, calls *memberCalls) {
-	var warnedAt time.Time
+	var slowQuery sync.WaitGroup
+	defer slowQuery.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	log := n.cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 1, Period: awaitedReminder})
+	var leaving sync.Once
+	check := func(caller routing.Member, patience time.Duration) {
+		if n.mustGiveWay(ctx, caller, patience, &log) {
+			leaving.Do(func() { n.cfg.Fatal(&RunningClusterError{Caller: caller}) })
+			stop()
+		}
+	}
+	// A query without a limit must not delay one that has to end within the time of listening.
+	var isSlowQueryOpen atomic.Bool
 	for calls != nil && n.IsFounding() {
-		var caller routing.Member
 		select {
-		case caller = <-calls.callers:
+		case caller := <-calls.callers:
+			if patience := calls.patienceWith(caller, &n.cfg); patience > 0 {
+				check(caller, patience)
+			} else if isSlowQueryOpen.CompareAndSwap(false, true) {
+				slowQuery.Go(func() {
+					defer isSlowQueryOpen.Store(false)
+					check(caller, 0)
+				})
+			}
 		case <-ctx.Done():
 			return
 		}
-		patience := calls.patienceWith(caller, &n.cfg)
-		standing, err := n.queryCaller(ctx, caller, patience)
-		// A founder registers its store only after it has a topology. Without one, the name is taken by another store.
-		if !n.IsFounding() || ctx.Err() != nil {
-			return
-		}
-		if err != nil && time.Since(warnedAt) >= awaitedReminder {
-			warnedAt = time.Now()
-			n.cfg.Logger.Warn().Err(err).Str("peer", caller.Name).Str("addr", caller.PeerAddr).
-				Msg("a member of a cluster calls this node, which therefore creates none, but cannot query that member")
-		}
-		if standing == founding.Taken || standing == founding.Vacant || err != nil && patience > 0 {
-			n.cfg.Fatal(&RunningClusterError{Caller: caller})
-			return
-		}
 	}
+}
+
+// mustGiveWay queries a caller, and reports whether this node has to leave.
+func (n *Node) mustGiveWay(ctx context.Context, caller routing.Member, patience time.Duration, log *zerolog.Logger) bool {
+	standing, err := n.queryCaller(ctx, caller, patience)
+	// A founder registers its store only after it has a topology. Without one, the name is taken by another store.
+	if !n.IsFounding() || ctx.Err() != nil {
+		return false
+	}
+	if err != nil {
+		log.Warn().Err(err).Str("peer", caller.Name).Str("addr", caller.PeerAddr).
+			Msg("a member of a cluster calls this node, which therefore creates none, but cannot query that member")
+		return patience > 0
+	}
+	return standing == founding.Taken || standing == founding.Vacant
 }
 
 // queryCaller returns what a caller's cluster knows about this node. A limit of 0 means that of any inquiry.

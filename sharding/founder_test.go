@@ -205,6 +205,29 @@ func TestR34FounderLeavesIfItCannotQueryItsCaller(t *testing.T) {
 	})
 }
 
+func TestR34SlowQueryOfAListedCallerDelaysNoOther(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		failed, fail := context.WithCancelCause(t.Context())
+		defer fail(nil)
+		c := awaitingConfigs(t, 3)[0]
+		c.Fatal = fail
+		c.Dialer = func(ctx context.Context, _ string) (net.Conn, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}
+		founder := openAgain(t, c)
+		calls := &memberCalls{callers: make(chan routing.Member, 2)}
+		calls.callers <- c.Cluster.InitialMembers[1]
+		calls.callers <- routing.Member{Name: "n4", PeerAddr: "elsewhere:7080"}
+		listening, cancel := context.WithTimeout(t.Context(), calls.listenTime(&founder.cfg)/2)
+		defer cancel()
+		founder.giveWayToCallers(listening, calls)
+		if cause := context.Cause(failed); !errors.As(cause, new(*RunningClusterError)) {
+			t.Fatalf("the founder stays, or has failed with %v", cause)
+		}
+	})
+}
+
 // No second cluster can be created without the callers, so a founder has time to query them, even with slow DNS.
 func TestR34LateFounderStaysIfOtherFoundersAreSlowToReach(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
