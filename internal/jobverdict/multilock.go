@@ -73,7 +73,7 @@ func (a lockUse) mayBeSameRun(b lockUse) bool {
 }
 
 // grantedApart reports whether two locks of one namespace were granted at different times. One entry grants all that
-// a multi-lock has in a namespace.
+// a multi-lock has in a namespace, unless its lease has held one of them before. The libraries' jobs have new leases.
 func grantedApart(a, b lockUse) bool {
 	areKnown := a.grantedAtMs > 0 && b.grantedAtMs > 0
 	return areKnown && a.lock.name.Namespace == b.lock.name.Namespace && a.grantedAtMs != b.grantedAtMs

@@ -18,7 +18,8 @@ func (o *lockOptions) markedMetadata() map[string]string {
 	}
 	size := len(holderkind.MarkKey) + len(mark)
 	for key, value := range o.metadata {
-		if holderkind.IsMark(key) {
+		// overdue_after alone does not tell a run with a TTL of a day from a freeze.
+		if key == holderkind.MarkKey || o.isUnattended && holderkind.IsMark(key) {
 			return o.metadata
 		}
 		size += len(key) + len(value)

@@ -24,6 +24,7 @@ func TestMarkedMetadata(t *testing.T) {
 		"a day":          {unattended(day, metadataValue{"a": "b"}), "unattended-day"},
 		"a long lease":   {unattended(2*day, nil), ""},
 		"a job":          {unattended(day, metadataValue{"overdue_after": "8d"}), ""},
+		"a job's run":    {lockOptions{ttl: day, metadata: metadataValue{"overdue_after": "8d"}}, "process"},
 		"the user's own": {lockOptions{ttl: day, metadata: metadataValue{holderkind.MarkKey: "mine"}}, "mine"},
 		"no room":        {unattended(day, metadataValue{"a": strings.Repeat("x", maxMetadataBytes-1)}), ""},
 	} {
