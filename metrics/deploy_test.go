@@ -38,7 +38,7 @@ func TestAlertsDashboardAndDocumentsNameRealMetrics(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	exists := map[string]bool{"lockd_asyncio": true} // a Python module
+	exists := map[string]bool{"lockd_asyncio": true, "lockd_holder": true} // a Python module, and a key of metadata
 	for _, f := range families {
 		exists[f.GetName()] = true
 	}

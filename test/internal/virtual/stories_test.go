@@ -438,7 +438,9 @@ func TestSurvivorSaysWhatToDo(t *testing.T) {
 		for _, n := range c.otherNodes(survivor) {
 			n.crashProcess(false)
 		}
-		advice := "no leader is known, and this node cannot reach n1, n3: start them; only if they are lost for good, see lockd restore --from-data-dir"
+		advice := "no leader is known, and this node cannot reach n1, n3: start them, unless other nodes have " +
+			"replaced them and this one; only if they are lost for good, and no node of the cluster serves, " +
+			"see lockd restore --from-data-dir"
 		time.Sleep(50 * time.Second)
 		for _, g := range survivor.currentProcess().clusterNode.NotReadyGroups() {
 			if g.Reason != "no leader is known" {
