@@ -136,6 +136,8 @@ for (const [trouble, source] of Object.entries({
 
 for (const [freeMB, want] of process.platform === "linux" ? [[24, "warning\ntrue"], [600, "online\ntrue"]] : []) {
   test(`a job runs with ${freeMB} MB of free address space`, async () => {
+    // Otherwise glibc reserves 64 MB for each of Node's threads at its first work, which may follow the measurement.
+    const oneArena = { MALLOC_ARENA_MAX: "1" };
     const output = await runProgram(`
       const status = require("node:fs").readFileSync("/proc/self/status", "latin1");
       const limit = /VmSize:\\s+(\\d+)/.exec(status)[1] * 1024 + ${freeMB << 20};
@@ -144,7 +146,7 @@ for (const [freeMB, want] of process.platform === "linux" ? [[24, "warning\ntrue
       const settled = new Promise((resolve) => (settle = resolve));
       process.on("worker", (worker) => worker.on("online", () => settle("online")));
       const client = new Client({ onWarning: () => settle("warning") });
-      console.log(await client.runJob("${newName()}", { holdMs: ${holdMs} }, () => settled.then(console.log)));`);
+      console.log(await client.runJob("${newName()}", { holdMs: ${holdMs} }, () => settled.then(console.log)));`, oneArena);
     assert.equal(output, want);
   });
 }

@@ -143,10 +143,10 @@ function withVariables(variables, call) {
 }
 
 /** Runs the body of an async function in another process, and returns its output once it has exited by itself. */
-async function runProgram(source) {
+async function runProgram(source, variables = {}) {
   const program = `const { Client } = require(${JSON.stringify(path.join(__dirname, ".."))});
     (async () => { ${source} })();`;
-  const env = { ...process.env, LOCKD_ADDR: ADDR };
+  const env = { ...process.env, LOCKD_ADDR: ADDR, ...variables };
   const { stdout, stderr } = await promisify(execFile)(process.execPath, ["-e", program], { env, timeout: 120000 });
   assert.equal(stderr, "");
   return stdout.trim();
