@@ -16,26 +16,24 @@ import (
 	"lockd/sharding/systemgroup"
 )
 
-// ChangeAccess is Router.ChangeAccess, but a node that knows its clock to be wrong leaves a change to the others if its
-// time could end a token or an invitation for good.
-func (n *Node) ChangeAccess(ctx context.Context, c access.Change) (nodes []string, err error) {
-	offset, ok := n.ClockOffset()
-	if ok && clocks.IsWrong(offset) && systemgroup.EndsAccessByClock(n.Topology(), c) {
-		return n.changeAccess(ctx, c, &api.UnavailableError{
-			RetryAfter: time.Second,
-			Reason:     "the clock of this node is " + clocks.Describe(offset) + ": correct it, or use another node",
-		})
+// clockRefusal returns an error if this node knows its clock to be wrong, and its time could end a token or an
+// invitation for good. Another node can make the change.
+func (r *Router) clockRefusal(t *routing.Topology, c access.Change) error {
+	if r.clockOffset == nil {
+		return nil
 	}
-	return n.changeAccess(ctx, c, nil)
+	offset, ok := r.clockOffset()
+	if !ok || !clocks.IsWrong(offset) || !systemgroup.EndsAccessByClock(t, c) {
+		return nil
+	}
+	return &api.UnavailableError{
+		RetryAfter: time.Second,
+		Reason:     "the clock of this node is " + clocks.Describe(offset) + ": correct it, or use another node",
+	}
 }
 
 // ChangeAccess implements the Service of the REST API. It honors the access.IdempotencyKey of ctx.
 func (r *Router) ChangeAccess(ctx context.Context, c access.Change) (nodes []string, err error) {
-	return r.changeAccess(ctx, c, nil)
-}
-
-// changeAccess returns clockRefusal unless that is nil, or an earlier attempt of the request has taken effect.
-func (r *Router) changeAccess(ctx context.Context, c access.Change, clockRefusal error) (nodes []string, err error) {
 	t, err := r.awaitTopology(ctx)
 	if err != nil {
 		return nil, err
@@ -49,7 +47,7 @@ func (r *Router) changeAccess(ctx context.Context, c access.Change, clockRefusal
 		change.Authority, refusal = r.nextAuthority(ctx, t, c)
 	}
 	cmd := &shardpb.SystemCommand{Op: &shardpb.SystemCommand_ChangeAccess{ChangeAccess: change}}
-	return r.changeOnce(ctx, cmd, cmp.Or(refusal, issuerRefusal(t, c), clockRefusal))
+	return r.changeOnce(ctx, cmd, cmp.Or(refusal, issuerRefusal(t, c), r.clockRefusal(t, c)))
 }
 
 // changeOnce is changeAllNodes for the first command of a request. It adds the access.IdempotencyKey of ctx to cmd.

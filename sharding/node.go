@@ -220,6 +220,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	core.LocalReplica = func(id consensus.GroupID) routing.GroupClient { return runningGroup(n.raftNode, id) }
 	core.Peers = n.raftNode
 	n.Router = newRouter(core, cfg.Logger)
+	n.clockOffset = n.ClockOffset
 	n.founder, n.mayFound = founder, adopted == 0 && cluster == ""
 	core.dataGroups.Host = n.load
 	if err := CommitAdoptedEntries(cfg.Store, adopted); err != nil {

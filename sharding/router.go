@@ -36,6 +36,8 @@ type Router struct {
 	load     *overload.Process
 	// homeQueries bounds the queries for the times of holders.
 	homeQueries homeQueryLimits
+	// clockOffset is Node.ClockOffset, or nil without a Node.
+	clockOffset func() (offset time.Duration, ok bool)
 	// mayFound is set if the node may found a cluster: it had none at its start, and has not joined one.
 	mayFound bool
 }
