@@ -2920,6 +2920,7 @@ components:
         node: {type: string, description: The responding node.}
         tolerated_failures:
           type: integer
+          format: int64
           description: >-
             How many more nodes may fail, whichever they are, before a group loses its majority; negative if one has
             none. Only voters count that are up, have their data and a responding disk, and keep up with their leader.
