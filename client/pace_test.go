@@ -197,7 +197,13 @@ func TestProxyThatHoldsUpOnlyBatchesBlocksNoLaterCall(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withBatches(t, func(t *testing.T, c *Client, f *batchCluster) {
 				l := take(t, c, "a/held")
-				f.onBatch = func(*fakeRequest, *api.BatchRequest) any { return respond() }
+				var isCured atomic.Bool
+				f.onBatch = func(r *fakeRequest, b *api.BatchRequest) any {
+					if isCured.Load() {
+						return f.apply(r, b)
+					}
+					return respond()
+				}
 				var running sync.WaitGroup
 				for i := range 20 {
 					running.Go(func() {
@@ -213,7 +219,7 @@ func TestProxyThatHoldsUpOnlyBatchesBlocksNoLaterCall(t *testing.T) {
 				}
 				running.Wait()
 
-				f.onBatch = nil
+				isCured.Store(true)
 				time.Sleep(laneTimeout + refusedBatchPause)
 				f.forgetRequests()
 				if cycle(t, c, "a/afterwards"); len(f.batches()) != 2 {

@@ -135,7 +135,6 @@ func TestNewFilesWaitForTheDirectory(t *testing.T) {
 		"a WAL in a copy": {leaveCopy, growLog},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
 			s, dir := openCheckedStore(t)
 			must(t, os.Rename(dir, dir+".old"))
 			must(t, test.replace(dir, dir+".old"))

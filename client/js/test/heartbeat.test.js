@@ -146,7 +146,8 @@ for (const [freeMB, want] of process.platform === "linux" ? [[24, "warning\ntrue
       const settled = new Promise((resolve) => (settle = resolve));
       process.on("worker", (worker) => worker.on("online", () => settle("online")));
       const client = new Client({ onWarning: () => settle("warning") });
-      console.log(await client.runJob("${newName()}", { holdMs: ${holdMs} }, () => settled.then(console.log)));`, oneArena);
+      const work = () => settled.then(console.log);
+      console.log(await client.runJob("${newName()}", { holdMs: ${holdMs} }, work));`, oneArena);
     assert.equal(output, want);
   });
 }
