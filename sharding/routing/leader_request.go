@@ -124,7 +124,7 @@ func (lr *LeaderRequest) Step(now time.Duration, st consensus.ReplicaStatus, ev 
 func (lr *LeaderRequest) planSend(
 	now time.Duration, st consensus.ReplicaStatus, group consensus.GroupID,
 ) RequestAction {
-	if j, ok := lr.job.(divisibleJob); ok && j.hasMoved() {
+	if lr.mustBeDivided() {
 		return RequestAction{Done: true}
 	}
 	if j, ok := lr.job.(delegatingJob); ok && !j.needsLeader() {
@@ -149,6 +149,11 @@ func (lr *LeaderRequest) planSend(
 	}
 	lr.isCallOpen, lr.target = true, target
 	return RequestAction{Ask: true, Until: lr.search.deadline}
+}
+
+func (lr *LeaderRequest) mustBeDivided() bool {
+	j, ok := lr.job.(divisibleJob)
+	return ok && j.hasMoved()
 }
 
 // abandon stops waiting for a response. That completes the request, unless its job has a final step, such as the

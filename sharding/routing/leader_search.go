@@ -156,11 +156,14 @@ func (s *leaderSearch) beginFinalStep(hash uint64, deadline time.Duration) {
 }
 
 // reroute continues with another group if the hash has moved there.
-func (s *leaderSearch) reroute() {
+func (s *leaderSearch) reroute() (hasMoved bool) {
 	if !s.followsHash {
-		return
+		return false
 	}
-	if group := s.requests.Topology().Ring.GroupForHash(s.hash); group != s.group {
-		s.restart(group)
+	group := s.requests.Topology().Ring.GroupForHash(s.hash)
+	if group == s.group {
+		return false
 	}
+	s.restart(group)
+	return true
 }

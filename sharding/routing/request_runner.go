@@ -153,7 +153,13 @@ func (r *RequestRunner) handle(ev RequestEvent) (isDone bool, err error) {
 		if g := r.requests.FindGroup(r.request.Group()); g != nil {
 			r.group = g
 		}
-		if r.group == nil {
+		if r.group == nil { // it may have been removed since the request was made
+			if r.request.mustBeDivided() {
+				return true, nil
+			}
+			if r.request.search.reroute() {
+				continue
+			}
 			return true, err
 		}
 		now := r.requests.Now()
