@@ -262,11 +262,9 @@ func TestUnknownKeysCauseFewFetches(t *testing.T) {
 	f := newFixture(t, testissuer.New(t))
 	f.wantAccepted(f.issuer.Sign(nil))
 	f.fetcher.minInterval, f.fetcher.maxWait = time.Hour, 10*time.Millisecond
-	var requests sync.WaitGroup
-	for i := range 20 {
-		requests.Go(func() { f.wantUnavailable(f.issuer.SignWithHeader(claims{"kid": fmt.Sprint(i)}, nil)) })
+	for i := range 20 { // one at a time, or they could spend maxWait at the gate for signatures
+		f.wantUnavailable(f.issuer.SignWithHeader(claims{"kid": fmt.Sprint(i)}, nil))
 	}
-	requests.Wait()
 	if got := f.issuer.Requests(); got != 2 {
 		t.Errorf("%d requests, want those of the first fetch", got)
 	}
