@@ -18,6 +18,8 @@ var errTTLNotCounted = &api.UnavailableError{
 
 // ExecuteBatch implements the BatchService of the REST API.
 func (r *Router) ExecuteBatch(ctx context.Context, cmd *leasepb.Command) ([]lease.BatchResult, error) {
+	r.turnstile.Enter()
+	defer r.turnstile.Leave()
 	if _, err := r.awaitFormat(ctx); err != nil {
 		return nil, err
 	}

@@ -20,6 +20,8 @@ import (
 //
 // It changes cmd, which the caller must not use for another request.
 func (r *Router) ExecuteCommand(ctx context.Context, cmd *leasepb.Command) (*leasepb.Result, error) {
+	r.turnstile.Enter()
+	defer r.turnstile.Leave()
 	topology, err := r.awaitFormat(ctx)
 	if err != nil {
 		return nil, err

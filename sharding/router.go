@@ -34,6 +34,8 @@ type Router struct {
 	stopping chan struct{} // closed when waiting requests must end
 	lists    listGates
 	load     *overload.Process
+	// turnstile is passed by commands and by reads of a lock, but never by renewals.
+	turnstile *overload.Turnstile
 	// homeQueries bounds the queries for the times of holders.
 	homeQueries homeQueryLimits
 	// clockOffset is Node.ClockOffset, or nil without a Node.
@@ -46,6 +48,7 @@ func newRouter(c *Core, log zerolog.Logger) *Router {
 	c.tokenUses.start(time.Now())
 	return &Router{
 		core: c, founder: new(founding.Guard), log: log, stopping: make(chan struct{}), load: overload.NewProcess(log),
+		turnstile: overload.NewTurnstile(),
 	}
 }
 

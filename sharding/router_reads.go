@@ -25,6 +25,10 @@ import (
 
 // ReadLock implements the Service of the REST API.
 func (r *Router) ReadLock(ctx context.Context, read api.LockRead) (*leasepb.LockView, time.Duration, error) {
+	if isForKeepalive := read.Lease != (lease.ID{}); !isForKeepalive {
+		r.turnstile.Enter()
+		defer r.turnstile.Leave()
+	}
 	topology, err := r.awaitTopology(ctx)
 	if err != nil {
 		return nil, 0, err
