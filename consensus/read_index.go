@@ -25,6 +25,8 @@ type pendingReads struct {
 	queuedQueries []Query
 	currentRound  *readIndexRound
 	readContexts  readContexts
+	// isRoundDue is false while all queuedQueries may wait for the next tick.
+	isRoundDue bool
 	// confirmedQueries have passed their round, and wait for a turn with time to spare (R35).
 	confirmedQueries []Query
 }
@@ -62,7 +64,7 @@ func (c *readContexts) nextContext() []byte {
 	return b
 }
 
-// answerReads starts a round if none is under way, and answers the queries of a round
+// answerReads starts a round if one is due and none is under way, and answers the queries of a round
 // that is confirmed and applied.
 func (r *Replica) answerReads(now time.Duration) {
 	if r.leadership.leadingTerm == 0 {
@@ -74,7 +76,7 @@ func (r *Replica) answerReads(now time.Duration) {
 	}
 	r.finishRound(now)
 	switch rd := r.pendingReads.currentRound; {
-	case rd == nil && len(r.pendingReads.queuedQueries) > 0:
+	case rd == nil && len(r.pendingReads.queuedQueries) > 0 && r.pendingReads.isRoundDue:
 		r.requestReadIndex(now, &readIndexRound{term: r.leadership.leadingTerm, queries: r.pendingReads.queuedQueries})
 		r.pendingReads.queuedQueries = nil
 	case rd != nil && !rd.isConfirmed && now-rd.requestedAt > 2*r.config.Heartbeat:
@@ -145,6 +147,23 @@ func (r *Replica) answerConfirmed(now time.Duration) {
 func (r *Replica) queueRead(q Query) bool {
 	bound := r.admission.queryBound(q.MachineQuery) - len(r.pendingReads.confirmedQueries)
 	return appendWithin(&r.pendingReads.queuedQueries, bound, q)
+}
+
+// maxPatientQueries make a round so cheap for each that waiting for more would only hold up their connections.
+const maxPatientQueries = 256
+
+// scheduleRound decides whether the query that was just queued needs a round before the next tick.
+//
+// A round of its own wakes every replica, which is most of the cost of a renewal. At a tick it is almost free, because
+// its messages share the frames of the regular heartbeats of all groups (R15).
+func (r *Replica) scheduleRound(now time.Duration, q Query) {
+	reads, policy := &r.pendingReads, r.admission.policy
+	if reads.isRoundDue && len(reads.queuedQueries) > 1 {
+		return // an earlier query needs it
+	}
+	isPatient := policy != nil && policy.Patience != nil && policy.Patience(now, q.MachineQuery) >= r.config.Heartbeat
+	isRoundCheap := len(r.members.voters) == 1 || len(reads.queuedQueries) >= maxPatientQueries
+	reads.isRoundDue = !isPatient || isRoundCheap
 }
 
 func (r *Replica) failReads() {

@@ -355,6 +355,7 @@ func (r *Replica) handleTick(now time.Duration) {
 	r.contacts.promptedSinceTick = r.contacts.promptedSinceTick[:0]
 	r.campaign.tickedCommits = tickedCommits{previous: r.campaign.tickedCommits.last, last: r.CommitIndex()}
 	r.pendingProposals.endExpired(now)
+	r.pendingReads.isRoundDue = true
 	if r.leadership.leadingTerm != 0 {
 		r.contacts.last = max(r.contacts.last, r.lastQuorumContact(now))
 	}
@@ -394,6 +395,7 @@ func (r *Replica) handleQueries(now time.Duration, queries []Query) {
 			q.Done(nil, ErrOverloaded)
 			continue
 		}
+		r.scheduleRound(now, q)
 		r.stateMachine.ExpectQuery(q.ReceivedAt, q.MachineQuery)
 	}
 }

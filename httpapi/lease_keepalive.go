@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"cmp"
+	"context"
 	"net/http"
 	"strconv"
 	"time"
@@ -124,7 +125,7 @@ func (s *Server) renewLeases(x *requestContext, r *http.Request, req *keepaliveR
 			ids = append(ids, id)
 		}
 	}
-	renewals := s.service.Keepalive(r.Context(), ids)
+	renewals := s.renewInBackground(r.Context(), ids)
 	a := x.response.beginDocument()
 	a.beginArray("results")
 	for i, secret := range req.Leases {
@@ -149,6 +150,17 @@ func (s *Server) renewLeases(x *requestContext, r *http.Request, req *keepaliveR
 	}
 	a.endArray()
 	return x.replyDocument(http.StatusOK)
+}
+
+// renewInBackground serves the route for many leases. Only there may a renewal wait for a heartbeat: the other routes
+// are called for one lease after the other, so the waits would add up.
+//
+// Several leases never wait, or one group could delay the result for a lease of another that has no time to spare.
+func (s *Server) renewInBackground(ctx context.Context, ids []lease.ID) []lease.KeepaliveResult {
+	if len(ids) != 1 {
+		return s.service.Keepalive(ctx, ids)
+	}
+	return []lease.KeepaliveResult{s.service.KeepaliveInBackground(ctx, ids[0])}
 }
 
 // leaseIDPart returns the lease id at the start of an invalid secret, or "". The response

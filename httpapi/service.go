@@ -131,6 +131,14 @@ type LockKeepaliveService interface {
 	CheckLocks(ctx context.Context, id lease.ID, checks []*lease.LockCheck)
 }
 
+// BackgroundKeepaliveService renews leases more cheaply if no work waits for the response. A Service that does not
+// implement it gets calls of Keepalive instead.
+type BackgroundKeepaliveService interface {
+	// KeepaliveInBackground is Keepalive for one lease. If that has much time left, it may take a heartbeat interval
+	// longer (R5).
+	KeepaliveInBackground(ctx context.Context, id lease.ID) lease.KeepaliveResult
+}
+
 // HistoryService reads the histories of locks. With a Service that does not implement it, their route does not exist.
 type HistoryService interface {
 	// ReadHistory reads the history of one lock linearizably. That of an unknown lock is empty.

@@ -15,6 +15,7 @@ type completeService struct {
 	Service
 
 	// A fallback stands in for each of these that the Service lacks.
+	BackgroundKeepaliveService
 	HomeLeaseService
 	LeaseSearchService
 	LockKeepaliveService
@@ -29,15 +30,16 @@ type completeService struct {
 
 func complete(s Service) completeService {
 	return completeService{
-		Service:              s,
-		HomeLeaseService:     implementedOr[HomeLeaseService](s, fallback{s}),
-		LeaseSearchService:   implementedOr[LeaseSearchService](s, fallback{s}),
-		LockKeepaliveService: implementedOr[LockKeepaliveService](s, fallback{s}),
-		LongLeaseService:     implementedOr[LongLeaseService](s, fallback{s}),
-		PageSearchService:    implementedOr[PageSearchService](s, fallback{s}),
-		batches:              implementedOr[BatchService](s, nil),
-		history:              implementedOr[HistoryService](s, nil),
-		jobs:                 implementedOr[JobService](s, nil),
+		Service:                    s,
+		BackgroundKeepaliveService: implementedOr[BackgroundKeepaliveService](s, fallback{s}),
+		HomeLeaseService:           implementedOr[HomeLeaseService](s, fallback{s}),
+		LeaseSearchService:         implementedOr[LeaseSearchService](s, fallback{s}),
+		LockKeepaliveService:       implementedOr[LockKeepaliveService](s, fallback{s}),
+		LongLeaseService:           implementedOr[LongLeaseService](s, fallback{s}),
+		PageSearchService:          implementedOr[PageSearchService](s, fallback{s}),
+		batches:                    implementedOr[BatchService](s, nil),
+		history:                    implementedOr[HistoryService](s, nil),
+		jobs:                       implementedOr[JobService](s, nil),
 	}
 }
 
@@ -57,6 +59,10 @@ func (f fallback) ReadHomeLease(ctx context.Context, id lease.ID) (*leasepb.Leas
 }
 
 func (f fallback) KeepaliveLocks(ctx context.Context, id lease.ID, _ []*lease.LockCheck) lease.KeepaliveResult {
+	return f.Keepalive(ctx, []lease.ID{id})[0]
+}
+
+func (f fallback) KeepaliveInBackground(ctx context.Context, id lease.ID) lease.KeepaliveResult {
 	return f.Keepalive(ctx, []lease.ID{id})[0]
 }
 

@@ -42,6 +42,33 @@ func (r *Router) Keepalive(ctx context.Context, ids []lease.ID) []lease.Keepaliv
 	return response
 }
 
+// KeepaliveInBackground implements the BackgroundKeepaliveService of the REST API.
+func (r *Router) KeepaliveInBackground(ctx context.Context, id lease.ID) lease.KeepaliveResult {
+	return r.renewLease(ctx, singleRenewal{lease: id, inBackground: true})
+}
+
+// singleRenewal is a keepalive of one lease. Its options are those of routing.KeepaliveBatch.
+type singleRenewal struct {
+	lease        lease.ID
+	checks       []*lease.LockCheck
+	inBackground bool
+}
+
+func (r *Router) renewLease(ctx context.Context, renewal singleRenewal) lease.KeepaliveResult {
+	topology, err := r.awaitTopology(ctx)
+	if err != nil {
+		return lease.KeepaliveResult{Lease: renewal.lease, Err: err}
+	}
+	out := routing.NewKeepaliveResults([]lease.ID{renewal.lease})
+	b := routing.SplitByGroup(topology.Ring, out)[0]
+	b.Checks = renewal.checks
+	b.InBackground = renewal.inBackground
+	if err := r.runRequest(ctx, r.core.NewRequestByHash(b.Hash(), b)); err != nil {
+		b.FailRemaining(err)
+	}
+	return out[0]
+}
+
 // renewalReport has final results of some leases of one group.
 type renewalReport struct {
 	group   consensus.GroupID

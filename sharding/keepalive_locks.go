@@ -9,17 +9,7 @@ import (
 
 // KeepaliveLocks implements the LockKeepaliveService of the REST API.
 func (r *Router) KeepaliveLocks(ctx context.Context, id lease.ID, checks []*lease.LockCheck) lease.KeepaliveResult {
-	topology, err := r.awaitTopology(ctx)
-	if err != nil {
-		return lease.KeepaliveResult{Lease: id, Err: err}
-	}
-	out := routing.NewKeepaliveResults([]lease.ID{id})
-	b := routing.SplitByGroup(topology.Ring, out)[0]
-	b.Checks = checks
-	if err := r.runRequest(ctx, r.core.NewRequestByHash(b.Hash(), b)); err != nil {
-		b.FailRemaining(err)
-	}
-	return out[0]
+	return r.renewLease(ctx, singleRenewal{lease: id, checks: checks})
 }
 
 // CheckLocks implements the LockKeepaliveService of the REST API. It queries all groups at the same time, without a

@@ -22,6 +22,7 @@ import (
 // nodeService has the optional interfaces of a node too, which a wrapper of httpapi.Service would hide.
 type nodeService interface {
 	httpapi.Service
+	httpapi.BackgroundKeepaliveService
 	httpapi.BatchService
 	httpapi.LeaseSearchService
 	httpapi.LongLeaseService
@@ -138,6 +139,13 @@ func (m meteredService) KeepaliveLocks(
 	ctx context.Context, id lease.ID, checks []*lease.LockCheck,
 ) lease.KeepaliveResult {
 	renewed := m.nodeService.KeepaliveLocks(ctx, id, checks)
+	m.metrics.CountKeepalive(keepaliveOutcome(renewed.Err))
+	return renewed
+}
+
+// KeepaliveInBackground implements httpapi.BackgroundKeepaliveService.
+func (m meteredService) KeepaliveInBackground(ctx context.Context, id lease.ID) lease.KeepaliveResult {
+	renewed := m.nodeService.KeepaliveInBackground(ctx, id)
 	m.metrics.CountKeepalive(keepaliveOutcome(renewed.Err))
 	return renewed
 }

@@ -23,6 +23,9 @@ type Policy struct {
 	Precedence func(data []byte) Precedence
 	// MayDefer reports whether a proposal may wait a moment for another one, to share its fsync. It may be nil.
 	MayDefer func(data []byte) bool
+	// Patience returns for how long a query that has just arrived may wait, to share a round of heartbeats. It is
+	// called on the group's goroutine, before StateMachine.ExpectQuery. It may be nil.
+	Patience func(now time.Duration, query any) time.Duration
 }
 
 // Precedence says whether a proposal passes those that wait for the window.

@@ -29,7 +29,7 @@ func (s *Shard) OverloadPolicy() *overload.Policy { return s.policy }
 func (s *Shard) newOverloadPolicy() *overload.Policy {
 	return &overload.Policy{
 		WindowBytes: windowBytes, MaxAge: maxQueueAge, Examine: s.examine, IsUrgent: isRenewal, Precedence: precedence,
-		MayDefer: s.mayDefer,
+		MayDefer: s.mayDefer, Patience: s.patience,
 	}
 }
 

@@ -31,6 +31,8 @@ type KeepaliveBatch struct {
 
 	// Checks may be set in a batch of one lease. The renewal decides those whose locks are in the lease's group.
 	Checks []*lease.LockCheck
+	// InBackground lets the leader confirm the renewals with its next regular heartbeat (R5).
+	InBackground bool
 	// OnResults, if set, receives each result once, when it is final. roundTrip is the duration of the query that
 	// returned the results, or 0 if the batch has failed. It is called on any goroutine, and must not block.
 	OnResults func(results []*lease.KeepaliveResult, roundTrip time.Duration)
@@ -73,7 +75,8 @@ func (b *KeepaliveBatch) buildRequest(now time.Duration, _ Target) Question {
 	for _, r := range b.results {
 		ids = append(ids, r.Lease[:]...)
 	}
-	return Question{Query: &shardpb.KeepaliveQuery{Leases: ids, Locks: checkedLocks(b.Checks)}}
+	query := &shardpb.KeepaliveQuery{Leases: ids, Locks: checkedLocks(b.Checks), InBackground: b.InBackground}
+	return Question{Query: query}
 }
 
 // handleResponse implements job. It retries until every lease of the batch has a result.

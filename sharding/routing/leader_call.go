@@ -179,6 +179,7 @@ func (a *Question) Encode(group consensus.GroupID, term uint64) ([]byte, error) 
 		req.Ask = &shardpb.Request_Command{Command: a.Command}
 	case *shardpb.KeepaliveQuery:
 		req.Ask, req.RenewedLocks = &shardpb.Request_Renew{Renew: q.Leases}, q.Locks
+		req.RenewsInBackground = q.InBackground
 	default:
 		queryChoice.setMessage(req, q)
 	}

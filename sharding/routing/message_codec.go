@@ -111,7 +111,9 @@ func DecodeRequest(raw []byte) (req *shardpb.Request, query proto.Message, err e
 		if len(req.RenewedLocks) > 0 && len(ask.Renew) != len(lease.ID{}) {
 			return nil, nil, fmt.Errorf("%w: a keepalive that names locks must have one lease", ErrMalformed)
 		}
-		return req, &shardpb.KeepaliveQuery{Leases: ask.Renew, Locks: req.RenewedLocks}, nil
+		return req, &shardpb.KeepaliveQuery{
+			Leases: ask.Renew, Locks: req.RenewedLocks, InBackground: req.RenewsInBackground,
+		}, nil
 	}
 	query = queryChoice.message(req)
 	switch q := query.(type) {

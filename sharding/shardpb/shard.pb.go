@@ -544,9 +544,11 @@ type Request struct {
 	//	*Request_Vacate
 	Ask isRequest_Ask `protobuf_oneof:"ask"`
 	// With renew: KeepaliveQuery.locks. Since format 9.
-	RenewedLocks  []*leasepb.ReleaseRef `protobuf:"bytes,38,rep,name=renewed_locks,json=renewedLocks,proto3" json:"renewed_locks,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RenewedLocks []*leasepb.ReleaseRef `protobuf:"bytes,38,rep,name=renewed_locks,json=renewedLocks,proto3" json:"renewed_locks,omitempty"`
+	// With renew: KeepaliveQuery.in_background. Since format 12; an older leader ignores it.
+	RenewsInBackground bool `protobuf:"varint,42,opt,name=renews_in_background,json=renewsInBackground,proto3" json:"renews_in_background,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Request) Reset() {
@@ -902,6 +904,13 @@ func (x *Request) GetRenewedLocks() []*leasepb.ReleaseRef {
 		return x.RenewedLocks
 	}
 	return nil
+}
+
+func (x *Request) GetRenewsInBackground() bool {
+	if x != nil {
+		return x.RenewsInBackground
+	}
+	return false
 }
 
 type isRequest_Ask interface {
@@ -8942,7 +8951,9 @@ type KeepaliveQuery struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Leases []byte                 `protobuf:"bytes,1,opt,name=leases,proto3" json:"leases,omitempty"` // ids, one after the other
 	// Locks to check in the same round, as in a HeldLocksQuery. Only a keepalive of one lease has any.
-	Locks         []*leasepb.ReleaseRef `protobuf:"bytes,2,rep,name=locks,proto3" json:"locks,omitempty"`
+	Locks []*leasepb.ReleaseRef `protobuf:"bytes,2,rep,name=locks,proto3" json:"locks,omitempty"`
+	// No work waits for the response, so the leader may confirm it with its next regular heartbeat (R5).
+	InBackground  bool `protobuf:"varint,3,opt,name=in_background,json=inBackground,proto3" json:"in_background,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8989,6 +9000,13 @@ func (x *KeepaliveQuery) GetLocks() []*leasepb.ReleaseRef {
 		return x.Locks
 	}
 	return nil
+}
+
+func (x *KeepaliveQuery) GetInBackground() bool {
+	if x != nil {
+		return x.InBackground
+	}
+	return false
 }
 
 // HeldLocksQuery checks whether a lease holds some locks, for its keepalive (R24). The response is a HeldLocks.
@@ -9092,7 +9110,7 @@ var File_shard_proto protoreflect.FileDescriptor
 
 const file_shard_proto_rawDesc = "" +
 	"\n" +
-	"\vshard.proto\x12\x11lockd.sharding.v1\x1a\vlease.proto\"\x83\x11\n" +
+	"\vshard.proto\x12\x11lockd.sharding.v1\x1a\vlease.proto\"\xb5\x11\n" +
 	"\aRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1a\n" +
@@ -9138,7 +9156,8 @@ const file_shard_proto_rawDesc = "" +
 	"\ahistory\x18' \x01(\v2\x1f.lockd.sharding.v1.HistoryQueryH\x00R\ahistory\x122\n" +
 	"\x04jobs\x18( \x01(\v2\x1c.lockd.sharding.v1.JobsQueryH\x00R\x04jobs\x128\n" +
 	"\x06vacate\x18) \x01(\v2\x1e.lockd.sharding.v1.VacateQueryH\x00R\x06vacate\x12?\n" +
-	"\rrenewed_locks\x18& \x03(\v2\x1a.lockd.lease.v1.ReleaseRefR\frenewedLocksB\x05\n" +
+	"\rrenewed_locks\x18& \x03(\v2\x1a.lockd.lease.v1.ReleaseRefR\frenewedLocks\x120\n" +
+	"\x14renews_in_background\x18* \x01(\bR\x12renewsInBackgroundB\x05\n" +
 	"\x03ask\"U\n" +
 	"\fNewWorkQuery\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\x04R\x04hash\x121\n" +
@@ -9792,10 +9811,11 @@ const file_shard_proto_rawDesc = "" +
 	"chunkIndex\"O\n" +
 	"\vBackupChunk\x12*\n" +
 	"\x11no_commit_pending\x18\x01 \x01(\bR\x0fnoCommitPending\x12\x14\n" +
-	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"Z\n" +
+	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"\x7f\n" +
 	"\x0eKeepaliveQuery\x12\x16\n" +
 	"\x06leases\x18\x01 \x01(\fR\x06leases\x120\n" +
-	"\x05locks\x18\x02 \x03(\v2\x1a.lockd.lease.v1.ReleaseRefR\x05locks\"X\n" +
+	"\x05locks\x18\x02 \x03(\v2\x1a.lockd.lease.v1.ReleaseRefR\x05locks\x12#\n" +
+	"\rin_background\x18\x03 \x01(\bR\finBackground\"X\n" +
 	"\x0eHeldLocksQuery\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x120\n" +
 	"\x05locks\x18\x02 \x03(\v2\x1a.lockd.lease.v1.ReleaseRefR\x05locks\"C\n" +
