@@ -22,32 +22,54 @@ type cost struct {
 	value         float64
 }
 
-func measureCosts(ctx context.Context, h *harness, o options, m measurement, s measuredServer) []cost {
-	if m.workload == quietWorkload {
-		return measureIdleCosts(ctx, h, o, m, s)
-	}
-	if m.workload == curlWorkload {
-		return measureCurlCosts(ctx, h, o, m, s)
-	}
+// costMeasurers has the workloads whose results are costs instead of rates. Each function measures one round.
+var costMeasurers = map[string]func(context.Context, *harness, options, measurement, measuredServer) []cost{
+	curlWorkload:    measureCurlCosts,
+	slowWorkload:    measureSlowCosts,
+	quietWorkload:   measureIdleCosts,
+	fleetWorkload:   measureFleet,
+	runWorkload:     measureRuns,
+	restartWorkload: measureRestart,
+}
+
+// prepareLeaders spreads the leaders of lockd, or directs the clients to the leader of etcd.
+func (s *measuredServer) prepareLeaders(ctx context.Context, h *harness) {
 	if s.name == etcdName {
-		s.addrs = etcdLeaderFirst(h, s)
+		s.addrs = etcdLeaderFirst(h, *s)
+	} else {
+		balanceLeaders(ctx, h, *s)
 	}
-	return measureRestart(ctx, h, o, m, s)
+}
+
+// busyMultiLocks is the measurement that has multiLockCosts besides its rate.
+const busyMultiLocks = "multi-separate/64"
+
+func multiLockCosts(reports []*load.Report) []cost {
+	const subject = "busiest node's CPU time for a pair of `" + busyMultiLocks + "`"
+	return []cost{{subject, "µs", computeMedians(reports).busiestCPU}}
+}
+
+// measureSlowCosts reports CPU time instead of a rate, because the hold sets the rate.
+func measureSlowCosts(ctx context.Context, h *harness, o options, m measurement, s measuredServer) []cost {
+	subject := fmt.Sprintf("%d clients hold locks for a second: servers' CPU time for a pair", m.clients)
+	return []cost{{subject, "µs", measureCPUPerPair(ctx, h, o, m, s)}}
 }
 
 // measureCurlCosts reports CPU time instead of a rate, because the start of each process limits the rate of real curl.
 func measureCurlCosts(ctx context.Context, h *harness, o options, m measurement, s measuredServer) []cost {
+	perRequest := measureCPUPerPair(ctx, h, o, m, s) / requestsOfCurl
+	return []cost{{"servers' CPU time for a request on a new TLS connection", "µs", perRequest}}
+}
+
+// measureCPUPerPair returns the microseconds that all nodes together spend on a pair.
+func measureCPUPerPair(ctx context.Context, h *harness, o options, m measurement, s measuredServer) float64 {
+	s.prepareLeaders(ctx, h)
 	if s.name == etcdName {
 		defer compactEtcd(ctx, h, s)
-	} else {
-		balanceLeaders(ctx, h, s)
 	}
 	report, _ := measureWorkers(ctx, h, o, m, s, o.loadConfig(m, s))
 	h.check(checkReport(m, report))
-	requests := float64(requestsOfCurl * report.Operations[0].Count)
-	return []cost{
-		{"servers' CPU time for a request on a new TLS connection", "µs", 1e6 * report.ServerCPUSeconds() / requests},
-	}
+	return 1e6 * report.ServerCPUSeconds() / float64(report.Operations[0].Count)
 }
 
 // idleDurations is the length of an idle measurement in units of --duration. The kernel counts CPU time in steps of
@@ -72,33 +94,40 @@ func measureIdleCosts(ctx context.Context, h *harness, o options, m measurement,
 // pairsBeforeRestart is the work that each server does before each restart, so that all have the same history.
 const pairsBeforeRestart = 50_000
 
-// measureRestart stops a node with SIGTERM, and measures the time from its start until it is ready.
+// measureRestart stops a node with SIGTERM, and measures the time until it is ready again.
 func measureRestart(ctx context.Context, h *harness, o options, m measurement, s measuredServer) []cost {
+	if s.name == etcdName {
+		s.addrs = etcdLeaderFirst(h, s)
+	}
 	runPairs(ctx, h, o, m, s)
-	var start, awaitReady func()
+	var stop, start, awaitReady func()
 	var processID func() int
 	if s.cluster != nil {
 		n := s.cluster.Nodes[len(s.cluster.Nodes)-1]
-		n.Signal(syscall.SIGTERM)
-		n.AwaitExit(proc.Patience)
+		stop = func() {
+			n.Signal(syscall.SIGTERM)
+			n.AwaitExit(proc.Patience)
+		}
 		start, awaitReady, processID = n.Start, func() { n.AwaitReady(proc.Patience) }, n.ProcessID
 	} else {
 		compactEtcd(ctx, h, s)
 		n := s.etcdNodes[s.addrs[len(s.addrs)-1]] // a follower
-		n.stop()
-		start, awaitReady, processID = n.start, n.awaitReady, n.processID
+		stop, start, awaitReady, processID = n.stop, n.start, n.awaitReady, n.processID
 	}
-	began := time.Now()
+	signalledAt := time.Now()
+	stop()
+	startedAt := time.Now()
 	start()
 	awaitReady()
-	elapsed := time.Since(began)
+	readyAt := time.Now()
 	process, err := procfs.NewProc(processID())
 	h.check(err)
 	stat, err := process.Stat()
 	h.check(err)
 	return []cost{
-		{"restart of a node, until it is ready", "ms", 1000 * elapsed.Seconds()},
+		{"restart of a node, until it is ready", "ms", 1000 * readyAt.Sub(startedAt).Seconds()},
 		{"CPU time of that restart", "ms", 1000 * stat.CPUTime()},
+		{"stop and start of that node together", "ms", 1000 * readyAt.Sub(signalledAt).Seconds()},
 	}
 }
 

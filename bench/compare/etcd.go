@@ -158,6 +158,7 @@ type etcdClient struct {
 	*clientv3.Client
 	usesMutex bool
 	renews    bool
+	ttl       time.Duration // of the leases; 0: the default of etcd's library
 	sessions  []*concurrency.Session
 }
 
@@ -165,12 +166,14 @@ type etcdClient struct {
 // transactions, which are cheaper and can take several locks.
 func newEtcdClient(s measuredServer, w lockWorkload) (*etcdClient, error) {
 	c, err := dialEtcd(s, s.addrs[0], etcdUser, s.secret)
-	return &etcdClient{Client: c, usesMutex: w.collides() && w.locksPerPair == 1, renews: w.isRenewal}, err
+	usesMutex := w.collides() && w.locksPerPair == 1
+	return &etcdClient{Client: c, usesMutex: usesMutex, renews: w.isRenewal, ttl: w.ttl}, err
 }
 
 // newLocker grants a lease for all locks of a worker. It is revoked by Close.
 func (c *etcdClient) newLocker(ctx context.Context) (locker, error) {
-	session, err := concurrency.NewSession(c.Client, concurrency.WithContext(ctx))
+	session, err := concurrency.NewSession(c.Client, concurrency.WithContext(ctx),
+		concurrency.WithTTL(int(c.ttl.Seconds())))
 	if err != nil {
 		return nil, err
 	}
@@ -224,7 +227,10 @@ func (w etcdWorker) createKeys(ctx context.Context, names []string) (grant, erro
 
 func (w etcdWorker) deleteKeys(ctx context.Context, names []string) error {
 	if len(names) == 1 { // cheaper than a transaction
-		_, err := w.session.Client().Delete(ctx, names[0])
+		response, err := w.session.Client().Delete(ctx, names[0])
+		if err == nil && response.Deleted == 0 {
+			return fmt.Errorf("the lock %s was lost", names[0])
+		}
 		return err
 	}
 	deletes := make([]clientv3.Op, len(names))

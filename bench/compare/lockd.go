@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"net/http"
@@ -129,6 +130,7 @@ type goClient struct {
 
 func newWorkloadClient(s measuredServer, w lockWorkload) goClient {
 	c := goClient{Client: s.newGoClient(s.secret), reportsStatus: w.isRecorded}
+	c.TTL = cmp.Or(w.ttl, c.TTL)
 	if w.isOrdinary {
 		c.options.Owner = "ordinary" // a batch carries only calls with the client's own owner
 	}

@@ -35,7 +35,7 @@ type options struct {
 	updatesPages                     bool
 	workDir, profileDir              string
 	lockd, baseline, etcd, redis     string // paths of binaries
-	python, java                     string
+	etcdctl, python, java            string
 	javaWarmup                       time.Duration
 	memoryLocks                      int
 	scale                            scaleOptions
@@ -76,6 +76,7 @@ func parseFlags() (o options) {
 	flag.StringVar(&o.lockd, "lockd", "", "`path` of the binary of the measured nodes; default: built from this tree")
 	flag.StringVar(&o.baseline, "baseline", "", "`path` of an older lockd, whose nodes are measured with this client")
 	flag.StringVar(&o.etcd, "etcd", installed("etcd"), "`path` of etcd's binary; empty: etcd is not measured")
+	flag.StringVar(&o.etcdctl, "etcdctl", installed("etcdctl"), "`path` of etcdctl; empty: run measures only lockd")
 	flag.StringVar(&o.redis, "redis", installed("redis-server"), "`path` of redis-server; empty: Redis is not measured")
 	flag.StringVar(&o.python, "python", installed("python3"), "`path` of Python; empty: its clients are not measured")
 	flag.StringVar(&o.java, "java", installed("java"), "`path` of java, for the measurement java")
@@ -120,21 +121,22 @@ func (o options) validate() error {
 		return errors.New("--profiles builds its own nodes, so it cannot be combined with --lockd")
 	case o.updatesPages && (o.onlyMeasurements != "" || o.baseline != "" || o.minimalClient || o.isOpen):
 		return errors.New("--update cannot be combined with --only, --baseline, --minimal-client or --open")
-	case o.updatesPages && (o.etcd == "" || o.redis == "" || o.python == ""):
-		return errors.New("--update needs --etcd, --redis and --python, or the pages would lose rows")
+	case o.updatesPages && (o.etcd == "" || o.etcdctl == "" || o.redis == "" || o.python == ""):
+		return errors.New("--update needs --etcd, --etcdctl, --redis and --python, or the pages would lose rows")
 	}
 	return nil
 }
 
 // writeVersions names the other programs of the comparison, and fails if one of them does not run.
 func (o options) writeVersions(out io.Writer) error {
-	programs := []struct{ flag, path string }{
-		{"etcd", o.etcd}, {"redis", o.redis}, {"python", o.python}, {"java", o.java},
+	programs := []struct{ flag, path, versionArg string }{
+		{"etcd", o.etcd, "--version"}, {"etcdctl", o.etcdctl, "version"}, {"redis", o.redis, "--version"},
+		{"python", o.python, "--version"}, {"java", o.java, "--version"},
 	}
 	for _, p := range programs {
 		version := "not measured; name its binary with --" + p.flag
 		if p.path != "" {
-			output, err := exec.Command(p.path, "--version").Output()
+			output, err := exec.Command(p.path, p.versionArg).Output()
 			if err != nil {
 				return fmt.Errorf("--%s: %w", p.flag, err)
 			}

@@ -25,7 +25,7 @@ const (
 	redisName    = "Redis"
 )
 
-// The workloads besides lockWorkloads and load.Workloads. All but idle and quiet run pairs.
+// The workloads besides lockWorkloads and load.Workloads. All but idle, quiet, fleet and run repeat pairs.
 const (
 	failoverWorkload = "failover" // while a leader is killed
 	freezeWorkload   = "freeze"   // while a leader is stopped with SIGSTOP
@@ -36,6 +36,8 @@ const (
 	idleWorkload     = "idle"     // no requests, for the CPU time of many groups
 	quietWorkload    = "quiet"    // no requests, for the costs of a usual cluster
 	restartWorkload  = "restart"  // and then restart a node
+	fleetWorkload    = "fleet"    // each client holds one lock, which its library renews
+	runWorkload      = "run"      // a command under a lock; the number counts runs instead of workers
 )
 
 // A stage is a set of measurements that share their servers.
@@ -44,8 +46,11 @@ type stage int
 const (
 	commonStage   stage = iota
 	recordedStage       // a full history would add to the snapshots and the heap of other measurements
+	slowStage           // its holds are recorded too
 	failoverStage
 	quietStage
+	fleetStage
+	runStage
 	restartStage
 	sizesStage
 	scaleStage
@@ -59,7 +64,7 @@ var stageOfWorkload = map[string]stage{
 	sizesWorkload: sizesStage, idleWorkload: sizesStage,
 	scaleWorkload: scaleStage, memoryWorkload: memoryStage,
 	quietWorkload: quietStage, restartWorkload: restartStage,
-	overloadWorkload: overloadStage,
+	overloadWorkload: overloadStage, fleetWorkload: fleetStage, runWorkload: runStage,
 }
 
 type measurement struct {
@@ -72,18 +77,19 @@ func (m measurement) stage() stage {
 	if w, _ := findLockWorkload(m.workload); w.isRecorded {
 		return recordedStage
 	}
+	if m.workload == slowWorkload {
+		return slowStage
+	}
 	return stageOfWorkload[m.workload]
 }
 
 // runsOwnWorkload is false if the name stands for a situation, such as a failover, in which the workers run pairs.
 func (m measurement) runsOwnWorkload() bool {
-	return m.stage() == commonStage || m.stage() == recordedStage
+	return m.stage() == commonStage || m.stage() == recordedStage || m.stage() == slowStage
 }
 
 // hasCosts reports whether the results are costs instead of rates.
-func (m measurement) hasCosts() bool {
-	return m.workload == quietWorkload || m.workload == restartWorkload || m.workload == curlWorkload
-}
+func (m measurement) hasCosts() bool { return costMeasurers[m.workload] != nil }
 
 func (m measurement) isPython() bool {
 	w, _ := findLockWorkload(m.workload)
@@ -118,7 +124,8 @@ func defaultMeasurements(minimalClient bool) []measurement {
 		of("multi", 1), of("multi-separate", 64), of("transfer-separate", 64), of("hold-separate", 64),
 		of("grant-keepalive", 256), of("json-keepalive", 256), of("keepalive", 256), of(curlWorkload, 2),
 		of("recorded-separate", 256), of(failoverWorkload, 16), of(freezeWorkload, 16),
-		of(quietWorkload, 0), of(restartWorkload, 256),
+		of(slowWorkload, 500), of(quietWorkload, 0), of(fleetWorkload, 2000), of(runWorkload, 40),
+		of(restartWorkload, 256),
 	}
 }
 
@@ -137,14 +144,14 @@ func newMeasurement(workload string, clients int, minimalClient bool) measuremen
 	// The minimal client runs the workloads of lockd bench, of which only pair is the same as here.
 	if w, found := findLockWorkload(workload); found && !w.isLockdOnly && (!minimalClient || workload == "pair") {
 		m.servers = append(m.servers, etcdName)
-		if !w.isHandOff && !w.isPython && !w.isRenewal && !w.usesGateway {
+		if !w.isHandOff && !w.isPython && !w.isRenewal && !w.usesGateway && !w.isSlow() {
 			m.servers = append(m.servers, redisName)
 		}
 	}
 	switch workload {
 	case memoryWorkload, javaWorkload, ordinaryWorkload:
 		m.servers = []string{lockdName}
-	case quietWorkload, restartWorkload, overloadWorkload:
+	case quietWorkload, fleetWorkload, runWorkload, restartWorkload, overloadWorkload:
 		m.servers = append(m.servers, etcdName)
 	case scaleWorkload:
 		m.servers = []string{threeNodes, nineNodes}
@@ -223,7 +230,7 @@ func (o options) checkWorkload(workload string) error {
 type measurementResult struct {
 	reports map[string][][]*load.Report // by server, then by target nodes, then by round
 	entries map[string][]float64        // log entries per pair, by server and then by round
-	costs   map[string][][]cost         // by server and then by round, if the measurement hasCosts
+	costs   map[string][][]cost         // by server and then by round
 	memory  *memoryTrace                // only for memoryWorkload
 	curves  []curve                     // only for overloadWorkload
 }
@@ -236,7 +243,8 @@ func (r *measurementResult) measureRound(
 		r.costs = map[string][][]cost{}
 	}
 	for _, s := range servers {
-		if !slices.Contains(m.servers, s.name) {
+		lacksProgram := m.workload == runWorkload && s.name == etcdName && o.etcdctl == ""
+		if !slices.Contains(m.servers, s.name) || lacksProgram {
 			continue
 		}
 		if m.workload == overloadWorkload {
@@ -244,7 +252,7 @@ func (r *measurementResult) measureRound(
 			continue
 		}
 		if m.hasCosts() {
-			r.costs[s.name] = append(r.costs[s.name], measureCosts(ctx, h, o, m, s))
+			r.costs[s.name] = append(r.costs[s.name], costMeasurers[m.workload](ctx, h, o, m, s))
 			continue
 		}
 		reports := r.measureServer(ctx, h, o, m, s)
@@ -259,6 +267,9 @@ func (r *measurementResult) measureRound(
 				h.Fatalf("%v, %s: %v", m, s.name, err)
 			}
 			r.reports[s.name][i] = append(r.reports[s.name][i], report)
+		}
+		if m.String() == busyMultiLocks {
+			r.costs[s.name] = append(r.costs[s.name], multiLockCosts(reports))
 		}
 	}
 }

@@ -66,6 +66,13 @@ var performanceGoals = []performanceGoal{
 		ratioOfMedians, atLeast(2.4).withStretch(2.8)},
 }
 
+// costGoals limit etcd's costs divided by lockd's. Each measurement has its limits in the order of its costs.
+var costGoals = map[string][]limit{
+	"fleet/2000": {atLeast(.6), atLeast(1.5)}, // CPU time, memory
+	"slow/500":   {atLeast(1.25)},
+	"run/40":     {atLeast(.55)},
+}
+
 // longHolds is the measurement whose log entries per pair must meet longHoldEntriesLimit.
 const longHolds = "hold-separate/64"
 
@@ -203,6 +210,18 @@ func (l limit) row(name string, result float64) string {
 	return row + "\n"
 }
 
+// costGoalRows returns the rows for the costGoals of a measurement, or "" if etcd was not measured.
+func (r measurementResult) costGoalRows(m measurement) (rows string) {
+	own, etcd := r.costs[lockdName], r.costs[etcdName]
+	if len(etcd) == 0 {
+		return ""
+	}
+	for i, l := range costGoals[m.String()] {
+		rows += l.row(own[0][i].subject+", etcd relative to lockd", medianCost(etcd, i)/medianCost(own, i))
+	}
+	return rows
+}
+
 // writeGoals writes a Markdown table with the result of each goal whose measurements were made.
 func writeGoals(out io.Writer, goals []performanceGoal, todo []measurement, results []measurementResult) error {
 	byName := map[string]map[string][][]*load.Report{}
@@ -221,6 +240,7 @@ func writeGoals(out io.Writer, goals []performanceGoal, todo []measurement, resu
 		}
 	}
 	for i, r := range results {
+		rows.WriteString(r.costGoalRows(todo[i]))
 		if entries := r.entries[lockdName]; todo[i].String() == longHolds && len(entries) > 0 {
 			rows.WriteString(longHoldEntriesLimit.row("log entries for a multi-lock held for 0.5 s", medianOf(entries)))
 		}

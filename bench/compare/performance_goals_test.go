@@ -95,6 +95,31 @@ func TestGoalsAreMeasured(t *testing.T) {
 	}
 }
 
+func TestCostGoalsAreMeasured(t *testing.T) {
+	for name := range costGoals {
+		measuresGoal := func(m measurement) bool {
+			return m.String() == name && m.hasCosts() && slices.Contains(m.servers, etcdName)
+		}
+		if !slices.ContainsFunc(defaultMeasurements(false), measuresGoal) {
+			t.Errorf("the costs of %s are not measured beside etcd", name)
+		}
+	}
+}
+
+func TestCostGoalsAreLeadsOverEtcd(t *testing.T) {
+	m := newMeasurement(fleetWorkload, 2000, false)
+	r := measurementResult{costs: map[string][][]cost{lockdName: {{{"CPU", "ms", 400}, {"memory", "MB", 100}}}}}
+	if got := r.costGoalRows(m); got != "" {
+		t.Errorf("without etcd: %q", got)
+	}
+	r.costs[etcdName] = [][]cost{{{"CPU", "ms", 100}, {"memory", "MB", 200}}}
+	want := "| CPU, etcd relative to lockd | 0.25 | at least 0.60 | missed | | |\n" +
+		"| memory, etcd relative to lockd | 2.00 | at least 1.50 | met | | |\n"
+	if got := r.costGoalRows(m); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestGoalsOfTheGoClient(t *testing.T) {
 	rates := func(perSecond map[string]float64) measurementResult {
 		reports := map[string][][]*load.Report{}

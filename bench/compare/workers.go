@@ -148,7 +148,7 @@ func (r *workerRound) warmUp(ctx context.Context, lockers []locker) error {
 	for worker, lock := range lockers {
 		visits := r.warmUpNamespaces(worker)
 		times := 2
-		if r.runner.isSeparate && r.server.cluster != nil {
+		if r.runner.isSeparate && r.server.cluster != nil && !r.runner.isSlow() {
 			times = max(times, warmUpPairs/len(visits)+1)
 		}
 		workers.Go(func() error {

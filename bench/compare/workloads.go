@@ -26,9 +26,10 @@ type lockWorkload struct {
 	locksPerPair int
 	commonLocks  int // how many locks all workers choose from; 0: each worker has its own
 	holdTime     time.Duration
-	isSeparate   bool // each worker has its own client
-	isPython     bool // the clients are Python processes
-	isJava       bool // the workers are threads of one Java client
+	ttl          time.Duration // for the Go clients of lockd and etcd; 0: their default
+	isSeparate   bool          // each worker has its own client
+	isPython     bool          // the clients are Python processes
+	isJava       bool          // the workers are threads of one Java client
 	// isHandOff excludes Redis. Without a queue, the worker that releases the lock would mostly get it again.
 	isHandOff bool
 	// isLockdOnly excludes etcd and Redis, because the hold would give all services the same rate.
@@ -47,8 +48,11 @@ type lockWorkload struct {
 	isOrdinary bool
 }
 
-// curlWorkload is the only one of lockWorkloads whose result is a cost.
-const curlWorkload = "curl"
+// These are the only lockWorkloads whose results are costs.
+const (
+	curlWorkload = "curl"
+	slowWorkload = "slow"
+)
 
 // These two are compared with each other instead of with other servers.
 const (
@@ -72,6 +76,7 @@ var lockWorkloads = map[string]lockWorkload{
 	"recorded":        {locksPerPair: 1, isRecorded: true},
 	ordinaryWorkload:  {locksPerPair: 1, isSeparate: true, isOrdinary: true},
 	curlWorkload:      {locksPerPair: 1, isSeparate: true, isLikeCurl: true, usesGateway: true},
+	slowWorkload:      {locksPerPair: 1, isSeparate: true, holdTime: 1100 * time.Millisecond},
 }
 
 // separateSuffix in the name of a workload gives each worker its own client.
@@ -89,6 +94,9 @@ func findLockWorkload(name string) (w lockWorkload, found bool) {
 }
 
 func (w lockWorkload) collides() bool { return w.commonLocks > 0 }
+
+// isSlow reports whether the holds are so long that a separate client of lockd opens no stream.
+func (w lockWorkload) isSlow() bool { return w.holdTime > time.Second }
 
 const (
 	// namespacePrefix begins the name of every namespace, also in lockd bench. The clients may lock nothing else.
