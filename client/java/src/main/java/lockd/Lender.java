@@ -2,6 +2,7 @@ package lockd;
 
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Optional;
 
 /** A claim on one of a call's names, and the enclosing scope that has it. The call may borrow it while that is open. */
 record Lender(Scope scope, Claim claim) {
@@ -10,15 +11,7 @@ record Lender(Scope scope, Claim claim) {
         Terms terms = want.terms();
         List<Lender> lenders = new ArrayList<>();
         for (LockName name : want.names()) {
-            if (terms.isReentrant) {
-                upToOpen(session, name, terms).stream().filter(lender -> lender.scope.isOpen()).forEach(lenders::add);
-                continue;
-            }
-            Chain chain = terms.inside == null ? Chain.ofThread() : terms.inside.chain;
-            Scope scope = Chain.findOpen(chain, open -> has(open, session, name) && open.claimOn(name).canLend());
-            if (scope != null) {
-                lenders.add(on(scope, name));
-            }
+            askedFor(session, name, terms).or(() -> readerInThread(session, name, terms)).ifPresent(lenders::add);
         }
         return lenders;
     }
@@ -48,6 +41,26 @@ record Lender(Scope scope, Claim claim) {
             Claim own = open.claimOn(claim.name);
             return own != null && own.isWithin(claim);
         });
+    }
+
+    private static Optional<Lender> askedFor(Session session, LockName name, Terms terms) {
+        if (terms.isReentrant) {
+            return upToOpen(session, name, terms).stream().filter(lender -> lender.scope.isOpen()).findFirst();
+        }
+        return nearest(session, name, terms.inside == null ? Chain.ofThread() : terms.inside.chain);
+    }
+
+    /** A reader that names another lock is still inside its thread's own. Behind a writer, it would wait for itself. */
+    private static Optional<Lender> readerInThread(Session session, LockName name, Terms terms) {
+        if (terms.mode != Mode.SHARED || terms.inside == null || Chain.isOnlyInsideNamed(terms)) {
+            return Optional.empty();
+        }
+        return nearest(session, name, Chain.ofThread()).filter(lender -> lender.claim.mode == Mode.SHARED);
+    }
+
+    private static Optional<Lender> nearest(Session session, LockName name, Chain chain) {
+        Scope scope = Chain.findOpen(chain, open -> has(open, session, name) && open.claimOn(name).canLend());
+        return scope == null ? Optional.empty() : Optional.of(on(scope, name));
     }
 
     /** If the thread has already borrowed from the claim that its call names, the call would wait for its own turn. */

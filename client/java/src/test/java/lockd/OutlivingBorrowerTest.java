@@ -102,6 +102,29 @@ class OutlivingBorrowerTest extends NestedFixture {
     }
 
     @Test
+    void readerThatNamesAClosedLockBorrowsFromItsThreadIfAWriterWaits() throws Exception {
+        HeldLock outer = client.lock("a", DETACHED.shared());
+        Options nested = Options.ofWait(Duration.ZERO).shared().inside(outer);
+        try (HeldLock own = client.lock("a", nested)) {
+            outer.close();
+            node.on("acquire", call -> FakeNode.problem(409, "lock_held"));
+            assertEquals(own.token(), tokenOf(nested));
+            assertEquals(own.token(), tokenOf(nested.reentrant()));
+            assertThrows(LockHeldException.class, () -> tokenOf(nested.detached()));
+        }
+    }
+
+    @Test
+    void readerThatNamesAnotherLockBorrowsOnlyASharedOneFromItsThread() throws Exception {
+        Options nested = TRY.shared().inside(detached("b"));
+        HeldLock reader = client.lock("a", nested);
+        client.lock("exclusive");
+        node.on("acquire", call -> FakeNode.problem(409, "lock_held"));
+        assertEquals(reader.token(), tokenOf(nested));
+        assertThrows(LockHeldException.class, () -> client.lock("exclusive", nested));
+    }
+
+    @Test
     void readersHandALockOnWithoutAPauseUnlessAWriterWaits() throws Exception {
         HeldLock lender = ofGeneration(2, DETACHED.shared());
         assertNotEquals(lender.token(), tokenOf(TRY.shared().inside(lender)));
