@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/VictoriaMetrics/metricsql"
 	"github.com/grafana/grafana-foundation-sdk/go/dashboard"
@@ -92,13 +93,37 @@ func TestClusterCheckFindsMistakes(t *testing.T) {
 	}
 }
 
-// $__rate_interval covers four times a panel's interval. Without one, Grafana assumes a scrape every 15 s, and a rate
-// is empty at the one scrape a minute that the manual allows.
+// shortestRateInterval returns $__rate_interval for a short time range and a data source with default settings. It
+// follows interpolateVariables and calculateRateInterval in Grafana's pkg/promlib/models/query.go: only the interval of
+// a query stands for the scrape interval. The interval of a panel merely raises the step.
+func shortestRateInterval(t *testing.T, panel dashboard.Panel, query *prometheus.Dataquery) time.Duration {
+	t.Helper()
+	parse := func(interval *string) time.Duration {
+		if interval == nil {
+			return 15 * time.Second
+		}
+		d, err := time.ParseDuration(*interval)
+		if err != nil {
+			t.Fatalf("%q: %v", *panel.Title, err)
+		}
+		return d
+	}
+	step, scrape := parse(panel.Interval), parse(query.Interval)
+	return max(step+scrape, 4*scrape)
+}
+
+// The manual allows one scrape a minute. A rate needs two samples, also if a scrape is late or fails.
 func TestRatesCoverTheSlowestScrapes(t *testing.T) {
+	const want = 4 * time.Minute
 	for _, panel := range panelsOf(loadDashboard(t)) {
-		hasRate := strings.Contains(strings.Join(queriesOf(panel), " "), "$__rate_interval")
-		if hasRate && (panel.Interval == nil || *panel.Interval != "1m") {
-			t.Errorf("the panel %q needs the interval 1m", *panel.Title)
+		for _, target := range panel.Targets {
+			query := target.(*prometheus.Dataquery)
+			if !strings.Contains(query.Expr, "$__rate_interval") {
+				continue
+			}
+			if got := shortestRateInterval(t, panel, query); got < want {
+				t.Errorf("%q: a rate covers %v, want %v; give its query the interval 1m", *panel.Title, got, want)
+			}
 		}
 	}
 }
