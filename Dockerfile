@@ -1,7 +1,7 @@
 # lockd as a static binary in an almost empty image. The builder stage needs a registry; a machine
 # without one builds the binary on the host and puts it into the last stage alone.
-FROM golang:1.27.3 AS build
-# The image sets "local", which would ignore the patched toolchain that go.mod names.
+FROM golang:1.27 AS build
+# The image sets "local", with which an old copy of it would ignore the patched toolchain that go.mod names.
 ENV GOTOOLCHAIN=auto
 WORKDIR /src
 COPY go.mod go.sum ./

@@ -37,6 +37,17 @@ func TestImageNeedsTheToolchain(t *testing.T) {
 	}
 }
 
+// A tag with a patch release would keep later security releases out of a fresh image.
+func TestImageNamesTheLineOfTheToolchain(t *testing.T) {
+	line := regexp.MustCompile(`(?m)^toolchain go(\d+\.\d+)`).FindStringSubmatch(manual.Read(t, "go.mod"))
+	if line == nil {
+		t.Fatal("go.mod names no toolchain")
+	}
+	if want := "\nFROM golang:" + line[1] + " "; !strings.Contains(manual.Read(t, "Dockerfile"), want) {
+		t.Errorf("the Dockerfile lacks %q", want)
+	}
+}
+
 func TestModulesNameOneToolchain(t *testing.T) {
 	versions := regexp.MustCompile(`(?m)^(go|toolchain) .*`)
 	want := versions.FindAllString(manual.Read(t, "go.mod"), -1)
