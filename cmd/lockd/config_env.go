@@ -38,7 +38,7 @@ func readEnvironment(flags *pflag.FlagSet, environ []string) (found configSettin
 		if name, known := byVariable[key]; known {
 			// A node may have its data in a directory whose name is two quotes, so that must not select the default.
 			if datadir.Unquote(value) != "" || name == "data-dir" && value != "" {
-				found[name] = configSetting{value, key}
+				found[name] = configSetting{value: value, source: key}
 			}
 			continue
 		}

@@ -65,7 +65,8 @@ func parseFile(flags *pflag.FlagSet, path string, raw []byte) (configSettings, e
 			problems = append(problems, fmt.Errorf("line %d: %s: %w", line, key, withoutYAMLHeading(err)))
 			continue
 		}
-		found[key] = configSetting{value, fmt.Sprintf("%s: line %d", path, line)}
+		isBlank := node.Kind == yaml.ScalarNode && node.Value == ""
+		found[key] = configSetting{value: value, source: fmt.Sprintf("%s: line %d", path, line), isBlank: isBlank}
 	}
 	return found, errors.Join(problems...)
 }

@@ -42,7 +42,7 @@ func TestSettingsAsPeopleWriteThem(t *testing.T) {
 		"tabs in empty lines":  with("\n", "\t\n\t\n\t# comment\n"),
 		"no-break spaces":      with(": ", ":\u00a0"),
 		"document markers":     "---\n" + plain + "---\n# nothing\n",
-		"null for no value":    plain + "audit-log: null\ntls-cert: ~\ntls-key:\ninvitation: NULL\n",
+		"null for no value":    plain + "audit-log: null\ntls-cert: ~\ntls-key: Null\ninvitation: NULL\n",
 		"home":                 with("/nonexistent/me", "~"),
 		"yes":                  with("true", "Yes"),
 		"curly quotes":         with("/nonexistent/me/größe", "“/nonexistent/me/größe”"),
@@ -103,6 +103,37 @@ func TestServeReadsListsAndMappings(t *testing.T) {
 		}
 		if _, _, stderr := lockd(t, "serve", "--config=lockd.yaml"); !strings.Contains(stderr, "is not among n2, n3") {
 			t.Errorf("%s: %s", nodes, stderr)
+		}
+	}
+}
+
+func TestBlankSettingInTheFileGetsAWarning(t *testing.T) {
+	for _, tt := range []struct {
+		line          string
+		args, environ []string
+		warns         bool
+	}{
+		{line: "zone:", warns: true},
+		{line: `zone: ""`, warns: true},
+		{line: "join:", warns: true},
+		{line: "cluster:", warns: true},
+		{line: "client-ca:", warns: true},
+		{line: "audit-log:", warns: true},
+		{line: "zone:", environ: []string{"LOCKD_ZONE="}, warns: true},
+		{line: "zone:", environ: []string{"LOCKD_ZONE=a"}},
+		{line: "zone:", args: []string{"--zone=a"}},
+		{line: "zone: a"},
+		{line: "zone: null"},
+		{line: "join: []"},
+	} {
+		path := writeFile(t, "name: n1\n"+tt.line+"\n")
+		c, err := loadConfig(append(tt.args, "--config", path), tt.environ)
+		var want []string
+		if key, _, _ := strings.Cut(tt.line, ":"); tt.warns {
+			want = []string{path + ": line 2: " + key + " has no effect: its value is empty; write one, or remove the line"}
+		}
+		if err != nil || !reflect.DeepEqual(c.warnings, want) {
+			t.Errorf("%+v: got %q, %v; want %q", tt, c.warnings, err, want)
 		}
 	}
 }

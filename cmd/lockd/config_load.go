@@ -47,11 +47,15 @@ func (c *Config) load(flags *pflag.FlagSet, environ []string) error {
 		return cli.UsageError{Err: settings.addSources(err)}
 	}
 	c.noteUnusedSettings(flags)
+	c.warnings = append(c.warnings, settings.blankWarnings(flags)...)
 	return nil
 }
 
 // configSetting is a value and its source, which error messages name: a variable, or a line of the file.
-type configSetting struct{ value, source string }
+type configSetting struct {
+	value, source string
+	isBlank       bool // the file has nothing or "" after the key, as opposed to an explicit null or []
+}
 
 // configSettings maps flag names to settings from the environment or the file.
 type configSettings map[string]configSetting
@@ -65,6 +69,18 @@ func (s configSettings) applyToFlags(flags *pflag.FlagSet) error {
 		}
 	}
 	return errors.Join(problems...)
+}
+
+// blankWarnings names the blank settings that count as not given. A template with a missing variable writes such lines,
+// and the node would silently run without its zone, its peers or its audit log.
+func (s configSettings) blankWarnings(flags *pflag.FlagSet) (warnings []string) {
+	for _, name := range slices.Sorted(maps.Keys(s)) {
+		if flag := flags.Lookup(name); s[name].isBlank && flag.Value.String() == flag.DefValue {
+			warnings = append(warnings, fmt.Sprintf(
+				"%s: %s has no effect: its value is empty; write one, or remove the line", s[name].source, name))
+		}
+	}
+	return warnings
 }
 
 // booleanWords are the booleans of YAML 1.1, which pflag does not know.
