@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"strconv"
 	"testing"
 
 	"lockd/internal/testing/proc"
@@ -54,6 +55,10 @@ func TestJobTakesOneLineOnADesktop(t *testing.T) {
 	const lowRows = "[...document.querySelectorAll('.jobs tbody tr')].filter(row => row.offsetHeight < 36)"
 	if got := tab.Eval("String(" + lowRows + ".length)"); got != "60" {
 		t.Errorf("%s of 60 jobs take one line", got)
+	}
+	lineWidth := tab.Eval("document.querySelector('.timeline svg').getBoundingClientRect().width.toFixed()")
+	if pixels, err := strconv.Atoi(lineWidth); err != nil || pixels < 280 {
+		t.Errorf("a time line has %s pixels, want at least 280", lineWidth)
 	}
 	tab.SetScreen(360, 700, "dark")
 	if tab.Eval("String(document.documentElement.scrollWidth > innerWidth)") != "false" {
