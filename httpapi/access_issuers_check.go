@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
@@ -26,7 +27,9 @@ const (
 )
 
 var (
-	issuerNamePattern = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9._-]{0,62}$`)
+	issuerNamePattern = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^[A-Za-z][A-Za-z0-9._-]{0,62}$`)
+	})
 	// certificateSchemes begin the usual URIs of client certificates. An issuer with such a name would own their grants.
 	certificateSchemes = []string{"spiffe", "urn", "http", "https"}
 	// secretKeyMembers are the members that only private and symmetric keys have (RFC 7518, section 6).
@@ -61,7 +64,7 @@ func parseIssuer(name string, req *api.IssuerRequest) (*access.Issuer, error) {
 
 func checkIssuerName(name string) error {
 	switch {
-	case !issuerNamePattern.MatchString(name) || redact.Secrets(name) != name:
+	case !issuerNamePattern().MatchString(name) || redact.Secrets(name) != name:
 		return invalidField("issuer", `must be a name such as github: a letter and up to 62 letters, digits, ".", "_" or "-"`)
 	case slices.Contains(certificateSchemes, strings.ToLower(name)):
 		return invalidField("issuer", "is a name that begins the URIs of client certificates: choose another one")

@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"lockd/httpapi/guard"
 )
@@ -51,12 +52,14 @@ func (x *requestContext) resolveLockParam(r *http.Request) error {
 }
 
 // pathToLock splits the path of a lock or of its web page before the name, if a slash follows.
-var pathToLock = regexp.MustCompile(`^(/v1/namespaces/[^/]{0,128}/locks/|/ui/locks/[^/]{0,128}/)(.*/.*)$`)
+var pathToLock = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(/v1/namespaces/[^/]{0,128}/locks/|/ui/locks/[^/]{0,128}/)(.*/.*)$`)
+})
 
 // noRouteError returns errNoRoute for an escaped path. If the path looks like a lock name with a slash that was not
 // encoded, or that a proxy has decoded, the error shows the form that works in both cases.
 func noRouteError(path string) error {
-	parts := pathToLock.FindStringSubmatch(path)
+	parts := pathToLock().FindStringSubmatch(path)
 	if parts == nil {
 		return errNoRoute
 	}

@@ -9,12 +9,15 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 )
 
 var (
 	daysPattern   = regexp.MustCompile(`^([+-]?)([0-9.]+)d([0-9.].*)?$`)
-	numberPattern = regexp.MustCompile(`^[0-9]{1,32}(\.[0-9]{1,32})?([eE][+-]?[0-9]{1,2})?$`)
+	numberPattern = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^[0-9]{1,32}(\.[0-9]{1,32})?([eE][+-]?[0-9]{1,2})?$`)
+	})
 
 	errDuration = errors.New("write a time with its unit, such as 30s, 10m, 12h or 90d; the largest unit is d")
 )
@@ -52,7 +55,7 @@ func ParseWhole(text string) (n uint64, ok bool) {
 		n, err := strconv.ParseUint(text, 10, 64)
 		return n, err == nil
 	}
-	if !numberPattern.MatchString(text) {
+	if !numberPattern().MatchString(text) {
 		return 0, false
 	}
 	exact, ok := new(big.Rat).SetString(text)

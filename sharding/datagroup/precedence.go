@@ -1,6 +1,8 @@
 package datagroup
 
 import (
+	"sync"
+
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -9,22 +11,24 @@ import (
 )
 
 // precedences has the operations whose place under overload does not depend on who proposes them (R35).
-var precedences = map[protowire.Number]overload.Precedence{
-	// The keys of all commands that precede the freeze are copied while the range is frozen.
-	commandField("freeze"): overload.Passes,
+var precedences = sync.OnceValue(func() map[protowire.Number]overload.Precedence {
+	return map[protowire.Number]overload.Precedence{
+		// The keys of all commands that precede the freeze are copied while the range is frozen.
+		commandField("freeze"): overload.Passes,
 
-	// Nobody can renew a lease in a frozen range.
-	commandField("copy_records"): overload.Passes,
-	commandField("import"):       overload.Passes,
-	commandField("activate"):     overload.Passes,
-	commandField("thaw"):         overload.Passes,
+		// Nobody can renew a lease in a frozen range.
+		commandField("copy_records"): overload.Passes,
+		commandField("import"):       overload.Passes,
+		commandField("activate"):     overload.Passes,
+		commandField("thaw"):         overload.Passes,
 
-	// A retry that these overtook would take effect twice (R8, R31), or lose its place at the lock (R13).
-	commandField("age_records"):  overload.Waits,
-	commandField("forget_keys"):  overload.Waits,
-	commandField("forget_lanes"): overload.Waits,
-	commandField("cancel"):       overload.Waits,
-}
+		// A retry that these overtook would take effect twice (R8, R31), or lose its place at the lock (R13).
+		commandField("age_records"):  overload.Waits,
+		commandField("forget_keys"):  overload.Waits,
+		commandField("forget_lanes"): overload.Waits,
+		commandField("cancel"):       overload.Waits,
+	}
+})
 
 func commandField(name protoreflect.Name) protowire.Number {
 	return new(leasepb.Command).ProtoReflect().Descriptor().Fields().ByName(name).Number()
@@ -37,7 +41,7 @@ func precedence(data []byte) overload.Precedence {
 		if size < 0 {
 			break // Apply reports it
 		}
-		if p, ok := precedences[field]; ok {
+		if p, ok := precedences()[field]; ok {
 			return p
 		}
 		data = data[size:]

@@ -181,7 +181,7 @@ func (a *Question) Encode(group consensus.GroupID, term uint64) ([]byte, error) 
 		req.Ask, req.RenewedLocks = &shardpb.Request_Renew{Renew: q.Leases}, q.Locks
 		req.RenewsInBackground = q.InBackground
 	default:
-		queryChoice.setMessage(req, q)
+		queryChoice().setMessage(req, q)
 	}
 	return proto.Marshal(req)
 }

@@ -2,6 +2,7 @@ package routing
 
 import (
 	"fmt"
+	"sync"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -21,9 +22,10 @@ type messageChoice struct {
 	fieldsByType map[protoreflect.FullName]protoreflect.FieldDescriptor
 }
 
+// These are built on first use, because decoding the descriptors would delay the start of every command.
 var (
-	queryChoice  = newMessageChoice(&shardpb.Request{}, "ask")
-	answerChoice = newMessageChoice(&shardpb.Answer{}, "is")
+	queryChoice  = sync.OnceValue(func() *messageChoice { return newMessageChoice(&shardpb.Request{}, "ask") })
+	answerChoice = sync.OnceValue(func() *messageChoice { return newMessageChoice(&shardpb.Answer{}, "is") })
 )
 
 func newMessageChoice(in proto.Message, oneof protoreflect.Name) *messageChoice {
@@ -67,7 +69,7 @@ func EncodeAnswer(answer proto.Message, err error) []byte {
 		}
 		a.Is = &shardpb.Answer_Result{Result: answer}
 	default:
-		answerChoice.setMessage(a, answer)
+		answerChoice().setMessage(a, answer)
 	}
 	if err != nil {
 		a.Is = &shardpb.Answer_Refusal{Refusal: encodeRefusal(err)}
@@ -85,7 +87,7 @@ func DecodeAnswer(group consensus.GroupID, raw []byte) (proto.Message, error) {
 	if err := proto.Unmarshal(raw, &a); err != nil {
 		return nil, fmt.Errorf("decode the answer of group %d: %w: %w", group, consensus.ErrOutcomeUnknown, err)
 	}
-	switch answer := answerChoice.message(&a).(type) {
+	switch answer := answerChoice().message(&a).(type) {
 	case *shardpb.Refusal:
 		return nil, decodeRefusal(group, answer)
 	case nil:
@@ -115,7 +117,7 @@ func DecodeRequest(raw []byte) (req *shardpb.Request, query proto.Message, err e
 			Leases: ask.Renew, Locks: req.RenewedLocks, InBackground: req.RenewsInBackground,
 		}, nil
 	}
-	query = queryChoice.message(req)
+	query = queryChoice().message(req)
 	switch q := query.(type) {
 	case nil:
 		return nil, nil, fmt.Errorf("%w: unknown type of request", ErrMalformed)

@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"lockd/internal/literal"
@@ -87,13 +88,15 @@ func splitPairs(text string) []string {
 var (
 	linkPattern = regexp.MustCompile(`://|\?[\w.-]+=`)
 	// pairStart does not match the rest of a link, such as "813&view=open".
-	pairStart = regexp.MustCompile(`^\s*[\pL_][\pL\d_./: -]*=`)
+	pairStart = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^\s*[\pL_][\pL\d_./: -]*=`)
+	})
 )
 
 // rejoinLinks gives a link back the fields after it that do not begin with a plausible key.
 func rejoinLinks(fields []string) (pairs []string) {
 	for _, field := range fields {
-		if last := len(pairs) - 1; last >= 0 && linkPattern.MatchString(pairs[last]) && !pairStart.MatchString(field) {
+		if last := len(pairs) - 1; last >= 0 && linkPattern.MatchString(pairs[last]) && !pairStart().MatchString(field) {
 			pairs[last] += "," + field
 		} else {
 			pairs = append(pairs, field)
