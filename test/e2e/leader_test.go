@@ -3,6 +3,14 @@
 package e2e
 
 import (
+	"context"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os/exec"
+	"sync/atomic"
 	"testing"
 
 	lockclient "lockd/client"
@@ -43,4 +51,41 @@ func TestClientsFindTheLeader(t *testing.T) {
 	}
 	// The client first confirms, in the background, that the hint leads to the same cluster.
 	proc.Eventually(t, proc.Patience, "the client follows the hint", func() bool { return lockOnce() == leader.URL })
+}
+
+// For a command, a second handshake would cost more than the hop that it saves.
+func TestRunNeedsOneConnection(t *testing.T) {
+	t.Parallel()
+	c := proc.StartCluster(t, proc.Options{NodeCount: 1})
+	node, err := url.Parse(c.Nodes[0].URL)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var connections atomic.Int32
+	startProxy := func(leader string) *httptest.Server {
+		proxy := httputil.NewSingleHostReverseProxy(node)
+		proxy.ModifyResponse = func(r *http.Response) error {
+			r.Header.Set("Lockd-Leader", leader)
+			return nil
+		}
+		s := httptest.NewUnstartedServer(proxy)
+		s.Config.ConnContext = func(ctx context.Context, _ net.Conn) context.Context {
+			connections.Add(1)
+			return ctx
+		}
+		s.Start()
+		t.Cleanup(s.Close)
+		return s
+	}
+	leader := startProxy("")
+	follower := startProxy(leader.Listener.Addr().String())
+	// On a busy machine, a slow request is hedged.
+	proc.Eventually(t, proc.Patience, "a run with one connection", func() bool {
+		connections.Store(0)
+		run := exec.Command(proc.BuildBinary(t), "run", "--addr", follower.URL+","+leader.URL, "jobs/a", "--", "true")
+		if output, err := run.CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, output)
+		}
+		return connections.Load() == 1
+	})
 }

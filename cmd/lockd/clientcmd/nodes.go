@@ -91,7 +91,10 @@ func (o *nodeOptions) newClient(report func(string)) *client.Client {
 		o.addrErr = o.applyTLSFlags(report)
 	}
 	c := client.New(o.addrs...)
-	c.Credentials, c.IgnoreLeaderHints = o.credentials, o.ignoreLeaderHints
+	c.Credentials = o.credentials
+	// A command sends so few requests that a connection to the leader costs more than the hops that it saves. Renewals
+	// never follow hints. The flag still applies to lockd bench, to a child process, and to the nodes of a change.
+	c.IgnoreLeaderHints = true
 	c.ClusterID = o.clusterID
 	if o.flags == nil {
 		c.ClusterID = "" // like LOCKD_ADDR, it does not apply to an admin socket

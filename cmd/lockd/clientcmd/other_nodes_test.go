@@ -48,7 +48,7 @@ func TestOtherNodesAreOfTheSameCluster(t *testing.T) {
 			t.Errorf("%q: %q, want %q", tt.args, got, tt.want)
 		}
 		isPassedOn := slices.Contains(c.nodes.environment(), "LOCKD_IGNORE_LEADER_HINTS=true")
-		if want := tt.want == nil; c.client.IgnoreLeaderHints != want || isPassedOn != want {
+		if want := tt.want == nil; !c.client.IgnoreLeaderHints || isPassedOn != want {
 			t.Errorf("%q: ignores hints: %v, passes that on: %v", tt.args, c.client.IgnoreLeaderHints, isPassedOn)
 		}
 	}
