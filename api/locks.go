@@ -303,6 +303,9 @@ type LockRead struct {
 	// Lease, unless it is zero, has the view's Found tell whether this lease holds the lock. If it does, the view may
 	// lack another lease's grant by a transaction that has just been committed.
 	Lease [20]byte
+	// IsUrgent is set if a holder depends on the read to keep its lock, or to learn of its loss in time. On a busy node,
+	// it then passes the requests that queue for the CPU.
+	IsUrgent bool
 }
 
 // LocksPage asks for one page of the locks of a namespace, in order of name.

@@ -43,6 +43,7 @@ const answerTimeout = 30 * time.Second
 // readLock reads a lock. A blocking query ends early when the server stops, with the state
 // of that moment: an error would make api.Lock give up its lock.
 func (s *Server) readLock(w http.ResponseWriter, r *http.Request, read api.LockRead) (*leasepb.LockView, error) {
+	read.IsUrgent = true // api.Lock believes in its lock while any of its reads is open
 	if read.Wait == 0 {
 		view, _, err := s.service.ReadLock(r.Context(), read)
 		return view, err
@@ -119,7 +120,7 @@ func (s *Server) watchLock(ctx context.Context, read api.LockRead) (*leasepb.Loc
 		case result := <-completed:
 			return result.view, result.err
 		case <-ticker.C:
-			startRead(api.LockRead{Namespace: read.Namespace, Lock: read.Lock}, probed)
+			startRead(api.LockRead{Namespace: read.Namespace, Lock: read.Lock, IsUrgent: true}, probed)
 		case probe := <-probed:
 			switch {
 			case probe.err != nil && isTemporary(probe.err):

@@ -28,6 +28,9 @@ type probeOutcome struct {
 }
 
 func (p *probedService) ReadLock(ctx context.Context, read api.LockRead) (*leasepb.LockView, time.Duration, error) {
+	if !read.IsUrgent {
+		time.Sleep(2 * maxUnconfirmed) // as on a busy node
+	}
 	outcome := probeOutcome{takes: read.Wait}
 	if read.Wait == 0 && !read.Stale {
 		outcome = p.probe(time.Since(p.began))

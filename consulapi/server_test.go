@@ -107,6 +107,7 @@ func TestBlockingQueryContinuesAtTheIndex(t *testing.T) {
 		"wait=1m":               {},
 	} {
 		want.Namespace, want.Lock = "old", "a"
+		want.IsUrgent = true
 		if send(t, s, "GET /v1/kv/a?"+query, ""); f.read != want {
 			t.Errorf("%s: read %+v, want %+v", query, f.read, want)
 		}

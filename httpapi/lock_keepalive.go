@@ -133,7 +133,7 @@ func (s *Server) decideOpenChecks(ctx context.Context, id lease.ID, checks []*le
 
 // holdsLock reads a lock linearizably from its own group (R4).
 func (s *Server) holdsLock(ctx context.Context, id lease.ID, c *lease.LockCheck) (bool, error) {
-	read := api.LockRead{Namespace: c.Namespace, Lock: c.Lock, Lease: id}
+	read := api.LockRead{Namespace: c.Namespace, Lock: c.Lock, Lease: id, IsUrgent: true}
 	if c.Token == 0 {
 		read.HoldersAfter = maxSafeInteger // the list of holders is not needed
 	} else {

@@ -34,7 +34,7 @@ type Router struct {
 	stopping chan struct{} // closed when waiting requests must end
 	lists    listGates
 	load     *overload.Process
-	// turnstile is passed by commands and by reads of a lock, but never by renewals.
+	// turnstile is passed by commands and by reads of a lock, but by nothing that a holder needs to keep its lock.
 	turnstile *overload.Turnstile
 	// homeQueries bounds the queries for the times of holders.
 	homeQueries homeQueryLimits

@@ -25,7 +25,7 @@ import (
 
 // ReadLock implements the Service of the REST API.
 func (r *Router) ReadLock(ctx context.Context, read api.LockRead) (*leasepb.LockView, time.Duration, error) {
-	if isForKeepalive := read.Lease != (lease.ID{}); !isForKeepalive {
+	if !read.IsUrgent {
 		r.turnstile.Enter()
 		defer r.turnstile.Leave()
 	}
@@ -85,6 +85,8 @@ func readStaleLock(ctx context.Context, g *consensus.Group, read api.LockRead) (
 
 // ReadHistory implements the HistoryService of the REST API.
 func (r *Router) ReadHistory(ctx context.Context, namespace, lock string) (*leasepb.LockHistory, error) {
+	r.turnstile.Enter()
+	defer r.turnstile.Leave()
 	if _, err := r.awaitTopology(ctx); err != nil {
 		return nil, err
 	}

@@ -13,8 +13,9 @@ const (
 	passesPerProcessor = 8
 	// fewRequestsPerProcessor cannot delay raft for long even if all are runnable, so they do not queue.
 	fewRequestsPerProcessor = 32
-	// maxTurnstileWait keeps a flood of work that needs no pass from shutting out the requests that do.
-	maxTurnstileWait = 2 * time.Second
+	// maxTurnstileWait keeps a flood of work that needs no pass from shutting out the requests that do. It is
+	// long, because all that are overdue pass together, which delays renewals again.
+	maxTurnstileWait = 10 * time.Second
 )
 
 // Turnstile keeps the requests of many clients from filling the scheduler's queue (R35).
