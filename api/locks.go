@@ -108,6 +108,10 @@ type Validity struct {
 	ExpiresInMillis int64 `json:"expires_in_ms"`
 }
 
+// BackgroundHeader with the value "true" says that no work waits for the response to a KeepaliveRequest. The renewal
+// may then take a heartbeat interval longer, and costs the cluster far less.
+const BackgroundHeader = "Lockd-Background"
+
 // KeepaliveRequest is the body of POST /v1/leases/keepalive.
 type KeepaliveRequest struct {
 	Leases []string `json:"leases"` // secrets, at most MaxKeepaliveLeases

@@ -711,10 +711,14 @@ paths:
         Each successful result is the response of a single keepalive, including `lost`. You may rely on the lease until
         `expires_in_ms` after you sent the request, less 2 % and 100 ms. The leases of a slow or leaderless group get a
         `code`, normally after a twelfth of the TTL, so batch leases with similar TTLs.
-
-        This route is for renewals in the background. If a request has one lease with much time left, it may wait for
-        the next heartbeat (100 ms by default), which costs the cluster far less. So send your leases together, and
-        not one after the other.
+      parameters:
+        - name: Lockd-Background
+          in: header
+          description: |
+            `true` lets the renewal of a single lease with much time left wait for the next heartbeat (100 ms by
+            default), which costs the cluster far less. Do not send it if you renew leases one after the other. Any
+            other value has no effect.
+          schema: {type: string}
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/KeepaliveRequest"}}}}
       responses:
         "200":

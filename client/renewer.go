@@ -433,7 +433,7 @@ func (r *leaseRenewer) sendKeepalive(
 ) keepaliveResponse {
 	keepalive := &Request{
 		Method: http.MethodPost, Path: "/v1/leases/keepalive", Body: &api.KeepaliveRequest{Leases: leases},
-		renewal: renewal,
+		Header: http.Header{api.BackgroundHeader: {"true"}}, renewal: renewal,
 	}
 	send := func(ctx context.Context, to string) (keepaliveResponse, bool) {
 		var answer api.KeepaliveResults

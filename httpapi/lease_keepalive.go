@@ -2,9 +2,9 @@ package httpapi
 
 import (
 	"cmp"
-	"context"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	"lockd/api"
@@ -125,7 +125,7 @@ func (s *Server) renewLeases(x *requestContext, r *http.Request, req *keepaliveR
 			ids = append(ids, id)
 		}
 	}
-	renewals := s.renewInBackground(r.Context(), ids)
+	renewals := s.renewAll(r, ids)
 	a := x.response.beginDocument()
 	a.beginArray("results")
 	for i, secret := range req.Leases {
@@ -152,15 +152,15 @@ func (s *Server) renewLeases(x *requestContext, r *http.Request, req *keepaliveR
 	return x.replyDocument(http.StatusOK)
 }
 
-// renewInBackground serves the route for many leases. Only there may a renewal wait for a heartbeat: the other routes
-// are called for one lease after the other, so the waits would add up.
+// renewAll renews the leases of a request. A renewal waits for a heartbeat only if its caller allows that: for one that
+// renews its leases one after the other, the waits would add up until they expire.
 //
 // Several leases never wait, or one group could delay the result for a lease of another that has no time to spare.
-func (s *Server) renewInBackground(ctx context.Context, ids []lease.ID) []lease.KeepaliveResult {
-	if len(ids) != 1 {
-		return s.service.Keepalive(ctx, ids)
+func (s *Server) renewAll(r *http.Request, ids []lease.ID) []lease.KeepaliveResult {
+	if len(ids) == 1 && strings.EqualFold(r.Header.Get(api.BackgroundHeader), "true") {
+		return []lease.KeepaliveResult{s.service.KeepaliveInBackground(r.Context(), ids[0])}
 	}
-	return []lease.KeepaliveResult{s.service.KeepaliveInBackground(ctx, ids[0])}
+	return s.service.Keepalive(r.Context(), ids)
 }
 
 // leaseIDPart returns the lease id at the start of an invalid secret, or "". The response

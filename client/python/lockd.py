@@ -2478,6 +2478,7 @@ class _Message(NamedTuple):
     hedge_delay: float = math.inf  # after which a second node gets it at the latest
     held_leases: str = ""  # the ids of those that the caller of a waiting acquire holds
     job: str = ""  # the header Lockd-Job, which requests the node's verdict on a refused job
+    is_in_background: bool = False  # the cluster may delay it until its next heartbeat
 
     @property
     def is_paced(self) -> bool:
@@ -3989,7 +3990,9 @@ class _Renewer(_Keeper):
         # Behind a TCP balancer, only a new connection reaches another node. It may also be refused, so they alternate.
         reconnects = len(self.client._nodes) == 1 and lane.failures % 2 == 1
         body = {"leases": [grant._lease for grant in batch]}
-        message = _Message("/v1/leases/keepalive", body, is_from_holder=True, needs_new_connection=reconnects)
+        message = _Message(
+            "/v1/leases/keepalive", body, is_from_holder=True, needs_new_connection=reconnects, is_in_background=True
+        )
         timeout = min(_CALL_TIMEOUT, min(grant._want.ttl for grant in batch) / 6)
         on_end = functools.partial(self.handle_answer, lane, batch)
         hedged = _HedgedRequest(self.client, self.loop, message, _HEDGE_DELAY, timeout, on_end, is_final)
@@ -5582,6 +5585,7 @@ class _Request:
             "Content-Type": "application/json" if self.body else "",
             "Content-Length": len(self.body),
             "Idempotency-Key": self.message.key,
+            "Lockd-Background": "true" if self.message.is_in_background else "",
             "Lockd-Cluster": self.client._cluster.expected,
             "Lockd-Holding": self.message.held_leases,
             "Lockd-Job": self.message.job,

@@ -65,6 +65,7 @@ var scenarios = append(troubleScenarios(), []scenario{
 	{name: "outage-hides-any", run: outageHidesAny},
 	{name: "withdrawal-fails", run: withdrawalFails},
 	{name: "lost-keepalive-responses", run: lostKeepaliveResponses},
+	{name: "background-renewal", run: backgroundRenewal, only: adapter.Clients},
 	{name: "mostly-failing-balancer", run: mostlyFailingBalancer, isForLibraries: true},
 	{name: "lost-release", run: lostRelease},
 	{name: "one-node-hangs", run: oneNodeHangs},
@@ -228,6 +229,20 @@ func lostKeepaliveResponses(s *scene) {
 	s.injectInTurn("keepalive", dropResponse, dropResponse)
 	call := s.acquire(s.startClient(shortTTL), adapter.Forever, s.lock)
 	s.requireKept(call, s.lock)
+	s.release(call, s.lock)
+}
+
+// A client lets its regular renewals share the cluster's heartbeats.
+func backgroundRenewal(s *scene) {
+	var isMarked atomic.Bool
+	s.proxy.inject(func(r request, forward handler) (response, error) {
+		if r.url.Path == "/v1/leases/keepalive" && r.header.Get(api.BackgroundHeader) == "true" {
+			isMarked.Store(true)
+		}
+		return forward(r)
+	})
+	call := s.acquire(s.startClient(shortTTL), adapter.Forever, s.lock)
+	s.await("a renewal has the header "+api.BackgroundHeader, isMarked.Load)
 	s.release(call, s.lock)
 }
 

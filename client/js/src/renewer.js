@@ -242,7 +242,7 @@ class Renewer {
     const { nodes } = this.transport;
     const first = lane.node && nodes.order.includes(lane.node) ? lane.node : nodes.choose();
     const leases = batch.map((grant) => grant.lease);
-    const request = { path: "/v1/leases/keepalive", body: { leases }, isFromHolder: true };
+    const request = { path: "/v1/leases/keepalive", body: { leases }, isFromHolder: true, isInBackground: true };
     const limits = { hedgeMs: HEDGE_DELAY_MS, timeoutMs: Math.min(shortestTTL(batch) / 6, CALL_TIMEOUT_MS) };
     const signal = lane.beginRequest();
     // A second node that is cut off fails quickly, and must not cancel a first one that is only slow.

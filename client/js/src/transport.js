@@ -26,6 +26,7 @@ const { setPatientTimeout } = require("./timers");
  * @property {(result: Record<string, unknown> | Failure) => string} [reasonToRetry] a response that would otherwise be
  *   final, or "" to accept it
  * @property {string} [namespace] that it concerns, or the first of several
+ * @property {boolean} [isInBackground] whether the cluster may delay it until its next heartbeat
  * @property {boolean} [isFromHolder] whether it may use a reserved connection
  * @property {import("./connections").Silence} [sentOn] the connection of a holder's request. Its copy is sent only
  *   after silence. It avoids the connections that are as old as a reused one, because they may have died together.
@@ -247,6 +248,7 @@ class Transport {
       "Authorization": token ? `Bearer ${token}` : address.basicAuth,
       "Content-Type": request.body ? "application/json" : "",
       "Idempotency-Key": request.key || "",
+      "Lockd-Background": request.isInBackground ? "true" : "",
       "Lockd-Cluster": this.cluster.wanted,
       "Lockd-Holding": request.heldLeases || "",
       "Lockd-Job": request.job || "",

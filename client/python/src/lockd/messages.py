@@ -23,6 +23,7 @@ class _Message(NamedTuple):
     hedge_delay: float = math.inf  # after which a second node gets it at the latest
     held_leases: str = ""  # the ids of those that the caller of a waiting acquire holds
     job: str = ""  # the header Lockd-Job, which requests the node's verdict on a refused job
+    is_in_background: bool = False  # the cluster may delay it until its next heartbeat
 
     @property
     def is_paced(self) -> bool:

@@ -84,7 +84,9 @@ class _Renewer(_Keeper):
         # Behind a TCP balancer, only a new connection reaches another node. It may also be refused, so they alternate.
         reconnects = len(self.client._nodes) == 1 and lane.failures % 2 == 1
         body = {"leases": [grant._lease for grant in batch]}
-        message = _Message("/v1/leases/keepalive", body, is_from_holder=True, needs_new_connection=reconnects)
+        message = _Message(
+            "/v1/leases/keepalive", body, is_from_holder=True, needs_new_connection=reconnects, is_in_background=True
+        )
         timeout = min(_CALL_TIMEOUT, min(grant._want.ttl for grant in batch) / 6)
         on_end = functools.partial(self.handle_answer, lane, batch)
         hedged = _HedgedRequest(self.client, self.loop, message, _HEDGE_DELAY, timeout, on_end, is_final)

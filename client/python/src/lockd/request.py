@@ -186,6 +186,7 @@ class _Request:
             "Content-Type": "application/json" if self.body else "",
             "Content-Length": len(self.body),
             "Idempotency-Key": self.message.key,
+            "Lockd-Background": "true" if self.message.is_in_background else "",
             "Lockd-Cluster": self.client._cluster.expected,
             "Lockd-Holding": self.message.held_leases,
             "Lockd-Job": self.message.job,

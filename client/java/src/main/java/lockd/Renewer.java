@@ -143,7 +143,7 @@ final class Renewer {
             grant.renewal.lastFailure = Objects.requireNonNullElse(grant.renewal.lastFailure, node + " is silent");
         }
         var body = new Wire.Keepalives(batch.stream().map(grant -> grant.lease).toList());
-        var request = Request.renewal("/v1/leases/keepalive", body, Wire.Renewals.class, response ->
+        var request = Request.backgroundRenewal("/v1/leases/keepalive", body, Wire.Renewals.class, response ->
                 response.results() != null && response.results().size() == batch.size()
                         && !response.results().contains(null));
         long timeoutMs = Math.min(Math.max(ttlMs / 3, MIN_TIMEOUT_MS), MAX_TIMEOUT_MS);

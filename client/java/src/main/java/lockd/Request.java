@@ -21,6 +21,11 @@ record Request<T>(
         return new Request<>(path, null, Map.of(), Wire.JSON.toJson(body), 0, type, isValid);
     }
 
+    /** Returns a renewal that the cluster may delay until its next heartbeat. */
+    static <T> Request<T> backgroundRenewal(String path, Object body, Class<T> type, Predicate<T> isValid) {
+        return new Request<>(path, null, Map.of("Lockd-Background", "true"), Wire.JSON.toJson(body), 0, type, isValid);
+    }
+
     static String newKey() {
         return UUID.randomUUID().toString();
     }
