@@ -149,6 +149,18 @@ func nestedOwnThread(s *scene) {
 	s.requireRefused("a try beside it", outer.Lend(within(0, exclusive(s.lock))))
 	s.leave(inner)
 	s.release(outer.Call, s.lock)
+
+	// So does a reader that names a released lock. Behind the writer, it would wait for itself.
+	twice.IsShared = true
+	release := s.rivalTakes(s.lock)
+	reader := outer.Lend(twice)
+	s.awaitQueued(reader, s.lock)
+	writer := s.rivalQueues("writer", s.lock)
+	release()
+	s.await("the inner reader has passed the writer", reader.WasGranted)
+	s.release(reader)
+	s.await("the writer has the lock", writer.isDone)
+	s.requireServed(writer)
 	s.requireDeprecations(c, 0)
 }
 
