@@ -62,7 +62,11 @@ func (p *peer) connectTo(ctx context.Context, addr string, elsewhere <-chan *pee
 	needed, abandon := context.WithCancel(ctx)
 	defer abandon()
 	attempt := func(limit time.Duration, isFirst bool) {
-		conn, err := p.handshake(needed, addr, limit, isFirst || p.transport.hasPaddedMajority())
+		isPadded := isFirst || p.transport.hasPaddedMajority()
+		if isPadded && !isFirst {
+			p.transport.probePaddedLinks()
+		}
+		conn, err := p.handshake(needed, addr, limit, isPadded)
 		select {
 		case outcomes <- outcome{conn, err, isFirst}:
 		case <-needed.Done():
@@ -155,6 +159,19 @@ func (t *Transport) hasPaddedMajority() bool {
 		}
 	}
 	return reached > (len(t.peers)+1)/2
+}
+
+// probePaddedLinks breaks the padded links whose paths have begun to drop full packets. An idle one would otherwise
+// count for hasPaddedMajority for good, and a group could be left without any two voters that reach each other.
+func (t *Transport) probePaddedLinks() {
+	padding := make([]byte, paddingBytes)
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	for _, p := range t.peers {
+		if l := p.activeLink.Load(); l != nil && l.isPadded {
+			l.sendPaddedPing(padding)
+		}
+	}
 }
 
 // snapshotHandshakeLimit returns the time in which the connection for a snapshot must be ready. Raft waits for the

@@ -73,3 +73,24 @@ func TestPathsThatDropFullPacketsServeIfNoMajorityHasOthers(t *testing.T) {
 		}
 	})
 }
+
+// An idle link outlives a change of the MTU. If each node relied on one, no two might be linked in both directions.
+func TestIdleLinkKeepsNoPeerOutAfterTheMTUHasShrunk(t *testing.T) {
+	useRealLimits(t)
+	synctest.Test(t, func(t *testing.T) {
+		var mtu atomic.Int64
+		mtu.Store(1 << 20)
+		one := startBehindMTU(t, &mtu, 2, 3)
+		waitLinks(t, one)
+		mtu.Store(1450)
+		if _, err := one.lookupPeer(2).startCall(make([]byte, 1500), func([]byte, error) {}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Second)
+		for _, p := range one.PeerStatuses() {
+			if !p.Connected {
+				t.Errorf("node %d has no link", p.Node)
+			}
+		}
+	})
+}

@@ -147,8 +147,11 @@ func sendRefusal(stream grpc.ClientStream, reason error) {
 }
 
 // sendPing sends a ping. Its id is the time since the start of the link.
-func (l *peerLink) sendPing() {
-	l.pendingCalls.enqueueRecord(streamRecord{kind: kindPing, id: uint64(time.Since(l.startedAt))})
+func (l *peerLink) sendPing() { l.sendPaddedPing(nil) }
+
+// sendPaddedPing sends a ping with a payload, which the peer ignores.
+func (l *peerLink) sendPaddedPing(padding []byte) {
+	l.pendingCalls.enqueueRecord(streamRecord{kind: kindPing, id: uint64(time.Since(l.startedAt)), payload: padding})
 }
 
 // The flags of a pong.
