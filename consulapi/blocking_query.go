@@ -43,7 +43,6 @@ const answerTimeout = 30 * time.Second
 // readLock reads a lock. A blocking query ends early when the server stops, with the state
 // of that moment: an error would make api.Lock give up its lock.
 func (s *Server) readLock(w http.ResponseWriter, r *http.Request, read api.LockRead) (*leasepb.LockView, error) {
-	read.IsUrgent = true // api.Lock believes in its lock while any of its reads is open
 	if read.Wait == 0 {
 		view, _, err := s.service.ReadLock(r.Context(), read)
 		return view, err

@@ -139,6 +139,8 @@ func (s *Server) getKey(w http.ResponseWriter, r *http.Request, key string) erro
 	if err := parseBlockingQuery(q, &read); err != nil {
 		return err
 	}
+	// api.Lock believes in its lock while a read of its monitor is open. The first is consistent, and the others block.
+	read.IsUrgent = read.Wait > 0 || q.Has("consistent")
 	view, err := s.readLock(w, r, read)
 	if err != nil {
 		return err

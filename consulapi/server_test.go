@@ -99,15 +99,15 @@ func TestBlockingQueryContinuesAtTheIndex(t *testing.T) {
 		t.Fatalf("index %q after %+v", index, f.read)
 	}
 	for query, want := range map[string]api.LockRead{
-		"index=1":               {AfterIndex: 0, Wait: 5 * time.Minute},
-		"index=51&wait=15000ms": {AfterIndex: 50, Wait: 15 * time.Second},
-		"index=51&wait=1h":      {AfterIndex: 50, Wait: 10 * time.Minute},
-		"index=51&wait=0s":      {AfterIndex: 50, Wait: 5 * time.Minute},
+		"index=1":               {AfterIndex: 0, Wait: 5 * time.Minute, IsUrgent: true},
+		"index=51&wait=15000ms": {AfterIndex: 50, Wait: 15 * time.Second, IsUrgent: true},
+		"index=51&wait=1h":      {AfterIndex: 50, Wait: 10 * time.Minute, IsUrgent: true},
+		"index=51&wait=0s":      {AfterIndex: 50, Wait: 5 * time.Minute, IsUrgent: true},
 		"index=0&wait=1m":       {},
 		"wait=1m":               {},
+		"consistent=":           {IsUrgent: true},
 	} {
 		want.Namespace, want.Lock = "old", "a"
-		want.IsUrgent = true
 		if send(t, s, "GET /v1/kv/a?"+query, ""); f.read != want {
 			t.Errorf("%s: read %+v, want %+v", query, f.read, want)
 		}
