@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -53,8 +54,9 @@ func TestClientsFindTheLeader(t *testing.T) {
 	proc.Eventually(t, proc.Patience, "the client follows the hint", func() bool { return lockOnce() == leader.URL })
 }
 
-// For a command, a second handshake would cost more than the hop that it saves.
-func TestRunNeedsOneConnection(t *testing.T) {
+// For a command, a second handshake would cost more than the hop that it saves. But with one address, the leader is
+// its only other way to release.
+func TestRunConnectsToTheLeaderOnlyWithOneAddress(t *testing.T) {
 	t.Parallel()
 	c := proc.StartCluster(t, proc.Options{NodeCount: 1})
 	node, err := url.Parse(c.Nodes[0].URL)
@@ -79,13 +81,15 @@ func TestRunNeedsOneConnection(t *testing.T) {
 	}
 	leader := startProxy("")
 	follower := startProxy(leader.Listener.Addr().String())
-	// On a busy machine, a slow request is hedged.
-	proc.Eventually(t, proc.Patience, "a run with one connection", func() bool {
-		connections.Store(0)
-		run := exec.Command(proc.BuildBinary(t), "run", "--addr", follower.URL+","+leader.URL, "jobs/a", "--", "true")
-		if output, err := run.CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, output)
-		}
-		return connections.Load() == 1
-	})
+	for addrs, want := range map[string]int32{follower.URL + "," + leader.URL: 1, follower.URL: 2} {
+		// On a busy machine, a slow request is hedged, and a probe may come too late.
+		proc.Eventually(t, proc.Patience, fmt.Sprint("a run with ", want, " connections"), func() bool {
+			connections.Store(0)
+			run := exec.Command(proc.BuildBinary(t), "run", "--addr", addrs, "jobs/a", "--", "true")
+			if output, err := run.CombinedOutput(); err != nil {
+				t.Fatalf("%v: %s", err, output)
+			}
+			return connections.Load() == want
+		})
+	}
 }

@@ -116,6 +116,7 @@ func (o *holdOptions) run(ctx context.Context, line *cli.Call) error {
 	report := func(text string) { fmt.Fprintf(messages, "lockd hold: %s\n", cli.SanitizeText(text)) }
 
 	c, _ := o.newClient(fmt.Sprintf(": hold, process %d", os.Getppid()), report)
+	c.IgnoreLeaderHints = o.nodes.holderIgnoresHints()
 	c.Hold = o.minHold
 	defer o.nodes.github.close()
 	if err := cmp.Or(o.nodes.checkClient(c), checkHoldInput()); err != nil {

@@ -92,8 +92,7 @@ func (o *nodeOptions) newClient(report func(string)) *client.Client {
 	}
 	c := client.New(o.addrs...)
 	c.Credentials = o.credentials
-	// A command sends so few requests that a connection to the leader costs more than the hops that it saves. Renewals
-	// never follow hints. The flag still applies to lockd bench, to a child process, and to the nodes of a change.
+	// A command sends so few requests that a connection to the leader costs more than the hops that it saves.
 	c.IgnoreLeaderHints = true
 	c.ClusterID = o.clusterID
 	if o.flags == nil {
@@ -108,6 +107,10 @@ func (o *nodeOptions) newClient(report func(string)) *client.Client {
 	}
 	return c
 }
+
+// holderIgnoresHints reports whether a command that holds locks keeps to its addresses. With only one, the leader is
+// worth a second connection, because the release has no other way if that node fails.
+func (o *nodeOptions) holderIgnoresHints() bool { return o.ignoreLeaderHints || len(o.addrs) > 1 }
 
 func (o *nodeOptions) hasToken() bool {
 	c := &o.credentials

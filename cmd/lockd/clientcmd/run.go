@@ -151,6 +151,7 @@ func (o *runOptions) warnOfShortTTL(line *cli.Call) {
 // of it.
 func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string, report func(string)) error {
 	c, lastFailure := o.newClient(fmt.Sprintf(": %s, process %d", filepath.Base(command[0]), s.UserProcess()), report)
+	c.IgnoreLeaderHints = o.nodes.holderIgnoresHints()
 	defer o.nodes.github.close()
 	defer c.Close()
 	c.Hold = o.hold
