@@ -711,14 +711,11 @@ paths:
         Each successful result is the response of a single keepalive, including `lost`. You may rely on the lease until
         `expires_in_ms` after you sent the request, less 2 % and 100 ms. The leases of a slow or leaderless group get a
         `code`, normally after a twelfth of the TTL, so batch leases with similar TTLs.
-      parameters:
-        - name: Lockd-Background
-          in: header
-          description: |
-            `true` lets the renewal of a single lease with much time left wait for the next heartbeat (100 ms by
-            default), which costs the cluster far less. Do not send it if you renew leases one after the other. Any
-            other value has no effect.
-          schema: {type: string}
+
+        With the header `Lockd-Background: true`, the renewal of a single lease with much time left may wait for the next
+        heartbeat (100 ms by default), which costs the cluster far less. Do not send it if you renew leases one after
+        the other.
+      # The header is not a parameter here, because a first one would change the signature in generated clients.
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/KeepaliveRequest"}}}}
       responses:
         "200":
