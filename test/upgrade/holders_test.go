@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -17,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"lockd/client"
 	"lockd/internal/testing/javaclient"
 	"lockd/internal/testing/manual"
 	"lockd/internal/testing/proc"
@@ -93,6 +95,7 @@ func TestHoldersKeepTheirLocksThroughAnUpgrade(t *testing.T) {
 }
 
 // upgradeWithHolders upgrades the nodes one by one under load, and returns when all holders have released their locks.
+// One node loses its disk before the format rises, and again afterwards.
 func upgradeWithHolders(t *testing.T, c *cluster) {
 	old, current, source := previous.binary(t), proc.BuildBinary(t), proc.CommitSource(t, previous.commit)
 	ofBothVersions := func(prefix string) []holderProgram {
@@ -127,14 +130,19 @@ func upgradeWithHolders(t *testing.T, c *cluster) {
 		c.awaitEvictions()
 		proc.Eventually(t, 2*patience, "a round of short holds", func() bool { return shortHolds.Load() >= goal })
 	}
+	emptied := c.Nodes[1] // only one, because a rejoin would erase a difference between replicas
 	for _, n := range c.Nodes {
 		n.Args = append(n.Args, "--zone", "zone-of-"+n.Name)
 		c.restart(current, n)
 		c.awaitRegistration(n)
+		if n == emptied {
+			c.rejoin(current, emptied)
+		}
 		l.awaitProgress()
 		awaitAllHolders()
 	}
 	c.awaitFormat(lease.Format)
+	c.rejoin(current, emptied)
 	awaitAllHolders()
 	proc.Eventually(t, patience, "each node has its zone", func() bool {
 		lacksZone := func(node object) bool { return node["zone"] != fmt.Sprint("zone-of-", node["name"]) }
@@ -142,6 +150,17 @@ func upgradeWithHolders(t *testing.T, c *cluster) {
 		return len(nodes) == len(c.Nodes) && !slices.ContainsFunc(nodes, lacksZone)
 	})
 	l.stop()
+}
+
+// rejoin kills a node, and starts it with an empty data directory.
+func (c *cluster) rejoin(binary string, n *proc.Node) {
+	c.t.Helper()
+	n.Kill()
+	if err := os.RemoveAll(n.DataDir); err != nil {
+		c.t.Fatal(err)
+	}
+	n.Args = append(n.Args, "--rejoin-if-empty", "--await-all-nodes")
+	c.start(binary, n)
 }
 
 func pathOfName(name string) string {
@@ -211,11 +230,12 @@ func startGrantHolder(t *testing.T, c *cluster, path string, request object) (fi
 	deadline := time.Now().Add(holderTTL)
 	grant := c.must(post(path+"/acquire", request)).Body
 	random := rand.New(rand.NewPCG(soak.Seed(1), 0))
-	sendBack := func(action string) {
+	sendBack := func(action string, timeout time.Duration) {
 		ctx, cancel := context.WithDeadline(context.Background(), deadline)
 		defer cancel()
 		deadline = time.Now().Add(holderTTL)
-		if response, _ := sendToAny(ctx, random, c.NodeURLs(), post(path+action, grant)); response.StatusCode != 200 {
+		first := random.IntN(len(c.Nodes))
+		if response := c.sendInTurn(ctx, first, timeout, post(path+action, grant)); response.StatusCode != 200 {
 			t.Errorf("%s%s: %+v", path, action, response)
 		}
 	}
@@ -227,14 +247,29 @@ func startGrantHolder(t *testing.T, c *cluster, path string, request object) (fi
 			case <-ctx.Done():
 				return
 			case <-time.After(holderTTL / 3):
-				sendBack("/keepalive")
+				sendBack("/keepalive", holderTTL/6)
 			}
 		}
 	})
 	return func() {
 		cancel()
 		renewing.Wait()
-		sendBack("/release")
+		sendBack("/release", holderTTL)
+	}
+}
+
+// sendInTurn retries as the manual says: with a timeout, and at another node. A node that waits for its admission
+// accepts connections, but does not respond.
+func (c *cluster) sendInTurn(ctx context.Context, first int, timeout time.Duration, r client.Request) proc.Response {
+	for i := first; ; i++ {
+		attempt, cancel := context.WithTimeout(ctx, timeout)
+		response := proc.SendAs(attempt, "", c.Nodes[i%len(c.Nodes)].URL, r)
+		cancel()
+		mayRetry := response.Err != nil || response.StatusCode == 503 || response.StatusCode == 504
+		if !mayRetry || ctx.Err() != nil {
+			return response
+		}
+		time.Sleep(20 * time.Millisecond) // similar to Retry-After
 	}
 }
 
