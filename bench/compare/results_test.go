@@ -46,6 +46,7 @@ func TestPagesHaveAllMeasurements(t *testing.T) {
 	details, _ := splitAtMarkers(t, manual.Read(t, "bench/README.md"), detailsPart)
 	rows := []string{
 		"| CPU time of an idle cluster |", "| restart of a node", "| private memory", "on a new TLS connection |",
+		"| busiest node's CPU", "| 500 clients hold", "| 2000 clients renew", "| `lockd run NAME", "| stop and start",
 	}
 	for name, words := range descriptions {
 		rows = append(rows, fmt.Sprintf("| %s | `%s` |", words, name))
