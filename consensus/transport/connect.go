@@ -62,7 +62,7 @@ func (p *peer) connectTo(ctx context.Context, addr string, elsewhere <-chan *pee
 	needed, abandon := context.WithCancel(ctx)
 	defer abandon()
 	attempt := func(limit time.Duration, isFirst bool) {
-		isPadded := isFirst || p.transport.hasPaddedMajority()
+		isPadded := isFirst || p.transport.canDoWithout(p)
 		if isPadded && !isFirst {
 			p.transport.probePaddedLinks()
 		}
@@ -146,23 +146,22 @@ func withPadding(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "lockd-padding", strings.Repeat("X", paddingBytes))
 }
 
-// hasPaddedMajority reports whether this node can do without paths that drop full packets. Otherwise it tries those
-// too, because the whole network may be like that, and heartbeats and renewals are small. A single node behind such a
-// path still stays out: its peers have a majority, and make no link to it.
-func (t *Transport) hasPaddedMajority() bool {
+// canDoWithout reports whether a peer may stay out if its path drops full packets. That must be the only failure,
+// because a group of three voters survives no second one, however many nodes there are. Otherwise such a path is
+// better than none: heartbeats and renewals are small.
+func (t *Transport) canDoWithout(absent *peer) bool {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	reached := 1 // this node
 	for _, p := range t.peers {
-		if l := p.activeLink.Load(); l != nil && l.isPadded {
-			reached++
+		if l := p.activeLink.Load(); p != absent && (l == nil || !l.isPadded || l.isDiskStalled.Load()) {
+			return false
 		}
 	}
-	return reached > (len(t.peers)+1)/2
+	return len(t.peers) > 1
 }
 
 // probePaddedLinks breaks the padded links whose paths have begun to drop full packets. An idle one would otherwise
-// count for hasPaddedMajority for good, and a group could be left without any two voters that reach each other.
+// count for canDoWithout for good, and a group could be left without any two voters that reach each other.
 func (t *Transport) probePaddedLinks() {
 	padding := make([]byte, paddingBytes)
 	t.mu.RLock()

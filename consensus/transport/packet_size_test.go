@@ -27,9 +27,8 @@ func (c *narrowConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// startBehindMTU starts three nodes, and returns the first. Its connections to some of the others have an MTU.
-func startBehindMTU(t *testing.T, mtu *atomic.Int64, narrowPeers ...uint64) *Transport {
-	cfgs := configs(t, newPipes(), 3)
+// startBehindMTU starts the nodes. The connections from the first to some of the others have an MTU.
+func startBehindMTU(t *testing.T, cfgs []Config, mtu *atomic.Int64, narrowPeers ...uint64) []*Transport {
 	dial, addrs := cfgs[0].Dialer, cfgs[0].PeerAddresses
 	cfgs[0].Dialer = func(ctx context.Context, addr string) (net.Conn, error) {
 		conn, err := dial(ctx, addr)
@@ -38,9 +37,11 @@ func startBehindMTU(t *testing.T, mtu *atomic.Int64, narrowPeers ...uint64) *Tra
 		}
 		return &narrowConn{Conn: conn, mtu: mtu}, nil
 	}
-	startNode(t, cfgs[1], &fakeHandler{})
-	startNode(t, cfgs[2], &fakeHandler{})
-	return startNode(t, cfgs[0], &fakeHandler{})
+	nodes := make([]*Transport, len(cfgs))
+	for i, cfg := range slices.Backward(cfgs) {
+		nodes[i] = startNode(t, cfg, &fakeHandler{})
+	}
+	return nodes
 }
 
 func TestNoLinkOverAPathThatDropsFullPackets(t *testing.T) {
@@ -48,7 +49,7 @@ func TestNoLinkOverAPathThatDropsFullPackets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mtu atomic.Int64
 		mtu.Store(1450)
-		one := startBehindMTU(t, &mtu, 2)
+		one := startBehindMTU(t, configs(t, newPipes(), 3), &mtu, 2)[0]
 		time.Sleep(5 * time.Second)
 		if one.PeerStatuses()[0].Connected {
 			t.Fatal("the link is up, although it can carry only small messages")
@@ -64,7 +65,7 @@ func TestPathsThatDropFullPacketsServeIfNoMajorityHasOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mtu atomic.Int64
 		mtu.Store(1450)
-		one := startBehindMTU(t, &mtu, 2, 3)
+		one := startBehindMTU(t, configs(t, newPipes(), 3), &mtu, 2, 3)[0]
 		time.Sleep(5 * time.Second)
 		for _, p := range one.PeerStatuses() {
 			if !p.Connected {
@@ -80,7 +81,7 @@ func TestIdleLinkKeepsNoPeerOutAfterTheMTUHasShrunk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mtu atomic.Int64
 		mtu.Store(1 << 20)
-		one := startBehindMTU(t, &mtu, 2, 3)
+		one := startBehindMTU(t, configs(t, newPipes(), 3), &mtu, 2, 3)[0]
 		waitLinks(t, one)
 		mtu.Store(1450)
 		if _, err := one.lookupPeer(2).startCall(make([]byte, 1500), func([]byte, error) {}); err != nil {
@@ -92,5 +93,43 @@ func TestIdleLinkKeepsNoPeerOutAfterTheMTUHasShrunk(t *testing.T) {
 				t.Errorf("node %d has no link", p.Node)
 			}
 		}
+	})
+}
+
+// A majority of five nodes is not enough: a group may have its three votes on nodes 1, 2 and 3.
+func TestPathThatDropsFullPacketsServesOnceAnotherPeerFails(t *testing.T) {
+	useRealLimits(t)
+	for name, fail := range map[string]func(node *Transport, isDiskStalled *atomic.Bool){
+		"stopped":      func(node *Transport, _ *atomic.Bool) { node.Close() },
+		"stalled disk": func(_ *Transport, isDiskStalled *atomic.Bool) { isDiskStalled.Store(true) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var mtu atomic.Int64
+				var isDiskStalled atomic.Bool
+				mtu.Store(1450)
+				cfgs := configs(t, newPipes(), 5)
+				cfgs[2].IsDiskStalled = isDiskStalled.Load
+				nodes := startBehindMTU(t, cfgs, &mtu, 2)
+				time.Sleep(5 * time.Second)
+				if nodes[0].lookupPeer(2).status().Connected {
+					t.Fatal("node 2 has a link, although all others are healthy")
+				}
+				fail(nodes[2], &isDiskStalled)
+				time.Sleep(2 * time.Second)
+				if !nodes[0].lookupPeer(2).status().Connected {
+					t.Error("node 2 has no link, although node 3 has failed")
+				}
+			})
+		})
+	}
+}
+
+func TestPathThatDropsFullPacketsServesIfItLeadsToTheOnlyPeer(t *testing.T) {
+	useRealLimits(t)
+	synctest.Test(t, func(t *testing.T) {
+		var mtu atomic.Int64
+		mtu.Store(1450)
+		waitLinks(t, startBehindMTU(t, configs(t, newPipes(), 2), &mtu, 2)[0])
 	})
 }
