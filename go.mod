@@ -5,7 +5,7 @@ go 1.26.0
 
 // The oldest toolchain for releases and the image, whose standard library faces the network. Raise it with each
 // security release of Go, in the modules under bench/ and test/ too.
-toolchain go1.27.3
+toolchain go1.27.5
 
 require (
 	github.com/HdrHistogram/hdrhistogram-go v1.4.0

@@ -2,7 +2,7 @@ module lockd/bench/compare
 
 go 1.26.0
 
-toolchain go1.27.3
+toolchain go1.27.5
 
 require (
 	github.com/prometheus/procfs v0.22.0

@@ -2,7 +2,7 @@ module lockd/test/compat
 
 go 1.26.0
 
-toolchain go1.27.3
+toolchain go1.27.5
 
 require (
 	go.yaml.in/yaml/v3 v3.0.6

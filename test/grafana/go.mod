@@ -2,7 +2,7 @@ module grafanatest
 
 go 1.26.0
 
-toolchain go1.27.3
+toolchain go1.27.5
 
 require (
 	github.com/VictoriaMetrics/metricsql v0.87.5

@@ -2,7 +2,7 @@ module kubernetestest
 
 go 1.26.0
 
-toolchain go1.27.3
+toolchain go1.27.5
 
 require (
 	k8s.io/api v0.37.1

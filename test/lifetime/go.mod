@@ -2,7 +2,7 @@ module lockd/test/lifetime
 
 go 1.26.0
 
-toolchain go1.27.3
+toolchain go1.27.5
 
 require (
 	github.com/hashicorp/consul/api v1.34.0

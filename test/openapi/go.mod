@@ -2,7 +2,7 @@ module lockd/test/openapi
 
 go 1.26.0
 
-toolchain go1.27.3
+toolchain go1.27.5
 
 require (
 	github.com/getkin/kin-openapi v0.153.0
