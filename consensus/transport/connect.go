@@ -33,6 +33,7 @@ func (p *peer) connect() (*peerConnection, error) {
 		p.fallback = p.startFallback()
 	}
 	c, err := p.connectTo(p.ctx, p.addr, p.fallback.connected)
+	p.wasUnpadded.Store(err == nil && !c.isPadded)
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +63,8 @@ func (p *peer) connectTo(ctx context.Context, addr string, elsewhere <-chan *pee
 	needed, abandon := context.WithCancel(ctx)
 	defer abandon()
 	attempt := func(limit time.Duration, isFirst bool) {
-		isPadded := isFirst || p.transport.canDoWithout(p)
+		// The first attempt finds out whether the path carries full packets, unless the last link did without them.
+		isPadded := (isFirst && !p.wasUnpadded.Load()) || p.transport.canDoWithout(p)
 		if isPadded && !isFirst {
 			p.transport.probePaddedLinks()
 		}

@@ -133,3 +133,23 @@ func TestPathThatDropsFullPacketsServesIfItLeadsToTheOnlyPeer(t *testing.T) {
 		waitLinks(t, startBehindMTU(t, configs(t, newPipes(), 2), &mtu, 2)[0])
 	})
 }
+
+// Such a link breaks at each large message, and no renewal succeeds until it is back.
+func TestNeededLinkOverSuchAPathReturnsAtOnce(t *testing.T) {
+	useRealLimits(t)
+	synctest.Test(t, func(t *testing.T) {
+		var mtu atomic.Int64
+		mtu.Store(1450)
+		one := startBehindMTU(t, configs(t, newPipes(), 3), &mtu, 2, 3)[0]
+		waitLinks(t, one)
+		broken := make(chan struct{})
+		if _, err := one.lookupPeer(2).startCall(make([]byte, 1500), func([]byte, error) { close(broken) }); err != nil {
+			t.Fatal(err)
+		}
+		<-broken
+		time.Sleep(2 * minReconnectPause)
+		if !one.lookupPeer(2).status().Connected {
+			t.Error("the link waits for a padded handshake")
+		}
+	})
+}

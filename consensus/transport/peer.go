@@ -35,6 +35,7 @@ type peer struct {
 	lastIPAddr      atomic.Pointer[string]   // with the port, if addr has a DNS name: see last_address.go
 	triesPlainText  atomic.Bool              // as long as the certificates do not require TLS
 	isRefusing      atomic.Bool              // nothing listened at the last attempt to connect
+	wasUnpadded     atomic.Bool              // the last attempt to connect succeeded without padding
 	reportingDrops  atomic.Bool              // a call of PeerUnreachable is queued
 	sentMessages    atomic.Uint64
 	droppedMessages atomic.Uint64
