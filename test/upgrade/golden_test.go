@@ -99,6 +99,14 @@ var goldenChecksums = map[string]string{
 	"sharding/systemgroup/testdata/formats/11.log":               "357630bd14614b5cee69a68d5111b13f",
 	"sharding/systemgroup/testdata/formats/11.snapshot":          "13ce2a25a97fddab63df19c8adfe6a7e",
 	"sharding/systemgroup/testdata/formats/11.tests.json.gz":     "6660614860fbfa567116bb49be6c0754",
+	"lease/testdata/formats/12.history.log":                      "fe5d156a715801abbfffe7d463943bee",
+	"lease/testdata/formats/12.history.snapshot":                 "bfaddf76fa3dab5596e67e70e7cec2a5",
+	"lease/testdata/formats/12.log":                              "c0663e1eb959eb7ea20207d75e8dacb0",
+	"lease/testdata/formats/12.snapshot":                         "3106481c00ff7c1a6df7d2bce383f20e",
+	"lease/testdata/formats/12.tests.json.gz":                    "7ea24c7aab55685908d9dd29ad32b9c2",
+	"sharding/systemgroup/testdata/formats/12.log":               "bfcdb5287f9263d20840c9de536f81e8",
+	"sharding/systemgroup/testdata/formats/12.snapshot":          "37760a01d73d8e976cfc62a1d8fab0ae",
+	"sharding/systemgroup/testdata/formats/12.tests.json.gz":     "f128e679319c7647f2489a578a6e508d",
 }
 
 func TestGoldenFilesAreUnchanged(t *testing.T) {
