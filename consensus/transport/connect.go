@@ -65,7 +65,8 @@ func (p *peer) connectTo(ctx context.Context, addr string, elsewhere <-chan *pee
 	attempt := func(limit time.Duration, isFirst bool) {
 		// The first attempt finds out whether the path carries full packets, unless the last link did without them.
 		isPadded := (isFirst && !p.wasUnpadded.Load()) || p.transport.canDoWithout(p)
-		if isPadded && !isFirst {
+		// Only a peer that is alive is worth the risk to the other links.
+		if isPadded && !isFirst && p.transport.inboundStreams.has(p.node) {
 			p.transport.probePaddedLinks()
 		}
 		conn, err := p.handshake(needed, addr, limit, isPadded)

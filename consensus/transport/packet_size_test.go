@@ -153,3 +153,29 @@ func TestNeededLinkOverSuchAPathReturnsAtOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestSilentPeerCostsNoOtherLinkAfterTheMTUHasShrunk(t *testing.T) {
+	useRealLimits(t)
+	synctest.Test(t, func(t *testing.T) {
+		var mtu atomic.Int64
+		mtu.Store(1 << 20)
+		cfgs := configs(t, newPipes(), 3)
+		defer cfgs[2].Listener.Close()
+		dial := cfgs[0].Dialer
+		cfgs[0].Dialer = func(ctx context.Context, addr string) (net.Conn, error) {
+			if addr == cfgs[2].Listener.Addr().String() {
+				<-ctx.Done()
+				return nil, ctx.Err()
+			}
+			return dial(ctx, addr)
+		}
+		two := startBehindMTU(t, cfgs[:2], &mtu, 2)[0].lookupPeer(2)
+		waitFor(t, "a link to node 2", func() bool { return two.status().Connected })
+		link := two.activeLink.Load()
+		mtu.Store(1450)
+		time.Sleep(10 * time.Second)
+		if two.activeLink.Load() != link {
+			t.Error("the only link of the majority broke, although it had no large message to carry")
+		}
+	})
+}
