@@ -82,8 +82,9 @@ type Config struct {
 	// PeerConnected and PeerDisconnected, if set, are called when another process becomes able or
 	// unable to send requests to this node.
 	PeerConnected, PeerDisconnected func(transport.Hello)
-	// OnCallOfMember is as in transport.Config.
+	// OnCallOfMember and NeedsAllPeers are as in transport.Config.
 	OnCallOfMember func(transport.Hello)
+	NeedsAllPeers  func() bool
 	// HearsOfNewMembers, if set, reports whether SetMembers would be called soon for a node that has joined. It must not
 	// block.
 	HearsOfNewMembers func() bool
@@ -175,7 +176,7 @@ func Open(cfg Config, store storage.Store) (*Node, error) {
 		LocalHello: self, Listener: cfg.Listener, Dialer: cfg.Dialer, Certificates: cfg.Certificates,
 		AnswerJoinRequest: cfg.AnswerJoinRequest, PeerAddresses: peers, OnRefusal: cfg.Observer.OnRefusal, Logger: cfg.Logger,
 		ElectionTimeout: cfg.ElectionTimeout, OnPeerFound: n.locatePeer, OnCallOfMember: cfg.OnCallOfMember,
-		IsDiskStalled: n.IsDiskStalled, HasLostData: n.HasLostData,
+		IsDiskStalled: n.IsDiskStalled, HasLostData: n.HasLostData, NeedsAllPeers: cfg.NeedsAllPeers,
 	}, (*transportHandler)(n))
 	go n.storeWriter.runLoop()
 	n.transport.Start()

@@ -7,6 +7,7 @@ import (
 	"lockd/api"
 	"lockd/metrics"
 	"lockd/sharding/ring"
+	"lockd/sharding/routing"
 )
 
 // toleranceInterval is the pause between two samples of the tolerance. Each costs a query to every group.
@@ -37,13 +38,7 @@ func (n *Node) VoterSamples() (samples []metrics.VoterSample) {
 	if t == nil {
 		return nil
 	}
-	hosts := 0
-	for _, m := range t.Nodes {
-		if !m.Leaving && !m.Draining {
-			hosts++
-		}
-	}
-	possible := ring.VoterCount(min(hosts, t.ReplicationFactor))
+	possible := possibleVoters(t)
 	for _, g := range n.sortedGroups() {
 		if st := g.Status(); st.IsLeading {
 			sample := metrics.VoterSample{Group: uint64(g.ID()), Voters: len(st.Voters), Possible: possible}
@@ -52,3 +47,17 @@ func (n *Node) VoterSamples() (samples []metrics.VoterSample) {
 	}
 	return samples
 }
+
+// possibleVoters returns how many voters the nodes and the number of replicas allow a group.
+func possibleVoters(t *routing.Topology) int {
+	hosts := 0
+	for _, m := range t.Nodes {
+		if !m.Leaving && !m.Draining {
+			hosts++
+		}
+	}
+	return ring.VoterCount(min(hosts, t.ReplicationFactor))
+}
+
+// hasSpareVoters reports whether the topology is known, and allows groups that survive the loss of a node.
+func hasSpareVoters(t *routing.Topology) bool { return t != nil && possibleVoters(t) > 1 }

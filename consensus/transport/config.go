@@ -88,6 +88,8 @@ type Config struct {
 	// IsDiskStalled and HasLostData, if set, are called for each ping, and must not block. Peers see the results in
 	// their PeerStatus.
 	IsDiskStalled, HasLostData func() bool
+	// NeedsAllPeers, if set, reports whether the absence of a single peer can stop a group. It must not block.
+	NeedsAllPeers func() bool
 }
 
 // ConnectionKeeper is a listener that closes idle connections to make room for new ones.

@@ -153,6 +153,9 @@ func withPadding(ctx context.Context) context.Context {
 // because a group of three voters survives no second one, however many nodes there are. Otherwise such a path is
 // better than none: heartbeats and renewals are small.
 func (t *Transport) canDoWithout(absent *peer) bool {
+	if t.cfg.NeedsAllPeers != nil && t.cfg.NeedsAllPeers() {
+		return false
+	}
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	for _, p := range t.peers {

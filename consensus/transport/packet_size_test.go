@@ -134,6 +134,17 @@ func TestPathThatDropsFullPacketsServesIfItLeadsToTheOnlyPeer(t *testing.T) {
 	})
 }
 
+func TestPathThatDropsFullPacketsServesIfGroupsHaveOneVoter(t *testing.T) {
+	useRealLimits(t)
+	synctest.Test(t, func(t *testing.T) {
+		var mtu atomic.Int64
+		mtu.Store(1450)
+		cfgs := configs(t, newPipes(), 3)
+		cfgs[0].NeedsAllPeers = func() bool { return true }
+		waitLinks(t, startBehindMTU(t, cfgs, &mtu, 2)[0])
+	})
+}
+
 // Such a link breaks at each large message, and no renewal succeeds until it is back.
 func TestNeededLinkOverSuchAPathReturnsAtOnce(t *testing.T) {
 	useRealLimits(t)
