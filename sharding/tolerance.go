@@ -38,7 +38,13 @@ func (n *Node) VoterSamples() (samples []metrics.VoterSample) {
 	if t == nil {
 		return nil
 	}
-	possible := possibleVoters(t)
+	hosts := 0
+	for _, m := range t.Nodes {
+		if !m.Leaving && !m.Draining {
+			hosts++
+		}
+	}
+	possible := ring.VoterCount(min(hosts, t.ReplicationFactor))
 	for _, g := range n.sortedGroups() {
 		if st := g.Status(); st.IsLeading {
 			sample := metrics.VoterSample{Group: uint64(g.ID()), Voters: len(st.Voters), Possible: possible}
@@ -48,16 +54,17 @@ func (n *Node) VoterSamples() (samples []metrics.VoterSample) {
 	return samples
 }
 
-// possibleVoters returns how many voters the nodes and the number of replicas allow a group.
-func possibleVoters(t *routing.Topology) int {
+// hasSpareVoters reports whether the topology is known, and allows groups that survive the loss of a node. A drained
+// node counts, because it keeps the votes that no other node can take.
+func hasSpareVoters(t *routing.Topology) bool {
+	if t == nil {
+		return false
+	}
 	hosts := 0
 	for _, m := range t.Nodes {
-		if !m.Leaving && !m.Draining {
+		if !m.Leaving {
 			hosts++
 		}
 	}
-	return ring.VoterCount(min(hosts, t.ReplicationFactor))
+	return ring.VoterCount(min(hosts, t.ReplicationFactor)) > 1
 }
-
-// hasSpareVoters reports whether the topology is known, and allows groups that survive the loss of a node.
-func hasSpareVoters(t *routing.Topology) bool { return t != nil && possibleVoters(t) > 1 }
