@@ -38,13 +38,7 @@ func (n *Node) VoterSamples() (samples []metrics.VoterSample) {
 	if t == nil {
 		return nil
 	}
-	hosts := 0
-	for _, m := range t.Nodes {
-		if !m.Leaving && !m.Draining {
-			hosts++
-		}
-	}
-	possible := ring.VoterCount(min(hosts, t.ReplicationFactor))
+	possible := possibleVoters(t)
 	for _, g := range n.sortedGroups() {
 		if st := g.Status(); st.IsLeading {
 			sample := metrics.VoterSample{Group: uint64(g.ID()), Voters: len(st.Voters), Possible: possible}
@@ -54,17 +48,17 @@ func (n *Node) VoterSamples() (samples []metrics.VoterSample) {
 	return samples
 }
 
-// hasSpareVoters reports whether the topology is known, and allows groups that survive the loss of a node. A drained
-// node counts, because it keeps the votes that no other node can take.
-func hasSpareVoters(t *routing.Topology) bool {
-	if t == nil {
-		return false
-	}
+// possibleVoters returns how many voters the nodes and the number of replicas allow a group.
+func possibleVoters(t *routing.Topology) int {
 	hosts := 0
 	for _, m := range t.Nodes {
-		if !m.Leaving {
+		if !m.Leaving && !m.Draining {
 			hosts++
 		}
 	}
-	return ring.VoterCount(min(hosts, t.ReplicationFactor)) > 1
+	return ring.VoterCount(min(hosts, t.ReplicationFactor))
 }
+
+// hasSpareVoters reports whether the topology is known, and allows groups that survive the loss of a node. A drained
+// node may still vote, but is no spare: it does not lead for two nodes that lack a link to each other (R39).
+func hasSpareVoters(t *routing.Topology) bool { return t != nil && possibleVoters(t) > 1 }

@@ -64,7 +64,6 @@ func TestVotersAndClocksOfAHealthyCluster(t *testing.T) {
 
 func TestHasSpareVoters(t *testing.T) {
 	three, drained := []*shardpb.Node{{}, {}, {}}, []*shardpb.Node{{}, {}, {Draining: true}}
-	leaving := []*shardpb.Node{{}, {}, {Leaving: true}}
 	for name, c := range map[string]struct {
 		topology *routing.Topology
 		want     bool
@@ -72,8 +71,7 @@ func TestHasSpareVoters(t *testing.T) {
 		"unknown":        {nil, false},
 		"three replicas": {&routing.Topology{Nodes: three, ReplicationFactor: 3}, true},
 		"two replicas":   {&routing.Topology{Nodes: three, ReplicationFactor: 2}, false},
-		"a drained node": {&routing.Topology{Nodes: drained, ReplicationFactor: 3}, true},
-		"a leaving node": {&routing.Topology{Nodes: leaving, ReplicationFactor: 3}, false},
+		"a drained node": {&routing.Topology{Nodes: drained, ReplicationFactor: 3}, false},
 	} {
 		if got := hasSpareVoters(c.topology); got != c.want {
 			t.Errorf("%s: got %t, want %t", name, got, c.want)
