@@ -12,7 +12,7 @@ var ruleDeclaration = regexp.MustCompile(`(?m)^(?:\t|const )(old\w+) +oldRule = 
 
 // testOldRulesAreNeeded switches off each old rule in turn. A default test of the package must then fail.
 func testOldRulesAreNeeded(t *testing.T, tests instrumentedTests) {
-	const run = "-test.run=Format|Old|FinalGrant|ExpiredTokens|AnotherHash|Recorded/^"
+	const run = "-test.run=Format|Old|FinalGrant|ExpiredTokens|FastClock|AnotherHash|Recorded/^"
 	runCommand(t, tests.command(t, "DELETED_RULE=", run))
 	rules := ruleDeclaration.FindAllStringSubmatch(readText(t, inRepository(t, tests.dir+"/old_formats.go")), -1)
 	if len(rules) == 0 {
