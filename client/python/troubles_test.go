@@ -56,6 +56,7 @@ grant = client.lock("kept", ttl=3600)._grant
 def scenario(fail):
     with client._changed:
         fail()
+        grant._valid_until -= 60  # or a late response to an earlier keepalive would reset _renew_at, and extend nothing
         end, grant._renew_at = grant._valid_until, 0
         for lane in client._current_engine().renewer.lanes.values():
             lane.retry_at = 0
