@@ -72,7 +72,7 @@ func fleetJob(i int) api.LockName {
 	return api.LockName{Namespace: fmt.Sprint("team-", i%7), Lock: fmt.Sprint("job-", i)}
 }
 
-// addJob plays the past of a job. Six in 150 are in trouble, and four more only look so.
+// addJob plays the past of a job. Seven in 150 are in trouble, and four more only look so.
 func (f *jobFleet) addJob(i int) {
 	const success, failure, noStatus = "?exit_status=0", "?exit_status=3", ""
 	name := fleetJob(i)
@@ -110,7 +110,12 @@ func (f *jobFleet) addJob(i int) {
 		return
 	case 9: // was frozen
 		f.run(name, "26h", success)
+		f.post(name.Path()+"/acquire", m{"ttl": "24h"})
+		f.post(name.Path()+"/force-release", m{"reason": "the freeze is over"})
+	case 10: // was run by hand, which crashed
+		f.run(name, "26h", success)
 		f.post(name.Path()+"/acquire", m{"ttl": "1s"})
+		health.hasFailed = true
 	default:
 		f.run(name, "26h", success)
 	}
