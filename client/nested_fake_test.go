@@ -20,6 +20,7 @@ type lockTable struct {
 	mu        sync.Mutex
 	grants    []tableGrant
 	hasWriter map[string]bool // a writer waits for the lock, so nobody else gets it
+	isGranted map[string]bool // the lease has had its grant, which may have ended
 	lastToken uint64
 	warnings  []string
 	onRelease func() // may be nil
@@ -34,7 +35,7 @@ type tableGrant struct {
 func withLockTable(t *testing.T, test func(t *testing.T, c *Client, f *fakeCluster, table *lockTable)) {
 	t.Helper()
 	inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
-		table := &lockTable{hasWriter: make(map[string]bool)}
+		table := &lockTable{hasWriter: make(map[string]bool), isGranted: make(map[string]bool)}
 		f.answer = table.answer
 		c.ObserveWarning = func(text string) { table.change(func() { table.warnings = append(table.warnings, text) }) }
 		test(t, c, f, table)
@@ -126,7 +127,11 @@ func (table *lockTable) answer(r *fakeRequest) any {
 func (table *lockTable) acquire(r *fakeRequest, locks []api.RequestedLock, wait time.Duration) any {
 	began := time.Now()
 	for r.Context().Err() == nil {
-		if grant := table.tryGrant(r.key+".secret", locks); grant != nil {
+		grant, hasEnded := table.tryGrant(r.key+".secret", locks)
+		if hasEnded {
+			return problem(http.StatusNotFound, api.LeaseNotFound)
+		}
+		if grant != nil {
 			grant.WaitedMillis = time.Since(began).Milliseconds()
 			return grant
 		}
@@ -139,18 +144,23 @@ func (table *lockTable) acquire(r *fakeRequest, locks []api.RequestedLock, wait 
 	return refusedHeld
 }
 
-func (table *lockTable) tryGrant(lease string, locks []api.RequestedLock) *api.Grant {
+// tryGrant grants a lease its locks only once (R8). A waiter's second request may get here after the release.
+func (table *lockTable) tryGrant(lease string, locks []api.RequestedLock) (grant *api.Grant, hasEnded bool) {
 	table.mu.Lock()
 	defer table.mu.Unlock()
+	if table.isGranted[lease] && !slices.ContainsFunc(table.grants, func(g tableGrant) bool { return g.lease == lease }) {
+		return nil, true
+	}
 	for _, l := range locks {
 		conflicts := func(g tableGrant) bool {
 			return g.name == l.Lock && g.lease != lease && (g.mode != l.Mode || g.mode == ModeExclusive)
 		}
 		if table.hasWriter[l.Lock] || slices.ContainsFunc(table.grants, conflicts) {
-			return nil
+			return nil, false
 		}
 	}
-	grant := grantFor(DefaultTTL)
+	table.isGranted[lease] = true
+	grant = grantFor(DefaultTTL)
 	grant.Lease = lease
 	for _, l := range locks {
 		if g := (tableGrant{lease, l.Lock, l.Mode}); !slices.Contains(table.grants, g) {
@@ -159,7 +169,7 @@ func (table *lockTable) tryGrant(lease string, locks []api.RequestedLock) *api.G
 		}
 		grant.Grants = append(grant.Grants, api.GrantedLock{LockName: l.LockName, Token: table.lastToken})
 	}
-	return grant
+	return grant, false
 }
 
 var reentrant = Options{Reentrant: true}

@@ -118,7 +118,9 @@ func TestNestedCallGivesBackItsRestIfTheLenderIsLost(t *testing.T) {
 		table.expire(outer)
 		<-outer.Context().Done()
 		mustUnlock(t, blocker)
-		if <-call.done; !errors.Is(call.err, ErrLost) || table.held() != "" {
+		<-call.done
+		time.Sleep(overlapGrace) // the call's other request ends too
+		if !errors.Is(call.err, ErrLost) || table.held() != "" {
 			t.Errorf("got %v, and %q is held", call.err, table.held())
 		}
 	})
