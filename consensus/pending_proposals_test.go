@@ -74,3 +74,15 @@ func TestR20ProposalsFollowTheLog(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyEntriesOfThePresentLeadershipHaveAProposalTime(t *testing.T) {
+	var p pendingProposals
+	p.trackProposal(time.Second, 5, 2, nil)
+	p.abandonAll(2 * time.Second)
+	p.trackProposal(3*time.Second, 7, 3, nil)
+	for index, want := range map[uint64]time.Duration{5: 0, 6: 0, 7: 3 * time.Second} {
+		if got := p.proposedAt(index); got != want {
+			t.Errorf("entry %d was proposed at %v, want %v", index, got, want)
+		}
+	}
+}
