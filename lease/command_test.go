@@ -257,3 +257,18 @@ func TestBounds(t *testing.T) {
 		}
 	}
 }
+
+func TestMalformedDirectAcquires(t *testing.T) {
+	other := &leasepb.LockRequest{Namespace: "other", Lock: "y", Permits: 1}
+	for name, change := range map[string]func(*leasepb.Acquire){
+		"of a registered lease": func(a *leasepb.Acquire) { a.ForLockGroup = true },
+		"over namespaces":       func(a *leasepb.Acquire) { a.Locks = append(a.Locks, other) },
+	} {
+		cmd := acquireCommand(numberedLease(0), "x", 0)
+		cmd.GetAcquire().LockGroupDecision = 1
+		change(cmd.GetAcquire())
+		if r := loaded(1, 0).Apply(1, 1, cmd).Result; r.Code != leasepb.Code_INVALID || r.Detail != malformedForLockGroup {
+			t.Errorf("%s: %v", name, r)
+		}
+	}
+}

@@ -89,3 +89,18 @@ func TestUsageWithoutAQuotaIsThatOfTheLargestGroup(t *testing.T) {
 		t.Errorf("usage %+v, want %+v", got, want)
 	}
 }
+
+func TestMetadataAddsToTheSizeOfEachRecord(t *testing.T) {
+	metadata := []metadataPair{{key: "host", value: "worker-1"}}
+	pending := pendingAcquire{metadata: metadata}
+	for _, tt := range []struct{ without, with interface{ sizeBytes() int64 } }{
+		{&lease{}, &lease{metadata: metadata}},
+		{&lockEntry{}, &lockEntry{metadata: metadata}},
+		{&queuedRequest{}, &queuedRequest{pendingAcquire: pending}},
+		{&transaction{}, &transaction{pendingAcquire: pending}},
+	} {
+		if got, want := tt.with.sizeBytes()-tt.without.sizeBytes(), metadataBytes(metadata); got != want {
+			t.Errorf("%T grows by %d bytes, want %d", tt.with, got, want)
+		}
+	}
+}

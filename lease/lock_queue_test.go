@@ -63,3 +63,21 @@ func listed(q *waitQueue) (all []*lockEntry) {
 	})
 	return all
 }
+
+func TestOrderOfHoldDependencies(t *testing.T) {
+	x, y := lockName{namespace: "jobs", lock: "x"}, lockName{namespace: "jobs", lock: "y"}
+	sorted := []holdDependency{
+		{lock: x, lease: ID{1}, arrivalNumber: 4},
+		{lock: x, lease: ID{1}, arrivalNumber: 5},
+		{lock: x, lease: ID{2}, arrivalNumber: 3},
+		{lock: x, prepares: true, lease: ID{1}, arrivalNumber: 2},
+		{lock: y, lease: ID{1}, arrivalNumber: 1},
+	}
+	for i, a := range sorted {
+		for j, b := range sorted {
+			if got := lessHoldDependency(a, b); got != (i < j) {
+				t.Errorf("%v is less than %v: got %t", a, b, got)
+			}
+		}
+	}
+}

@@ -590,3 +590,17 @@ func TestHalfAnImportCannotBeKept(t *testing.T) {
 		t.Error("keepRanges succeeds")
 	}
 }
+
+func TestOpenMovesNeedRisingNumbers(t *testing.T) {
+	staged := func(number, hash uint64) *stagedRange {
+		move := rangeMove{number: number, ranges: hashRanges{{First: hash, Last: hash}}}
+		return &stagedRange{rangeMove: move, chunkCount: 1, isComplete: true}
+	}
+	for second, isValid := range map[uint64]bool{1: false, 2: false, 3: true} {
+		s := New()
+		s.isInitialized, s.stagedRanges = true, []*stagedRange{staged(2, 10), staged(second, 20)}
+		if err := s.checkMoves(); (err == nil) != isValid {
+			t.Errorf("move %d after move 2: got %v", second, err)
+		}
+	}
+}

@@ -310,6 +310,9 @@ func (h *told) follow(t *rapid.T, cmd *leasepb.Command, o Outcome) {
 	if !maps.Equal(h.timers, full) { // R-time
 		t.Fatalf("after %v: timers %v, as told %v", cmd, full, h.timers)
 	}
+	if found := timersOfNewLeader(h.state); !maps.Equal(found, full) {
+		t.Fatalf("after %v: a new leader finds the timers %v, want %v", cmd, found, full)
+	}
 	if o.Result.Code == leasepb.Code_QUEUED {
 		h.waiting[attemptIDOf(o.Result.Attempt)] = true
 	}
@@ -573,4 +576,18 @@ func storedHash(cmd *leasepb.Command) KeyHash {
 		return KeyHash(acquire{a}.scopedKey(cmd.Key).Hash)
 	}
 	return KeyHash(cmd.Key.Hash)
+}
+
+// timersOfNewLeader reads the timers as a leader does: those of requests in one piece, and the others in pages.
+func timersOfNewLeader(s *State) map[TimerID]TimerChange {
+	timers := make(map[TimerID]TimerChange)
+	for c := range s.RequestTimers {
+		timers[c.ID] = c
+	}
+	for _, next := range []TimerID{{Kind: TimerLease}, {Kind: TimerLockDelay}} {
+		for next != (TimerID{}) {
+			next = s.ScanTimers(next, 2, func(c TimerChange) { timers[c.ID] = c })
+		}
+	}
+	return timers
 }

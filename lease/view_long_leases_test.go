@@ -71,3 +71,15 @@ func TestLongLeaseDoesNotAgeItsLock(t *testing.T) {
 		}
 	}
 }
+
+func TestSummaryHasTheTimeOfTheOldestGrant(t *testing.T) {
+	s := loaded(2, 0)
+	for i, grantedAt := range []int64{1000, 2000} {
+		cmd := acquireCommand(numberedLease(i), "x", 0)
+		cmd.AtUnixMs, cmd.GetAcquire().Locks[0].Mode = grantedAt, leasepb.Mode_MODE_SHARED
+		s.Apply(1, 1, cmd)
+	}
+	if got := s.SummarizeLock("jobs", "x"); got.Holders != 2 || got.FirstGrantedAtUnixMs != 1000 {
+		t.Errorf("got %+v, want two holders, the first since 1000", got)
+	}
+}
