@@ -300,3 +300,26 @@ func TestRefusedAcquireMayLeaveAnEntryThatItJoined(t *testing.T) {
 		}
 	}
 }
+
+// A displaced node is no member any more, but it is a voter until its successor has caught up.
+func TestNoMachineDiesBesideADisplacedVoter(t *testing.T) {
+	tell(t, 3, machineSettings{}, func(s *story) {
+		old, other := s.founders[2], s.founders[0]
+		var successor *simulatedNode
+		s.do(func() { s.switchOffForGood(old); successor = s.startTwin(old) })
+		s.waitUntil("the successor is a member", func() bool { return s.isMember(successor) })
+		s.do(func() { successor.crashProcess("killed") })
+		s.waitUntil("no group changes its members", s.canLoseVoter)
+		s.do(func() {
+			s.killForGood(other)
+			s.destroyDisk(other)
+			s.returnToService(old) // until a peer refuses it
+			s.stopIfSpare(other)
+			if other.isOutOfService {
+				s.reportViolation("the simulator has destroyed two of three voters")
+			}
+			successor.startProcess()
+		})
+		s.waitUntilSettled()
+	})
+}

@@ -48,7 +48,7 @@ func (s *Sim) changeNodesOnce() {
 				s.removeNode(n.name)
 			}
 		})
-	case s.canLoseVoter() && (!s.cfg.WithoutFaults || s.cfg.startFaults != nil):
+	case s.canLoseMachine() && (!s.cfg.WithoutFaults || s.cfg.startFaults != nil):
 		s.replaceDeadNode(n)
 	}
 }
@@ -76,6 +76,18 @@ func (s *Sim) canLoseVoter() bool {
 	return true
 }
 
+// canLoseMachine reports whether a voter may die for good, because no other has. A displaced voter counts as dead even
+// while its old disk runs.
+func (s *Sim) canLoseMachine() bool {
+	isDead := func(voter uint64) bool {
+		n := s.machineOf(voter)
+		return n == nil || !s.isMember(n)
+	}
+	return s.canLoseVoter() && !slices.ContainsFunc(allGroups(s.reference.topology), func(g *shardpb.Group) bool {
+		return slices.ContainsFunc(s.reference.votersOf(g), isDead)
+	})
+}
+
 // addNewNode starts a machine with an empty disk, which joins the cluster.
 func (s *Sim) addNewNode() { s.newJoiningNode().startProcess() }
 
@@ -98,7 +110,7 @@ func (s *Sim) replaceDeadNode(n *simulatedNode) {
 // killForGood switches a machine off for good, if no group loses its majority by that. The cluster
 // replaces the node itself. Much later an operator removes it.
 func (s *Sim) killForGood(n *simulatedNode) {
-	if !s.allNodesJoined() || !s.canLoseVoter() || n.isOutOfService {
+	if !s.allNodesJoined() || !s.canLoseMachine() || n.isOutOfService {
 		return
 	}
 	s.switchOffForGood(n)
