@@ -93,7 +93,8 @@ func TestUsageWithoutAQuotaIsThatOfTheLargestGroup(t *testing.T) {
 func TestMetadataAddsToTheSizeOfEachRecord(t *testing.T) {
 	metadata := []metadataPair{{key: "host", value: "worker-1"}}
 	pending := pendingAcquire{metadata: metadata}
-	for _, tt := range []struct{ without, with interface{ sizeBytes() int64 } }{
+	type record interface{ sizeBytes() int64 }
+	for _, tt := range []struct{ without, with record }{
 		{&lease{}, &lease{metadata: metadata}},
 		{&lockEntry{}, &lockEntry{metadata: metadata}},
 		{&queuedRequest{}, &queuedRequest{pendingAcquire: pending}},
