@@ -116,7 +116,7 @@ func TestPathThatDropsFullPacketsServesOnceAnotherPeerFails(t *testing.T) {
 					t.Fatal("node 2 has a link, although all others are healthy")
 				}
 				fail(nodes[2], &isDiskStalled)
-				time.Sleep(2 * time.Second)
+				time.Sleep(3 * time.Second) // an attempt to connect may have begun just before the failure was known
 				if !nodes[0].lookupPeer(2).status().Connected {
 					t.Error("node 2 has no link, although node 3 has failed")
 				}
