@@ -223,6 +223,13 @@ type runbookHost struct {
 // follow carries out a step, and compares its output with the document.
 func (h *runbookHost) follow(t *testing.T, s runbookStep) {
 	t.Helper()
+	if slices.Contains(s.output, "tolerates the failure of 1 node\n") {
+		// A node that has just started counts as no spare until the leaders have seen it keep up.
+		proc.Eventually(t, proc.Patience, "the cluster has a spare node again", func() bool {
+			view := proc.GetJSON(h.cluster.Nodes[0].URL, "/v1/cluster").RequireStatus(t, 200)
+			return fmt.Sprint(view.Body["tolerated_failures"]) == "1"
+		})
+	}
 	addrs, journal := strings.Join(h.cluster.NodeURLs(), ","), ""
 	command := s.command
 	if watch, grep, ok := strings.Cut(command, " | "); ok && strings.HasPrefix(watch, "lockd watch") {
