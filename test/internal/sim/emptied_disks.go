@@ -28,7 +28,7 @@ func (s *Sim) startTwin(of *simulatedNode) *simulatedNode {
 // destroyDisk empties the disk of a machine, if no group loses its majority by that. The old disk can still turn up
 // after the cluster has displaced it.
 func (s *Sim) destroyDisk(n *simulatedNode) {
-	if !s.allNodesJoined() || !s.canLoseMachine() {
+	if !s.allNodesJoined() || !s.canLoseMachine(n) {
 		return
 	}
 	s.eventCounts["disks destroyed"]++

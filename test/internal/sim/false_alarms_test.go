@@ -302,7 +302,7 @@ func TestRefusedAcquireMayLeaveAnEntryThatItJoined(t *testing.T) {
 }
 
 // A displaced node is no member any more, but it is a voter until its successor has caught up.
-func TestNoMachineDiesBesideADisplacedVoter(t *testing.T) {
+func TestNoSecondVoterOfThreeDiesBesideADisplacedOne(t *testing.T) {
 	tell(t, 3, machineSettings{}, func(s *story) {
 		old, other := s.founders[2], s.founders[0]
 		var successor *simulatedNode
@@ -311,6 +311,9 @@ func TestNoMachineDiesBesideADisplacedVoter(t *testing.T) {
 		s.do(func() { successor.crashProcess("killed") })
 		s.waitUntil("no group changes its members", s.canLoseVoter)
 		s.do(func() {
+			if !s.canLoseMachine(successor) {
+				s.reportViolation("the simulator spares a successor that no group needs")
+			}
 			s.killForGood(other)
 			s.destroyDisk(other)
 			s.returnToService(old) // until a peer refuses it

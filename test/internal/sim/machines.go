@@ -199,15 +199,21 @@ func (n *simulatedNode) hasFinishedJoining() bool {
 	return t != nil && !t.IsJoining(n.id)
 }
 
-// stopIfSpare switches a machine off for good, unless other faults have left a voter dead already. An operator removes
+// stopIfSpare switches a machine off for good, unless a group needs it or a voter is off already. An operator removes
 // it later, if the cluster has not.
 func (s *Sim) stopIfSpare(n *simulatedNode) bool {
-	if n.isOutOfService || !s.canLoseMachine() {
+	if n.isOutOfService || !s.canLoseMachine(n) || s.hasVoterOutOfService() {
 		return false
 	}
 	s.switchOffForGood(n)
 	s.scheduleAfter(15*time.Second, func() { s.removeMember(n.id) })
 	return true
+}
+
+func (s *Sim) hasVoterOutOfService() bool {
+	return slices.ContainsFunc(allGroups(s.reference.topology), func(g *shardpb.Group) bool {
+		return slices.ContainsFunc(s.reference.votersOf(g), func(voter uint64) bool { return s.machineOf(voter) == nil })
+	})
 }
 
 func allGroups(t *routing.Topology) []*shardpb.Group {

@@ -48,7 +48,7 @@ func (s *Sim) changeNodesOnce() {
 				s.removeNode(n.name)
 			}
 		})
-	case s.canLoseMachine() && (!s.cfg.WithoutFaults || s.cfg.startFaults != nil):
+	case s.canLoseMachine(n) && (!s.cfg.WithoutFaults || s.cfg.startFaults != nil):
 		s.replaceDeadNode(n)
 	}
 }
@@ -76,16 +76,14 @@ func (s *Sim) canLoseVoter() bool {
 	return true
 }
 
-// canLoseMachine reports whether a voter may die for good, because no other has. A displaced voter counts as dead even
-// while its old disk runs.
-func (s *Sim) canLoseMachine() bool {
-	isDead := func(voter uint64) bool {
+// canLoseMachine reports whether every group keeps its majority if a machine dies for good. A displaced voter counts as
+// dead even while its old disk runs.
+func (s *Sim) canLoseMachine(victim *simulatedNode) bool {
+	survives := func(voter uint64) bool {
 		n := s.machineOf(voter)
-		return n == nil || !s.isMember(n)
+		return n != nil && n != victim && s.isMember(n)
 	}
-	return s.canLoseVoter() && !slices.ContainsFunc(allGroups(s.reference.topology), func(g *shardpb.Group) bool {
-		return slices.ContainsFunc(s.reference.votersOf(g), isDead)
-	})
+	return s.canLoseVoter() && s.reference.groupWithoutMajority(survives) == nil
 }
 
 // addNewNode starts a machine with an empty disk, which joins the cluster.
@@ -110,7 +108,7 @@ func (s *Sim) replaceDeadNode(n *simulatedNode) {
 // killForGood switches a machine off for good, if no group loses its majority by that. The cluster
 // replaces the node itself. Much later an operator removes it.
 func (s *Sim) killForGood(n *simulatedNode) {
-	if !s.allNodesJoined() || !s.canLoseMachine() || n.isOutOfService {
+	if !s.allNodesJoined() || !s.canLoseMachine(n) || n.isOutOfService {
 		return
 	}
 	s.switchOffForGood(n)
