@@ -118,10 +118,12 @@ func TestNestedCallGivesBackItsRestIfTheLenderIsLost(t *testing.T) {
 		table.expire(outer)
 		<-outer.Context().Done()
 		mustUnlock(t, blocker)
-		<-call.done
-		time.Sleep(overlapGrace) // the call's other request ends too
-		if !errors.Is(call.err, ErrLost) || table.held() != "" {
+		if <-call.done; !errors.Is(call.err, ErrLost) || table.held() != "" {
 			t.Errorf("got %v, and %q is held", call.err, table.held())
+		}
+		time.Sleep(overlapGrace)
+		if held := table.held(); held != "" {
+			t.Errorf("%q is held after the call's other request has ended", held)
 		}
 	})
 }
