@@ -116,7 +116,9 @@ func TestPathThatDropsFullPacketsServesOnceAnotherPeerFails(t *testing.T) {
 					t.Fatal("node 2 has a link, although all others are healthy")
 				}
 				fail(nodes[2], &isDiskStalled)
-				time.Sleep(3 * time.Second) // an attempt to connect may have begun just before the failure was known
+				// Attempts start a second apart. One may begin just before the failure is known, and the next is
+				// abandoned if the peer closes the stuck first attempt at that moment.
+				time.Sleep(3 * time.Second)
 				if !nodes[0].lookupPeer(2).status().Connected {
 					t.Error("node 2 has no link, although node 3 has failed")
 				}
