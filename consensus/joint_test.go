@@ -177,6 +177,26 @@ func TestDeathAtEachStepOfAJointChange(t *testing.T) {
 	})
 }
 
+// A leader that loses its term during a change responds once, also if it leads again later.
+func TestAbandonedChangeGetsOneResponse(t *testing.T) {
+	c := jointCases["a voter is replaced"]
+	n, change := c.begin(t)
+	for !n.nodes[1].r.isJoint() {
+		if n.deliverSteps(1) == 0 {
+			t.Fatal("the leader never has the joint configuration")
+		}
+	}
+	n.drop = isolate(1)
+	n.settle(func() bool { return change.done }, "node 1 steps down")
+	change.want(t, "the abandoned change", ErrOutcomeUnknown)
+	n.finishChange(t, c, change, 1)
+
+	n.drop = nil
+	n.settle(n.caughtUp(n.leader(1), 1), "node 1 catches up")
+	n.elect(1)
+	n.finishChange(t, c, change) // a second response would panic
+}
+
 // The leader of a joint configuration may be a voter that leaves the group, because it can be
 // the only one with the whole log. It makes way when it has left.
 func TestVoterThatLeavesMayLeadTheJointConfiguration(t *testing.T) {
