@@ -152,6 +152,7 @@ func TestR31RestoreKeepsOutcomes(t *testing.T) {
 func TestCheckFindsMalformedLanes(t *testing.T) {
 	for name, damage := range map[string]func(*State, *laneRecord){
 		"no sequence":      func(_ *State, r *laneRecord) { r.sequence = 0 },
+		"no index":         func(_ *State, r *laneRecord) { r.index = 0 },
 		"future index":     func(s *State, r *laneRecord) { r.index = s.counter + 1 },
 		"future token":     func(s *State, r *laneRecord) { r.outcomes[0].token = s.counter + 1 },
 		"no token":         func(_ *State, r *laneRecord) { r.outcomes[0].token = 0 },

@@ -156,3 +156,15 @@ func TestR44NoEarlyRoundBeforeFormat8(t *testing.T) {
 		}
 	}
 }
+
+func TestEarlyTransactionMayWaitOnlyIfItsAcquireDoes(t *testing.T) {
+	s := newScript(t)
+	s.own("jobs")
+	a := s.build(parseCall(t, "acquire jobs/x,far/x a oneshot")).GetAcquire()
+	for waitMillis, want := range map[int64]bool{0: false, 1: true} {
+		a.WaitMs = waitMillis
+		if _, planned := s.state.PlanEarlyRound(a, 1); planned.MayWaitForLocks != want {
+			t.Errorf("with a wait of %d ms, MayWaitForLocks is %v", waitMillis, planned.MayWaitForLocks)
+		}
+	}
+}

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"lockd/lease/leasepb"
 )
 
 func TestPageOfJobsIsBounded(t *testing.T) {
@@ -65,6 +67,44 @@ func TestRestoredJobIsStillMonitored(t *testing.T) {
 		jobs, _, _ := first.Jobs(JobListOptions{MonitoredOnly: true, Limit: 10})
 		if len(jobs) != 1 || jobs[0].OverdueAfter != "26h" || jobs[0].LastRun.GetExitStatus() != 3 {
 			t.Errorf("the jobs are %v", jobs)
+		}
+	}
+}
+
+func TestMonitoredOnlyOmitsOtherJobs(t *testing.T) {
+	s := newScript(t)
+	s.commands("acquire jobs/watched a oneshot meta=26h metakey=overdue_after\nrelease jobs/watched a status=0")
+	s.runJob("jobs/other", 1)
+	for monitoredOnly, want := range map[bool][]string{true: {"watched"}, false: {"other", "watched"}} {
+		jobs, _, _ := s.state.CopyForScan().Jobs(JobListOptions{MonitoredOnly: monitoredOnly, Limit: 10})
+		var got []string
+		for _, job := range jobs {
+			got = append(got, job.Lock.Lock)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("MonitoredOnly %v lists %q, want %q", monitoredOnly, got, want)
+		}
+	}
+}
+
+func TestJobShowsALockDelayOnlyDuringIt(t *testing.T) {
+	s := newScript(t)
+	s.runJob("jobs/x", 1)
+	for _, step := range []struct {
+		command string
+		want    bool
+	}{
+		{"acquire jobs/x a oneshot", false},
+		{"force jobs/x", false},
+		{"acquire jobs/x b oneshot", false},
+		{"force jobs/x delay=1m", true},
+	} {
+		if result := s.resultOf(step.command); result.Code != leasepb.Code_OK {
+			t.Fatalf("%s: %v", step.command, result)
+		}
+		jobs, _, _ := s.state.CopyForScan().Jobs(JobListOptions{Limit: 10})
+		if len(jobs) != 1 || jobs[0].Lock.InLockDelay != step.want {
+			t.Errorf("after %q, the jobs are %v", step.command, jobs)
 		}
 	}
 }

@@ -65,3 +65,17 @@ func TestLargePoolsStayWithinBounds(t *testing.T) {
 		t.Errorf("after the release: %+v", stats)
 	}
 }
+
+func TestHolderWithSlotsFindsNoOtherHolder(t *testing.T) {
+	s := runLines(t, "acquire jobs/pool:pool:1/a+b a oneshot", "acquire jobs/plain b oneshot")
+	token := s.state.Lock("jobs", "pool").Holders[0].Token
+	plainToken := s.state.Lock("jobs", "plain").Holders[0].Token
+	if h := s.state.HolderWithSlots("jobs", "pool", token); !slices.Equal(h.GetResources(), []string{"a"}) {
+		t.Errorf("the holder of the pool is %v", h)
+	}
+	for _, lock := range []string{"pool", "plain", "free"} {
+		if h := s.state.HolderWithSlots("jobs", lock, plainToken); h != nil {
+			t.Errorf("the token of a holder without slots finds %v in %s", h, lock)
+		}
+	}
+}
