@@ -7,10 +7,12 @@ import (
 	"crypto/x509"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	lockclient "lockd/client"
 	"lockd/internal/pki"
 	"lockd/internal/testing/proc"
 )
@@ -43,6 +45,12 @@ func servedCertificate(n *proc.Node) *x509.Certificate {
 	return conn.ConnectionState().PeerCertificates[0]
 }
 
+func (c *invitedCluster) reportsNoWrongClock(n *proc.Node) bool {
+	status := proc.SendAs(c.t.Context(), c.adminToken, n.URL, lockclient.Request{Path: "/v1/cluster"})
+	hasWrongClock := func(node any) bool { return node.(m)["clock_offset_ms"] != nil }
+	return status.StatusCode == 200 && !slices.ContainsFunc(status.Body["nodes"].([]any), hasWrongClock)
+}
+
 // awaitService waits until every node has a valid certificate and grants a lock.
 func (c *invitedCluster) awaitService() {
 	c.t.Helper()
@@ -51,6 +59,10 @@ func (c *invitedCluster) awaitService() {
 			return servedCertificate(n) != nil
 		})
 		n.AwaitReady(proc.Patience)
+		// Until its next pongs, a node judges tokens by the times that its peers had before their correction.
+		proc.Eventually(c.t, proc.Patience, n.Name+" reports no wrong clock", func() bool {
+			return c.reportsNoWrongClock(n)
+		})
 		c.mustServe(n)
 	}
 }
@@ -139,6 +151,7 @@ func TestNodeWithASlowClockRotatesNoToken(t *testing.T) {
 	rotate := "/v1/access/tokens/" + job.StringField("id") + "/rotate"
 	n := c.Nodes[0]
 	clock := restartWithClock(t, n, -clockYear)
+	n.AwaitReady(proc.Patience)
 	proc.Eventually(t, proc.Patience, "n1 notices its clock", func() bool {
 		return len(n.OutputLines("behind the majority")) > 0
 	})
