@@ -3,10 +3,13 @@ package lifetime
 import (
 	"context"
 	"crypto/rand"
+	"errors"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"lockd/internal/testing/cgroup"
 	"lockd/test/internal/adapter"
 )
 
@@ -34,6 +37,7 @@ func crowdClients(w *world) (end func()) {
 	removeBystanders := w.addBystanders(bystanders)
 	w.awaitBystanders()
 
+	endPreference := preferTestProcess(w) // only now, or the programs would inherit it
 	ctx, cancel := context.WithCancel(w.ctx)
 	var calling sync.WaitGroup
 	served := make([]atomic.Int64, len(programs))
@@ -58,8 +62,30 @@ func crowdClients(w *world) (end func()) {
 			}
 			p.stop()
 		}
+		endPreference()
 		w.requireService("the crowds")
 	}
+}
+
+// preferTestProcess lets this process run ahead of the others. It routes the nodes' packets, and also drives every
+// caller in the crowds. If their programs starve it, all links fall silent as in a partition.
+//
+// Afterwards the process is in the root cgroup, wherever it was before.
+func preferTestProcess(w *world) (end func()) {
+	group, err := cgroup.New(cgroup.CPU)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	end = sync.OnceFunc(func() {
+		if err := group.Remove(); err != nil {
+			w.t.Errorf("remove a cgroup: %v", err)
+		}
+	})
+	w.t.Cleanup(end)
+	if err := errors.Join(group.RaiseCPUWeight(), group.Add(os.Getpid())); err != nil {
+		w.t.Fatalf("prefer the test process: %v", err)
+	}
+	return end
 }
 
 // callInCrowd works under a permit again and again. A healthy cluster fails none of these calls.
