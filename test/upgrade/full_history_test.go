@@ -65,14 +65,17 @@ func floodHistory(c *cluster) (stop func()) {
 				if round%2 == 0 {
 					release["exit_status"] = 0
 				}
-				for _, r := range []client.Request{
-					post("/v1/multilock/acquire", object{"lease": secret, "locks": locks, "owner": text}),
-					post("/v1/multilock/release", release),
-				} {
-					if response, _ := sender.send(random, r); response.StatusCode != 200 {
-						c.t.Errorf("flood of %s: %s: %+v", namespace, r.Path, response)
-						return
-					}
+				acquire := post("/v1/multilock/acquire", object{"lease": secret, "locks": locks, "owner": text})
+				if response, _ := sender.send(random, acquire); response.StatusCode != 200 {
+					c.t.Errorf("flood of %s: acquire: %+v", namespace, response)
+					return
+				}
+				// The release has no key, so a retry finds nothing if a node was killed before it could respond.
+				response, wasRetried := sender.send(random, post("/v1/multilock/release", release))
+				isReleased := response.StatusCode == 200 || wasRetried && response.ProblemCode == "not_holder"
+				if !isReleased {
+					c.t.Errorf("flood of %s: release: %+v", namespace, response)
+					return
 				}
 				time.Sleep(250 * time.Millisecond) // leaves the processors to the holders
 			}
