@@ -47,7 +47,7 @@ public final class JavaAdapter {
     /** The locks of the calls that enclose others. */
     private static final Map<Integer, HeldLock> BLOCKS = new ConcurrentHashMap<>();
 
-    private static Trouble trouble = new Trouble();
+    private static volatile Trouble trouble = new Trouble();
 
     private final Command command;
     private final Thread thread = new Thread(this::run);
@@ -94,10 +94,12 @@ public final class JavaAdapter {
         private final CountDownLatch ended = new CountDownLatch(1);
         private final List<Thread> threads = new ArrayList<>();
         private volatile Object[] ballast;
+        private volatile boolean isFillingHeap;
 
         void begin(String kind) throws InterruptedException, ReflectiveOperationException {
             switch (kind) {
                 case "memory" -> {
+                    isFillingHeap = true;
                     threads.add(new Thread(this::keepFillingHeap));
                     threads.get(0).start();
                 }
@@ -108,8 +110,21 @@ public final class JavaAdapter {
 
         void end() throws InterruptedException {
             ended.countDown();
-            for (Thread thread : threads) {
-                thread.join();
+            for (int i = 0; i < threads.size(); i++) { // an iterator would need memory
+                threads.get(i).join();
+            }
+            isFillingHeap = false;
+        }
+
+        /** Waits for the end of the trouble "memory". It polls, because a latch allocates. An interrupt stays set. */
+        void awaitMemory() {
+            boolean wasInterrupted = false;
+            while (isFillingHeap) {
+                wasInterrupted |= Thread.interrupted();
+                LockSupport.parkNanos(MEMORY_PAUSE_NANOS);
+            }
+            if (wasInterrupted) {
+                Thread.currentThread().interrupt();
             }
         }
 
@@ -341,6 +356,7 @@ public final class JavaAdapter {
         reportGrant(lock);
         if ("lost".equals(respondToChecks(lock))) {
             emit("lost", Map.of());
+            trouble.awaitMemory(); // or the call could end with OutOfMemoryError in place of its loss
             if (command.lingers()) {
                 linger(lock);
             }

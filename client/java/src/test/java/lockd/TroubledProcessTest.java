@@ -2,6 +2,7 @@ package lockd;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -135,10 +136,31 @@ class TroubledProcessTest extends Fixture {
                 ballast = null;
             }));
             assertFalse(closed.own.isInUse(), "a lock that was closed without memory would still be renewed");
+            endLostTaskWithoutMemory();
             client.lock("later").run(lock -> {
                 sleepMachine(HALF_TTL);
                 awaitRenewal(lock);
             });
+        }
+
+        /** Which error ends the call depends on the memory that other threads happen to free. */
+        private void endLostTaskWithoutMemory() throws InterruptedException {
+            HeldLock lost = client.lock("lost");
+            Throwable thrown = null;
+            try {
+                lost.run(lock -> {
+                    sleepMachine(HALF_TTL.multipliedBy(4));
+                    assertFalse(lock.isHeld());
+                    fillHeap();
+                });
+            } catch (Throwable e) {
+                thrown = e;
+            }
+            ballast = null;
+            assertNotNull(thrown, "a task that has lost its lock has succeeded");
+            assertFalse(thrown instanceof AssertionError, thrown.toString());
+            assertFalse(lost.own.isInUse(), "the lock is still in use");
+            assertFalse(Thread.interrupted(), "the interrupt has outlived the task");
         }
 
         private boolean isTold() {
