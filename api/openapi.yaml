@@ -26,6 +26,11 @@ info:
     below 2^53. Timestamps are informational.
     The unit `d` is 24 hours.
 
+    To generate a Java client that ignores new fields, give openapi-generator
+    `--additional-properties=disallowAdditionalPropertiesIfNotPresent=false,containerDefaultToNull=true`.
+    For Go, give ogen `ignore_not_implemented: [all]` and `filters: {path_regex: ^/v1/}`. It then leaves out the
+    keepalive of many leases.
+
     Errors are `application/problem+json` (RFC 9457) with a stable `code`. An unknown path gets 404 `not_found`, and an
     unsupported method 405 `method_not_allowed` with `Allow`. HEAD works wherever GET does.
 
