@@ -44,7 +44,9 @@ func init() {
 func TestRunWithoutASubreaper(t *testing.T) {
 	t.Parallel()
 	const (
-		run = noSubreaperVariable + `=1 lockd run --ttl 4s --grace 200ms `
+		run = noSubreaperVariable + `=1 lockd run --ttl 1h --grace 200ms `
+		// Only for cases that wait for a renewal or an expiry, because a busy machine can lose such a lock.
+		shortTTL = `--ttl 4s `
 		// In a session of its own, the worker can be found only because it was seen before.
 		worker = `setsid sh -c 'trap "" TERM; echo $$ >worker; echo >started; exec sleep 600' >/dev/null 2>&1`
 		start  = `cat >job <<'END'` + "\necho $PPID >supervisor; " + worker + "; echo done\nEND\n" + run
@@ -57,7 +59,7 @@ func TestRunWithoutASubreaper(t *testing.T) {
 		unseen = `cat >job <<'END'` + "\necho $PPID >supervisor; trap '' TERM HUP; " +
 			`sh -c "while kill -0 $$; do sleep 0.01; done; echo >started; exec sleep 600" >/dev/null 2>&1 & ` +
 			"echo $! >worker\nEND\n"
-		withoutTerminal = unseen + `setsid -w env ` + run + `--grace 2s` + job
+		withoutTerminal = unseen + `setsid -w env ` + run + shortTTL + `--grace 2s` + job
 		// Each process starts the next one and exits, so a list of all processes often has none of them.
 		chain = `cat >job <<'END'` + "\ntrap '' TERM; echo >>log; sh job >/dev/null 2>&1 &\nEND\n"
 	)
@@ -65,11 +67,15 @@ func TestRunWithoutASubreaper(t *testing.T) {
 		"the imitation works": {run + `--close $a -- sh -c 'echo $PPID >supervisor
 			sh -c "sleep 600 >/dev/null 2>&1 & echo \$! >worker"
 			grep -c "^PPid:.$(cat supervisor)$" /proc/$(cat worker)/status; kill $(cat worker)'`, "0", ""},
-		"a time limit":         {start + `--max-time 2s` + job + free, "123 free", ""},
-		"a lost lock":          {start + job + `lockd take --reason test $a >&2; ` + free, "124 free", ""},
-		"a forwarded signal":   {start + job + `kill $!; ` + free, "143 free", `("sleep")`},
-		"a killed supervisor":  {start + job + seen + `kill -KILL $(cat supervisor); ` + free, "125 free", "has died"},
-		"a stopped supervisor": {start + job + `kill -STOP $(cat supervisor); ` + free, "124 free", "the lock is lost"},
+		"a time limit":       {start + `--max-time 2s` + job + free, "123 free", ""},
+		"a lost lock":        {start + shortTTL + job + `lockd take --reason test $a >&2; ` + free, "124 free", ""},
+		"a forwarded signal": {start + job + `kill $!; ` + free, "143 free", `("sleep")`},
+		"a killed supervisor": {
+			start + shortTTL + job + seen + `kill -KILL $(cat supervisor); ` + free, "125 free", "has died",
+		},
+		"a stopped supervisor": {
+			start + shortTTL + job + `kill -STOP $(cat supervisor); ` + free, "124 free", "the lock is lost",
+		},
 		"a killed watchdog": {start + job + `kill -KILL $!; wait $!; lockd run -w 1m $a -- true & ` + check + `true`,
 			"0", ""},
 		"a background job": {`setsid -w env ` + run + `$a -- sh -c 'sleep 600 >/dev/null 2>&1 & echo $! >worker' & ` + free,
