@@ -19,6 +19,10 @@ type fault struct {
 	beside string
 }
 
+// crowdsFault leaves other processes almost no CPU for seconds, so tests that run beside this suite would lose their
+// locks. It runs only in the soak, or if -lifetime.faults selects it.
+const crowdsFault = "crowds-in-clients"
+
 // faults are in the order of the first round, in which each restore builds on the one before.
 var faults = []fault{
 	{name: "kill-leader", run: killLeader},
@@ -48,7 +52,7 @@ var faults = []fault{
 	{name: "restore-old-backup", run: restoreOldBackup},
 	lasting("list-flood", floodWithLists, "late-copies"),
 	lasting("crowd-of-waiters", gatherWaiters, "late-copies"),
-	lasting("crowds-in-clients", crowdClients, ""),
+	lasting(crowdsFault, crowdClients, ""),
 	lasting("batch-flood", floodWithBatches, "shortened-ttl"),
 	lasting("keyed-batches", floodWithKeyedBatches, "late-batches"),
 	lasting("long-multilocks", floodWithLongMultilocks, "shortened-ttl"),
@@ -104,6 +108,9 @@ func selectFaults(t *testing.T) []fault {
 		t.Fatalf("-lifetime.faults: %v", err)
 	}
 	selected := slices.DeleteFunc(slices.Clone(faults), func(f fault) bool { return !pattern.MatchString(f.name) })
+	if *faultsFlag == "" && !soak.Enabled() {
+		selected = slices.DeleteFunc(selected, func(f fault) bool { return f.name == crowdsFault })
+	}
 	if len(selected) == 0 {
 		t.Fatalf("-lifetime.faults %q matches no fault", *faultsFlag)
 	}

@@ -34,7 +34,7 @@ func TestMain(m *testing.M) {
 	os.Exit(status)
 }
 
-// A cluster of the last release is upgraded, and then suffers every fault once, and random ones for
+// A cluster of the last release is upgraded, and then suffers each selected fault once, and random ones for
 // the rest of the duration.
 func TestLifetime(t *testing.T) {
 	selected := selectFaults(t)
