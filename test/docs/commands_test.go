@@ -72,7 +72,9 @@ func requireText(file, want string) error {
 func (r *repository) checkGoCommand(verb string, args []string) error {
 	var pattern string
 	var ownFlags []string // those that the package defines
-	goFlags := map[string]string{"-C": "", "-tags": "", "-run": "", "-bench": "", "-benchtime": "", "-timeout": ""}
+	goFlags := map[string]string{
+		"-C": "", "-tags": "", "-run": "", "-bench": "", "-benchtime": "", "-timeout": "", "-cpu": "",
+	}
 	for i := 0; i < len(args); i++ {
 		_, isGoFlag := goFlags[args[i]]
 		switch arg := args[i]; {
