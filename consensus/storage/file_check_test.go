@@ -26,6 +26,7 @@ func openCheckedStore(t *testing.T) (s *PebbleStore, dir string) {
 	s, err = OpenPebble(cfg) // turns the WAL into a table
 	must(t, err)
 	t.Cleanup(func() { must(t, s.Close()) })
+	s.AwaitRemovals() // or a file could vanish while a test moves or copies it
 	must(t, s.CheckFiles())
 	return s, cfg.Dir
 }
