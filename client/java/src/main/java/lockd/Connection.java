@@ -25,6 +25,8 @@ final class Connection {
     final Route route;
     /** Null for plain HTTP. */
     final SSLContext tls;
+    /** The time of its last response, if that was a grant. */
+    long grantedAt = -Clock.NEVER;
 
     private final Address address;
     private final SocketChannel channel;

@@ -3,6 +3,7 @@ package lockd;
 import java.io.IOException;
 import java.net.ConnectException;
 import java.util.List;
+import java.util.function.Predicate;
 
 /**
  * One request on one connection, in the thread of a {@link Lane}. It is never sent again after a failure, because its
@@ -124,6 +125,7 @@ final class Flight {
         if (isRenewal) {
             node.pool.noteRenewal(response.needsRetry(), clock.now());
         }
+        connection.grantedAt = receiver.request.isAcquire() && response.failure() == null ? clock.now() : -Clock.NEVER;
         giveBack(response.needsRetry()); // first, because the response may cause the next request
         receiver.complete(response);
     }
@@ -144,7 +146,8 @@ final class Flight {
             node.pool.doubtIfSilentSince(isRenewal, now - Pool.MAX_SILENCE_MS);
         }
         boolean isHolder = lane.transport.isHolder();
-        for (Pool.Idle idle; (idle = node.pool.take(exchange.request, isHolder, this::fits, now)) != null; ) {
+        Predicate<Connection> mayTake = idle -> fits(idle) && (isHolder || !isKeptForNewHolder(idle, now));
+        for (Pool.Idle idle; (idle = node.pool.take(exchange.request, isHolder, mayTake, now)) != null; ) {
             if (adopt(idle)) {
                 reusedAt = now;
                 node.pool.noteRequest(isRenewal, now);
@@ -152,6 +155,15 @@ final class Flight {
             }
         }
         return false;
+    }
+
+    /**
+     * The client becomes a holder only when the caller's thread has seen its grant. Until then, a wait could occupy the
+     * connection that the renewals will need, and a copy of the acquire would close it when it is cancelled.
+     */
+    private boolean isKeptForNewHolder(Connection idle, long now) {
+        boolean mayCostConnection = exchange.request.isAcquire() || exchange.request.waitMs() > 0;
+        return mayCostConnection && now < idle.grantedAt + Attempts.TIMEOUT_MS;
     }
 
     /** A connection keeps the certificates and the route with which it was opened. */

@@ -34,6 +34,10 @@ record Request<T>(
         return namespace == null;
     }
 
+    boolean isAcquire() {
+        return type == Wire.Acquired.class;
+    }
+
     /** Returns whether the time of its response shows the cluster's {@link Pace}. */
     boolean isPaced() {
         return !isRenewal() && waitMs == 0;
