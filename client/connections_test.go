@@ -2,8 +2,10 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
+	"sync"
 	"testing"
 	"time"
 
@@ -83,6 +85,59 @@ func TestHolderNeedsOneConnection(t *testing.T) {
 			checkHeld(t, l, 3)
 			time.Sleep(c.TTL / 6) // between two keepalives
 			if err := l.Unlock(); err != nil || n.dials.Load() != 1 {
+				t.Fatalf("%d connections, %v", n.dials.Load(), err)
+			}
+		}
+	})
+}
+
+// A pool is too large to be adopted, and no connection can be opened for the first keepalive.
+func TestFirstKeepaliveFallsBackOnTheConnectionsOfCalls(t *testing.T) {
+	for _, isStalled := range []bool{false, true} {
+		t.Run(fmt.Sprint("stalled handshakes: ", isStalled), func(t *testing.T) {
+			forEachSetup(t, func(t *testing.T, c *Client, n *fakeNetwork) {
+				n.roundTrip = 2 * time.Millisecond
+				var calls sync.WaitGroup
+				for i := range 2 * maxAdoptedConns {
+					calls.Go(func() { cycle(t, c, fmt.Sprint("a/", i)) })
+				}
+				if calls.Wait(); n.open.Load() <= maxAdoptedConns {
+					t.Fatalf("only %d connections are open", n.open.Load())
+				}
+				l := take(t, c, "a/x")
+				n.stallsHandshakes.Store(isStalled)
+				n.closesHandshakes.Store(!isStalled)
+				if time.Sleep(3 * c.TTL); l.Context().Err() != nil {
+					t.Error(context.Cause(l.Context()))
+				}
+			})
+		})
+	}
+}
+
+func TestWatchLeavesTheConnectionOfTheGrant(t *testing.T) {
+	forEachSetup(t, func(t *testing.T, c *Client, n *fakeNetwork) {
+		n.delay = delayOnce(time.Hour, func(r *fakeRequest) bool { return r.URL.Query().Has("wait") })
+		c.ObserveWarning = func(string) {}
+		l := take(t, c, "a/x")
+		n.stallsHandshakes.Store(true)
+		go func() {
+			for _, err := range c.Watch(t.Context(), "a/x") {
+				if err != nil && !errors.Is(err, ErrClosed) {
+					t.Error(err)
+				}
+			}
+		}()
+		checkHeld(t, l, 3)
+	})
+}
+
+func TestNestedWaitsOpenOneMoreConnection(t *testing.T) {
+	forEachSetup(t, func(t *testing.T, c *Client, n *fakeNetwork) {
+		for range 10 {
+			l := take(t, c, "a/x")
+			cycle(t, c, "a/y")
+			if err := l.Unlock(); err != nil || n.dials.Load() > 2 {
 				t.Fatalf("%d connections, %v", n.dials.Load(), err)
 			}
 		}

@@ -60,25 +60,15 @@ func (c *Client) exchangeKeepalive(ctx context.Context, node string, r *Request,
 	if err != nil {
 		return 0, fmt.Errorf("%w: %w", errNotSendable, err)
 	}
-	request, sentAt, isOld := *r, c.clock(), conn.open.Load() > 0
-	request.httpClient = &conn.Client
-	if isOld {
-		r.renewal.reusedAt.Store(&conn.sentAt)
-	}
+	sentAt := c.clock()
+	var isReused atomic.Bool
 	requestCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(r.renewal.ttl, maxLateness))
 	open := &openKeepalive{node: node, cancel: cancel, done: make(chan struct{})}
 	outcomes, isLate := make(chan keepaliveOutcome), make(chan struct{})
 	go func() {
 		defer close(open.done)
 		defer cancel()
-		var got keepaliveOutcome
-		var hadConn atomic.Bool
-		trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { hadConn.Store(true) }}
-		got.status, got.err = c.exchange(httptrace.WithClientTrace(requestCtx, trace), node, &request, &got.body)
-		// An adopted connection may still have had a call, so that the keepalive dialled. If the node refuses new
-		// connections, the retry needs that one.
-		isRefused := !hadConn.Load() && requestCtx.Err() == nil
-		c.transports.putReserved(conn, got.status != 0 || isRefused)
+		got := c.exchangeOnReserved(requestCtx, conn, *r, &isReused)
 		select {
 		case outcomes <- got:
 		case <-isLate:
@@ -103,10 +93,38 @@ func (c *Client) exchangeKeepalive(ctx context.Context, node string, r *Request,
 		cancel()
 	}
 	close(isLate)
-	if isOld && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+	if isReused.Load() && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		c.transports.closeReservedBefore(conn.sentAt) // they may be as dead as this one
 	}
 	return 0, context.Cause(ctx)
+}
+
+// exchangeOnReserved sends a keepalive, and puts conn back. If it needs a new connection and that fails, it tries those
+// of the calls: the process may have no file left. It sets isReused while the keepalive is on an old connection.
+func (c *Client) exchangeOnReserved(
+	ctx context.Context, conn *reservedConnection, r Request, isReused *atomic.Bool,
+) keepaliveOutcome {
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
+		if isReused.Store(info.Reused); info.Reused {
+			r.renewal.reusedAt.Store(&conn.sentAt)
+		}
+	}})
+	send := func(pool *connectionPool) (got keepaliveOutcome) {
+		r.httpClient = &pool.Client
+		got.status, got.err = c.exchange(ctx, conn.node, &r, &got.body)
+		return got
+	}
+	got := send(conn.connectionPool)
+	// An adopted connection may still have had a call, so that the keepalive dialled. If the node refuses new
+	// connections, the retry needs that one.
+	isRefused := got.status == 0 && !isReused.Load() && ctx.Err() == nil
+	c.transports.putReserved(conn, got.status != 0 || isRefused)
+	if isRefused {
+		if pool := c.transports.borrowPool(conn.node); pool != nil {
+			return send(pool)
+		}
+	}
+	return got
 }
 
 // add reports whether there is room for the keepalive.

@@ -47,6 +47,7 @@ type Request struct {
 	namespace   string       // whose leader is asked, "" if the request is about several
 	renewal     *renewal     // nil unless the request is a keepalive
 	httpClient  *http.Client // nil for that of the node's pool
+	waits       bool         // the node may keep it open for a TTL or longer
 	mayStream   bool         // it is a batch that sendOnStream sends
 	opensStream bool         // its connection is to become a stream
 }
@@ -300,6 +301,9 @@ func (c *Client) sendTraced(
 		},
 	})
 	c.refreshNames(lookupInterval)
+	if r.waits && c.renewer.holdsLocks() {
+		c.transports.reserveBeforeWait(node)
+	}
 	sentAt = c.clock()
 	exchange := c.exchange
 	// An HTTPClient may use HTTP/2, where an open request would keep a dead connection in use.
@@ -326,6 +330,9 @@ func (c *Client) sendTraced(
 		err = unsentError{handshakeError{err}}
 	case errors.Is(err, context.DeadlineExceeded):
 		err = errSilentNode
+		if !usedOldConn.Load() && c.renewer.holdsLocks() {
+			c.transports.reserveAfterSilence(node)
+		}
 		c.closeIdleConnectionsTo(node)
 	}
 	return sentAt, wasResent, c.noteOutcome(ctx, node, r, sentAt, status, err)

@@ -61,6 +61,44 @@ func (t *transports) adoptPool(node string) *connectionPool {
 	return pool
 }
 
+// reserveBeforeWait adopts a pool ahead of the first keepalive, so that a holder's wait cannot occupy its connection.
+func (t *transports) reserveBeforeWait(node string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.reserved.hasIdle(node) || t.connectedPool(node) == nil {
+		return
+	}
+	if pool := t.adoptPool(node); pool != nil {
+		t.reserved.add(node, pool)
+	}
+}
+
+// reserveAfterSilence takes over a pool of any size after a holder's request has timed out on a new connection. A full
+// proxy serves only the old ones. The calls lose nothing by it, because a timeout closes their pool otherwise.
+func (t *transports) reserveAfterSilence(node string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if pool := t.connectedPool(node); pool != nil && !t.reserved.hasIdle(node) {
+		delete(t.pools, node)
+		t.reserved.add(node, pool)
+	}
+}
+
+// borrowPool returns the pool of the calls to a node, for one keepalive, or nil if it has no connection.
+func (t *transports) borrowPool(node string) *connectionPool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.connectedPool(node)
+}
+
+// connectedPool returns the pool of the calls to a node, or nil if it has no connection. t.mu is held.
+func (t *transports) connectedPool(node string) *connectionPool {
+	if pool := t.pools[node]; pool != nil && pool.open.Load() > 0 {
+		return pool
+	}
+	return nil
+}
+
 // putReserved keeps a connection for the next keepalive if it is not under suspicion, and otherwise closes it.
 func (t *transports) putReserved(conn *reservedConnection, isSound bool) {
 	t.mu.Lock()
@@ -96,9 +134,21 @@ func (t *transports) unreserve() {
 	}
 }
 
+// hasIdle reports whether a connection to a node is ready for the next keepalive.
+func (r *reservedConnections) hasIdle(node string) bool {
+	r.forgetClosed()
+	return slices.ContainsFunc(r.idle, func(conn *reservedConnection) bool { return conn.node == node })
+}
+
+// add reserves a pool that has not had a keepalive yet.
+func (r *reservedConnections) add(node string, pool *connectionPool) {
+	conn := &reservedConnection{connectionPool: pool, node: node, epoch: r.epoch, idleSince: time.Now()}
+	r.idle = slices.Insert(r.idle, 0, conn)
+}
+
 // takeIdle returns the connection to a node that was used last, or nil. See takeReserved for silentSince.
 func (r *reservedConnections) takeIdle(node string, silentSince *time.Time) *connectionPool {
-	r.closeIf(func(conn *reservedConnection) bool { return conn.open.Load() == 0 })
+	r.forgetClosed()
 	for i, conn := range slices.Backward(r.idle) {
 		if conn.node != node {
 			continue
@@ -117,6 +167,10 @@ func (r *reservedConnections) takeIdle(node string, silentSince *time.Time) *con
 func (r *reservedConnections) drop() {
 	r.epoch++
 	r.closeIf(func(*reservedConnection) bool { return true })
+}
+
+func (r *reservedConnections) forgetClosed() {
+	r.closeIf(func(conn *reservedConnection) bool { return conn.open.Load() == 0 })
 }
 
 func (r *reservedConnections) closeIf(matches func(*reservedConnection) bool) {
