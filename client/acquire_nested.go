@@ -44,10 +44,13 @@ func (a *acquisition) acquireNested() (*Lock, error) {
 //
 // A call with Reentrant fails if a lost Lock is nearer. A new grant would give the stale work a token that passes the
 // fence.
-func (a *acquisition) findLenders() (lenders []*claim, err error) {
+func (a *acquisition) findLenders() (lenders []*claim, _ error) {
 	if !a.isBorrowingKind() {
 		return nil, nil
 	}
+	// A Lock that ended between two names would seem to hold only some of them.
+	a.client.renewer.mu.Lock()
+	defer a.client.renewer.mu.Unlock()
 	for i, w := range a.wants {
 		if w.Resize || slices.Contains(a.names[:i], a.names[i]) {
 			return nil, nil // the cluster refuses that in a multi-lock
@@ -56,15 +59,7 @@ func (a *acquisition) findLenders() (lenders []*claim, err error) {
 		if !isPlain {
 			continue
 		}
-		lender := nearestClaim(a.callerCtx, a.names[i], func(c *claim) bool {
-			if c.lock.client != a.client || c.mode == ModePermit {
-				return false
-			}
-			if a.options.Reentrant {
-				err = c.loss()
-			}
-			return err != nil || c.canLend()
-		})
+		lender, err := a.nearestLender(a.names[i])
 		if err != nil {
 			return nil, fmt.Errorf("the enclosing call no longer holds it: %w", err)
 		}
@@ -77,6 +72,25 @@ func (a *acquisition) findLenders() (lenders []*claim, err error) {
 		lenders[i] = lender
 	}
 	return lenders, nil
+}
+
+// nearestLender is findLenders for one name. leaseRenewer.mu is held.
+func (a *acquisition) nearestLender(name api.LockName) (*claim, error) {
+	for scope := scopeOf(a.callerCtx); scope != nil; scope = scopeOf(scope.Context) {
+		l := scope.lock
+		if l.client != a.client || !slices.Contains(l.names, name) {
+			continue
+		}
+		l.loseIfExpired()
+		switch c := l.claimOn(name); {
+		case c.mode == ModePermit:
+		case a.options.Reentrant && c.loss() != nil:
+			return nil, c.loss()
+		case c.canLend():
+			return c, nil
+		}
+	}
+	return nil, nil
 }
 
 // withEnclosingLoss adds the loss of a lender to the error of a call, which may be only the cancellation that the loss

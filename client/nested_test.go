@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -374,6 +375,27 @@ func (f *family) runChild(parent *Lock, of []int, depth int, random *rand.Rand, 
 		f.loans.Add(1)
 	}
 	f.run(l, names, depth, random)
+}
+
+// A lender that ends while a call looks at its names lends all of them or none.
+func TestLenderEndsDuringTheLookup(t *testing.T) {
+	withLockTable(t, func(t *testing.T, c *Client, _ *fakeCluster, _ *lockTable) {
+		var wants []Want
+		for i := range 16 {
+			wants = append(wants, Exclusive(fmt.Sprint(i)))
+		}
+		for range 300 {
+			lender := mustLock(t, c, t.Context(), Options{}, wants...)
+			var end sync.WaitGroup
+			end.Go(func() { mustUnlock(t, lender) })
+			for hasBorrowed := true; hasBorrowed; runtime.Gosched() {
+				l := mustLock(t, c, detached(lender), reentrant, wants...)
+				hasBorrowed = l.isBorrower
+				mustUnlock(t, l)
+			}
+			end.Wait()
+		}
+	})
 }
 
 func TestNestedChildrenExcludeEachOther(t *testing.T) {

@@ -86,6 +86,10 @@ final class Chain {
         return null;
     }
 
+    static List<Scope> openScopes(Chain from) {
+        return scopes(from).stream().filter(Scope::isOpen).toList();
+    }
+
     /** Returns the value of the header Lockd-Holding, by which the cluster finds deadlocks. */
     static String heldLeases(Chain from) {
         List<String> ids = new ArrayList<>();

@@ -7,7 +7,18 @@ import java.util.Optional;
 /** A claim on one of a call's names, and the enclosing scope that has it. The call may borrow it while that is open. */
 record Lender(Scope scope, Claim claim) {
     /** Returns the lenders of those names of a call that have one. Those of a reentrant call may be lost. */
-    static List<Lender> of(Session session, Want want) {
+    static List<Lender> of(Session session, Want want, Chain around) {
+        while (true) {
+            // A scope that ends during the search could lend only some of its names, or hide the one around it.
+            List<Scope> open = Chain.openScopes(around);
+            List<Lender> lenders = search(session, want);
+            if (open.stream().allMatch(Scope::isOpen)) {
+                return lenders;
+            }
+        }
+    }
+
+    private static List<Lender> search(Session session, Want want) {
         Terms terms = want.terms();
         List<Lender> lenders = new ArrayList<>();
         for (LockName name : want.names()) {

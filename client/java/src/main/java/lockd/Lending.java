@@ -54,7 +54,7 @@ final class Lending {
         HeldLock lock = null;
         while (lock == null) {
             Chain around = Chain.around(terms);
-            List<Lender> lenders = mayBorrow ? Lender.of(session, want) : List.of();
+            List<Lender> lenders = mayBorrow ? Lender.of(session, want, around) : List.of();
             if (mayBorrow && terms.isReentrant) {
                 guard.watch(lenders);
                 guard.watch(Lender.enclosing(session, want));

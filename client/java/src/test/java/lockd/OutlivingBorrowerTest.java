@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.Future;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 
@@ -29,6 +30,28 @@ class OutlivingBorrowerTest extends NestedFixture {
     void pauseGrowsTenfoldUpToAMinute() {
         assertEquals(List.of(0L, 0L, 10L, 100L, 1000L, 10_000L, 60_000L, 60_000L),
                 Stream.of(0, 1, 2, 3, 4, 5, 6, 1000).map(Turns::pauseMsAt).toList());
+    }
+
+    @Test
+    void lenderThatEndsDuringTheLookupLeavesAllNamesToTheNextOne() throws Exception {
+        List<String> names = List.of("a", "b", "c", "d");
+        HeldLock outer = null;
+        for (String name : names) {
+            outer = client.lock(name, outer == null ? DETACHED : DETACHED.inside(outer));
+        }
+        for (int round = 0; round < 1000; round++) {
+            HeldLock lender = client.lockAll(names, REENTRANT.detached().inside(outer));
+            Future<Void> end = inThread(() -> {
+                lender.close();
+                return null;
+            });
+            while (!end.isDone()) {
+                client.lockAll(names, REENTRANT.detached().inside(lender)).close();
+                Thread.yield();
+            }
+            end.get();
+        }
+        assertEquals(names, node.locks("acquire"));
     }
 
     @Test
