@@ -5,6 +5,7 @@ package conformance
 import (
 	"errors"
 	"net/http"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -52,8 +53,12 @@ var troubles = []trouble{
 
 // troubleScenarios has each trouble with open nodes, and with three secured ones.
 func troubleScenarios() (all []scenario) {
+	plain := slices.Clone(firstRenewalScenarios)
 	for _, tr := range troubles {
-		sc := scenario{name: "trouble-" + tr.name, run: tr.run, exempt: tr.exempt, needsCalm: true}
+		plain = append(plain, scenario{name: tr.name, run: tr.run, exempt: tr.exempt})
+	}
+	for _, sc := range plain {
+		sc.name, sc.needsCalm = "trouble-"+sc.name, true
 		all = append(all, sc)
 		sc.name, sc.isEncrypted = sc.name+"-secured", true
 		all = append(all, sc)
