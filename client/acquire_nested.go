@@ -84,6 +84,7 @@ func (a *acquisition) nearestLender(name api.LockName) (*claim, error) {
 		l.loseIfExpired()
 		switch c := l.claimOn(name); {
 		case c.mode == ModePermit:
+			continue
 		case a.options.Reentrant && c.loss() != nil:
 			return nil, c.loss()
 		case c.canLend():

@@ -132,6 +132,54 @@ func TestWatchLeavesTheConnectionOfTheGrant(t *testing.T) {
 	})
 }
 
+func TestLastReleaseGetsTheConnectionThatAWaitHasReserved(t *testing.T) {
+	inNetwork(t, oneNode, func(t *testing.T, c *Client, n *fakeNetwork) {
+		l := take(t, c, "a/x")
+		n.stallsHandshakes.Store(true)
+		var wait sync.WaitGroup
+		defer wait.Wait()
+		wait.Go(func() { cycle(t, c, "a/y") })
+		time.Sleep(hedgeDelay / 2)
+		if err := l.Unlock(); err != nil || c.clock() >= hedgeDelay {
+			t.Errorf("the release ends after %v with %v", c.clock(), err)
+		}
+		n.stallsHandshakes.Store(false)
+	})
+}
+
+func TestLastReleaseGetsTheConnectionOfAnOpenKeepalive(t *testing.T) {
+	inNetwork(t, oneNode, func(t *testing.T, c *Client, n *fakeNetwork) {
+		n.delay = delayOnce(hedgeDelay/2, func(r *fakeRequest) bool { return r.isFor("keepalive") })
+		l := take(t, c, "a/x")
+		n.stallsHandshakes.Store(true)
+		time.Sleep(DefaultTTL/3 + hedgeDelay/4)
+		if err := l.Unlock(); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// After the first renewal, no keepalive is spent on the connections of calls, which may have died with its own.
+func TestLaterKeepalivesAvoidDeadConnectionsOfCalls(t *testing.T) {
+	inNetwork(t, threeNodes, func(t *testing.T, c *Client, n *fakeNetwork) {
+		c.TTL = 10 * time.Second
+		for _, node := range c.nodes.all() {
+			if _, err := c.sendTo(t.Context(), node, &Request{Path: "/v1/cluster"}, time.Second, nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		l := take(t, c, "a/x")
+		time.Sleep(c.TTL/3 + time.Millisecond)
+		n.dead.Store(n.dials.Load())
+		n.stallsHandshakes.Store(true)
+		time.Sleep(c.TTL * 3 / 4)
+		n.stallsHandshakes.Store(false)
+		if time.Sleep(c.TTL); l.Context().Err() != nil {
+			t.Error(context.Cause(l.Context()))
+		}
+	})
+}
+
 func TestNestedWaitsOpenOneMoreConnection(t *testing.T) {
 	forEachSetup(t, func(t *testing.T, c *Client, n *fakeNetwork) {
 		for range 10 {

@@ -119,7 +119,10 @@ func (c *Client) exchangeOnReserved(
 	// connections, the retry needs that one.
 	isRefused := got.status == 0 && !isReused.Load() && ctx.Err() == nil
 	c.transports.putReserved(conn, got.status != 0 || isRefused)
-	if isRefused {
+	if !c.renewer.holdsLocks() { // the last release has begun meanwhile, and its retry may need the connection
+		c.transports.unreserve()
+	}
+	if isRefused && r.renewal.reusedAt.Load() == nil {
 		if pool := c.transports.borrowPool(conn.node); pool != nil {
 			return send(pool)
 		}

@@ -48,6 +48,8 @@ type leaseRenewer struct {
 	held   map[*Lock]struct{}
 	timer  *time.Timer   // calls step; nil if no step is planned
 	stepAt time.Duration // when step looks at the locks next
+	// hasRenewed is set if a keepalive has had a response since the client was last without locks.
+	hasRenewed bool
 	// lanes has a set for each ttlClass, so that a lock with a short TTL neither waits for a slow request of the others,
 	// nor has them renewed at its pace.
 	lanes map[int]*laneSet
@@ -104,6 +106,7 @@ func newLeaseRenewer(c *Client) *leaseRenewer {
 func (r *leaseRenewer) add(l *Lock) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.hasRenewed = r.hasRenewed && len(r.held) > 0
 	r.held[l] = struct{}{}
 	if dueAt := min(l.renewAt, l.validUntil); r.timer == nil || dueAt < r.stepAt {
 		now := r.client.clock()
@@ -134,6 +137,12 @@ func (r *leaseRenewer) holdsLocks() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return len(r.held) > 0
+}
+
+func (r *leaseRenewer) awaitsFirstRenewal() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.held) > 0 && !r.hasRenewed
 }
 
 // keepConnected renews a lock early, unless it has done so lately. A crowd of waits calls it, so that the connection
@@ -391,7 +400,7 @@ func (r *leaseRenewer) renew(lanes *laneSet, lane *renewalLane, batch []*Lock, t
 		r.backOff(lane, now, batch[0].ttl, err)
 		return
 	}
-	lane.renewedAt = max(lane.renewedAt, response.sentAt)
+	lane.renewedAt, r.hasRenewed = max(lane.renewedAt, response.sentAt), true
 	var failed []*Lock
 	for i, l := range batch {
 		l.renewalErr, l.nodeErrs = r.applyResult(l, now, response.sentAt, &response.results[i]), nil

@@ -330,7 +330,7 @@ func (c *Client) sendTraced(
 		err = unsentError{handshakeError{err}}
 	case errors.Is(err, context.DeadlineExceeded):
 		err = errSilentNode
-		if !usedOldConn.Load() && c.renewer.holdsLocks() {
+		if !usedOldConn.Load() && c.renewer.awaitsFirstRenewal() {
 			c.transports.reserveAfterSilence(node)
 		}
 		c.closeIdleConnectionsTo(node)

@@ -51,6 +51,8 @@ type dialFunc func(ctx context.Context, network, addr string) (net.Conn, error)
 type connectionPool struct {
 	http.Client
 	open atomic.Int32
+	// hasReceived is false while all its connections wait at a full proxy.
+	hasReceived atomic.Bool
 
 	// Only a pool with a key from streamPoolKey uses these.
 	streams      idleStreams
@@ -178,7 +180,7 @@ func (t *transports) newPool(key string) *connectionPool {
 			return nil, err
 		}
 		pool.open.Add(1)
-		return &countedConn{Conn: conn, uncount: sync.OnceFunc(func() { pool.open.Add(-1) })}, nil
+		return &countedConn{Conn: conn, pool: pool, uncount: sync.OnceFunc(func() { pool.open.Add(-1) })}, nil
 	}
 	return pool
 }
@@ -196,7 +198,17 @@ func dialIP(dial dialFunc, ip string) dialFunc {
 
 type countedConn struct {
 	net.Conn
+	pool    *connectionPool
 	uncount func()
+}
+
+// Read implements net.Conn.
+func (c *countedConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if n > 0 {
+		c.pool.hasReceived.Store(true)
+	}
+	return n, err
 }
 
 // Close implements net.Conn.

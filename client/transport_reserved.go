@@ -73,8 +73,8 @@ func (t *transports) reserveBeforeWait(node string) {
 	}
 }
 
-// reserveAfterSilence takes over a pool of any size after a holder's request has timed out on a new connection. A full
-// proxy serves only the old ones. The calls lose nothing by it, because a timeout closes their pool otherwise.
+// reserveAfterSilence takes over a pool of any size after a new holder's request has timed out on a new connection. A
+// full proxy serves only the old ones. The calls lose nothing by it, because a timeout closes their pool otherwise.
 func (t *transports) reserveAfterSilence(node string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -122,12 +122,14 @@ func (t *transports) closeReservedBefore(limit time.Time) {
 	t.reserved.closeIf(func(conn *reservedConnection) bool { return conn.idleSince.Before(limit) })
 }
 
-// unreserve gives a connection to each node that has no pool, so that the release of the last lock needs no handshake.
+// unreserve gives a connection to each node that has no working pool, so that the release of the last lock needs no
+// handshake.
 func (t *transports) unreserve() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for i, conn := range slices.Backward(t.reserved.idle) {
-		if t.pools[conn.node] == nil {
+		if pool := t.pools[conn.node]; pool == nil || !pool.hasReceived.Load() && conn.open.Load() > 0 {
+			t.dropPool(conn.node)
 			t.pools[conn.node] = conn.connectionPool
 			t.reserved.idle = slices.Delete(t.reserved.idle, i, i+1)
 		}

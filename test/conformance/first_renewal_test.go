@@ -52,7 +52,8 @@ func copyMeetsGrant(s *scene) {
 	s.requireKept(call, s.lock)
 }
 
-// A holder waits for another lock, with requests that last longer than the TTL.
+// A holder waits for another lock, with requests that last longer than the TTL. Its release needs the connection
+// too.
 func waitAfterGrant(s *scene) {
 	s.rivalTakes(s.other)
 	c := s.startAtOneProxy()
@@ -60,6 +61,7 @@ func waitAfterGrant(s *scene) {
 	s.proxy.isFull.Store(true)
 	c.Begin(adapter.Acquire(adapter.Forever, s.other))
 	s.requireKept(call, s.lock)
+	s.release(call, s.lock)
 }
 
 // The wait for another lock is still connecting when the grant arrives.
