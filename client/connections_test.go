@@ -91,19 +91,24 @@ func TestHolderNeedsOneConnection(t *testing.T) {
 	})
 }
 
-// A pool is too large to be adopted, and no connection can be opened for the first keepalive.
+// openLargePool leaves more idle connections to the current node than a keepalive adopts.
+func openLargePool(t *testing.T, c *Client, n *fakeNetwork) {
+	t.Helper()
+	n.roundTrip = 2 * time.Millisecond
+	var calls sync.WaitGroup
+	for i := range 2 * maxAdoptedConns {
+		calls.Go(func() { cycle(t, c, fmt.Sprint("a/", i)) })
+	}
+	if calls.Wait(); n.open.Load() <= maxAdoptedConns {
+		t.Fatalf("only %d connections are open", n.open.Load())
+	}
+}
+
 func TestFirstKeepaliveFallsBackOnTheConnectionsOfCalls(t *testing.T) {
 	for _, isStalled := range []bool{false, true} {
 		t.Run(fmt.Sprint("stalled handshakes: ", isStalled), func(t *testing.T) {
 			forEachSetup(t, func(t *testing.T, c *Client, n *fakeNetwork) {
-				n.roundTrip = 2 * time.Millisecond
-				var calls sync.WaitGroup
-				for i := range 2 * maxAdoptedConns {
-					calls.Go(func() { cycle(t, c, fmt.Sprint("a/", i)) })
-				}
-				if calls.Wait(); n.open.Load() <= maxAdoptedConns {
-					t.Fatalf("only %d connections are open", n.open.Load())
-				}
+				openLargePool(t, c, n)
 				l := take(t, c, "a/x")
 				n.stallsHandshakes.Store(isStalled)
 				n.closesHandshakes.Store(!isStalled)
@@ -159,25 +164,43 @@ func TestLastReleaseGetsTheConnectionOfAnOpenKeepalive(t *testing.T) {
 	})
 }
 
-// After the first renewal, no keepalive is spent on the connections of calls, which may have died with its own.
-func TestLaterKeepalivesAvoidDeadConnectionsOfCalls(t *testing.T) {
-	inNetwork(t, threeNodes, func(t *testing.T, c *Client, n *fakeNetwork) {
-		c.TTL = 10 * time.Second
-		for _, node := range c.nodes.all() {
-			if _, err := c.sendTo(t.Context(), node, &Request{Path: "/v1/cluster"}, time.Second, nil); err != nil {
-				t.Fatal(err)
-			}
-		}
+func TestLastReleaseAfterTheConnectionOfAWaitHasExpired(t *testing.T) {
+	inNetwork(t, oneNode, func(t *testing.T, c *Client, n *fakeNetwork) {
 		l := take(t, c, "a/x")
-		time.Sleep(c.TTL/3 + time.Millisecond)
-		n.dead.Store(n.dials.Load())
+		cycle(t, c, "a/y")
+		time.Sleep(idleConnTimeout + time.Second)
 		n.stallsHandshakes.Store(true)
-		time.Sleep(c.TTL * 3 / 4)
-		n.stallsHandshakes.Store(false)
-		if time.Sleep(c.TTL); l.Context().Err() != nil {
-			t.Error(context.Cause(l.Context()))
+		if err := l.Unlock(); err != nil {
+			t.Error(err)
 		}
 	})
+}
+
+// The connections of the calls to all nodes have died, and must not each cost a keepalive its timeout.
+func TestKeepalivesAvoidDeadConnectionsOfCalls(t *testing.T) {
+	for name, tt := range map[string]struct{ ttl, calm, outage time.Duration }{
+		"first renewal": {15 * time.Second, 0, 12750 * time.Millisecond},
+		"later renewal": {10 * time.Second, 3350 * time.Millisecond, 7500 * time.Millisecond},
+	} {
+		inNetwork(t, threeNodes, func(t *testing.T, c *Client, n *fakeNetwork) {
+			c.TTL = tt.ttl
+			openLargePool(t, c, n)
+			for _, node := range c.nodes.all() {
+				if _, err := c.sendTo(t.Context(), node, &Request{Path: "/v1/cluster"}, time.Second, nil); err != nil {
+					t.Fatal(err)
+				}
+			}
+			l := take(t, c, "a/x")
+			time.Sleep(tt.calm)
+			n.dead.Store(n.dials.Load())
+			n.stallsHandshakes.Store(true)
+			time.Sleep(tt.outage)
+			n.stallsHandshakes.Store(false)
+			if time.Sleep(c.TTL); l.Context().Err() != nil {
+				t.Errorf("%s: %v", name, context.Cause(l.Context()))
+			}
+		})
+	}
 }
 
 func TestNestedWaitsOpenOneMoreConnection(t *testing.T) {

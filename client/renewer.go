@@ -48,8 +48,9 @@ type leaseRenewer struct {
 	held   map[*Lock]struct{}
 	timer  *time.Timer   // calls step; nil if no step is planned
 	stepAt time.Duration // when step looks at the locks next
-	// hasRenewed is set if a keepalive has had a response since the client was last without locks.
-	hasRenewed bool
+	// hadConnection is set if, since the client was last without locks, a keepalive has had a response, or
+	// reserveAfterSilence has taken a pool. Each further pool may be dead, and cost a keepalive its timeout.
+	hadConnection bool
 	// lanes has a set for each ttlClass, so that a lock with a short TTL neither waits for a slow request of the others,
 	// nor has them renewed at its pace.
 	lanes map[int]*laneSet
@@ -106,7 +107,7 @@ func newLeaseRenewer(c *Client) *leaseRenewer {
 func (r *leaseRenewer) add(l *Lock) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.hasRenewed = r.hasRenewed && len(r.held) > 0
+	r.hadConnection = r.hadConnection && len(r.held) > 0
 	r.held[l] = struct{}{}
 	if dueAt := min(l.renewAt, l.validUntil); r.timer == nil || dueAt < r.stepAt {
 		now := r.client.clock()
@@ -139,10 +140,16 @@ func (r *leaseRenewer) holdsLocks() bool {
 	return len(r.held) > 0
 }
 
-func (r *leaseRenewer) awaitsFirstRenewal() bool {
+func (r *leaseRenewer) noteConnection() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return len(r.held) > 0 && !r.hasRenewed
+	r.hadConnection = true
+}
+
+func (r *leaseRenewer) lacksConnection() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.held) > 0 && !r.hadConnection
 }
 
 // keepConnected renews a lock early, unless it has done so lately. A crowd of waits calls it, so that the connection
@@ -400,7 +407,7 @@ func (r *leaseRenewer) renew(lanes *laneSet, lane *renewalLane, batch []*Lock, t
 		r.backOff(lane, now, batch[0].ttl, err)
 		return
 	}
-	lane.renewedAt, r.hasRenewed = max(lane.renewedAt, response.sentAt), true
+	lane.renewedAt, r.hadConnection = max(lane.renewedAt, response.sentAt), true
 	var failed []*Lock
 	for i, l := range batch {
 		l.renewalErr, l.nodeErrs = r.applyResult(l, now, response.sentAt, &response.results[i]), nil

@@ -59,6 +59,9 @@ type connectionPool struct {
 	requestDueAt atomic.Int64 // see requestInterval; on the client's clock
 }
 
+// isWorking reports whether the pool has a connection, and has ever got past the proxy.
+func (p *connectionPool) isWorking() bool { return p.open.Load() > 0 && p.hasReceived.Load() }
+
 // get returns the HTTP client of a pool.
 func (t *transports) get(credentials *Credentials, key string) (*http.Client, error) {
 	pool, err := t.pool(credentials, key)

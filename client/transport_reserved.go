@@ -65,7 +65,7 @@ func (t *transports) adoptPool(node string) *connectionPool {
 func (t *transports) reserveBeforeWait(node string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.reserved.hasIdle(node) || t.connectedPool(node) == nil {
+	if t.reserved.hasIdle(node) || t.workingPool(node) == nil {
 		return
 	}
 	if pool := t.adoptPool(node); pool != nil {
@@ -75,25 +75,28 @@ func (t *transports) reserveBeforeWait(node string) {
 
 // reserveAfterSilence takes over a pool of any size after a new holder's request has timed out on a new connection. A
 // full proxy serves only the old ones. The calls lose nothing by it, because a timeout closes their pool otherwise.
-func (t *transports) reserveAfterSilence(node string) {
+func (t *transports) reserveAfterSilence(node string) (hasReserved bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if pool := t.connectedPool(node); pool != nil && !t.reserved.hasIdle(node) {
-		delete(t.pools, node)
-		t.reserved.add(node, pool)
+	pool := t.workingPool(node)
+	if pool == nil || t.reserved.hasIdle(node) {
+		return false
 	}
+	delete(t.pools, node)
+	t.reserved.add(node, pool)
+	return true
 }
 
-// borrowPool returns the pool of the calls to a node, for one keepalive, or nil if it has no connection.
+// borrowPool returns the pool of the calls to a node, for one keepalive, or nil if it is not working.
 func (t *transports) borrowPool(node string) *connectionPool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.connectedPool(node)
+	return t.workingPool(node)
 }
 
-// connectedPool returns the pool of the calls to a node, or nil if it has no connection. t.mu is held.
-func (t *transports) connectedPool(node string) *connectionPool {
-	if pool := t.pools[node]; pool != nil && pool.open.Load() > 0 {
+// workingPool returns the pool of the calls to a node, or nil if it is not working. t.mu is held.
+func (t *transports) workingPool(node string) *connectionPool {
+	if pool := t.pools[node]; pool != nil && pool.isWorking() {
 		return pool
 	}
 	return nil
@@ -128,7 +131,7 @@ func (t *transports) unreserve() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for i, conn := range slices.Backward(t.reserved.idle) {
-		if pool := t.pools[conn.node]; pool == nil || !pool.hasReceived.Load() && conn.open.Load() > 0 {
+		if pool := t.pools[conn.node]; pool == nil || !pool.isWorking() && conn.isWorking() {
 			t.dropPool(conn.node)
 			t.pools[conn.node] = conn.connectionPool
 			t.reserved.idle = slices.Delete(t.reserved.idle, i, i+1)
