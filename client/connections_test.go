@@ -15,6 +15,7 @@ import (
 var (
 	oneNode    = []string{"127.0.0.1"}
 	threeNodes = []string{"127.0.0.1", "127.0.0.2", "127.0.0.3"}
+	fiveNodes  = []string{"127.0.0.1", "127.0.0.2", "127.0.0.3", "127.0.0.4", "127.0.0.5"}
 )
 
 // forEachSetup runs a test with one address and with three, and with a short TTL and the default one.
@@ -178,11 +179,16 @@ func TestLastReleaseAfterTheConnectionOfAWaitHasExpired(t *testing.T) {
 
 // The connections of the calls to all nodes have died, and must not each cost a keepalive its timeout.
 func TestKeepalivesAvoidDeadConnectionsOfCalls(t *testing.T) {
-	for name, tt := range map[string]struct{ ttl, calm, outage time.Duration }{
-		"first renewal": {15 * time.Second, 0, 12750 * time.Millisecond},
-		"later renewal": {10 * time.Second, 3350 * time.Millisecond, 7500 * time.Millisecond},
+	for name, tt := range map[string]struct {
+		ips               []string
+		isStalled         bool
+		ttl, calm, outage time.Duration
+	}{
+		"first renewal": {threeNodes, true, 15 * time.Second, 0, 12750 * time.Millisecond},
+		"later renewal": {threeNodes, true, 10 * time.Second, 3350 * time.Millisecond, 7500 * time.Millisecond},
+		"refusals":      {fiveNodes, false, 15 * time.Second, 0, 14 * time.Second},
 	} {
-		inNetwork(t, threeNodes, func(t *testing.T, c *Client, n *fakeNetwork) {
+		inNetwork(t, tt.ips, func(t *testing.T, c *Client, n *fakeNetwork) {
 			c.TTL = tt.ttl
 			openLargePool(t, c, n)
 			for _, node := range c.nodes.all() {
@@ -193,8 +199,10 @@ func TestKeepalivesAvoidDeadConnectionsOfCalls(t *testing.T) {
 			l := take(t, c, "a/x")
 			time.Sleep(tt.calm)
 			n.dead.Store(n.dials.Load())
-			n.stallsHandshakes.Store(true)
+			n.stallsHandshakes.Store(tt.isStalled)
+			n.closesHandshakes.Store(!tt.isStalled)
 			time.Sleep(tt.outage)
+			n.closesHandshakes.Store(false)
 			n.stallsHandshakes.Store(false)
 			if time.Sleep(c.TTL); l.Context().Err() != nil {
 				t.Errorf("%s: %v", name, context.Cause(l.Context()))

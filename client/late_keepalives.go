@@ -122,7 +122,8 @@ func (c *Client) exchangeOnReserved(
 	if !c.renewer.holdsLocks() { // the last release has begun meanwhile, and its retry may need the connection
 		c.transports.unreserve()
 	}
-	if isRefused && r.renewal.reusedAt.Load() == nil {
+	if isRefused && r.renewal.reusedAt.Load() == nil && !c.transports.isLending.Swap(true) {
+		defer c.transports.isLending.Store(false)
 		if pool := c.transports.borrowPool(conn.node); pool != nil {
 			return send(pool)
 		}

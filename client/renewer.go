@@ -140,16 +140,17 @@ func (r *leaseRenewer) holdsLocks() bool {
 	return len(r.held) > 0
 }
 
-func (r *leaseRenewer) noteConnection() {
+// reserveFirstConnection is called after a request has timed out on a new connection.
+func (r *leaseRenewer) reserveFirstConnection(node string) {
 	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.hadConnection = true
-}
-
-func (r *leaseRenewer) lacksConnection() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return len(r.held) > 0 && !r.hadConnection
+	isNeeded := len(r.held) > 0 && !r.hadConnection
+	r.mu.Unlock()
+	// r.mu is not held, because transports.mu may wait for the CA file, and no loss could be reported meanwhile.
+	if isNeeded && r.client.transports.reserveAfterSilence(node) {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.hadConnection = true
+	}
 }
 
 // keepConnected renews a lock early, unless it has done so lately. A crowd of waits calls it, so that the connection
@@ -424,6 +425,7 @@ func (r *leaseRenewer) applyLateResponse(lane *renewalLane, batch []*Lock, respo
 	now := r.client.clock()
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.hadConnection = true
 	if response.sentAt < lane.renewedAt {
 		return
 	}

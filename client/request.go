@@ -330,8 +330,8 @@ func (c *Client) sendTraced(
 		err = unsentError{handshakeError{err}}
 	case errors.Is(err, context.DeadlineExceeded):
 		err = errSilentNode
-		if !usedOldConn.Load() && c.renewer.lacksConnection() && c.transports.reserveAfterSilence(node) {
-			c.renewer.noteConnection()
+		if !usedOldConn.Load() {
+			c.renewer.reserveFirstConnection(node)
 		}
 		c.closeIdleConnectionsTo(node)
 	}

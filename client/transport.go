@@ -34,6 +34,8 @@ func streamPoolKey(key string) string { return "streams to " + key }
 // transports are the default HTTP clients.
 type transports struct {
 	dial dialFunc // nil for the real network
+	// isLending is set while a keepalive is open on a pool of the calls. If that pool is dead, so may the others be.
+	isLending atomic.Bool
 
 	mu        sync.Mutex
 	config    *tls.Config // nil until the credentials could be read
@@ -51,7 +53,7 @@ type dialFunc func(ctx context.Context, network, addr string) (net.Conn, error)
 type connectionPool struct {
 	http.Client
 	open atomic.Int32
-	// hasReceived is false while all its connections wait at a full proxy.
+	// hasReceived is set once any of its connections has received a byte.
 	hasReceived atomic.Bool
 
 	// Only a pool with a key from streamPoolKey uses these.
