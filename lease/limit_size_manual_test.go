@@ -11,7 +11,7 @@ import (
 // The manual's table of capacities is computed from this sentence.
 func TestManualHasTheSizeOfALock(t *testing.T) {
 	want := fmt.Sprintf("A lock with a lease of its own counts %d bytes", leaseBytes+lockEntryBytes)
-	if !strings.Contains(manual.Read(t, "docs/operations.md"), want) {
-		t.Errorf("docs/operations.md does not say: %s", want)
+	if !strings.Contains(manual.Read(t, "docs/capacity.md"), want) {
+		t.Errorf("docs/capacity.md does not say: %s", want)
 	}
 }

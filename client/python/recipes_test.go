@@ -20,7 +20,7 @@ import (
 // writeRecipe saves a recipe of the manual as the module recipe, followed by the functions that it calls.
 func (n *testNode) writeRecipe(t *testing.T, heading, rest string) {
 	t.Helper()
-	source := manual.Blocks(t, "docs/recipes.md", heading)[0].Text() + rest
+	source := manual.Blocks(t, "docs/python.md", heading)[0].Text() + rest
 	source = strings.Replace(source, "max_outage=1)", "max_outage=60)", 1) // a busy machine is no outage
 	if err := os.WriteFile(filepath.Join(n.moduleDir, "recipe.py"), []byte(source), 0o600); err != nil {
 		t.Fatal(err)

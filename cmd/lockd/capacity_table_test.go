@@ -19,7 +19,7 @@ func TestGeneratedCapacityTable(t *testing.T) {
 		placesPerWaiter = 3   // the overlapping requests of a long wait
 		recordsPerLock  = 2   // the lock and its lease
 	)
-	match := documentedLockBytes.FindStringSubmatch(manual.Read(t, "docs/operations.md"))
+	match := documentedLockBytes.FindStringSubmatch(manual.Read(t, "docs/capacity.md"))
 	if match == nil {
 		t.Fatal("the manual does not give the size of a lock")
 	}
@@ -49,7 +49,7 @@ func TestGeneratedCapacityTable(t *testing.T) {
 			roughly(int64(conns)), roughly(int64(c.callerQuotas(conns).AllWaits / placesPerWaiter)),
 		})
 	}
-	manual.Generated(t, "docs/operations.md", "capacity", manual.Table(rows...))
+	manual.Generated(t, "docs/capacity.md", "capacity", manual.Table(rows...))
 }
 
 // roughly rounds down to two significant digits.

@@ -103,7 +103,7 @@ func TestR34ExamplesAwaitAllNodes(t *testing.T) {
 	list := regexp.MustCompile(`--cluster \w+=|LOCKD_CLUSTER: `)
 	setting := regexp.MustCompile(`(?m)^  +--cluster .* --await-all-nodes|LOCKD_AWAIT_ALL_NODES(, value)?: "true"`)
 	for _, file := range []string{
-		"docker-compose.yml", "deploy/kubernetes/lockd.yaml", "bench/README.md", "docs/security.md",
+		"docker-compose.yml", "deploy/kubernetes/lockd.yaml", "bench/README.md", "docs/certificates.md",
 	} {
 		text := manual.Read(t, file)
 		lists, settings := len(list.FindAllString(text, -1)), len(setting.FindAllString(text, -1))

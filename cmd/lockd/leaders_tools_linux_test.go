@@ -103,7 +103,7 @@ func shellLeaders(t *testing.T) (examples []leaderExample) {
 }
 
 func leaderRecipe(t *testing.T) string {
-	return blockTexts(t, 1, manual.Blocks(t, "docs/recipes.md", "A leader"))[0]
+	return blockTexts(t, 1, manual.Blocks(t, "docs/leaders.md", "A leader"))[0]
 }
 
 // buildGoProgram returns the binary of a program that may import this module.

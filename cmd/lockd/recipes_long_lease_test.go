@@ -30,7 +30,7 @@ func (h *recipeHost) listLongLeases(query string) []api.Lease {
 func TestFreezeRecipe(t *testing.T) {
 	h := newRecipeHost(t)
 	h.writeFile("deploy", "#!/bin/sh\n")
-	blocks := blockTexts(t, 3, manual.Blocks(t, "docs/long-leases.md", "Freeze deployments"))
+	blocks := blockTexts(t, 3, manual.Blocks(t, "docs/deployments.md", "Freeze deployments"))
 	freeze, deploy, thaw := blocks[0], blocks[1], blocks[2]
 	h.run(0, "lockd acquire --ttl 24h --owner ordinary other")
 	for range 2 { // the second freeze finds the file of the first
@@ -52,7 +52,7 @@ func TestFreezeRecipe(t *testing.T) {
 
 func TestFreezeRecipeWithAnotherLock(t *testing.T) {
 	h := newRecipeHost(t)
-	freeze := blockTexts(t, 3, manual.Blocks(t, "docs/long-leases.md", "Freeze deployments"))[0]
+	freeze := blockTexts(t, 3, manual.Blocks(t, "docs/deployments.md", "Freeze deployments"))[0]
 	h.run(0, freeze)
 	other := strings.Replace(freeze, "production", "shop/eu", 1)
 	h.run(0, other)

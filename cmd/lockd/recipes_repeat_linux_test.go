@@ -13,7 +13,7 @@ import (
 )
 
 func TestCatchUpRecipe(t *testing.T) {
-	blocks := blockTexts(t, 2, manual.Blocks(t, "docs/jobs.md", "Catch up on a missed night"))
+	blocks := blockTexts(t, 2, manual.Blocks(t, "docs/jobs-more.md", "Catch up on a missed night"))
 	h := newRecipeHost(t)
 	date, err := exec.LookPath("date")
 	if err != nil {

@@ -14,7 +14,7 @@ func TestFreeDeviceRecipe(t *testing.T) {
 	h := newRecipeHost(t)
 	h.writeFile("test", "#!/bin/sh\necho \"$*\"\n")
 	blocks := blockTexts(t, 2, manual.Blocks(t, "docs/recipes.md", "A free GPU or test device"))
-	freeze := blockTexts(t, 3, manual.Blocks(t, "docs/long-leases.md", "Freeze deployments"))[0]
+	freeze := blockTexts(t, 3, manual.Blocks(t, "docs/deployments.md", "Freeze deployments"))[0]
 	job, repair := blocks[0], strings.Replace(freeze, "lock=production", "lock=lab/pixel-7", 1)
 	other := patientClient(h.node)
 	if _, err := other.TryLock(t.Context(), client.Exclusive("lab/iphone-15")); err != nil {

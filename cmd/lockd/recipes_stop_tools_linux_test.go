@@ -258,7 +258,7 @@ func TestRunOutlivesItsShell(t *testing.T) {
 func TestCancelledAcquireStepLeavesNoLock(t *testing.T) {
 	h := newRecipeHost(t)
 	release := h.hold("production")
-	job := h.startJob(githubRunner, findInBlocks(t, "docs/recipes.md", "One deployment at a time", `(lease=.*)`))
+	job := h.startJob(githubRunner, findInBlocks(t, "docs/deployments.md", "One deployment at a time", `(lease=.*)`))
 	h.awaitQueue("production", 1)
 	signalTo(t, job.cmd.Process.Pid, syscall.SIGTERM)
 	proc.Eventually(t, hangTimeout, "the shell's exit", func() bool { return !lives(job.cmd.Process.Pid) })

@@ -140,7 +140,7 @@ func TestCronRecipe(t *testing.T) {
 }
 
 func TestSecondLockRecipe(t *testing.T) {
-	job := blockTexts(t, 1, manual.Blocks(t, "docs/jobs.md", "A scheduled job that needs a second lock"))[0]
+	job := blockTexts(t, 1, manual.Blocks(t, "docs/jobs-more.md", "A scheduled job that needs a second lock"))[0]
 	h := newRecipeHost(t)
 	h.runOnTwoHosts(job)
 	h.wantFree("db/shop")
@@ -156,7 +156,7 @@ func TestSecondLockRecipe(t *testing.T) {
 }
 
 func TestSystemdRecipe(t *testing.T) {
-	units := blockTexts(t, 2, manual.Blocks(t, "docs/jobs.md", "A systemd timer on one of several hosts"))
+	units := blockTexts(t, 2, manual.Blocks(t, "docs/jobs-more.md", "A systemd timer on one of several hosts"))
 	h := newRecipeHost(t)
 	_, job, _ := strings.Cut(units[0], "\nExecStart=")
 	job, _, _ = strings.Cut(job, "\n")
@@ -174,7 +174,7 @@ func (h *recipeHost) withOwnPrograms(unit string) string {
 func TestTerraformRecipe(t *testing.T) {
 	h := newRecipeHost(t)
 	h.writeFile("terraform", "#!/bin/sh\necho \"$LOCKD_LOCK: $*\"\n")
-	recipe := blockTexts(t, 1, manual.Blocks(t, "docs/recipes.md", "Terraform and OpenTofu with any backend"))[0]
+	recipe := blockTexts(t, 1, manual.Blocks(t, "docs/deployments.md", "Terraform and OpenTofu with any backend"))[0]
 	if output := h.run(0, recipe); output != "terraform/prod: apply -lock=false\n" {
 		t.Error(output)
 	}
@@ -184,7 +184,7 @@ func TestLeaderRecipe(t *testing.T) {
 	h := newRecipeHost(t)
 	h.writeFile("server", "#!/bin/sh\nmkdir leads || echo 0\necho $LOCKD_FENCING_TOKEN\nrmdir leads\n")
 	h.writeFile("sleep", "#!/bin/sh\n")
-	recipe := blockTexts(t, 1, manual.Blocks(t, "docs/recipes.md", "A leader"))[0]
+	recipe := blockTexts(t, 1, manual.Blocks(t, "docs/leaders.md", "A leader"))[0]
 	output, loops := io.Pipe()
 	for range 2 {
 		loop := h.command("sh", "-c", recipe)

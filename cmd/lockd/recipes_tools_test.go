@@ -23,7 +23,7 @@ import (
 // These recipes need bash, curl, jq, sqlite3 or systemd-analyze.
 
 func TestSystemdAcceptsTheRecipe(t *testing.T) {
-	units := blockTexts(t, 2, manual.Blocks(t, "docs/jobs.md", "A systemd timer on one of several hosts"))
+	units := blockTexts(t, 2, manual.Blocks(t, "docs/jobs-more.md", "A systemd timer on one of several hosts"))
 	h := newRecipeHost(t)
 	h.writeFile("report", "#!/bin/sh\n")
 	for i, name := range []string{"report.service", "report.timer"} {
@@ -73,7 +73,7 @@ func (h *recipeHost) runSteps(text string) (failed bool) {
 
 func TestDeploymentRecipe(t *testing.T) {
 	h := newRecipeHost(t)
-	recipes := blockTexts(t, 2, manual.Blocks(t, "docs/recipes.md", "One deployment at a time"))
+	recipes := blockTexts(t, 2, manual.Blocks(t, "docs/deployments.md", "One deployment at a time"))
 	const checkLock = "#!/bin/sh\nlockd acquire -n production && exit 1\necho ./${0##*/} >> done\n"
 	for i, recipe := range recipes {
 		for _, migrate := range []string{checkLock, "#!/bin/sh\nexit 1\n"} {
@@ -98,7 +98,7 @@ func TestDeploymentRecipe(t *testing.T) {
 
 func TestSQLRecipe(t *testing.T) {
 	h := newRecipeHost(t)
-	blocks := blockTexts(t, 2, manual.Blocks(t, "docs/recipes.md", "In an SQL database"))
+	blocks := blockTexts(t, 2, manual.Blocks(t, "docs/fencing.md", "In an SQL database"))
 	execute := func(token int, statement string) string {
 		t.Helper()
 		h.writeFile("script", fmt.Sprintf(".parameter set $1 7\n.parameter set $2 %d\n.parameter set $3 \"'by %d'\"\n%s;\n", token, token, statement))
@@ -132,7 +132,7 @@ func TestSQLRecipe(t *testing.T) {
 const curlRefused = 22
 
 func TestHTTPRecipe(t *testing.T) {
-	blocks := blockTexts(t, 2, manual.Blocks(t, "docs/recipes.md", "In an HTTP service"))
+	blocks := blockTexts(t, 2, manual.Blocks(t, "docs/fencing.md", "In an HTTP service"))
 	example, err := os.ReadFile("../../client/fence/example_test.go")
 	if err != nil {
 		t.Fatal(err)
@@ -192,7 +192,7 @@ func TestS3Recipe(t *testing.T) {
 	server := httptest.NewServer(object)
 	defer server.Close()
 	variables := "AWS_REGION=eu-central-1 AWS_ACCESS_KEY_ID=key AWS_SECRET_ACCESS_KEY=secret OBJECT=" + server.URL + "/state.json\n"
-	blocks := blockTexts(t, 2, manual.Blocks(t, "docs/recipes.md", "In S3"))
+	blocks := blockTexts(t, 2, manual.Blocks(t, "docs/fencing.md", "In S3"))
 	h.writeFile("change-state", "#!/bin/sh\n"+variables+blocks[0])
 	h.writeFile("change", "#!/bin/sh\necho 2 >> $1\n")
 	script := blocks[1]

@@ -51,7 +51,7 @@ func TestRollbackRecipe(t *testing.T) {
 	h.writeFile("git", "#!/bin/sh\necho $2 > checkout\n")
 	h.writeFile("deploy", "#!/bin/sh\ncat checkout\n")
 	h.run(0, "lockd run --rank 9 production -- true")
-	recipe := blockTexts(t, 1, manual.Blocks(t, "docs/recipes.md", "Roll back a deployment"))[0]
+	recipe := blockTexts(t, 1, manual.Blocks(t, "docs/deployments.md", "Roll back a deployment"))[0]
 	if output := h.run(0, recipe); output != "v1.4.2\n" {
 		t.Errorf("the rollback prints %q", output)
 	}

@@ -62,7 +62,7 @@ func TestPodsOfKubernetes(t *testing.T) {
 		createCA: b[0].Text(), issueCertificates: b[1].Text(), apply: b[2].Text(), createTokens: b[3].Text(),
 		monitor: b[4].Text(), replaceVolume: b[5].Text(), shrink: b[6].Text(), restore: b[7].Text(),
 		upgradeBesideBrokenPod: b[8].Text(),
-		awaitTolerance:         manual.Blocks(t, "docs/stability.md", "Rolling upgrade")[0].Text(),
+		awaitTolerance:         manual.Blocks(t, "docs/upgrade.md", "Rolling upgrade")[0].Text(),
 	}
 	buildLockdImage(t)
 	t.Parallel()

@@ -91,16 +91,28 @@ func TestLinksLeadSomewhere(t *testing.T) {
 	}
 }
 
-// The pages of released versions link to these anchors, so they stay when their text moves.
+// Released versions link to these anchors, from their pages or from the runbook that a node serves. So the anchors stay
+// when their text moves.
 func TestReleasedAnchorsStay(t *testing.T) {
 	r := readRepository(t)
 	for _, target := range []string{
-		"moves.md#the-system-group", "protocol.md#promises", "storage.md#limits-of-a-backup",
-		"storage.md#tokens-after-a-restore", "transactions.md#a-multi-lock",
+		"design/moves.md#the-system-group", "design/protocol.md#promises", "design/storage.md#limits-of-a-backup",
+		"design/storage.md#tokens-after-a-restore", "design/transactions.md#a-multi-lock",
+		"command-line.md#a-host-has-died", "command-line.md#take-a-lock-away",
+		"concepts.md#multi-locks",
+		"jobs.md#a-cron-job-on-one-of-several-hosts", "jobs.md#catch-up-on-a-missed-night",
+		"locks.md#deadlocks", "locks.md#long-leases", "locks.md#multi-locks",
+		"monitoring.md#alerts",
+		"operations.md#add-groups", "operations.md#capacity", "operations.md#dead-nodes", "operations.md#limit-callers",
+		"operations.md#replace-a-node", "operations.md#schedule-a-backup", "operations.md#zones",
+		"recipes.md#catch-up-on-a-missed-night",
+		"recovery.md#back-up-and-restore", "recovery.md#when-a-majority-is-lost",
+		"security.md#audit-log", "security.md#clients", "security.md#renew-a-certificate", "security.md#rotate-a-token",
+		"security.md#rotate-the-ca", "security.md#tokens-and-rules", "security.md#use-your-own-certificates",
 	} {
 		page, anchor, _ := strings.Cut(target, "#")
-		if !anchors(r.files["docs/design/"+page])[anchor] {
-			t.Errorf("docs/design/%s is gone", target)
+		if !anchors(r.files["docs/"+page])[anchor] {
+			t.Errorf("docs/%s is gone", target)
 		}
 	}
 }

@@ -70,7 +70,7 @@ func TestJWTPageGitHubActions(t *testing.T) {
 
 	// The page promises that its grant fits the deploy recipes.
 	steps := regexp.MustCompile(`- run: (.*lockd run .* production .*)`).
-		FindAllStringSubmatch(manual.Read(t, "docs/recipes.md"), -1)
+		FindAllStringSubmatch(manual.Read(t, "docs/deployments.md"), -1)
 	if len(steps) == 0 {
 		t.Fatal("no recipe deploys with the lock production")
 	}

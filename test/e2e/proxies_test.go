@@ -246,7 +246,7 @@ func (p proxied) checkDecodedNames(t *testing.T) {
 	if !strings.Contains(output, "/v1/namespaces/jobs/locks/-/acquire?lock=a%2Fb") {
 		t.Errorf("the error does not show the form that works: %s", output)
 	}
-	output = shell.Run(manual.Blocks(t, "docs/operations.md", "Lock names")...)
+	output = shell.Run(manual.Blocks(t, "docs/proxies.md", "Lock names")...)
 	if !strings.Contains(output, `"lock":"a/b"`) {
 		t.Errorf("the manual's command prints %s", output)
 	}

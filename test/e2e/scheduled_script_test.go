@@ -27,7 +27,7 @@ import (
 func runJobLine(t *testing.T) string {
 	t.Helper()
 	crontabLine := regexp.MustCompile(`(?m)^0 3 \* \* \* +/usr/share/lockd/(.*)`)
-	match := crontabLine.FindStringSubmatch(manual.Read(t, "docs/jobs.md"))
+	match := crontabLine.FindStringSubmatch(manual.Read(t, "docs/jobs-more.md"))
 	if match == nil {
 		t.Fatal("the page has no crontab with a packaged script")
 	}
@@ -274,7 +274,7 @@ func TestScheduledJobExample(t *testing.T) {
 
 func TestScheduledJobRequests(t *testing.T) {
 	t.Parallel()
-	runAgainstNewNode(t, manual.Blocks(t, "docs/jobs.md", "The job's requests"))
+	runAgainstNewNode(t, manual.Blocks(t, "docs/jobs-more.md", "The job's requests"))
 }
 
 // One run must acquire its lock without a majority, and another must release. The first node never returns.

@@ -69,7 +69,7 @@ func TestSecurityPageTokensAndRotation(t *testing.T) {
 
 func TestSecurityPageOwnCertificates(t *testing.T) {
 	t.Parallel()
-	blocks := manual.Blocks(t, "docs/security.md", "Use your own certificates")
+	blocks := manual.Blocks(t, "docs/certificates.md", "Use your own certificates")
 	shell := newNodeShell(t)
 	serveInBackground(shell, blocks[0].Text(), "--secure")
 	wantInOutput(t, shell.Run(blocks[1:]...), "n1", `"status":"ready"`)
@@ -80,14 +80,14 @@ func TestSecurityPageOpenCluster(t *testing.T) {
 	shell := newNodeShell(t)
 	serveInBackground(shell, "lockd serve", "")
 
-	shell.Run(manual.Blocks(t, "docs/security.md", "Without protection")...)
+	shell.Run(manual.Blocks(t, "docs/certificates.md", "Without protection")...)
 	backup, err := zip.OpenReader(filepath.Join(shell.Dir, "lockd.zip"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer backup.Close()
 
-	steps := manual.Blocks(t, "docs/security.md", "Secure an open cluster")
+	steps := manual.Blocks(t, "docs/certificates.md", "Secure an open cluster")
 	const anonymous = `curl -fsS -d '{"mode":"shared"}' "http://$LOCKD_LISTEN/v1/namespaces/jobs/locks/a/acquire"`
 	shell.Script("echo yes | " + steps[0].Text())
 	shell.Script(anonymous)
@@ -97,7 +97,7 @@ func TestSecurityPageOpenCluster(t *testing.T) {
 
 func TestPeerCertificatesPage(t *testing.T) {
 	t.Parallel()
-	blocks := manual.Blocks(t, "docs/security.md", "Certificates between nodes")
+	blocks := manual.Blocks(t, "docs/certificates.md", "Certificates between nodes")
 	shell := manual.NewShell(t, proc.BuildBinary(t))
 	shell.Run(blocks[0])
 
@@ -121,7 +121,7 @@ func TestPeerCertificatesPage(t *testing.T) {
 
 func TestWebPagesPage(t *testing.T) {
 	t.Parallel()
-	blocks := manual.Blocks(t, "docs/operations.md", "Web pages")
+	blocks := manual.Blocks(t, "docs/web-pages.md", "Web pages")
 	shell := newNodeShell(t)
 	serveInBackground(shell, "lockd serve --secure", "--secure")
 	token := strings.TrimSpace(shell.Run(blocks[1]))

@@ -59,7 +59,7 @@ func partition(w *world) {
 	w.cluster.heal()
 }
 
-// upgrade replaces the binary of one node after the other, as docs/stability.md describes. Halfway,
+// upgrade replaces the binary of one node after the other, as docs/upgrade.md describes. Halfway,
 // the cluster of both versions suffers a fault.
 func upgrade(w *world) {
 	_, release := w.holdThroughFault()

@@ -188,7 +188,7 @@ func (s *site) monitorAndBackUp(t *testing.T) {
 		return string(page)
 	})
 
-	b = manual.Blocks(t, "docs/operations.md", "Schedule a backup")
+	b = manual.Blocks(t, "docs/backups.md", "Schedule a backup")
 	s.n1.enter(b[0])
 	s.n1.copyTo(s.host1, "lockd-backup", "/root")
 	s.host1.run("sh", "-c", "cd ~/lockd-backup; touch -d '40 days ago' old.zip token; touch -d '1 day ago' recent.zip")

@@ -23,7 +23,7 @@ import (
 func TestDocumentsMentionRealVerbsOfCluster(t *testing.T) {
 	mention := regexp.MustCompile("`lockd cluster ([^`]+)`")
 	var text string
-	for _, page := range []string{"operations", "recovery", "runbook", "stability"} {
+	for _, page := range []string{"operations", "automation", "backups", "capacity", "recovery", "runbook", "upgrade"} {
 		text += manual.Read(t, "docs/"+page+".md")
 	}
 	mentions := mention.FindAllStringSubmatch(text, -1)
