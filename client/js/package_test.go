@@ -5,11 +5,13 @@ package js_test
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"lockd/client/lockdtest"
 	"lockd/internal/testing/manual"
+	"lockd/internal/testing/proc"
 )
 
 // pagePrelude has the functions that the examples of the page call.
@@ -30,6 +32,25 @@ const schedule = (token, signal) => new Promise((resolve) => {
   follow();
 });
 `
+
+// pageExamples returns the JavaScript examples of the manual that form one program. The reference comes before the
+// guide's leader, which runs until the program is stopped.
+func pageExamples(t *testing.T) []*manual.Block {
+	parse := func(page string) []*manual.Block { return manual.Parse(page, manual.Read(t, page)) }
+	guide := slices.DeleteFunc(parse("docs/javascript.md"), hasOwnTest)
+	leader := slices.IndexFunc(guide, func(b *manual.Block) bool { return b.IsUnder("A leader") })
+	if leader < 0 {
+		t.Fatal("the guide has no leader")
+	}
+	blocks := slices.Insert(guide, leader, parse("docs/clients.md")...)
+	return slices.DeleteFunc(blocks, func(b *manual.Block) bool { return b.Language != "js" })
+}
+
+// hasOwnTest reports whether an example of the guide needs a setup of its own, which another subtest has.
+func hasOwnTest(b *manual.Block) bool {
+	needsSecuredNode := b.IsUnder("Connect") && strings.Contains(b.Text(), "tokenFile")
+	return needsSecuredNode || b.IsUnder("A whole program") || b.IsUnder("Web servers")
+}
 
 const checkInstallation = `find node_modules/lockd -name README.md | grep -q . &&
 node -p 'typeof require("lockd").Client'`
@@ -54,7 +75,7 @@ git -C repository init -q && git -C repository add .
 git -C repository -c user.name=test -c user.email=test@example.com -c commit.gpgsign=false commit -q -m test`)
 	repository := "file://" + shell.Dir + "/repository"
 	shell.Rewrite = strings.NewReplacer("https://git.example.com/infra/lockd.git", repository).Replace
-	for _, b := range manual.Blocks(t, "docs/clients.md", "JavaScript") {
+	for _, b := range manual.Blocks(t, "docs/javascript.md", "Install") {
 		shell.Script("rm -rf node_modules package-lock.json && echo {} > package.json")
 		shell.Run(b)
 		if out, _ := shell.Script(checkInstallation); out != "function\n" {
@@ -62,10 +83,7 @@ git -C repository -c user.name=test -c user.email=test@example.com -c commit.gpg
 		}
 	}
 	examples := pagePrelude
-	for _, b := range manual.LibraryExamples(t) {
-		if b.Language != "js" {
-			continue
-		}
+	for _, b := range pageExamples(t) {
 		if strings.Contains(b.Text(), "client.watch(") { // the leader calls it
 			examples += "async function follow() {\n" + b.Text() + "}\n"
 		} else {
@@ -79,7 +97,7 @@ git -C repository -c user.name=test -c user.email=test@example.com -c commit.gpg
 		write("page.mjs", examples)
 		const leader = "the leader is page.mjs on "
 		got := run(t, shell.Dir, env, "node", "page.mjs")
-		want := "saved report 1\ncleaned up\ncleaned up\nnorth\nsouth\ninvoiced\n" + leader
+		want := "saved report 1\ncleaned up\ncleaned up\ninvoiced\nnorth\nsouth\n" + leader
 		if !strings.HasPrefix(got, want) {
 			t.Errorf("got %q, want the prefix %q", got, want)
 		}
@@ -91,6 +109,49 @@ git -C repository -c user.name=test -c user.email=test@example.com -c commit.gpg
 		want = "\nheld by lockdtest.Take\nnorth\nsouth\n" + leader
 		if !strings.Contains(got, want) || strings.Contains(got, "cleaned") {
 			t.Errorf("got %q, want %q and no cleanup", got, want)
+		}
+	})
+	// The shell belongs to the outer test, so the whole program has no subtest.
+	wholeProgram := manual.Blocks(t, "docs/javascript.md", "A whole program")
+	write("report.mjs", wholeProgram[0].Text())
+	shell.Script("export " + env[0])
+	shell.Run(wholeProgram[1])
+
+	connect := manual.Blocks(t, "docs/javascript.md", "Connect")
+	t.Run("the client reaches a secured cluster", func(t *testing.T) {
+		secured := make(map[string]string)
+		for _, variable := range startSecuredNode(t) {
+			name, value, _ := strings.Cut(variable, "=")
+			secured[name] = value
+		}
+		addr := secured["TEST_SECURE_ADDR"]
+		example := strings.NewReplacer(
+			"https://10.0.0.1:8080", addr, "https://10.0.0.2:8080", addr, "https://10.0.0.3:8080", addr,
+			"/etc/myapp/lockd.token", secured["TEST_TOKEN_FILE"], "/etc/myapp/ca.pem", secured["TEST_CA"],
+		).Replace(connect[1].Text())
+		write("secured.mjs", `import { Client } from "lockd";`+example+
+			`await client.request("jobs/secured", () => console.log("locked"));`)
+		noDefault := []string{"LOCKD_ADDR=" + proc.RefusingAddress(t)}
+		if got := run(t, shell.Dir, noDefault, "node", "secured.mjs"); got != "locked\n" {
+			t.Errorf("got %q", got)
+		}
+	})
+	t.Run("the web server has a status for a free, a held and a lost lock, and for an outage", func(t *testing.T) {
+		handler := connect[0].Text() + manual.Blocks(t, "docs/javascript.md", "Web servers")[0].Text() + `
+function settle(name) {
+  if (name === "lost") client.close();
+}
+for (const name of process.argv.slice(2)) console.log(await settleAccount(name));
+`
+		node.Take("accounts/taken")
+		write("patient.mjs", strings.Replace(handler, "timeout(1500)", "timeout(60_000)", 1)) // a busy machine is no outage
+		if got := run(t, shell.Dir, env, "node", "patient.mjs", "alice", "taken", "lost"); got != "200\n409\n503\n" {
+			t.Errorf("got %q, want 200, 409 and 503", got)
+		}
+		write("handler.mjs", handler)
+		outage := []string{"LOCKD_ADDR=" + proc.RefusingAddress(t)}
+		if got := run(t, shell.Dir, outage, "node", "handler.mjs", "alice"); !strings.HasSuffix(got, "503\n") {
+			t.Errorf("in an outage: got %q, want 503", got)
 		}
 	})
 	t.Run("require and import give the same classes", func(t *testing.T) {

@@ -3,19 +3,44 @@
 package python_test
 
 import (
+	"os"
+	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"lockd/client/lockdtest"
 	"lockd/internal/testing/manual"
+	"lockd/internal/testing/proc"
+	"lockd/internal/testing/testca"
 )
 
-// pageExamples returns the Python examples of the page: those for asyncio, or those for the blocking client.
+// pageExamples returns the Python examples of the manual that form one program: those for asyncio, or those for the
+// blocking client. The reference comes before the guide's leader, which closes the client.
 func pageExamples(t *testing.T, forAsyncio bool) []*manual.Block {
-	return slices.DeleteFunc(manual.LibraryExamples(t), func(b *manual.Block) bool {
-		return b.Language != "python" || strings.Contains(b.Text(), "async def") != forAsyncio
+	guide := slices.DeleteFunc(parsePage(t, "docs/python.md"), hasOwnTest)
+	leader := slices.IndexFunc(guide, func(b *manual.Block) bool { return b.IsUnder("A leader") })
+	if leader < 0 {
+		t.Fatal("the guide has no leader")
+	}
+	blocks := slices.Insert(guide, leader, parsePage(t, "docs/clients.md")...)
+	return slices.DeleteFunc(blocks, func(b *manual.Block) bool {
+		return b.Language != "python" || isForAsyncio(b) != forAsyncio
 	})
+}
+
+func parsePage(t *testing.T, page string) []*manual.Block {
+	return manual.Parse(page, manual.Read(t, page))
+}
+
+func isForAsyncio(b *manual.Block) bool { return strings.Contains(b.Text(), "async def") }
+
+// hasOwnTest reports whether an example of the guide needs a setup of its own, which another test has.
+func hasOwnTest(b *manual.Block) bool {
+	isWholeProgram := b.IsUnder("A whole program") && !isForAsyncio(b)
+	needsSecuredNode := b.IsUnder("Connect") && strings.Contains(b.Text(), "token_file")
+	return isWholeProgram || needsSecuredNode || b.IsUnder("Web servers") || b.IsUnder("Tasks in Celery")
 }
 
 // startPageNode starts a node whose programs use the modules that the page's command downloads.
@@ -24,11 +49,49 @@ func startPageNode(t *testing.T) *testNode {
 	shell := manual.NewShell(t, "/bin/false") // the page does not run lockd
 	shell.Rewrite = strings.NewReplacer("127.0.0.1:8080", n.Addr()).Replace
 	n.moduleDir = shell.Dir
-	shell.Run(manual.Blocks(t, "docs/clients.md", "Python")[0])
+	shell.Run(manual.Blocks(t, "docs/python.md", "Install")[0])
 	if reference, _ := shell.Script("python3 -m pydoc lockd"); !strings.Contains(reference, "class LockLost") {
 		t.Errorf("pydoc does not describe the module:\n%s", reference)
 	}
 	return n
+}
+
+// Two copies of the guide's program take turns, and print what the guide shows.
+func TestPageWholeProgram(t *testing.T) {
+	t.Parallel()
+	n := startPageNode(t)
+	blocks := manual.Blocks(t, "docs/python.md", "A whole program")
+	if err := os.WriteFile(filepath.Join(n.moduleDir, "report.py"), []byte(blocks[0].Text()), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	shell := manual.NewShell(t, "/bin/false", "LOCKD_ADDR="+n.Addr(), "MODULES="+n.moduleDir)
+	shell.Script(`cd "$MODULES"`)
+	shell.Run(blocks[1])
+}
+
+func TestPageSecuredCluster(t *testing.T) {
+	t.Parallel()
+	ca := testca.New(t)
+	server := testca.WriteFiles(t, t.TempDir(), ca.Issue(testca.Request{DNSNames: []string{"lockd.test"}}), ca)
+	node := proc.NewCluster(t, proc.Options{NodeCount: 1, NodeArgs: []string{
+		"--secure", "--tls-cert", server.Certificate, "--tls-key", server.Key,
+	}}).Nodes[0]
+	node.Start()
+	addr, tokenFile := strings.TrimPrefix(node.URL, "http://"), filepath.Join(node.DataDir, "admin.token")
+	proc.Eventually(t, proc.Patience, "the node accepts its access token", func() bool {
+		return exec.Command(proc.BuildBinary(t), "status", "jobs/secured",
+			"--addr", "https://"+addr, "--cacert", server.Authorities, "--token-file", tokenFile).Run() == nil
+	})
+	example := strings.NewReplacer(
+		"10.0.0.1:8080", addr, "10.0.0.2:8080", addr, "10.0.0.3:8080", addr,
+		"/etc/myapp/lockd.token", tokenFile, "/etc/myapp/ca.pem", server.Authorities,
+	).Replace(manual.Blocks(t, "docs/python.md", "Connect")[1].Text())
+	p := startNode(t).startWithAddrs(t, proc.RefusingAddress(t), example+`
+with client.lock("jobs/secured"):
+    say("locked")
+`)
+	p.want("locked")
+	p.wantEnd()
 }
 
 // The page's examples for the blocking client run as one program.
@@ -48,9 +111,6 @@ def start_due_jobs(fence):
     client.close()
 `
 	for _, b := range pageExamples(t, false) {
-		if b.IsUnder("Web servers") {
-			continue // TestPageWebApplication runs it
-		}
 		if strings.HasPrefix(b.Text(), "def follow") { // the leader calls it
 			source = b.Text() + source
 		} else {
@@ -58,11 +118,11 @@ def start_due_jobs(fence):
 		}
 	}
 	p := n.start(t, source)
-	p.want("saved True", "cleaned up", "north", "invoiced", "scheduled", "following 10.0.0.7:9000")
+	p.want("saved True", "cleaned up", "invoiced", "total", "scheduled", "following 10.0.0.7:9000")
 	p.wantEnd()
 	n.Take("jobs/cleanup")
 	p = n.start(t, source)
-	p.want("saved True", "held by lockdtest.Take", "north", "scheduled", "following 10.0.0.7:9000")
+	p.want("saved True", "held by lockdtest.Take", "total", "scheduled", "following 10.0.0.7:9000")
 	p.wantEnd()
 }
 
@@ -71,7 +131,7 @@ func TestPageWebApplication(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
 	n.Take("accounts/taken")
-	view := manual.Blocks(t, "docs/clients.md", "Web servers")[0].Text()
+	view := manual.Blocks(t, "docs/python.md", "Web servers")[0].Text()
 	patientView := strings.Replace(view, "max_outage=0.5", "max_outage=60", 1) // a busy machine is no outage
 	p := n.start(t, patientView+`
 logging.disable()
@@ -94,8 +154,8 @@ with socket.socket() as unreachable:
 
 func TestPageAsyncioJob(t *testing.T) {
 	t.Parallel()
-	blocks := manual.Blocks(t, "docs/jobs.md", "A job in a program")
-	i := slices.IndexFunc(blocks, func(b *manual.Block) bool { return strings.Contains(b.Text(), "async def") })
+	blocks := manual.Blocks(t, "docs/python.md", "A scheduled job")
+	i := slices.IndexFunc(blocks, isForAsyncio)
 	if i < 0 {
 		t.Fatal("the section has no example for asyncio")
 	}
