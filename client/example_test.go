@@ -49,6 +49,42 @@ func ExampleClient_Lock() {
 	// balance: 70
 }
 
+// A function acquires a lock once, passes it to its helpers, and waits for all of them before it releases the lock.
+func ExampleClient_Lock_helpers() {
+	c := client.New()
+	defer c.Close()
+	saveRow := func(ctx context.Context, row string, token uint64) error {
+		if row == "north" {
+			return errors.New("the north has no figures")
+		}
+		time.Sleep(10 * time.Millisecond)
+		fmt.Println(row, "is saved under the lock:", ctx.Err() == nil && token > 0)
+		return nil
+	}
+
+	addRow := func(l *client.Lock, row string) error {
+		return saveRow(l.Context(), row, l.Token())
+	}
+	addRows := func(ctx context.Context, rows ...string) error {
+		l, err := c.Lock(ctx, client.Exclusive("reports/sales"))
+		if err != nil {
+			return err
+		}
+		var helpers sync.WaitGroup
+		errs := make([]error, len(rows))
+		for i, row := range rows {
+			helpers.Go(func() { errs[i] = addRow(l, row) })
+		}
+		helpers.Wait()
+		return errors.Join(append(errs, l.Unlock())...)
+	}
+
+	fmt.Println(addRows(context.Background(), "north", "south"))
+	// Output:
+	// south is saved under the lock: true
+	// the north has no figures
+}
+
 // At most two jobs ask the service at the same time, on whatever machines they run.
 func ExamplePermit() {
 	c := client.New()
@@ -198,6 +234,41 @@ func ExampleClient_TryLock() {
 	// by this program: true
 }
 
+// A busy lock is no failure, but a cluster that does not respond is one.
+func ExampleClient_TryLock_skip() {
+	c := client.New()
+	defer c.Close()
+	cleanUp := func(context.Context) error {
+		_, err := fmt.Println("cleaned up")
+		return err
+	}
+
+	tryCleanUp := func(ctx context.Context) error {
+		l, err := c.TryLock(ctx, client.Exclusive("jobs/cleanup"))
+		if errors.Is(err, client.ErrHeld) {
+			fmt.Println("somebody else is cleaning up")
+			return nil
+		}
+		if err != nil {
+			return err // for example, no node has responded
+		}
+		defer l.Unlock()
+		return cleanUp(l.Context())
+	}
+
+	ctx := context.Background()
+	fmt.Println(tryCleanUp(ctx))
+	if _, err := c.Lock(ctx, client.Exclusive("jobs/cleanup")); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(tryCleanUp(ctx))
+	// Output:
+	// cleaned up
+	// <nil>
+	// somebody else is cleaning up
+	// <nil>
+}
+
 // One of all programs that call Lead does the work. If it stops or loses its connection,
 // the next one goes on.
 func ExampleClient_Lead() {
@@ -281,9 +352,17 @@ func ExampleClient_LeadWith() {
 	defer c.Close()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	options := client.Options{Metadata: map[string]string{"address": "10.0.0.7:9000"}}
+	lead := func(ctx context.Context, token uint64) error {
+		select {
+		case <-time.After(5 * time.Second): // a leader that was cut off may still be in its last step
+			return schedule(ctx, token)
+		case <-ctx.Done():
+			return nil
+		}
+	}
 	stopped := make(chan error, 1)
 	go func() {
-		stopped <- c.LeadWith(ctx, options, "scheduler/leader", schedule)
+		stopped <- c.LeadWith(ctx, options, "scheduler/leader", lead)
 		stop()
 	}()
 	known := ""

@@ -127,11 +127,11 @@ func TestWithNode(t *testing.T) {
 func TestLockThatIsTakenAway(t *testing.T) {
 	t.Parallel()
 	node := lockdtest.Start(t)
-	l, err := node.Client().Lock(t.Context(), client.Exclusive("jobs/nightly"))
+	l, err := node.Client().Lock(t.Context(), client.Exclusive("jobs/migration"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	node.Take("jobs/nightly")
+	node.Take("jobs/migration")
 	<-l.Context().Done() // the work has to stop now
 }
 

@@ -16,26 +16,28 @@ func withoutIndent(text string) string {
 	return b.String()
 }
 
-// The Go code on the page about the clients is a part of examples and tests that run.
+// The Go code in the guide and in the clients' reference is a part of examples and tests that run. The guide's whole
+// program is the exception, because test/e2e runs it as it is written.
 func TestGoClientPageShowsCodeThatRuns(t *testing.T) {
 	var tested strings.Builder
 	for _, name := range []string{
-		"client/example_test.go", "client/example_job_test.go", "client/example_reentrant_test.go",
-		"client/lockdtest/node_test.go",
+		"client/example_test.go", "client/example_job_test.go", "client/lockdtest/node_test.go",
 	} {
 		tested.WriteString(withoutIndent(manual.Read(t, name)))
 	}
 	examples := 0
-	for _, b := range manual.LibraryExamples(t) {
-		if b.Language != "go" {
-			continue
-		}
-		examples++
-		if !strings.Contains(tested.String(), withoutIndent(b.Text())) {
-			t.Errorf("%s:%d: no example or test has this code", b.Page, b.Line)
+	for _, page := range []string{"docs/go.md", "docs/clients.md"} {
+		for _, b := range manual.Parse(page, manual.Read(t, page)) {
+			if b.Language != "go" || b.IsUnder("A whole program") {
+				continue
+			}
+			examples++
+			if !strings.Contains(tested.String(), withoutIndent(b.Text())) {
+				t.Errorf("%s:%d: no example or test has this code", b.Page, b.Line)
+			}
 		}
 	}
 	if examples == 0 {
-		t.Error("the page has no code")
+		t.Error("the pages have no code")
 	}
 }

@@ -14,24 +14,6 @@ const newUserModule = `
 mkdir app
 cd app
 printf 'module app\n\ngo 1.26.0\n' >go.mod
-cat >main.go <<'END'
-package main
-
-import (
-	"context"
-	"fmt"
-
-	"lockd/client"
-)
-
-func main() {
-	l, err := client.New().Lock(context.Background(), client.Exclusive("jobs/nightly"))
-	if err != nil {
-		panic(err)
-	}
-	fmt.Println("unlocked:", l.Unlock())
-}
-END
 `
 
 // publishRepository commits the working tree to a local repository, which git then uses for the page's URL. The go
@@ -55,22 +37,49 @@ export GOPROXY=file://$cache/cache/download GOSUMDB=off GOMODCACHE=$PWD/modules
 export GOFLAGS="$(go env GOFLAGS) -modcacherw -buildvcs=false"
 `
 
-// Both ways to install the client give a program that takes a lock, and leave the user's Go version alone.
+// saveGoProgram saves the guide's whole program in the working directory, and returns the block that runs it.
+func saveGoProgram(t *testing.T, shell *manual.Shell) (run *manual.Block) {
+	blocks := manual.Blocks(t, "docs/go.md", "A whole program")
+	shell.Script("cat >main.go <<'END'\n" + blocks[0].Text() + "END")
+	return blocks[1]
+}
+
+// After both ways to install the client, the guide's program prints what the guide shows. They leave the user's Go
+// version alone.
 func TestGoClientPageInstall(t *testing.T) {
 	t.Parallel()
-	blocks := manual.Blocks(t, "docs/clients.md", "Go")
+	blocks := manual.Blocks(t, "docs/go.md", "Install")
 	for i, prepare := range []string{publishRepository, `ln -sfn "$checkout" lockd`} {
 		shell := newNodeShell(t)
 		serveInBackground(shell, "lockd serve", "")
 		shell.Script("mkdir work; cd work; checkout='" + manual.Root(t) + "'")
 		shell.Script(isolateGo + prepare + newUserModule)
 		shell.Run(blocks[i])
-		if output, _ := shell.Script("go run ."); output != "unlocked: <nil>\n" {
-			t.Errorf("line %d: the program prints %q", blocks[i].Line, output)
-		}
+		shell.Run(saveGoProgram(t, shell))
+		history, _ := shell.Script("lockd history reports/sales")
+		wantInOutput(t, history, "released")
 		goMod, _ := shell.Script("cat go.mod")
 		if !strings.Contains(goMod, "\ngo 1.26.0\n") || strings.Contains(goMod, "toolchain") {
 			t.Errorf("line %d: lockd forces a patch release of Go on its users:\n%s", blocks[i].Line, goMod)
 		}
 	}
+}
+
+// The guide's access token and variables let its program into a secured cluster.
+func TestGoClientPageConnect(t *testing.T) {
+	t.Parallel()
+	shell := newNodeShell(t)
+	serveInBackground(shell, "lockd serve --secure", "--secure")
+	blocks := manual.Blocks(t, "docs/go.md", "Connect")
+	shell.Script(blocks[0].Text())
+
+	shell.Script("mkdir work; cd work; ln -s '" + manual.Root(t) + "' lockd" + newUserModule)
+	shell.Script("mv ../../token ../../ca.pem .")
+	shell.Script("export GOPROXY=off; go mod edit -replace lockd=../lockd -require lockd@v0.0.0")
+	run := saveGoProgram(t, shell)
+	shell.Script(`export GOFLAGS="$(go env GOFLAGS) -mod=mod -buildvcs=false"`)
+	const nodes = "https://10.0.0.1:8080,https://10.0.0.2:8080,https://10.0.0.3:8080"
+	shell.Script(replaceOnce(t, blocks[1].Text(), nodes, "https://$LOCKD_LISTEN"))
+	shell.Run(run)
+	wantRefused(t, shell, "LOCKD_TOKEN_FILE= go run .", "token")
 }

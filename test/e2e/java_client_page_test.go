@@ -18,14 +18,17 @@ import (
 	"lockd/internal/testing/proc"
 )
 
-// javaPageProgram returns a source file with all Java examples of the page about the clients. In its template, a line
-// with only "// PAGE: heading" stands for the next example under that heading.
+// javaPageProgram returns a source file with the Java examples of the guide and of the clients' reference. In its
+// template, a line with only "// PAGE: heading" stands for the next example under that heading. The guide's whole
+// program is left out, because client/java runs it as it is written.
 func javaPageProgram(t *testing.T) string {
 	examples := make(map[string][]string) // by heading
-	for _, b := range manual.LibraryExamples(t) {
-		if b.Language == "java" {
-			heading := b.Headings[len(b.Headings)-1]
-			examples[heading] = append(examples[heading], b.Text())
+	for _, page := range []string{"docs/java.md", "docs/clients.md"} {
+		for _, b := range manual.Parse(page, manual.Read(t, page)) {
+			if b.Language == "java" && !b.IsUnder("A whole program") {
+				heading := b.Headings[1] // the section, below the page's title
+				examples[heading] = append(examples[heading], b.Text())
+			}
 		}
 	}
 	var source strings.Builder
@@ -85,10 +88,10 @@ func TestJavaClientPage(t *testing.T) {
 	node.Expire("jobs/migration")
 	want("stopped, because another client may have the lock")
 	want("cleaned up", "cleaned up") // the third try finds the lock held
-	want("north borrows", "south borrows")
+	want("north has the holder's token", "south has the holder's token")
 	want("invoiced") // only in the first of two runs
 	want("settled alice", "200", "409", "settled lost", "503", "503")
-	want("following 10.0.0.7:9000")
+	want("following 10.0.0.7:9000", "leading after a pause")
 
 	if err := java.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)

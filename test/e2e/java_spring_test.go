@@ -24,13 +24,13 @@ var springJars = []string{
 
 // springJobCommand returns the command that runs the manual's scheduled job under Spring, within a second.
 func springJobCommand(t *testing.T) []string {
-	blocks := manual.Blocks(t, "docs/jobs.md", "A job in a program")
+	blocks := manual.Blocks(t, "docs/java.md", "A scheduled job")
 	i := slices.IndexFunc(blocks, func(b *manual.Block) bool { return b.Language == "java" })
 	if i < 0 {
 		t.Fatal("the manual has no job in Java")
 	}
 	source := replaceOnce(t, manual.Read(t, "test/e2e/testdata/SpringJob.java.template"),
-		"// PAGE: A job in a program", replaceOnce(t, blocks[i].Text(), "0 0 3 * * *", "* * * * * *"))
+		"// PAGE: A scheduled job", replaceOnce(t, blocks[i].Text(), "0 0 3 * * *", "* * * * * *"))
 	file := filepath.Join(t.TempDir(), "SpringJob.java")
 	if err := os.WriteFile(file, []byte(source), 0o600); err != nil {
 		t.Fatal(err)
