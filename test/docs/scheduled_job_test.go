@@ -1,6 +1,7 @@
 package docs
 
 import (
+	"io/fs"
 	"os"
 	"path"
 	"regexp"
@@ -49,6 +50,7 @@ func TestAcquiresWithoutHold(t *testing.T) {
 		`client.lock("reports/daily")`:                             1,
 		`c.Lock(ctx, client.Exclusive("cron/billing"))`:            1,
 		"```sh\nL=$API/jobs/locks/nightly\ncurl $L/acquire\n```\n": 1,
+		"<code>lockd run jobs/nightly -- report</code>":            1,
 		"lockd run --hold 1h jobs/nightly -- true":                 0,
 		"`lockd run` and `lockd history jobs/nightly`":             0,
 		`client.lock("reports/daily", hold=3600)`:                  0,
@@ -67,10 +69,14 @@ func readUsersExamples(t *testing.T) map[string]string {
 			texts[name] = text
 		}
 	}
-	for _, name := range []string{
+	webPages, err := fs.Glob(os.DirFS("../.."), "httpapi/webui/pages/*.html")
+	if err != nil || len(webPages) == 0 {
+		t.Fatalf("found no web pages: %v", err)
+	}
+	for _, name := range append(webPages,
 		"cmd/lockd/help_examples.go", "client/client.go", "client/js/README.md", "client/python/src/lockd/__init__.py",
 		"client/python/lockd_asyncio.py", "docker-compose.yml",
-	} {
+	) {
 		text, err := os.ReadFile(path.Join("../..", name))
 		if err != nil {
 			t.Fatal(err)
