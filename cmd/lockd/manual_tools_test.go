@@ -22,7 +22,11 @@ func TestCommandLinePage(t *testing.T) {
 			scripts = append(scripts, b)
 		}
 	}
-	shell.Run(manual.Blocks(t, "docs/run.md", "")...)
+	for _, b := range manual.Blocks(t, "docs/run.md", "") {
+		if b.IsShell() {
+			shell.Run(b)
+		}
+	}
 	shell.Script(`test "$(lockd run -x -w 10 nightly -c 'printf one && printf two')" = onetwo`) // the flags of flock
 	shell.Script(`test "$(lockd status)" = "nobody waits for a lock"`)
 	script := blockTexts(t, 1, scripts)[0]

@@ -65,7 +65,7 @@ func TestFreezeRecipeWithAnotherLock(t *testing.T) {
 func TestBookingRecipe(t *testing.T) {
 	h := newRecipeHost(t)
 	h.writeFile("deploy", "#!/bin/sh\necho deployed\n")
-	blocks := blockTexts(t, 3, manual.Blocks(t, "docs/long-leases.md", "Book an environment"))
+	blocks := blockTexts(t, 4, manual.Blocks(t, "docs/long-leases.md", "Book an environment"))
 	book, ownerDeploys, otherDeploys := blocks[0], blocks[1], blocks[2]
 	for _, end := range []string{
 		"LOCKD_LEASE=$(cat staging.lease) lockd release", "lockd take staging --reason forgotten --now",

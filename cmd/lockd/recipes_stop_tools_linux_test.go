@@ -129,7 +129,8 @@ wait
 // TestRecipesStop stops the job of each recipe as its platform does, once in the queue and once while it runs.
 func TestRecipesStop(t *testing.T) {
 	t.Parallel()
-	const jobs, recipes, logins = "docs/jobs.md", "docs/recipes.md", "docs/ci-logins.md"
+	const jobs, moreJobs, deployments = "docs/jobs.md", "docs/jobs-more.md", "docs/deployments.md"
+	const leaders, recipes, logins = "docs/leaders.md", "docs/recipes.md", "docs/ci-logins.md"
 	const step, whole = `- run: (.*lockd run .*)`, `(?s)(.*)`
 	for _, tt := range []struct {
 		page, heading, pattern string
@@ -137,11 +138,11 @@ func TestRecipesStop(t *testing.T) {
 		lock string // "" if the job has a --hold, or several locks to choose from
 	}{
 		{jobs, "A cron job on one of several hosts", `\*  (lockd.*)`, cronOperator, ""},
-		{jobs, "A systemd timer on one of several hosts", `ExecStart=(.*)\nKillMode=mixed`, serviceManager, ""},
-		{recipes, "One deployment at a time", step, githubRunner, "production"},
-		{recipes, "Deploy only the newest commit", step, githubRunner, "production"},
-		{recipes, "Terraform and OpenTofu with any backend", whole, ctrlC, "terraform/prod"},
-		{recipes, "A leader", whole, ctrlC, "leader"},
+		{moreJobs, "A systemd timer on one of several hosts", `ExecStart=(.*)\nKillMode=mixed`, serviceManager, ""},
+		{deployments, "One deployment at a time", step, githubRunner, "production"},
+		{deployments, "Deploy only the newest commit", step, githubRunner, "production"},
+		{deployments, "Terraform and OpenTofu with any backend", whole, ctrlC, "terraform/prod"},
+		{leaders, "A leader", whole, ctrlC, "leader"},
 		{recipes, "Hierarchical locks", `(lockd run .*)`, ctrlC, "db/shop"},
 		{recipes, "A free GPU or test device", `(?s)(.*lockd run --any.*)`, ctrlC, ""},
 		{recipes, "A rate limit", `(lockd run .*)`, ctrlC, ""},

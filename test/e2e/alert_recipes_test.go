@@ -95,6 +95,7 @@ func (l *alertLab) readRecipes() (leader string, jobs []string) {
 	local := strings.NewReplacer("--hold 1h", "--hold 5s", `"1h"`, `"5s"`, "http://127.0.0.1:8080/v1", "$API")
 	for _, page := range []string{
 		"docs/recipes.md", "docs/jobs.md", "docs/long-leases.md", "docs/getting-started.md", "docs/any-language.md",
+		"docs/jobs-more.md", "docs/deployments.md", "docs/leaders.md", "docs/fencing.md",
 	} {
 		for _, block := range manual.Parse(page, manual.Read(l.t, page)) {
 			text := local.Replace(block.Text())
@@ -118,7 +119,7 @@ func (l *alertLab) readRecipes() (leader string, jobs []string) {
 	}
 	// The recipes run in step, so with one lock the same recipe could win every time.
 	for i, job := range jobs {
-		for _, name := range []string{"nightly", "reindex", "staging", "-n production"} {
+		for _, name := range []string{"nightly", "reindex", "staging", "-n production", "jobs/trial"} {
 			job = strings.ReplaceAll(job, name, fmt.Sprint(name, "-", i))
 		}
 		jobs[i] = job
