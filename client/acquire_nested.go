@@ -269,7 +269,7 @@ func (a *acquisition) warnOfSelfWait() {
 		})
 		if isDue {
 			a.client.warn(fmt.Sprintf("lock %s: an enclosing call holds it, so this call may wait for itself; "+
-				"see Options.Reentrant", describeNames(a.names[i:i+1])))
+				"pass the lock to your helpers instead of acquiring it again", describeNames(a.names[i:i+1])))
 		}
 	}
 }

@@ -32,11 +32,15 @@
 //   - each Lock has a lease of its own, which ends when the Lock is released,
 //     unless it has borrowed an enclosing lock.
 //
+// Acquire a lock once, and pass the *Lock to your helpers, because a second exclusive
+// call for the same lock waits for the first. Wait for all helpers before Unlock.
+//
 // A call is nested in a Lock if its context is derived from that Lock's Context. A
 // shared call inside the same shared lock borrows the enclosing grant where it would
-// otherwise wait behind a writer, and so for itself. With Options.Reentrant, a call
-// also borrows an exclusive lock. Any other wait for an enclosing lock is allowed,
-// but causes a warning.
+// otherwise wait behind a writer, and so for itself. Any other wait for an enclosing
+// lock causes a warning. The call still waits, which is right for a background task
+// that the holder does not wait for. Options.Reentrant, with which a call also borrows
+// an exclusive lock, is deprecated.
 //
 // The package needs nothing but the standard library. Package lockdtest starts a
 // node for tests of programs that use a Client.

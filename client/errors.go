@@ -29,7 +29,8 @@ var ErrSuperseded = errors.New("lockd: a newer request has superseded this one")
 
 // ErrNested is returned by a call with Options.Reentrant that can neither borrow an enclosing lock nor wait for it: it
 // wants a shared lock exclusively, or an exclusively held one together with locks that are not held. A retry does not
-// help. Errors wrap it, and do not match ErrHeld.
+// help. Errors wrap it, and do not match ErrHeld. Options.Reentrant is deprecated: acquire all the locks in the outer
+// call, and pass that Lock to your helpers.
 var ErrNested = errors.New("lockd: the enclosing lock cannot be borrowed")
 
 // Error is an answer other than success. The fields Code and Detail say what went

@@ -8,7 +8,8 @@ import (
 	"lockd/client"
 )
 
-// A function takes a lock that its caller may already hold.
+// Reentrant is deprecated. This example shows what it does in existing programs. In new code, pass the *Lock to addRow,
+// which then acquires nothing.
 func ExampleOptions_reentrant() {
 	c := client.New()
 	defer c.Close()

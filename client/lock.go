@@ -16,7 +16,7 @@ import (
 // Lock is one lock that is held, or several that were acquired together. Its methods may
 // be called from many goroutines.
 //
-// A nested call may return a Lock that has borrowed an enclosing Lock's grant (see Options.Reentrant). It has the
+// A nested call may return a Lock that has borrowed an enclosing Lock's grant (see the package's comment). It has the
 // token, the lease and the deadline of that grant, and is lost with it.
 type Lock struct {
 	client *Client
@@ -78,8 +78,8 @@ type Lock struct {
 // An operator who takes a lock away without a lock-delay does not wait for that. The
 // context is done within a third of the TTL then.
 //
-// Pass it to calls that acquire further locks. The cluster can then report a deadlock, and
-// those calls can borrow this lock.
+// Pass it to calls that acquire further locks, so that the cluster can report a deadlock. A helper
+// that needs this same lock should get the Lock as an argument, and not acquire it again.
 func (l *Lock) Context() context.Context { return l.ctx }
 
 // setContext derives the Lock's context from that of its call.

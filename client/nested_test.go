@@ -90,7 +90,7 @@ func TestNestedCallOutcomes(t *testing.T) {
 func describeOutcome(outer, inner *Lock, err error, table *lockTable) string {
 	warnings := table.warningCount()
 	switch {
-	case errors.Is(err, ErrHeld) && warnings == 1 && strings.Contains(table.warnings[0], "wait for itself"):
+	case errors.Is(err, ErrHeld) && warnings == 1 && strings.Contains(table.warnings[0], "itself; pass the lock"):
 		return "waits"
 	case warnings > 0:
 		return fmt.Sprint(table.warnings)

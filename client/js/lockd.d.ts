@@ -65,36 +65,51 @@ export interface RequestOptions {
   /** Reject with a LockHeldError after waiting for this long. 0 does not wait. Default: no limit. */
   waitMs?: number;
   /**
-   * The lock that encloses this call, from a callback or from `acquire`. The call borrows its names from that lock
-   * instead of waiting for them at the cluster, or else from the lock that this one was taken `inside`, and so on. Only
-   * the same client lends. With null, undefined or a lock that was released normally, the call is an ordinary one, so
-   * one function serves callers with and without the lock. If the lock that would lend is lost, the call rejects with
-   * a LockLostError, also while it waits, and even if that lock's call has ended before the loss was discovered.
+   * This option is deprecated, and keeps working as described here. Instead, pass the lock to your helpers, as
+   * `Client.request` describes. With `inside`, a small mistake can let two requests in together, give late work a
+   * fencing token that your storage accepts, or make a call wait for ever.
+   *
+   * The value is the lock that encloses this call, from a callback or from `acquire`. The call then borrows the locks
+   * that it needs: it sends no request, and uses the grant of the enclosing lock, which is its lender. It can also
+   * borrow from the lock that the enclosing one was taken `inside`, and so on. So give the innermost lock at each
+   * level, even to a call for a different lock. Only the same client lends. With null, undefined or a lock that was
+   * released normally, the call is an ordinary one.
    *
    * An exclusive holder or borrower lends each name to one call at a time, in the order of their arrival, so parallel
-   * calls exclude each other. The lender is not excluded, and must await them. `signal`, `ifAvailable` and `waitMs`
-   * apply to the wait for that turn. Pass the innermost lock: a borrower that names its own lender again waits for
-   * itself, with a warning.
+   * borrowers exclude each other. `signal`, `ifAvailable` and `waitMs` apply to the wait for that turn. A borrower
+   * that names its own lender again waits for itself, with a warning. Nothing stops the lender meanwhile, so it must
+   * await its borrowers before it continues its own work. A background task that the holder does not await must not
+   * have this option, or it runs beside the holder.
    *
-   * A borrower has the lender's token and loss. Its `owner`, `metadata`, `ttlMs` and `report` have no effect on
-   * borrowed names. Each call lends until it ends, and the lock is released after its last user. If borrowers keep
-   * outliving their lenders, as in a loop that restarts itself, further calls first give their lender time to end.
+   * Each call lends until it ends, and the lock is released after its last user. If a call is still waiting for its
+   * turn when its lender ends, it borrows from a lock further out, or acquires the lock anew. Other clients may have
+   * held the lock in between. `Promise.all` returns at the first error, and so can end a lender early, whereas
+   * `Promise.allSettled` waits for all. If borrowers keep outliving their lenders, as in a loop that restarts itself,
+   * further calls first give their lender time to end, so that other clients get their turn.
    *
-   * The call rejects with a LockdError if it is exclusive inside a shared lock, or if it needs an exclusive lock lent
-   * and has further names. A call with `limit`, `pool`, `any`, `holdMs`, `supersede` or `rank` never borrows, and a
-   * permit never lends.
+   * A borrower has the lender's fencing token, and is lost with the lender. If the lender is lost, the call rejects
+   * with a LockLostError, because a new token would let stale work pass the fence. That also happens while the call
+   * waits, and even if the lender had ended before its loss was discovered. Start a retry from outside that lock. A
+   * call for a different lock proceeds.
    *
-   * Even without this option, a shared call in the callback of a shared lock borrows it if the cluster refuses it a
-   * grant of its own, unless that callback has borrowed an exclusive lock with this option. Any other wait for an
-   * enclosing lock warns that it may wait for itself.
+   * The call rejects with a LockdError if it wants a shared lock exclusively, or an exclusively held lock together
+   * with further locks. A shared call that adds a further lock queues for that lock. If writers take both locks
+   * together, take both in the outer call too. Once a callback has borrowed an exclusive lock with this option, even
+   * the shared calls in it need the option to borrow.
+   *
+   * A borrower's `owner`, `metadata`, `ttlMs` and `report` have no effect on borrowed names. Leaders, jobs, and calls
+   * with `limit`, `pool`, `any`, `holdMs`, `supersede` or `rank` never borrow, and a permit never lends.
    */
   inside?: Lock | null;
   /**
-   * Like `inside`, which it excludes, but borrows from any running callback in whose asynchronous context the call is
-   * made. A lost lock fails the call only until its callback has settled.
+   * This option is deprecated, and keeps working as described here. Instead, pass the lock to your helpers, as
+   * `Client.request` describes.
    *
-   * @deprecated Use `inside`. Unrelated work can inherit a callback's context, and then runs inside an exclusive lock
-   * beside its holder: for example, all later events of a connection or a worker that the callback has started. The
+   * The call borrows by the rules of `inside`, but from any running callback in whose asynchronous context it is made.
+   * A lost lock fails the call only until that lock's callback has settled. A call cannot have both options.
+   *
+   * Unrelated work can inherit a callback's context, and then runs inside an exclusive lock beside its holder. For
+   * example, if the callback opens a connection or starts a worker, all their later events have its context. The
    * client warns when it first lends an exclusive lock in this way.
    */
   reentrant?: boolean;
@@ -292,8 +307,16 @@ export class Client {
 
   /**
    * Waits for the lock, runs the callback, and releases the lock after the callback has settled. Settles as the
-   * callback did, but rejects with a LockLostError if the lock was not held to the end. For calls inside the callback,
-   * see `RequestOptions.inside`.
+   * callback did, but rejects with a LockLostError if the lock was not held to the end.
+   *
+   * Acquire a lock once, and pass it to your helpers, because a second exclusive call for it waits for the first. A
+   * helper calls `lock.signal.throwIfAborted()`, and sends `lock.token` with each write. Await all helpers before the
+   * callback settles, also after an error. `Promise.allSettled` does that, but `Promise.all` does not.
+   *
+   * A shared call in the callback of the same shared lock would wait for itself once a writer has queued. It then
+   * borrows the enclosing lock: it has the same fencing token, and is lost with it. Any other wait for an enclosing
+   * lock warns that it may wait for itself. The call still waits, which is right for a background task that the
+   * callback does not await.
    */
   request<T>(names: Names, callback: (lock: Lock) => T): Promise<Awaited<T>>;
   request<T>(

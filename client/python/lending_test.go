@@ -264,7 +264,7 @@ thread.join()
 with client.lock("turn") as outer, client.lock("turn", inside=outer):
     context = contextvars.copy_context()
     say({elsewhere(lambda: token_of("turn", inside=outer, wait=0.01), context) for _ in range(2)})
-say(["wait for itself" in text and "as inside" in text for text in logged()])
+say(["wait for itself" in text and "pass the lock to your helpers" in text for text in logged()])
 `, []string{"{'LockHeld'}", "[True]"}},
 		{"readers still lend through the context", `
 with client.lock("read", shared=True) as outer, client.lock("other") as other:
@@ -288,7 +288,7 @@ wait = lambda **options: token_of("advice", wait=0.01, **options)
 with client.lock("advice") as outer:
     say(attempt(lambda: wait(inside=outer, through=observer)), "belongs to another client" in warnings.get())
 with client.lock("advice"):
-    say(attempt(lambda: wait(inside=outer)), "at every level" in warnings.get())
+    say(attempt(lambda: wait(inside=outer)), "does not name that lock" in warnings.get())
 `, slices.Repeat([]string{"LockHeld True"}, 2)},
 		{"a reused Lock never names another thread's grant", `
 reused, entered, may_end = client.lock("reused"), threading.Event(), threading.Event()
@@ -345,7 +345,7 @@ say(logged())
 asyncio.run(add_rows(tasks_client, lambda _: {"reentrant": True}))
 [text] = logged()
 site = " at <string>:%d" % (add_rows.__code__.co_firstlineno + 2)
-say("deprecated" in text, "inside" in text, "wait for itself" in text, text.endswith(site))
+say("deprecated" in text, "pass the lock to your helpers" in text, "wait for itself" in text, text.endswith(site))
 `, []string{"True", "True", "[]", "True", "True True False True"}},
 	})
 }

@@ -428,26 +428,60 @@ class Client:
                  One node that hangs is no outage: another one is asked after half that time. With hold and
                  wait=0, an exclusive lock waits for the cluster for at most half the hold, or 10 seconds if that
                  is more.
-        inside   is an enclosing Lock of this client, in any thread. The call borrows from it without a request, or
-                 from the blocks around it: those that it has named, and those of its own thread. With None, or if all
-                 of those were released normally, the call is an ordinary one. It excludes reentrant.
-        reentrant borrows the lock from an enclosing with block of this client in the caller's thread and task. It also
-                 borrows from other threads and tasks whose context the caller has inherited, but for an exclusive lock
-                 that is deprecated, and logs a warning: unrelated work, such as a server's next request, can inherit
-                 the context and then run beside the holder. Use inside there.
-
-        With either option, each exclusive holder or borrower lends to one call at a time, and must wait for that call
-        before it continues its own work. LockLost is raised if the lender was lost: with reentrant until its block
-        ends, and with inside also later. LockdError is raised for an exclusive lock inside a shared one, and if an
-        enclosing exclusive lock covers only some of the names. Calls with limit, pool, any, hold, supersede or rank
-        never borrow.
-
-        Without them, a shared lock inside the same shared lock borrows if it would otherwise wait for a writer. Any
-        other wait for the lock of an enclosing block logs a warning. A borrower has the lender's token, and shares its
-        loss. A block lends until it ends, and the lock is released after its last user. In a chain of blocks that
-        outlive their lenders, calls pause longer and longer before they borrow, so that a loop lets others in.
+        inside and reentrant are deprecated, and described at the end.
 
         The lock is held when this call returns. Later with statements take it again, on the same terms.
+
+        Nested calls
+        ------------
+        Acquire a lock once, and pass the Lock to your helpers, because a second exclusive call for it waits for the
+        first. A helper calls Lock.check, and sends Lock.token with each write. Wait for all helpers before the block
+        ends. Where you cannot pass the Lock, use mutex(reentrant=True), which the holder's thread can enter again.
+
+        A shared call inside the same shared lock would wait for itself once a writer has queued. It then borrows the
+        enclosing lock: it uses that lock's grant, has the same fencing token, and is lost with it. The block that
+        lends the lock is called the lender. A block lends until it ends, and the lock is released after its last user.
+        If blocks keep outliving their lenders, as in a loop that restarts itself, each call pauses longer before it
+        borrows, so that other clients get their turn.
+
+        Any other wait for the lock of an enclosing block logs a warning, except in a thread that has not inherited the
+        block's context, as in a pool. The call still waits, which is right for a background task that the holder does
+        not wait for.
+
+        The deprecated options inside and reentrant
+        -------------------------------------------
+        These options let a call borrow an exclusive lock too, without a request. They keep working as described here,
+        but pass the Lock instead. With them, a small mistake can let two requests in together, give late work a
+        fencing token that your storage accepts, or make a call wait for ever. A call cannot have both options.
+
+        inside   is an enclosing Lock of this client, which may be held in any thread. The call borrows from that Lock
+                 or from the blocks around it. Those are the blocks that its own call has named with inside, and the
+                 blocks of its own thread. So give the innermost Lock at each level, even to a call for a different
+                 lock. With None, or if all those blocks were released normally, the call is an ordinary one.
+        reentrant borrows the lock from an enclosing with block of this client in the caller's thread and task. It also
+                 borrows from other threads and tasks whose context the caller has inherited. For an exclusive lock,
+                 that logs a warning, because unrelated work, such as a server's next request, can inherit the context
+                 and then run beside the holder.
+
+        An exclusive holder or borrower lends to one call at a time, so parallel borrowers take turns. Nothing stops
+        the lender meanwhile, so it must wait for them before it continues its own work. A background task that the
+        holder does not wait for must not have either option, or it runs beside the holder.
+
+        If a block ends while a call still waits for its turn, that call borrows from a block further out, or acquires
+        the lock anew. Other clients may have held the lock in between. asyncio.gather returns at the first error, and
+        so can end a block early. A TaskGroup waits for all its tasks.
+
+        If the lender was lost, the call raises LockLost, because a new token would let stale work pass the fence. With
+        reentrant, that is so until the lender's block ends, and with inside also later. Start a retry from outside
+        that block. A call for a different lock proceeds.
+
+        The call raises LockdError if it wants a shared lock exclusively, or an exclusively held lock together with
+        further locks. A shared call that adds a further lock queues for that lock. If writers take both locks
+        together, take both in the outer call too. Calls with limit, pool, any, hold, supersede or rank never borrow,
+        nor do lead and run_job.
+
+        A block in a generator lends only to calls that the generator itself makes. A block in an asynchronous
+        generator also lends to the task that consumes it.
         """
         want = _Want(
             self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool, any=any,
@@ -468,9 +502,12 @@ class Client:
     ) -> "Mutex":
         """Return a Mutex, which acquires nothing until a with statement or a decorated function needs it.
 
-        reentrant lets a caller that holds the Mutex enter it again, in turn with other borrowers. It also borrows a
-        lock of the same name from an enclosing block, as lock does, but only if this thread and task have entered that
-        block. The other arguments are those of lock, except for inside.
+        reentrant lets a caller that holds the Mutex enter it again, with the same fencing token. Unlike the option of
+        lock, it is not deprecated. It also borrows a lock of the same name from an enclosing block, but only if this
+        thread and task have entered that block. The other arguments are those of lock, except for inside.
+
+        Give other threads the Lock, and do not let them acquire it again. The documentation of Mutex shows how a
+        program can hang otherwise.
         """
         if not names:
             raise ValueError("a mutex needs the name of a lock")
@@ -967,8 +1004,9 @@ class Lock:
     lease_id is the public id of the latest grant's lease, by which state and watch name the holder.
     It is no secret. With several locks of which some are borrowed, it is that of the first lock.
 
-    Once it has been acquired again, only the thread that has used its latest grant can give it as inside. Elsewhere,
-    the call raises RuntimeError, because it could be work of an earlier grant. Each block of a Mutex has its own Lock.
+    Once it has been acquired again, only the thread that has used its latest grant can give it as the deprecated option
+    inside. Elsewhere, the call raises RuntimeError, because it could be work of an earlier grant. Each block of a Mutex
+    has its own Lock.
     """
 
     def __init__(
@@ -1190,9 +1228,40 @@ class Mutex:
     with its task and its context of contextvars, because a server's pool runs many requests in one thread.
     A reentrant Mutex also borrows from the caller's other locks with its name, but never from another caller.
 
-    Entering again waits for other threads that have borrowed an exclusive lock. It yields a Lock that is equal to the
-    outer one, and differs only as the option inside: a call that names it borrows from the inner block, and one that
-    names the outer Lock waits for the end of that block.
+    Do not yield while you hold a Mutex. It cannot tell apart generators that share a thread and a context, so a
+    reentrant Mutex lets them all in. Use Client.lock in a generator.
+
+    Other threads can borrow an exclusive lock with the deprecated options inside and reentrant of Client.lock. A block
+    that enters the Mutex again never runs beside such a borrower. It waits for a borrower that is running, and it keeps
+    out the borrowers of the outer block until it ends. So if it waits for those, the program hangs, and keeps the lock
+    for ever. That happens here if finish begins before both tasks have borrowed the lock:
+
+        sales = client.mutex("reports/sales", reentrant=True)
+
+        def add_row(lock, row):
+            with client.lock("reports/sales", inside=lock):  # waits for the end of finish
+                save_row(row, fence=lock.token)
+
+        @sales
+        def finish(tasks):
+            for task in tasks:
+                task.result()  # waits for add_row
+
+        @sales
+        def export():
+            finish([pool.submit(add_row, sales.current, row) for row in ("north", "south")])
+
+    The remedy is a helper that uses the Lock that it was given, and acquires nothing:
+
+        def add_row(lock, row):
+            lock.check()
+            save_row(row, fence=lock.token)
+
+    Such helpers run in parallel, so give them a threading.Lock if they must take turns.
+
+    Entering again yields a Lock that is equal to the outer one. The two differ only as the value of inside: a call that
+    names the inner Lock borrows from the inner block, and a call that names the outer Lock waits for the end of the
+    inner block.
 
     A with statement or an ExitStack releases its own Lock, in whichever thread it ends. After any other call of
     __exit__, the Locks that it could mean are kept until all their blocks have ended.
@@ -2813,7 +2882,9 @@ class _Want:
         mode = "shared" if shared else "exclusive" if limit is None and pool is None else "permit"
         self.mode = mode
         if reentrant and inside is not None:
-            raise ValueError("inside replaces reentrant: give only one of them")
+            raise ValueError(
+                "inside replaces reentrant: give only one of them, or better neither, and pass the lock to your helpers"
+            )
         self.is_reentrant = reentrant
         self.inside = inside or ()
         self.is_bound_to_caller = False  # it re-enters only the locks of its own thread and task
@@ -4969,6 +5040,9 @@ class _Borrowers:
 
 # ---- nested.py: The wait of a call for locks that an enclosing call holds.
 
+_PASS_THE_LOCK = "pass the lock to your helpers instead of acquiring it again"
+
+
 def _new_wait(
     client: Client, want: _Want, wait: float, user: "Callable[[], object]", on_done: "Callable[[Any], object]"
 ) -> _Wait:
@@ -5075,7 +5149,7 @@ class _NestedWait(_Wait):
             self.warn_of_waits(
                 self.surroundings.turn_takers(lenders),
                 lambda _: "a block inside the lender has borrowed it, so this call may wait for itself; "
-                "pass the lock of the innermost block as inside",
+                + _PASS_THE_LOCK,
             )
         if _clock() >= self.end:
             raise _held_by(exclusive, "an enclosing call lends it to another call")
@@ -5093,7 +5167,7 @@ class _NestedWait(_Wait):
                     name,
                     "borrowing an exclusive lock from another thread or task through an inherited context is "
                     "deprecated, because unrelated work can inherit that context and run beside the holder; "
-                    "pass the enclosing lock as inside, in place of reentrant, at " + self.surroundings.call_site,
+                    + _PASS_THE_LOCK + " at " + self.surroundings.call_site,
                 )
 
     def acquire_all(self) -> None:
@@ -5132,10 +5206,10 @@ class _NestedWait(_Wait):
 
     def advice(self, obstacle: _Holding) -> str:
         if obstacle._client is not self.client:
-            return "that lock belongs to another client, and only the same client lends, even with the option inside"
+            return "that lock belongs to another client, and only the same client lends; " + _PASS_THE_LOCK
         if self.want.inside and self.want.may_borrow:
-            return "pass the innermost lock as inside at every level, also to calls for other locks"
-        return "see the option inside"
+            return "the option inside does not name that lock; " + _PASS_THE_LOCK
+        return _PASS_THE_LOCK
 
     def warn_of_waits(
         self, obstacles: "Iterable[tuple[tuple[str, str], _Holding]]", text_for: "Callable[[_Holding], str]"

@@ -94,7 +94,7 @@ class Client:
         hold: float = ...,
         any: bool = ...,
         max_outage: float | None = ...,
-        reentrant: bool = ...,
+        reentrant: bool = ...,  # deprecated, as is inside: pass the Lock to your helpers
         inside: Lock | None = ...,
     ) -> Lock:
         ...

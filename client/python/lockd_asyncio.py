@@ -124,10 +124,19 @@ class Client:
         The statement never completes before the release, which delays a cancellation by about 10 seconds if no node
         responds, or by a shorter max_outage.
 
-        Other tasks borrow the lock of a block, one at a time, if they give its Lock as inside. A loss cancels the task
-        of every borrower. reentrant borrows from the task's own blocks. It also borrows from the block in which the
-        task was created, but for an exclusive lock that is deprecated, and logs a warning: an unrelated task, such as
-        a server's next request, can inherit that context and then run beside the holder.
+        Acquire a lock once, and pass the Lock to your helpers, because a second exclusive call for it waits for the
+        first. A helper calls Lock.check, and sends Lock.token with each write. Wait for all helpers before the block
+        ends, also after an error. A TaskGroup does that, but plain gather returns at the first error.
+
+        inside and reentrant are deprecated, so pass the Lock instead. With them, a small mistake can let two requests
+        in together, give late work a fencing token that your storage accepts, or make a call wait for ever. They keep
+        working by the rules in lockd.Client.lock, which mean this for tasks:
+
+        - Other tasks borrow the lock of a block, one at a time, if they give its Lock as inside.
+        - reentrant borrows from the task's own blocks, and from the block in which the task was created. For an
+          exclusive lock, the latter logs a warning, because an unrelated task, such as a server's next request, can
+          inherit that block's context and then run beside the holder.
+        - A loss cancels the task of every borrower.
         """
         return _Block(self, functools.partial(
             lockd._Want, self._blocking, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots,
@@ -159,7 +168,7 @@ class Client:
         """Return a lock that is held until its release, or until the client is closed.
 
         A loss cancels no task. on_lost, which may be a coroutine function, is then called in this event loop. The other
-        arguments are those of lock.
+        arguments are those of lock. As there, inside and reentrant are deprecated: pass the lock to your helpers.
         """
         block = _Block(self, functools.partial(
             lockd._Want, self._blocking, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots,

@@ -190,7 +190,7 @@ with client.lock("warn"), client.lock("permits", limit=1):
 `, []string{
 			"True", "{'LockHeld'}",
 			"lock default/warn: an enclosing call holds it, so this call may wait for itself; " +
-				"see the option inside True",
+				"pass the lock to your helpers instead of acquiring it again True",
 		}},
 		{"tasks take turns, and a cancelled one leaves the queue", `
 async def main():

@@ -125,6 +125,7 @@ func (s *scene) requireSelfWaitWarnings(c *adapter.Process, locks ...string) {
 	if warnings := s.warnings("wait for itself"); !slices.EqualFunc(warnings, locks, strings.Contains) {
 		s.t.Fatalf("the client has warned %q, want one warning for each of %q", warnings, locks)
 	}
+	s.requireAdviceToPassLock("wait for itself")
 }
 
 // requireDeprecations stops the client, which must have called a use deprecated this many times.
@@ -133,6 +134,17 @@ func (s *scene) requireDeprecations(c *adapter.Process, want int) {
 	c.Stop()
 	if warnings := s.warnings("deprecated"); len(warnings) != want {
 		s.t.Fatalf("the client has warned %q, want %d deprecations", warnings, want)
+	}
+	s.requireAdviceToPassLock("deprecated")
+}
+
+// requireAdviceToPassLock checks the advice of each warning with a text.
+func (s *scene) requireAdviceToPassLock(text string) {
+	s.t.Helper()
+	for _, warning := range s.warnings(text) {
+		if !strings.Contains(warning, "pass the lock to your helpers") {
+			s.t.Fatalf("the warning %q does not advise passing the lock", warning)
+		}
 	}
 }
 

@@ -17,9 +17,10 @@ const { link, settledOrAborted, sleep, withTimeout } = require("./signals");
 /** @typedef {import("./lending").Claim} Claim */
 /** @typedef {import("./scope").Scope} Scope */
 
+const PASS_THE_LOCK = "pass the lock to your helpers instead of acquiring it again";
 const DEPRECATION = "borrowing an exclusive lock through the asynchronous context, as the option reentrant does, is " +
   "deprecated, because unrelated work can inherit that context and then runs inside the lock beside its holder; " +
-  "pass the enclosing lock as the option inside instead";
+  PASS_THE_LOCK;
 
 /**
  * Reports whether a call asks for nothing that an enclosing grant cannot give it.
@@ -293,8 +294,7 @@ class NestedCall {
       if (block && !block.hasWarnedOfTurn) {
         block.hasWarnedOfTurn = true;
         const problem = "an enclosing call has borrowed it from the same lock, so this call may wait for itself";
-        const advice = "pass the lock of the innermost callback as the option inside";
-        this.session.warn(new LockdError(`lock ${lender.name}: ${problem}; ${advice}`));
+        this.session.warn(new LockdError(`lock ${lender.name}: ${problem}; ${PASS_THE_LOCK}`));
       }
     }
   }
@@ -370,11 +370,9 @@ function warnOfSelfWait(want, scope, warn) {
  */
 function adviceOnSelfWait(want, isSameClient) {
   if (!isSameClient) {
-    return "that lock belongs to another client, and only the same client lends, even with the option inside";
+    return `that lock belongs to another client, and only the same client lends; ${PASS_THE_LOCK}`;
   }
-  return mayBorrow(want)
-    ? "to borrow it, pass the enclosing lock as the option inside, at every level of the nested calls"
-    : "a call of this kind never borrows, even with the option inside";
+  return mayBorrow(want) ? PASS_THE_LOCK : `a call of this kind never borrows; ${PASS_THE_LOCK}`;
 }
 
 module.exports = { NestedCall, mayBorrow, warnOfSelfWait };

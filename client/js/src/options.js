@@ -147,7 +147,8 @@ function modeOf({ mode, limit, permits, slots, pool, ifAvailable, waitMs }) {
  */
 function namedBlockOf(options) {
   if (options.reentrant && "inside" in options) {
-    throw new TypeError("the options inside and reentrant exclude each other: use only inside");
+    throw new TypeError("the options inside and reentrant exclude each other: " +
+      "give only one of them, or better neither, and pass the lock to your helpers");
   }
   return blockOf(options.inside);
 }

@@ -25,7 +25,8 @@ for (const option of ["inside", "reentrant"]) {
     });
     assert.deepEqual([tokens, events], [[token, token], ["north", "north", "south", "south"]]);
     assert.ok(await addRow("west") > token);
-    assert.match(warnings.join("\n"), option === "inside" ? /^$/ : /^lock .* deprecated, .*unrelated.* inside .*$/);
+    const deprecation = /^lock .* deprecated, .*unrelated.*; pass the lock to your helpers .*$/;
+    assert.match(warnings.join("\n"), option === "inside" ? /^$/ : deprecation);
     assert.doesNotMatch(warnings.join(), /wait for itself/);
   });
 }
@@ -94,7 +95,7 @@ test("a reader that has borrowed an exclusive lock with reentrant lends it to it
   assert.equal(await reader.inside(() => attempt(client, name, SHARED)), outer.lock.token);
 });
 
-test("the warning of a wait at the cluster says why inside has not helped", async (t) => {
+test("the warning of a wait at the cluster advises passing the lock, and says why a call cannot borrow", async (t) => {
   const [client, warnings] = newWarnedClient(t);
   const wait = async (name, options) => {
     const caller = new AbortController();
@@ -107,8 +108,9 @@ test("the warning of a wait at the cluster says why inside has not helped", asyn
   await wait(foreign.name, { inside: foreign });
   await client.request(newName(), (outer) => client.request(newName(), (inside) => wait(outer.name, { inside })));
   await client.request(newName(), (inside) => wait(inside.name, { inside, holdMs: 1 }));
-  const reasons = warnings.map((warning) => warning.match(/another client|every level|never borrows/)?.[0]);
-  assert.deepEqual(reasons, ["another client", "every level", "never borrows"]);
+  const reasons = warnings.map((warning) => warning.match(/another client|itself; pass|never borrows/)?.[0]);
+  assert.deepEqual(reasons, ["another client", "itself; pass", "never borrows"]);
+  warnings.forEach((warning) => assert.match(warning, /; pass the lock to your helpers/));
 });
 
 test("a borrower that names its own lender again waits, and warns once", async (t) => {
@@ -121,7 +123,7 @@ test("a borrower that names its own lender again waits, and warns once", async (
     return [client.request(name, { inside }, tokenOf)];
   });
   assert.equal(await waits[0], inside.token);
-  assert.match(warnings.join("\n"), /^.*wait for itself.* inside$/);
+  assert.match(warnings.join("\n"), /^.*wait for itself; pass the lock to your helpers .*$/);
 });
 
 test("a borrower that names the outer lock overtakes the call that waits for it", async (t) => {

@@ -229,26 +229,60 @@ class Client:
                  One node that hangs is no outage: another one is asked after half that time. With hold and
                  wait=0, an exclusive lock waits for the cluster for at most half the hold, or 10 seconds if that
                  is more.
-        inside   is an enclosing Lock of this client, in any thread. The call borrows from it without a request, or
-                 from the blocks around it: those that it has named, and those of its own thread. With None, or if all
-                 of those were released normally, the call is an ordinary one. It excludes reentrant.
-        reentrant borrows the lock from an enclosing with block of this client in the caller's thread and task. It also
-                 borrows from other threads and tasks whose context the caller has inherited, but for an exclusive lock
-                 that is deprecated, and logs a warning: unrelated work, such as a server's next request, can inherit
-                 the context and then run beside the holder. Use inside there.
-
-        With either option, each exclusive holder or borrower lends to one call at a time, and must wait for that call
-        before it continues its own work. LockLost is raised if the lender was lost: with reentrant until its block
-        ends, and with inside also later. LockdError is raised for an exclusive lock inside a shared one, and if an
-        enclosing exclusive lock covers only some of the names. Calls with limit, pool, any, hold, supersede or rank
-        never borrow.
-
-        Without them, a shared lock inside the same shared lock borrows if it would otherwise wait for a writer. Any
-        other wait for the lock of an enclosing block logs a warning. A borrower has the lender's token, and shares its
-        loss. A block lends until it ends, and the lock is released after its last user. In a chain of blocks that
-        outlive their lenders, calls pause longer and longer before they borrow, so that a loop lets others in.
+        inside and reentrant are deprecated, and described at the end.
 
         The lock is held when this call returns. Later with statements take it again, on the same terms.
+
+        Nested calls
+        ------------
+        Acquire a lock once, and pass the Lock to your helpers, because a second exclusive call for it waits for the
+        first. A helper calls Lock.check, and sends Lock.token with each write. Wait for all helpers before the block
+        ends. Where you cannot pass the Lock, use mutex(reentrant=True), which the holder's thread can enter again.
+
+        A shared call inside the same shared lock would wait for itself once a writer has queued. It then borrows the
+        enclosing lock: it uses that lock's grant, has the same fencing token, and is lost with it. The block that
+        lends the lock is called the lender. A block lends until it ends, and the lock is released after its last user.
+        If blocks keep outliving their lenders, as in a loop that restarts itself, each call pauses longer before it
+        borrows, so that other clients get their turn.
+
+        Any other wait for the lock of an enclosing block logs a warning, except in a thread that has not inherited the
+        block's context, as in a pool. The call still waits, which is right for a background task that the holder does
+        not wait for.
+
+        The deprecated options inside and reentrant
+        -------------------------------------------
+        These options let a call borrow an exclusive lock too, without a request. They keep working as described here,
+        but pass the Lock instead. With them, a small mistake can let two requests in together, give late work a
+        fencing token that your storage accepts, or make a call wait for ever. A call cannot have both options.
+
+        inside   is an enclosing Lock of this client, which may be held in any thread. The call borrows from that Lock
+                 or from the blocks around it. Those are the blocks that its own call has named with inside, and the
+                 blocks of its own thread. So give the innermost Lock at each level, even to a call for a different
+                 lock. With None, or if all those blocks were released normally, the call is an ordinary one.
+        reentrant borrows the lock from an enclosing with block of this client in the caller's thread and task. It also
+                 borrows from other threads and tasks whose context the caller has inherited. For an exclusive lock,
+                 that logs a warning, because unrelated work, such as a server's next request, can inherit the context
+                 and then run beside the holder.
+
+        An exclusive holder or borrower lends to one call at a time, so parallel borrowers take turns. Nothing stops
+        the lender meanwhile, so it must wait for them before it continues its own work. A background task that the
+        holder does not wait for must not have either option, or it runs beside the holder.
+
+        If a block ends while a call still waits for its turn, that call borrows from a block further out, or acquires
+        the lock anew. Other clients may have held the lock in between. asyncio.gather returns at the first error, and
+        so can end a block early. A TaskGroup waits for all its tasks.
+
+        If the lender was lost, the call raises LockLost, because a new token would let stale work pass the fence. With
+        reentrant, that is so until the lender's block ends, and with inside also later. Start a retry from outside
+        that block. A call for a different lock proceeds.
+
+        The call raises LockdError if it wants a shared lock exclusively, or an exclusively held lock together with
+        further locks. A shared call that adds a further lock queues for that lock. If writers take both locks
+        together, take both in the outer call too. Calls with limit, pool, any, hold, supersede or rank never borrow,
+        nor do lead and run_job.
+
+        A block in a generator lends only to calls that the generator itself makes. A block in an asynchronous
+        generator also lends to the task that consumes it.
         """
         want = _Want(
             self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool, any=any,
@@ -269,9 +303,12 @@ class Client:
     ) -> "Mutex":
         """Return a Mutex, which acquires nothing until a with statement or a decorated function needs it.
 
-        reentrant lets a caller that holds the Mutex enter it again, in turn with other borrowers. It also borrows a
-        lock of the same name from an enclosing block, as lock does, but only if this thread and task have entered that
-        block. The other arguments are those of lock, except for inside.
+        reentrant lets a caller that holds the Mutex enter it again, with the same fencing token. Unlike the option of
+        lock, it is not deprecated. It also borrows a lock of the same name from an enclosing block, but only if this
+        thread and task have entered that block. The other arguments are those of lock, except for inside.
+
+        Give other threads the Lock, and do not let them acquire it again. The documentation of Mutex shows how a
+        program can hang otherwise.
         """
         if not names:
             raise ValueError("a mutex needs the name of a lock")

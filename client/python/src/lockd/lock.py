@@ -70,8 +70,9 @@ class Lock:
     lease_id is the public id of the latest grant's lease, by which state and watch name the holder.
     It is no secret. With several locks of which some are borrowed, it is that of the first lock.
 
-    Once it has been acquired again, only the thread that has used its latest grant can give it as inside. Elsewhere,
-    the call raises RuntimeError, because it could be work of an earlier grant. Each block of a Mutex has its own Lock.
+    Once it has been acquired again, only the thread that has used its latest grant can give it as the deprecated option
+    inside. Elsewhere, the call raises RuntimeError, because it could be work of an earlier grant. Each block of a Mutex
+    has its own Lock.
     """
 
     def __init__(

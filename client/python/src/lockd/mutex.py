@@ -33,9 +33,40 @@ class Mutex:
     with its task and its context of contextvars, because a server's pool runs many requests in one thread.
     A reentrant Mutex also borrows from the caller's other locks with its name, but never from another caller.
 
-    Entering again waits for other threads that have borrowed an exclusive lock. It yields a Lock that is equal to the
-    outer one, and differs only as the option inside: a call that names it borrows from the inner block, and one that
-    names the outer Lock waits for the end of that block.
+    Do not yield while you hold a Mutex. It cannot tell apart generators that share a thread and a context, so a
+    reentrant Mutex lets them all in. Use Client.lock in a generator.
+
+    Other threads can borrow an exclusive lock with the deprecated options inside and reentrant of Client.lock. A block
+    that enters the Mutex again never runs beside such a borrower. It waits for a borrower that is running, and it keeps
+    out the borrowers of the outer block until it ends. So if it waits for those, the program hangs, and keeps the lock
+    for ever. That happens here if finish begins before both tasks have borrowed the lock:
+
+        sales = client.mutex("reports/sales", reentrant=True)
+
+        def add_row(lock, row):
+            with client.lock("reports/sales", inside=lock):  # waits for the end of finish
+                save_row(row, fence=lock.token)
+
+        @sales
+        def finish(tasks):
+            for task in tasks:
+                task.result()  # waits for add_row
+
+        @sales
+        def export():
+            finish([pool.submit(add_row, sales.current, row) for row in ("north", "south")])
+
+    The remedy is a helper that uses the Lock that it was given, and acquires nothing:
+
+        def add_row(lock, row):
+            lock.check()
+            save_row(row, fence=lock.token)
+
+    Such helpers run in parallel, so give them a threading.Lock if they must take turns.
+
+    Entering again yields a Lock that is equal to the outer one. The two differ only as the value of inside: a call that
+    names the inner Lock borrows from the inner block, and a call that names the outer Lock waits for the end of the
+    inner block.
 
     A with statement or an ExitStack releases its own Lock, in whichever thread it ends. After any other call of
     __exit__, the Locks that it could mean are kept until all their blocks have ended.

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
     from .claims import _Claim
     from .client import Client
 
+_PASS_THE_LOCK = "pass the lock to your helpers instead of acquiring it again"
+
 
 def _new_wait(
     client: Client, want: _Want, wait: float, user: "Callable[[], object]", on_done: "Callable[[Any], object]"
@@ -128,7 +130,7 @@ class _NestedWait(_Wait):
             self.warn_of_waits(
                 self.surroundings.turn_takers(lenders),
                 lambda _: "a block inside the lender has borrowed it, so this call may wait for itself; "
-                "pass the lock of the innermost block as inside",
+                + _PASS_THE_LOCK,
             )
         if _clock() >= self.end:
             raise _held_by(exclusive, "an enclosing call lends it to another call")
@@ -146,7 +148,7 @@ class _NestedWait(_Wait):
                     name,
                     "borrowing an exclusive lock from another thread or task through an inherited context is "
                     "deprecated, because unrelated work can inherit that context and run beside the holder; "
-                    "pass the enclosing lock as inside, in place of reentrant, at " + self.surroundings.call_site,
+                    + _PASS_THE_LOCK + " at " + self.surroundings.call_site,
                 )
 
     def acquire_all(self) -> None:
@@ -185,10 +187,10 @@ class _NestedWait(_Wait):
 
     def advice(self, obstacle: _Holding) -> str:
         if obstacle._client is not self.client:
-            return "that lock belongs to another client, and only the same client lends, even with the option inside"
+            return "that lock belongs to another client, and only the same client lends; " + _PASS_THE_LOCK
         if self.want.inside and self.want.may_borrow:
-            return "pass the innermost lock as inside at every level, also to calls for other locks"
-        return "see the option inside"
+            return "the option inside does not name that lock; " + _PASS_THE_LOCK
+        return _PASS_THE_LOCK
 
     def warn_of_waits(
         self, obstacles: "Iterable[tuple[tuple[str, str], _Holding]]", text_for: "Callable[[_Holding], str]"

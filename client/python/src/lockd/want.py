@@ -71,7 +71,9 @@ class _Want:
         mode = "shared" if shared else "exclusive" if limit is None and pool is None else "permit"
         self.mode = mode
         if reentrant and inside is not None:
-            raise ValueError("inside replaces reentrant: give only one of them")
+            raise ValueError(
+                "inside replaces reentrant: give only one of them, or better neither, and pass the lock to your helpers"
+            )
         self.is_reentrant = reentrant
         self.inside = inside or ()
         self.is_bound_to_caller = False  # it re-enters only the locks of its own thread and task

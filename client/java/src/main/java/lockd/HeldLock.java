@@ -14,6 +14,9 @@ import java.util.function.Consumer;
  * learns of that: {@link #check} before each step, a listener with {@link #onLoss}, or an interrupt with {@link #run}.
  * A JVM can pause just after any check, so also send the {@link #token} with every write, and have the storage refuse a
  * smaller token than it has seen.
+ *
+ * <p>Acquire a lock once, and pass this object to your helpers, because a second exclusive call for the lock waits for
+ * the first. Wait for all helpers before you close it.
  */
 public final class HeldLock implements AutoCloseable {
     final Scope scope;

@@ -8,6 +8,8 @@ import java.util.Set;
 
 /** Gets a call its locks, from the calls that enclose it or from the cluster. */
 final class Lending {
+    private static final String PASS_THE_LOCK = "pass the lock to your helpers instead of acquiring it again";
+
     private final Session session;
 
     Lending(Session session) {
@@ -127,7 +129,7 @@ final class Lending {
         });
         if (blocking != null && blocking.isFirstWarning(name)) {
             session.threads.warn("lock " + name + ": an enclosing call holds it, so this call may wait for itself; "
-                    + "see Options.reentrant and Options.inside");
+                    + PASS_THE_LOCK);
         }
     }
 
@@ -137,8 +139,7 @@ final class Lending {
         Scope user = claim.mode == Mode.EXCLUSIVE ? lender.userInThread() : null;
         if (user != null && user != lender.scope() && user.isFirstWarning(claim.name)) {
             session.threads.warn("lock " + claim.name + ": this thread has already borrowed it, so this call may wait "
-                    + "for itself; pass the innermost lock to Options.inside, and in a ForkJoinPool do not join other "
-                    + "tasks under a borrowed lock");
+                    + "for itself; " + PASS_THE_LOCK);
         }
     }
 

@@ -10,6 +10,8 @@ import java.lang.ref.WeakReference;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.Executor;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
 import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.FutureTask;
 import org.junit.jupiter.api.Test;
@@ -38,6 +40,20 @@ class ReentrancyTest extends NestedFixture {
             assertNotEquals(lock.token(), inThread(() -> tokenOf(REENTRANT)).get());
             assertEquals(lock.token(), inThread(() -> tokenOf(REENTRANT.inside(lock))).get());
         }
+    }
+
+    @Test
+    void threadAndThenItsExecutorBorrowTheSameLock() throws Exception {
+        ExecutorService executor = Executors.newSingleThreadExecutor();
+        try (HeldLock outer = client.lock("a")) {
+            client.lock("a", REENTRANT).run(lock -> assertEquals(outer.token(), lock.token()));
+            assertEquals(outer.token(), executor.submit(() -> tokenOf(REENTRANT.inside(outer))).get());
+            assertEquals(List.of(), node.locks("release"));
+        } finally {
+            executor.shutdown();
+        }
+        assertEquals(List.of("a"), node.locks("acquire"));
+        assertEquals(List.of("a"), node.locks("release"));
     }
 
     @Test
@@ -119,7 +135,7 @@ class ReentrancyTest extends NestedFixture {
         Executor executor = isInPool ? ForkJoinPool.commonPool() : Runnable::run;
         executor.execute(borrower);
         assertEquals(outer.token(), borrower.get());
-        assertEquals(1, log.stream().filter(line -> line.contains("wait for itself")).count());
+        assertEquals(1, log.stream().filter(line -> line.contains("wait for itself; pass the lock")).count());
     }
 
     @Test
