@@ -167,7 +167,8 @@ func defaultConfig() Config {
 func (c *Config) bindFlags(f *pflag.FlagSet) {
 	f.StringVar(&c.Name, "name", c.Name, "this node's `name`, unique in the cluster")
 	f.StringVar(&c.Zone, "zone", c.Zone,
-		"`name` of this node's zone, rack or region; the replicas and votes of each group spread over the zones")
+		"`name` of this node's zone, rack or region; lockd spreads the replicas and votes of each Raft "+
+			"group over the zones")
 	f.StringVar(&c.DataDir, "data-dir", c.DataDir, "`directory` of this node's data")
 	f.StringVar(&c.Addrs.Listen, "listen", c.Addrs.Listen, "`address` to listen on for the REST API")
 	f.StringVar(&c.Addrs.PeerListen, "peer-listen", c.Addrs.PeerListen, "`address` to listen on for other nodes")
@@ -178,68 +179,74 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 	f.StringVar(&c.ConsulDatacenter, "consul-datacenter", c.ConsulDatacenter,
 		"`name` of the one datacenter that Consul clients may ask for; must be the same on all nodes")
 	f.StringVar(&c.Addrs.AdvertiseListen, "advertise-listen", c.Addrs.AdvertiseListen,
-		"REST `address` to advertise to clients; default: --listen, with the host of the peer address if it "+
-			"listens on all interfaces")
+		"`address` under which clients reach this node; default: --listen, or, if that means all "+
+			"interfaces, its port with the host of the peer address")
 	f.StringVar(&c.Addrs.AdvertisePeer, "advertise-peer", c.Addrs.AdvertisePeer,
-		"peer `address` to advertise to other nodes; default: this node's entry in --cluster, else --peer-listen")
+		"`address` under which other nodes reach this node; default: this node's entry in --cluster, else "+
+			"--peer-listen")
 	f.Var(&c.Cluster.Nodes, "cluster",
-		"initial `nodes` of a new cluster, as n1=host:port,n2=… with peer addresses; if they have a cluster already, "+
-			"an empty node joins it; default: this node alone")
+		"the `nodes` that form a new cluster, with their peer addresses, as n1=host:port,n2=…; if they have "+
+			"formed it already, a node without data joins it; default: this node alone")
 	f.BoolVar(&c.Cluster.AwaitAllNodes, "await-all-nodes", c.Cluster.AwaitAllNodes,
-		"create a cluster only when all nodes of --cluster are connected, so that a majority with lost disks cannot "+
-			"create a second one; set it wherever --cluster is set, and add nodes that join later to that list; "+
-			"restarts need only a majority")
+		"always use this with --cluster: the very first start then waits for all listed nodes")
 	f.StringSliceVar(&c.Cluster.JoinAddrs, "join", c.Cluster.JoinAddrs,
-		"peer `addresses` of a running cluster to join, as host:port,…; every address of a DNS name is tried, and "+
-			"one reachable node is enough")
+		"join the running cluster that has nodes at these peer `addresses`, as host:port,…; one reachable "+
+			"node is enough, and every address of a DNS name is tried")
 	f.BoolVar(&c.Cluster.RejoinIfEmpty, "rejoin-if-empty", c.Cluster.RejoinIfEmpty,
-		"with an empty data directory, remove the member of this name if it is down and no group needs it, and join "+
-			"in its place; a forgotten mount looks the same; needs --join, or --cluster and --await-all-nodes")
+		"if this node has lost its disk, let it join again under its old name; its old data is then "+
+			"useless, even if the disk was only not mounted; needs --join, or --cluster and --await-all-nodes")
 	f.StringVar(&c.confirmedCluster, "confirm-new-cluster", c.confirmedCluster,
-		"`id` from the message of a node that has stopped because members of an earlier cluster call it; lets it "+
-			"serve its new cluster")
+		"if this node refuses to serve because members of an earlier cluster still call it, and you do want "+
+			"a new cluster, give the `id` from its log")
 	f.IntVar(&c.Cluster.GroupCount, "groups", c.Cluster.GroupCount,
-		"`number` of data groups in a new cluster; 1 is faster if most requests are multi-locks")
+		"`number` of Raft groups over which a new cluster spreads its locks; 1 is faster if most requests "+
+			"acquire several locks at once")
 	f.IntVar(&c.Cluster.ReplicationFactor, "replicas", c.Cluster.ReplicationFactor,
-		"`number` of replicas per group in a new cluster, at most one per node; 1, 3 or 5 of them vote")
+		"`number` of nodes that keep a copy (a replica) of each Raft group in a new cluster; 1, 3 or 5 of "+
+			"the replicas vote")
 	f.DurationVar(&c.ReplaceAfter, "replace-after", c.ReplaceAfter,
-		"`time` after which an unreachable node's replicas move to other nodes; it gets new ones when it returns; "+
-			"0: never")
+		"if a node is unreachable for this `time`, move its replicas to other nodes; it gets new replicas "+
+			"when it returns; 0: never")
 	f.DurationVar(&c.RemoveAfter, "remove-after", c.RemoveAfter,
-		"`time` after which an unreachable node is removed for good, if it has no replica of a data group left, "+
-			"max(3, replicas) nodes are up, and one of them is in its zone; for machines that get new names; "+
-			"at least 10s; 0: never")
+		"where replaced machines get new names: remove a node for good if it is unreachable for this "+
+			"`time`, at least 10s, and the cluster can do without it; 0: never")
 	f.DurationVar(&c.DiskTimeout, "disk-timeout", c.DiskTimeout,
 		"`time` after which the node exits if a disk operation has not returned; 0: never")
-	f.DurationVar(&c.HeartbeatInterval, "heartbeat", c.HeartbeatInterval, "`time` between a leader's heartbeats")
+	f.DurationVar(&c.HeartbeatInterval, "heartbeat", c.HeartbeatInterval,
+		"`time` between a Raft leader's heartbeats")
 	f.DurationVar(&c.ElectionTimeout, "election", c.ElectionTimeout,
-		"election timeout: minimum `time` without a leader before an election, randomized up to twice that; a "+
-			"multiple of --heartbeat")
+		"start an election if a Raft leader is silent for this `time`, randomized up to twice as long; must "+
+			"be a multiple of --heartbeat")
 	f.Var(&c.SnapshotBytes, "snapshot-after",
-		"`size` of a group's log (bytes, KiB, MiB, GiB) that triggers a snapshot, unless the last snapshot is larger")
+		"replace a Raft group's log with a snapshot when it reaches this `size` (bytes, KiB, MiB, GiB), or "+
+			"the size of the last snapshot if that is more")
 	f.Var(&c.Quotas.GroupBytes, "max-group-bytes",
-		"maximum memory `size` of a group's leases and locks, at which new ones are refused, and separately of its "+
-			"idempotency keys, at most 2GiB; 0: 1/16 of the machine's or container's memory")
+		"refuse new leases and locks in a Raft group once they take this `size` in memory, at most 2GiB; "+
+			"the group's idempotency keys may take as much again; 0: 1/16 of the machine's or container's "+
+			"memory")
 	f.Var(&c.Quotas.NodeBytes, "max-node-bytes",
-		"maximum memory `size` of the leases, locks, keys, events and cached logs of all replicas on this node, at "+
-			"least 1MiB; 0: 7/16 of the machine's or container's memory, or 7 times --max-group-bytes if that is more")
+		"maximum `size` in memory of all replicas on this node, with their leases, locks, idempotency keys, "+
+			"events and cached logs, at least 1MiB; 0: 7/16 of the machine's or container's memory, or 7 times "+
+			"--max-group-bytes if that is more")
 	f.IntVar(&c.Quotas.CallerLeases, "max-caller-leases", c.Quotas.CallerLeases,
-		"maximum `number` of leases per caller name in each group; 0: unlimited")
+		"maximum `number` of leases that callers with the same name may have in each Raft group; 0: "+
+			"unlimited")
 	f.IntVar(&c.Quotas.CallerWaits, "max-caller-waits", c.Quotas.CallerWaits,
-		"maximum `number` of waiting requests per caller name on this node, where the overlapping requests of one "+
-			"wait count as one; 0: unlimited")
+		"maximum `number` of requests that callers with the same name may have waiting on this node; if a "+
+			"client continues one wait with overlapping requests, they count as one; 0: unlimited")
 	f.IntVar(&c.Quotas.CallerRate, "max-caller-rate", c.Quotas.CallerRate,
-		"maximum `number` of requests per second per caller name on this node, not counting renewals and "+
-			"releases; 0: unlimited")
+		"maximum `number` of requests per second that callers with the same name may send to this node, not "+
+			"counting renewals and releases; 0: unlimited")
 	f.StringSliceVar(&c.Addrs.AllowedHosts, "allowed-hosts", c.Addrs.AllowedHosts,
-		"host `names` that browsers and backups may use for this node, besides localhost, IP addresses and the "+
-			"host of --advertise-listen; also added to certificates that the cluster issues")
+		"DNS `names` under which browsers and backups may reach this node; localhost, IP addresses and the "+
+			"host of --advertise-listen need no entry; the names are also added to certificates that the "+
+			"cluster issues")
 	f.BoolVar(&c.Secure, "secure", c.Secure,
-		"create or join a cluster that uses TLS and requires access tokens; the first token is written to "+
-			"DATA-DIR/admin.token, the CA certificate to DATA-DIR/ca.pem")
+		"create or join a cluster that uses TLS and requires access tokens; the first access token is "+
+			"written to DATA-DIR/admin.token, and the CA certificate to DATA-DIR/ca.pem")
 	f.BoolVar(&c.Insecure, "insecure", c.Insecure,
-		"without TLS, listen on public addresses, and allow backups, access changes and cluster changes beyond "+
-			"loopback; anyone who can connect can read and change all locks")
+		"allow this node to listen on public addresses without TLS, and to accept backups, access changes "+
+			"and cluster changes from other machines; anyone who can connect can then read and change all locks")
 	f.StringVar(&c.Cluster.Invitation, "invitation", c.Cluster.Invitation,
 		"`text` from lockd access invite that lets this node join a secured cluster")
 	f.StringVar(&c.TLS.PeerCert, "peer-cert", c.TLS.PeerCert,
@@ -253,18 +260,19 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 		"PEM `file` with the certificate chain for serving HTTPS; reloaded when it changes")
 	f.StringVar(&c.TLS.Key, "tls-key", c.TLS.Key, "PEM `file` with the private key of --tls-cert")
 	f.StringVar(&c.TLS.ClientCA, "client-ca", c.TLS.ClientCA,
-		"PEM `file` with the CAs for client certificates, which an open cluster then requires")
+		"PEM `file` with the CAs for client certificates; a cluster without access control then requires a "+
+			"certificate from every client")
 	f.StringVar(&c.AuditLog, "audit-log", c.AuditLog,
 		"`file` that records forced releases, cluster changes, backups and denied requests; default: the node's "+
 			"log, with at most 10 denied requests a minute")
 	f.StringSliceVar(&c.MetricsNamespaces, "metrics-namespaces", c.MetricsNamespaces,
 		"`namespaces` that get their own lock metrics, with a namespace label; each adds about 40 time series")
 	f.Var(&c.MetricsLocks, "metrics-locks",
-		"up to 100 `locks` that get their own metrics, such as services/leader,pools/gpus; no patterns; "+
-			`a comma in a name is \, except in a YAML list`)
+		"up to 100 `locks` that get their own metrics, such as services/leader,pools/gpus; patterns are not "+
+			"allowed; if a name contains a comma, put \\ before it, except in a YAML list")
 	f.BoolVar(&c.TimerSlack, "timer-slack", c.TimerSlack,
-		"let the kernel wake threads up to 5 ms late to save CPU; the process re-executes itself once to set this "+
-			"(Linux)")
+		"on Linux, save CPU time by letting the kernel wake threads up to 5 ms late; to set this, the "+
+			"process executes itself again once at its start")
 	f.StringVar(&c.LogLevel, "log-level", c.LogLevel, "minimum log `level`: debug, info, warn or error")
 	f.StringVar(&c.LogFormat, "log-format", c.LogFormat, "log `format`: json, console, or auto (console on a terminal)")
 	f.String(configFlag, "", "YAML configuration `file`, with flag names as keys")

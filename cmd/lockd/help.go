@@ -13,12 +13,26 @@ import (
 // helpWidth is the number of columns of the help.
 const helpWidth = 100
 
-const rootHelp = `lockd is a distributed lock service with a REST API.
+const rootHelp = `lockd is a distributed lock service with a REST API: it makes programs on different machines take
+turns. "lockd serve" runs a node. Most other commands are clients of running nodes.
 
-A flag overrides its variable. A time has a unit, as in 30s, 1h30m or 90d. To turn a switch off,
-write --wait=false. LOCKD_SHUFFLE_ADDRS=1 tries the nodes in a random order. Without a token, a
-GitHub job logs in with its JWT for LOCKD_GITHUB_AUDIENCE. If all addresses are on loopback,
-commands default to admin.token and ca.pem in the local node's data directory (LOCKD_DATA_DIR).`
+Commands connect to the nodes in LOCKD_ADDR, or to 127.0.0.1:8080 if that is not set. They try the
+addresses in order. To spread many clients over the nodes, set LOCKD_SHUFFLE_ADDRS=1.
+
+A secured cluster needs an access token in LOCKD_TOKEN_FILE, and its CA certificate in LOCKD_CACERT.
+On a node's own machine, you can leave both out: if all addresses are on loopback, commands use
+admin.token and ca.pem from the node's data directory (LOCKD_DATA_DIR). A job in GitHub Actions
+needs no access token either: set LOCKD_GITHUB_AUDIENCE, and it logs in with the JWT that GitHub
+issues for that audience.
+
+If you set both a flag and its variable, the flag wins. Write a time with a unit, as in 30s, 1h30m
+or 90d. To turn off a switch that is on by default, add =false, as in --wait=false.`
+
+const serveHelp = `Run a node. Without flags, it forms a cluster of its own, and listens on 127.0.0.1:8080.
+
+You can also set each flag as an environment variable (--data-dir is LOCKD_DATA_DIR), or as a key in
+the --config file. A flag overrides the variable, and the variable overrides the file. The manual's
+page Configuration (docs/configuration.md) explains when you need which setting.`
 
 // commandGroups are the sections of lockd --help, each with its everyday commands first. Cobra lists all other commands
 // as "Additional Commands".

@@ -7,14 +7,19 @@ var examples = map[string]string{
 lockd serve
 # Run a command under a lock in a cluster.
 export LOCKD_ADDR=10.0.0.1:8080,10.0.0.2:8080,10.0.0.3:8080
-lockd run jobs/report -- ./report`,
+lockd run reindex -- ./reindex
+# Run a scheduled job on only one of the hosts that start it within an hour.
+lockd run --hold 1h jobs/nightly -- ./report`,
 
 	"lockd run": `
 # Wait up to 10 minutes for the lock.
-lockd run -w 10m jobs/report -- ./report
-# Run once, even if several hosts start the job within an hour. Stop a run that hangs.
+lockd run -w 10m reindex -- ./reindex
+# A daily job that several hosts start. One host runs it, and the others skip it silently.
+# lockd stops it after an hour, and reports it as overdue after 26 hours without a success.
 lockd run --hold 1h --max-time 1h -q --overdue-after 26h jobs/nightly -- ./report
-# Run at most three at a time.
+# Keep a pipe and a redirection inside the command, so that they happen only under the lock.
+lockd run --hold 1h jobs/backup -- bash -o pipefail -c 'pg_dump shop | gzip > shop.sql.gz'
+# Run at most three downloads at a time.
 lockd run --limit 3 downloads -- ./download
 # Acquire any free GPU, or any free phone.
 lockd run --limit 4 gpus -- sh -c 'CUDA_VISIBLE_DEVICES=${LOCKD_SLOT:?} ./train'
@@ -25,8 +30,8 @@ lockd run --rank "$GITHUB_RUN_NUMBER" production -- ./deploy
 lockd run accounts/alice accounts/bob -- ./transfer`,
 	"lockd hold": `
 # At a terminal, hold a lock until Ctrl-C. Enter prints a fresh line.
-lockd hold -w 30m jobs/report
-# As the child of a program, get one of four slots.
+lockd hold -w 30m reindex
+# As the child of a program, get one of four GPUs.
 lockd hold --output json --limit 4 gpus`,
 	"lockd acquire": `
 # Assign, then export, so that the script stops if the lock is refused.
@@ -36,17 +41,18 @@ export LOCKD_LEASE
 trap 'lockd release --exit-status $?' EXIT
 trap 'exit 1' HUP INT TERM
 # Print the fencing token as well.
-lockd acquire --no-wait --output json jobs/report`,
+lockd acquire --no-wait --output json reindex`,
 	"lockd keepalive": `
 # Stop the script if the lease has expired or a lock was taken away.
 lockd keepalive || exit
-# Let a freeze last for three weeks from now.
+# Let a deployment freeze last for three weeks from now.
 lockd keepalive --ttl 21d
 # Pick up the new lease after a lease key rotation.
 lease=$(lockd keepalive --print-lease) || exit
 LOCKD_LEASE=$lease`,
 	"lockd release": `
-# Release the locks when the script exits. After a signal, let the current step finish first.
+# Release the locks when the script exits. With the second trap, a signal lets the current step
+# finish first.
 trap 'lockd release --exit-status $?' EXIT
 trap 'exit 1' HUP INT TERM`,
 	"lockd locks": `
@@ -60,7 +66,7 @@ lockd leases --owner host-3
 lockd leases 990kv61npojr0iup3umcbm1vubugspao`,
 	"lockd leases end": `
 lockd leases end 990kv61npojr0iup3umcbm1vubugspao --reason "host-3 hangs"
-# Only if the holder has certainly stopped.
+# Add --now only if you know that the holder has stopped.
 lockd leases end 990kv61npojr0iup3umcbm1vubugspao --reason "host-3 is powered off" --now
 # List all leases of a host. Then end them, here without a prompt.
 lockd leases end --host host-3 --dry-run
@@ -68,13 +74,14 @@ lockd leases end --host host-3 --reason "host-3 has died" --yes`,
 	"lockd status": `
 # Who has waited longest, and for whom?
 lockd status
-lockd status jobs/report`,
+# Who holds this lock, and who waits for it?
+lockd status reindex`,
 	"lockd jobs": `
 # Which jobs have failed, or have not succeeded for too long?
 lockd jobs
 lockd jobs --output json reports`,
 	"lockd jobs retire": `
-# The job is no longer scheduled. Wait until the hold of its last run is over.
+# The job is no longer scheduled. Wait until the --hold of its last run is over.
 lockd jobs retire -w 2h jobs/nightly`,
 	"lockd history": `
 # What happened last night?
@@ -88,7 +95,7 @@ lockd watch default/nightly
 lockd watch --past --output json jobs/deploy-`,
 	"lockd take": `
 lockd take jobs/import --reason "the import hangs"
-# Only if the holder has certainly stopped.
+# Add --now only if you know that the holder has stopped.
 lockd take jobs/import --reason "host 7 is powered off" --now`,
 	"lockd clear-rank": `
 lockd clear-rank production --reason "the workflow was renamed, and counts from 1"`,
@@ -131,12 +138,12 @@ lockd access token ci lock:jobs`,
 lockd access token ci 'lock:jobs/deploy-*' read:jobs
 lockd access token prometheus metrics --ttl 720h`,
 	"lockd access revoke": `
-# An invitation, by its id from lockd access list.
+# Revoke an invitation, by its id from lockd access list.
 lockd access revoke inv-4k2m9q0c
-# ID is from the column TOKEN of lockd access list.
+# Revoke an access token. ID is from the column TOKEN of lockd access list.
 lockd access revoke "$ID"`,
 	"lockd access rotate": `
-# ID is from the column TOKEN of lockd access list. The old token works for another day.
+# ID is from the column TOKEN of lockd access list. The old access token works for another day.
 lockd access rotate "$ID" --grace 24h`,
 	"lockd access rotate-lease-key": "lockd access rotate-lease-key --grace 2h",
 	"lockd access rotate-authority": "lockd access rotate-authority",
@@ -148,7 +155,7 @@ lockd access allow 'github:repo:acme/shop:*' lock:deploy`,
 	"lockd access issuer remove": "lockd access issuer remove github",
 	"lockd access allow": `
 lockd access allow 'spiffe://prod/ns/ci/*' lock:jobs
-# Remove all rules for clients without credentials.
+# End anonymous access: without a rule, this removes all rules of "anyone".
 lockd access allow anyone`,
 	"lockd access whoami": "lockd access whoami",
 	"lockd access can":    "lockd access can ci lock jobs/deploy-web",
@@ -167,13 +174,14 @@ lockd serve
 lockd serve --secure --name n1 --listen :8080 --peer-listen 10.0.0.1:7080
 lockd serve --config lockd.yaml`,
 	"lockd health": `
-# The node of the package, if /etc/lockd/lockd.yaml is readable, or else one with the defaults.
+# Check the node of the Debian package, if you may read /etc/lockd/lockd.yaml.
+# Otherwise this checks a node with the default settings.
 lockd health
 lockd health --config lockd.yaml`,
 	"lockd restore": `
 # Stop the old cluster first.
 lockd restore --from lockd.zip --name new1 --data-dir data/new1
-# After the loss of a majority, from the surviving node.
+# If most nodes are lost for good, restore from the data directory of a surviving node.
 lockd restore --from-data-dir data/n1 --name new1 --data-dir data/new1`,
 
 	"lockd version":               "lockd version",

@@ -135,6 +135,28 @@ func TestEveryCommandHasValidExamples(t *testing.T) {
 	}
 }
 
+// Without a hold, every host runs the job in its turn.
+func TestExamplesOfScheduledJobsHaveAHold(t *testing.T) {
+	t.Setenv("GITHUB_RUN_NUMBER", "7")
+	isJobLock := func(arg string) bool { return strings.HasPrefix(arg, "jobs/") }
+	jobs := 0
+	for command, script := range examples {
+		for _, args := range lockdCalls(t, script) {
+			acquires := slices.Contains([]string{"run", "hold", "acquire"}, args[0])
+			if !acquires || !slices.ContainsFunc(args, isJobLock) {
+				continue
+			}
+			jobs++
+			if !slices.Contains(args, "--hold") && !slices.Contains(args, "--min-hold") {
+				t.Errorf("the example %q of %s has no hold", args, command)
+			}
+		}
+	}
+	if jobs == 0 {
+		t.Error("found no example of a scheduled job")
+	}
+}
+
 func TestHelpGroupsTheCommands(t *testing.T) {
 	root := completeProgram()
 	var ungrouped []string

@@ -92,8 +92,7 @@ func program() *cobra.Command {
 	root.Run = func(*cobra.Command, []string) {}
 	root.SetVersionTemplate("{{.Version}}\n")
 	serve := cli.NewCommand("serve [flags]", "run a node (the default command)", cli.NoArgs, withConfig(serveNode))
-	serve.Long = "Run a node. Each flag can also be set as an environment variable (--data-dir is LOCKD_DATA_DIR),\n" +
-		"or as a key in the --config file."
+	serve.Long = serveHelp
 	applyConfigExit(serve)
 	root.AddCommand(serve)
 	root.AddCommand(clientcmd.Commands()...)

@@ -53,15 +53,18 @@ func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 		"instead of a backup, the data `directory` of a node that survived the loss of a majority; repeat for "+
 			"each survivor")
 	f.DurationVar(&r.GrantPause, "closed-for", 0,
-		"`time` during which no lock is granted, because the latest grants may be missing (default: with "+
-			"--from-data-dir, the longest TTL ever used; with --from, none, or the rest of the time for which the "+
-			"cluster was closed, which may not cover later grants)")
+		"grant no lock for this `time`, because old clients may still use locks that the restored data "+
+			"lacks. With --from-data-dir, the default is the longest TTL or --hold that any client has ever "+
+			"used. With --from, locks are granted immediately by default. If the backup was made during such a "+
+			"pause, only the rest of that pause applies, which may be too short for locks that were granted "+
+			"later")
 	f.BoolVar(&r.KeepLeases, "keep-leases", false,
-		"keep leases renewable after --from with --closed-for, or if a --from-data-dir may lack the latest "+
-			"entries; holders then do not notice that their latest locks are gone")
+		"let old clients keep renewing their leases where a restore would stop them: after --from with "+
+			"--closed-for, or if a --from-data-dir may lack the latest changes. The risk is that holders do not "+
+			"notice that their latest locks are gone")
 	f.BoolVar(&r.FenceLeases, "fence-leases", false,
-		"refuse renewals and acquires of the restored leases, as --from does with --closed-for; needed if the "+
-			"--from-data-dir directories are copies or volume snapshots")
+		"use this if the --from-data-dir directories are copies or volume snapshots. The restored leases "+
+			"can then neither renew nor acquire, so that their clients stop, as after --from with --closed-for")
 	bindGraceFlag(f, &r.LeaseKeyGrace)
 	f.Func(lastTokenFlag,
 		"highest fencing `token` that any client has seen; needed only if the clock is wrong, or was wrong during "+

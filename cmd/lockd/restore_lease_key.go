@@ -12,8 +12,9 @@ import (
 
 // bindGraceFlag defines --grace of lockd restore. grace stays 0 only if the flag is not set.
 func bindGraceFlag(f *pflag.FlagSet, grace *time.Duration) {
-	f.DurationVar(grace, "grace", 0, "`time` for which old lease secrets are accepted after the cluster "+
-		"starts, at least the longest TTL (default: as long as each lease lives)")
+	f.DurationVar(grace, "grace", 0,
+		"`time` after the cluster's start for which clients can still use their leases from the old "+
+			"cluster; it is raised to the longest TTL if that is more (default: as long as each lease lives)")
 	flag := f.Lookup("grace")
 	flag.Value = positiveDuration{flag.Value, grace}
 	flag.DefValue = "" // the usage text explains the default

@@ -37,26 +37,32 @@ func accessCommand() *cobra.Command {
 	f := cmd.PersistentFlags()
 	c.bindFlags(f)
 	f.StringVar(&c.dataDir, "data-dir", "",
-		"data `directory` of a node on this machine, to use its admin socket instead of a token; default for "+
-			"recover and enable: LOCKD_DATA_DIR, else ./lockd-data, else /var/lib/lockd")
-	f.DurationVar(&c.ttl, "ttl", 0, "token, invite, recover, enable: `time` until it expires; default: 2160h for a token, 1h for an invitation")
-	f.IntVar(&c.uses, "uses", 1, "invite: `number` of nodes that can join with the invitation")
+		"data `directory` of a node on this machine; the command then uses the node's admin socket, and "+
+			"needs no access token. For recover and enable, the default is LOCKD_DATA_DIR, else ./lockd-data, "+
+			"else /var/lib/lockd")
+	f.DurationVar(&c.ttl, "ttl", 0,
+		"for token, invite, recover and enable: `time` until the new access token or invitation expires; "+
+			"default: 2160h (90 days) for an access token, 1h for an invitation")
+	f.IntVar(&c.uses, "uses", 1, "for invite: `number` of nodes that can join with the invitation")
 	cli.RefuseZero(f, "ttl", "give a time such as 24h, or leave the flag out for the default")
 	cli.RefuseZero(f, "uses", "no node could join")
-	f.DurationVar(&c.grace, "grace", time.Hour, "rotate, rotate-lease-key: `time` until the old token or key expires")
-	f.BoolVar(&c.yes, "yes", false, "enable: skip the confirmation prompt")
+	f.DurationVar(&c.grace, "grace", time.Hour,
+		"for rotate and rotate-lease-key: `time` for which the old access token or key keeps working")
+	f.BoolVar(&c.yes, "yes", false, "for enable: skip the confirmation prompt")
 	recoverToken := c.verb("recover", "create a new admin token, given access to a node's data directory",
 		cli.NoArgs, c.recoverAdminToken)
 	enable := c.verb("enable", "turn on access control in an open cluster, permanently", cli.NoArgs, c.secureCluster)
+	allow := c.verb("allow NAME [RULE...]", "replace the rules for a name in a certificate or JWT, or for anyone",
+		cobra.MinimumNArgs(1), c.setGrant)
+	allow.Long = allowHelp
 	cmd.AddCommand(recoverToken, enable,
-		c.verb("list", "list tokens and rules (the default)", cli.NoArgs, c.listAccess),
-		c.verb("token NAME RULE...", "create a token with these rules and print it",
+		c.verb("list", "list access tokens and rules (the default)", cli.NoArgs, c.listAccess),
+		c.verb("token NAME RULE...", "create an access token with these rules and print it",
 			cobra.MinimumNArgs(2), c.createToken),
-		c.verb("revoke ID", "revoke an invitation or a token", cobra.ExactArgs(1), c.revoke),
-		c.verb("rotate ID", "replace a token and print the new one", cobra.ExactArgs(1), c.rotateToken),
+		c.verb("revoke ID", "revoke an invitation or an access token", cobra.ExactArgs(1), c.revoke),
+		c.verb("rotate ID", "replace an access token and print the new one", cobra.ExactArgs(1), c.rotateToken),
 		c.verb("rotate-lease-key", "replace the key that signs leases", cli.NoArgs, c.rotateLeaseKey),
-		c.verb("allow NAME [RULE...]", "set the rules for a name in a certificate or JWT, or for anyone",
-			cobra.MinimumNArgs(1), c.setGrant),
+		allow,
 		c.verb("whoami", "show your name, how you have proven it, and your rules", cli.NoArgs, c.showCaller),
 		c.verb("can NAME VERB [TARGET]", "check whether a name has a permission, and show the rule",
 			cobra.RangeArgs(2, 3), c.checkAccess),

@@ -20,15 +20,20 @@ import (
 	"lockd/internal/cmdline"
 )
 
-const issuerHelp = `Manage the issuers whose JWTs the cluster accepts in place of tokens, such as GitHub Actions or
-Kubernetes. The caller with a JWT is named ISSUER:CLAIM. It gets the rules of the grants that begin
-with "ISSUER:", and is refused without one: see lockd access allow.`
+const issuerHelp = `Let callers log in with a JWT instead of an access token. An issuer is a service that signs JWTs,
+such as GitHub Actions or Kubernetes.
 
-const addIssuerHelp = `Accept the JWTs of an issuer. The nodes fetch its keys by OIDC discovery, unless --jwks-file has
-them. The cluster stores the content of the files, so the nodes need no copy.
+A caller with a JWT is named ISSUER:CLAIM, as in github:repo:acme/shop:ref:refs/heads/main. Give it
+rules with lockd access allow, under a name that begins with "ISSUER:". A caller that matches no
+such name is refused.`
 
-With the name of an existing issuer, this replaces its settings and keeps its grants. While it has
-grants, its URL and name claim cannot change. It also keeps --renew-by-secret unless that is given.`
+const addIssuerHelp = `Accept the JWTs of an issuer. The nodes fetch the issuer's public keys by OIDC discovery. If they
+cannot reach it, pass the keys with --jwks-file. The cluster stores the content of --jwks-file and
+--ca-file, so you need not copy these files to the nodes.
+
+To change an issuer, add it again under the same name. That replaces all its settings, except that
+--renew-by-secret keeps its value if you leave it out. The rules that you gave its callers with
+lockd access allow stay. As long as there are such rules, you cannot change --url or --name-claim.`
 
 // maxIssuerFileBytes is the size of a request's body. It keeps a wrong file, such as a device, out of memory.
 const maxIssuerFileBytes = 64 << 10
@@ -56,14 +61,16 @@ func (c *accessCall) issuerCommand() *cobra.Command {
 	f.StringVar(&a.jwksFile, "jwks-file", "", "`file` with the issuer's public keys, if the nodes cannot fetch them")
 	f.StringVar(&a.caFile, "ca-file", "", "`file` with the CA certificate of the issuer's server; default: the system's CAs")
 	f.BoolVar(&a.renewBySecret, "renew-by-secret", false,
-		"renew and release its callers' leases without a valid JWT; on for a new issuer, unless =false")
+		"let this issuer's callers renew and release their leases even if their JWT is no longer valid; on "+
+			"for a new issuer, unless you write --renew-by-secret=false")
 	cmdline.RecordUses(f, issuerFlags...)
 
 	cmd := c.verb("issuer", "manage the issuers whose JWTs the cluster accepts", noArgsOrHelp, c.listIssuers)
 	cmd.Long = issuerHelp
 	cmd.AddCommand(add,
 		c.verb("list", "list the issuers (the default)", cli.NoArgs, c.listIssuers),
-		c.verb("remove NAME", "refuse the JWTs of an issuer, and remove its grants", cobra.ExactArgs(1), c.removeIssuer))
+		c.verb("remove NAME", "refuse the JWTs of an issuer, and remove the rules of its callers",
+			cobra.ExactArgs(1), c.removeIssuer))
 	return cmd
 }
 

@@ -23,12 +23,15 @@ func benchCommand(f *pflag.FlagSet) cli.RunFunc {
 	c.bindFlags(f)
 	f.StringVar(&b.Workload, "workload", "pair", "`name` of the workload: "+strings.Join(load.Workloads(), ", "))
 	f.IntVar(&b.ClientCount, "clients", 16,
-		"`number` of concurrent clients; with 1, measures the leader's node and another node in turn")
+		"`number` of concurrent clients; a single client measures the Raft leader's node and another node "+
+			"in turn")
 	f.BoolVar(&b.MinimalClient, "minimal-client", false,
 		"use a minimal HTTP client with a connection for each client, in place of the Go client's Lock and Unlock")
-	f.IntVar(&b.NamespaceCount, "namespaces", 0, "`number` of namespaces to spread the clients over; 0: one for each")
+	f.IntVar(&b.NamespaceCount, "namespaces", 0,
+		"`number` of namespaces to spread the clients over; 0: one for each client")
 	f.StringVar(&b.RunID, "run-id", "",
-		"`name` in the namespaces of the run, which decides their groups; default: random")
+		"`name` to put into the names of the benchmark's namespaces, which decides in which Raft groups "+
+			"they land; default: random")
 	profile := f.String("cpu-profile", "", "`file` for a CPU profile of this process, for go tool pprof")
 	f.DurationVar(&b.Duration, "duration", 10*time.Second, "`time` to measure")
 	f.DurationVar(&b.Warmup, "warmup", 2*time.Second, "`time` to run before measuring")

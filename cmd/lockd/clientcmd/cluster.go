@@ -42,11 +42,12 @@ func clusterCommand() *cobra.Command {
 	reset.Flags().BoolVar(&c.wait, "wait", true, waitUsage)
 	reset.Flags().StringSliceVar(&c.lostNodes, "lost", nil, "`nodes` that will never run again, such as n2,n3")
 	reset.Flags().DurationVar(&c.closedFor, "closed-for", 0,
-		"`time` until the group's namespaces are served again (default: the longest TTL ever used)")
+		"`time` for which the new group grants no locks, so that former holders can stop first (default: "+
+			"the longest TTL or --hold that any client has ever used)")
 	cli.RefuseZero(reset.Flags(), "closed-for", "give at least 1s, or leave the flag out for the longest TTL ever used")
 	reset.Flags().BoolVar(&c.acceptsDataLoss, "accept-data-loss", false,
 		"confirm that all of the group's locks and leases will be lost")
-	groups := c.verb("groups", "list the raft groups", noArgsOrHelp, c.showGroups)
+	groups := c.verb("groups", "list the Raft groups", noArgsOrHelp, c.showGroups)
 	addGroups := c.change("add NUMBER", "add data groups and move a share of the namespaces to them",
 		cobra.ExactArgs(1), c.addGroups)
 	removeGroup := c.change("remove GROUP", "move a data group's namespaces to the other groups and remove it",
@@ -65,10 +66,10 @@ func clusterCommand() *cobra.Command {
 			cobra.ExactArgs(2), c.setWeight),
 		c.change("replicas NUMBER", "set the number of replicas per group", cobra.ExactArgs(1), c.setReplicas),
 		groups,
-		c.verb("leader GROUP NODE", "transfer a group's leadership to a node; the system group is 0",
+		c.verb("leader GROUP NODE", "make a node the Raft leader of a group; the system group is 0",
 			cobra.ExactArgs(2), c.withGroup(c.transferLeadership)),
 		c.verb("moves", "list the namespace moves in progress", cli.NoArgs, c.showMoves),
-		c.verb("backup FILE", "save all locks and leases to an archive for lockd restore; - is standard output",
+		c.verb("backup FILE", "save all locks and leases to an archive for lockd restore; give - for standard output",
 			cobra.ExactArgs(1), c.downloadBackup),
 		c.verb("changes [CHANGE]", "list queued, running and finished changes, or show one",
 			cobra.MaximumNArgs(1), c.showChanges),

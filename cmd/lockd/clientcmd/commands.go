@@ -28,9 +28,12 @@ func Commands() []*cobra.Command {
 	take := cli.NewCommand("take NAME --reason TEXT [--now]", "take a lock away from its holders",
 		cobra.ExactArgs(1), takeCommand)
 	take.Long = takeHelp
-	history := cli.NewCommand("history [flags] NAME", "show who held a lock, and how each hold ended",
+	history := cli.NewCommand("history [flags] NAME", "show who held a lock, and how their work ended",
 		cobra.ExactArgs(1), historyCommand)
 	history.Long = historyHelp
+	clearRank := cli.NewCommand("clear-rank NAME --reason TEXT", "make a lock forget its greatest --rank",
+		cobra.ExactArgs(1), clearRankCommand)
+	clearRank.Long = clearRankHelp
 	bench := cli.NewCommand("bench [flags]", "benchmark a running cluster", cli.NoArgs, benchCommand)
 	bench.Long = benchHelp
 	return []*cobra.Command{
@@ -47,8 +50,7 @@ func Commands() []*cobra.Command {
 		history,
 		jobsCommand(),
 		take,
-		cli.NewCommand("clear-rank NAME --reason TEXT", "make a lock forget its greatest --rank",
-			cobra.ExactArgs(1), clearRankCommand),
+		clearRank,
 		leasesCommand(),
 		cli.NewCommand("watch [flags] NAMESPACE[/PREFIX]", "stream the lock events of a namespace",
 			cobra.ExactArgs(1), watchCommand),

@@ -4,26 +4,34 @@ import (
 	"fmt"
 )
 
-const acquireHelp = `Acquire locks, all or none, and print their lease. Renew the lease with lockd keepalive before its
-TTL runs out, and release it with lockd release. Both read it from LOCKD_LEASE. With --any, only one
-of the locks is acquired: standard error names it, or "grants" with --output json.
+const acquireHelp = `Acquire a lock for a script that cannot be wrapped in lockd run, and print the lease: the secret
+that renews and releases the lock. Put it into LOCKD_LEASE. Nothing renews it in the background, so
+call lockd keepalive before --ttl runs out, and lockd release when the work is done.
 
-A --ttl above 24h, up to 90d, makes a long lease, as for a freeze or a booking. It keeps others out
-for its whole TTL without renewals. But lockd take and a restore wait only an hour for its holder,
-so work may rely on it only for an hour after lockd acquire or lockd keepalive.
+Assign the variable first, and export it in a separate command. export always succeeds, so it would
+hide from set -e that the lock was refused. If you pass --held-exit 0, a refusal prints nothing and
+is not an error, so the script must check that it got a lease.
 
-Scheduled jobs report the lease as a pause if its TTL is a day or more, or above an hour on a
-monitored job. A script that does the job's work says so with --meta lockd_holder=process.
+If you name several locks, you get all of them or none. With --any, you get only one of them. Its
+name is printed to standard error, or in "grants" with --output json.
 
-Assign the variable first and export it in a separate command: export always succeeds, so it would
-hide a refusal from set -e. With --held-exit 0, a refusal prints nothing and is not an error,
-so the script must check that it got a lease.`
+To keep others out for days, as in a deployment freeze or a booking, give a --ttl above 24h, up to
+90d. Such a long lease lasts for its whole TTL without renewals. Do not use it to protect a long
+piece of work: lockd take and a restore wait only an hour for its holder to stop. So work may rely
+on it only for an hour after lockd acquire or lockd keepalive.
 
-const takeHelp = `Take a lock away from its holders. Other clients can acquire it once the former holder must have
-stopped, which is after its TTL (an hour for a long lease), or immediately with --now.
+To pause a scheduled job, acquire its lock with a --ttl of a day or more. If the job is monitored
+with --overdue-after, more than an hour is enough. The job's hosts then report that they are kept
+out. If your script does the job's work instead of pausing it, add --meta lockd_holder=process, so
+that they do not mistake it for a pause.`
 
-This command stops no process. lockd run stops its job when it notices the loss, but nothing stops
-a holder that does not check, such as a script with curl.`
+const takeHelp = `Take a lock away from its holders, for example from a job that hangs. The former holder needs time
+to notice the loss and stop, so other clients get the lock only after its TTL, or after an hour if
+it has a long lease (a TTL above 24h). If you know that the holder has stopped, add --now to free
+the lock immediately.
+
+This command stops no process. lockd run stops its job when it notices the loss, but nothing stops a
+holder that does not check its lock, such as a script with curl.`
 
 const benchHelp = `Benchmark a running cluster. Depending on --workload, each client repeatedly:
 
@@ -31,53 +39,97 @@ const benchHelp = `Benchmark a running cluster. Depending on --workload, each cl
                               pair-oneshot uses a new lease each time
   keepalive, keepalive-batch  renews one lease, or many in one request
   contend                     waits for a lock that all clients want
-  foreign                     acquires a lock outside the group of its lease
+  foreign                     acquires a lock in another Raft group than its lease
   multilock, multilock-same   acquires two locks, in two groups or in one namespace
   multilock-contend           waits for two of eight locks in two groups
 
-The keepalives and foreign always use the minimal client.`
+The workloads keepalive, keepalive-batch and foreign always run as with --minimal-client.`
 
-const clusterHelp = `Inspect and change a running cluster. Changes are queued, and the command waits for its change
-unless --wait=false is given. Interrupting the wait with Ctrl-C does not cancel the change.`
+const clusterHelp = `Inspect and change a running cluster. The locks are spread over several Raft groups. Each group has
+a copy of its data, called a replica, on several nodes. Group 0 is the system group, which stores
+the cluster's membership. The others are data groups, which store the locks.
 
-const accessHelp = `Manage access tokens, rules and the cluster's CA. A rule is VERB, VERB:NAMESPACE or
-VERB:NAMESPACE/LOCK, and a name may end with "*". The verbs are read, lock, force, operate, backup,
-metrics and admin. Rules are additive.`
+A command such as drain or remove puts a change into the cluster's queue, and waits until the change
+has finished. To return immediately, add --wait=false. Ctrl-C ends only the wait, and the change
+continues. To stop the change, use lockd cluster cancel.`
+
+const accessHelp = `Manage who may do what in a secured cluster: access tokens, rules and the cluster's CA.
+
+A rule allows one kind of request. Write it as VERB, VERB:NAMESPACE or VERB:NAMESPACE/LOCK. Either
+name may end with "*". A caller may do whatever at least one of its rules allows. The verbs are:
+
+    read     read and watch locks, leases and the cluster's status
+    lock     acquire locks, and read them
+    force    take locks away from their holders, and read them
+    operate  change the cluster, and read its status
+    backup   download backups
+    metrics  read metrics
+    admin    everything, including changing access tokens and rules`
+
+const allowHelp = `Set the rules for callers that have no access token. NAME is the name in their client certificate or
+JWT, or "anyone" for callers without credentials. Messages call these rules an access grant.
+
+The rules that you give replace all earlier rules of NAME. If you give none, its rules are removed.
+So "lockd access allow anyone" ends anonymous access, although it reads as the opposite.`
+
+const clearRankHelp = `Make a lock forget the greatest --rank that it has seen. A lock turns smaller ranks away for 24
+hours, so use this if your numbers have started again, as after a CI workflow was renamed.
+Afterwards, an old job that somebody reruns is no longer turned away, and deploys again.`
 
 func runHelp() string {
-	text := `Acquire locks, all or none, run a command, and release them when it exits. lockd renews the locks
-while the command runs, and stops the command if they are lost. NAME is NAMESPACE/LOCK, or LOCK in
-the namespace "default".
+	text := `Acquire a lock, run a command, and release the lock when the command exits. lockd renews the lock
+meanwhile, and stops the command if the lock is lost. NAME is NAMESPACE/LOCK, or just LOCK for a
+lock in the namespace "default". If you name several locks, the command gets all of them or none.
 
-The command gets lockd's addresses and credentials, and these variables. Commas separate values.
+For a job that is scheduled on several hosts, add --hold. Without it, the hosts wait for their turn,
+and each of them runs the job. With --hold 1h, the first host runs it, and for an hour the others
+skip it.
+
+Put pipes and redirections inside the command, as in sh -c './export > data.csv'. Otherwise your
+shell carries them out even if lockd run does not get the lock, and a host that skips the job
+empties the file.
+
+The command gets lockd's addresses and credentials in its environment, and these variables. If a
+variable has several values, commas separate them.
 
     LOCKD_LOCK           the full names of the locks
-    LOCKD_FENCING_TOKEN  their fencing tokens; also in LOCKD_TOKEN, unless that is an access token
-    LOCKD_LEASE          the lease, a secret; it is also in _LOCKD_OUTER_RUNS, for nested runs
-    LOCKD_SLOT           with --limit or --pool: a number from 0 for each permit; unset if this
-                         run has more than 64 permits
-    LOCKD_RESOURCE       with --any: the lock's name without the namespace; with --pool: the resource
+    LOCKD_FENCING_TOKEN  their fencing tokens, with which a database can refuse a former holder;
+                         also in LOCKD_TOKEN, unless that variable has an access token
+    LOCKD_LEASE          the lease: the secret that renews and releases the locks; it is also in
+                         _LOCKD_OUTER_RUNS, for a lockd run inside the command
+    LOCKD_SLOT           with --limit or --pool: the number of each permit, counted from 0; unset
+                         if this run has more than 64 permits
+    LOCKD_RESOURCE       with --any: the name of the lock that you got, without its namespace;
+                         with --pool: the resource that you got
 
-The lock's history shows a success only if the command exited with 0, was not told to stop, left
-nothing that had to be killed, and lost no lock.
+lockd records the result in the lock's history. It records a success only if the command exited with
+0, was not told to stop, left no process behind that had to be killed, and lost no lock.
 
-With --no-wait, --wait or --hold, a run is refused if it cannot get a lock that is held or closed.
-A closed lock has no holder, but is not available yet, as during the rest of an earlier --hold.
+By default, lockd run waits for the lock as long as it takes. With --no-wait, --wait or --hold, it
+gives up if the lock is held or closed, and the command does not start: the run is refused. A closed
+lock has no holder, but is not available yet, as during the rest of an earlier --hold.
 
-With --quiet, a refusal prints nothing. But lockd run says why, and exits with 1, if:
+With --quiet, a refused run prints nothing, so that cron sends no mail when another host does the
+job. But if the job may stay undone, lockd run says why, and exits with 1. That happens if:
 
-    - a run that failed keeps the lock closed, or its result cannot be read;
-    - a long lease or lockd jobs retire holds the lock;
-    - an exclusive holder has been silent for longer than its own TTL: it is dead or cut off, and
-      may still be working;
-    - with --hold, all holders of a semaphore are silent;
-    - with --hold, the holder has another mode, or is a pause (see lockd acquire --help);
-    - with --hold, the lock is still closed after the run of an earlier period;
-    - with --hold, one of the named locks is taken, but another is free or cannot be read. A host
-      that ran the job would have both. Take locks that other jobs use too in a nested lockd run.
+    - the last run has failed, or its result cannot be read, and the lock is still closed after it;
+    - somebody holds the lock with a long lease (a TTL above 24h), or lockd jobs retire holds it;
+    - an exclusive holder has not renewed the lock for longer than its own TTL. That holder is dead
+      or cut off, and may still be working.
 
-With --hold and --quiet, a refused run exits when the holder has renewed its lease, has ended, or
-has been silent for its TTL. It exits immediately with -n, or if that TTL is above a minute.
+If you use --hold and --quiet together, it also happens if:
+
+    - the lock is a semaphore, and all its holders have stopped renewing it;
+    - the holder has the lock in another mode, such as shared instead of exclusive;
+    - somebody has paused the job (see lockd acquire --help);
+    - the lock is still closed after the run of an earlier period, such as yesterday's;
+    - you name several locks, and one is taken while another is free or cannot be read. A host that
+      ran the job would have both. If other jobs use one of the locks too, acquire that lock with a
+      second lockd run inside the command.
+
+With --hold and --quiet, a refused run also checks that the holder is alive, so it may not exit
+immediately. It waits until the holder has renewed the lock, has finished, or has been silent for
+its TTL. It does not wait if you pass -n, or if the holder's TTL is above a minute.
 
 lockd run exits with the command's status, or with one of these:
 `

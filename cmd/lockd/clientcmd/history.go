@@ -20,19 +20,22 @@ import (
 	"lockd/internal/longlease"
 )
 
-const historyHelp = `Show who held a lock, and how their work ended, the newest first and in local time. NAME is
-NAMESPACE/LOCK, or LOCK in the namespace "default". The table begins with the current holders;
---output json has only the former ones.
+const historyHelp = `Show who held a lock and how their work ended, newest first and in local time. NAME is
+NAMESPACE/LOCK, or just LOCK for a lock in the namespace "default". The table begins with the
+current holders, whereas --output json has only the former ones. The column END can say:
 
-    probably dead      it has not renewed for a TTL, and only its minimum hold keeps the lock
+    probably dead      the holder has not renewed for a whole TTL; only its --hold keeps the lock
     succeeded, failed  the holder reported an exit status with its release, as lockd run does
-    released           it reported none
-    expired            no renewal arrived in time
-    taken away         by lockd take or lockd leases end; you see by whom if you may force the lock
-    no run             a freeze, which does not count as a run of a job, however it ended
+    released           the holder released the lock without reporting an exit status
+    expired            the holder did not renew the lock in time
+    taken away         somebody used lockd take or lockd leases end; you see who it was if you have
+                       the rule "force" for the lock
+    no run             the lock was held only to keep others out, as when a job is paused; this
+                       does not count as a run of the job, however it ended
 
-A lock keeps up to 32 entries, and the time of its last success. A plain release, which has no exit
-status, reason or lock-delay, is not recorded if it comes within a second of the grant.`
+A lock keeps up to 32 entries, and the time of its last success. If you miss an entry, the lock may
+have been held too briefly: a release within a second of the acquire is not recorded, unless it has
+an exit status, a reason or a lock delay.`
 
 const (
 	holdHeadings   = "STARTED HELD OWNER TOKEN END"

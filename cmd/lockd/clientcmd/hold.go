@@ -19,48 +19,63 @@ import (
 	"lockd/internal/supervisor"
 )
 
-const holdHelp = `Hold locks, all or none, for a program in any language. The program starts lockd hold as a child,
-with pipes for its input and output. lockd waits, renews the locks, and prints:
+const holdHelp = `Hold a lock for a program whose language has no lockd client. Your program starts lockd hold as a
+child process, with pipes for its input and output. lockd hold waits for the lock, and keeps
+renewing it. If you name several locks, you get all of them or none. Once it has them, it prints:
 
     held TOKENS MILLISECONDS NAMES
 
-The first line only ends the wait, and input before it is an error. Then there is one rule: before
-each step, write a newline and read the response, and start only a step that fits into its
-MILLISECONDS, counted from before you wrote. A paused program can still write late, so send the
-fencing token with each write. Any other response, or none, means that the program must stop.
+TOKENS are the fencing tokens, and NAMES are the locks, both separated by commas. Spaces, commas,
+"%", "+" and bytes outside ASCII in a name are percent-encoded.
 
-TOKENS and NAMES are separated by commas. Spaces, commas, "%", "+" and bytes outside ASCII in a name
-are percent-encoded. The last line has one of these words and a reason, and then the output closes:
+This first line only tells you that the wait is over. Writing anything before it is an error. From
+then on, do this before each step of your work:
 
-    released    0    the locks were held until the release
-    refused     75   others hold a lock; --held-exit changes this status
-    superseded  75   a later --latest or greater --rank has replaced the wait; likewise
+    1. Note the time, write a newline, and read the response.
+    2. If the response is another "held" line, start the step only if it will end within
+       MILLISECONDS of the time that you noted.
+    3. If you get any other response, or none, stop working.
+
+A program that is paused in the middle of a step can still write late, so send the fencing token
+with each write.
+
+When the work is done, write the line "lockd:release", and wait for lockd hold to exit. To record in
+the locks' history how the work ended, write "lockd:release STATUS" instead. 0 is a success, and
+anything but 0 to 255 counts as 255. Closing the input also releases the locks, or withdraws a wait,
+but only if no forked worker has a copy of the pipe.
+
+The last line of the output has one of these words and a reason, and then the output closes. The
+number is the exit status:
+
+    released      0  the locks were held until the release
+    refused      75  others hold a lock; --held-exit changes this status
+    superseded   75  a later --latest or a greater --rank has replaced this request in the queue;
+                     --held-exit changes this status too
     lost        124  a lock was or might be lost, or an operator ended the wait
     failed      125  any other error, also if the input ends during the wait
 
-A loss is printed immediately, and any remaining locks are kept until the release. A command line
-that cannot be parsed prints only to standard error. With --output json, each line is an object:
+If a lock is lost, "lost" is printed immediately, and your other locks are kept until you release
+them. If the command line cannot be parsed, the error goes only to standard error. With --output
+json, each line is an object:
 
     {"event":"held","tokens":[7],"remaining_ms":29300,"names":["a/b"],"slots":[],"resources":[]}
     {"event":"released","reason":"the input has ended"}
 
-To release the locks, write the line "lockd:release", and wait for the exit. "lockd:release STATUS"
-also records in their history how the work ended: 0 is a success, and anything but 0 to 255 counts
-as 255. Closing the input also releases the locks, or withdraws a wait, but only if no forked worker
-has a copy of the pipe.
+If your program exits without a release, one of its children may still be finishing a step. So the
+locks stay held until the last MILLISECONDS that were promised are over. If a child has inherited
+the pipe, as a daemon does, it can keep the locks by writing a newline at least once in each TTL.
 
-If the program exits without a release, the locks stay until the last promised time is over, because
-a child may be finishing the step. If a child has the pipe, they stay for as long as somebody asks
-once in each TTL, as a daemon must. The program is the parent process; on Linux, a wrapper that only
-passes the pipes on, such as sh -c, does not count. On other systems, start lockd hold without a shell.
+An exit without a release is recorded as a failure with the status 255, unless such a daemon keeps
+writing newlines and then releases the locks. So if you release by closing the input, wait for lockd
+hold to exit before your program does.
 
-Such an exit is recorded as a failure with the status 255, unless a daemon continues to ask and then
-releases the locks. So a program that releases by closing the input must wait for lockd hold to exit.
+lockd hold takes its parent process for your program. On Linux, it looks past a wrapper that only
+passes the pipes on, such as sh -c. On other systems, start lockd hold without a shell.
 
-Unlike lockd run, lockd hold stops no processes. It ignores signals while its input is a pipe or
-socket. At a terminal, Ctrl-C releases. It refuses any other input, such as /dev/null or a file.
-
-Each lock costs a process, which suits jobs and leaders, but not each request of a web server.`
+Unlike lockd run, lockd hold stops no processes. While its input is a pipe or socket, it ignores
+signals. At a terminal, Ctrl-C releases the locks. It refuses any other input, such as /dev/null or
+a file. Each lock costs a process, which suits jobs and leader elections, but not each request of a
+web server.`
 
 func newHoldCommand() *cobra.Command {
 	hold := cli.NewCommand("hold [flags] NAME [NAME...]", "hold a lock for a parent program",
@@ -82,7 +97,8 @@ func holdCommand(f *pflag.FlagSet) cli.RunFunc {
 	o := new(holdOptions)
 	o.bindFlags(f)
 	f.DurationVar(&o.minHold, "min-hold", 0,
-		"keep the lock for at least this `time` after the grant, even if it is released sooner. "+holdWaitHelp)
+		"for a job that several hosts start: keep the lock for at least this `time` after it was acquired, "+
+			"even if you release it sooner. "+holdWaitHelp)
 	bindOutputFlag(f, &o.output)
 	return o.run
 }

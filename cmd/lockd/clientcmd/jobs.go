@@ -17,19 +17,26 @@ import (
 	"lockd/internal/printable"
 )
 
-const jobsHelp = `List jobs, beginning with the monitored ones in trouble. A job is a lock that is monitored, or whose
-holder has reported an exit status, as lockd run does. It is monitored once a run with a limit such
-as --overdue-after 26h has ended, is overdue or is probably dead. Its state is the first that
-applies:
+const jobsHelp = `List jobs and how their last runs ended. Monitored jobs that are in trouble come first.
 
-    running    it has never reported a status, and its first run is not overdue yet
-    failed     the last run has failed, has expired or was taken away
-    overdue    it is monitored, and has no success within overdue_after, or that value is no time
+A lock is listed as a job if a holder has reported an exit status, as lockd run does, or if it is
+monitored. To monitor a job, run it with a limit such as --overdue-after 26h. Monitoring begins when
+that run has ended, has become overdue, or has probably died.
+
+A job has the first of these states that applies:
+
+    running    the job has never reported an exit status, and its first run is not overdue yet
+    failed     the last run has failed, its lease has expired, or its lock was taken away
+    overdue    the job is monitored, and has not succeeded within its limit (overdue_after);
+               a limit that is not a time, such as one without a unit, also shows as overdue
     succeeded  the last run has succeeded
 
-Later runs change the state only when they end. No state changes this command's exit status. Of
-the jobs that are not monitored, the table has 20: failed ones first, and then the most recent.
---output json has all. For a namespace called retire or help, add a slash.`
+While a later run is in progress, the job keeps the state of the run before it. A failed or overdue
+job does not change this command's exit status.
+
+The table shows only 20 of the jobs that are not monitored: failed ones first, and then the most
+recent. To see all, use --output json. To list a namespace that is called retire or help, add a
+slash, as in retire/.`
 
 var errNoJobList = errors.New("the cluster is too old to list or monitor jobs; upgrade all its nodes")
 

@@ -15,15 +15,19 @@ import (
 	"lockd/internal/scheduled"
 )
 
-const retireHelp = `Stop monitoring a job, which clears its alerts. Its history stays, and no success is recorded.
+const retireHelp = `Stop monitoring a job that you no longer run, so that its alerts clear. Its history stays, and no
+success is recorded.
 
-Remove the job from its schedule first, or overdue_after from the job: the next run with that
-metadata is monitored again. This command holds the job's lock for a moment, with
-overdue_after=never, so a run that starts just then is refused. lockd run and the libraries'
-job calls report that. To retire a job that stays scheduled, let it send overdue_after=never.
+First remove the job from its schedule, or remove --overdue-after (the metadata overdue_after) from
+the job. Otherwise its next run turns the monitoring on again.
 
-The exit status is 0 if the job is not monitored afterwards, 75 if its lock is held or closed, and 1
-if there is no such job or the retirement cannot be confirmed.`
+This command holds the job's lock for a moment, with the metadata overdue_after=never. A run that
+starts just then is refused, which lockd run and the libraries' job calls report. So if the job
+stays scheduled, do not use this command, but give the job itself --overdue-after never.
+
+The exit status is 0 if the job is not monitored afterwards. It is 75 if the job's lock is held, or
+not available yet, as during the --hold of the last run. It is 1 if there is no such job, or if
+lockd cannot confirm that the monitoring has stopped.`
 
 const (
 	// retireTTL bounds for how long runs are kept out if the command is killed.

@@ -25,20 +25,28 @@ import (
 	"lockd/internal/longlease"
 )
 
-const leasesHelp = `List leases with the locks that they hold, or show one lease with all its locks and waits. ID is
-from the column LEASE of this list, or of lockd status NAME.`
+const leasesHelp = `List leases with the locks that they hold. Every lock is held under a lease, which expires unless
+its client keeps renewing it.
 
-const endLeaseHelp = `End a lease: it loses all its locks, and its waiting requests are refused. Other clients can acquire
-the locks once the former holder must have stopped, which is after its TTL (an hour for a long
-lease), or immediately with --now.
+To see all that one lease holds and waits for, give its ID. You find the ID in the column LEASE of
+this list, or of lockd status NAME.`
 
-With --host instead of ID, list all leases of a host, ask for confirmation, and end exactly those.
-NAME is the host's whole name as the owners have it: host-3 selects neither host-38 nor
-host-3.example.com. Without a terminal, nothing is ended unless --yes is given. The status is 0 if no
-listed lease remains, and it is safe to repeat the command. With --output json, each lease has an
-"outcome": ended, gone (it had already ended), refused, unknown or not_tried.
+const endLeaseHelp = `End a lease, for example because its client hangs or has died. The lease loses all its locks, and
+its waiting requests are refused. The former holder needs time to notice that and stop, so other
+clients get the locks only after its TTL, or after an hour for a long lease (a TTL above 24h). If
+you know that the holder has stopped, add --now to free the locks immediately.
 
---host keeps long leases, which are meant to outlast their host, and names them. End them by ID.`
+If a whole host has died, give --host instead of an ID. The command lists the host's leases, asks
+for confirmation, and ends exactly those. Without a terminal, it ends nothing unless you pass --yes.
+Write the host's whole name, as the column OWNER has it: host-3 selects neither host-38 nor
+host-3.example.com.
+
+--host does not end long leases, because they are meant to outlast their host. It names them, so
+that you can end them by ID.
+
+With --host, the exit status is 0 if none of the listed leases remains. It is safe to repeat the
+command. With --output json, each lease has an "outcome": ended, gone (it had already ended),
+refused, unknown or not_tried.`
 
 // leasesCall is a call of lockd leases.
 type leasesCall struct {

@@ -49,10 +49,11 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 	c := new(call)
 	c.bindFlags(f)
 	printLease := f.Bool("print-lease", false,
-		"print the lease instead of its TTL; the lease changes when the cluster's lease key is rotated")
+		"print the lease instead of its TTL; use it to pick up the new lease after lockd access "+
+			"rotate-lease-key")
 	ttl := f.Duration("ttl", 0,
-		"change the TTL to this `time`; a shorter one does not end the lease before its current end, "+
-			"and none turns an ordinary lease into a long one or back")
+		"change the TTL to this `time`. If you shorten it, the lease still lasts until its current end. You "+
+			"cannot turn an ordinary lease into a long one (above 24h), or a long lease into an ordinary one")
 	cli.RefuseZero(f, "ttl", "leave the flag out to keep the TTL")
 	return c.withLease(func(ctx context.Context, secret string) error {
 		if *ttl != 0 && (*ttl < time.Second || *ttl > api.MaxLongTTL) {

@@ -47,29 +47,36 @@ type lockOptions struct {
 func (o *lockOptions) bindFlags(f *pflag.FlagSet) {
 	f.BoolVarP(&o.noWait, "no-wait", "n", false, "fail immediately if the lock is held")
 	f.VarP(&o.maxWait, "wait", "w",
-		"maximum `time` to wait for the lock, such as 10m, or in seconds; if the cluster is down, giving up can "+
-			"take about 15s longer; 0: do not wait; default: no limit")
+		"give up after waiting this `time` for the lock, such as 10m, or a number of seconds. If the "+
+			"cluster is down, giving up can take about 15s longer; 0: do not wait; default: no limit")
 	f.BoolVarP(&o.shared, "shared", "s", false, "hold the lock in shared mode, together with other --shared holders")
 	f.BoolVar(&o.anyOne, "any", false,
-		"acquire any free one of the named locks, which are in one namespace, instead of all")
+		"acquire only one of the named locks, whichever is free; they must be in the same namespace")
 	f.IntVar(&o.limit, "limit", 0,
-		"use the lock as a semaphore with this `number` of permits; the most recent limit applies")
+		"let this `number` of holders in at a time: the lock is a semaphore with that many permits. If "+
+			"hosts give different limits, the most recent one applies")
 	f.IntVar(&o.permits, "permits", 1, "`number` of permits to acquire, with --limit or --pool")
 	f.Var(&o.pool, "pool",
-		"acquire any free one of these comma-separated `resources`; all hosts name the same list")
+		"acquire whichever of these `resources` is free, such as 8001,8002; all hosts must give the same "+
+			"list")
 	f.BoolVar(&o.latest, "latest", false,
-		"take the place of an earlier --latest that still waits for the lock, which exits with its --held-exit")
+		"if an earlier request with --latest still waits for the lock, take its place in the queue; the "+
+			"earlier command exits with its --held-exit status")
 	f.Var(&o.rank, "rank",
-		"like --latest, but the greatest `number` of the last 24 hours wins; a superseded lockd run exits with 0")
+		"like --latest, but the request with the greatest `number` of the last 24 hours wins, whichever "+
+			"arrives last. Use the number of the CI run. A lockd run that loses exits with 0")
 	f.DurationVar(&o.ttl, "ttl", client.DefaultTTL,
-		"lease TTL: the `time` after which the lock is released unless it is renewed; at most "+o.maxTTLText())
+		"`time` to live (TTL): the lock is released if it is not renewed for this long, as when its holder "+
+			"has died; at most "+o.maxTTLText())
 	f.StringVar(&o.owner, "owner", "",
 		"`text` that identifies the holder to others (default the user and the host, and the command of lockd "+
 			"run)")
 	f.Var(metadataFlag{&o.metadata, &o.linksBeforeCommas}, "meta",
-		"`key=value` metadata to show with the lock; can be repeated; overdue_after=26h monitors a job: see lockd jobs")
+		"`key=value` metadata to show with the lock; can be repeated. The key overdue_after, as in "+
+			"overdue_after=26h, makes lockd monitor the job: see lockd jobs --help")
 	f.IntVarP(&o.heldExit, "held-exit", "E", exitHeld,
-		"exit `status` if the lock is held, or a later --latest takes over; 0 also suppresses the message")
+		"exit with this `status` if the lock is held, or if a later --latest replaces this request; 0 also "+
+			"suppresses the message")
 	cli.RefuseZero(f, "limit", "nobody could get a permit; leave the flag out for an exclusive lock")
 	cli.RefuseZero(f, "ttl", "a lease lasts from 1s to "+o.maxTTLText())
 	cmdline.RecordUses(f, "any", "shared", "limit", "permits", "pool", "ttl", "wait", "owner", "rank")

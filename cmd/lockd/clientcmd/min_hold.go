@@ -13,8 +13,8 @@ const (
 	// maxHold is the greatest TTL of a lease.
 	maxHold = 24 * time.Hour
 
-	holdWaitHelp = "Do not wait for a lock that is taken. If the cluster is down, retry the acquire or the release " +
-		"for half this time (10s to 5m), unless -n is given"
+	holdWaitHelp = "With this flag, lockd does not wait for a lock that is taken. If the cluster is down, it " +
+		"retries the acquire or the release for half this time (at least 10s, at most 5m), unless you pass -n"
 )
 
 // checkMinHold checks the flag for client.Client.Hold, and completes the options.

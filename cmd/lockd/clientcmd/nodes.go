@@ -64,7 +64,7 @@ func (o *nodeOptions) bindFlags(f *pflag.FlagSet) {
 		"REST `addresses` of nodes, tried in order (LOCKD_ADDR)")
 	f.Lookup("addr").DefValue = "[" + defaultAddr + "]" // LOCKD_ADDR may have a password
 	f.StringVar(&o.clusterID, "cluster-id", os.Getenv(clusterVariable),
-		"skip the nodes of clusters with another `id` (LOCKD_CLUSTER_ID); lockd cluster status shows it")
+		"use only nodes of the cluster with this `id` (LOCKD_CLUSTER_ID), which lockd cluster status shows")
 	f.Lookup("cluster-id").DefValue = "" // the variable may have a misplaced secret
 	f.StringVar(&o.credentials.CACertFile, "cacert", standard.CACertFile,
 		"CA `file` for verifying the nodes' certificates (LOCKD_CACERT); default: the system's CAs")
@@ -75,7 +75,8 @@ func (o *nodeOptions) bindFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.credentials.AccessTokenFile, "token-file", standard.AccessTokenFile,
 		"`file` with an access token (LOCKD_TOKEN_FILE); or set LOCKD_TOKEN to the token itself")
 	f.BoolVar(&o.ignoreLeaderHints, "ignore-leader-hints", client.New().IgnoreLeaderHints,
-		"connect only to --addr, never to addresses that nodes advertise (LOCKD_IGNORE_LEADER_HINTS)")
+		"connect only to --addr, and never directly to a Raft leader at the address that it advertises "+
+			"(LOCKD_IGNORE_LEADER_HINTS)")
 }
 
 // newClient returns a client for the nodes. It reports once if the access token ends soon. Errors in the

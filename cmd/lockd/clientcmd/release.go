@@ -27,10 +27,12 @@ const maxLockDelay = 24 * time.Hour
 func releaseCommand(f *pflag.FlagSet) cli.RunFunc {
 	c := new(call)
 	c.bindFlags(f)
-	delay := f.Duration("lock-delay", 0, "keep the locks closed to others for this `time` after the release, up to 24h")
+	delay := f.Duration("lock-delay", 0,
+		"after the release, give the locks to nobody else for this `time`, up to 24h")
 	var status statusText
 	f.Var(&status, "exit-status",
-		"record this `status` of the work in the locks' history; 0: a success; anything but 0 to 255 counts as 255")
+		"record this exit `status` of the work in the locks' history; 0: a success; anything but 0 to 255 "+
+			"counts as 255")
 	return c.withLease(func(ctx context.Context, secret string) error {
 		if *delay < 0 || *delay > maxLockDelay {
 			return cli.Usagef("--lock-delay %v is not from 0 to %v", *delay, maxLockDelay)

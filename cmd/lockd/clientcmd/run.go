@@ -41,21 +41,25 @@ func runCommand(f *pflag.FlagSet) cli.RunFunc {
 	o := new(runOptions)
 	o.lockOptions.bindFlags(f)
 	f.DurationVar(&o.grace, "grace", 5*time.Second,
-		"`time` between SIGTERM and SIGKILL, and for processes that the command leaves behind to finish before "+
-			"SIGTERM; the default is capped at a quarter of --ttl")
+		"`time` that the command gets between SIGTERM and SIGKILL when it has to be stopped. Processes that "+
+			"it leaves behind also get this long to finish before SIGTERM. The default is capped at a quarter "+
+			"of --ttl")
 	f.DurationVar(&o.hold, "hold", 0,
-		"keep the lock for at least this `time` after the start, even if the command exits sooner. "+holdWaitHelp+
+		"for a job that several hosts start: keep the lock for at least this `time` after the start, even "+
+			"if the command exits sooner, so that the other hosts skip the job. "+holdWaitHelp+
 			". Also spelled --min-hold")
 	f.BoolVar(&o.retryable, "retryable", false,
-		"give up the rest of --hold if the command exits with an error by itself, so that any host may repeat it")
+		"if the command fails by itself, free the lock without waiting for the end of --hold, so that any "+
+			"host may run the job again")
 	f.BoolVarP(&o.isQuiet, "quiet", "q", false,
-		"print nothing if another run has the lock or has succeeded; exit with 1 if a refusal would hide a failure")
+		"print nothing if another run has the lock or has succeeded; but if the job may stay undone, say "+
+			"why and exit with 1")
 	f.Var(&o.maxTime, "max-time",
-		"stop the command after this `time`, such as 2h, or in seconds; the wait for the lock does not count; "+
-			"default: no limit")
+		"stop the command if it runs longer than this `time`, such as 2h, or a number of seconds; the wait "+
+			"for the lock does not count; default: no limit")
 	f.StringVar(&o.overdueAfter, "overdue-after", "",
-		"monitor the job: report it if it fails, or has no success for this `time`, such as 26h or 8d; "+
-			"never: stop monitoring it; see lockd jobs")
+		"monitor the job: lockd jobs and the alerts report it if it fails, or has not succeeded for this "+
+			"`time`, such as 26h or 8d. To stop monitoring it, give \"never\"")
 	cli.RefuseZero(f, "max-time", "the command could not run; leave the flag out for no limit")
 	o.bindFlockFlags(f)
 	cmdline.RecordUses(f, "exclusive", "hold", "command")

@@ -24,9 +24,9 @@ const (
 
 // runExitStatuses are the rows of the table of exit statuses in the help of lockd run.
 var runExitStatuses = [][]string{
-	{"0", "with --rank: another run with a rank has superseded this one, and the command did not start"},
+	{"0", "with --rank: a run with an equal or greater rank replaced this one, which did not start"},
 	{strconv.Itoa(exitAfterFailure), "with --quiet: one of the cases above, or the command itself exited with 75"},
-	{strconv.Itoa(exitHeld), "the lock is held or closed, or --latest was superseded; --held-exit changes this status"},
+	{strconv.Itoa(exitHeld), "the lock is held or closed, or a later --latest replaced this run; see --held-exit"},
 	{strconv.Itoa(supervisor.StatusTimedOut), "the command was stopped after --max-time"},
 	{strconv.Itoa(supervisor.StatusExpired),
 		"the lock was or might be lost, and the command was stopped; or an operator ended the wait"},

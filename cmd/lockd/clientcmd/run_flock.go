@@ -37,9 +37,10 @@ const (
 func (o *runOptions) bindFlockFlags(f *pflag.FlagSet) {
 	f.BoolVarP(&o.exclusive, "exclusive", "x", false, "hold the lock alone, which is the default")
 	f.BoolVarP(&o.close, "close", "o", false,
-		"if the command exits by itself, release the lock and leave its other processes running, such as a daemon")
+		"for a command that starts a daemon: if the command exits by itself, release the lock, and leave "+
+			"its other processes running instead of stopping them")
 	f.StringVarP(&o.script, "command", "c", "",
-		"run this `text` with $SHELL -c under one lock, instead of a command after --")
+		"run this `text` with $SHELL -c, instead of a command after --; works with only one lock")
 	f.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		return pflag.NormalizedName(cmp.Or(runFlagAliases[name], name))
 	})
