@@ -16,9 +16,10 @@ import (
 const jobNames = `(jobs/nightly|reports/daily|cron/billing)\b`
 
 var (
-	// jobAcquire matches the rest of a line that acquires a job's lock with a command or a library.
-	jobAcquire = regexp.MustCompile(`(lockd\W+(run|hold|acquire)\b|with-lock |\.(lock|mutex|request|acquire|lead)\(|` +
-		`\.(Try)?Lock(With)?\()[^\x60\n]*` + jobNames + `[^\x60\n]*`)
+	// jobAcquire matches the rest of a line that acquires a job's lock with a command or a library. After
+	// "lockd run:" comes a message, not a command.
+	jobAcquire = regexp.MustCompile(`(lockd\W+(run|hold|acquire)[^:\w\x60\n]|with-lock |` +
+		`\.(lock|mutex|request|acquire|lead)\(|\.(Try)?Lock(With)?\()[^\x60\n]*` + jobNames + `[^\x60\n]*`)
 	holdOption = regexp.MustCompile(`--(min-)?hold\b|\bhold=|\bholdMs:|\bHold:`)
 	jobURL     = regexp.MustCompile(`(?i)locks/nightly\b|"lock": ?"nightly"`)
 	// commentedAcquire matches a request in the comment of a configuration file.
@@ -53,6 +54,7 @@ func TestAcquiresWithoutHold(t *testing.T) {
 		"<code>lockd run jobs/nightly -- report</code>":            1,
 		"lockd run --hold 1h jobs/nightly -- true":                 0,
 		"`lockd run` and `lockd history jobs/nightly`":             0,
+		"lockd run: jobs/nightly opens at 04:00":                   0,
 		`client.lock("reports/daily", hold=3600)`:                  0,
 	} {
 		if got := acquiresWithoutHold(text); len(got) != want {
