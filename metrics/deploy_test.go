@@ -154,7 +154,7 @@ func TestReplacingThePeriodChangesTheAlertsText(t *testing.T) {
 }
 
 func TestManualQuotesAnExampleAlert(t *testing.T) {
-	blocks := manual.Blocks(t, "docs/monitoring.md", "Named locks")
+	blocks := manual.Blocks(t, "docs/metrics.md", "Named locks")
 	var quoted []alertRule
 	if err := yaml.Unmarshal([]byte(blocks[1].Text()+"\n"), &quoted); err != nil {
 		t.Fatal(err)

@@ -62,7 +62,15 @@ func TestPodsOfKubernetes(t *testing.T) {
 		createCA: b[0].Text(), issueCertificates: b[1].Text(), apply: b[2].Text(), createTokens: b[3].Text(),
 		monitor: b[4].Text(), replaceVolume: b[5].Text(), shrink: b[6].Text(), restore: b[7].Text(),
 		upgradeBesideBrokenPod: b[8].Text(),
-		awaitTolerance:         manual.Blocks(t, "docs/upgrade.md", "Rolling upgrade")[0].Text(),
+	}
+	// Only the loop applies to pods. test/packaging runs the other steps of an upgrade.
+	for _, step := range manual.Parse("docs/upgrade.md", manual.Read(t, "docs/upgrade.md")) {
+		if strings.HasPrefix(step.Text(), "until ") {
+			k.awaitTolerance = step.Text()
+		}
+	}
+	if k.awaitTolerance == "" {
+		t.Fatal("docs/upgrade.md has no loop that waits for a node")
 	}
 	buildLockdImage(t)
 	t.Parallel()

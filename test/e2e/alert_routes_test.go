@@ -53,15 +53,16 @@ func TestAlertsOfTheOperatorAreRouted(t *testing.T) {
 	delay := regexp.MustCompile(`(alert: Lockd(?:NoMajority|NodeDown)\n.*\n *for:) \w+`)
 	decodeYAML(t, delay.ReplaceAllString(rules, "$1 0s"), &rule)
 	writeYAML(t, filepath.Join(dir, "rules.yml"), rule.Spec)
+	var ofManual struct{ Alerting any }
+	alerting := manual.Blocks(t, "docs/monitoring.md", "Route the alerts")[0].Text()
+	decodeYAML(t, strings.Replace(alerting, "localhost:9093", startAlertmanager(t, webhook.URL), 1), &ofManual)
 	writeYAML(t, filepath.Join(dir, "prometheus.yml"), m{
 		"global": m{
 			"scrape_interval": "1s", "evaluation_interval": "1s", "external_labels": m{"cluster": "production"},
 		},
 		"rule_files":     []string{"rules.yml"},
 		"scrape_configs": []m{scrapeConfigOfPodMonitor(t, "blue"), scrapeConfigOfPodMonitor(t, "green")},
-		"alerting": m{"alertmanagers": []m{
-			{"static_configs": []m{{"targets": []string{startAlertmanager(t, webhook.URL)}}}},
-		}},
+		"alerting":       ofManual.Alerting,
 	})
 	p := runPrometheus(t, dir)
 
@@ -140,14 +141,14 @@ func scrapeConfigOfPodMonitor(t *testing.T, namespace string) m {
 	}
 }
 
-// startAlertmanager starts Alertmanager with the manual's route, and returns its address. All receivers call a webhook.
+// startAlertmanager starts Alertmanager with the manual's receivers and route, and returns its address. All receivers
+// call one webhook.
 func startAlertmanager(t *testing.T, webhook string) (addr string) {
-	var routes any
-	decodeYAML(t, manual.Blocks(t, "docs/monitoring.md", "Route the alerts")[0].Text(), &routes)
-	var receivers []m
-	for _, name := range []string{"others", "pager", "tickets"} {
-		receivers = append(receivers, m{"name": name, "webhook_configs": []m{{"url": webhook}}})
-	}
+	blocks := manual.Blocks(t, "docs/monitoring.md", "Route the alerts")
+	var receivers, routes []any
+	decodeYAML(t, regexp.MustCompile(`https://\w+\.example\.com`).ReplaceAllString(blocks[1].Text(), webhook), &receivers)
+	decodeYAML(t, blocks[2].Text(), &routes)
+	receivers = append(receivers, m{"name": "others", "webhook_configs": []m{{"url": webhook}}})
 	dir, addr := t.TempDir(), proc.FreeAddress(t)
 	config := filepath.Join(dir, "alertmanager.yml")
 	writeYAML(t, config, m{

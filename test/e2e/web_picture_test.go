@@ -13,15 +13,18 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"sync"
 	"testing"
 
+	"lockd/internal/testing/proc"
 	"lockd/test/internal/browser"
 )
 
-// This makes the picture of the README, and logs the table above it:
+// These commands make the pictures of the README and of docs/web-pages.md. The first also logs the jobs as a table.
 //
 //	go test -v -tags browser ./test/e2e -run TestPictureOfJobs -picture "$PWD/docs/web-page.png"
-var picturePath = flag.String("picture", "", "write a screenshot of the jobs page to this file")
+//	go test -tags browser ./test/e2e -run TestPictureOfALock -picture "$PWD/docs/lock-page.png"
+var picturePath = flag.String("picture", "", "write the screenshot of the one selected test to this file")
 
 func TestPictureOfJobs(t *testing.T) {
 	t.Parallel()
@@ -33,14 +36,47 @@ func TestPictureOfJobs(t *testing.T) {
 		tab.AwaitText(text)
 	}
 	if *picturePath != "" {
-		bottom := tab.Eval("document.querySelector('.jobs').getBoundingClientRect().bottom.toFixed()")
-		height, err := strconv.Atoi(bottom)
-		if err != nil {
-			t.Fatal(err)
-		}
-		writePicture(t, tab.Screenshot(), height+8)
+		writePicture(t, tab.Screenshot(), bottomOf(t, tab, ".jobs")+8)
 		t.Log("lockd jobs\n" + lockd(t, "jobs", "--addr", url))
 	}
+}
+
+func TestPictureOfALock(t *testing.T) {
+	t.Parallel()
+	n := proc.StartCluster(t, proc.Options{NodeCount: 1}).Nodes[0]
+	path := acquirePath("deploy", "production")
+	proc.PostJSON(n.URL, path, m{
+		"ttl": "10m", "owner": "ci@runner-1",
+		"metadata": m{"contact": "payments on call", "job": "https://ci.example.com/4711"},
+	}).RequireStatus(t, 200)
+	var waits sync.WaitGroup
+	t.Cleanup(func() {
+		n.Kill()
+		waits.Wait()
+	})
+	tab := browser.OpenTab(t)
+	tab.SetScreen(1080, 1000, "light")
+	tab.Open(n.URL + "/ui/locks/deploy/production")
+	for _, owner := range []string{"ci@runner-2", "alice@laptop"} {
+		waits.Go(func() { proc.PostJSON(n.URL, path, m{"ttl": "10m", "owner": owner, "wait": "5m"}) })
+		tab.AwaitText(owner) // so that they queue in this order
+	}
+	for _, text := range []string{"Held by ci@runner-1", "payments on call", "2 requests wait"} {
+		tab.AwaitText(text)
+	}
+	if *picturePath != "" {
+		writePicture(t, tab.Screenshot(), bottomOf(t, tab, "table.compact")+8)
+	}
+}
+
+// bottomOf returns the distance in pixels from the top of the page to the lower edge of an element.
+func bottomOf(t *testing.T, tab *browser.Tab, selector string) int {
+	t.Helper()
+	bottom, err := strconv.Atoi(tab.Eval("document.querySelector('" + selector + "').getBoundingClientRect().bottom.toFixed()"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return bottom
 }
 
 // writePicture writes the top of a screenshot. It keeps the 256 most frequent colors, which more than halves the size.

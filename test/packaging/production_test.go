@@ -20,11 +20,41 @@ import (
 var invitationText = regexp.MustCompile(`lockdj_\S+`)
 
 // enter runs a block in root's home directory, and returns its output. replacements are pairs of the page's text and
-// what the page tells the reader to put in its place.
+// what the page tells the reader to put in its place. The commands of a console block must print what it shows.
 func (c *container) enter(b *manual.Block, replacements ...string) string {
 	c.t.Helper()
 	text := strings.NewReplacer(replacements...).Replace(b.Text())
-	return c.run("timeout", "120", "bash", "-ec", "cd; "+strings.ReplaceAll(text, "amd64", c.architecture))
+	var shown string
+	if b.Language == "console" {
+		steps := manual.ConsoleSteps(text)
+		text = ""
+		for _, step := range steps {
+			text += step.Command
+			shown += step.Output
+		}
+	}
+	output := c.run("timeout", "120", "bash", "-ec", "cd; "+strings.ReplaceAll(text, "amd64", c.architecture))
+	if b.Language == "console" {
+		for _, difference := range manual.Differences(shown, output) {
+			c.t.Errorf("%s:%d: %s", b.Page, b.Line, difference)
+		}
+	}
+	return output
+}
+
+var versionText = regexp.MustCompile(`\bv\d+\.\d+\.\d+\b`)
+
+// requireExcerpt checks that an output has consecutive lines like those of a text block, whatever lockd's version is.
+func requireExcerpt(t *testing.T, b *manual.Block, output string) {
+	t.Helper()
+	shown := versionText.ReplaceAllString(strings.TrimSpace(b.Text()), "…")
+	lines, count := strings.Split(output, "\n"), strings.Count(shown, "\n")+1
+	for first := 0; first+count <= len(lines); first++ {
+		if manual.Differences(shown, strings.Join(lines[first:first+count], "\n")) == nil {
+			return
+		}
+	}
+	t.Errorf("%s:%d shows\n%s\nbut the output is\n%s", b.Page, b.Line, shown, output)
 }
 
 // copyTo copies a directory in root's home directory to a directory of another container.
@@ -84,7 +114,7 @@ type site struct {
 	firstNode *manual.Block
 }
 
-// A reader follows docs/getting-started.md from top to bottom, and then operates and restores that cluster.
+// A reader follows docs/getting-started.md from top to bottom, and then upgrades, operates and restores that cluster.
 func TestFromGettingStartedToRecovery(t *testing.T) {
 	t.Parallel()
 	machines := bootNetwork(t, 5)
@@ -100,7 +130,9 @@ func TestFromGettingStartedToRecovery(t *testing.T) {
 	s.startCluster(t)
 	s.n1.run("lockd", "acquire", "--ttl", "1h", longLock)
 	s.scheduleJob(t)
+	s.openWebPages(t)
 	s.monitorAndBackUp(t)
+	s.upgrade(t)
 	s.growAndShrink(t)
 	s.replaceNodes(t)
 	s.n2.requireLockIsHeld()
@@ -111,13 +143,19 @@ func (s *site) startCluster(t *testing.T) {
 	s.firstNode = manual.Blocks(t, "docs/getting-started.md", "2. Start the first node")[0]
 	s.n1.enter(s.firstNode)
 	b := manual.Blocks(t, "docs/getting-started.md", "3. Add the other nodes")
-	invite, join, status := b[0], b[1], b[2]
-	invitation := invitationText.FindString(s.n1.enter(invite))
+	invite, shownInvitation, join, status, shownStatus, recoverToken := b[0], b[1], b[2], b[3], b[4], b[5]
+	output := s.n1.enter(invite)
+	requireExcerpt(t, shownInvitation, output)
+	invitation := invitationText.FindString(output)
 	s.n2.enter(join, "lockdj_…", invitation)
 	s.n3.enter(join, "lockdj_…", invitation, "n2", "n3", "10.0.0.2", "10.0.0.3")
 	proc.Eventually(t, patience, "the cluster tolerates a failure", func() bool {
-		return strings.Contains(s.n1.enter(status), "tolerates the failure of 1 node")
+		output = s.n1.enter(status)
+		return strings.Contains(output, "tolerates the failure of 1 node")
 	})
+	requireExcerpt(t, shownStatus, output)
+	s.n2.enter(recoverToken)
+	s.n3.enter(recoverToken)
 
 	// The used invitation in the file does not keep a node from restarting.
 	s.n2.run("systemctl", "restart", "lockd")
@@ -146,6 +184,44 @@ func (s *site) scheduleJob(t *testing.T) {
 		t.Errorf("the first host did not run the job: %q", output)
 	}
 	s.requireJobIsSkipped(t)
+	s.n3.enter(manual.Blocks(t, "docs/getting-started.md", "6. See how the job went")[0])
+}
+
+// openWebPages requests the page of the jobs from another machine, with the certificate and the access token that the
+// reader gives to a browser.
+func (s *site) openWebPages(t *testing.T) {
+	output := strings.Fields(s.n2.enter(manual.Blocks(t, "docs/web-pages.md", "Open the pages of a secured cluster")[0]))
+	get := func(options ...string) string {
+		return runOutside(t, "nsenter", append([]string{
+			"--target", s.host1.firstProcess, "--net", "curl", "--silent", "--show-error", "--user-agent", "Mozilla/5.0",
+			"--cacert", s.n2.root + "/root/lockd-ca.pem", "https://10.0.0.1:8080/ui/jobs",
+		}, options...)...)
+	}
+	if page := get(); !strings.Contains(page, "Who are you?") {
+		t.Errorf("without an access token, the page does not ask for one:\n%s", page)
+	}
+	if page := get("--fail", "--oauth2-bearer", output[len(output)-1]); !strings.Contains(page, "./locks/jobs/nightly") {
+		t.Errorf("the page does not show the job:\n%s", page)
+	}
+}
+
+// upgrade takes each node through docs/upgrade.md, with no other credentials than those of docs/getting-started.md. The
+// new package is the same release, which restarts the node just as a newer one does.
+func (s *site) upgrade(t *testing.T) {
+	b := manual.Blocks(t, "docs/upgrade.md", "Rolling upgrade")
+	check, install, await, shown := b[0], b[1], b[2], b[3]
+	for _, node := range []*container{s.n1, s.n2, s.n3} {
+		node.run("sh", "-ec", "mkdir ~/new; cp /src/dist/*.deb ~/new")
+		process := node.run("systemctl", "show", "--property=MainPID", "lockd")
+		node.enter(check)
+		node.enter(install)
+		requireExcerpt(t, shown, node.enter(await))
+		if node.run("systemctl", "show", "--property=MainPID", "lockd") == process {
+			t.Error("the node was not restarted")
+		}
+		node.requireLockIsHeld()
+		s.requireJobIsSkipped(t)
+	}
 }
 
 // requireJobIsSkipped checks that the job host reaches the cluster, and that the first run still keeps the job out.
@@ -227,14 +303,13 @@ func requireRunbook(t *testing.T, get func(address string) string) {
 }
 
 func (s *site) growAndShrink(t *testing.T) {
-	status := manual.Blocks(t, "docs/operations.md", "Run a command")[0]
-	s.n2.enter(status)
 	b := manual.Blocks(t, "docs/operations.md", "Grow and shrink")
-	invite, join, groups, remove := b[0], b[1], b[2], b[3]
+	invite, join, remove := b[0], b[1], b[2]
 	n4 := s.host1
 	n4.enter(join, "lockdj_…", invitationText.FindString(s.n2.enter(invite)))
 	s.n2.awaitMembers("n1", "n2", "n3", "n4")
-	s.n2.enter(groups)
+	n4.run("lockd", "access", "recover")
+	s.n2.enter(manual.Blocks(t, "docs/operations.md", "Add groups")[0])
 	s.n2.enter(remove)
 	s.n2.awaitMembers("n1", "n2", "n3")
 	proc.Eventually(t, patience, "the removed node has stopped, and systemd leaves it so", func() bool {
@@ -259,9 +334,15 @@ func (s *site) replaceNodes(t *testing.T) {
 	add = slices.DeleteFunc(add, func(b *manual.Block) bool { return !b.IsUnder("Add a node") })
 	invite, join := add[0], add[1]
 	b := manual.Blocks(t, "docs/operations.md", "Replace a node")
+	status := manual.Blocks(t, "docs/operations.md", "Run a command")
 
 	s.n1.crash()
 	s.requireJobIsSkipped(t)
+	proc.Eventually(t, patience, "n2 has noticed that n1 is down", func() bool {
+		output := s.n2.run("lockd", "cluster", "status")
+		return strings.Contains(output, "TOLERATES NO FURTHER FAILURE") && strings.Contains(output, "SILENT: n1")
+	})
+	requireExcerpt(t, status[1], s.n2.enter(status[0]))
 	s.host1.enter(join, "lockdj_…", invitationText.FindString(s.n2.enter(invite)))
 	s.n2.awaitMembers("n1", "n2", "n3", "n4")
 	if output := s.n2.enter(b[0]); !strings.Contains(output, "tolerates the failure of 1 node") {
@@ -289,8 +370,9 @@ func (s *site) restore(t *testing.T) {
 	s.host1.run("sh", "-c", "mv ~/lockd-backup/*.zip ~/lockd.zip")
 	s.host1.copyTo(s.n1, "lockd.zip", "/root")
 	var restores int
-	for _, b := range manual.Parse("docs/recovery.md", manual.Read(t, "docs/recovery.md")) {
-		if !strings.Contains(b.Text(), "lockd restore") {
+	blocks := manual.Blocks(t, "docs/backups.md", "Restore a backup")
+	for _, b := range append(blocks, manual.Parse("docs/recovery.md", manual.Read(t, "docs/recovery.md"))...) {
+		if !b.IsShell() || !strings.Contains(b.Text(), "lockd restore") {
 			continue
 		}
 		restores++
@@ -300,6 +382,6 @@ func (s *site) restore(t *testing.T) {
 		s.n1.requireLockIsHeld()
 	}
 	if restores != 2 {
-		t.Errorf("the page has %d restores, want one from a backup and one from a directory", restores)
+		t.Errorf("the pages have %d restores, want one from a backup and one from a directory", restores)
 	}
 }
