@@ -118,16 +118,3 @@ func Root(t testing.TB) string {
 	t.Fatal("the working directory is not in the repository")
 	return ""
 }
-
-// LibraryExamples returns the blocks of the page about the clients, with those for a job in a program among them. In
-// this order, the blocks of one language form a program.
-func LibraryExamples(t testing.TB) []*Block {
-	t.Helper()
-	const page = "docs/clients.md"
-	blocks := Parse(page, Read(t, page))
-	leader := slices.IndexFunc(blocks, func(b *Block) bool { return b.IsUnder("A leader") }) // which closes the client
-	if leader < 0 {
-		t.Fatalf("%s has no leader", page)
-	}
-	return slices.Insert(blocks, leader, Blocks(t, "docs/jobs.md", "A job in a program")...)
-}
