@@ -13,11 +13,14 @@ import (
 )
 
 // TestRecoveryPage follows docs/recovery.md through growing losses of one cluster: a data group, the system group, and
-// every disk.
+// every disk. The last loss needs the backup and the restore of docs/backups.md.
 func TestRecoveryPage(t *testing.T) {
 	t.Parallel()
-	b := manual.Blocks(t, "docs/recovery.md", "")
-	backUp, restoreBackup, showGroups, reset, restoreDirectory := b[0], b[1], b[2], b[3], b[4]
+	isOutput := func(b *manual.Block) bool { return !b.IsShell() }
+	backups := slices.DeleteFunc(slices.Clone(manual.Blocks(t, "docs/backups.md", "Back up and restore")), isOutput)
+	backUp, restoreBackup := backups[0], backups[1]
+	recovery := slices.DeleteFunc(slices.Clone(manual.Blocks(t, "docs/recovery.md", "")), isOutput)
+	showGroups, reset, restoreDirectory := recovery[0], recovery[1], recovery[2]
 	c := proc.StartCluster(t, proc.Options{NodeCount: 5, NodeArgs: []string{"--groups", "6"}})
 	lostNames, lostGroups := nodesOfOneGroup(t, c)
 	lost := []*proc.Node{c.Node(lostNames[0]), c.Node(lostNames[1])}
