@@ -70,7 +70,7 @@ install_tools() {
     /usr/bin/tsc:node-typescript /usr/bin/eslint:eslint /usr/bin/gunicorn:gunicorn uwsgi-core:uwsgi-core \
     uwsgi_python3:uwsgi-plugin-python3 strace:strace pkill:procps ansible-playbook:ansible-core php:php-cli ruby:ruby \
     javac:default-jdk-headless prometheus-alertmanager:prometheus-alertmanager unzip:unzip busybox:busybox \
-    mvn:maven checkstyle:checkstyle; do
+    mvn:maven checkstyle:checkstyle ssh:openssh-client /usr/sbin/sshd:openssh-server; do
     command -v "${tool%:*}" >/dev/null || missing+=("${tool#*:}")
   done
   for tool in consul tooz gevent fastapi uvicorn celery; do
@@ -80,6 +80,7 @@ install_tools() {
     libgoogle-gson-java libspring-{aop,context,expression,transaction}-java; do
     [ "$(dpkg-query -Wf '${db:Status-Status}' "$tool" 2>/dev/null)" = installed ] || missing+=("$tool")
   done
+  compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || missing+=(postgresql)
   python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
   if [ ${#missing[@]} -gt 0 ]; then
     printf 'installing %s\n' "${missing[*]}"

@@ -1,6 +1,9 @@
 <?php
-// Holds a lock through lockd hold. Add your own class Report, with hasMore() and writeNext($token).
-// A step may need five seconds at most. Choose a TTL of at least three times your longest step, or no step may fit.
+// Works in steps under a lock that lockd hold renews. Add your own class Report, with hasMore() and writeNext($token).
+// Each step gets the fencing token, and should send it with its writes.
+//
+// A step starts only if the lock is certain to last for five more seconds, so no step may take longer. If you raise
+// that limit, keep the TTL at least three times as long. With a shorter TTL, there may never be enough time for a step.
 
 function readHeld($output): array {
     $line = (string) fgets($output);

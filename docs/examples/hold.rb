@@ -1,5 +1,8 @@
-# Holds a lock through lockd hold. Add your own module Report, with more? and write_next(token).
-# A step may need five seconds at most. Choose a TTL of at least three times your longest step, or no step may fit.
+# Works in steps under a lock that lockd hold renews. Add your own module Report, with more? and write_next(token).
+# Each step gets the fencing token, and should send it with its writes.
+#
+# A step starts only if the lock is certain to last for five more seconds, so no step may take longer. If you raise
+# that limit, keep the TTL at least three times as long. With a shorter TTL, there may never be enough time for a step.
 
 def now_ms = Process.clock_gettime(Process::CLOCK_MONOTONIC, :millisecond)
 

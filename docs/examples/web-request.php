@@ -2,12 +2,12 @@
 // Locks an account for one web request, on Linux. Add your own function settle($name, $fencingToken).
 //
 // Nothing renews the lock or stops the work, so give settle timeouts that add up to less than ten seconds, and have it
-// send the fencing token with each write. After exit or a fatal error, the lock stays held until its TTL is over. In an
-// outage, a request blocks for about ten seconds.
+// send the fencing token with each write. If settle calls exit or has a fatal error, the lock stays held until its TTL
+// is over. While lockd is down, each web request blocks for about ten seconds.
 //
-// It reads LOCKD_ADDR, where each address needs its https://, LOCKD_CACERT and LOCKD_TOKEN_FILE. PHP-FPM passes on only
-// the variables that its pool lists under env. On an open cluster, let token return '', and remove ssl and
-// Authorization.
+// Set LOCKD_ADDR, LOCKD_CACERT and LOCKD_TOKEN_FILE, and write https:// before each address. With PHP-FPM, list these
+// variables under env in the pool's configuration, because it passes on no others. If the cluster has no access
+// control, let the function token, which reads the access token, return '', and remove ssl and Authorization.
 
 function now(): float { return (float) (file_get_contents('/proc/uptime') ?: throw new Error('no clock')); }
 function token(): string { return trim(file_get_contents(getenv('LOCKD_TOKEN_FILE'))); }

@@ -42,6 +42,17 @@ func writeRecipeFile(t *testing.T, shell *manual.Shell, name, text string) {
 	}
 }
 
+func TestRunnerWithAStoredAccessToken(t *testing.T) {
+	t.Parallel()
+	shell := newRecipeShell(t, testissuer.New(t))
+	shell.Run(manual.Blocks(t, "docs/deployments.md", "Prepare the runner")...)
+	const runner = "LOCKD_CACERT=lockd-ca.pem LOCKD_TOKEN=$(cat deploy.token) "
+	output, _ := shell.Script(runner + "lockd run -w 30m production -- lockd access whoami")
+	wantInOutput(t, output, "deploy")
+	shell.Script(runner + "lockd status production")
+	wantRefused(t, shell, runner+"lockd run staging -- true", "lock:default/staging")
+}
+
 func TestJWTPageGitHubActions(t *testing.T) {
 	t.Parallel()
 	blocks := manual.Blocks(t, "docs/ci-logins.md", "GitHub Actions")
