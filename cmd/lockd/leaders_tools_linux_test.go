@@ -63,7 +63,8 @@ EXAMPLE
 asyncio.run(run_scheduler(lockd_asyncio.Client(ttl=3600)))
 `
 
-const jsLeader = `import { Client } from "lockd";
+const jsLeader = `import { setTimeout as sleep } from "node:timers/promises";
+import { Client } from "lockd";
 const client = new Client({ ttlMs: 3_600_000 });
 const connectTo = () => {};
 const schedule = (token, signal) => new Promise((resolve) => {
@@ -76,18 +77,24 @@ const schedule = (token, signal) => new Promise((resolve) => {
 // leaderExample is a program that runs until it is stopped. The last word of the command names its file.
 type leaderExample struct{ name, command, program, lock string }
 
-// libraryLeaders returns the leaders of the page about the clients. Those that have a follower run it beside them,
-// where it must not keep the program alive.
+// withExample puts an example of the manual into a program.
+func withExample(program, example string) string {
+	return strings.Replace(program, "EXAMPLE", example, 1)
+}
+
+// libraryLeaders returns the leaders of the guides to the clients, except for Java's, which test/e2e runs. Those that
+// have a follower run it beside them, where it must not keep the program alive.
 func libraryLeaders(t *testing.T) []leaderExample {
-	blocks := blockTexts(t, 8, manual.Blocks(t, "docs/clients.md", "A leader")) // test/e2e runs the last two, in Java
-	golang, python, pythonFollower := blocks[0], blocks[1], blocks[2]
-	asyncio, js, jsFollower := blocks[3], blocks[4], blocks[5]
-	fill := func(program, example string) string { return strings.Replace(program, "EXAMPLE", example, 1) }
+	golang := blockTexts(t, 1, manual.Blocks(t, "docs/go.md", "A leader"))[0]
+	pythonBlocks := blockTexts(t, 3, manual.Blocks(t, "docs/python.md", "A leader"))
+	python, pythonFollower, asyncio := pythonBlocks[0], pythonBlocks[1], pythonBlocks[2]
+	jsBlocks := blockTexts(t, 2, manual.Blocks(t, "docs/javascript.md", "A leader"))
+	js, jsFollower := jsBlocks[0], jsBlocks[1]
 	const startFollower = "threading.Thread(target=follow, args=[client]).start()\n"
 	return []leaderExample{
-		{"Go", "./leader", buildGoProgram(t, fill(goLeader, golang)), "scheduler/leader"},
+		{"Go", "./leader", buildGoProgram(t, withExample(goLeader, golang)), "scheduler/leader"},
 		{"Python", "python3 -B leader", pythonLeader + pythonFollower + startFollower + python, "services/scheduler"},
-		{"asyncio", "python3 -B leader", fill(asyncioLeader, asyncio), "services/scheduler"},
+		{"asyncio", "python3 -B leader", withExample(asyncioLeader, asyncio), "services/scheduler"},
 		{"JavaScript", "node leader.mjs", jsLeader + "setImmediate(async () => {\n" + jsFollower + "});\n" + js,
 			"services/scheduler"},
 	}
@@ -184,6 +191,34 @@ func TestLeadersHandOver(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The unit's command hands over when systemd stops it. Until then, lockd status prints what the guide shows.
+func TestLeaderUnit(t *testing.T) {
+	unit := blockTexts(t, 1, manual.Blocks(t, "docs/leaders.md", "Under systemd"))[0]
+	if !strings.Contains(unit, "\nRestart=always\n") || !strings.Contains(unit, "\nKillMode=mixed\n") {
+		t.Error("systemd must restart the service, and signal only its main process")
+	}
+	_, command, _ := strings.Cut(unit, "\nExecStart=")
+	command, _, _ = strings.Cut(command, "\n")
+	h := newRecipeHost(t)
+	h.writeFile("server", stoppableProgram)
+	leader := h.startJob(serviceManager, h.withOwnPrograms(command))
+	waitForLine(t, leader.output, "started")
+	successor := h.startJob(serviceManager, h.withOwnPrograms(command))
+	h.awaitQueue("leader", 1)
+
+	status := manual.ConsoleSteps(blockTexts(t, 1, manual.Blocks(t, "docs/leaders.md", "See who leads"))[0])[0]
+	for _, difference := range manual.Differences(status.Output, h.run(0, status.Command)) {
+		t.Error(difference)
+	}
+
+	leader.stop(serviceManager)
+	leader.awaitExit()
+	waitForLine(t, successor.output, "started")
+	successor.stop(serviceManager)
+	successor.awaitExit()
+	h.wantFree("leader")
 }
 
 func TestLeaderRecipeStopsDuringItsPause(t *testing.T) {
