@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"lockd/client/lockdtest"
@@ -138,13 +139,25 @@ git -C repository -c user.name=test -c user.email=test@example.com -c commit.gpg
 	})
 	t.Run("the web server has a status for a free, a held and a lost lock, and for an outage", func(t *testing.T) {
 		handler := connect[0].Text() + manual.Blocks(t, "docs/javascript.md", "Web servers")[0].Text() + `
-function settle(name) {
-  if (name === "lost") client.close();
+async function settle(name) {
+  if (name !== "lost") return;
+  for await (const { held } of client.watch("accounts/lost")) if (!held) return;
 }
 for (const name of process.argv.slice(2)) console.log(await settleAccount(name));
 `
 		node.Take("accounts/taken")
-		write("patient.mjs", strings.Replace(handler, "timeout(1500)", "timeout(60_000)", 1)) // a busy machine is no outage
+		var operator sync.WaitGroup
+		t.Cleanup(operator.Wait)
+		operator.Go(func() {
+			for state, err := range node.Client().Watch(t.Context(), "accounts/lost") {
+				if err == nil && state.Held {
+					node.Expire("accounts/lost")
+					return
+				}
+			}
+		})
+		// A busy machine is no outage.
+		write("patient.mjs", strings.Replace(handler, "timeout(1500)", "timeout(60_000)", 1))
 		if got := run(t, shell.Dir, env, "node", "patient.mjs", "alice", "taken", "lost"); got != "200\n409\n503\n" {
 			t.Errorf("got %q, want 200, 409 and 503", got)
 		}
