@@ -178,9 +178,7 @@ func TestAnyLanguageExamples(t *testing.T) {
 		rival.wantExit(0)
 		rival.site.wantHolders(2)
 		rival.site.wantFree()
-		if !strings.HasPrefix(rival.site.name, "ansible") {
-			rival.site.wantHistory("released 0", "released 0")
-		}
+		rival.site.wantHistory("released 0", "released 0")
 	}
 	for _, holder := range doomed {
 		if strings.HasSuffix(holder.site.name, "-cut") && holder.awaitExit() == 0 {
