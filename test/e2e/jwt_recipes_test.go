@@ -46,7 +46,7 @@ func TestRunnerWithAStoredAccessToken(t *testing.T) {
 	t.Parallel()
 	shell := newRecipeShell(t, testissuer.New(t))
 	shell.Run(manual.Blocks(t, "docs/deployments.md", "Prepare the runner")...)
-	const runner = "LOCKD_CACERT=lockd-ca.pem LOCKD_TOKEN=$(cat deploy.token) "
+	const runner = "LOCKD_ADDR=https://$LOCKD_ADDR LOCKD_CACERT=lockd-ca.pem LOCKD_TOKEN=$(cat deploy.token) "
 	output, _ := shell.Script(runner + "lockd run -w 30m production -- lockd access whoami")
 	wantInOutput(t, output, "deploy")
 	shell.Script(runner + "lockd status production")
