@@ -184,7 +184,7 @@ func (s *site) scheduleJob(t *testing.T) {
 		t.Errorf("the first host did not run the job: %q", output)
 	}
 	s.requireJobIsSkipped(t)
-	s.n3.enter(manual.Blocks(t, "docs/getting-started.md", "6. See how the job went")[0])
+	s.n3.enter(manual.Blocks(t, "docs/getting-started.md", "6. See how the job went")[0], "web-1", "…")
 }
 
 // openWebPages requests the page of the jobs from another machine, with the certificate and the access token that the
@@ -200,7 +200,7 @@ func (s *site) openWebPages(t *testing.T) {
 	if page := get(); !strings.Contains(page, "Who are you?") {
 		t.Errorf("without an access token, the page does not ask for one:\n%s", page)
 	}
-	if page := get("--fail", "--oauth2-bearer", output[len(output)-1]); !strings.Contains(page, "./locks/jobs/nightly") {
+	if page := get("--fail", "--oauth2-bearer", output[0]); !strings.Contains(page, "./locks/jobs/nightly") {
 		t.Errorf("the page does not show the job:\n%s", page)
 	}
 }
