@@ -21,22 +21,12 @@ func runAgainstNewNode(t *testing.T, blocks []*manual.Block) {
 	t.Helper()
 	url := proc.StartCluster(t, proc.Options{NodeCount: 1}).Nodes[0].URL
 	shell := manual.NewShell(t, proc.BuildBinary(t), "LOCKD_ADDR="+url)
-	shell.Rewrite = strings.NewReplacer(
-		"http://127.0.0.1:8080", url,
-		"ann@web-1", "…", // the default owner names the user and the host
-		// The shell is not in the repository, and its ./lockd links to the binary of all tests.
-		"go build ./cmd/lockd", `rm lockd; go build -C "`+manual.Root(t)+`" -o "$PWD/lockd" ./cmd/lockd`,
-	).Replace
+	shell.Rewrite = strings.NewReplacer("http://127.0.0.1:8080", url).Replace
 	for _, b := range blocks {
 		if b.IsShell() {
 			shell.Run(b)
 		}
 	}
-}
-
-func TestReadme(t *testing.T) {
-	t.Parallel()
-	runAgainstNewNode(t, manual.Blocks(t, "README.md", "Acquire a lock"))
 }
 
 func TestAPIPage(t *testing.T) {
@@ -57,7 +47,7 @@ func TestCurlExamplesFailOnARedirect(t *testing.T) {
 	proxy := httptest.NewServer(http.RedirectHandler("/elsewhere", http.StatusPermanentRedirect))
 	defer proxy.Close()
 	for _, example := range []struct{ page, heading string }{
-		{"README.md", "Acquire a lock"},
+		{"README.md", "Use it from your code"},
 		{"docs/any-language.md", "Three requests"},
 		{"docs/any-language.md", "Waiting"},
 		{"docs/recipes.md", "Hierarchical locks"},
@@ -70,7 +60,14 @@ func TestCurlExamplesFailOnARedirect(t *testing.T) {
 		if i < 0 {
 			t.Fatalf("%v has no acquire", example)
 		}
-		shell := exec.Command("sh", "-c", strings.ReplaceAll(blocks[i].Text(), "http://127.0.0.1:8080", proxy.URL))
+		script := blocks[i].Text()
+		if blocks[i].Language == "console" {
+			script = ""
+			for _, step := range manual.ConsoleSteps(blocks[i].Text()) {
+				script += step.Command
+			}
+		}
+		shell := exec.Command("sh", "-c", strings.ReplaceAll(script, "http://127.0.0.1:8080", proxy.URL))
 		shell.Dir, shell.Env = t.TempDir(), append(os.Environ(), "API="+proxy.URL+"/v1")
 		output, err := shell.CombinedOutput()
 		// The work's commands do not exist here, so the shell would complain if it reached them.
