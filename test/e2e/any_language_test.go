@@ -73,15 +73,6 @@ module Report
 end
 `
 
-// replaceOnce fails the test if the page no longer has the text.
-func replaceOnce(t *testing.T, text, old, replacement string) string {
-	t.Helper()
-	if strings.Count(text, old) != 1 {
-		t.Fatalf("the example must have %q once:\n%s", old, text)
-	}
-	return strings.Replace(text, old, replacement, 1)
-}
-
 // scriptExample has the shortest TTL that with-lock allows.
 func scriptExample(t *testing.T) example {
 	script := replaceOnce(t, manual.Read(t, "deploy/with-lock"), "ttl=30", "ttl=12")

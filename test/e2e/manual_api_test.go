@@ -76,3 +76,12 @@ func TestCurlExamplesFailOnARedirect(t *testing.T) {
 		}
 	}
 }
+
+// replaceOnce fails the test if the page no longer has the text.
+func replaceOnce(t *testing.T, text, old, replacement string) string {
+	t.Helper()
+	if strings.Count(text, old) != 1 {
+		t.Fatalf("the example must have %q once:\n%s", old, text)
+	}
+	return strings.Replace(text, old, replacement, 1)
+}
