@@ -106,7 +106,7 @@ func (l *alertLab) readRecipes() (leader string, jobs []string) {
 				jobs = append(jobs, text)
 			}
 			for _, match := range runCommand.FindAllStringSubmatch(text, -1) {
-				if block.IsUnder("A leader") {
+				if strings.Contains(match[1], "election=true") { // as a job, it would wait for ever behind the leader
 					leader = match[1]
 				} else {
 					jobs = append(jobs, match[1]+" -- true")
