@@ -255,14 +255,16 @@ func TestMigrationRecipe(t *testing.T) {
 	h.writeFile("migrate", gatedMigration)
 	h.writeFile("server", "#!/bin/sh\npsql -c 'SELECT amount FROM prices' >amount\n")
 	const secondHasReadVersion = "[ $(wc -l <versions) = 2 ]"
+	container := jobPlatform{"sh", syscall.SIGTERM, false} // signals only the script
 	for _, tt := range []struct {
 		name, script string
+		stoppedBy    jobPlatform
 		// The stopped replica's transaction may commit as soon as this succeeds.
 		commitAfter, want string
 	}{
-		{"a long statement", recipe, secondHasReadVersion, "100\n"},
-		{"a statement that ends before PostgreSQL checks", recipe, "true", "100\n"},
-		{"a lock alone", "lockd run db/migrate -- ./migrate && ./server", secondHasReadVersion, "10000\n"},
+		{"a long statement", recipe, container, secondHasReadVersion, "100\n"},
+		{"a statement that ends before PostgreSQL checks", recipe, container, "true", "100\n"},
+		{"a lock alone", "lockd run db/migrate -- ./migrate && ./server", cronOperator, secondHasReadVersion, "10000\n"},
 	} {
 		h.run(0, `rm -f versions amount; psql -c 'DROP TABLE IF EXISTS prices, schema, gate; CREATE TABLE gate ();
 			CREATE TABLE prices AS SELECT 1 AS amount; CREATE TABLE schema AS SELECT 1 AS version'`)
@@ -270,7 +272,7 @@ func TestMigrationRecipe(t *testing.T) {
 		h.awaitSuccess(`psql -c "SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'" | grep .`)
 		second := h.startJob(cronOperator, tt.script)
 		h.awaitQueue("db/migrate", 1)
-		first.stop(cronOperator)
+		first.stop(tt.stoppedBy)
 		first.awaitExit()
 		h.awaitSuccess(tt.commitAfter)
 		h.run(0, "psql -c 'INSERT INTO gate DEFAULT VALUES'")
