@@ -26,6 +26,7 @@ var releases = []release{
 	{"v0.6.0", "59df49d5"},
 	{"v0.7.0", "8c900efe"},
 	{"v0.8.0", "950f2cb9"},
+	{"v0.9.0", "8258a386"},
 }
 
 // releasesSince returns the release with a name and all later ones.
