@@ -70,7 +70,7 @@ install_tools() {
     /usr/bin/tsc:node-typescript /usr/bin/eslint:eslint /usr/bin/gunicorn:gunicorn uwsgi-core:uwsgi-core \
     uwsgi_python3:uwsgi-plugin-python3 strace:strace pkill:procps ansible-playbook:ansible-core php:php-cli ruby:ruby \
     javac:default-jdk-headless prometheus-alertmanager:prometheus-alertmanager unzip:unzip busybox:busybox \
-    mvn:maven checkstyle:checkstyle ssh:openssh-client /usr/sbin/sshd:openssh-server; do
+    mvn:maven checkstyle:checkstyle ssh:openssh-client /usr/sbin/sshd:openssh-server ksh:ksh mksh:mksh; do
     command -v "${tool%:*}" >/dev/null || missing+=("${tool#*:}")
   done
   for tool in consul tooz gevent fastapi uvicorn celery; do

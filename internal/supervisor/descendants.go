@@ -28,6 +28,7 @@ type descendants struct {
 
 	ownSupervisor *permission   // of the first process if this one is its watchdog, else nil
 	killingSince  time.Duration // the first killOnce, on permissionClock, or 0
+	stopOrder     stopOrder
 
 	mu       sync.Mutex
 	reported map[int]bool // processes that report has got a message about
@@ -204,8 +205,24 @@ func (d *descendants) listChildrenLocked() []process {
 
 func hasMembers(group int) bool { return !errors.Is(syscall.Kill(-group, 0), syscall.ESRCH) }
 
-// askToExit lets all processes clean up. A stopped process gets the first signal after the second.
-func (d *descendants) askToExit() { d.signal(d.list(), syscall.SIGTERM, syscall.SIGCONT) }
+// askToExit sends SIGTERM to the processes whose turn has come, or on the last call to all that still wait for it. The
+// caller repeats it until it is done.
+func (d *descendants) askToExit(isLastCall bool) (isDone bool) {
+	all, isFirstCall := d.list(), !d.stopOrder.hasBegun
+	due := d.stopOrder.next(all, kindOf, isLastCall)
+	for _, p := range due {
+		takeOverNestedStop(p.id) // before its watchdog has a signal to forward
+	}
+	d.signal(due, syscall.SIGTERM, syscall.SIGCONT) // a stopped process gets the first signal after the second
+	if isFirstCall {
+		for _, p := range all {
+			if d.stopOrder.waiting[p.id] {
+				d.signal([]process{p}, syscall.SIGCONT) // its parent may need it
+			}
+		}
+	}
+	return isLastCall || len(d.stopOrder.waiting) == 0
+}
 
 // killOnce kills the processes that exist now, except for supervisors that still have time to release their locks.
 func (d *descendants) killOnce() {

@@ -138,10 +138,12 @@ func programOf(id uint32) string {
 }
 
 // askToExit sends Ctrl-Break, which reaches only the processes at this console. Safety does not depend on it.
-func (d *descendants) askToExit() {
+// The event goes to the whole process group, so no process waits for a later call.
+func (d *descendants) askToExit(bool) (isDone bool) {
 	if err := windows.GenerateConsoleCtrlEvent(windows.CTRL_BREAK_EVENT, d.first); err != nil {
 		d.report(fmt.Sprintf("the command gets no warning before it is killed: send Ctrl-Break: %v", err))
 	}
+	return true
 }
 
 // killOnce kills all processes. They exit with the status that a shell shows after SIGKILL.

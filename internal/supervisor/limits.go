@@ -13,6 +13,8 @@ const (
 	checkInterval = time.Second
 	// killInterval is the pause between two attempts to end processes, which may have started others meanwhile.
 	killInterval = 20 * time.Millisecond
+	// askInterval is how often a stopped command is checked for orphans that have not had SIGTERM.
+	askInterval = 100 * time.Millisecond
 )
 
 // Limits bound the life of a command and of all that it starts.
@@ -24,6 +26,7 @@ type Limits struct {
 	Borrowed func() time.Duration
 	// Grace is the time between SIGTERM and SIGKILL. Processes that the command leaves behind also get this long to
 	// finish before SIGTERM, unless a stop has reached the command alone. Neither extends the permission.
+	// A process whose parent is no shell, and stays alive, gets its SIGTERM only after half of this time.
 	Grace time.Duration
 	// LeavesDaemons makes Run return when the command has exited by itself, and leave the other processes running.
 	// A nested supervisor that uses the locks is never left running.

@@ -32,6 +32,8 @@ type sharedMemory struct {
 	interrupt   atomic.Int32     // the first signal that stops a job which the watchdog has received, or 0
 	newGroup    atomic.Int64     // the command's own process group until the watchdog has read it, or 0
 	state       atomic.Int32     // see revoke
+
+	isStoppedByOuterRun atomic.Bool // see takeOverNestedStop
 }
 
 // newPermission returns an unlimited permission, and the file with which another process

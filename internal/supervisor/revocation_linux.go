@@ -10,33 +10,39 @@ import (
 )
 
 // revokeNestedSupervisor reports whether a process is a supervisor, and will start no further process.
-//
-// A command can imitate a supervisor's name, variables and files, so the proof rests on what the kernel shows. The
-// process executes the same file as this one. It has mapped shared memory, which exec does not pass on, and which only
-// this package does. And it has the supervisorVariable, so it is no watchdog. An unreadable process is not spared.
 func revokeNestedSupervisor(process int) bool {
-	if !executesThisProgram(process) {
-		return false
-	}
-	descriptor, isSupervisor := sharedDescriptorOf(process)
+	p, isSupervisor := openNestedPermission(process)
 	if !isSupervisor {
-		return false
-	}
-	file, err := openSharedFile(process, descriptor)
-	if err != nil {
-		return false
-	}
-	defer file.Close()
-	if info, err := file.Stat(); err != nil || info.Size() != int64(permissionSize) { // access past the end would crash
-		return false
-	}
-	p, err := openPermission(file)
-	if err != nil {
 		return false
 	}
 	defer p.unmap()
 	// Between fork and exec, a command looks like its supervisor. revoke fails during that time, but it may be over now.
 	return p.revoke(stateRevokedByOuterRun) && executesThisProgram(process)
+}
+
+// openNestedPermission maps the permission of a process if that is a supervisor. The caller must unmap it.
+//
+// A command can imitate a supervisor's name, variables and files, so the proof rests on what the kernel shows. The
+// process executes the same file as this one. It has mapped shared memory, which exec does not pass on, and which only
+// this package does. And it has the supervisorVariable, so it is no watchdog. An unreadable process is not spared.
+func openNestedPermission(process int) (permission, bool) {
+	if !executesThisProgram(process) {
+		return permission{}, false
+	}
+	descriptor, isSupervisor := sharedDescriptorOf(process)
+	if !isSupervisor {
+		return permission{}, false
+	}
+	file, err := openSharedFile(process, descriptor)
+	if err != nil {
+		return permission{}, false
+	}
+	defer file.Close()
+	if info, err := file.Stat(); err != nil || info.Size() != int64(permissionSize) { // access past the end would crash
+		return permission{}, false
+	}
+	p, err := openPermission(file)
+	return p, err == nil
 }
 
 func executesThisProgram(process int) bool {

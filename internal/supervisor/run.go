@@ -19,6 +19,7 @@ type run struct {
 
 	timeoutAt     time.Duration // when MaxTime is over
 	helpersDueAt  time.Duration // when the processes that the command left behind get SIGTERM
+	lastCallAt    time.Duration // when the processes that wait for their parents get SIGTERM anyway
 	killAt        time.Duration // when all processes are killed
 	checkOwnersAt time.Duration
 	// passStopAt is when those processes get SIGTERM if the command has exited after a stop that they did not get.
@@ -32,7 +33,7 @@ func newRun(limits Limits, d *descendants, now time.Duration) *run {
 	r := &run{
 		Limits: limits, descendants: d,
 		timeoutAt: unlimited, helpersDueAt: unlimited, killAt: unlimited, checkOwnersAt: now + firstOwnerCheck,
-		passStopAt: unlimited,
+		passStopAt: unlimited, lastCallAt: unlimited,
 	}
 	if limits.MaxTime > 0 {
 		r.timeoutAt = now + min(limits.MaxTime, unlimited-now)
@@ -80,24 +81,40 @@ func (r *run) endIfDue(now time.Duration, left timeLeft) (pause time.Duration) {
 		r.reportHelpers(helpers)
 		r.terminate(now)
 	}
-	switch {
-	case mustKill:
+	if mustKill {
 		return killInterval
-	case r.isExpired:
-		return min(checkInterval, remaining, r.killAt-now)
+	}
+	pause = min(checkInterval, r.askAgain(now, remaining))
+	if r.isExpired {
+		return min(pause, remaining, r.killAt-now)
 	}
 	// The watchdog has to learn of a renewal well before the permission that it knows is over.
-	return min(checkInterval, remaining/2, untilExpiry, min(r.killAt, r.timeoutAt, r.helpersDueAt, r.passStopAt)-now)
+	return min(pause, remaining/2, untilExpiry, min(r.killAt, r.timeoutAt, r.helpersDueAt, r.passStopAt)-now)
 }
 
-// terminate asks all processes to end, and has them killed after the grace period. It does so only once, because many
-// programs skip their cleanup after a second SIGTERM.
-// The command of a nested run can still get SIGTERM twice when the outer run stops it: once from each run.
+// askAgain sends SIGTERM to the processes that no longer wait for their parents, and returns the time until the next
+// check. If the permission cuts the grace period short, they still get half of what is left.
+func (r *run) askAgain(now, remaining time.Duration) (pause time.Duration) {
+	if r.lastCallAt == unlimited {
+		return unlimited
+	}
+	r.lastCallAt = min(r.lastCallAt, now+remaining/2)
+	if r.askToExit(now >= r.lastCallAt) {
+		r.lastCallAt = unlimited
+		return unlimited
+	}
+	return min(askInterval, r.lastCallAt-now)
+}
+
+// terminate starts to ask the processes to exit, and has them all killed after the grace period. It does so only once,
+// because many programs skip their cleanup after a second SIGTERM.
 func (r *run) terminate(now time.Duration) {
 	r.timeoutAt, r.helpersDueAt, r.passStopAt = unlimited, unlimited, unlimited
 	if r.killAt == unlimited {
 		r.killAt = now + r.Grace
-		r.askToExit()
+		if !r.askToExit(r.Grace == 0) {
+			r.lastCallAt = now + r.Grace/2
+		}
 	}
 }
 

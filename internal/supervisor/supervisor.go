@@ -238,10 +238,14 @@ func (s *Supervisor) deliver(received forwardedSignal, command *os.Process, r *r
 	}
 	r.remember()
 	reach := received
-	if slices.Contains(interrupts, received.Signal) && isTimeoutWrapper(r, command.Pid) {
+	isFromOuterRun := received.Signal == syscall.SIGTERM && s.permission.isStoppedByOuterRun.Load()
+	if isFromOuterRun || slices.Contains(interrupts, received.Signal) && isTimeoutWrapper(r, command.Pid) {
 		reach.isForGroup = true
 	}
 	s.stops.record(r, reach, readClock())
+	if isFromOuterRun { // it signals each process itself
+		return
+	}
 	switch {
 	case received.isForGroup && s.group != 0: // they are in that group, and have it already
 	case r.hasExited: // the user is waiting for the processes that it left behind

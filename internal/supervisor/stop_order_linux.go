@@ -1,0 +1,25 @@
+package supervisor
+
+import (
+	"fmt"
+	"os"
+)
+
+// kindOf classifies a running process. A nested run counts as a shell, because it passes nothing on after
+// takeOverNestedStop.
+func kindOf(p process) parentKind {
+	if executesThisProgram(p.id) {
+		return kindShell
+	}
+	path, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", p.id)) // for another user's process, the name has to do
+	return kindOfProgram(path, p.name)
+}
+
+// takeOverNestedStop keeps a process from forwarding SIGTERM, if it is a nested supervisor. Its command would otherwise
+// get the signal twice, and the command's children too early.
+func takeOverNestedStop(process int) {
+	if p, isSupervisor := openNestedPermission(process); isSupervisor {
+		p.isStoppedByOuterRun.Store(true)
+		p.unmap()
+	}
+}
