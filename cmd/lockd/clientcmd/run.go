@@ -41,9 +41,10 @@ func runCommand(f *pflag.FlagSet) cli.RunFunc {
 	o := new(runOptions)
 	o.lockOptions.bindFlags(f)
 	f.DurationVar(&o.grace, "grace", 5*time.Second,
-		"`time` that the command gets between SIGTERM and SIGKILL when it has to be stopped. Processes that "+
-			"it leaves behind also get this long to finish before SIGTERM. The default is capped at a quarter "+
-			"of --ttl")
+		"`time` that the command gets between SIGTERM and SIGKILL when it has to be stopped. The children of "+
+			"a program other than a shell get SIGTERM when it has exited, or after half of this time. Processes "+
+			"that the command leaves behind get this long to finish before SIGTERM. The default is capped at a "+
+			"quarter of --ttl")
 	f.DurationVar(&o.hold, "hold", 0,
 		"for a job that several hosts start: keep the lock for at least this `time` after the start, even "+
 			"if the command exits sooner, so that the other hosts skip the job. "+holdWaitHelp+
