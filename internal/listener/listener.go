@@ -34,6 +34,8 @@ const (
 	roomPollInterval = time.Millisecond
 	// maxRoomWait is how long a new connection waits for a request to complete. It outlasts an election.
 	maxRoomWait = 5 * time.Second
+	// evictionLogInterval is long, because a fleet that overfills a node does so until somebody reconfigures it.
+	evictionLogInterval = time.Minute
 )
 
 // Listener limits the number of open connections, because each needs memory, and the store ends the
@@ -47,6 +49,8 @@ type Listener struct {
 	patience       time.Duration  // see mustWaitForRoom; 0: new connections never wait
 	refusals       zerolog.Logger // has one line in each interval
 	slowHandshakes zerolog.Logger // likewise
+	evictions      zerolog.Logger // likewise
+	servesClients  bool           // set by Serve
 	isClosed       atomic.Bool
 	acceptsLeft    int // see yieldIfDue; belongs to the goroutine that accepts
 
@@ -86,8 +90,14 @@ func Listen(addr string, maxConns int, logger zerolog.Logger) (*Listener, error)
 	if err != nil {
 		return nil, err
 	}
-	sampled := func() zerolog.Logger { return logger.Sample(&zerolog.BurstSampler{Burst: 1, Period: 10 * time.Second}) }
-	return &Listener{Listener: l, maxConns: maxConns, refusals: sampled(), slowHandshakes: sampled()}, nil
+	sampled := func(interval time.Duration) zerolog.Logger {
+		return logger.Sample(&zerolog.BurstSampler{Burst: 1, Period: interval})
+	}
+	return &Listener{
+		Listener: l, maxConns: maxConns,
+		refusals: sampled(10 * time.Second), slowHandshakes: sampled(10 * time.Second),
+		evictions: sampled(evictionLogInterval),
+	}, nil
 }
 
 // MaxConns returns the limit of open connections.
@@ -155,14 +165,25 @@ func (l *Listener) admitConn(conn net.Conn) net.Conn {
 					"or of memory (--max-node-bytes)")
 			return nil
 		}
-		c := longest.Value.(*limitedConn)
-		c.Conn.Close()
-		l.noteClosed(c)
+		l.evict(longest.Value.(*limitedConn))
 	}
 	c := &limitedConn{Conn: conn, listener: l, sparedUntil: time.Now().Add(l.patience)}
 	c.idleElement = l.idleConns.PushBack(c)
 	l.openConns++
 	return c
+}
+
+// evict closes an idle connection to make room for a new one. Only the log shows that: Usage ignores idle connections,
+// and their clients reconnect silently, perhaps for each renewal. The caller holds l.mu.
+func (l *Listener) evict(c *limitedConn) {
+	c.Conn.Close()
+	l.noteClosed(c)
+	if l.servesClients { // the idle connections at the port for peers are those of strangers
+		l.evictions.Warn().Stringer("address", l.Addr()).Int("limit", l.maxConns).
+			Msg("idle connections are closed to make room for new ones, so clients must reconnect: " +
+				"spread the clients over the nodes by setting LOCKD_SHUFFLE_ADDRS=1 for them, or raise the limit " +
+				"of open files (ulimit -n, LimitNOFILE=), or of memory (--max-node-bytes)")
+	}
 }
 
 // noteClosed removes a connection from the counts. Later calls for it have no effect. The

@@ -2,6 +2,7 @@ package listener
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"log"
 	"net"
@@ -97,6 +98,43 @@ func TestIdleConnectionsAreClosedForNewOnes(t *testing.T) {
 	close(s.release)
 	if !answered(waits) {
 		t.Error("a request that waited was cut off")
+	}
+}
+
+func TestEvictionsOfClientsAreLoggedOnce(t *testing.T) {
+	const maxConns = 4
+	serveClients := func(l *Listener) error { return l.Serve(&http.Server{}, NewTLS(new(TLSFiles), nil, true)) }
+	servePeers := func(l *Listener) error { return http.Serve(l, nil) }
+	for name, c := range map[string]struct {
+		serve           func(*Listener) error
+		conns, warnings int
+	}{
+		"clients within the limit": {serveClients, maxConns, 0},
+		"clients beyond the limit": {serveClients, 3 * maxConns, 1},
+		"the port for peers":       {servePeers, 3 * maxConns, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var logs bytes.Buffer
+			l, err := Listen("127.0.0.1:0", maxConns, zerolog.New(&logs))
+			if err != nil {
+				t.Fatal(err)
+			}
+			served := make(chan error, 1)
+			go func() { served <- c.serve(l) }()
+			s := &limited{t: t, listener: l}
+			for range c.conns {
+				if _, err := s.ask("/").Read(make([]byte, 1)); err != nil {
+					t.Error(err)
+				}
+			}
+			l.Close()
+			if err := <-served; !errors.Is(err, net.ErrClosed) {
+				t.Error(err)
+			}
+			if got := strings.Count(logs.String(), "LOCKD_SHUFFLE_ADDRS"); got != c.warnings {
+				t.Errorf("%d warnings, want %d: %s", got, c.warnings, &logs)
+			}
+		})
 	}
 }
 

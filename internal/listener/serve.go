@@ -52,6 +52,7 @@ func NewTLS(files *TLSFiles, issued func() (tls.Certificate, error), allowsPlain
 // Serve is s.Serve for the clients of l. It replaces s.ConnState. Unlike s.ServeTLS, it does not offer HTTP/2: see
 // restProtocols.
 func (l *Listener) Serve(s *http.Server, t *TLS) error {
+	l.servesClients = true
 	l.patience = acceptPatience(l.maxConns)
 	s.ConnState = func(conn net.Conn, state http.ConnState) {
 		l.trackConnState(conn, state)
