@@ -44,6 +44,8 @@ func TestDifferences(t *testing.T) {
 		{"renewed for 10m0s", "renewed for 59.9s\n", true},
 		{"renewed for 10m0s", "lost", false},
 		{"token lockd_…", "token lockd_AbC9", true},
+		{"n1  v0.9.0   10.0.0.1:8080", "n1  v0.10.0-dev  10.0.0.1:8080", true},
+		{"n1  v0.9.0   10.0.0.1:8080", "n1  unknown  10.0.0.1:8080", false},
 		{"a…", "ab\nc", false},
 		{"", "a warning", false},
 	} {

@@ -38,8 +38,9 @@ var varyingFields = []string{
 	"ended_at", "title", "detail",
 }
 
-// varyingText matches ids, numbers, durations and the padding of tables.
-var varyingText = regexp.MustCompile(`[0-9a-v]{32}|([0-9][0-9.]*(ms|s|m|h)?)+| {2,}`)
+// varyingText matches ids, versions, numbers, durations and the padding of tables. A page shows a release's version,
+// which a build between two releases does not have.
+var varyingText = regexp.MustCompile(`[0-9a-v]{32}|v\d+\.\d+\.\d+(-dev)?|([0-9][0-9.]*(ms|s|m|h)?)+| {2,}`)
 
 // Differences compares the output of a command with what a page shows. JSON must have the same fields, types and
 // values, except for the values of ids, tokens and times. Text must be the same apart from ids and numbers, and "…" in
