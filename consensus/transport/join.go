@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -32,7 +31,7 @@ func (e *RefusedError) Error() string { return "refused by the peer: " + e.Reaso
 // ErrJoinPostponed means that a node has responded to a request to join, and cannot admit the process yet. The process
 // should retry later.
 //
-// For callers that were written before this error existed, an error that matches it also matches ErrUnreachable.
+// An error that matches it also matches ErrUnreachable, which is all that programs written for v0.8.0 check.
 var ErrJoinPostponed = errors.New("the node cannot admit this process yet")
 
 // Postponef returns the error with which Config.AnswerJoinRequest makes the process retry later. It matches
@@ -96,8 +95,7 @@ func askToJoin(ctx context.Context, cc *clientConn, payload []byte) ([]byte, err
 	case codes.Unimplemented:
 		return nil, &RefusedError{Reason: "the node's version cannot accept join requests: " + status.Convert(err).Message()}
 	case codes.Aborted:
-		// v0.8.0 begins its reasons with the text of ErrUnreachable, which is untrue of a node that has responded.
-		return nil, Postponef("%s", strings.TrimPrefix(status.Convert(err).Message(), ErrUnreachable.Error()+": "))
+		return nil, Postponef("%s", status.Convert(err).Message())
 	default:
 		return nil, fmt.Errorf("%w: %w", ErrLinkLost, plainError(err))
 	}

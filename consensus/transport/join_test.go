@@ -35,7 +35,7 @@ func TestJoinIsPostponed(t *testing.T) {
 	const reason = "the member n2 is 100% connected"
 	for name, postponement := range map[string]error{
 		"Postponef":      Postponef("%w", errors.New(reason)),
-		"as v0.8.0 does": fmt.Errorf("%w: %s", ErrUnreachable, reason),
+		"ErrUnreachable": fmt.Errorf("%w: %s", ErrUnreachable, reason),
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, addr := joinable(t, loopback{}, func(context.Context, PeerIdentity, []byte) ([]byte, error) {
@@ -45,7 +45,7 @@ func TestJoinIsPostponed(t *testing.T) {
 			if !errors.Is(err, ErrJoinPostponed) || !errors.Is(err, ErrUnreachable) {
 				t.Fatalf("got %v, want an error that matches ErrJoinPostponed and ErrUnreachable", err)
 			}
-			if want := "join through " + addr + ": " + reason; err.Error() != want {
+			if want := "join through " + addr + ": " + postponement.Error(); err.Error() != want {
 				t.Errorf("got %q, want %q", err, want)
 			}
 		})

@@ -179,7 +179,7 @@ func (t *Transport) pongPayload() []byte {
 type pongStatus struct {
 	flags     byte
 	linkCount int32
-	timeOfDay time.Time // zero if the peer does not report it, as in format 11
+	timeOfDay time.Time // zero if the pong is malformed
 }
 
 // parsePongStatus decodes a pongStatus. A malformed one reports nothing.
