@@ -24,11 +24,30 @@ func (c Config) prepareFounder(store storage.Store) error {
 		return err
 	}
 	if len(c.Cluster.JoinAddrs) == 0 && len(c.Cluster.Nodes) <= 1 {
+		if err := c.checkUninvited(store); err != nil {
+			return err
+		}
 		if err := founding.Begin(store, c.founderListenTime()); err != nil {
 			return err
 		}
 	}
 	return founding.Confirm(store, c.confirmedCluster)
+}
+
+var errInvitedMayFound = misconfig.Errorf("invitation: the data directory is empty and join is not set, so this " +
+	"node would create a second cluster: set join to the peer addresses that \"lockd access invite\" has printed. " +
+	"To create a new cluster, leave invitation out")
+
+// checkUninvited refuses to found a cluster with a node that is meant for an existing one. Both clusters would grant
+// the same locks. A node with data founds nothing, so its invitation is only a leftover.
+func (c Config) checkUninvited(store storage.Store) error {
+	if c.Cluster.Invitation == "" {
+		return nil
+	}
+	if isEmpty, err := sharding.IsEmpty(store); err != nil || !isEmpty {
+		return err
+	}
+	return errInvitedMayFound
 }
 
 var errRejoinMayFound = misconfig.Errorf("rejoin-if-empty: the data directory is empty, and this node could create a " +

@@ -15,6 +15,7 @@ import (
 
 	"lockd/cmd/lockd/cli"
 	"lockd/consensus/storage/memstore"
+	"lockd/internal/access"
 	"lockd/internal/testing/manual"
 	"lockd/internal/testing/proc"
 	"lockd/sharding"
@@ -138,6 +139,37 @@ func TestR46OnlyAnEmptyNodeNeedsAWayBack(t *testing.T) {
 		c.warnOfSecondCluster(zerolog.New(&log))
 		if hasWarned := strings.Contains(log.String(), "second cluster"); hasWarned != (args == pair) {
 			t.Errorf("with %q, the log has %q", args, log.String())
+		}
+	}
+}
+
+func TestR34InvitedNodeFoundsNoCluster(t *testing.T) {
+	invitation := access.NewInvitation([32]byte{1}, [access.InvitationRandomBytes]byte{2})
+	flag, file := "--invitation="+invitation, writeFile(t, "invitation: "+invitation)
+	for name, tt := range map[string]struct {
+		args, environ []string
+		wantIfEmpty   error
+	}{
+		"flag":             {[]string{flag}, nil, errInvitedMayFound},
+		"file":             {[]string{"--config", file}, nil, errInvitedMayFound},
+		"variable":         {nil, []string{"LOCKD_INVITATION=" + invitation}, errInvitedMayFound},
+		"a cluster of one": {[]string{flag, "--cluster=n1=127.0.0.1:7080"}, nil, errInvitedMayFound},
+		"with join":        {args: []string{flag, "--join=127.0.0.1:7082"}},
+		"empty variable":   {environ: []string{"LOCKD_INVITATION="}},
+	} {
+		c, err := loadConfig(tt.args, tt.environ)
+		if err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		if err := c.prepareFounder(memstore.New()); !errors.Is(err, tt.wantIfEmpty) {
+			t.Errorf("%s, empty: got %v, want %v", name, err, tt.wantIfEmpty)
+		}
+		member := memstore.New()
+		if err := sharding.PersistMembers(member, []routing.Member{{ID: 1, Name: "n1"}}); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.prepareFounder(member); err != nil {
+			t.Errorf("%s, with data: %v", name, err)
 		}
 	}
 }

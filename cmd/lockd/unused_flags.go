@@ -42,7 +42,7 @@ func warnOfOtherSettings(line *cli.Call, used []string) {
 func (c *Config) noteUnusedSettings(flags *pflag.FlagSet) {
 	names, reason := []string{"groups", "replicas"}, "a node that joins takes it from the cluster"
 	if len(c.Cluster.JoinAddrs) == 0 {
-		names, reason = []string{"invitation"}, "without --join, a node with an empty directory creates a new cluster"
+		names, reason = []string{"invitation"}, "only a node that joins with --join needs it"
 	}
 	if flags.Changed("await-all-nodes") && c.Cluster.AwaitAllNodes && len(c.Cluster.Nodes) == 0 {
 		c.warnings = append(c.warnings, "--await-all-nodes has no effect: it waits for the nodes of --cluster")
