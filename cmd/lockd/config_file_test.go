@@ -80,6 +80,8 @@ func TestFileErrorsNameTheLine(t *testing.T) {
 		"name: n1\n  secure: true\ngroups: 1\n":      "line 2: mapping values are not allowed",
 		"name: n1\npeer-names: *x\ngroups: 1\n":      "line 2: unknown anchor",
 		"groups: 1\nname: \"n1\nsecure: true\n":      "line 2: found unexpected end of stream",
+		"```yaml\nname: n1\n```\n":                   "line 1: is a Markdown code fence",
+		"   name: n1\n   ```\n":                      "line 2: is a Markdown code fence",
 		"secure=true\n":                              `line 1: is not of the form "key: value"`,
 		"name: n1\ndata-dir: /gr\xf6\xdfe\n":         "line 2: has bytes that are not text",
 		"name: n1\nallowed-host:\n  - a\n":           "line 2: unknown key allowed-host",

@@ -37,6 +37,9 @@ func decodeConfigText(raw []byte) (string, error) {
 		if content := strings.TrimSpace(line); content == "" || content[0] == '#' {
 			line = "" // YAML would refuse a tab here, or a comment in Latin-1
 		}
+		if strings.HasPrefix(strings.TrimSpace(line), "```") {
+			return "", fmt.Errorf("line %d: is a Markdown code fence; remove the lines that begin with ```", i+1)
+		}
 		isControl := func(r rune) bool { return r != '\t' && unicode.IsControl(r) }
 		if !utf8.ValidString(line) || strings.ContainsFunc(line, isControl) {
 			return "", fmt.Errorf("line %d: has bytes that are not text; save the file as UTF-8", i+1)
