@@ -33,7 +33,7 @@ func healthCommand(f *pflag.FlagSet) cli.RunFunc {
 	hideOtherSettings(f, healthSettings)
 	return func(ctx context.Context, line *cli.Call) error {
 		warnOfOtherSettings(line, healthSettings)
-		usesPackage, err := usePackageConfig(line.Flags, os.Environ(), packageConfig)
+		usesPackage, err := usePackageConfig(line.Flags, os.Environ(), packageConfig, line.Stderr)
 		if err != nil {
 			return err
 		}
@@ -49,7 +49,7 @@ const packageConfig = "/etc/lockd/lockd.yaml"
 
 // usePackageConfig sets --config to the package's file, unless the user has described a node, or runs one from the
 // working directory as in the README. It reports whether it has.
-func usePackageConfig(flags *pflag.FlagSet, environ []string, path string) (bool, error) {
+func usePackageConfig(flags *pflag.FlagSet, environ []string, path string, stderr io.Writer) (bool, error) {
 	isGiven := func(name string) bool {
 		return flags.Changed(name) || slices.ContainsFunc(environ, func(entry string) bool {
 			value, isThis := strings.CutPrefix(entry, cli.EnvVariable(name)+"=")
@@ -59,11 +59,15 @@ func usePackageConfig(flags *pflag.FlagSet, environ []string, path string) (bool
 	if slices.ContainsFunc(healthSettings, isGiven) {
 		return false, nil
 	}
-	if _, err := os.Stat(datadir.Default); err == nil {
-		return false, nil
-	}
 	if _, err := os.Stat(path); err != nil || isHidden(path) {
 		return false, nil // the defaults apply, as on a machine without the package
+	}
+	if datadir.MayBeInUse(datadir.Default) {
+		return false, nil
+	}
+	if _, err := os.Stat(datadir.Default); err == nil {
+		fmt.Fprintf(stderr, "lockd: no node runs in %s, so this command checks the node of %s; "+
+			"choose a node with --config or --listen\n", datadir.Default, path)
 	}
 	return true, flags.Set(configFlag, path)
 }

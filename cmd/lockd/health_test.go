@@ -1,7 +1,10 @@
 package main
 
 import (
+	"io"
+	"net"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -37,7 +40,6 @@ func TestHealthFindsThePackagesConfiguration(t *testing.T) {
 		"another file":             {[]string{"--config=own.yaml"}, nil, []string{"package.yaml"}, "own.yaml"},
 		"another node by flag":     {args: []string{"--listen=:1"}, files: []string{"package.yaml"}},
 		"another node by variable": {environ: []string{"LOCKD_SECURE=true"}, files: []string{"package.yaml"}},
-		"a node in this directory": {files: []string{"package.yaml", datadir.Default}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Chdir(t.TempDir())
@@ -51,11 +53,36 @@ func TestHealthFindsThePackagesConfiguration(t *testing.T) {
 			if err := flags.Parse(tt.args); err != nil {
 				t.Fatal(err)
 			}
-			isUsed, err := usePackageConfig(flags, tt.environ, "package.yaml")
+			isUsed, err := usePackageConfig(flags, tt.environ, "package.yaml", io.Discard)
 			got := flags.Lookup(configFlag).Value.String()
 			if err != nil || got != tt.want || isUsed != (tt.want == "package.yaml") {
 				t.Errorf("--config is %q (%v, %v), want %q", got, isUsed, err, tt.want)
 			}
 		})
 	}
+}
+
+func TestHealthPassesOverAStoppedNode(t *testing.T) {
+	t.Chdir(t.TempDir())
+	config := writeFile(t, "")
+	check := func(state string, wantsPackage, wantsNotice bool) {
+		flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+		healthCommand(flags)
+		var stderr strings.Builder
+		isUsed, err := usePackageConfig(flags, nil, config, &stderr)
+		if err != nil || isUsed != wantsPackage || strings.Contains(stderr.String(), datadir.Default) != wantsNotice {
+			t.Errorf("%s: uses the package's file: %v, %v, %q", state, isUsed, err, &stderr)
+		}
+	}
+	check("no directory", true, false)
+	if err := os.Mkdir(datadir.Default, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	check("stopped", true, true)
+	socket, err := net.Listen("unix", filepath.Join(datadir.Default, datadir.AdminSocket))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer socket.Close()
+	check("running", false, false)
 }

@@ -38,8 +38,8 @@ func accessCommand() *cobra.Command {
 	c.bindFlags(f)
 	f.StringVar(&c.dataDir, "data-dir", "",
 		"data `directory` of a node on this machine; the command then uses the node's admin socket, and "+
-			"needs no access token. For recover and enable, the default is LOCKD_DATA_DIR, else ./lockd-data, "+
-			"else /var/lib/lockd")
+			"needs no access token. For recover and enable, the default is LOCKD_DATA_DIR, else ./lockd-data "+
+			"if a node runs in it, else /var/lib/lockd")
 	f.DurationVar(&c.ttl, "ttl", 0,
 		"for token, invite, recover and enable: `time` until the new access token or invitation expires; "+
 			"default: 2160h (90 days) for an access token, 1h for an invitation")

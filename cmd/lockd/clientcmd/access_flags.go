@@ -1,6 +1,7 @@
 package clientcmd
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -89,7 +90,10 @@ func (c *accessCall) findLocalNode(line *cli.Call) error {
 				return err
 			}
 		}
-		c.dataDir = findDataDir()
+		var notice string
+		if c.dataDir, notice = findDataDir(); notice != "" {
+			fmt.Fprintf(line.Stderr, "lockd: %s\n", notice)
+		}
 	}
 	line.WarnUnused(usesAdminSocket, nodeFlags...)
 	return nil

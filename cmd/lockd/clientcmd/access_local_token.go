@@ -21,7 +21,8 @@ func fileHasToken(path string, id access.TokenID) bool {
 
 // dataDirWithToken returns the data directory of a local node whose admin token has an id, or "".
 func (c *accessCall) dataDirWithToken(id access.TokenID) string {
-	dirs := []string{cmp.Or(c.dataDir, findDataDir())}
+	found, _ := findDataDir()
+	dirs := []string{cmp.Or(c.dataDir, found)}
 	if file := c.nodes.credentials.AccessTokenFile; file != "" {
 		// The socket tells a data directory from a directory with a copy of the token.
 		if _, err := os.Stat(filepath.Join(filepath.Dir(file), datadir.AdminSocket)); err == nil {

@@ -95,7 +95,7 @@ func (c *accessCall) recoverAdminToken(ctx context.Context) error {
 	if err := datadir.WriteAdminToken(c.dataDir, t.Token); err != nil {
 		return err
 	}
-	if c.dataDir != findDataDir() {
+	if found, _ := findDataDir(); c.dataDir != found {
 		fmt.Fprintln(c.Stderr, "other commands use the new token only if LOCKD_DATA_DIR names its directory")
 	}
 	_, err := fmt.Fprintf(c.Stdout, "%s has a new admin token, until %s\n", filepath.Join(c.dataDir, datadir.AdminToken), t.ExpiresAt.Format(expiryFormat))

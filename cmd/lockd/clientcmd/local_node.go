@@ -2,6 +2,7 @@ package clientcmd
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 
@@ -12,13 +13,17 @@ import (
 var packageDataDir = "/var/lib/lockd"
 
 // findDataDir returns the data directory of the node on this machine: the one that lockd serve would use here, or the
-// package's if the user has neither named nor created one.
-func findDataDir() string {
-	dir := datadir.Find()
-	if os.Getenv("LOCKD_DATA_DIR") == "" && isMissing(dir) && !isMissing(packageDataDir) {
-		return packageDataDir
+// package's if the user has named none and runs no node here. If that passes over the directory of a stopped node,
+// which the user may mean, notice says so.
+func findDataDir() (dir, notice string) {
+	if os.Getenv("LOCKD_DATA_DIR") != "" || isMissing(packageDataDir) || datadir.MayBeInUse(datadir.Default) {
+		return datadir.Find(), ""
 	}
-	return dir
+	if isMissing(datadir.Default) {
+		return packageDataDir, ""
+	}
+	return packageDataDir, fmt.Sprintf("no node runs in %s, so this command uses %s; "+
+		"set LOCKD_DATA_DIR to choose a directory", datadir.Default, packageDataDir)
 }
 
 func isMissing(path string) bool {
@@ -28,9 +33,9 @@ func isMissing(path string) bool {
 
 // localDataDir returns the data directory that has the credentials for loopback addresses. The package's counts only
 // for the default address: another port may be a tunnel or another user's program, which must not get the admin token.
-func localDataDir(addrs []string) string {
+func localDataDir(addrs []string) (dir, notice string) {
 	if len(addrs) == 1 && addrs[0] == defaultAddr {
 		return findDataDir()
 	}
-	return datadir.Find()
+	return datadir.Find(), ""
 }

@@ -1,8 +1,10 @@
 package clientcmd
 
 import (
+	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"lockd/cmd/lockd/datadir"
@@ -16,28 +18,32 @@ func TestCommandsFindThePackagesNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, tt := range map[string]struct {
-		addr, variable      string
-		hasOwnDir, isChosen bool
+		addr, variable, token string
+		ownNode               string
+		isChosen, hasNotice   bool
 	}{
 		"default":         {addr: defaultAddr, isChosen: true},
-		"another port":    {addr: "127.0.0.1:9000"},
-		"another machine": {addr: "10.0.0.1:8080"},
-		"named directory": {addr: defaultAddr, variable: "missing"},
-		"own directory":   {addr: defaultAddr, hasOwnDir: true},
+		"another port":    {addr: "127.0.0.1:9000", ownNode: "stopped"},
+		"another machine": {addr: "10.0.0.1:8080", ownNode: "stopped"},
+		"named directory": {addr: defaultAddr, variable: "missing", ownNode: "stopped"},
+		"own token":       {addr: defaultAddr, token: "own", ownNode: "stopped"},
+		"running node":    {addr: defaultAddr, ownNode: "running"},
+		"stopped node":    {addr: defaultAddr, ownNode: "stopped", isChosen: true, hasNotice: true},
+		"killed node":     {addr: defaultAddr, ownNode: "killed", isChosen: true, hasNotice: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Chdir(t.TempDir())
 			t.Setenv("LOCKD_DATA_DIR", tt.variable)
-			if tt.hasOwnDir {
-				if err := os.Mkdir(datadir.Default, 0o700); err != nil {
-					t.Fatal(err)
-				}
+			if tt.ownNode != "" {
+				makeDefaultDataDir(t, tt.ownNode)
 			}
 			o := nodeOptions{addrs: []string{tt.addr}}
+			o.credentials.AccessToken = tt.token
 			if err := o.parseAddrs(); err != nil {
 				t.Fatal(err)
 			}
-			o.useLocalNode()
+			var notice string
+			o.useLocalNode(func(text string) { notice += text })
 			want := ""
 			if tt.isChosen {
 				want = filepath.Join(packageDataDir, datadir.AdminToken)
@@ -45,6 +51,26 @@ func TestCommandsFindThePackagesNode(t *testing.T) {
 			if got := o.credentials.AccessTokenFile; got != want {
 				t.Errorf("the token file is %q, want %q", got, want)
 			}
+			if strings.Contains(notice, datadir.Default) != tt.hasNotice {
+				t.Errorf("the notice is %q, want one: %v", notice, tt.hasNotice)
+			}
 		})
+	}
+}
+
+// makeDefaultDataDir creates the directory of a node that is "running", "stopped" or "killed".
+func makeDefaultDataDir(t *testing.T, state string) {
+	if err := os.Mkdir(datadir.Default, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	socket, err := net.ListenUnix("unix", &net.UnixAddr{Name: filepath.Join(datadir.Default, datadir.AdminSocket)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	socket.SetUnlinkOnClose(state != "killed")
+	if state == "running" {
+		t.Cleanup(func() { socket.Close() })
+	} else if err := socket.Close(); err != nil {
+		t.Fatal(err)
 	}
 }

@@ -88,7 +88,7 @@ func (o *nodeOptions) newClient(report func(string)) *client.Client {
 		o.credentials.AccessTokenSource = o.github
 	}
 	if o.addrErr = o.parseAddrs(); o.addrErr == nil {
-		o.useLocalNode()
+		o.useLocalNode(report)
 		o.addrErr = o.applyTLSFlags(report)
 	}
 	c := client.New(o.addrs...)
@@ -166,17 +166,26 @@ func (o *nodeOptions) checkClient(c *client.Client) error {
 
 // useLocalNode completes the options for nodes on this machine: their data directory has the
 // admin token, and the authority for their certificates.
-func (o *nodeOptions) useLocalNode() {
+func (o *nodeOptions) useLocalNode(report func(string)) {
 	if slices.ContainsFunc(o.addrs, isElsewhere) {
 		return
 	}
-	dir := localDataDir(o.addrs)
+	dir, notice := localDataDir(o.addrs)
 	// A node prefers a token to a certificate, so the admin token would replace the caller that the user has named.
-	if !o.hasToken() && o.credentials.ClientCertFile == "" {
+	needsToken := !o.hasToken() && o.credentials.ClientCertFile == ""
+	needsCA := o.credentials.CACertFile == ""
+	// If neither directory has anything for this command, the choice has no effect, and cron must not send mail.
+	isOffered := func(name string) bool {
+		return localNodeFile(dir, name) != "" || localNodeFile(datadir.Default, name) != ""
+	}
+	if notice != "" && (needsToken && isOffered(datadir.AdminToken) || needsCA && isOffered(datadir.Authorities)) {
+		report(notice)
+	}
+	if needsToken {
 		o.credentials.AccessTokenFile = localNodeFile(dir, datadir.AdminToken)
 	}
 	authorities := localNodeFile(dir, datadir.Authorities)
-	if authorities == "" || o.credentials.CACertFile != "" {
+	if authorities == "" || !needsCA {
 		return
 	}
 	o.credentials.CACertFile = authorities

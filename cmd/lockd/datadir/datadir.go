@@ -6,8 +6,10 @@ import (
 	"cmp"
 	"errors"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"lockd/internal/platform"
 )
@@ -32,6 +34,17 @@ func Find() string {
 		return dir
 	}
 	return written // no node starts with it, and the caller reports that it finds none there
+}
+
+// MayBeInUse reports whether a node runs in a directory, or this user cannot find that out. It connects to the admin
+// socket, because a node that was killed leaves the file behind.
+func MayBeInUse(dir string) bool {
+	conn, err := net.Dial("unix", filepath.Join(dir, AdminSocket))
+	if err != nil {
+		return !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ECONNREFUSED)
+	}
+	conn.Close()
+	return true
 }
 
 // WriteAdminToken replaces the admin token of a data directory, which need not exist yet.
