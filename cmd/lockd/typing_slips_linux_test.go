@@ -47,6 +47,11 @@ func TestLinesThatWorkWarnOnlyAtATerminal(t *testing.T) {
 		"run --meta team=pay,job=https://ci/?a=1,2&b=3 e -- true": "",
 		"run --meta team=pay day=monday -- true":                  "day=... is the name of a lock",
 		"run --meta team=pay jobs/day=monday f -- true":           "is the name of a lock",
+		"run orders 42 -- true":                                   "write orders/42 for one lock",
+		"acquire orders 43":                                       "write orders/43 for one lock",
+		"run default/i 42 -- true":                                "",
+		"run i j k -- true":                                       "",
+		"run --any i j -- true":                                   "",
 		"acquire g jobs/h":                                        "the lease holds default/g, jobs/h, and ends at",
 	} {
 		if got := stderrAtTerminal(t, terminalNode, line); !strings.Contains(got, want) || want == "" && got != "" {

@@ -30,7 +30,9 @@ func (o *lockOptions) warnOfSlips(line *cli.Call, names []string) {
 	cmdline.WarnRepeated(line.Stderr, line.Flags, "command")
 	cmdline.WarnRepeated(line.Stderr, line.Flags, "rank")
 	warnOfFlagsBetween(line, names)
-	warnOfCommandWords(line, names)
+	if hasWarned := warnOfCommandWords(line, names); !hasWarned {
+		o.warnOfSplitName(line, names)
+	}
 	warnOfQuotedList(line, names)
 	o.warnOfOverdueAfter(line, names)
 	o.warnOfMetadataSlips(line, names)
@@ -53,12 +55,12 @@ func warnOfFlagsBetween(line *cli.Call, names []string) {
 }
 
 // warnOfCommandWords warns if a lock after the first follows the -- of lockd acquire, or has the name of a program.
-func warnOfCommandWords(line *cli.Call, names []string) {
+func warnOfCommandWords(line *cli.Call, names []string) (hasWarned bool) {
 	const warning = "this acquires the locks %s; %s, write: lockd run %s"
 	locks, words := strings.Join(names, ", "), line.Words[1:]
 	if dash := line.Flags.ArgsLenAtDash(); dash > 0 && dash < len(names) {
 		cmdline.Warnf(line.Stderr, warning, locks, "to run a command", shownLine(words, len(names)-dash))
-		return
+		return true
 	}
 	command := line.Args[len(names):]
 	for i, name := range names {
@@ -69,9 +71,20 @@ func warnOfCommandWords(line *cli.Call, names []string) {
 			at := indexOfOperand(line, words, i)
 			meant := slices.Concat(words[:at], []string{"--"}, words[at:])
 			cmdline.Warnf(line.Stderr, warning, locks, "if "+name+" is the command", shownLine(meant, len(command)))
-			return
+			return true
 		}
 	}
+	return false
+}
+
+// warnOfSplitName warns of two names that may be a namespace and its lock, which would then stay free. Two locks of
+// the default namespace are valid too, so cron must not get the warning.
+func (o *lockOptions) warnOfSplitName(line *cli.Call, names []string) {
+	if !o.isAtTerminal || o.anyOne || len(names) != 2 || strings.Contains(names[0]+names[1], "/") {
+		return
+	}
+	cmdline.Warnf(line.Stderr, `this acquires two locks, default/%[1]s and default/%[2]s; `+
+		`write %[1]s/%[2]s for one lock, or put "default/" before each name`, names[0], names[1])
 }
 
 // indexOfOperand returns where line.Args[n] stands in words. A flag's value may have the same text.
