@@ -66,3 +66,20 @@ func TestLockParamIsAuditedByName(t *testing.T) {
 		t.Errorf("audit log: %v", lines)
 	}
 }
+
+func TestErrorNamesAnExtraPathBeforeTheRoute(t *testing.T) {
+	n := start(t, new(fakeService))
+	for _, extra := range []string{"/v1", "/ui", "/ui/locks/jobs/a", "/lockd"} {
+		for path, method := range map[string]string{"/v1/jobs": "GET", "/v1/namespaces/v1/locks/a%2Fb/acquire": "POST"} {
+			a := n.ask(method, extra+path, "")
+			a.wantProblem(http.StatusBadRequest, "invalid_request")
+			if detail, _ := a.object()["detail"].(string); !strings.Contains(detail, `extra "`+extra+`"`) {
+				t.Errorf("%s %s: %s", method, extra+path, a.text)
+			}
+		}
+	}
+	// Clients rely on not_found to detect the routes that a node lacks.
+	for _, path := range []string{"/v1/newer", "/v1/newer/v1/route", jobsLocks + "a/v1/jobs"} {
+		n.ask("GET", path, "").wantProblem(http.StatusNotFound, "not_found")
+	}
+}

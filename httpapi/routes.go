@@ -368,7 +368,31 @@ func (s *Server) refusePath(x *requestContext, r *http.Request) error {
 	if len(allowed) > 0 {
 		return &methodNotAllowedError{allowed}
 	}
+	if extra := s.extraPathPrefix(r); extra != "" {
+		// Clients take not_found for a sign of an older node, and would advise an upgrade.
+		return invalidFieldf("path", "has an extra %q before the route; remove that from the end of the node's "+
+			"address, as in LOCKD_ADDR, or let your proxy strip it", guard.ShortenForError(extra))
+	}
 	return noRouteError(r.URL.EscapedPath())
+}
+
+// extraPathPrefix returns what stands before a route of the API in the path of a request without a route, or "". A
+// client sends such a path if its address is the URL of the API or of a web page. Only the node can tell that from the
+// sub-path of a proxy, which never arrives here.
+func (s *Server) extraPathPrefix(r *http.Request) string {
+	path := r.URL.EscapedPath()
+	if strings.HasPrefix(path, "/v1/namespaces/") { // a later "v1" is a part of a name
+		return ""
+	}
+	start := strings.Index(path[min(1, len(path)):], "/v1/") + 1
+	if start == 0 {
+		return ""
+	}
+	rest, err := url.ParseRequestURI(path[start:])
+	if err != nil || !s.router.Match(&http.Request{Method: r.Method, URL: rest}, new(mux.RouteMatch)) {
+		return ""
+	}
+	return path[:start]
 }
 
 var errNoRoute = errors.New("there is no such route; GET /openapi.yaml lists them, and /ui/ has pages for people")
