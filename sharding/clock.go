@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"lockd/consensus"
 	"lockd/internal/clocks"
 	"lockd/sharding/routing"
@@ -11,6 +13,9 @@ import (
 
 const (
 	clockCheckInterval = time.Second
+	// clockChecksBeforeError is how many checks in a row must find the clock wrong before the log says so. When a
+	// machine wakes from sleep, its time of day jumps, while the readings of its peers are stale until their next pongs.
+	clockChecksBeforeError = 3
 	// clockReminder is the time after which the log repeats that the clock is wrong.
 	clockReminder = 10 * time.Minute
 )
@@ -41,19 +46,34 @@ func (n *Node) IsClockWrong() bool { return n.isClockWrong.Load() }
 
 // watchClock logs when this node's clock becomes wrong, and when it is right again.
 func (n *Node) watchClock(ctx context.Context) {
-	var remindAt time.Duration // 0 while the clock is not known to be wrong
+	var log clockLog
 	for pause(ctx, nil, clockCheckInterval) {
 		offset, ok := n.ClockOffset()
-		isWrong := clocks.IsWrong(offset)
-		n.isClockWrong.Store(isWrong)
-		switch {
-		case isWrong && n.core.Now() >= remindAt:
-			remindAt = n.core.Now() + clockReminder
-			n.cfg.Logger.Error().Msgf("the clock of this node is %s of the nodes, so it misjudges when tokens and "+
-				"certificates expire: correct its time of day", clocks.Describe(offset))
-		case ok && !isWrong && remindAt != 0:
-			remindAt = 0
-			n.cfg.Logger.Info().Msg("the clock of this node agrees with the majority again")
+		n.isClockWrong.Store(clocks.IsWrong(offset))
+		log.observe(n.cfg.Logger, n.core.Now(), offset, ok)
+	}
+}
+
+// clockLog decides which checks of the clock are logged.
+type clockLog struct {
+	wrongChecks int           // in a row
+	remindAt    time.Duration // 0 unless the log has last called the clock wrong
+}
+
+// observe takes the results of Node.ClockOffset at the monotonic time now.
+func (l *clockLog) observe(logger zerolog.Logger, now, offset time.Duration, ok bool) {
+	if !clocks.IsWrong(offset) {
+		l.wrongChecks = 0
+		if ok && l.remindAt != 0 {
+			l.remindAt = 0
+			logger.Info().Msg("the clock of this node agrees with the majority again")
 		}
+		return
+	}
+	l.wrongChecks++
+	if l.wrongChecks >= clockChecksBeforeError && now >= l.remindAt {
+		l.remindAt = now + clockReminder
+		logger.Error().Msgf("the clock of this node is %s of the nodes, so it misjudges when tokens and "+
+			"certificates expire: correct its time of day", clocks.Describe(offset))
 	}
 }
