@@ -587,7 +587,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}The job {{ $labels.namespace }}/{{ $labels.lock }} has failed"
-          description: "Its last run exited with an error or lost its lock. lockd jobs {{ $labels.namespace }} shows which."
+          description: "Its last run exited with an error or lost its lock. lockd history {{ $labels.namespace }}/{{ $labels.lock }} shows which."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdjobrunfailed"
 
       - record: group:lockd_jobs_left_out:last

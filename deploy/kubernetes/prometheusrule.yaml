@@ -656,7 +656,7 @@ spec:
             namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}The job {{ $labels.namespace }}/{{ $labels.lock }} has failed"
-            description: "Its last run exited with an error or lost its lock. lockd jobs {{ $labels.namespace }} shows which."
+            description: "Its last run exited with an error or lost its lock. lockd history {{ $labels.namespace }}/{{ $labels.lock }} shows which."
             runbook_url: "{{ $externalURL }}/user/runbook.html#lockdjobrunfailed"
 
         - record: group:lockd_jobs_left_out:last

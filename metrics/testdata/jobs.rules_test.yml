@@ -59,7 +59,7 @@ tests:
           - exp_labels: {severity: ticket, job: lockd, namespace: jobs, lock: failed}
             exp_annotations:
               summary: The job jobs/failed has failed
-              description: Its last run exited with an error or lost its lock. lockd jobs jobs shows which.
+              description: Its last run exited with an error or lost its lock. lockd history jobs/failed shows which.
               runbook_url: /user/runbook.html#lockdjobrunfailed
 
   - name: a job that has never succeeded is overdue, however long its limit
