@@ -103,4 +103,18 @@ func TestWebPagesAskForATokenBehindAProxy(t *testing.T) {
 	click(tab, "#token-form button")
 	takeAway(tab)
 	tab.AwaitText("lost it by force: stuck")
+
+	// Under a sub-path, the proxy's other applications could read what the pages store.
+	for _, config := range plainProxyConfigs(t) {
+		if config.subPath == "" {
+			continue
+		}
+		t.Log(config.name)
+		tab.Open(pagesURL(config.start(t, n, n, ""), "lockd.example") + "cluster")
+		enterToken(t, tab, c.adminToken)
+		tab.AwaitText("Groups")
+		requireNoStoredToken(t, tab)
+		click(tab, "#forget-token")
+		tab.AwaitText("Who are you?")
+	}
 }

@@ -101,8 +101,25 @@ func TestWebPagesTakeALockAway(t *testing.T) {
 	}
 }
 
-// With access control, the script asks for a token and sends it, also when it opens other pages. A
-// reload forgets it. Without the script, the page names the command that shows the same.
+// enterToken fills in the form that asks for an access token.
+func enterToken(t *testing.T, tab *browser.Tab, accessToken string) {
+	t.Helper()
+	tab.AwaitText("Who are you?")
+	focusByKeyboard(t, tab, "#token")
+	tab.Type(accessToken)
+	tab.Press(kb.Enter)
+}
+
+// requireNoStoredToken fails if the browser has stored anything for the page's origin.
+func requireNoStoredToken(t *testing.T, tab *browser.Tab) {
+	t.Helper()
+	if stored := tab.Eval("document.cookie + JSON.stringify({...localStorage, ...sessionStorage})"); stored != "{}" {
+		t.Fatalf("the browser has stored %s", stored)
+	}
+}
+
+// With access control, the script asks for a token and sends it, also when it opens other pages, and after a reload.
+// Without the script, the page names the command that shows the same.
 func TestWebPagesAskForAToken(t *testing.T) {
 	t.Parallel()
 	c := startSecuredCluster(t, proc.Options{NodeCount: 1})
@@ -110,20 +127,53 @@ func TestWebPagesAskForAToken(t *testing.T) {
 	holdAndAwait(t, n, c.adminToken)
 	tab := browser.OpenTab(t)
 	tab.Open(n.URL + webLockPage)
-	tab.AwaitText("Access token")
-	focusByKeyboard(t, tab, "#token")
-	tab.Type(c.adminToken)
-	tab.Press(kb.Enter)
+	tab.AwaitText("lockd access token NAME read")
+	enterToken(t, tab, c.adminToken)
 	tab.AwaitText("Held by alice")
 	focusByKeyboard(t, tab, "header a[href=\"./cluster\"]")
 	tab.Press(kb.Enter)
 	tab.AwaitText("Groups")
-	if stored := tab.Eval("document.cookie + JSON.stringify({...localStorage, ...sessionStorage}) + location.href"); strings.Contains(stored, c.adminToken) {
-		t.Errorf("the browser has stored the token: %s", stored)
+	kept := tab.Eval("document.cookie + JSON.stringify({...localStorage}) + location.href")
+	if kept != "{}"+n.URL+"/ui/cluster" {
+		t.Errorf("the cookies, the local storage and the address outlast the tab, and have %s", kept)
 	}
 	tab.Open(n.URL + webLockPage)
-	tab.AwaitText("Access token")
+	tab.AwaitText("Held by alice")
+
+	focusByKeyboard(t, tab, "#forget-token")
+	tab.Press(kb.Enter)
+	tab.AwaitText("Who are you?")
+	requireNoStoredToken(t, tab)
+	if strings.Contains(tab.Eval("document.body.innerText"), "Forget access token") {
+		t.Error("the page offers to forget a token, and has none")
+	}
+
 	tab.DisableScripts()
 	tab.Open(n.URL + webLockPage)
 	tab.AwaitText("lockd status")
+}
+
+// A token that merely lacks a rule is still good for the other pages. One that the node refuses is good for nothing.
+func TestWebPagesForgetARefusedToken(t *testing.T) {
+	t.Parallel()
+	c := startSecuredCluster(t, proc.Options{NodeCount: 1})
+	n := c.Nodes[0]
+	holdAndAwait(t, n, c.adminToken)
+	reader, id := c.newToken("carol", "read")
+	tab := browser.OpenTab(t)
+	tab.Open(n.URL + webLockPage)
+	enterToken(t, tab, reader)
+	tab.AwaitText("Held by alice")
+	takeAway(tab)
+	proc.Eventually(t, proc.Patience, "the page shows the refusal", func() bool {
+		return tab.Eval("String(document.querySelector('[role=alert], .nobody') !== null)") == "true"
+	})
+	tab.Open(n.URL + webLockPage)
+	tab.AwaitText("Held by alice")
+
+	revoke := lockclient.Request{Method: "DELETE", Path: "/v1/access/tokens/" + id}
+	c.askAsAdmin(n, revoke).RequireStatus(t, 200)
+	tab.Eval(updateNow)
+	tab.AwaitText("Who are you?")
+	requireNoStoredToken(t, tab)
 }

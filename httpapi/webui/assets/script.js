@@ -1,10 +1,10 @@
 // Reads the page again while it is visible, and opens its links and forms without leaving it, so that
-// the access token can stay in a variable. Without this script, an open cluster has the same pages.
+// each request can carry the access token. Without this script, an open cluster has the same pages.
 'use strict';
 
 const refreshInterval = 5000;
 const main = () => document.getElementById('main');
-let token = ''; // in no storage: it is gone with the tab
+let token = '';
 let latestRequest = 0;
 let isRefreshing = false;
 
@@ -14,6 +14,27 @@ document.documentElement.classList.add('scripted');
 // address changes with each visit.
 const base = new URL(document.baseURI);
 document.querySelector('base').href = base;
+
+// tokenStorage keeps the access token through a reload, for this tab only. Without it, a reload asks again.
+const tokenStorage = openTokenStorage();
+const tokenKey = 'lockd-token';
+
+function openTokenStorage() {
+  if (base.pathname !== '/ui/') return null; // under a proxy's sub-path, its other applications could read the token
+  try {
+    return sessionStorage;
+  } catch {
+    return null; // the browser is set to block the data of sites
+  }
+}
+
+// setToken replaces the access token. An empty one forgets it.
+function setToken(value) {
+  token = value;
+  document.getElementById('forget-token').hidden = !token;
+  if (token) tokenStorage?.setItem(tokenKey, token);
+  else tokenStorage?.removeItem(tokenKey);
+}
 
 // load asks for a page. It returns its document with the status, or null if a later request has replaced
 // this one.
@@ -27,6 +48,7 @@ async function load(path, options = {}) {
     throw new Error(isProblem ? JSON.parse(text).detail : 'status ' + answer.status);
   }
   if (request !== latestRequest) return null;
+  if (answer.status === 401) setToken(''); // with 403, the token is valid, and may be good for other pages
   return Object.assign(new DOMParser().parseFromString(text, 'text/html'), {status: answer.status});
 }
 
@@ -136,7 +158,7 @@ document.addEventListener('submit', event => {
   event.preventDefault();
   const form = event.target;
   if (form.id === 'token-form') {
-    token = document.getElementById('token').value.trim().replace(/^bearer\s+/i, '');
+    setToken(document.getElementById('token').value.trim().replace(/^bearer\s+/i, ''));
     visit(main().dataset.path);
     return;
   }
@@ -145,8 +167,17 @@ document.addEventListener('submit', event => {
   else visit(form.getAttribute('action') + '?' + fields);
 });
 
+document.getElementById('forget-token').addEventListener('click', () => {
+  setToken('');
+  visit(main().dataset.path);
+});
+
 addEventListener('popstate', () => visit(location.href));
 document.addEventListener('visibilitychange', refresh);
 markPresentPage();
 setInterval(refresh, refreshInterval);
 setInterval(tick, 1000);
+
+// The browser has loaded this page without the token.
+setToken(tokenStorage?.getItem(tokenKey) ?? '');
+if (token) visit(location.href);
