@@ -235,7 +235,7 @@ func TestNumberOfInvitationsIsLimited(t *testing.T) {
 		i.ExpiresAtUnixMs = 999
 	}
 	m.changeAccess(&shardpb.ChangeAccess{Invitation: more}, "")
-	if n := len(m.State.Invitations); n != maxInvitations-9 {
+	if n := len(m.State.Invitations); n != maxInvitations { // only one has given way
 		t.Errorf("the cluster has %d invitations", n)
 	}
 }

@@ -15,10 +15,9 @@ import (
 
 // EndsAccessByClock reports whether the sender's clock decides if a change ends an existing token or invitation.
 func EndsAccessByClock(t *routing.Topology, c access.Change) bool {
-	purges := oldPurgesByClock.appliesTo(t.ClusterFormat)
 	setsExpiry := !c.EndsAt.IsZero() // a rotation, whose grace a slow clock would cut short
-	mayDeleteToken := c.NewToken != nil && (purges || len(t.AccessPolicy.Tokens) >= maxTokens)
-	mayDeleteInvitation := c.Invitation != nil && (purges || len(t.AccessPolicy.Invitations) >= maxInvitations)
+	mayDeleteToken := c.NewToken != nil && len(t.AccessPolicy.Tokens) >= maxTokens
+	mayDeleteInvitation := c.Invitation != nil && len(t.AccessPolicy.Invitations) >= maxInvitations
 	return setsExpiry || mayDeleteToken || mayDeleteInvitation
 }
 

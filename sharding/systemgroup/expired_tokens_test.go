@@ -22,7 +22,7 @@ func TestFastClockDeletesNoToken(t *testing.T) {
 		{format: 12, before: maxTokens, want: maxTokens},
 	} {
 		m := withTokens(t, c.before)
-		m.State.Format = c.format
+		m.setFormat(c.format)
 		m.send(newTokenAt(1, fastClock), "")
 		if got := len(m.State.Access.Tokens); got != c.want {
 			t.Errorf("%+v: %d tokens are left", c, got)
@@ -33,7 +33,7 @@ func TestFastClockDeletesNoToken(t *testing.T) {
 func TestFastClockDeletesNoInvitation(t *testing.T) {
 	for format, want := range map[uint64]int{11: 1, 12: 2} {
 		m := newTestMachine(t, true)
-		m.State.Format = format
+		m.setFormat(format)
 		for i, at := range []time.Duration{0, fastClock} {
 			expiry := time.UnixMilli((at + time.Hour).Milliseconds())
 			invitation := &access.Invitation{Hash: access.SecretHash{byte(i)}, Node: "n3", Uses: 1, ExpiresAt: expiry}
@@ -69,21 +69,18 @@ func TestWhichChangesEndAccessByClock(t *testing.T) {
 		Tokens: make([]access.Token, maxTokens), Invitations: make([]access.StoredInvitation, maxInvitations),
 	}
 	for name, c := range map[string]struct {
-		format uint64
 		policy *access.Policy
 		change access.Change
 		want   bool
 	}{
-		"a token":                        {12, &access.Policy{}, token, false},
-		"a token in format 11":           {11, &access.Policy{}, token, true},
-		"a token beyond the limit":       {12, &full, token, true},
-		"an invitation":                  {12, &access.Policy{}, invitation, false},
-		"an invitation in format 11":     {11, &access.Policy{}, invitation, true},
-		"an invitation beyond the limit": {12, &full, invitation, true},
-		"a rotation":                     {12, &access.Policy{}, access.Change{EndedToken: "a", EndsAt: time.Now()}, true},
-		"a revocation":                   {11, &full, access.Change{EndedToken: "a"}, false},
+		"a token":                        {&access.Policy{}, token, false},
+		"a token beyond the limit":       {&full, token, true},
+		"an invitation":                  {&access.Policy{}, invitation, false},
+		"an invitation beyond the limit": {&full, invitation, true},
+		"a rotation":                     {&access.Policy{}, access.Change{EndedToken: "a", EndsAt: time.Now()}, true},
+		"a revocation":                   {&full, access.Change{EndedToken: "a"}, false},
 	} {
-		topology := &routing.Topology{ClusterFormat: c.format, AccessPolicy: c.policy}
+		topology := &routing.Topology{AccessPolicy: c.policy}
 		if got := EndsAccessByClock(topology, c.change); got != c.want {
 			t.Errorf("%s: %t, want %t", name, got, c.want)
 		}

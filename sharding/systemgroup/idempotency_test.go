@@ -89,8 +89,8 @@ func TestFullTableOfKeysForgetsNoneEarly(t *testing.T) {
 		t.Error("the key was forgotten early")
 	}
 	m.send(keyedChange("new", keepIdempotencyKeys+time.Millisecond, access.Change{}), "")
-	if n := len(m.State.IdempotencyRecords); n != 1 {
-		t.Errorf("%d keys are left, want 1", n)
+	if n := len(m.State.IdempotencyRecords); n != sparedIdempotencyKeys+1 {
+		t.Errorf("%d keys are left, want the spared ones and the new one", n)
 	}
 }
 
@@ -121,7 +121,7 @@ func TestRetryCompletesARotationOfTheLeaseKey(t *testing.T) {
 func TestFastClockDeletesNoIdempotencyKey(t *testing.T) {
 	for format, want := range map[uint64]bool{11: false, 12: true} {
 		m := newTestMachine(t, false)
-		m.State.Format = format
+		m.setFormat(format)
 		m.send(keyedChange("k", 0, access.Change{}), "")
 		m.send(keyedChange("other", fastClock, access.Change{}), "")
 		if isRetry := m.send(keyedChange("k", time.Minute, access.Change{}), "").First != nil; isRetry != want {

@@ -21,11 +21,6 @@ func (w *worker) concludeNodeChange(c *shardpb.Change) {
 			w.retryLater()
 			return
 		}
-		if w.keepsSingleJoinOpen(c) {
-			w.reportWaiting(c, fmt.Sprintf("waits until %s responds", c.Name))
-			w.retryLater()
-			return
-		}
 	}
 	if w.liveness.isDecided(w.now) {
 		w.finishNodeChange(c)

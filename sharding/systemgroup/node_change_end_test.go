@@ -90,17 +90,16 @@ func TestCancelledJoinContinuesAfterTheNextChange(t *testing.T) {
 	c.runUntil(time.Minute, func() bool { return !c.topologies.Current().IsJoining(4) })
 }
 
-func TestOlderFormatKeepsAJoinOpenUntilAnotherChangeWaits(t *testing.T) {
-	c := newRealm(t, 4, "n1", "n2", "n3")
-	c.setFormat(uint64(oldSingleJoin))
-	c.down = []uint64{4}
-	c.join("n4")
-	if c.idle(time.Minute); !c.topologies.Current().IsJoining(4) {
-		t.Fatalf("the node is ready after %v", c.sys.State.Changes)
-	}
-	c.ask(addGroupsChange(1))
-	if n := c.sys.findNode(4); n.AwaitsShare {
-		t.Errorf("the state has %v, which the replicas of an older release lack", n)
+func TestOldFormatCountsAFailedJoinAsComplete(t *testing.T) {
+	for format, wantsShare := range map[uint64]bool{uint64(oldSingleJoin): false, uint64(oldSingleJoin) + 1: true} {
+		c := newRealm(t, 1, "n1", "n2", "n3")
+		joined := c.join("n4")
+		c.setFormat(format)
+		end := &shardpb.SetChangeState{Change: c.sys.currentChange().Id, State: shardpb.ChangeState_CHANGE_FAILED}
+		c.entry(shardpb.MustMarshal(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_SetChangeState{SetChangeState: end}}))
+		if n := c.sys.findNode(joined); n.AwaitsShare != wantsShare || c.sys.currentChange() != nil {
+			t.Errorf("format %d has the node %v after %v", format, n, c.sys.State.Changes)
+		}
 	}
 }
 

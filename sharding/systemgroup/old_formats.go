@@ -7,7 +7,6 @@ import (
 
 	"lockd/consensus"
 	"lockd/internal/formats"
-	"lockd/sharding/ring"
 	"lockd/sharding/shardpb"
 )
 
@@ -89,16 +88,6 @@ func (s *StateMachine) raiseOldNodes(now time.Duration) (proposals []consensus.P
 		proposals = append(proposals, consensus.Proposal{Data: shardpb.MustMarshal(cmd), RequiredTerm: s.term, Done: func(any, error) {}})
 	}
 	return proposals, s.raiseRetryAt
-}
-
-// keepsSingleJoinOpen reports whether a join waits for its node, which is down. Under oldSingleJoin, any end makes the
-// node ready. But the join must make way for other changes, and for the repairs that a dead node needs.
-func (o *clusterController) keepsSingleJoinOpen(join *shardpb.Change) bool {
-	n, changes := o.system.findNode(join.Node), o.system.State.Changes
-	if !o.system.followsOldRule(oldSingleJoin) || len(n.GetNonce()) == 0 || len(changes)-count(changes, IsFinished) > 1 {
-		return false
-	}
-	return o.changeHostState()(n.Id) != ring.HostUp && o.idleHostState()(n.Id) != ring.HostReplaceable
 }
 
 // isRetryWithAnotherHash reports whether retry requests the same as the stored change with its nonce, although their

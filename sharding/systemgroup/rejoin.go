@@ -117,7 +117,7 @@ func (o *clusterController) checkDisplacement(
 func (o *clusterController) proposeDisplacement(
 	add *shardpb.AddNode, old *shardpb.Node, respond func(*shardpb.Vacancy),
 ) {
-	o.propose(o.newDisplacement(add, old), func(result any, err error) {
+	o.propose(newDisplacement(add, old), func(result any, err error) {
 		applied, _ := result.(*shardpb.SystemApplied)
 		switch {
 		case err != nil:
@@ -132,12 +132,7 @@ func (o *clusterController) proposeDisplacement(
 	})
 }
 
-func (o *clusterController) newDisplacement(add *shardpb.AddNode, old *shardpb.Node) *shardpb.SystemCommand {
-	if o.system.followsOldRule(oldRemovalBeforeRejoin) {
-		// The process retries until the name is free. The change has only the name, which cannot pass to a successor
-		// before this entry: that takes several later ones.
-		return o.newChangeCommand(&shardpb.Change{Kind: shardpb.ChangeKind_CHANGE_REMOVE_NODE, Name: old.Name, Force: true})
-	}
+func newDisplacement(add *shardpb.AddNode, old *shardpb.Node) *shardpb.SystemCommand {
 	add = proto.CloneOf(add)
 	add.Displaces = old.Id
 	return &shardpb.SystemCommand{Format: rejoinFormat, Op: &shardpb.SystemCommand_AddNode{AddNode: add}}

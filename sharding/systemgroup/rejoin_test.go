@@ -165,12 +165,11 @@ func TestR46DisplacedSystemVoterYieldsToANodeThatReturns(t *testing.T) {
 	}
 }
 
-func TestR46OlderFormatRemovesTheMemberFirst(t *testing.T) {
+func TestR46RejoinWaitsForARemoval(t *testing.T) {
 	c := newBereavedRealm(t)
-	c.setFormat(rejoinFormat - 1)
-	if v := c.vacate(rejoining()); v.Member != 3 {
-		t.Fatalf("got %v", v)
-	}
+	removal := removeNode("n3")
+	removal.Force = true
+	c.request(removal)
 	if v := c.vacate(rejoining()); !strings.Contains(v.Obstacle, "removes the former node") {
 		t.Errorf("during the removal: %v", v)
 	}
@@ -178,6 +177,18 @@ func TestR46OlderFormatRemovesTheMemberFirst(t *testing.T) {
 	c.join("n3")
 	c.run()
 	c.mustHaveReplicas(1, 2, 4)
+}
+
+func TestOldFormatKeepsTheReplicaOfADisplacedMember(t *testing.T) {
+	for format, wantsRefusal := range map[uint64]bool{rejoinFormat - 1: true, rejoinFormat: false} {
+		c := newBereavedRealm(t)
+		c.entry(shardpb.MustMarshal(newDisplacement(rejoining().Add, c.sys.findNode(3))))
+		c.setFormat(format)
+		applied := c.sys.recordPlacement(&shardpb.PlaceReplica{Group: 1, Node: 3, Removed: true})
+		if isRefused := applied.GetRefused() != ""; isRefused != wantsRefusal {
+			t.Errorf("format %d: %v", format, applied)
+		}
+	}
 }
 
 func TestOnlyTheControllerDisplaces(t *testing.T) {
