@@ -71,7 +71,7 @@ func TestRunStopsParentsFirst(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			node, dir := lockdtest.Start(t), t.TempDir()
-			// Another process writes the files, because a fork of this one could keep them open, and so unexecutable.
+			// Another process writes the files, because a fork of this one could keep them open (ETXTBSY).
 			for file, text := range stopOrderFiles {
 				write := exec.Command("install", "/dev/stdin", filepath.Join(dir, file))
 				write.Stdin = strings.NewReader(text)
@@ -82,7 +82,7 @@ func TestRunStopsParentsFirst(t *testing.T) {
 			if err := os.Symlink(os.Args[0], filepath.Join(dir, "lockd")); err != nil {
 				t.Fatal(err)
 			}
-			// The shell dies of SIGTERM, and lockd run then stops what it has left, as it would after a lost lock.
+			// The shell dies of SIGTERM. lockd run then stops the rest, as it would after a lost lock.
 			cmd := lockdProcess(node, "run", "--ttl=1h", "--grace="+tt.grace, "a", "--", "sh", "-c", tt.command+"; true")
 			cmd.Dir, cmd.Env = dir, append(cmd.Env, "PATH="+dir+":"+os.Getenv("PATH"))
 			if err := cmd.Start(); err != nil {

@@ -24,7 +24,8 @@ const (
 
 var (
 	shells = []string{
-		"sh", "ash", "bash", "busybox", "csh", "dash", "fish", "ksh", "lksh", "mksh", "oksh", "posh", "tcsh", "yash", "zsh",
+		"sh", "ash", "bash", "busybox", "csh", "dash", "fish", "ksh", "lksh", "mksh", "oksh", "posh", "tcsh",
+		"yash", "zsh",
 	}
 	wrappers = []string{"doas", "gmake", "gnumake", "make", "runuser", "su", "sudo"}
 )
