@@ -1,5 +1,7 @@
 package lease
 
+import "lockd/lease/leasepb"
+
 // A group can have millions of leases and lock-delays, so a leader reads their timers one by one or in pages.
 
 // Timer returns the timer of a lease or a lock-delay as a new leader starts it, if it runs.
@@ -45,6 +47,23 @@ func (s *State) ScanTimers(from TimerID, limit int, visit func(TimerChange)) (ne
 		panic("lease: only the timers of leases and lock-delays can be scanned")
 	}
 	return next
+}
+
+// VisitTimersIn visits the running timers of the leases and lock-delays that a move of some ranges would take along.
+func (s *State) VisitTimersIn(ranges []*leasepb.HashRange, visit func(TimerChange)) {
+	in := newHashRanges(ranges)
+	for _, l := range s.leasesIn(in) {
+		if l.hasTimer() {
+			visit(l.expiryTimer())
+		}
+	}
+	for n := range s.namespacesByHash(in) {
+		for l := range s.locksOf(n.name) {
+			for _, d := range l.lockDelays {
+				visit(d.expiryTimer())
+			}
+		}
+	}
 }
 
 func (l *lease) hasTimer() bool { return l.ttlStarted && !l.isRemote }

@@ -4,13 +4,14 @@ import (
 	"time"
 
 	"lockd/lease"
+	"lockd/lease/leasepb"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
 
-// Before a planned change of leader, and before a node stops, the leader logs the remaining time of its timers, so that
-// the next leader continues them (R25). Waits need no checkpoint: the serving node sends each one again with the rest
-// of its time.
+// Before a planned change of leader, before a node stops, and before a move, the leader logs the remaining time of its
+// timers, so that the next leader continues them (R25). Waits need no checkpoint: the serving node sends each one again
+// with the rest of its time.
 
 const (
 	// maxCheckpointAge is the age up to which a checkpoint is not repeated for a hand-over.
@@ -30,6 +31,21 @@ func (c *leaderCheckpoints) checkpointAll(now time.Duration) queryReply {
 	c.scanForHandOver()
 	l.coordinator.checkpointAllRounds()
 	l.recordClock.logForHandOver(now, l.shard.State)
+	return c.awaitCheckpoints(limit)
+}
+
+// checkpointRanges is checkpointAll for the ranges of a move, without which the target group would restart a minimum
+// hold. It visits all their timers in one turn, as the Freeze does next. A lease that is being renewed gets no
+// checkpoint, because that would delay its keepalives just before the move does.
+func (c *leaderCheckpoints) checkpointRanges(now time.Duration, ranges []*leasepb.HashRange) queryReply {
+	l := c.leader
+	l.now = now
+	l.shard.State.VisitTimersIn(ranges, c.queueForHandOver)
+	return c.awaitCheckpoints(l.shard.requests.ScaleTimeout(routing.MaxCheckpointDelay))
+}
+
+func (c *leaderCheckpoints) awaitCheckpoints(limit time.Duration) queryReply {
+	l := c.leader
 	if c.areCheckpointsApplied() {
 		return queryReply{message: &shardpb.SystemApplied{}}
 	}
@@ -68,14 +84,17 @@ func (c *leaderCheckpoints) scanForHandOver() {
 		c.handOverScan = timerScan{}
 		return
 	}
-	c.handOverScan.visitPage(l, func(timer lease.TimerChange) {
-		if timer.ID.Kind == lease.TimerLockDelay {
-			l.timers.lockDelayTimers.queueForHandOver(l.now, timerLockDelayID(timer.ID))
-			return
-		}
-		l.timers.leaseTimers.queueForHandOver(l.now, timer.ID.Lease)
-		l.timers.promiseTimers.expireNow(l.now, timer.ID.Lease)
-	})
+	c.handOverScan.visitPage(l, c.queueForHandOver)
+}
+
+func (c *leaderCheckpoints) queueForHandOver(timer lease.TimerChange) {
+	l := c.leader
+	if timer.ID.Kind == lease.TimerLockDelay {
+		l.timers.lockDelayTimers.queueForHandOver(l.now, timerLockDelayID(timer.ID))
+		return
+	}
+	l.timers.leaseTimers.queueForHandOver(l.now, timer.ID.Lease)
+	l.timers.promiseTimers.expireNow(l.now, timer.ID.Lease)
 }
 
 // queueForHandOver queues a checkpoint of a running timer if the next leader would start it with too much time.

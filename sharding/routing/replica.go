@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"lockd/consensus"
+	"lockd/lease/leasepb"
 	"lockd/sharding/shardpb"
 )
 
@@ -47,7 +48,7 @@ func QueryReplica(g GroupClient, query proto.Message, done func(any, error)) {
 		}
 		done(applied, nil)
 	case *shardpb.CheckpointQuery:
-		g.Query(CheckpointQuery{}, done)
+		g.Query(CheckpointQuery{Ranges: q.Ranges}, done)
 	case *shardpb.MembersQuery:
 		// The status is that of the end of a turn. One turn after the leadership was
 		// confirmed, it includes all entries that were applied then.
@@ -113,7 +114,10 @@ func refusedChange(err error) error {
 
 // CheckpointQuery asks a leader to log what the next leader must know about the remaining
 // times. Its answer comes when that is done, or after MaxCheckpointDelay.
-type CheckpointQuery struct{}
+type CheckpointQuery struct {
+	// Ranges, if there are any, limit the query to the timers that a move is about to take to another group.
+	Ranges []*leasepb.HashRange
+}
 
 // MaxCheckpointDelay bounds how long checkpoints delay a transfer or the stop of a node, at the default election
 // timeout.

@@ -1326,9 +1326,11 @@ type FullNotice struct {
 	// Up to which size each group with a replica on the sender may grow. 0: it has room again.
 	GroupBytes int64 `protobuf:"varint,1,opt,name=group_bytes,json=groupBytes,proto3" json:"group_bytes,omitempty"`
 	// The same for the remembered idempotency keys of each group.
-	KeyBytes      int64 `protobuf:"varint,2,opt,name=key_bytes,json=keyBytes,proto3" json:"key_bytes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	KeyBytes int64 `protobuf:"varint,2,opt,name=key_bytes,json=keyBytes,proto3" json:"key_bytes,omitempty"`
+	// Even namespaces with few keys must stay within key_bytes (R36).
+	KeyReserveIsFull bool `protobuf:"varint,3,opt,name=key_reserve_is_full,json=keyReserveIsFull,proto3" json:"key_reserve_is_full,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *FullNotice) Reset() {
@@ -1373,6 +1375,13 @@ func (x *FullNotice) GetKeyBytes() int64 {
 		return x.KeyBytes
 	}
 	return 0
+}
+
+func (x *FullNotice) GetKeyReserveIsFull() bool {
+	if x != nil {
+		return x.KeyReserveIsFull
+	}
+	return false
 }
 
 // AdoptedQuery requests the index of the last topology that a node has adopted. Every node
@@ -8474,7 +8483,9 @@ func (x *Members) GetIsPacePending() bool {
 // CheckpointQuery asks a group's leader to log the remaining time of its timers, because the sender is about to stop.
 // The response is an empty SystemApplied.
 type CheckpointQuery struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ranges, if there are any, are about to move, and only their timers are logged. v0.9.0 logs all.
+	Ranges        []*leasepb.HashRange `protobuf:"bytes,1,rep,name=ranges,proto3" json:"ranges,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8507,6 +8518,13 @@ func (x *CheckpointQuery) ProtoReflect() protoreflect.Message {
 // Deprecated: Use CheckpointQuery.ProtoReflect.Descriptor instead.
 func (*CheckpointQuery) Descriptor() ([]byte, []int) {
 	return file_shard_proto_rawDescGZIP(), []int{93}
+}
+
+func (x *CheckpointQuery) GetRanges() []*leasepb.HashRange {
+	if x != nil {
+		return x.Ranges
+	}
+	return nil
 }
 
 // TransferLeaderQuery asks a group's leader to transfer its leadership to another voter.
@@ -9168,12 +9186,13 @@ const file_shard_proto_rawDesc = "" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12-\n" +
 	"\x06grants\x18\x02 \x03(\v2\x15.lockd.lease.v1.GrantR\x06grants\"K\n" +
 	"\x0fIdleLeasesQuery\x128\n" +
-	"\x06leases\x18\x01 \x03(\v2 .lockd.lease.v1.EmptyRemoteLeaseR\x06leases\"J\n" +
+	"\x06leases\x18\x01 \x03(\v2 .lockd.lease.v1.EmptyRemoteLeaseR\x06leases\"y\n" +
 	"\n" +
 	"FullNotice\x12\x1f\n" +
 	"\vgroup_bytes\x18\x01 \x01(\x03R\n" +
 	"groupBytes\x12\x1b\n" +
-	"\tkey_bytes\x18\x02 \x01(\x03R\bkeyBytes\"E\n" +
+	"\tkey_bytes\x18\x02 \x01(\x03R\bkeyBytes\x12-\n" +
+	"\x13key_reserve_is_full\x18\x03 \x01(\bR\x10keyReserveIsFull\"E\n" +
 	"\fAdoptedQuery\x12\x1d\n" +
 	"\n" +
 	"token_uses\x18( \x01(\bR\ttokenUses\x12\x16\n" +
@@ -9773,8 +9792,9 @@ const file_shard_proto_rawDesc = "" +
 	"\vreplica_ids\x18\t \x03(\x04R\n" +
 	"replicaIds\x12\x16\n" +
 	"\x06behind\x18\x14 \x03(\x04R\x06behind\x12&\n" +
-	"\x0fis_pace_pending\x18\x15 \x01(\bR\risPacePendingJ\x04\b\x04\x10\x05\"\x11\n" +
-	"\x0fCheckpointQuery\")\n" +
+	"\x0fis_pace_pending\x18\x15 \x01(\bR\risPacePendingJ\x04\b\x04\x10\x05\"D\n" +
+	"\x0fCheckpointQuery\x121\n" +
+	"\x06ranges\x18\x01 \x03(\v2\x19.lockd.lease.v1.HashRangeR\x06ranges\")\n" +
 	"\x13TransferLeaderQuery\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\"`\n" +
 	"\n" +
@@ -10194,19 +10214,20 @@ var file_shard_proto_depIdxs = []int32{
 	71,  // 158: lockd.sharding.v1.VacateQuery.add:type_name -> lockd.sharding.v1.AddNode
 	93,  // 159: lockd.sharding.v1.VacateQuery.rejoin:type_name -> lockd.sharding.v1.Rejoin
 	70,  // 160: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
-	124, // 161: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
-	124, // 162: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
-	124, // 163: lockd.sharding.v1.ExportedChunkQuery.records_of:type_name -> lockd.lease.v1.HashRange
-	129, // 164: lockd.sharding.v1.ExportedChunk.records:type_name -> lockd.lease.v1.CopyRecords
-	6,   // 165: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
-	113, // 166: lockd.sharding.v1.KeepaliveQuery.locks:type_name -> lockd.lease.v1.ReleaseRef
-	113, // 167: lockd.sharding.v1.HeldLocksQuery.locks:type_name -> lockd.lease.v1.ReleaseRef
-	7,   // 168: lockd.sharding.v1.HeldLocks.holdings:type_name -> lockd.sharding.v1.Holding
-	169, // [169:169] is the sub-list for method output_type
-	169, // [169:169] is the sub-list for method input_type
-	169, // [169:169] is the sub-list for extension type_name
-	169, // [169:169] is the sub-list for extension extendee
-	0,   // [0:169] is the sub-list for field type_name
+	124, // 161: lockd.sharding.v1.CheckpointQuery.ranges:type_name -> lockd.lease.v1.HashRange
+	124, // 162: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
+	124, // 163: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
+	124, // 164: lockd.sharding.v1.ExportedChunkQuery.records_of:type_name -> lockd.lease.v1.HashRange
+	129, // 165: lockd.sharding.v1.ExportedChunk.records:type_name -> lockd.lease.v1.CopyRecords
+	6,   // 166: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
+	113, // 167: lockd.sharding.v1.KeepaliveQuery.locks:type_name -> lockd.lease.v1.ReleaseRef
+	113, // 168: lockd.sharding.v1.HeldLocksQuery.locks:type_name -> lockd.lease.v1.ReleaseRef
+	7,   // 169: lockd.sharding.v1.HeldLocks.holdings:type_name -> lockd.sharding.v1.Holding
+	170, // [170:170] is the sub-list for method output_type
+	170, // [170:170] is the sub-list for method input_type
+	170, // [170:170] is the sub-list for extension type_name
+	170, // [170:170] is the sub-list for extension extendee
+	0,   // [0:170] is the sub-list for field type_name
 }
 
 func init() { file_shard_proto_init() }

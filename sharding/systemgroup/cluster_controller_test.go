@@ -265,6 +265,8 @@ func (c *realm) do(id consensus.GroupID, q routing.Question) any {
 		}
 		c.nodes[id].Leader = q.Node
 		return &shardpb.SystemApplied{}
+	case *shardpb.CheckpointQuery:
+		return &shardpb.SystemApplied{}
 	case *shardpb.ChangeMember:
 		c.changeMember(id, q)
 		return &shardpb.SystemApplied{}

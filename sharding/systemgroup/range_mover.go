@@ -12,6 +12,7 @@ import (
 // A move from group A to group B (R1) is
 //
 //	OpenMove   system log   gives the move its number
+//	Checkpoint A            A logs the remaining time of the timers in the ranges (R25)
 //	Freeze     A            A no longer serves the ranges
 //	Import     B            in chunks, into a staging area
 //	EndMove    system log   committed; it cannot be cancelled any more
@@ -49,13 +50,14 @@ type moveProgress struct {
 	// lastStepAt is the time of the last successful step, or of the first attempt; 0: no attempt yet.
 	lastStepAt time.Duration
 	// stepTimeout is the maximum time between two successful steps before the commit.
-	stepTimeout  time.Duration
-	sourceFrozen bool
-	nextChunkSeq uint64                 // of the next chunk to transfer
-	fetchedChunk *shardpb.ExportedChunk // that chunk, if it is fetched
-	allStaged    bool                   // all chunks are in the target's staging area
-	targetActive bool                   // the target group has activated the ranges
-	stream       streamProgress
+	stepTimeout    time.Duration
+	isCheckpointed bool
+	sourceFrozen   bool
+	nextChunkSeq   uint64                 // of the next chunk to transfer
+	fetchedChunk   *shardpb.ExportedChunk // that chunk, if it is fetched
+	allStaged      bool                   // all chunks are in the target's staging area
+	targetActive   bool                   // the target group has activated the ranges
+	stream         streamProgress
 }
 
 // streamProgress is the progress of the keys and lanes that a move copies ahead.
@@ -115,6 +117,8 @@ func (r *rangeMover) transferRanges(m *shardpb.Move, which *leasepb.Move) {
 		r.proposeEndMove(&shardpb.EndMove{Number: m.Number, State: shardpb.MoveState_MOVE_CANCELLED})
 	case m.CopiesAhead && !v.stream.isComplete && (!v.stream.isCaughtUp || v.sourceFrozen):
 		r.copyRecords(m)
+	case !v.isCheckpointed && from != routing.SystemGroup:
+		r.checkpointTimers(m)
 	case !v.sourceFrozen:
 		freeze := &leasepb.Freeze{Move: which, CopiesAhead: m.CopiesAhead}
 		r.applyMoveStep(from, &leasepb.Command{Op: &leasepb.Command_Freeze{Freeze: freeze}},
@@ -136,6 +140,15 @@ func (r *rangeMover) transferRanges(m *shardpb.Move, which *leasepb.Move) {
 	default:
 		r.importChunk(to, which)
 	}
+}
+
+// checkpointTimers lets the target group continue the timers of the ranges, such as that of a minimum hold, from their
+// remaining time. It comes last before the Freeze, because the time between the two is added to each timer.
+func (r *rangeMover) checkpointTimers(m *shardpb.Move) {
+	query := &routing.Message{Query: &shardpb.CheckpointQuery{Ranges: m.Ranges}}
+	askOrRetry(&r.worker, consensus.GroupID(m.From), query, r.remainingStepTime(), func(*shardpb.SystemApplied) {
+		r.progress.isCheckpointed, r.progress.lastStepAt = true, r.now
+	})
 }
 
 // copyRecords fetches the next chunk of keys and lanes, or passes it on.
