@@ -128,7 +128,7 @@ type Plan struct {
 type LargeNamespace struct {
 	Namespace string `json:"namespace,omitzero"` // "" unless the caller may read all its locks
 	Group     uint64 `json:"group"`
-	Records   uint64 `json:"records"`        // its locks and leases, and its idempotency keys if they are few
+	Records   uint64 `json:"records"`        // its locks, leases and last runs of closed locks, and its keys if they are few
 	Bytes     int64  `json:"bytes,omitzero"` // as in NamespaceSize; 0 if that is not known
 }
 

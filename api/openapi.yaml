@@ -1994,6 +1994,9 @@ components:
         verdict only explains the refusal: any holder may be a run, and there is no `recheck`. For a read of a lock, the
         value is the `recheck` of the last verdict.
 
+        If there is no room for the idempotency key of an acquire with a hold, the response is 503 instead of 429, so
+        that the job retries.
+
         It excludes `any`, `holders_after` and stale reads. Batches ignore it.
       schema: {type: string}
     IdempotencyKey:
@@ -3247,7 +3250,7 @@ components:
             properties:
               namespace: {type: string, description: Absent unless the caller may read all its locks.}
               group: {type: integer, format: int64, minimum: 1}
-              records: {type: integer, format: int64, minimum: 1, description: "Its locks and leases, and a few keys."}
+              records: {type: integer, format: int64, minimum: 1, description: "Its locks, leases, last runs of closed locks, and a few keys."}
               bytes: {type: integer, format: int64, minimum: 1, description: Absent if it is not known.}
     Place:
       type: object

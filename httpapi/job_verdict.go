@@ -48,11 +48,21 @@ type judgedRefusal struct {
 
 func (e *judgedRefusal) Unwrap() error { return e.error }
 
-// withVerdict adds the verdict to the refusal of an acquire (R48), and returns other errors as they are.
+// jobWaitsForKeys is the refusal of a job for which its group has no room for a key. After quota_exceeded,
+// clients give up, and the job would not run. They retry this error, and meanwhile keys expire.
+type jobWaitsForKeys struct{ *api.UnavailableError }
+
+func (e jobWaitsForKeys) Unwrap() error { return e.UnavailableError }
+
+// withVerdict adds the verdict to the refusal of a job's acquire (R48), or turns it into jobWaitsForKeys. It returns
+// other errors as they are.
 func (x *requestContext) withVerdict(
 	ctx context.Context, q jobverdict.Query, locks []*leasepb.LockRequest, err error,
 ) error {
 	err = x.filterError(err) // replyError would replace the whole error
+	if q.Hold > 0 && errors.Is(err, lease.ErrFullOfKeys) {
+		return jobWaitsForKeys{&api.UnavailableError{RetryAfter: quotaRetryDelay, Reason: err.Error()}}
+	}
 	held, isHeld := errors.AsType[*lease.LockHeldError](err)
 	if !isHeld {
 		return err

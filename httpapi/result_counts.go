@@ -89,7 +89,7 @@ func resultOfFailure(err error) string {
 		}
 		return "full" // a table that all callers share has no room
 	case api.Unavailable:
-		if errors.Is(err, guard.ErrTooManyWaits) {
+		if errors.Is(err, guard.ErrTooManyWaits) || matchesType[jobWaitsForKeys](err) {
 			return "full"
 		}
 		if e, ok := errors.AsType[*api.UnavailableError](err); ok && e.Overloaded {

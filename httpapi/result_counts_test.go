@@ -73,6 +73,34 @@ func TestRefusedAcquiresAreCounted(t *testing.T) {
 	}
 }
 
+func TestJobThatIsRefusedForKeysMayRetry(t *testing.T) {
+	const keysOfGroup = "remembered idempotency keys fill their budget of 2 MiB; try again"
+	const keysOfNode = "remembered idempotency keys fill their part of max-node-bytes on node n1; try again"
+	for _, tt := range []struct {
+		code        leasepb.Code
+		detail, job string
+		want        int
+	}{
+		{leasepb.Code_GROUP_FULL, keysOfGroup, "hold=1h", 503},
+		{leasepb.Code_GROUP_FULL, keysOfNode, "hold=1h", 503},
+		{leasepb.Code_QUOTA_EXCEEDED, "too many idempotency keys are remembered; try again", "hold=1h", 503},
+		{leasepb.Code_GROUP_FULL, keysOfGroup, "hold=0s", 429},
+		{leasepb.Code_GROUP_FULL, "its records have 2 MiB, the most that is allowed", "hold=1h", 429},
+	} {
+		err := lease.ResultError(&leasepb.Result{Code: tt.code, Detail: tt.detail})
+		svc := &fakeService{do: func(context.Context, *leasepb.Command) (*leasepb.Result, error) { return nil, err }}
+		if got := countsOf(svc, countedAcquirePath, `{}`, api.JobHeader, tt.job); got != "acquire full 1" {
+			t.Errorf("%+v: counted %q", tt, got)
+		}
+		r, w := localRequest("POST", countedAcquirePath, `{}`), httptest.NewRecorder()
+		r.Header.Set(api.JobHeader, tt.job)
+		New(Config{}, svc).Handler().ServeHTTP(w, r)
+		if w.Code != tt.want || w.Header().Get("Retry-After") == "" || !strings.Contains(w.Body.String(), tt.detail) {
+			t.Errorf("%+v: got %d %v %s", tt, w.Code, w.Header(), w.Body)
+		}
+	}
+}
+
 func TestEveryLayerCountsItsRefusals(t *testing.T) {
 	for path, kind := range map[string]string{
 		countedAcquirePath: "acquire", "/v1/multilock/acquire": "acquire", batchPath: "acquire",

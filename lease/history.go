@@ -96,6 +96,11 @@ func (s *State) recordEnd(l *lease, p *lockEntry, how endCause) {
 		return
 	}
 	budget := lockhistory.Budget{Share: s.historyBudget(), ForMonitored: monitoredJobsBudget}
+	if how.lockDelayMillis > 0 && !s.followsOldRule(oldClosedLocksShareBudget) {
+		// The lock-delay counts towards the group's quota, which therefore bounds the number of these runs.
+		s.history.AddKept(historyName(p.lock), h, monitoring, event.Index, budget)
+		return
+	}
 	if h.End == lockhistory.Released && how.lockDelayMillis > 0 && !s.followsOldRule(oldClosedLocksAreForgotten) {
 		s.history.AddClosed(historyName(p.lock), h, monitoring, event.Index, budget)
 		return
@@ -198,6 +203,25 @@ func (s *State) copyHistories(from *State) {
 	}
 }
 
+// openHistories is for a state that has taken over histories without the lock-delays, whose end would have opened them.
+func (s *State) openHistories() {
+	for _, l := range slices.Collect(s.historiesIn(wholeHashSpace)) {
+		if l.IsKept {
+			s.history.Open(l.Name)
+		}
+	}
+}
+
+// countKeptRuns counts the closed locks in some ranges whose last run the history keeps.
+func (s *State) countKeptRuns(in hashRanges) (runs int) {
+	for l := range s.historiesIn(in) {
+		if l.IsKept {
+			runs++
+		}
+	}
+	return runs
+}
+
 // rangesWithHoldLimit returns the first part of some ranges that has at most so many recorded holds, or one hash.
 func (s *State) rangesWithHoldLimit(of []*leasepb.HashRange, most int) []*leasepb.HashRange {
 	holds, last := 0, uint64(0)
@@ -248,8 +272,8 @@ func (s *replicatedState) codeHistories(c *snapshotCodec) {
 func codeHistory(l *lockhistory.Lock, c *snapshotCodec) {
 	c.codeSharedText(&l.Namespace)
 	c.codeText(&l.Lock)
-	// IsUsedOnce and IsMonitored exist since format 10, and IsClosed since format 12.
-	c.codeFlags(&l.IsJob, &l.HasRun, &l.LastSucceeded, &l.IsUsedOnce, &l.IsMonitored, &l.IsClosed)
+	// IsUsedOnce and IsMonitored exist since format 10, IsClosed since format 12, and IsKept since format 13.
+	c.codeFlags(&l.IsJob, &l.HasRun, &l.LastSucceeded, &l.IsUsedOnce, &l.IsMonitored, &l.IsClosed, &l.IsKept)
 	if l.IsMonitored {
 		c.codeText(&l.OverdueAfter)
 	}
@@ -278,6 +302,16 @@ func (s *State) checkHistories() error {
 		if isMalformed || !isValidLockName(l.Namespace, l.Lock) || !s.OwnsHash(l.Hash) || s.followsOldRule(oldNoHistory) {
 			return fmt.Errorf("the history of %q is malformed, or does not belong here", l.Namespace+"/"+l.Lock)
 		}
+		if l.IsKept && !s.mayKeepHistory(l) {
+			return fmt.Errorf("the history of %q is kept, but its lock is not closed", l.Namespace+"/"+l.Lock)
+		}
 	}
 	return nil
+}
+
+// mayKeepHistory reports whether a lock-delay runs whose end will return a history to the budget.
+func (s *State) mayKeepHistory(l *lockhistory.Lock) bool {
+	record := s.lockRecord(lockName{namespace: l.Namespace, lock: l.Lock})
+	hasLockDelay := record != nil && len(record.lockDelays) > 0
+	return hasLockDelay && l.IsClosed && !s.followsOldRule(oldClosedLocksShareBudget)
 }

@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"bytes"
 	"fmt"
 	"strings"
 	"testing"
@@ -158,6 +159,55 @@ func TestHistoryKnowsWhileALockIsClosed(t *testing.T) {
 		if isClosed() {
 			t.Errorf("forced %t: the lock still counts as closed", isForced)
 		}
+	}
+}
+
+// Group b owns a single hash, so its history has no budget at all.
+func TestClosedLockKeepsItsLastRun(t *testing.T) {
+	for end, lines := range map[string][]string{
+		"released":  {"acquire far/x a oneshot ns=far", "release far/x a status=0 delay=1h"},
+		"monitored": {"acquire far/x a oneshot ns=far meta=26h metakey=overdue_after", "release far/x a status=0 delay=1h"},
+		"forced":    {"acquire far/x a oneshot ns=far", "force far/x reason=stuck delay=1h"},
+	} {
+		s := formatScript{newScript(t), Format}
+		wantKept := func(state *State, when string, want bool) {
+			t.Helper()
+			l := state.history.Find(historyName(lockName{"far", "x"}))
+			if isKept := l != nil && l.IsKept && l.LastRun() != nil; isKept != want {
+				t.Errorf("%s, %s: the history is %+v, want it kept: %t", end, when, l, want)
+			}
+			if err := state.Check(); err != nil {
+				t.Errorf("%s, %s: %v", end, when, err)
+			}
+		}
+		s.do("group a", "own jobs", "group b", "own far")
+		s.do(lines...)
+		s.do("snapshot")
+		wantKept(s.state, "after a snapshot", true)
+		if batch := s.state.NextMoveBatch(s.log["b"][0].GetClaimInitialRanges().Ranges, 100); batch.RecordCount != 2 {
+			t.Errorf("%s: a move counts %+v, want the lock and its run", end, batch)
+		}
+		s.moveFar()
+		s.do("acquire jobs/y b oneshot", "release jobs/y b status=0")
+		wantKept(s.state, "after a move", true)
+
+		wantKept(s.state.WithoutLeases(), "after a restore that opens all locks", false)
+		var backup bytes.Buffer
+		if err := s.state.Snapshot().Encode(&backup); err != nil {
+			t.Fatal(err)
+		}
+		decoded, err := DecodeSnapshot(&backup)
+		if err != nil {
+			t.Fatal(err)
+		}
+		restored, err := CombineSurvivors([]*State{decoded}, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		wantKept(restored.State, "after a restore", true)
+
+		s.do(fmt.Sprint("open far/x index=", s.state.Lock("far", "x").LockDelayIndex))
+		wantKept(s.state, "after it has opened", false)
 	}
 }
 

@@ -95,7 +95,7 @@ func (k *keyRecord) isForSameRequest(retry *keyRecord, op operation) bool {
 
 // applyWithNewKey applies a command whose idempotency key is not stored, if there is room for the key.
 func (s *State) applyWithNewKey(op operation, k *keyRecord) *leasepb.Result {
-	if full := s.refuseNewKey(k.replayRule, isWithdrawal(op)); full != nil {
+	if full := s.refuseNewKey(k.replayRule, isWithdrawal(op)); full != nil && !s.keyFitsIntoReserve(k.homeHash) {
 		return full
 	}
 	if isWithdrawal(op) {

@@ -131,6 +131,18 @@ func (t *keyTable) Summaries(yield func(keySummary) bool) {
 }
 
 // packedIn yields the records that have their home in the ranges.
+// isHomeBelow reports whether the keys of a namespace have fewer bytes than limit. It reads only that many.
+func (t *keyTable) isHomeBelow(homeHash uint64, limit int64) bool {
+	var size int64
+	for p := range t.packedIn(hashRanges{{First: homeHash, Last: homeHash}}) {
+		sizes := p.beginReading(&t.codec, maxPackedSummary)
+		if size += sizes.bytes + sizes.spareBytes; size >= limit {
+			break
+		}
+	}
+	return size < limit
+}
+
 func (t *keyTable) packedIn(in hashRanges) iter.Seq[packedKey] {
 	firstAt := func(hash uint64) packedKey { return packedKey{keyRef: keyRef{homeHash: hash}} }
 	return itemsIn(t.tree, in, firstAt, func(p packedKey) uint64 { return p.homeHash })

@@ -38,7 +38,7 @@ func (s *State) fitsIntoReserve(g growth, usedBytes int64) bool {
 	if usedBytes >= s.lockBudget()+reserve {
 		return false
 	}
-	small := min(reserve/reserveShares, maxSmallNamespaceBytes)
+	small := smallNamespaceBytes(reserve)
 	if len(g.locks) == 0 {
 		return s.isNamespaceBelow(g.home, small)
 	}
@@ -54,6 +54,28 @@ func (s *State) fitsIntoReserve(g growth, usedBytes int64) bool {
 		checked = namespace
 	}
 	return true
+}
+
+// smallNamespaceBytes returns the size below which a namespace may use a reserve.
+func smallNamespaceBytes(reserve int64) int64 {
+	return min(reserve/reserveShares, maxSmallNamespaceBytes)
+}
+
+// keyFitsIntoReserve reports whether a group that is full of keys accepts one for the namespace with this hash all the
+// same, because that namespace has few.
+//
+// Keys beyond their budget occupy the room for locks until they expire, both in the group and on its nodes. So the
+// reserve needs no memory of its own. It ends when a node has no such room left, or has given enough of it to keys.
+func (s *State) keyFitsIntoReserve(homeHash uint64) bool {
+	isNodeFull := s.scratch.command.GetFullNode() != "" || s.scratch.command.GetKeyReserveIsFull()
+	if isNodeFull || s.followsOldRule(oldNoKeyReserve) {
+		return false
+	}
+	own, reserve := s.keyRecords.usedRoom().minus(s.inheritedRoom), s.lockBudget()/reserveDivisor
+	if own.bytes >= s.lockBudget()+reserve || own.count >= maxRememberedKeys+maxRememberedKeys/reserveDivisor {
+		return false
+	}
+	return s.keyRecords.isHomeBelow(homeHash, smallNamespaceBytes(reserve))
 }
 
 // isNamespaceBelow reports whether the leases and locks of a namespace have fewer bytes than limit. It adds them up

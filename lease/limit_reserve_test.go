@@ -2,6 +2,7 @@ package lease
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"testing"
 
@@ -129,5 +130,80 @@ func TestR36PoolsAndLockDelaysCountForTheirNamespace(t *testing.T) {
 	size := namespaceBytes + pool + lockDelayBytes
 	if s.state.isNamespaceBelow("far", size) || !s.state.isNamespaceBelow("far", size+1) {
 		t.Errorf("a namespace with only a pool and a lock-delay does not have %d bytes", size)
+	}
+}
+
+// acquireWithKey acquires and releases a lock, which leaves only the key of the acquire.
+func (g *fullGroup) acquireWithKey(namespace string, change func(*leasepb.Command)) error {
+	cmd := g.oneShot(namespace, "x")
+	id := cmd.GetAcquire().Lease
+	cmd.Key = &leasepb.IdempotencyKey{Hash: binary.BigEndian.AppendUint64(make([]byte, 8), g.leaseCount), BodyHash: make([]byte, 16)}
+	cmd.MaxGroupBytes = reserveTestLimit
+	if change != nil {
+		change(cmd)
+	}
+	if err := ResultError(g.Apply(1, 1, cmd).Result); err != nil {
+		return err
+	}
+	release := &leasepb.Release{Lease: id, Locks: []*leasepb.ReleaseRef{{Namespace: namespace, Lock: "x"}}}
+	return ResultError(g.Apply(1, 1, &leasepb.Command{Op: &leasepb.Command_Release{Release: release}}).Result)
+}
+
+// fillWithKeys acquires in the given namespaces until a key is refused, and returns the bytes of all keys.
+func (g *fullGroup) fillWithKeys(t *testing.T, namespace func(n int) string, change func(*leasepb.Command)) int64 {
+	t.Helper()
+	for n := range 5000 {
+		err := g.acquireWithKey(namespace(n), change)
+		if errors.Is(err, ErrFullOfKeys) && errors.Is(err, ErrGroupFull) {
+			return g.Stats().KeyBytes
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Fatal("nothing is refused")
+	return 0
+}
+
+func TestR36QuietNamespacesHaveAReserveOfKeys(t *testing.T) {
+	const nodeLimit = reserveTestLimit / 4
+	for limit, change := range map[int64]func(*leasepb.Command){
+		reserveTestLimit: func(*leasepb.Command) {},
+		nodeLimit:        func(cmd *leasepb.Command) { cmd.MaxKeyBytes, cmd.NodeFullOfKeys = nodeLimit, "n1" },
+	} {
+		g, claim := &fullGroup{State: New()}, ownAll()
+		claim.Format = Format
+		g.Apply(1, 1, claim)
+		wantBytes := func(who string, namespace func(int) string, want int64) {
+			t.Helper()
+			if got := g.fillWithKeys(t, namespace, change); got < want || got > want+500 {
+				t.Errorf("limit %d: %s was refused at %d bytes, want %d", limit, who, got, want)
+			}
+		}
+		wantBytes("the busy namespace", func(int) string { return "busy" }, limit)
+		wantBytes("a quiet namespace", func(int) string { return "quiet" }, limit+reserveTestLimit/128)
+		for why, fill := range map[string]func(*leasepb.Command){
+			"of locks":     func(cmd *leasepb.Command) { cmd.FullNode = "n1" },
+			"of such keys": func(cmd *leasepb.Command) { cmd.KeyReserveIsFull = true },
+		} {
+			err := g.acquireWithKey("other", func(cmd *leasepb.Command) { change(cmd); fill(cmd) })
+			if !errors.Is(err, ErrFullOfKeys) {
+				t.Errorf("limit %d: a node that is full %s gives %v", limit, why, err)
+			}
+		}
+		wantBytes("a crowd of namespaces", func(n int) string { return fmt.Sprint("n", n) }, reserveTestLimit*9/8)
+		if err := g.Check(); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+func TestOnlyRefusalsForKeysMatchErrFullOfKeys(t *testing.T) {
+	g := newFullGroup(t, Format)
+	if err := g.acquireWithKey("jobs", nil); !errors.Is(err, ErrGroupFull) || errors.Is(err, ErrFullOfKeys) {
+		t.Errorf("a group that is full of locks gives %v", err)
+	}
+	if err := ResultError(refuseFullKeyTable()); !errors.Is(err, ErrQuotaExceeded) || !errors.Is(err, ErrFullOfKeys) {
+		t.Errorf("a full table of keys gives %v", err)
 	}
 }

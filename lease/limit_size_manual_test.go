@@ -15,3 +15,15 @@ func TestManualHasTheSizeOfALock(t *testing.T) {
 		t.Errorf("docs/capacity.md does not say: %s", want)
 	}
 }
+
+func TestManualHasTheSizesOfKeysAndClosedLocks(t *testing.T) {
+	page := strings.Join(strings.Fields(manual.Read(t, "docs/capacity.md")), " ")
+	for _, want := range []string{
+		fmt.Sprintf("A key counts %d bytes", keyBytes+keyEntryBytes),
+		fmt.Sprintf("A closed lock counts %d bytes", lockDelayBytes),
+	} {
+		if !strings.Contains(page, want) {
+			t.Errorf("docs/capacity.md does not say: %s", want)
+		}
+	}
+}

@@ -237,32 +237,33 @@ func (s *State) checkMoves() error {
 type MoveBatch struct {
 	Ranges         []*leasepb.HashRange
 	NamespaceCount int
-	RecordCount    int // locks, leases and idempotency keys
-	HoldCount      int // in the histories of the locks
+	RecordCount    int // locks, leases, idempotency keys, and the last runs of closed locks
+	HoldCount      int // the other holds in the histories of the locks
 	// CopiesAhead is set if there are too many keys or lanes to copy while the ranges are frozen (R37). RecordCount
 	// then leaves out the keys.
 	CopiesAhead bool
 }
 
-// NextMoveBatch returns the first part of some ranges that has at most so many locks and
-// leases, and at most so many idempotency keys and recorded holds. It has at least one hash, however many
+// NextMoveBatch returns the first part of some ranges that has at most so many locks, leases and last runs of closed
+// locks, and at most so many idempotency keys and recorded holds. It has at least one hash, however many
 // records belong to that. A move should be small, because the group's other work waits
 // while it exports, decodes or merges a range.
 func (s *State) NextMoveBatch(of []*leasepb.HashRange, most int) MoveBatch {
 	part := s.rangesWithHoldLimit(s.rangesWithKeyLimit(of, most), most)
 	p := MoveBatch{Ranges: part}
-	last := uint64(0)
+	last, keptRuns := uint64(0), 0
 	for n := range s.namespacesByHash(newHashRanges(part)) {
-		size := n.lockCount + n.leaseCount
+		runs := s.countKeptRuns(hashRanges{{First: n.hash, Last: n.hash}})
+		size := n.lockCount + n.leaseCount + runs
 		if p.NamespaceCount > 0 && n.hash != last && p.RecordCount+size > most {
 			p.Ranges = rangesUpTo(part, n.hash-1)
 			break
 		}
-		last = n.hash
+		last, keptRuns = n.hash, keptRuns+runs
 		p.RecordCount += size
 		p.NamespaceCount++
 	}
-	p.HoldCount = s.countHolds(p.Ranges)
+	p.HoldCount = max(0, s.countHolds(p.Ranges)-keptRuns) // namespaces with one hash count their runs twice
 	isTooMany := func(n int) bool { return n > s.recordBudget && !s.followsOldRule(oldRecordTimers) }
 	keys := 0
 	for range s.keyRecords.packedIn(newHashRanges(p.Ranges)) {

@@ -206,6 +206,14 @@ const (
 	oldClosedLocksAreForgotten oldRule = 11
 )
 
+// The rules that ended with format 12.
+const (
+	// oldClosedLocksShareBudget: the last run of a closed lock counts towards the history's budget, and can be evicted.
+	oldClosedLocksShareBudget oldRule = 12
+	// oldNoKeyReserve: a group that is full of keys refuses its quiet namespaces too.
+	oldNoKeyReserve oldRule = 12
+)
+
 // followsOldRule reports whether the group's format is old enough for the rule to apply.
 func (s *replicatedState) followsOldRule(r oldRule) bool { return s.format <= uint64(r) }
 

@@ -182,6 +182,16 @@ var oldRuleCases = []struct {
 		s.do("group c", "own all", "acquire jobs/x a oneshot", "release jobs/x a status=0 delay=1h")
 		return !s.state.history.Find(historyName(lockName{"jobs", "x"})).IsClosed
 	}},
+	{"oldClosedLocksShareBudget", 12, func(s formatScript) bool {
+		s.do("group c", "own all", "acquire jobs/x a oneshot", "release jobs/x a status=0 delay=1h")
+		return !s.state.history.Find(historyName(lockName{"jobs", "x"})).IsKept
+	}},
+	{"oldNoKeyReserve", 12, func(s formatScript) bool {
+		s.do("group c", "own all", "acquire jobs/x a oneshot key=busy")
+		cmd := s.build(parseCall(s.t, "acquire far/x b oneshot ns=far key=quiet"))
+		cmd.MaxKeyBytes, cmd.NodeFullOfKeys = 1, "n1"
+		return s.applied(1, cmd).Result.Code == leasepb.Code_GROUP_FULL
+	}},
 }
 
 // Each rule holds in the last format that had it, and not in the next one. test/upgrade gives these commands to the

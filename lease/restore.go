@@ -197,6 +197,7 @@ func (s *State) WithoutLeases() *State {
 	empty.raiseIndexes()
 	empty.copyRanks(s)
 	empty.copyHistories(s)
+	empty.openHistories()
 	return empty
 }
 

@@ -202,6 +202,10 @@ var (
 	// ErrGroupFull is the ErrQuotaExceeded of a group that has reached its greatest size.
 	ErrGroupFull = fmt.Errorf("%w: the group of the namespace is full", ErrQuotaExceeded)
 
+	// ErrFullOfKeys also matches an ErrQuotaExceeded or ErrGroupFull that is due to remembered idempotency keys. Unlike
+	// locks, keys expire by themselves, after KeyRetention.
+	ErrFullOfKeys = errors.New("full of idempotency keys")
+
 	// ErrTooManyLeases is the ErrQuotaExceeded of a caller with too many leases.
 	ErrTooManyLeases = fmt.Errorf("%w: too many leases", ErrQuotaExceeded)
 
@@ -287,11 +291,19 @@ func ResultError(r *leasepb.Result) error {
 	if exceedsLeaseLimit(r) {
 		err = ErrLeaseLimit
 	}
+	if isRefusedForKeys(r) {
+		err = fullOfKeysError{err}
+	}
 	if r.Detail == "" {
 		return err
 	}
 	return fmt.Errorf("%w: %s", err, r.Detail)
 }
+
+// fullOfKeysError makes an error match ErrFullOfKeys, without a change to its text.
+type fullOfKeysError struct{ error }
+
+func (e fullOfKeysError) Unwrap() []error { return []error{e.error, ErrFullOfKeys} }
 
 // Event is a change of a lock that is reported to clients.
 type Event struct {

@@ -1034,7 +1034,9 @@ func (w *world) finish() {
 		for g.state.HasUnfinishedWork() {
 			w.proceed(at)
 		}
-		if stats := g.state.Stats(); stats != (Stats{}) || g.state.derived.remoteLeaseCount != 0 || len(g.timers) > 0 {
+		stats := g.state.Stats()
+		stats.HistoryBytes = 0 // the run of a lock that has opened stays until a later hold needs its room
+		if stats != (Stats{}) || g.state.derived.remoteLeaseCount != 0 || len(g.timers) > 0 {
 			w.t.Fatalf("group %d is not empty: %+v, %d remote leases, timers %v", at, stats, g.state.derived.remoteLeaseCount, g.timers)
 		}
 		if !bytes.Equal(encode(w.t, g.state.Snapshot()), encode(w.t, w.twins[at].Snapshot())) {

@@ -38,7 +38,8 @@ type JobPage struct {
 // intents on them.
 //
 // The history is in order of hash, so every page looks at all of it, or at all of one namespace. The history's budget
-// bounds that to about maxSearchedRecords in the whole cluster. First runs are read only until they could fill the page.
+// bounds that to about maxSearchedRecords in the whole cluster, and the group's quota bounds the closed locks beyond
+// it. First runs are read only until they could fill the page.
 func (s *State) Jobs(o JobListOptions) (jobs []*leasepb.JobView, more bool, met []Intent) {
 	size := 0
 	for _, l := range s.findJobs(o) {

@@ -283,7 +283,9 @@ func (c *Core) ServeRequest(
 		respond(nil, err)
 	case req.GetFullNotice() != nil:
 		notice := req.GetFullNotice()
-		c.NoteFullNode(from, routing.GroupLimits{RecordBytes: notice.GroupBytes, KeyBytes: notice.KeyBytes})
+		c.NoteFullNode(from, routing.GroupLimits{
+			RecordBytes: notice.GroupBytes, KeyBytes: notice.KeyBytes, IsKeyReserveFull: notice.KeyReserveIsFull,
+		})
 		respond(&shardpb.Adopted{}, nil)
 	case isAdoptedQuery:
 		respond(c.newAdopted(g, adoptedQuery), nil)

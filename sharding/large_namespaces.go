@@ -83,7 +83,8 @@ func (c moveCheck) refusal(ctx context.Context, req api.ChangeRequest, key *leas
 	return &api.RefusedError{Code: api.WouldLoseLocks, Detail: fmt.Sprintf(
 		"the change %s a namespace of group %d with %d locks and leases, and pause its renewals for about %.0f s, so "+
 			"that holders can lose their locks. The limit is %d locks and leases, or %d MiB; a dry run names the "+
-			"namespaces above it. %s, or add --force (?force=true) if their TTLs are at least five times that pause",
+			"namespaces above it. A closed lock counts twice, for its last run. "+
+			"%s, or add --force (?force=true) if their TTLs are at least five times that pause",
 		effect, large[0].group, large[0].records, math.Ceil(large[0].pauseSeconds()), c.limit, c.byteLimit>>20, remedy)}
 }
 

@@ -38,11 +38,13 @@ func (b memoryBudget) logLimit(replicas int) int64 {
 }
 
 // groupLimits returns the limits for groups with records and keys of these sizes. As within a group, the keys of
-// releases that exceed the part for keys still occupy the room of their locks (R8).
+// releases that exceed the part for keys still occupy the room of their locks (R8). So do the keys of quiet
+// namespaces, which are accepted until the excess is an eighth of that part (R36).
 func (b memoryBudget) groupLimits(records, keys []int64) routing.GroupLimits {
 	return routing.GroupLimits{
-		RecordBytes: groupLimit(b.records(), b.excessOf(keys), records),
-		KeyBytes:    groupLimit(b.keys(), 0, keys),
+		RecordBytes:      groupLimit(b.records(), b.excessOf(keys), records),
+		KeyBytes:         groupLimit(b.keys(), 0, keys),
+		IsKeyReserveFull: b.excessOf(keys) > b.keys()/8,
 	}
 }
 
@@ -192,7 +194,9 @@ func (n *Node) announceGroupLimits(limits routing.GroupLimits) (cancels []func()
 		return nil // the first replicas are starting
 	}
 	notice := shardpb.MustMarshal(&shardpb.Request{
-		Ask: &shardpb.Request_FullNotice{FullNotice: &shardpb.FullNotice{GroupBytes: limits.RecordBytes, KeyBytes: limits.KeyBytes}},
+		Ask: &shardpb.Request_FullNotice{FullNotice: &shardpb.FullNotice{
+			GroupBytes: limits.RecordBytes, KeyBytes: limits.KeyBytes, KeyReserveIsFull: limits.IsKeyReserveFull,
+		}},
 	})
 	for _, node := range t.Nodes {
 		if id := consensus.NodeID(node.Id); id != n.core.Self {

@@ -36,7 +36,10 @@ func TestKeysHaveTheirOwnPartOfTheBudget(t *testing.T) {
 		"room for both":                   {1199, 599, routing.GroupLimits{}},
 		"full of keys":                    {1199, 600, routing.GroupLimits{KeyBytes: 150}},
 		"full of locks":                   {1200, 599, routing.GroupLimits{RecordBytes: 300}},
-		"releases keep the room of locks": {700, 1100, routing.GroupLimits{RecordBytes: 300, KeyBytes: 150}},
+		"releases keep the room of locks": {700, 1100, routing.GroupLimits{RecordBytes: 300, KeyBytes: 150, IsKeyReserveFull: true}},
+		"the last of the reserve":         {0, 675, routing.GroupLimits{KeyBytes: 150}},
+		"beyond the reserve":              {0, 676, routing.GroupLimits{KeyBytes: 150, IsKeyReserveFull: true}},
+		"the reserve is room for locks":   {1190, 610, routing.GroupLimits{RecordBytes: 300, KeyBytes: 150}},
 	} {
 		if got := budget.groupLimits([]int64{tt.records}, []int64{tt.keys}); got != tt.want {
 			t.Errorf("%s: %+v, want %+v", name, got, tt.want)

@@ -5,8 +5,10 @@ import (
 	"regexp"
 	"strconv"
 	"testing"
+	"time"
 
 	"lockd/internal/testing/manual"
+	"lockd/lease"
 	"lockd/sharding/systemgroup"
 )
 
@@ -39,17 +41,40 @@ func TestGeneratedCapacityTable(t *testing.T) {
 			files *= 2
 		}
 		groupLocks := defaultMaxGroupBytes(memory) / (recordBytes + nameBytes)
-		size := fmt.Sprint(memory>>30, " GiB")
-		if memory < 1<<30 {
-			size = fmt.Sprint(memory>>20, " MiB")
-		}
 		rows = append(rows, []string{
-			size, withCommas(int64(files)), roughly(groupLocks * int64(c.Cluster.GroupCount)), roughly(groupLocks),
+			formatMemory(memory), withCommas(int64(files)), roughly(groupLocks * int64(c.Cluster.GroupCount)), roughly(groupLocks),
 			roughly(min(groupLocks, systemgroup.MaxMovedRecords/recordsPerLock)),
 			roughly(int64(conns)), roughly(int64(c.callerQuotas(conns).AllWaits / placesPerWaiter)),
 		})
 	}
 	manual.Generated(t, "docs/capacity.md", "capacity", manual.Table(rows...))
+}
+
+func TestGeneratedTurnoverTable(t *testing.T) {
+	const (
+		// An acquire and its release each leave a key of 172 bytes, plus the lock's name and owner.
+		pairBytes       = 2 * (172 + 60)
+		maxKeysPerGroup = 1_000_000
+		closedLockBytes = 812
+	)
+	groups, retention := int64(defaultConfig().Cluster.GroupCount), int64(lease.KeyRetention/time.Second)
+	rows := [][]string{{"memory of a node", "pairs a second", "of these, in one namespace", "closed locks"}}
+	for _, memory := range []int64{256 << 20, 1 << 30, 4 << 30, 16 << 30} {
+		groupBytes := defaultMaxGroupBytes(memory)
+		groupPairs := min(groupBytes/pairBytes, maxKeysPerGroup/2) / retention
+		nodePairs := min(defaultConfig().memoryBudget(memory)/7*2/pairBytes/retention, groups*groupPairs)
+		rows = append(rows, []string{
+			formatMemory(memory), roughly(nodePairs), roughly(groupPairs), roughly(groups * groupBytes / closedLockBytes),
+		})
+	}
+	manual.Generated(t, "docs/capacity.md", "turnover", manual.Table(rows...))
+}
+
+func formatMemory(bytes int64) string {
+	if bytes < 1<<30 {
+		return fmt.Sprint(bytes>>20, " MiB")
+	}
+	return fmt.Sprint(bytes>>30, " GiB")
 }
 
 // roughly rounds down to two significant digits.

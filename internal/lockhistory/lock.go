@@ -90,12 +90,17 @@ type Lock struct {
 	// IsUsedOnce is set from the hold that makes the lock a job, by an exit status or by monitoring, until the next
 	// such hold. A name with a date in it never loses this mark.
 	IsUsedOnce bool
-	// IsClosed is set from a release with a lock-delay until the lock opens. A job that is refused meanwhile needs the
-	// last hold, to learn whether its work is done.
+	// IsClosed is set from the end of a hold with a lock-delay until the lock opens. A job that is refused meanwhile
+	// needs the last run, to learn whether its work is done.
 	IsClosed bool
+	// IsKept is set with IsClosed, except by AddClosed. Such a lock is never forgotten.
+	IsKept bool
 
 	spareHolds int // that may go before the lock itself does
 }
+
+// isOutsideBudget reports whether a lock has nothing left that the table may forget.
+func (l *Lock) isOutsideBudget() bool { return l.IsKept && l.spareHolds == 0 }
 
 // withHold returns a copy with a new last hold.
 func (l *Lock) withHold(h *Hold, index uint64) *Lock {

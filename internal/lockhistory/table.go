@@ -16,7 +16,10 @@
 //  2. If one namespace has more than a quarter of that kind's bytes, the largest namespace pays. Otherwise all do.
 //  3. The lock with the most holds loses its oldest. A lock's last hold, last run and last success go only with the
 //     lock itself, when no lock has anything else. A name that was used once goes first, and then the lock that was
-//     used longest ago. A lock that its holder has left closed goes last, until it opens.
+//     used longest ago.
+//
+// A lock that its holder has left closed can lose its older holds, but is never forgotten until it opens. What remains
+// of it is outside the budget, so the caller must bound the number of closed locks.
 package lockhistory
 
 import (
@@ -54,6 +57,7 @@ type Table struct {
 
 	// The other fields are derived from locks, and are nil in a snapshot.
 	monitored, jobs, usedOnce, others *evictionIndex
+	keptBytes                         int64                // of the locks outside the budget, which are in no index
 	monitoredLocks                    *btree.BTreeG[*Lock] // by name
 	monitoredView                     *MonitoredJobs       // nil if it is outdated
 }
@@ -82,8 +86,10 @@ func (t *Table) Snapshot() *Table {
 	return &Table{locks: t.locks.Copy(), EvictedJobs: t.EvictedJobs, LastEvictedMs: t.LastEvictedMs}
 }
 
-// Bytes returns the size of the table, which its budget bounds.
-func (t *Table) Bytes() int64 {
+// Bytes returns the size of the table, including the closed locks that are outside its budget.
+func (t *Table) Bytes() int64 { return t.bytesInBudget() + t.keptBytes }
+
+func (t *Table) bytesInBudget() int64 {
 	return t.monitored.bytes + t.jobs.bytes + t.usedOnce.bytes + t.others.bytes
 }
 
@@ -105,7 +111,14 @@ func (t *Table) Add(name Name, h *Hold, m Monitoring, index uint64, budget Budge
 	t.putAndShrink(t.findOrEmpty(name).withJobHold(h, m, index), h.EndedAtMs, budget)
 }
 
-// AddClosed is Add for a release that leaves its lock closed. Open ends that.
+// AddKept is Add for a hold that leaves its lock closed. The table keeps the lock's last run until Open is called.
+func (t *Table) AddKept(name Name, h *Hold, m Monitoring, index uint64, budget Budget) {
+	l := t.findOrEmpty(name).withJobHold(h, m, index)
+	l.IsClosed, l.IsKept = true, true
+	t.putAndShrink(l, h.EndedAtMs, budget)
+}
+
+// AddClosed is AddKept for the entries of format 12. The lock stays within the budget, and is only forgotten last.
 func (t *Table) AddClosed(name Name, h *Hold, m Monitoring, index uint64, budget Budget) {
 	l := t.findOrEmpty(name).withJobHold(h, m, index)
 	l.IsClosed = true
@@ -116,7 +129,7 @@ func (t *Table) AddClosed(name Name, h *Hold, m Monitoring, index uint64, budget
 func (t *Table) Open(name Name) {
 	if l := t.Find(name); l != nil && l.IsClosed {
 		open := *l
-		open.IsClosed = false
+		open.IsClosed, open.IsKept = false, false
 		t.Put(open)
 	}
 }
@@ -146,7 +159,7 @@ func (t *Table) findOrEmpty(name Name) *Lock {
 
 func (t *Table) shrink(budget int64) {
 	for range maxEvictions {
-		if t.Bytes() <= budget {
+		if t.bytesInBudget() <= budget {
 			return
 		}
 		t.evict(budget)
@@ -159,7 +172,11 @@ func (t *Table) Put(l Lock) {
 	if old, isReplaced := t.locks.Set(&l); isReplaced {
 		t.unindex(old)
 	}
-	t.indexOf(&l).add(&l)
+	if l.isOutsideBudget() {
+		t.keptBytes += l.size()
+	} else {
+		t.indexOf(&l).add(&l)
+	}
 	if l.IsMonitored {
 		t.monitoredLocks.Set(&l)
 		t.monitoredView = nil
@@ -173,7 +190,11 @@ func (t *Table) Remove(l *Lock) {
 }
 
 func (t *Table) unindex(l *Lock) {
-	t.indexOf(l).remove(l)
+	if l.isOutsideBudget() {
+		t.keptBytes -= l.size()
+	} else {
+		t.indexOf(l).remove(l)
+	}
 	if l.IsMonitored {
 		t.monitoredLocks.Delete(l)
 		t.monitoredView = nil

@@ -189,6 +189,33 @@ func TestClosedLockGoesLast(t *testing.T) {
 	}
 }
 
+func TestKeptLocksStayUntilTheyOpen(t *testing.T) {
+	for kind, monitoring := range map[string]Monitoring{"plain": {}, "monitored": OverdueAfter("26h")} {
+		const jobs = 2000
+		r := newRig(100_000)
+		job := func(i int) Name { return nameOf(fmt.Sprint("jobs/customer-", i)) }
+		for i := range 3 * jobs {
+			r.AddKept(job(i%jobs), new(succeeded), monitoring, uint64(i), Budget{Share: r.budget})
+		}
+		for i := range jobs {
+			if l := r.Find(job(i)); l == nil || !l.LastRun().HasSucceeded() {
+				t.Fatalf("%s: the success of closed lock %d is forgotten", kind, i)
+			}
+		}
+		oneRun := (&Lock{Name: job(jobs), Holds: []*Hold{&succeeded}, Runs: Runs{OverdueAfter: "26h"}}).size()
+		if r.Bytes() < r.budget || r.Bytes() > r.budget+jobs*oneRun || r.EvictedJobs > 0 {
+			t.Errorf("%s: the table has %d bytes, and has evicted %d jobs", kind, r.Bytes(), r.EvictedJobs)
+		}
+		for i := range jobs {
+			r.Open(job(i))
+			r.add("other/x", released)
+		}
+		if r.Bytes() > r.budget {
+			t.Errorf("%s: %d bytes remain after the locks have opened", kind, r.Bytes())
+		}
+	}
+}
+
 func TestHoldLargerThanTheBudget(t *testing.T) {
 	r := newRig(0)
 	if r.add("jobs/a", released, failed); r.Bytes() != 0 || len(r.all()) != 0 {

@@ -692,6 +692,8 @@ type Command struct {
 	// of the node that has lowered it. A release with a key has the quotas too. Since format 6.
 	MaxKeyBytes    int64  `protobuf:"varint,70,opt,name=max_key_bytes,json=maxKeyBytes,proto3" json:"max_key_bytes,omitempty"`
 	NodeFullOfKeys string `protobuf:"bytes,71,opt,name=node_full_of_keys,json=nodeFullOfKeys,proto3" json:"node_full_of_keys,omitempty"`
+	// A node has no room left for the keys of quiet namespaces either (R36). Since format 13.
+	KeyReserveIsFull bool `protobuf:"varint,121,opt,name=key_reserve_is_full,json=keyReserveIsFull,proto3" json:"key_reserve_is_full,omitempty"`
 	// For a client's command: its number in the session of the serving process. Without a key,
 	// the group remembers the outcome under it. Since format 5.
 	Request *Attempt `protobuf:"bytes,7,opt,name=request,proto3" json:"request,omitempty"`
@@ -840,6 +842,13 @@ func (x *Command) GetNodeFullOfKeys() string {
 		return x.NodeFullOfKeys
 	}
 	return ""
+}
+
+func (x *Command) GetKeyReserveIsFull() bool {
+	if x != nil {
+		return x.KeyReserveIsFull
+	}
+	return false
 }
 
 func (x *Command) GetRequest() *Attempt {
@@ -7798,7 +7807,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value\";\n" +
 	"\aLockRef\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04lock\x18\x02 \x01(\tR\x04lock\"\xb4\x17\n" +
+	"\x04lock\x18\x02 \x01(\tR\x04lock\"\xe3\x17\n" +
 	"\aCommand\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x01 \x01(\x03R\batUnixMs\x12\x12\n" +
@@ -7809,7 +7818,8 @@ const file_lease_proto_rawDesc = "" +
 	"\x15max_leases_per_caller\x18\x06 \x01(\x03R\x12maxLeasesPerCaller\x12\x1b\n" +
 	"\tfull_node\x18\t \x01(\tR\bfullNode\x12\"\n" +
 	"\rmax_key_bytes\x18F \x01(\x03R\vmaxKeyBytes\x12)\n" +
-	"\x11node_full_of_keys\x18G \x01(\tR\x0enodeFullOfKeys\x121\n" +
+	"\x11node_full_of_keys\x18G \x01(\tR\x0enodeFullOfKeys\x12-\n" +
+	"\x13key_reserve_is_full\x18y \x01(\bR\x10keyReserveIsFull\x121\n" +
 	"\arequest\x18\a \x01(\v2\x17.lockd.lease.v1.AttemptR\arequest\x122\n" +
 	"\x05heard\x18\b \x03(\v2\x1c.lockd.lease.v1.HeardRequestR\x05heard\x12\x1f\n" +
 	"\vheld_leases\x18Z \x03(\fR\n" +

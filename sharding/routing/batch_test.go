@@ -421,3 +421,19 @@ func TestEntriesOfABatchCarryTheQuotas(t *testing.T) {
 		}
 	}
 }
+
+func TestR36CommandsSayThatANodesKeyReserveIsFull(t *testing.T) {
+	r := newBatchRig(t)
+	r.move("b", 2)
+	r.changeTopology(func(t *Topology) {
+		t.DataGroups = []*shardpb.Group{{Group: 1, Replicas: []uint64{1}}, {Group: 2, Replicas: []uint64{1, 2}}}
+	})
+	r.NoteFullNode(1, GroupLimits{KeyBytes: 100})
+	r.NoteFullNode(2, GroupLimits{KeyBytes: 300, IsKeyReserveFull: true})
+	_, requests := r.start(batchOf("+a", "+b"))
+	for i, want := range []bool{false, true} {
+		if cmd := r.send(requests[i]); cmd.KeyReserveIsFull != want || cmd.MaxKeyBytes != 100 {
+			t.Errorf("sent %v, want a full reserve: %t", cmd, want)
+		}
+	}
+}

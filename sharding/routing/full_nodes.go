@@ -26,6 +26,8 @@ type fullNodes struct {
 type GroupLimits struct {
 	RecordBytes int64 // of leases, locks and waits
 	KeyBytes    int64 // of remembered idempotency keys
+	// IsKeyReserveFull applies KeyBytes to namespaces with few keys too (R36).
+	IsKeyReserveFull bool
 }
 
 type fullNotice struct {
@@ -74,6 +76,7 @@ func (c *Requests) lowerQuotaForFullNodes(cmd *leasepb.Command) {
 			if notice.KeyBytes > 0 && notice.KeyBytes < cmd.MaxKeyBytes {
 				cmd.MaxKeyBytes, cmd.NodeFullOfKeys = notice.KeyBytes, t.NodeName(node)
 			}
+			cmd.KeyReserveIsFull = cmd.KeyReserveIsFull || notice.IsKeyReserveFull
 		}
 	}
 }
