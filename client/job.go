@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"strings"
 	"time"
@@ -25,6 +26,10 @@ type JobOptions struct {
 	TTL      time.Duration
 	Owner    string
 	Metadata map[string]string // an empty map that is not nil sends none
+	// OverdueAfter lets lockd report the job if it fails, or has had no success for this long. Choose more than the
+	// longest gap between two starts plus the length of a run, such as 26 hours for a daily job. It is rounded up to
+	// seconds, and replaces only the key overdue_after of the metadata.
+	OverdueAfter time.Duration
 	// MaxOutage is for how long the call waits for the cluster, at the start and again at the release. The default is
 	// half of Hold, up to 5 minutes, and the minimum is 10 seconds. At the start it waits for half of Hold at most,
 	// or a late grant could repeat the job that another host has run.
@@ -62,6 +67,11 @@ func (c *Client) RunJob(
 		return false, fmt.Errorf("lockd: job %s: set a positive Hold, or a host that starts late repeats the job", name)
 	case o.MaxOutage < 0:
 		return false, fmt.Errorf("lockd: job %s: a MaxOutage of %v is less than 0", name, o.MaxOutage)
+	case o.OverdueAfter < 0:
+		return false, fmt.Errorf("lockd: job %s: an OverdueAfter of %v is less than 0", name, o.OverdueAfter)
+	}
+	if o.OverdueAfter > 0 {
+		options.Metadata = withOverdueAfter(options.Metadata, o.OverdueAfter)
 	}
 	options.MaxOutage = max(cmp.Or(o.MaxOutage, scheduled.MaxOutage(options.Hold)), noAnswerTimeout)
 
@@ -79,6 +89,20 @@ func (c *Client) RunJob(
 		return false, r.abandon(ctx)
 	}
 	return true, r.run(ctx, job)
+}
+
+// withOverdueAfter returns a copy of metadata, which may be the Client's own, with the limit of a monitored job.
+func withOverdueAfter(metadata map[string]string, limit time.Duration) map[string]string {
+	const longest = 36500 * 24 * time.Hour // rounding must not overflow
+	limit = (min(limit, longest) + time.Second - 1).Truncate(time.Second)
+	text := fmt.Sprintf("%ds", limit/time.Second)
+	if limit%time.Hour == 0 {
+		text = fmt.Sprintf("%dh", limit/time.Hour)
+	}
+	all := make(map[string]string, len(metadata)+1)
+	maps.Copy(all, metadata)
+	all[api.MetadataOverdueAfter] = text
+	return all
 }
 
 // AwaitVerdict returns the final verdict on a refusal with Options.ForJob. That can take as long as the holder's TTL,

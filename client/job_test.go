@@ -152,3 +152,20 @@ func TestRunJobStopsWaitingAtClose(t *testing.T) {
 		})
 	}
 }
+
+func TestOverdueAfterLeavesTheClientsMetadataAlone(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
+		c.Metadata = map[string]string{"team": "billing"}
+		f.answer = func(*fakeRequest) any { return grantFor(time.Hour) }
+		o := JobOptions{Hold: time.Hour, OverdueAfter: 26 * time.Hour}
+		if _, err := c.RunJob(t.Context(), o, "jobs/a", func(context.Context, uint64) error { return nil }); err != nil {
+			t.Fatal(err)
+		}
+		if body := f.sent("acquire")[0].body; !strings.Contains(body, `{"overdue_after":"26h","team":"billing"}`) {
+			t.Errorf("the request is %s, want the limit beside the Client's metadata", body)
+		}
+		if len(c.Metadata) != 1 {
+			t.Errorf("the Client's metadata is now %v, so all of its locks would be monitored jobs", c.Metadata)
+		}
+	})
+}
