@@ -49,7 +49,7 @@ PYTHON_SOURCE = $(foreach file,$(filter-out %_test.py,$(PYTHON_FILES)),$(if $(fi
 # The linters are Debian's.
 lint-scripts:
 	shellcheck --external-sources .ci/run .ci/soak .ci/steps.sh .ci/as-stranger deploy/with-lock deploy/run-job \
-		test/wine/set-up.sh
+		deploy/go-client.sh test/wine/set-up.sh
 	/usr/bin/flake8 --max-line-length 120 $(PYTHON_FILES)
 	/usr/bin/mypy --strict --python-version 3.8 --cache-dir /dev/null $(PYTHON_SOURCE)
 	NODE_PATH=/usr/share/nodejs /usr/bin/eslint --config client/js/.eslintrc.json client/js test/internal/adapter \

@@ -12,7 +12,8 @@ import (
 
 // A program that imports this package or package fence gets the standard library, the
 // packages api, batchstream, holderkind, holding, literal, longlease, redact and scheduled, and no other module. That
-// includes the tests: go mod tidy would add their modules to the go.sum of the program.
+// includes the tests: go mod tidy would add their modules to the go.sum of the program. deploy/go-client.sh lists
+// the same packages.
 func TestImports(t *testing.T) {
 	checked := 0
 	allowed := []string{

@@ -30,6 +30,9 @@ git --git-dir=remote/lockd.git --work-tree="$checkout" add -A
 git --git-dir=remote/lockd.git --work-tree="$checkout" commit -q -m lockd
 `
 
+// linkCheckout puts the checkout beside the user's module.
+const linkCheckout = `ln -sfn "$checkout" lockd`
+
 // isolateGo gives the go command an empty module cache, which it can fill only from the real one and from git.
 const isolateGo = `
 cache=$(go env GOMODCACHE)
@@ -44,12 +47,12 @@ func saveGoProgram(t *testing.T, shell *manual.Shell) (run *manual.Block) {
 	return blocks[1]
 }
 
-// After both ways to install the client, the guide's program prints what the guide shows. They leave the user's Go
-// version alone.
+// After each way to install the client, the guide's program prints what the guide shows. None changes the user's Go
+// version.
 func TestGoClientPageInstall(t *testing.T) {
 	t.Parallel()
 	blocks := manual.Blocks(t, "docs/go.md", "Install")
-	for i, prepare := range []string{publishRepository, `ln -sfn "$checkout" lockd`} {
+	for i, prepare := range []string{linkCheckout, publishRepository, linkCheckout} {
 		shell := newNodeShell(t)
 		serveInBackground(shell, "lockd serve", "")
 		shell.Script("mkdir work; cd work; checkout='" + manual.Root(t) + "'")
@@ -63,6 +66,38 @@ func TestGoClientPageInstall(t *testing.T) {
 			t.Errorf("line %d: lockd forces a patch release of Go on its users:\n%s", blocks[i].Line, goMod)
 		}
 	}
+}
+
+// The guide's first way needs no network, and leaves alone an old version of one of the server's dependencies.
+func TestGoClientCopyRaisesNoVersion(t *testing.T) {
+	t.Parallel()
+	shell := manual.NewShell(t, "/bin/false", "checkout="+manual.Root(t)) // nothing here runs lockd
+	shell.Script(isolateGo + "export GOPROXY=off\n" + linkCheckout + newUserModule)
+	shell.Script(`
+mkdir ../grpc
+echo 'module google.golang.org/grpc' >../grpc/go.mod
+echo 'package grpc' >../grpc/grpc.go
+go mod edit -require google.golang.org/grpc@v1.0.0 -replace google.golang.org/grpc=../grpc
+cat >main.go <<'END'
+package main
+
+import (_ "google.golang.org/grpc"; _ "lockd/api"; "lockd/client"; _ "lockd/client/fence")
+
+func main() { client.New() }
+END`)
+	shell.Run(manual.Parse("docs/go.md", manual.Read(t, "docs/go.md"))[0])
+
+	// An upgrade removes the files that the client no longer has.
+	shell.Script("echo outdated >third_party/lockd/client/gone.go; ../lockd/deploy/go-client.sh third_party/lockd")
+	shell.Script("go mod tidy && go build")
+	modules, _ := shell.Script(`go list -m -f '{{.Path}}{{if ne .Path "lockd"}}@{{.Version}}{{end}}' all`)
+	if got, want := strings.Join(strings.Fields(modules), " "), "app@ google.golang.org/grpc@v1.0.0 lockd"; got != want {
+		t.Errorf("the program has the modules %q, want %q", got, want)
+	}
+
+	shell.Script("mkdir client; touch client/own.go")
+	wantRefused(t, shell, "../lockd/deploy/go-client.sh .", "neither empty nor an earlier copy")
+	shell.Script("test -e client/own.go && grep -q 'module app' go.mod")
 }
 
 // The guide's access token and variables let its program into a secured cluster.
