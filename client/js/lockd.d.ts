@@ -164,6 +164,12 @@ export interface JobOptions {
    * the hosts' starts can differ, and less than the job's period. At most 24 hours.
    */
   holdMs: number;
+  /**
+   * Lets lockd report the job if it fails, or has had no success for this long. Choose more than the longest gap
+   * between two starts plus the length of a run, such as 26 hours for a daily job. It is rounded up to seconds, and
+   * replaces the key `overdue_after` of `metadata`.
+   */
+  overdueAfterMs?: number;
   /** Gives up the rest of the hold if the job throws, unless it was cancelled or has lost the lock. */
   retryable?: boolean;
   /**
@@ -347,8 +353,8 @@ export class Client {
    * returns, the call rejects with a LockdError whose code is "job_failed", and the hold stays.
    *
    * During its hold, the job may block the event loop, as with execSync: a worker thread shows other hosts that it is
-   * alive. If that cannot start, as in a bundle, the client warns. After the hold, the loop loses the lock if it is
-   * blocked for more than about half the TTL.
+   * alive. If that cannot start, as in a bundle, the client warns once a job has needed it. After the hold, the loop
+   * loses the lock if it is blocked for more than about half the TTL.
    */
   runJob(name: string, options: JobOptions, job: (lock: Lock) => unknown): Promise<boolean>;
 

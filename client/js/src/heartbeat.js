@@ -60,6 +60,14 @@ function freeAddressSpace() {
   return limit && usedKB ? Number(limit[1]) - Number(usedKB[1]) * 1024 : Infinity;
 }
 
+/**
+ * @param {import("./grant").Grant} grant
+ * @returns {{first: number, last: number}} between which times the worker sends keepalives, unless the job renews
+ */
+function keepaliveTimes({ renewAt, deadline, want: { ttlMs } }) {
+  return { first: renewAt + ttlMs / 6, last: deadline - ttlMs }; // at first, half of the TTL is left for a failover
+}
+
 /** The worker thread. It never keeps the process alive. */
 class Standby {
   /** Throws if the thread cannot start. */
@@ -67,8 +75,12 @@ class Standby {
     if (freeAddressSpace() < MIN_FREE_ADDRESS_SPACE) {
       throw new Error("the limit on virtual memory (ulimit -v) leaves too little room");
     }
-    /** @type {Map<number, (error: unknown) => void>} By job: what to call if the worker fails. */
-    this.jobs = new Map();
+    /** @type {Set<number>} */
+    this.jobs = new Set();
+    /** @type {unknown} Why the worker has failed, if it has. */
+    this.failure = undefined;
+    /** @type {((error: unknown) => void) | undefined} */
+    this.onFailure = undefined;
     /** @type {NodeJS.Timeout | undefined} */
     this.idleTimer = undefined;
     // The modules that the application preloads must not run a second time.
@@ -77,7 +89,8 @@ class Standby {
     this.worker = new Worker(path.join(__dirname, WORKER_FILE), { ...options, resourceLimits });
     this.worker.on("error", (error) => {
       this.stop();
-      this.jobs.forEach((onFailure) => onFailure(error));
+      this.failure = error;
+      this.onFailure?.(error);
     });
     this.worker.unref();
   }
@@ -85,12 +98,23 @@ class Standby {
   /**
    * @param {number} jobId
    * @param {Order} order
+   */
+  set(jobId, order) {
+    clearTimeout(this.idleTimer);
+    this.jobs.add(jobId);
+    this.worker.postMessage({ jobId, order });
+  }
+
+  /**
+   * Reports a failure of the worker, now or later. A job that blocks from its start can end before this thread learns
+   * of the failure. Only the latest listener is kept, because one warning is enough.
    * @param {(error: unknown) => void} onFailure
    */
-  set(jobId, order, onFailure) {
-    clearTimeout(this.idleTimer);
-    this.jobs.set(jobId, onFailure);
-    this.worker.postMessage({ jobId, order });
+  whenFailed(onFailure) {
+    this.onFailure = onFailure;
+    if (this.failure) {
+      onFailure(this.failure);
+    }
   }
 
   /** @param {number} jobId */
@@ -136,23 +160,40 @@ class Heartbeats {
    */
   start(grant) {
     const jobId = ++lastId;
-    const onFailure = (/** @type {unknown} */ error) => this.warnOnce(grant, error);
     /** @type {Standby} */
     let own;
+    /** @type {unknown} */
+    let startError;
+    let neededAt = Infinity; // when the worker has to send its first keepalive
+    // Most jobs never need the worker, and under cron each warning is a mail.
+    const warnIfMissed = () => {
+      const wasNeeded = now() >= neededAt;
+      neededAt = Infinity;
+      if (wasNeeded && startError) {
+        this.warnOnce(grant, startError);
+      } else if (wasNeeded) {
+        own.whenFailed((error) => this.warnOnce(grant, error));
+      }
+    };
     const stop = () => {
       grant.onRenewal = null;
       own?.delete(jobId);
+      warnIfMissed();
     };
     const update = () => {
-      if (grant.deadline - grant.want.ttlMs <= now()) { // the hold is as good as over
+      warnIfMissed();
+      const { first, last } = keepaliveTimes(grant);
+      if (last <= now()) { // the hold is as good as over
         stop();
         return;
       }
+      neededAt = first <= last ? first : Infinity;
       try {
         own = own || (standby = standby || new Standby());
-        own.set(jobId, this.orderFor(grant), onFailure);
+        own.set(jobId, this.orderFor(grant));
+        startError = undefined;
       } catch (error) {
-        onFailure(error);
+        startError = error;
       }
     };
     grant.onRenewal = update;
@@ -167,7 +208,7 @@ class Heartbeats {
    */
   orderFor(grant) {
     const { clientId, hasCustomLookup, transport: { nodes, tokens, tls, cluster } } = this;
-    const { ttlMs } = grant.want;
+    const { first, last } = keepaliveTimes(grant);
     const offset = threadOffset();
     return {
       clientId,
@@ -175,8 +216,8 @@ class Heartbeats {
         nodes: nodes.order, hasCustomLookup, token: tokens.state(), tls: tls.state(), clusterId: cluster.wanted,
       },
       terms: termsOf(grant),
-      firstAt: grant.renewAt + ttlMs / 6 - offset, // half of the TTL is then left for a failover
-      until: grant.deadline - ttlMs - offset,
+      firstAt: first - offset,
+      until: last - offset,
     };
   }
 

@@ -21,6 +21,8 @@ const { checkRefusal } = require("./verdict");
 const MAX_DEFAULT_OUTAGE_MS = 5 * 60 * 1000;
 // How long a job waits for its lease to get the real TTL.
 const MAX_START_DELAY_MS = 5000;
+// A hundred years. A node cannot parse an endless time.
+const MAX_OVERDUE_AFTER_SECONDS = 36500 * 24 * 3600;
 const GENERATOR_PROBLEM = "a job cannot be a generator, because nothing would run it";
 
 /**
@@ -31,6 +33,18 @@ const GENERATOR_PROBLEM = "a job cannot be a generator, because nothing would ru
  */
 function maxOutageOf({ holdMs, maxOutageMs }) {
   return Math.max(maxOutageMs ?? Math.min(holdMs / 2, MAX_DEFAULT_OUTAGE_MS), NO_RESPONSE_MS);
+}
+
+/**
+ * @param {import("../lockd").JobOptions} options
+ * @returns {Record<string, string> | undefined} the metadata, with the limit of a monitored job
+ */
+function metadataOf({ metadata, overdueAfterMs }) {
+  if (overdueAfterMs === undefined) {
+    return metadata;
+  }
+  const seconds = Math.min(Math.ceil(overdueAfterMs / 1000), MAX_OVERDUE_AFTER_SECONDS);
+  return { ...metadata, overdue_after: seconds % 3600 === 0 ? `${seconds / 3600}h` : `${seconds}s` };
 }
 
 /**
@@ -62,7 +76,8 @@ function checkJob(name, options, job) {
  * @returns {Promise<boolean>} false if another run has the lock or has succeeded
  */
 async function runJob(session, name, options, job, signal) {
-  const { holdMs, owner, ttlMs, metadata, retryable = false } = options;
+  const { holdMs, owner, ttlMs, retryable = false } = options;
+  const metadata = metadataOf(options);
   const terms = { holdMs, owner, ttlMs, metadata, waitMs: 0, isJob: true, maxOutageMs: maxOutageOf(options) };
   /** @type {Grant} */
   let grant;

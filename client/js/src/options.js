@@ -25,6 +25,8 @@ const flag = [(value) => typeof value === "boolean", "true or false"];
 /** @type {Rule} */
 const count = [(value) => Number.isSafeInteger(value) && Number(value) > 0, "a positive integer"];
 /** @type {Rule} */
+const positiveMs = [(value) => typeof value === "number" && value > 0, "a positive number of milliseconds"];
+/** @type {Rule} */
 const callable = [(value) => typeof value === "function", "a function"];
 /** @type {Rule} */
 const signal = [(value) => isObject(value) && typeof value.addEventListener === "function", "an AbortSignal"];
@@ -88,7 +90,8 @@ const LEAD_OPTIONS = { signal, metadata, owner: text, ttlMs };
 /** @type {Record<keyof import("../lockd").JobOptions, Rule>} */
 const JOB_OPTIONS = {
   holdMs: [(value) => typeof value === "number" && value >= 1 && value <= DAY_MS, `from 1 to ${DAY_MS}`],
-  maxOutageMs: [(value) => typeof value === "number" && value > 0, "a positive number of milliseconds"],
+  maxOutageMs: positiveMs,
+  overdueAfterMs: positiveMs,
   retryable: flag,
   signal,
   metadata,

@@ -14,6 +14,8 @@ const { ADDR, isFree, newClient, newName, runProgram, startProxy, until, writeFi
 
 const holdMs = 3600000;
 const ttlMs = 3000;
+// With the shortest TTL, this blocks the event loop for so long that the job needs the worker.
+const BLOCK = "Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1000)";
 
 /** Resolves once the job has begun. `finish` lets it return, and resolves to the outcome. */
 async function startBlockedJob(t, name, { client = {}, job = {}, prelude = "", env = {} } = {}) {
@@ -116,21 +118,34 @@ for (const [trouble, source] of Object.entries({
   "its file is missing, as in a bundle": `
     const path = require("node:path");
     const { join } = path;
-    path.join = (...parts) => join(...parts).replace("lockd-heartbeat-worker", "missing");`,
+    path.join = (...parts) => join(...parts).replace("lockd-heartbeat-worker", "missing");
+    const failed = new Promise((resolve) => process.on("worker", (worker) => worker.on("error", resolve)));`,
   "its start throws, as without a free thread": `
     require("node:worker_threads").Worker.prototype.on = () => { throw new Error("EAGAIN"); };
-    process.on("worker", (worker) => worker.unref());`,
+    process.on("worker", (worker) => worker.unref());
+    const failed = Promise.resolve(); // before the job begins`,
 })) {
-  test(`the client warns once, and jobs run, if the worker fails because ${trouble}`, async () => {
+  test(`the client warns once, and jobs that block run, if the worker fails because ${trouble}`, async () => {
     const output = await runProgram(`${source}
       let onWarning;
       const warned = new Promise((resolve) => (onWarning = (warning) => resolve(console.log(warning.message))));
-      const client = new Client({ onWarning });
+      const client = new Client({ onWarning, ttlMs: 1000 });
+      const alive = setInterval(() => {}, 1000); // the worker does not keep the process alive
       for (const name of ["${newName()}", "${newName()}"]) {
-        console.log(await client.runJob(name, { holdMs: ${holdMs} }, () => warned));
-      }`);
+        const ran = await client.runJob(name, { holdMs: ${holdMs} }, () => ${BLOCK});
+        await warned;
+        console.log(ran);
+      }
+      clearInterval(alive);`);
     assert.match(output, /^job [^]* without a worker thread, [^]*\ntrue\ntrue$/);
     assert.equal(output.match(/without a worker thread/g).length, 1);
+  });
+
+  test(`a job that renews in time causes no warning if the worker fails because ${trouble}`, async () => {
+    const output = await runProgram(`${source}
+      const client = new Client({ onWarning: (warning) => console.log(warning.message), ttlMs: 600000 });
+      console.log(await client.runJob("${newName()}", { holdMs: ${holdMs} }, () => failed));`);
+    assert.equal(output, "true");
   });
 }
 
@@ -145,8 +160,8 @@ for (const [freeMB, want] of process.platform === "linux" ? [[24, "warning\ntrue
       let settle;
       const settled = new Promise((resolve) => (settle = resolve));
       process.on("worker", (worker) => worker.on("online", () => settle("online")));
-      const client = new Client({ onWarning: () => settle("warning") });
-      const work = () => settled.then(console.log);
+      const client = new Client({ onWarning: () => settle("warning"), ttlMs: 1000 });
+      const work = () => (${BLOCK}, settled.then(console.log));
       console.log(await client.runJob("${newName()}", { holdMs: ${holdMs} }, work));`, oneArena);
     assert.equal(output, want);
   });
