@@ -368,6 +368,25 @@ with m as outer:
     say(elsewhere(lambda: try_token("again", inside=outer)) == outer.token)
 say(held("again"), sum("wait for itself" in text for text in logged()))
 `, []string{"LockHeld None entered", "True LockHeld entered", "True LockHeld", "True", "False 1"}},
+		{"a long wait for a borrower warns once", `
+patient = client.mutex("again", reentrant=True, wait=600)
+def wait_for_borrower(until_then):
+    borrower = Borrower("again").inside()
+    thread = start(lambda: (waiting(1), until_then(), borrower.end()))
+    with patient:
+        thread.join()
+def await_warning():
+    while "entering the Mutex again waits" not in warnings.get():
+        pass
+with patient:
+    lockd._LONG_BORROWER_WAIT = 600
+    wait_for_borrower(lambda: None)
+    say(sum("Mutex" in text for text in logged()))
+    lockd._LONG_BORROWER_WAIT = 0
+    wait_for_borrower(await_warning)
+    wait_for_borrower(lambda: None)
+    say(sum("Mutex" in text for text in logged()))
+`, []string{"0", "0"}},
 		{"its helpers borrow from it", `
 with m as outer, m as inner:
     with m:

@@ -62,7 +62,7 @@ import types
 import urllib.parse
 import uuid
 import weakref
-from typing import Any, Callable, Generator, Iterable, Iterator, Mapping, NamedTuple, Sequence
+from typing import Any, Callable, Generator, Iterable, Iterator, Mapping, NamedTuple, NoReturn, Sequence
 
 __all__ = ["Client", "ClientClosed", "JobBlocked", "Lock", "LockdError", "LockHeld", "LockLost", "Mutex", "Superseded"]
 __version__ = "0.10.0.dev0"
@@ -90,6 +90,7 @@ _PACE_RECOVERY = 3  # unless all have been prompt for this long
 _NO_ANSWER_TIMEOUT = 10  # how much longer than its wait an acquisition may take if no node answers
 _RELEASE_TIMEOUT = 10
 _MAX_JOB_OUTAGE = 300  # how late an outage can make a scheduled job, unless its caller chooses
+_MAX_OVERDUE_AFTER = 36500 * 24 * 3600  # a node cannot parse an endless time
 _WITHDRAW_TIMEOUT = 4  # enough to get past one node that hangs
 _KEY_LIFETIME = 120  # for how long a cluster remembers the key of an acquire
 _MAX_SHORTEN_DELAY = 10  # a holder that dies while its lease has the hold as its TTL looks alive for the whole hold
@@ -110,6 +111,7 @@ _MAX_ENCLOSING_LOCKS = 256  # that a context remembers, and so can borrow from
 # their lenders, a call first gives its lender this long to end, and ten times as long for each further such block.
 _FIRST_LENDING_PAUSE = 0.01
 _MAX_LENDING_PAUSE = 60
+_LONG_BORROWER_WAIT = 2  # after which a Mutex warns; a brief wait for a borrower is normal
 _MAX_LISTED_HOLDERS = 10000  # in the result of state and watch
 _MAX_TTL = 24 * 3600
 _MAX_KEEPALIVE_LEASES = 1000
@@ -274,6 +276,7 @@ class Client:
         ca_file: "str | os.PathLike | None" = None, cert_file: "str | os.PathLike | None" = None,
         key_file: "str | os.PathLike | None" = None, shuffle: "bool | None" = None, local_queue: bool = True,
     ):
+        self._pickle_guard = _PickleGuard()
         _check_seconds("ttl", ttl)
         source = "LOCKD_ADDR" if addrs is None else "addrs"
         if addrs is None:
@@ -523,6 +526,7 @@ class Client:
         self, name: str, function: "Callable[[Lock], object]", *, hold: float, retryable: bool = False,
         max_outage: "float | None" = None, ttl: "float | None" = None, owner: "str | None" = None,
         metadata: "Mapping[str, str] | None" = None, on_lost: "Callable[[Lock], object] | None" = None,
+        overdue_after: "float | None" = None,
     ) -> bool:
         """Call function with the Lock, as a scheduled job that several hosts start and one of them runs.
 
@@ -534,6 +538,9 @@ class Client:
         may watch the holder until that renews, ends, or has been silent for its TTL.
 
         hold       is for how many seconds after its start no other run begins.
+        overdue_after lets lockd report the job if it fails, or has had no success for so many seconds. Choose more
+                   than the longest gap between two starts plus the length of a run, such as 26 hours for a daily
+                   job. It is rounded up, and replaces the key of that name in metadata.
         retryable  gives up the rest of the hold if function raises an Exception, so that a retry can run.
         max_outage is how long to wait for the cluster, at the start and again at the release. The default is
                    half the hold, up to 5 minutes, and the minimum is 10 seconds. At the start, anything above
@@ -547,7 +554,7 @@ class Client:
         its end then names a ttl that avoids this. The other arguments are those of lock.
         """
         _refuse_lazy_function(function)
-        want = _job_want(self, name, hold, max_outage, ttl, owner, metadata)
+        want = _job_want(self, name, hold, max_outage, ttl, owner, metadata, overdue_after)
         try:
             lock = Lock._take(self, want, on_lost, True)
         except LockHeld as refusal:
@@ -1454,6 +1461,7 @@ def _begin_reentry(outer: Lock, is_running: "Callable[[], object]") -> "_Loan | 
                 return None
             named = _in_nesting_order([*_named_scopes(held), *(lender._scope for lender in lenders.values())])
             want = _Want(client, ["/".join(name) for name in lenders], wait=held._want.wait, inside=named)
+            want.is_bound_to_caller = True
             claims = [lender._scope.claims[name] for name, lender in lenders.items()]
             if not any(claim.borrowers or claim in client._borrowers.queues for claim in claims):
                 turn = _Loan(client, want, lenders, is_running)
@@ -1550,6 +1558,33 @@ class _Terms:
 # ---- misuse.py: Detects uses of a lock that would not cover the work.
 
 _ASYNC_ADVICE = 'use "with" for a lock of lockd, or lockd_asyncio for "async with"'
+_split_name_warnings = itertools.count()
+
+
+class _PickleGuard:
+    """The first attribute of a Client, so pickle meets it first in a client, a mutex or a lock.
+
+    A method of Client itself would also refuse copy.copy, which works.
+    """
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(
+            "a lockd client, mutex or lock cannot be pickled or deep-copied: create a Client in each process, "
+            "such as at the top of a module, and pass on only names and lock.token"
+        )
+
+
+def _warn_of_split_name(first: str, second: str) -> None:
+    """Warn once that two names may be meant as a namespace and a lock. Under cron, a warning would send mail."""
+    try:
+        is_terminal = sys.stderr.isatty()
+    except (AttributeError, OSError, ValueError):  # stderr is missing, replaced or closed
+        return
+    if is_terminal and next(_split_name_warnings) == 0:
+        logging.getLogger("lockd").warning(
+            'this acquires two locks, default/%s and default/%s: write "%s/%s" for one lock, '
+            'or put "default/" before each name if you mean two', first, second, first, second,
+        )
 
 
 def _next_operation(frame: Any) -> str:
@@ -2906,6 +2941,8 @@ class _Want:
             self.body["locks"] = [dict(terms, namespace=namespace, lock=lock) for namespace, lock in self.names]
         if any:
             self.body["any"] = True
+        elif len(names) == 2 and "/" not in names[0] + names[1]:
+            _warn_of_split_name(*names)
 
     @classmethod
     def of_request(cls, client: Client, description: str, path: str, body: dict, wait: "float | None") -> "_Want":
@@ -5065,6 +5102,7 @@ class _NestedWait(_Wait):
         self.refusal = None  # of the try for a grant of its own
         self.is_decided = False  # it no longer waits for a lender or for that try
         self.is_settling = False  # it has a grant, and waits for the release of an earlier one
+        self.warn_at = _clock() + _LONG_BORROWER_WAIT
 
     def start(self) -> None:
         self.decide()
@@ -5098,6 +5136,7 @@ class _NestedWait(_Wait):
                 self.borrow(lenders)
             self.client._borrowers.leave_turns(self)
         self.set_part("end", None)
+        self.set_part("warning", None)
         self.is_decided = True
         if tries_first:
             self.try_own()
@@ -5151,6 +5190,8 @@ class _NestedWait(_Wait):
                 lambda _: "a block inside the lender has borrowed it, so this call may wait for itself; "
                 + _PASS_THE_LOCK,
             )
+            if self.want.is_bound_to_caller:
+                self.set_timer("warning", self.warn_at, lambda: self.warn_of_borrowers(exclusive))
         if _clock() >= self.end:
             raise _held_by(exclusive, "an enclosing call lends it to another call")
         self.set_timer("end", self.end, self.decide)
@@ -5202,6 +5243,15 @@ class _NestedWait(_Wait):
             self.warn_of_waits(
                 self.surroundings.obstacles(self.want),
                 lambda holding: "an enclosing call holds it, so this call may wait for itself; " + self.advice(holding),
+            )
+
+    def warn_of_borrowers(self, lenders: "dict[tuple[str, str], _Holding]") -> None:
+        """Explain why a Mutex does not let its holder in again. The client cannot see what a borrower waits for."""
+        with self.client._changed:
+            self.warn_of_waits(
+                lenders.items(),
+                lambda _: "entering the Mutex again waits for a call that has borrowed the lock, "
+                "and hangs if that call waits for this one; " + _PASS_THE_LOCK,
             )
 
     def advice(self, obstacle: _Holding) -> str:
@@ -5283,7 +5333,7 @@ def _held_by(lenders: "dict[tuple[str, str], _Holding]", text: str) -> LockHeld:
 
 def _job_want(
     client: Client, name: str, hold: float, max_outage: "float | None", ttl: "float | None", owner: "str | None",
-    metadata: "Mapping[str, str] | None",
+    metadata: "Mapping[str, str] | None", overdue_after: "float | None" = None,
 ) -> _Want:
     _check_seconds("hold", hold)
     if hold <= 0:
@@ -5294,9 +5344,19 @@ def _job_want(
     _check_seconds("max_outage", max_outage)
     if max_outage > 0:  # _Want refuses the others
         max_outage = max(max_outage, _NO_ANSWER_TIMEOUT)
+    if overdue_after is not None:
+        metadata = {**_metadata_terms(metadata).get("metadata", {}), "overdue_after": _overdue_text(overdue_after)}
     want = _Want(client, [name], wait=0, hold=hold, max_outage=max_outage, ttl=ttl, owner=owner, metadata=metadata)
     want.is_job = True
     return want
+
+
+def _overdue_text(overdue_after: float) -> str:
+    _check_seconds("overdue_after", overdue_after)
+    if overdue_after <= 0:
+        raise ValueError("overdue_after must be more than 0 seconds")
+    seconds = math.ceil(min(overdue_after, _MAX_OVERDUE_AFTER))
+    return "%ds" % seconds if seconds % 3600 else "%dh" % (seconds // 3600)
 
 
 def _call_job(function: "Callable[[Lock], object]", lock: Lock, is_retryable: bool) -> None:

@@ -133,6 +133,7 @@ class Client:
         owner: str | None = ...,
         metadata: Mapping[str, str] | None = ...,
         on_lost: Callable[[Lock], object] | None = ...,
+        overdue_after: float | None = ...,
     ) -> bool:
         ...
 
@@ -327,7 +328,7 @@ class _Holding:
 
 def _job_want(
     client: Client, name: str, hold: float, max_outage: float | None, ttl: float | None, owner: str | None,
-    metadata: Mapping[str, str] | None,
+    metadata: Mapping[str, str] | None, overdue_after: float | None = ...,
 ) -> _Want:
     ...
 

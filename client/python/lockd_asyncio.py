@@ -188,6 +188,7 @@ class Client:
         ttl: float | None = None,
         owner: str | None = None,
         metadata: Mapping[str, str] | None = None,
+        overdue_after: float | None = None,
     ) -> bool:
         """Await function(lock) as a scheduled job, in a task of its own. See lockd.Client.run_job.
 
@@ -196,7 +197,7 @@ class Client:
         It keeps its hold, and its release no longer waits for the end of an outage.
         """
         lockd._refuse_generator_function(function)
-        want = lockd._job_want(self._blocking, name, hold, max_outage, ttl, owner, metadata)
+        want = lockd._job_want(self._blocking, name, hold, max_outage, ttl, owner, metadata, overdue_after)
         block = _Block(self, lambda: want)
         try:
             await _run_in_task(_run_job(block, function, retryable), block.note_cancellation)

@@ -60,6 +60,48 @@ with client.lock("forms/a") as lock:
 			`TypeError: use "async with" for a lock of lockd_asyncio False`,
 			`TypeError: use client.mutex() as a decorator, not client.lock() False`,
 		}},
+		{"a namespace and a lock as two names", `
+import asyncio, io, itertools, logging, sys
+logging.getLogger("lockd").addFilter(lambda record: say(record.getMessage()))
+class Terminal(io.StringIO):
+    def isatty(self):
+        return True
+closed = io.StringIO()
+closed.close()
+for sys.stderr in io.StringIO(), None, closed, object():
+    client.lock("orders", "41").release()
+sys.stderr = Terminal()
+for names in ["a"], ["a", "b", "c"], ["default/a", "b"], ["a", "default/b"]:
+    client.lock(*names).release()
+client.lock("a", "b", any=True).release()
+for number in "42", "43":
+    with client.lock("orders", number):
+        say(client.state("default/" + number)["held"])
+async def main():
+    async with lockd_asyncio.Client().lock("orders", "44"):
+        pass
+lockd._split_name_warnings = itertools.count()
+asyncio.run(main())
+sys.stderr = sys.__stderr__
+`, []string{splitNameWarning("42"), "True", "True", splitNameWarning("44")}},
+		{"pickle", `
+import asyncio, copy, pickle
+advises = lambda thing: "create a Client in each process" in explain(lambda: pickle.dumps(thing))
+mutex = client.mutex("pickle/a", reentrant=True)
+with mutex as lock, mutex as inner:
+    say(*map(advises, (client, mutex, lock, inner)), copy.copy(lock).token == lock.token, bool(copy.copy(client)))
+async def main():
+    async with lockd_asyncio.Client() as other, other.lock("pickle/b") as lock:
+        say(*map(advises, (other, other.lock("pickle/c"), lock, await other.acquire("pickle/d"))))
+asyncio.run(main())
+`, []string{"True True True True True True", "True True True True"}},
+		{"overdue_after", `
+for limit in 0, "26h":
+    say(explain(lambda: client.run_job("a", print, hold=60, overdue_after=limit)))
+`, []string{
+			"ValueError: overdue_after must be more than 0 seconds",
+			"TypeError: overdue_after must be a number of seconds, not str",
+		}},
 		{"a token in place of a file", `
 for variable in "LOCKD_TOKEN_FILE", "LOCKD_CACERT", "LOCKD_CLIENT_CERT":
     os.environ[variable] = "lockd_secret"
@@ -73,4 +115,9 @@ say("use an https:// address" in explain(lambda: lockd.Client(secured).state("a"
 say("LOCKD_CACERT" in explain(lambda: lockd.Client("https://" + secured).state("a")))
 `, []string{"True", "True"}},
 	})
+}
+
+func splitNameWarning(lock string) string {
+	return "this acquires two locks, default/orders and default/" + lock + `: write "orders/` + lock +
+		`" for one lock, or put "default/" before each name if you mean two`
 }

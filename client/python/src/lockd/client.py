@@ -25,7 +25,7 @@ from .holding import _Holding
 from .job import _CallerJob
 from .lead import _candidate_metadata, _Terms
 from .lock import Lock, _scopes_of_inside
-from .misuse import _ASYNC_ADVICE, _next_operation, _refuse_lazy_function, _refuse_lazy_result
+from .misuse import _ASYNC_ADVICE, _PickleGuard, _next_operation, _refuse_lazy_function, _refuse_lazy_result
 from .mutex import Mutex
 from .pace import _Pace
 from .process import _clients
@@ -75,6 +75,7 @@ class Client:
         ca_file: "str | os.PathLike | None" = None, cert_file: "str | os.PathLike | None" = None,
         key_file: "str | os.PathLike | None" = None, shuffle: "bool | None" = None, local_queue: bool = True,
     ):
+        self._pickle_guard = _PickleGuard()
         _check_seconds("ttl", ttl)
         source = "LOCKD_ADDR" if addrs is None else "addrs"
         if addrs is None:
@@ -324,6 +325,7 @@ class Client:
         self, name: str, function: "Callable[[Lock], object]", *, hold: float, retryable: bool = False,
         max_outage: "float | None" = None, ttl: "float | None" = None, owner: "str | None" = None,
         metadata: "Mapping[str, str] | None" = None, on_lost: "Callable[[Lock], object] | None" = None,
+        overdue_after: "float | None" = None,
     ) -> bool:
         """Call function with the Lock, as a scheduled job that several hosts start and one of them runs.
 
@@ -335,6 +337,9 @@ class Client:
         may watch the holder until that renews, ends, or has been silent for its TTL.
 
         hold       is for how many seconds after its start no other run begins.
+        overdue_after lets lockd report the job if it fails, or has had no success for so many seconds. Choose more
+                   than the longest gap between two starts plus the length of a run, such as 26 hours for a daily
+                   job. It is rounded up, and replaces the key of that name in metadata.
         retryable  gives up the rest of the hold if function raises an Exception, so that a retry can run.
         max_outage is how long to wait for the cluster, at the start and again at the release. The default is
                    half the hold, up to 5 minutes, and the minimum is 10 seconds. At the start, anything above
@@ -348,7 +353,7 @@ class Client:
         its end then names a ttl that avoids this. The other arguments are those of lock.
         """
         _refuse_lazy_function(function)
-        want = _job_want(self, name, hold, max_outage, ttl, owner, metadata)
+        want = _job_want(self, name, hold, max_outage, ttl, owner, metadata, overdue_after)
         try:
             lock = Lock._take(self, want, on_lost, True)
         except LockHeld as refusal:

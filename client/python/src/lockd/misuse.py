@@ -1,10 +1,40 @@
 """Detects uses of a lock that would not cover the work."""
 
 import inspect
+import itertools
+import logging
 import opcode
-from typing import Any, Callable
+import sys
+from typing import Any, Callable, NoReturn
 
 _ASYNC_ADVICE = 'use "with" for a lock of lockd, or lockd_asyncio for "async with"'
+_split_name_warnings = itertools.count()
+
+
+class _PickleGuard:
+    """The first attribute of a Client, so pickle meets it first in a client, a mutex or a lock.
+
+    A method of Client itself would also refuse copy.copy, which works.
+    """
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(
+            "a lockd client, mutex or lock cannot be pickled or deep-copied: create a Client in each process, "
+            "such as at the top of a module, and pass on only names and lock.token"
+        )
+
+
+def _warn_of_split_name(first: str, second: str) -> None:
+    """Warn once that two names may be meant as a namespace and a lock. Under cron, a warning would send mail."""
+    try:
+        is_terminal = sys.stderr.isatty()
+    except (AttributeError, OSError, ValueError):  # stderr is missing, replaced or closed
+        return
+    if is_terminal and next(_split_name_warnings) == 0:
+        logging.getLogger("lockd").warning(
+            'this acquires two locks, default/%s and default/%s: write "%s/%s" for one lock, '
+            'or put "default/" before each name if you mean two', first, second, first, second,
+        )
 
 
 def _next_operation(frame: Any) -> str:

@@ -12,6 +12,7 @@ from .grant import _Grant
 from .holding import _Holding
 from .lending import _Surroundings, _are_grants_shared, _check_reentry, _is_shared_inside_shared, _turns_of
 from .loan import _Loan
+from .settings import _LONG_BORROWER_WAIT
 from .threads import _warn_in_background
 from .wait import _Wait
 from .wait_plan import _WaitPlan
@@ -46,6 +47,7 @@ class _NestedWait(_Wait):
         self.refusal = None  # of the try for a grant of its own
         self.is_decided = False  # it no longer waits for a lender or for that try
         self.is_settling = False  # it has a grant, and waits for the release of an earlier one
+        self.warn_at = _clock() + _LONG_BORROWER_WAIT
 
     def start(self) -> None:
         self.decide()
@@ -79,6 +81,7 @@ class _NestedWait(_Wait):
                 self.borrow(lenders)
             self.client._borrowers.leave_turns(self)
         self.set_part("end", None)
+        self.set_part("warning", None)
         self.is_decided = True
         if tries_first:
             self.try_own()
@@ -132,6 +135,8 @@ class _NestedWait(_Wait):
                 lambda _: "a block inside the lender has borrowed it, so this call may wait for itself; "
                 + _PASS_THE_LOCK,
             )
+            if self.want.is_bound_to_caller:
+                self.set_timer("warning", self.warn_at, lambda: self.warn_of_borrowers(exclusive))
         if _clock() >= self.end:
             raise _held_by(exclusive, "an enclosing call lends it to another call")
         self.set_timer("end", self.end, self.decide)
@@ -183,6 +188,15 @@ class _NestedWait(_Wait):
             self.warn_of_waits(
                 self.surroundings.obstacles(self.want),
                 lambda holding: "an enclosing call holds it, so this call may wait for itself; " + self.advice(holding),
+            )
+
+    def warn_of_borrowers(self, lenders: "dict[tuple[str, str], _Holding]") -> None:
+        """Explain why a Mutex does not let its holder in again. The client cannot see what a borrower waits for."""
+        with self.client._changed:
+            self.warn_of_waits(
+                lenders.items(),
+                lambda _: "entering the Mutex again waits for a call that has borrowed the lock, "
+                "and hangs if that call waits for this one; " + _PASS_THE_LOCK,
             )
 
     def advice(self, obstacle: _Holding) -> str:

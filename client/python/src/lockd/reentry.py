@@ -50,6 +50,7 @@ def _begin_reentry(outer: Lock, is_running: "Callable[[], object]") -> "_Loan | 
                 return None
             named = _in_nesting_order([*_named_scopes(held), *(lender._scope for lender in lenders.values())])
             want = _Want(client, ["/".join(name) for name in lenders], wait=held._want.wait, inside=named)
+            want.is_bound_to_caller = True
             claims = [lender._scope.claims[name] for name, lender in lenders.items()]
             if not any(claim.borrowers or claim in client._borrowers.queues for claim in claims):
                 turn = _Loan(client, want, lenders, is_running)

@@ -12,8 +12,8 @@ from .clock import _clock
 from .errors import LockdError
 from .misuse import _refuse_lazy_result
 from .release import _report_members
-from .settings import _MAX_JOB_OUTAGE, _NO_ANSWER_TIMEOUT
-from .want import _Want, _check_seconds
+from .settings import _MAX_JOB_OUTAGE, _MAX_OVERDUE_AFTER, _NO_ANSWER_TIMEOUT
+from .want import _Want, _check_seconds, _metadata_terms
 
 if TYPE_CHECKING:
     from .client import Client
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 def _job_want(
     client: Client, name: str, hold: float, max_outage: "float | None", ttl: "float | None", owner: "str | None",
-    metadata: "Mapping[str, str] | None",
+    metadata: "Mapping[str, str] | None", overdue_after: "float | None" = None,
 ) -> _Want:
     _check_seconds("hold", hold)
     if hold <= 0:
@@ -34,9 +34,19 @@ def _job_want(
     _check_seconds("max_outage", max_outage)
     if max_outage > 0:  # _Want refuses the others
         max_outage = max(max_outage, _NO_ANSWER_TIMEOUT)
+    if overdue_after is not None:
+        metadata = {**_metadata_terms(metadata).get("metadata", {}), "overdue_after": _overdue_text(overdue_after)}
     want = _Want(client, [name], wait=0, hold=hold, max_outage=max_outage, ttl=ttl, owner=owner, metadata=metadata)
     want.is_job = True
     return want
+
+
+def _overdue_text(overdue_after: float) -> str:
+    _check_seconds("overdue_after", overdue_after)
+    if overdue_after <= 0:
+        raise ValueError("overdue_after must be more than 0 seconds")
+    seconds = math.ceil(min(overdue_after, _MAX_OVERDUE_AFTER))
+    return "%ds" % seconds if seconds % 3600 else "%dh" % (seconds // 3600)
 
 
 def _call_job(function: "Callable[[Lock], object]", lock: Lock, is_retryable: bool) -> None:

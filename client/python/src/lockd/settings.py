@@ -20,6 +20,7 @@ _PACE_RECOVERY = 3  # unless all have been prompt for this long
 _NO_ANSWER_TIMEOUT = 10  # how much longer than its wait an acquisition may take if no node answers
 _RELEASE_TIMEOUT = 10
 _MAX_JOB_OUTAGE = 300  # how late an outage can make a scheduled job, unless its caller chooses
+_MAX_OVERDUE_AFTER = 36500 * 24 * 3600  # a node cannot parse an endless time
 _WITHDRAW_TIMEOUT = 4  # enough to get past one node that hangs
 _KEY_LIFETIME = 120  # for how long a cluster remembers the key of an acquire
 _MAX_SHORTEN_DELAY = 10  # a holder that dies while its lease has the hold as its TTL looks alive for the whole hold
@@ -40,6 +41,7 @@ _MAX_ENCLOSING_LOCKS = 256  # that a context remembers, and so can borrow from
 # their lenders, a call first gives its lender this long to end, and ten times as long for each further such block.
 _FIRST_LENDING_PAUSE = 0.01
 _MAX_LENDING_PAUSE = 60
+_LONG_BORROWER_WAIT = 2  # after which a Mutex warns; a brief wait for a borrower is normal
 _MAX_LISTED_HOLDERS = 10000  # in the result of state and watch
 _MAX_TTL = 24 * 3600
 _MAX_KEEPALIVE_LEASES = 1000

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Mapping, Sequence
 
 from .errors import LockdError
 from .messages import _Message, _fits_in_path, _format_duration, _parse_name, _route
+from .misuse import _warn_of_split_name
 from .settings import _MAX_TTL, _NO_ANSWER_TIMEOUT
 
 if TYPE_CHECKING:
@@ -95,6 +96,8 @@ class _Want:
             self.body["locks"] = [dict(terms, namespace=namespace, lock=lock) for namespace, lock in self.names]
         if any:
             self.body["any"] = True
+        elif len(names) == 2 and "/" not in names[0] + names[1]:
+            _warn_of_split_name(*names)
 
     @classmethod
     def of_request(cls, client: Client, description: str, path: str, body: dict, wait: "float | None") -> "_Want":
