@@ -88,7 +88,7 @@ public final class LockdClientBuilder {
      * Returns the client, and starts its threads. It sends no request yet.
      *
      * @throws IllegalArgumentException if a setting or one of its files is malformed
-     * @throws IllegalStateException if Gson is older than 2.10
+     * @throws IllegalStateException if Gson is missing, or older than 2.10
      */
     public LockdClient build() {
         GsonCheck.run();

@@ -17,8 +17,23 @@ class GsonCheckTest {
         }, () -> {
             throw new AssertionError(new IllegalAccessException("Can not set final field"));
         })) {
-            String message = assertThrows(IllegalStateException.class, () -> GsonCheck.run(oldGson)).getMessage();
-            assertTrue(message.contains("needs Gson 2.10 or later"), message);
+            assertAdvice("needs Gson 2.10 or later", oldGson, false);
+            assertAdvice("needs Gson 2.10 or later", oldGson, true);
         }
+    }
+
+    @Test
+    void missingGsonIsExplainedForEachPath() {
+        Supplier<Wire.Renewals> noGson = () -> {
+            throw new NoClassDefFoundError("com/google/gson/GsonBuilder");
+        };
+        assertAdvice("the class path has an older one or none", noGson, false);
+        assertAdvice("requires com.google.gson;", noGson, true);
+    }
+
+    private static void assertAdvice(String advice, Supplier<Wire.Renewals> read, boolean isOnModulePath) {
+        String message =
+                assertThrows(IllegalStateException.class, () -> GsonCheck.run(read, isOnModulePath)).getMessage();
+        assertTrue(message.contains(advice), message);
     }
 }
