@@ -4,7 +4,9 @@ package conformance
 
 import (
 	"maps"
+	"time"
 
+	"lockd/api"
 	"lockd/test/internal/adapter"
 )
 
@@ -28,6 +30,35 @@ func jobRunsOnce(s *scene) {
 // Without a hold, a job would run again on each host that starts late. That is an error.
 func jobNeedsHold(s *scene) {
 	s.requireOutcome(s.requireNoGrant(s.startClient(longTTL).Begin(adapter.Job(0, s.lock))), adapter.Failed)
+	s.rivalTakes(s.lock)
+}
+
+// The option for a monitored job replaces its key in the metadata, and keeps the other keys. It is rounded up to
+// seconds, and capped at a time that a node can parse. A negative one is an error, which does not use up the hold.
+func jobOverdueAfter(s *scene) {
+	const key, year = api.MetadataOverdueAfter, 365 * 24 * time.Hour
+	c := s.startClient(longTTL)
+	for _, test := range []struct {
+		limit          time.Duration
+		metadata, want map[string]string
+	}{
+		{26 * time.Hour, nil, map[string]string{key: "26h"}},
+		{90001 * time.Millisecond, map[string]string{key: "1h", "a": "b"}, map[string]string{key: "91s", "a": "b"}},
+		{200 * year, nil, map[string]string{key: "876000h"}},
+		{0, map[string]string{key: "8d"}, map[string]string{key: "8d"}},
+	} {
+		command := adapter.Job(jobHold, s.lock+"-"+test.want[key])
+		command.OverdueAfterMillis, command.Metadata = test.limit.Milliseconds(), test.metadata
+		run := s.startJob(c, command)
+		if got := s.state(run.lock).Holders[0].Metadata; !maps.Equal(got, test.want) {
+			s.t.Fatalf("with the limit %v, the holder has the metadata %v, want %v", test.limit, got, test.want)
+		}
+		s.release(run.Call, run.lock)
+	}
+
+	command := adapter.Job(jobHold, s.lock)
+	command.OverdueAfterMillis = -1
+	s.requireOutcome(s.requireNoGrant(c.Begin(command)), adapter.Failed)
 	s.rivalTakes(s.lock)
 }
 

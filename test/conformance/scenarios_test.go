@@ -135,6 +135,7 @@ var scenarios = append(troubleScenarios(), []scenario{
 	{name: "job-runs-once", run: jobRunsOnce},
 	{name: "job-shortens-lease", run: jobShortensLease},
 	{name: "job-needs-hold", run: jobNeedsHold, isForLibraries: true},
+	{name: "job-overdue-after", run: jobOverdueAfter, isForLibraries: true},
 	{name: "job-fails", run: jobFails},
 	{name: "job-passes-on-refusal", run: jobPassesOnRefusal, isForLibraries: true},
 	{name: "job-reports-itself", run: jobReportsItself, only: librariesExceptGo},

@@ -81,7 +81,8 @@ def options_of(command: dict[str, Any]) -> dict[str, Any]:
 def job_options_of(command: dict[str, Any]) -> dict[str, Any]:
     """Return the keyword arguments of Client.run_job."""
     options = {name: command[name] for name in ("retryable", "owner", "metadata") if name in command}
-    times = {name: command[name + "_ms"] / 1000 for name in ("ttl", "hold", "max_outage") if name + "_ms" in command}
+    names = "ttl", "hold", "max_outage", "overdue_after"
+    times = {name: command[name + "_ms"] / 1000 for name in names if name + "_ms" in command}
     return dict(options, **times)
 
 

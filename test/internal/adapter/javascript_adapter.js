@@ -15,7 +15,8 @@ const { Client, JobBlockedError, LockHeldError, LockLostError, SupersededError }
 /** @typedef {{owner?: string, ttl_ms?: number, hold_ms?: number, metadata?: Record<string, string>}} LeaseTerms */
 /** @typedef {{id: number, op: string, locks: string[], any?: boolean, bare?: boolean, brief?: boolean}} Call */
 /** @typedef {{exit_status?: number, reason?: string}} Report */
-/** @typedef {{retryable?: boolean, max_outage_ms?: number, ending?: string, error_text?: string}} Job */
+/** @typedef {{max_outage_ms?: number, overdue_after_ms?: number}} JobTimes */
+/** @typedef {JobTimes & {retryable?: boolean, ending?: string, error_text?: string}} Job */
 /** @typedef {{shared?: boolean, rank?: number}} Mode */
 /** @typedef {{client?: number, encloses?: boolean, inside?: number, reentrant?: boolean}} Nesting */
 /** @typedef {{lender?: number, twice?: boolean, lingers?: boolean}} Borrowing */
@@ -162,6 +163,7 @@ async function runJob(command) {
   const options = {
     signal: controller.signal, retryable, owner, metadata,
     ttlMs: command.ttl_ms, holdMs: command.hold_ms || 0, maxOutageMs: command.max_outage_ms,
+    overdueAfterMs: command.overdue_after_ms,
   };
   return clientOf(command).runJob(locks[0], options, async (lock) => {
     await work(command, ops, lock);

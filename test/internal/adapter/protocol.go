@@ -85,6 +85,8 @@ type Command struct {
 	// IsRetryable and MaxOutageMillis are options of a job. Except in Go, an acquire has the second too.
 	IsRetryable     bool  `json:"retryable,omitempty"`
 	MaxOutageMillis int64 `json:"max_outage_ms,omitempty"`
+	// OverdueAfterMillis is an option of a job. Only a test of bad arguments makes it negative.
+	OverdueAfterMillis int64 `json:"overdue_after_ms,omitempty"`
 	// Ending is what the function of a job does after OpRelease, or when its client tells it to stop. The block
 	// of an acquire knows only Raises.
 	Ending Ending `json:"ending,omitempty"`

@@ -29,6 +29,8 @@ func (b *clientBackend) job(ctx context.Context, command adapter.Command, ops <-
 		Hold:      time.Duration(command.HoldMillis) * time.Millisecond,
 		TTL:       time.Duration(command.TTLMillis) * time.Millisecond,
 		MaxOutage: time.Duration(command.MaxOutageMillis) * time.Millisecond,
+
+		OverdueAfter: time.Duration(command.OverdueAfterMillis) * time.Millisecond,
 	}
 	wasCalled := false
 	ctx = b.contextOf(ctx, command)

@@ -59,7 +59,7 @@ public final class JavaAdapter {
             boolean reentrant, boolean any, Long waitMs, int limit, List<String> pool, int permits, boolean supersede,
             long rank, String owner, long ttlMs, Map<String, String> metadata, long holdMs, Integer exitStatus,
             String reason, boolean bare, boolean brief, boolean retryable, long maxOutageMs, String ending,
-            String errorText, int lender, boolean twice, boolean lingers, String trouble) {
+            String errorText, int lender, boolean twice, boolean lingers, String trouble, long overdueAfterMs) {
     }
 
     /** The error of a job's function, or of a block. */
@@ -328,6 +328,7 @@ public final class JavaAdapter {
         o = command.metadata() != null ? o.metadata(command.metadata()) : o;
         o = command.ttlMs() > 0 ? o.ttl(Duration.ofMillis(command.ttlMs())) : o;
         o = command.maxOutageMs() > 0 ? o.maxOutage(Duration.ofMillis(command.maxOutageMs())) : o;
+        o = command.overdueAfterMs() != 0 ? o.overdueAfter(Duration.ofMillis(command.overdueAfterMs())) : o;
         return command.retryable() ? o.retryable() : o;
     }
 
