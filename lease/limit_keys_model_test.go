@@ -30,7 +30,7 @@ func (room keyRoomModel) refuses(m *model, cmd *leasepb.Command) bool {
 	}
 	force := cmd.GetForceRelease()
 	if force == nil {
-		return true
+		return cmd.KeyReserveIsFull // the few keys of a test leave every namespace quiet (R36)
 	}
 	for _, c := range m.claims {
 		if c.held && c.want.lock == lockNameOf(force.Lock) {
@@ -53,7 +53,7 @@ func TestPropertiesWithoutRoomForKeys(t *testing.T) {
 		for range rapid.IntRange(1, 80).Draw(t, "steps") {
 			cmd := drawCommand(t, h)
 			if cmd.Key != nil {
-				cmd.MaxKeyBytes = 2
+				cmd.MaxKeyBytes, cmd.KeyReserveIsFull = 2, rapid.Bool().Draw(t, "reserve is full")
 			}
 			isNewKey := cmd.Key != nil && h.state.keyRecord(keyHomeHash(cmd), storedHash(cmd)) == nil
 			if !isNewKey || !keyRoomOf(h.state).refuses(h.model, cmd) {

@@ -255,6 +255,7 @@ func commandsBeyondTheKeyBudget() []*leasepb.Command {
 	for i, cmd := range keyed {
 		hash := hashOfKey(fmt.Sprint(i))
 		cmd.MaxKeyBytes, cmd.Key = 2*keyBytes, &leasepb.IdempotencyKey{Hash: hash[:], BodyHash: hash[:]}
+		cmd.KeyReserveIsFull = true
 	}
 	return append([]*leasepb.Command{createCommand(id), acquireCommand(id, "beyond", 0)}, keyed...)
 }

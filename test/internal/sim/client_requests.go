@@ -160,6 +160,7 @@ func idempotencyKeyOf(r *users.Request) *leasepb.IdempotencyKey {
 func (c *simulatedClient) sendAcquire(at int, r *users.Request) requestOutcome {
 	cmd := newAcquireCommand(r)
 	cmd.MaxKeyBytes = c.sim.keyBudget()
+	cmd.KeyReserveIsFull = cmd.MaxKeyBytes > 0 // or the few keys of a run would all fit into the reserve
 	isTransaction := slices.ContainsFunc(r.Operations, func(op history.Operation) bool {
 		return op.Namespace != r.Operations[0].Namespace
 	})
