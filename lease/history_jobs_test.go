@@ -176,6 +176,9 @@ func TestClosedLockKeepsItsLastRun(t *testing.T) {
 			if isKept := l != nil && l.IsKept && l.LastRun() != nil; isKept != want {
 				t.Errorf("%s, %s: the history is %+v, want it kept: %t", end, when, l, want)
 			}
+			if size := state.Stats().KeptRunBytes; (size > 0) != want {
+				t.Errorf("%s, %s: the kept runs have %d bytes", end, when, size)
+			}
 			if err := state.Check(); err != nil {
 				t.Errorf("%s, %s: %v", end, when, err)
 			}

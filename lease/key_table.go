@@ -130,7 +130,6 @@ func (t *keyTable) Summaries(yield func(keySummary) bool) {
 	t.tree.Scan(func(p packedKey) bool { return yield(p.summary(&c)) })
 }
 
-// packedIn yields the records that have their home in the ranges.
 // isHomeBelow reports whether the keys of a namespace have fewer bytes than limit. It reads only that many.
 func (t *keyTable) isHomeBelow(homeHash uint64, limit int64) bool {
 	var size int64
@@ -143,6 +142,7 @@ func (t *keyTable) isHomeBelow(homeHash uint64, limit int64) bool {
 	return size < limit
 }
 
+// packedIn yields the records that have their home in the ranges.
 func (t *keyTable) packedIn(in hashRanges) iter.Seq[packedKey] {
 	firstAt := func(hash uint64) packedKey { return packedKey{keyRef: keyRef{homeHash: hash}} }
 	return itemsIn(t.tree, in, firstAt, func(p packedKey) uint64 { return p.homeHash })

@@ -340,6 +340,8 @@ type Stats struct {
 	LaneBytes int64
 	// HistoryBytes is the memory of the locks' histories, which Bytes does not include.
 	HistoryBytes int64
+	// KeptRunBytes is the part of HistoryBytes that the last runs of closed locks have beyond the history's budget.
+	KeptRunBytes int64
 	// OpenMoves are frozen or staged. The other totals include only their copied keys and lanes.
 	OpenMoves int
 	// FirstQueuedAtUnixMs is the time at which the oldest waiting request was queued, and 0 if
@@ -370,7 +372,8 @@ func (s *State) Stats() Stats {
 
 		Transactions: s.transactions.Len(), EndedLeases: s.endedLeases.Len(), Intents: s.derived.intents.Len(),
 		Lanes: s.lanes.Len(), LaneBytes: s.derived.laneMemoryBytes, HistoryBytes: s.history.Bytes(),
-		OpenMoves: len(s.frozenRanges) + len(s.stagedRanges), FirstQueuedAtUnixMs: firstQueuedAt,
+		KeptRunBytes: s.history.KeptBytes(),
+		OpenMoves:    len(s.frozenRanges) + len(s.stagedRanges), FirstQueuedAtUnixMs: firstQueuedAt,
 		FirstJobQueuedAtUnixMs: firstJob.queuedAtMillis,
 	}
 }

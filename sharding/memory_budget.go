@@ -116,11 +116,12 @@ func (b memoryBudget) feedLimit(sizes []int64) int64 {
 	return limit
 }
 
-// replicaSizes returns the bytes of the records, the keys and the events of each replica of a data group.
+// replicaSizes returns the bytes of the records, the keys and the events of each replica of a data group. The last
+// runs of closed locks count as records, because the node cannot drop them.
 func (c *Core) replicaSizes() (records, keys, events []int64) {
 	for _, shard := range *c.shards.Load() {
 		stats := shard.Metrics.LatestStats.Load()
-		records, keys = append(records, stats.Bytes), append(keys, stats.KeyBytes)
+		records, keys = append(records, stats.Bytes+stats.KeptRunBytes), append(keys, stats.KeyBytes)
 		events = append(events, shard.EventFeed.Bytes())
 	}
 	return records, keys, events

@@ -55,17 +55,16 @@ func TestGeneratedTurnoverTable(t *testing.T) {
 		// An acquire and its release each leave a key of 172 bytes, plus the lock's name and owner.
 		pairBytes       = 2 * (172 + 60)
 		maxKeysPerGroup = 1_000_000
-		closedLockBytes = 812
+		closedLockBytes = 812 + 352 + 60 // with its last run, which counts only for the node
 	)
 	groups, retention := int64(defaultConfig().Cluster.GroupCount), int64(lease.KeyRetention/time.Second)
 	rows := [][]string{{"memory of a node", "pairs a second", "of these, in one namespace", "closed locks"}}
 	for _, memory := range []int64{256 << 20, 1 << 30, 4 << 30, 16 << 30} {
-		groupBytes := defaultMaxGroupBytes(memory)
+		groupBytes, nodeBytes := defaultMaxGroupBytes(memory), defaultConfig().memoryBudget(memory)
 		groupPairs := min(groupBytes/pairBytes, maxKeysPerGroup/2) / retention
-		nodePairs := min(defaultConfig().memoryBudget(memory)/7*2/pairBytes/retention, groups*groupPairs)
-		rows = append(rows, []string{
-			formatMemory(memory), roughly(nodePairs), roughly(groupPairs), roughly(groups * groupBytes / closedLockBytes),
-		})
+		nodePairs := min(nodeBytes/7*2/pairBytes/retention, groups*groupPairs)
+		closedLocks := nodeBytes / 7 * 4 / closedLockBytes
+		rows = append(rows, []string{formatMemory(memory), roughly(nodePairs), roughly(groupPairs), roughly(closedLocks)})
 	}
 	manual.Generated(t, "docs/capacity.md", "turnover", manual.Table(rows...))
 }

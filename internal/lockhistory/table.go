@@ -89,6 +89,9 @@ func (t *Table) Snapshot() *Table {
 // Bytes returns the size of the table, including the closed locks that are outside its budget.
 func (t *Table) Bytes() int64 { return t.bytesInBudget() + t.keptBytes }
 
+// KeptBytes returns the part of Bytes that is outside the budget.
+func (t *Table) KeptBytes() int64 { return t.keptBytes }
+
 func (t *Table) bytesInBudget() int64 {
 	return t.monitored.bytes + t.jobs.bytes + t.usedOnce.bytes + t.others.bytes
 }

@@ -551,6 +551,7 @@ func (w *referenceModel) checkGroupsEmpty() error {
 		}
 		st := w.groupRecords[id].fullState.Stats()
 		st.IdempotencyKeys, st.KeyBytes, st.Bytes, st.Lanes, st.LaneBytes, st.HistoryBytes = 0, 0, 0, 0, 0, 0
+		st.KeptRunBytes = 0
 		if st != w.statsOfRanks(w.groupRecords[id].fullState) {
 			return fmt.Errorf("group %d is not empty: %+v", id, st)
 		}
