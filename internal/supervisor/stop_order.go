@@ -15,10 +15,11 @@ type parentKind int
 const (
 	// A program may need its children to clean up, as Terraform needs its providers.
 	kindProgram parentKind = iota
-	// A shell passes nothing on, and postpones its traps until the running child has exited.
+	// A shell passes nothing on, and postpones its traps until the running child has exited. timeout counts as one: it
+	// needs no child to clean up, and a late SIGTERM would be the second for the processes that it has signalled.
 	kindShell
 	// A wrapper passes the signal to its child, and waits. If that child is a shell, the signal gets no further.
-	// Wrappers that die of it (xargs, flock), exec (env) or signal their whole group (timeout) need no rule.
+	// Wrappers that die of it (xargs, flock) or exec (env) need no rule.
 	kindWrapper
 )
 
@@ -44,7 +45,7 @@ func kindOfProgram(path, name string) parentKind {
 		name = name[:end]
 	}
 	switch {
-	case slices.Contains(shells, name):
+	case slices.Contains(shells, name), name == "timeout":
 		return kindShell
 	case slices.Contains(wrappers, name):
 		return kindWrapper

@@ -25,6 +25,7 @@ func TestKindOfProgram(t *testing.T) {
 		{"/bin/busybox", "ash", kindShell},
 		{"/usr/bin/fish", "fish", kindShell},
 		{"", "bash", kindShell},
+		{"/usr/bin/timeout", "timeout", kindShell},
 		{"", "sudo", kindWrapper},
 		{"/usr/bin/make", "make", kindWrapper},
 		{"/usr/bin/node", "npm run deploy", kindWrapper},
