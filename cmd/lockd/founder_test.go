@@ -3,7 +3,10 @@ package main
 import (
 	"errors"
 	"io"
+	"io/fs"
 	"net"
+	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"sync"
@@ -14,6 +17,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"lockd/cmd/lockd/cli"
+	"lockd/cmd/lockd/datadir"
 	"lockd/consensus/storage/memstore"
 	"lockd/internal/access"
 	"lockd/internal/testing/manual"
@@ -171,5 +175,19 @@ func TestR34InvitedNodeFoundsNoCluster(t *testing.T) {
 		if err := c.prepareFounder(member); err != nil {
 			t.Errorf("%s, with data: %v", name, err)
 		}
+	}
+}
+
+// Commands would find that token after the node has joined, and the cluster would refuse it.
+func TestRefusedFounderLeavesNoAdminToken(t *testing.T) {
+	t.Parallel()
+	dir, invitation := t.TempDir(), access.NewInvitation([32]byte{1}, [access.InvitationRandomBytes]byte{2})
+	status, _, stderr := lockd(t, "serve", "--secure", "--invitation", invitation, "--data-dir", dir,
+		"--listen", proc.FreeAddress(t), "--peer-listen", proc.FreeAddress(t))
+	if status == 0 || !strings.Contains(stderr, "would create a second cluster") {
+		t.Fatalf("status %d: %s", status, stderr)
+	}
+	if _, err := os.Stat(filepath.Join(dir, datadir.AdminToken)); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("the admin token exists: %v", err)
 	}
 }

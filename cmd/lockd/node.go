@@ -49,6 +49,9 @@ func (r *nodeRun) openNode(ctx context.Context) error {
 	if err := c.prepareFounder(store); err != nil {
 		return errors.Join(err, store.Close())
 	}
+	if err := r.prepareFirstToken(); err != nil {
+		return errors.Join(err, store.Close())
+	}
 	config := r.shardingConfig(store)
 	if config.Join.Addrs, err = queryPeers(ctx, config, store); err != nil {
 		return errors.Join(err, store.Close())

@@ -147,8 +147,8 @@ func runNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 		return err
 	}
 	defer r.closeListeners()
-	if err := r.prepareSecurity(); err != nil {
-		return err
+	if err := r.config.removeAuthorities(); err != nil {
+		return markWrongSetting(err)
 	}
 
 	r.failure, r.fatal = context.WithCancelCause(context.Background())
@@ -228,12 +228,9 @@ func (r *nodeRun) closeListeners() {
 // restAddr returns the address to which the REST API is bound.
 func (r *nodeRun) restAddr() net.Addr { return r.clients[0].Addr() }
 
-// prepareSecurity removes a CA file that no longer applies, and gets the first token if the node may found a secured
-// cluster.
-func (r *nodeRun) prepareSecurity() error {
-	if err := r.config.removeAuthorities(); err != nil {
-		return markWrongSetting(err)
-	}
+// prepareFirstToken gets the first token if the node may found a secured cluster. A node that refuses to found one must
+// not get here, because commands would still find that token after the node has joined another cluster.
+func (r *nodeRun) prepareFirstToken() error {
 	if !r.config.Secure || len(r.config.Cluster.JoinAddrs) > 0 {
 		return nil
 	}
