@@ -39,6 +39,11 @@ func (r request) is(action string) bool {
 	return path.Base(r.url.Path) == action || r.isBatch() && bytes.Contains(r.body, []byte(`"`+action+`"`))
 }
 
+type connectionKey struct{}
+
+// connection returns what proxy.connections was when the request's connection had been accepted.
+func (r request) connection() int64 { return r.ctx.Value(connectionKey{}).(int64) }
+
 func (r request) isBatch() bool { return strings.HasSuffix(r.url.Path, "/v1/batch") }
 
 func (r request) isWithdrawal() bool { return r.is("acquire") && r.url.Query().Has("cancel") }
@@ -95,6 +100,9 @@ func startProxy(c *cluster, flaw fault, log *log.Logger) *proxy {
 			p.serve(node, w, r)
 		}))
 		server.Listener, server.Config.ErrorLog = proxyListener{server.Listener, p}, log
+		server.Config.ConnContext = func(ctx context.Context, _ net.Conn) context.Context {
+			return context.WithValue(ctx, connectionKey{}, p.connections.Load())
+		}
 		if c.certificate == nil {
 			server.Start()
 		} else {

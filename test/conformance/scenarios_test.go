@@ -69,6 +69,7 @@ var scenarios = append(troubleScenarios(), []scenario{
 	{name: "mostly-failing-balancer", run: mostlyFailingBalancer, isForLibraries: true},
 	{name: "lost-release", run: lostRelease},
 	{name: "one-node-hangs", run: oneNodeHangs},
+	{name: "address-of-name-hangs", run: addressOfNameHangs},
 	{name: "all-nodes-hang", run: allNodesHang},
 	{name: "slow-grant", run: slowGrant},
 	{name: "late-grant", run: lateGrant},

@@ -37,6 +37,9 @@ const (
 var troubles = []trouble{
 	{name: "full-proxy-slow-renewal", begin: atFullProxy(delayRenewal), isAtProxy: true},
 	{name: "full-proxy-refused-renewal", begin: atFullProxy(refuseRenewal), isAtProxy: true},
+	{name: "gateway-broken", begin: breakGateway, isAtProxy: true},
+	{name: "gateway-full", begin: failAtFullGateway, isAtProxy: true},
+	{name: "gateway-election", begin: electBehindGateway, isAtProxy: true},
 	{name: "no-descriptor", begin: (*scene).useUpDescriptors},
 	{name: "no-thread", begin: (*scene).forbidThreads, exempt: map[adapter.Client]string{
 		adapter.Go: "Go's runtime exits if the application needs a thread that it cannot start",
