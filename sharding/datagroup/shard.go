@@ -288,10 +288,9 @@ func (s *Shard) dispatchQuery(now, received time.Duration, query any) queryReply
 	case *shardpb.LeaseQuery:
 		return s.readLease(now, q)
 	case routing.CheckpointQuery:
-		if len(q.Ranges) > 0 {
-			return s.leader.checkpoints.checkpointRanges(now, q.Ranges)
-		}
 		return s.leader.checkpoints.checkpointAll(now)
+	case *shardpb.CheckpointQuery:
+		return s.leader.checkpoints.checkpointRanges(now, q.Ranges)
 	case *shardpb.ChangeTTL:
 		return s.leader.changeTTL(now, received, q)
 	case *shardpb.LocksQuery:

@@ -7,7 +7,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"lockd/consensus"
-	"lockd/lease/leasepb"
 	"lockd/sharding/shardpb"
 )
 
@@ -48,7 +47,11 @@ func QueryReplica(g GroupClient, query proto.Message, done func(any, error)) {
 		}
 		done(applied, nil)
 	case *shardpb.CheckpointQuery:
-		g.Query(CheckpointQuery{Ranges: q.Ranges}, done)
+		if len(q.Ranges) > 0 { // before a move
+			g.Query(q, done)
+			return
+		}
+		g.Query(CheckpointQuery{}, done)
 	case *shardpb.MembersQuery:
 		// The status is that of the end of a turn. One turn after the leadership was
 		// confirmed, it includes all entries that were applied then.
@@ -114,10 +117,7 @@ func refusedChange(err error) error {
 
 // CheckpointQuery asks a leader to log what the next leader must know about the remaining
 // times. Its answer comes when that is done, or after MaxCheckpointDelay.
-type CheckpointQuery struct {
-	// Ranges, if there are any, limit the query to the timers that a move is about to take to another group.
-	Ranges []*leasepb.HashRange
-}
+type CheckpointQuery struct{}
 
 // MaxCheckpointDelay bounds how long checkpoints delay a transfer or the stop of a node, at the default election
 // timeout.
