@@ -50,7 +50,7 @@ func (a *acquisition) acquireRequest(wait time.Duration) *Request {
 func (a *acquisition) sendRequest() {
 	r := a.acquireRequest(a.plan.requestWait)
 	if a.plan.requestWait > 0 {
-		r.Header, r.waits = heldLeasesHeader(a.callerCtx), true
+		r.Header = heldLeasesHeader(a.callerCtx)
 	}
 	if a.options.ForJob && !a.wantsAny() {
 		header := scheduled.Header(a.options.Hold)

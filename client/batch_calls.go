@@ -211,7 +211,7 @@ func (c *Client) awaitRelease(call *batchCall, now, deadline time.Duration) (isC
 			c.batcher.noteSilence(call, c.clock())
 			c.batcher.drop(call)
 			if !c.isClusterSlow() {
-				c.closeIdleConnections(false)
+				c.closeIdleConnectionsTo(allNodes)
 			}
 			return false, cmp.Or(failure, errSilentNode)
 		}

@@ -105,6 +105,8 @@ func (c *Client) newBatchRequest(sent *batch) *Request {
 	}
 	request := requestForBatch(body, sent.queue.leaderKey)
 	request.mayStream = c.HTTPClient == nil && !c.streamPolicy.isOff
+	isAcquire := func(operation api.BatchOperation) bool { return operation.Op == api.BatchAcquire }
+	request.isForHolder = !slices.ContainsFunc(body.Operations, isAcquire)
 	return request
 }
 
@@ -152,15 +154,10 @@ func (c *Client) sendBatchHedged(ctx context.Context, node string, request *Requ
 	if !c.nodes.isNamed(node) {
 		return c.sendBatchTo(ctx, node, request, calls) // which gives a hint little time
 	}
-	var sends, unavailable atomic.Int32
+	var unavailable atomic.Int32
 	delay := c.paced(hedgeDelay)
 	response, isHedged := hedge(ctx, c, node, delay, func(ctx context.Context, to string) (batchResponse, bool) {
-		var r batchResponse
-		if isCopy := sends.Add(1) > 1; isCopy && to == node {
-			r = c.sendCopyWithGrace(ctx, to, request, calls)
-		} else {
-			r = c.sendBatchTo(ctx, to, request, calls)
-		}
+		r := c.sendBatchTo(ctx, to, request, calls)
 		if r.isUnavailable() {
 			unavailable.Add(1)
 		}
@@ -170,30 +167,6 @@ func (c *Client) sendBatchHedged(ctx context.Context, node string, request *Requ
 	// The other request may have applied operations, unless both were refused alike.
 	response.wasResent = response.wasResent || isHedged && unavailable.Load() < 2
 	return response
-}
-
-// sendCopyWithGrace is sendBatchTo for a copy that goes to the address of the first request. If it is overtaken, it
-// stays open for overlapGrace: net/http may have handed it the connection of the grant, which the keepalives will need.
-func (c *Client) sendCopyWithGrace(
-	ctx context.Context, node string, request *Request, calls []*batchCall,
-) batchResponse {
-	copyCtx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
-	responses := make(chan batchResponse, 1)
-	go func() {
-		defer cancel(nil)
-		responses <- c.sendBatchTo(copyCtx, node, request, calls)
-	}()
-	select {
-	case response := <-responses:
-		return response
-	case <-ctx.Done():
-	}
-	if cause := context.Cause(ctx); cause != errOvertaken {
-		cancel(cause)
-		return <-responses
-	}
-	time.AfterFunc(overlapGrace, func() { cancel(errOvertaken) })
-	return batchResponse{node: node, err: errOvertaken}
 }
 
 func (c *Client) sendBatchTo(ctx context.Context, node string, request *Request, calls []*batchCall) batchResponse {

@@ -29,8 +29,8 @@ const (
 	busyInterval = time.Second
 	// streamIdleTimeout is less than that of a node.
 	streamIdleTimeout = 20 * time.Second
-	// requestInterval is how often a node still gets a batch as a request. That keeps a connection open which
-	// keepalives can adopt, as they cannot use a stream.
+	// requestInterval is how often a node still gets a batch as a request. That keeps a connection open for
+	// keepalives, which cannot use a stream.
 	requestInterval = idleConnTimeout / 4
 	// streamPause is how long a client opens no stream after one was refused, or has failed.
 	streamPause = time.Minute
@@ -161,7 +161,7 @@ type streamedBatch struct {
 func (b *streamedBatch) choosePool() (*connectionPool, bool) {
 	c := b.client
 	isBusy := c.streamPolicy.noteBatch(b.sentAt)
-	pool, err := c.transports.pool(&c.Credentials, streamPoolKey(c.poolKey(b.node)))
+	pool, err := c.transports.pool(&c.Credentials, b.node)
 	if err != nil {
 		return nil, false // the request reports the error
 	}
@@ -181,7 +181,7 @@ func (b *streamedBatch) resolveKey() (streamKey, bool) {
 	}
 	b.wantedCluster = wantedCluster
 	b.hintedCluster = b.client.nodes.clusterFor(b.node)
-	return streamKey{b.node, token, cmp.Or(b.wantedCluster, b.hintedCluster)}, true
+	return streamKey{token, cmp.Or(b.wantedCluster, b.hintedCluster)}, true
 }
 
 // sendWithoutStream sends the batch as a request because no stream is idle. If the policy allows, it opens one.
@@ -278,7 +278,7 @@ var (
 
 // upgrade sends a batch as a request that asks for a stream. It leaves req unused.
 func (c *Client) upgrade(node string, req *http.Request, body []byte) (*http.Response, error) {
-	pool, err := c.transports.pool(&c.Credentials, streamPoolKey(c.poolKey(node)))
+	pool, err := c.transports.pool(&c.Credentials, node)
 	if err != nil {
 		return nil, err
 	}
@@ -286,7 +286,7 @@ func (c *Client) upgrade(node string, req *http.Request, body []byte) (*http.Res
 	asking.Body = io.NopCloser(bytes.NewReader(body))
 	asking.Header.Set("Connection", "Upgrade")
 	asking.Header.Set("Upgrade", batchstream.Protocol)
-	resp, err := pool.Do(asking)
+	resp, err := pool.httpClient(connectionChoice{leavesBest: true}).Do(asking) // keepalives cannot use a stream
 	if err != nil {
 		return nil, err
 	}
@@ -295,7 +295,7 @@ func (c *Client) upgrade(node string, req *http.Request, body []byte) (*http.Res
 	case isUpgraded:
 		token := strings.TrimPrefix(req.Header.Get("Authorization"), "Bearer ")
 		stream := &batchStream{
-			key: streamKey{node, token, req.Header.Get(clusterHeader)}, request: &http.Request{Header: req.Header},
+			key: streamKey{token, req.Header.Get(clusterHeader)}, request: &http.Request{Header: req.Header},
 			home: &pool.streams, conn: conn, reader: bufio.NewReader(conn),
 		}
 		first, err := stream.exchange(req.Context(), c.paced(callTimeout), nil)
@@ -314,7 +314,7 @@ func (c *Client) upgrade(node string, req *http.Request, body []byte) (*http.Res
 
 // streamKey has what can differ between the requests of one pool. A stream has the headers of its upgrade for ever, so
 // a new access token needs a new stream.
-type streamKey struct{ node, token, cluster string }
+type streamKey struct{ token, cluster string }
 
 // batchStream is an upgraded connection. It has one batch in flight, so that a stalled group delays no other.
 type batchStream struct {
@@ -401,13 +401,13 @@ func (idle *idleStreams) take(key streamKey) *batchStream {
 	return nil
 }
 
-// closeOutdated closes the streams to the node of a key that have another key. It reports whether there were any.
+// closeOutdated closes the streams that have another key. It reports whether there were any.
 func (idle *idleStreams) closeOutdated(key streamKey) bool {
 	idle.mu.Lock()
 	defer idle.mu.Unlock()
 	before := len(idle.streams)
 	idle.streams = slices.DeleteFunc(idle.streams, func(s *batchStream) bool {
-		if s.key.node != key.node || s.key == key {
+		if s.key == key {
 			return false
 		}
 		s.expiry.Stop()
@@ -442,10 +442,17 @@ func (idle *idleStreams) expire(s *batchStream) {
 // close closes the idle streams, and the others when they become idle.
 func (idle *idleStreams) close() {
 	idle.mu.Lock()
+	idle.isClosed = true
+	idle.mu.Unlock()
+	idle.closeIdle()
+}
+
+func (idle *idleStreams) closeIdle() {
+	idle.mu.Lock()
 	defer idle.mu.Unlock()
 	for _, s := range idle.streams {
 		s.expiry.Stop()
 		s.close()
 	}
-	idle.streams, idle.isClosed = nil, true
+	idle.streams = nil
 }

@@ -394,7 +394,7 @@ func TestBusyHolderKeepsItsLockAtANodeThatAcceptsNoConnections(t *testing.T) {
 				n.delay.Store(int64(17 * time.Millisecond)) // the only connection is in use when the keepalive is due
 				ctx, cancel := context.WithTimeout(n.t.Context(), 2*DefaultTTL)
 				defer cancel()
-				// The calls fail once keepalives have taken their connection.
+				// The calls fail once they must leave their connection to keepalives.
 				for other, err := c.TryLock(ctx, Exclusive("a/x")); err == nil && other.Unlock() == nil; {
 					other, err = c.TryLock(ctx, Exclusive("a/x"))
 				}
@@ -415,7 +415,7 @@ func TestFailureAfterABrokenUpgradeLeavesDoubt(t *testing.T) {
 			n.onDial = func(context.Context) error {
 				return &tls.CertificateVerificationError{Err: x509.UnknownAuthorityError{}}
 			}
-			c.transports.pools[c.nodes.named[0]].CloseIdleConnections()
+			c.transports.close()
 			panic(http.ErrAbortHandler)
 		}
 		request := requestForBatch(&api.BatchRequest{Lane: "lane", Sequence: 1}, "a")

@@ -200,7 +200,7 @@ func (c *Client) Check() error {
 	if _, err := c.wantedCluster(); err != nil {
 		return err
 	}
-	if _, err := c.httpClient(hintPool); err != nil {
+	if _, err := c.httpClient(context.Background(), c.nodes.named[0], &Request{}); err != nil {
 		return err
 	}
 	_, err := c.accessToken()

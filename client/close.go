@@ -76,7 +76,8 @@ func (c *Client) Close() error {
 	c.probes.Wait()
 	c.stopLookups()
 	c.lateKeepalives.cancelAll()
-	c.closeIdleConnections(true)
+	c.closeIdleConnectionsTo(allNodes)
+	c.transports.close()
 	return errors.Join(errs...)
 }
 

@@ -52,7 +52,7 @@ func TestRenewalsOverALongRoundTrip(t *testing.T) {
 				n.roundTrip = 160 * time.Millisecond
 				l := take(t, c, "a/x")
 				if !isConnected {
-					c.transports.closeIdle(true)
+					c.transports.close()
 				}
 				checkHeld(t, l, 2)
 				dials := n.dials.Load()
@@ -92,20 +92,20 @@ func TestHolderNeedsOneConnection(t *testing.T) {
 	})
 }
 
-// openLargePool leaves more idle connections to the current node than a keepalive adopts.
+// openLargePool leaves several idle connections to the current node.
 func openLargePool(t *testing.T, c *Client, n *fakeNetwork) {
 	t.Helper()
 	n.roundTrip = 2 * time.Millisecond
 	var calls sync.WaitGroup
-	for i := range 2 * maxAdoptedConns {
+	for i := range 4 {
 		calls.Go(func() { cycle(t, c, fmt.Sprint("a/", i)) })
 	}
-	if calls.Wait(); n.open.Load() <= maxAdoptedConns {
+	if calls.Wait(); n.open.Load() <= 2 {
 		t.Fatalf("only %d connections are open", n.open.Load())
 	}
 }
 
-func TestFirstKeepaliveFallsBackOnTheConnectionsOfCalls(t *testing.T) {
+func TestFirstKeepaliveTakesAConnectionOfTheCalls(t *testing.T) {
 	for _, isStalled := range []bool{false, true} {
 		t.Run(fmt.Sprint("stalled handshakes: ", isStalled), func(t *testing.T) {
 			forEachSetup(t, func(t *testing.T, c *Client, n *fakeNetwork) {
@@ -138,7 +138,7 @@ func TestWatchLeavesTheConnectionOfTheGrant(t *testing.T) {
 	})
 }
 
-func TestLastReleaseGetsTheConnectionThatAWaitHasReserved(t *testing.T) {
+func TestLastReleaseGetsTheConnectionThatAWaitHasLeft(t *testing.T) {
 	inNetwork(t, oneNode, func(t *testing.T, c *Client, n *fakeNetwork) {
 		l := take(t, c, "a/x")
 		n.stallsHandshakes.Store(true)

@@ -88,7 +88,7 @@ func (c *Client) refreshNames(maxAge time.Duration) {
 func (c *Client) resolve(ctx context.Context, name *hostName) {
 	addrs, err := c.lookupIP(ctx, name.host)
 	if err == nil && len(addrs) > 0 && c.nodes.setIPs(name.base, sortIPs(addrs)) {
-		c.transports.closeIdle(true)
+		c.transports.close()
 	}
 	name.mu.Lock()
 	defer name.mu.Unlock()

@@ -13,6 +13,9 @@ const hedgeDelay = time.Second
 // errOvertaken is why the slower of two requests is cancelled.
 var errOvertaken = errors.New("another node has responded first")
 
+// copyKey marks the context of hedge's second request. Its value is the node of the first.
+type copyKey struct{}
+
 // hedge sends a request that is safe to retry to a node, and after delay also to another one. send reports whether its
 // result is good enough to cancel the other request. hedge returns the first such result. If there is none, it returns
 // the second node's, because the first node has then been silent for longer.
@@ -27,7 +30,8 @@ func hedge[T any](
 	secondDone := make(chan struct{})
 	timer := time.AfterFunc(delay, func() {
 		defer close(secondDone)
-		second, isSecondFinal = send(ctx, c.nodes.choose(c.clock(), "", []string{node}))
+		copyCtx := context.WithValue(ctx, copyKey{}, node)
+		second, isSecondFinal = send(copyCtx, c.nodes.choose(c.clock(), "", []string{node}))
 		if isSecondFinal {
 			cancel(errOvertaken)
 		}

@@ -78,7 +78,7 @@ func (c *Client) learnFrom(node, namespace string, header http.Header) {
 
 // probe returns an error unless a node of the cluster listens at a hint. It sends no access token.
 func (c *Client) probe(ctx context.Context, node, cluster string) error {
-	httpClient, err := c.httpClient(hintPool)
+	httpClient, err := c.httpClient(ctx, node, &Request{})
 	if err != nil {
 		return err
 	}

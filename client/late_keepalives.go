@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"net/http/httptrace"
 	"sync"
 	"sync/atomic"
@@ -56,19 +55,24 @@ type keepaliveOutcome struct {
 
 // exchangeKeepalive is exchange for a keepalive, which continues in the background when ctx is done.
 func (c *Client) exchangeKeepalive(ctx context.Context, node string, r *Request, answer any) (status int, err error) {
-	conn, err := c.transports.takeReserved(&c.Credentials, node, r.renewal.reusedAt.Load())
-	if err != nil {
-		return 0, fmt.Errorf("%w: %w", errNotSendable, err)
-	}
-	sentAt := c.clock()
+	sentAt, beganAt := c.clock(), time.Now()
 	var isReused atomic.Bool
 	requestCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(r.renewal.ttl, maxLateness))
+	gotConn := func(info httptrace.GotConnInfo) {
+		isReused.Store(info.Reused)
+		if info.Reused {
+			r.renewal.reusedAt.Store(&beganAt)
+		}
+	}
+	requestCtx = httptrace.WithClientTrace(requestCtx, &httptrace.ClientTrace{GotConn: gotConn})
+	closeOlder := func(pool *connectionPool) { pool.closeIdleSince(beganAt) }
 	open := &openKeepalive{node: node, cancel: cancel, done: make(chan struct{})}
 	outcomes, isLate := make(chan keepaliveOutcome), make(chan struct{})
 	go func() {
 		defer close(open.done)
 		defer cancel()
-		got := c.exchangeOnReserved(requestCtx, conn, *r, &isReused)
+		var got keepaliveOutcome
+		got.status, got.err = c.exchange(requestCtx, node, r, &got.body)
 		select {
 		case outcomes <- got:
 		case <-isLate:
@@ -83,6 +87,9 @@ func (c *Client) exchangeKeepalive(ctx context.Context, node string, r *Request,
 		if errors.Is(got.err, syscall.EMFILE) {
 			c.lateKeepalives.cancelAll() // the next attempt needs their files
 		}
+		if got.status == 0 && isReused.Load() {
+			c.transports.forEach(node, closeOlder) // after a balancer's failover, each would cost an attempt
+		}
 		if got.err != nil {
 			return got.status, got.err
 		}
@@ -94,41 +101,9 @@ func (c *Client) exchangeKeepalive(ctx context.Context, node string, r *Request,
 	}
 	close(isLate)
 	if isReused.Load() && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		c.transports.closeReservedBefore(conn.sentAt) // they may be as dead as this one
+		c.transports.forEach(allNodes, closeOlder) // they may be as dead as this one
 	}
 	return 0, context.Cause(ctx)
-}
-
-// exchangeOnReserved sends a keepalive, and puts conn back. If it needs a new connection and that fails, it tries those
-// of the calls: the process may have no file left. It sets isReused while the keepalive is on an old connection.
-func (c *Client) exchangeOnReserved(
-	ctx context.Context, conn *reservedConnection, r Request, isReused *atomic.Bool,
-) keepaliveOutcome {
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
-		if isReused.Store(info.Reused); info.Reused {
-			r.renewal.reusedAt.Store(&conn.sentAt)
-		}
-	}})
-	send := func(pool *connectionPool) (got keepaliveOutcome) {
-		r.httpClient = &pool.Client
-		got.status, got.err = c.exchange(ctx, conn.node, &r, &got.body)
-		return got
-	}
-	got := send(conn.connectionPool)
-	// An adopted connection may still have had a call, so that the keepalive dialled. If the node refuses new
-	// connections, the retry needs that one.
-	isRefused := got.status == 0 && !isReused.Load() && ctx.Err() == nil
-	c.transports.putReserved(conn, got.status != 0 || isRefused)
-	if !c.renewer.holdsLocks() { // the last release has begun meanwhile, and its retry may need the connection
-		c.transports.unreserve()
-	}
-	if isRefused && r.renewal.reusedAt.Load() == nil && !c.transports.isLending.Swap(true) {
-		defer c.transports.isLending.Store(false)
-		if pool := c.transports.borrowPool(conn.node); pool != nil {
-			return send(pool)
-		}
-	}
-	return got
 }
 
 // add reports whether there is room for the keepalive.

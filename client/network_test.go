@@ -25,6 +25,8 @@ type fakeNetwork struct {
 	roundTrip time.Duration
 	// delay returns how long a node takes for a request. Nil stands for no time.
 	delay func(r *fakeRequest) time.Duration
+	// intercept, if set, gets each request first, with the number of its connection. It reports whether it has responded.
+	intercept func(w http.ResponseWriter, r *fakeRequest, connection int64) bool
 
 	closesHandshakes atomic.Bool
 	stallsHandshakes atomic.Bool
@@ -36,6 +38,8 @@ type fakeNetwork struct {
 	accepted chan net.Conn
 	closed   chan struct{}
 }
+
+type connectionKey struct{}
 
 // inNetwork runs a test with a client of the named nodes, which have the given IP addresses.
 func inNetwork(t *testing.T, ips []string, test func(t *testing.T, c *Client, n *fakeNetwork)) {
@@ -53,9 +57,13 @@ func inNetwork(t *testing.T, ips []string, test func(t *testing.T, c *Client, n 
 		}
 		c.clock = func() time.Duration { return time.Since(start) }
 		c.transports.dial = n.dial
+		var connections atomic.Int64
 		server := &http.Server{
 			Handler:  http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.serve(w, r, c.ttl()) }),
 			ErrorLog: log.New(io.Discard, "", 0),
+			ConnContext: func(ctx context.Context, _ net.Conn) context.Context {
+				return context.WithValue(ctx, connectionKey{}, connections.Add(1))
+			},
 		}
 		go server.Serve(tls.NewListener(n, &tls.Config{
 			Certificates: []tls.Certificate{certificate}, CurvePreferences: []tls.CurveID{tls.X25519},
@@ -92,6 +100,9 @@ func (n *fakeNetwork) serve(w http.ResponseWriter, r *http.Request, ttl time.Dur
 		return
 	}
 	request := &fakeRequest{Request: r, node: r.Host, body: string(body)}
+	if n.intercept != nil && n.intercept(w, request, r.Context().Value(connectionKey{}).(int64)) {
+		return
+	}
 	var response any = grantFor(ttl)
 	if request.isFor("keepalive") {
 		n.keepalives.Add(1)

@@ -90,7 +90,7 @@ func (c *Client) sendRelease(ctx context.Context, r Request, body releaseBody, o
 	send := func() error {
 		body.LockDelay, body.report = o.lockDelayAt(c.clock()), o.report
 		attempt := r
-		attempt.Body = body
+		attempt.Body, attempt.isForHolder = body, true
 		return c.sendHedged(ctx, &attempt, answer)
 	}
 	err := c.retry(ctx, send)

@@ -48,9 +48,6 @@ type leaseRenewer struct {
 	held   map[*Lock]struct{}
 	timer  *time.Timer   // calls step; nil if no step is planned
 	stepAt time.Duration // when step looks at the locks next
-	// hadConnection is set if, since the client was last without locks, a keepalive has had a response, or
-	// reserveAfterSilence has taken a pool. Each further pool may be dead, and cost a keepalive its timeout.
-	hadConnection bool
 	// lanes has a set for each ttlClass, so that a lock with a short TTL neither waits for a slow request of the others,
 	// nor has them renewed at its pace.
 	lanes map[int]*laneSet
@@ -107,7 +104,6 @@ func newLeaseRenewer(c *Client) *leaseRenewer {
 func (r *leaseRenewer) add(l *Lock) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.hadConnection = r.hadConnection && len(r.held) > 0
 	r.held[l] = struct{}{}
 	if dueAt := min(l.renewAt, l.validUntil); r.timer == nil || dueAt < r.stepAt {
 		now := r.client.clock()
@@ -122,15 +118,11 @@ func (r *leaseRenewer) add(l *Lock) {
 // remove keeps a lock no longer, because it is released. From then on, its state does not change.
 func (r *leaseRenewer) remove(l *Lock, now time.Duration) {
 	r.mu.Lock()
+	defer r.mu.Unlock()
 	r.loseIfExpired(l, now)
 	delete(r.held, l)
-	wasLast := len(r.held) == 0
-	if wasLast {
+	if len(r.held) == 0 {
 		r.forgetNodes()
-	}
-	r.mu.Unlock()
-	if wasLast {
-		r.client.transports.unreserve()
 	}
 }
 
@@ -138,19 +130,6 @@ func (r *leaseRenewer) holdsLocks() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return len(r.held) > 0
-}
-
-// reserveFirstConnection is called after a request has timed out on a new connection.
-func (r *leaseRenewer) reserveFirstConnection(node string) {
-	r.mu.Lock()
-	isNeeded := len(r.held) > 0 && !r.hadConnection
-	r.mu.Unlock()
-	// r.mu is not held, because transports.mu may wait for the CA file, and no loss could be reported meanwhile.
-	if isNeeded && r.client.transports.reserveAfterSilence(node) {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.hadConnection = true
-	}
 }
 
 // keepConnected renews a lock early, unless it has done so lately. A crowd of waits calls it, so that the connection
@@ -350,7 +329,7 @@ func (r *leaseRenewer) changeTTL(
 	lease string, ttl, timeout time.Duration,
 ) (result api.KeepaliveResult, sentAt time.Duration, err error) {
 	post := func(path string, body any) (time.Duration, error) {
-		change := &Request{Method: http.MethodPost, Path: path, Body: body}
+		change := &Request{Method: http.MethodPost, Path: path, Body: body, isForHolder: true}
 		return r.client.send(context.Background(), change, timeout, &result)
 	}
 	sentAt, err = post("/v1/multilock/keepalive", &api.MultilockKeepaliveRequest{Lease: lease, TTL: ttl.String()})
@@ -408,7 +387,7 @@ func (r *leaseRenewer) renew(lanes *laneSet, lane *renewalLane, batch []*Lock, t
 		r.backOff(lane, now, batch[0].ttl, err)
 		return
 	}
-	lane.renewedAt, r.hadConnection = max(lane.renewedAt, response.sentAt), true
+	lane.renewedAt = max(lane.renewedAt, response.sentAt)
 	var failed []*Lock
 	for i, l := range batch {
 		l.renewalErr, l.nodeErrs = r.applyResult(l, now, response.sentAt, &response.results[i]), nil
@@ -425,7 +404,6 @@ func (r *leaseRenewer) applyLateResponse(lane *renewalLane, batch []*Lock, respo
 	now := r.client.clock()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.hadConnection = true
 	if response.sentAt < lane.renewedAt {
 		return
 	}

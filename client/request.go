@@ -44,12 +44,11 @@ type Request struct {
 	// Body is sent as JSON, and a json.RawMessage as it is. Nil sends none.
 	Body any
 
-	namespace   string       // whose leader is asked, "" if the request is about several
-	renewal     *renewal     // nil unless the request is a keepalive
-	httpClient  *http.Client // nil for that of the node's pool
-	waits       bool         // the node may keep it open for a TTL or longer
-	mayStream   bool         // it is a batch that sendOnStream sends
-	opensStream bool         // its connection is to become a stream
+	namespace   string   // whose leader is asked, "" if the request is about several
+	renewal     *renewal // nil unless the request is a keepalive
+	isForHolder bool     // it renews or releases, and may take the connection that calls leave
+	mayStream   bool     // it is a batch that sendOnStream sends
+	opensStream bool     // its connection is to become a stream
 }
 
 // Do sends a request for which Client has no method, and decodes the answer; nil ignores
@@ -157,11 +156,9 @@ func (c *Client) roundTrip(ctx context.Context, addr, path string, r *Request) (
 	if err := cmp.Or(err, c.Authorize(req)); err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotSendable, err)
 	}
-	httpClient := r.httpClient
-	if httpClient == nil {
-		if httpClient, err = c.httpClient(c.poolKey(addr)); err != nil {
-			return nil, fmt.Errorf("%w: %w", errNotSendable, err)
-		}
+	httpClient, err := c.httpClient(ctx, addr, r)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", errNotSendable, err)
 	}
 	var resp *http.Response
 	if r.opensStream {
@@ -301,9 +298,6 @@ func (c *Client) sendTraced(
 		},
 	})
 	c.refreshNames(lookupInterval)
-	if r.waits && c.renewer.holdsLocks() {
-		c.transports.reserveBeforeWait(node)
-	}
 	sentAt = c.clock()
 	exchange := c.exchange
 	// An HTTPClient may use HTTP/2, where an open request would keep a dead connection in use.
@@ -324,15 +318,12 @@ func (c *Client) sendTraced(
 		isCertificateError(err) && !usedOldConn.Load() && !mayHaveUpgraded:
 		err = unsentError{err}
 	case endedInHandshake && errors.Is(err, context.DeadlineExceeded):
-		// No connection is idle, and closing them would cancel the handshake, which the next request can use.
+		// This says nothing about the idle connections, so they stay.
 		err = unsentError{handshakeError{errSilentNode}}
 	case endedInHandshake:
 		err = unsentError{handshakeError{err}}
 	case errors.Is(err, context.DeadlineExceeded):
 		err = errSilentNode
-		if !usedOldConn.Load() {
-			c.renewer.reserveFirstConnection(node)
-		}
 		c.closeIdleConnectionsTo(node)
 	}
 	return sentAt, wasResent, c.noteOutcome(ctx, node, r, sentAt, status, err)

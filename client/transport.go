@@ -4,86 +4,50 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"errors"
 	"net"
 	"net/http"
+	"net/url"
 	"os"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
-// Limits of the default HTTP client.
 const (
 	dialTimeout = 2 * time.Second
-	// maxIdleConnsPerNode is for many goroutines that take locks: each of them needs a
-	// connection while it waits.
-	maxIdleConnsPerNode = 100
-	// maxIdleConns is greater, because all leader hints share a pool. The connections to
-	// one node would otherwise evict those to another, and each new one costs a handshake.
-	maxIdleConns    = 3 * maxIdleConnsPerNode
-	idleConnTimeout = time.Minute // less than that of a node
+	// maxPools bounds the addresses that a client remembers. Those of leader hints can keep changing.
+	maxPools = 1000
+	// allNodes takes the place of a node.
+	allNodes = ""
 )
 
-// hintPool is the key of the pool for all addresses that are not configured.
-const hintPool = ""
-
-// streamPoolKey returns the key of the pool whose connections become streams. They are apart from those for requests,
-// because a keepalive that adopts a pool must find a connection that it can use.
-func streamPoolKey(key string) string { return "streams to " + key }
-
-// transports are the default HTTP clients.
+// transports has the connections of a client without an HTTPClient.
 type transports struct {
 	dial dialFunc // nil for the real network
-	// isLending is set while a keepalive is open on a pool of the calls. If that pool is dead, so may the others be.
-	isLending atomic.Bool
 
 	mu        sync.Mutex
-	config    *tls.Config // nil until the credentials could be read
-	checkedAt time.Time   // when the CA file was last read
-	caText    []byte      // what reloadCAs last parsed
-	// pools has a pool for each configured node, so that a silent node costs no connection to another. An
-	// http.Transport pools its connections by host name, so each IP address of a name needs its own anyway.
-	pools    map[string]*connectionPool
-	reserved reservedConnections
+	config    *tls.Config                // nil until the credentials could be read
+	checkedAt time.Time                  // when the CA file was last read
+	caText    []byte                     // what reloadCAs last parsed
+	pools     map[string]*connectionPool // by node
 }
 
 type dialFunc func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// connectionPool is an HTTP client that counts its connections.
-type connectionPool struct {
-	http.Client
-	open atomic.Int32
-	// hasReceived is set once any of its connections has received a byte.
-	hasReceived atomic.Bool
-
-	// Only a pool with a key from streamPoolKey uses these.
-	streams      idleStreams
-	requestDueAt atomic.Int64 // see requestInterval; on the client's clock
-}
-
-// isWorking reports whether the pool has a connection, and has ever got past the proxy.
-func (p *connectionPool) isWorking() bool { return p.open.Load() > 0 && p.hasReceived.Load() }
-
-// get returns the HTTP client of a pool.
-func (t *transports) get(credentials *Credentials, key string) (*http.Client, error) {
-	pool, err := t.pool(credentials, key)
-	if err != nil {
-		return nil, err
-	}
-	return &pool.Client, nil
-}
-
-// pool returns the pool with a key from poolKey.
-func (t *transports) pool(credentials *Credentials, key string) (*connectionPool, error) {
+// pool returns the pool of a node. It reads the credentials if that is due.
+func (t *transports) pool(credentials *Credentials, node string) (*connectionPool, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if err := t.configure(credentials); err != nil {
 		return nil, err
 	}
-	if t.pools[key] == nil {
-		t.pools[key] = t.newPool(key)
+	if t.pools[node] == nil {
+		if len(t.pools) >= maxPools {
+			t.dropPools()
+		}
+		t.pools[node] = t.newPool(node)
 	}
-	return t.pools[key], nil
+	return t.pools[node], nil
 }
 
 // configure reads the credentials if that is due. t.mu is held.
@@ -115,7 +79,7 @@ func (t *transports) reloadCAs(credentials *Credentials) {
 	t.caText = text
 	if pool, err := credentials.parseCAs(text); err == nil && !pool.Equal(t.config.RootCAs) {
 		t.config.RootCAs = pool
-		t.dropPools(true)
+		t.dropPools()
 	}
 }
 
@@ -126,68 +90,80 @@ func (t *transports) expireCAs() {
 	t.checkedAt = time.Time{}
 }
 
-// closeIdle has the next requests open new connections.
-func (t *transports) closeIdle(includesRenewals bool) {
+// close has the next requests open new connections. It does not disturb open requests.
+func (t *transports) close() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.dropPools(includesRenewals)
+	t.dropPools()
 }
 
-// closeIdleOf is closeIdle for one pool.
-func (t *transports) closeIdleOf(key string) {
+// dropPools is close. t.mu is held.
+func (t *transports) dropPools() {
+	for _, pool := range t.pools {
+		pool.close()
+	}
+	clear(t.pools)
+}
+
+// forEach visits the pool of a node, or those of allNodes.
+func (t *transports) forEach(node string, visit func(*connectionPool)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.dropPool(key)
-	t.dropPool(streamPoolKey(key))
-}
-
-// dropPools calls dropPool for all pools. t.mu is held.
-func (t *transports) dropPools(includesRenewals bool) {
-	for key := range t.pools {
-		t.dropPool(key)
-	}
-	if includesRenewals {
-		t.reserved.drop()
-	}
-}
-
-// dropPool does not disturb open requests: their connections close when they complete. t.mu is held.
-func (t *transports) dropPool(key string) {
-	if pool := t.pools[key]; pool != nil {
-		pool.CloseIdleConnections()
-		pool.streams.close()
-		delete(t.pools, key)
+	for key, pool := range t.pools {
+		if node == allNodes || key == node {
+			visit(pool)
+		}
 	}
 }
 
 // newPool returns an empty pool. t.mu is held.
-func (t *transports) newPool(key string) *connectionPool {
-	dial := t.dial
+func (t *transports) newPool(node string) *connectionPool {
+	dial, proxyFor, config := t.dial, http.ProxyFromEnvironment, t.config.Clone()
 	if dial == nil {
 		dial = (&net.Dialer{Timeout: dialTimeout}).DialContext
 	}
-	transport := &http.Transport{
-		Proxy:               http.ProxyFromEnvironment,
-		TLSHandshakeTimeout: 2 * dialTimeout,
-		TLSClientConfig:     t.config.Clone(), // with it, the transport leaves HTTP/2 out: see closeIdleConnectionsTo
-		MaxIdleConns:        maxIdleConns,
-		MaxIdleConnsPerHost: maxIdleConnsPerNode,
-		IdleConnTimeout:     idleConnTimeout,
+	base, ip := cutIP(node)
+	if ip != "" {
+		dial, proxyFor = dialIP(dial, ip), http.ProxyURL(nil) // names behind a proxy are not resolved
 	}
-	if _, ip := cutIP(key); ip != "" {
-		transport.Proxy = nil // names behind a proxy are not resolved
-		dial = dialIP(dial, ip)
-	}
-	pool := &connectionPool{Client: http.Client{Transport: transport, CheckRedirect: refuseRedirect}}
-	transport.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := dial(ctx, network, addr)
+	return newConnectionPool(func(ctx context.Context) (*http.ClientConn, error) {
+		u, err := url.Parse(baseURL(base))
+		if err != nil {
+			return nil, errors.New("the address is malformed") // the original quotes the password
+		}
+		addr, err := dialAddress(u)
 		if err != nil {
 			return nil, err
 		}
-		pool.open.Add(1)
-		return &countedConn{Conn: conn, pool: pool, uncount: sync.OnceFunc(func() { pool.open.Add(-1) })}, nil
+		// NewClientConn would look up the proxy without the port, and without the brackets of IPv6.
+		proxy, err := proxyFor(&http.Request{URL: u})
+		if err != nil {
+			return nil, err
+		}
+		transport := &http.Transport{
+			DialContext: dial, Proxy: http.ProxyURL(proxy), TLSHandshakeTimeout: 2 * dialTimeout,
+			TLSClientConfig: config, // with it, the transport leaves HTTP/2 out: see closeIdleConnectionsTo
+		}
+		return transport.NewClientConn(ctx, u.Scheme, addr)
+	})
+}
+
+// dialAddress returns the host and port that an http.Transport would dial for a URL. NewClientConn does not convert an
+// international name to ASCII, and the standard library exports no function for that. So this runs a transport whose
+// dialer only records its argument.
+func dialAddress(u *url.URL) (string, error) {
+	addrs := make(chan string, 1)
+	recorder := &http.Transport{DialContext: func(_ context.Context, _, addr string) (net.Conn, error) {
+		addrs <- addr
+		return nil, errors.ErrUnsupported
+	}}
+	_, err := recorder.RoundTrip(&http.Request{URL: u, Header: http.Header{}})
+	select {
+	case addr := <-addrs:
+		return addr, nil
+	default:
+		return "", err
 	}
-	return pool
 }
 
 // dialIP connects to ip in place of the host of each address.
@@ -201,62 +177,50 @@ func dialIP(dial dialFunc, ip string) dialFunc {
 	}
 }
 
-type countedConn struct {
-	net.Conn
-	pool    *connectionPool
-	uncount func()
-}
-
-// Read implements net.Conn.
-func (c *countedConn) Read(p []byte) (int, error) {
-	n, err := c.Conn.Read(p)
-	if n > 0 {
-		c.pool.hasReceived.Store(true)
-	}
-	return n, err
-}
-
-// Close implements net.Conn.
-func (c *countedConn) Close() error {
-	c.uncount()
-	return c.Conn.Close()
-}
-
 // refuseRedirect is for http.Client.CheckRedirect. No node redirects. A redirected request
 // for a lock could be sent twice, and would take the access token elsewhere.
 func refuseRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 
-// poolKey returns the key of a node's pool.
-func (c *Client) poolKey(node string) string {
-	if _, ip := cutIP(node); ip != "" || c.nodes.isNamed(node) {
-		return node
+// httpClient returns the HTTP client for one request.
+func (c *Client) httpClient(ctx context.Context, node string, r *Request) (*http.Client, error) {
+	if c.HTTPClient != nil {
+		own := *c.HTTPClient
+		own.CheckRedirect = refuseRedirect
+		return &own, nil
 	}
-	return hintPool
+	pool, err := c.transports.pool(&c.Credentials, node)
+	if err != nil {
+		return nil, err
+	}
+	return pool.httpClient(c.chooseConnections(ctx, node, r)), nil
 }
 
-func (c *Client) httpClient(poolKey string) (*http.Client, error) {
-	if c.HTTPClient == nil {
-		return c.transports.get(&c.Credentials, poolKey)
+// chooseConnections returns which idle connections to a node a request may take.
+func (c *Client) chooseConnections(ctx context.Context, node string, r *Request) connectionChoice {
+	if r.renewal != nil {
+		choice := connectionChoice{isForHolder: true}
+		if reusedAt := r.renewal.reusedAt.Load(); reusedAt != nil {
+			choice.silentSince = *reusedAt
+		}
+		return choice
 	}
-	own := *c.HTTPClient
-	own.CheckRedirect = refuseRedirect
-	return &own, nil
+	// A copy is cancelled when it is overtaken, which closes its connection. So it must take neither that of the
+	// keepalives, nor the one that has just brought the response to the first request.
+	firstNode, isCopy := ctx.Value(copyKey{}).(string)
+	if r.isForHolder && !isCopy {
+		return connectionChoice{isForHolder: true}
+	}
+	mayGetKeepalives := c.nodes.isNamed(node) && c.renewer.holdsLocks()
+	return connectionChoice{leavesBest: mayGetKeepalives || isCopy && firstNode == node}
 }
 
-// closeIdleConnectionsTo has the next requests to a silent node open new connections. Those that are left may be as
-// dead as that of the request, although the node can be reached again. HTTP/2 would go on using a single dead
-// connection. The connections for renewals stay, because the process may have no file left for another.
+// closeIdleConnectionsTo has the next calls to a silent node, or to allNodes, open new connections. Those that are left
+// may be as dead as that of the request, although the node can be reached again. HTTP/2 would go on using a single dead
+// connection. One connection stays for renewals, because the process may have no file left for another.
 func (c *Client) closeIdleConnectionsTo(node string) {
 	if c.HTTPClient != nil {
 		c.HTTPClient.CloseIdleConnections()
 	}
-	c.transports.closeIdleOf(c.poolKey(node))
-}
-
-// closeIdleConnections is closeIdleConnectionsTo for all nodes.
-func (c *Client) closeIdleConnections(includesRenewals bool) {
-	if c.HTTPClient != nil {
-		c.HTTPClient.CloseIdleConnections()
-	}
-	c.transports.closeIdle(includesRenewals)
+	holdsLocks := c.renewer.holdsLocks()
+	c.transports.forEach(node, func(pool *connectionPool) { pool.closeAfterSilence(holdsLocks) })
 }

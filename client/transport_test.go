@@ -56,7 +56,7 @@ func TestUnchangedCAFileIsNotParsedAgain(t *testing.T) {
 	var pools transports
 	get := func() {
 		pools.expireCAs()
-		if _, err := pools.get(credentials, hintPool); err != nil {
+		if _, err := pools.pool(credentials, ""); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -87,6 +87,7 @@ func (l *Lock) checkGrants(ctx context.Context) error {
 		check.Locks = append(check.Locks, api.LockToken{LockName: name, Token: l.tokens[i]})
 	}
 	r := &Request{Method: http.MethodPost, Path: "/v1/multilock/keepalive", Body: check, namespace: l.names[0].Namespace}
+	r.isForHolder = true
 	return l.client.sendUntilAnswered(ctx, r, nil)
 }
 

@@ -44,7 +44,7 @@ func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[State, error]
 		hasWarned := false
 		for lastIndex, isFirst := uint64(0), true; ; isFirst = false {
 			var state State
-			err := c.readState(requestCtx, r, &state)
+			err := c.readState(requestCtx, r, !isFirst, &state)
 			isNew := isFirst || state.Index != lastIndex // without a change, the node responds at the end of the wait
 			if err == nil && isNew {
 				err = c.readOtherHolders(requestCtx, lock, &state)
@@ -63,7 +63,6 @@ func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[State, error]
 			}
 			lastIndex = state.Index
 			r.Path = fmt.Sprintf("?index=%d&wait=%v", lastIndex, watchWait)
-			r.waits = true
 			r.namespace = "" // at a hint, a wait could not be told from silence
 		}
 	}
@@ -76,7 +75,7 @@ func (c *Client) readOtherHolders(ctx context.Context, lock api.LockName, state 
 	for state.HoldersNext != 0 && len(state.Holders) < maxHolders {
 		var page State
 		r := &Request{Lock: lock, Path: fmt.Sprintf("?holders_after=%d", state.HoldersNext), namespace: lock.Namespace}
-		if err := c.readState(ctx, r, &page); err != nil {
+		if err := c.readState(ctx, r, false, &page); err != nil {
 			return fmt.Errorf("read the holders after token %d: %w", state.HoldersNext, err)
 		}
 		if len(page.Holders) > 0 && page.Holders[0].Token <= state.HoldersNext {
@@ -92,12 +91,12 @@ func (c *Client) readOtherHolders(ctx context.Context, lock api.LockName, state 
 }
 
 // readState retries one request of Watch.
-func (c *Client) readState(ctx context.Context, r *Request, state *State) error {
+func (c *Client) readState(ctx context.Context, r *Request, waits bool, state *State) error {
 	failingSince := c.clock()
 	var nodeErrs nodeFailures
 	return c.retry(ctx, func() (err error) {
 		sentAt := c.clock()
-		if r.waits {
+		if waits {
 			_, err = c.send(ctx, r, watchWait+callTimeout, state)
 		} else {
 			err = c.sendHedged(ctx, r, state)
@@ -105,7 +104,7 @@ func (c *Client) readState(ctx context.Context, r *Request, state *State) error 
 		if isFinal(err) || ctx.Err() != nil {
 			return err
 		}
-		hasWaited := r.waits && c.clock()-sentAt > callTimeout && !errors.As(err, new(unsentError))
+		hasWaited := waits && c.clock()-sentAt > callTimeout && !errors.As(err, new(unsentError))
 		if hasWaited && !errors.Is(err, errSilentNode) {
 			failingSince = c.clock() // it is no outage if a proxy ends each request after a while
 			return err

@@ -16,12 +16,7 @@ import (
 var firstRenewalScenarios = []scenario{
 	{name: "first-renewal-copy-meets-grant", run: copyMeetsGrant},
 	{name: "first-renewal-wait-after-grant", run: waitAfterGrant, isForLibraries: true},
-	{
-		name: "first-renewal-wait-before-grant", run: waitBeforeGrant, isForLibraries: true,
-		exempt: map[adapter.Client]string{
-			adapter.Go: "net/http hands the connection of the grant to any request that is still connecting",
-		},
-	},
+	{name: "first-renewal-wait-before-grant", run: waitBeforeGrant, isForLibraries: true},
 	{name: "first-renewal-busy-at-full-proxy", run: busyClientAtFullProxy, isForLibraries: true},
 	{name: "first-renewal-busy-without-descriptors", run: busyClientWithoutDescriptors, isForLibraries: true},
 }
