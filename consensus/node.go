@@ -82,9 +82,12 @@ type Config struct {
 	// PeerConnected and PeerDisconnected, if set, are called when another process becomes able or
 	// unable to send requests to this node.
 	PeerConnected, PeerDisconnected func(transport.Hello)
-	// OnCallOfMember and NeedsAllPeers are as in transport.Config.
+	// OnCallOfMember is as in transport.Config.
 	OnCallOfMember func(transport.Hello)
-	NeedsAllPeers  func() bool
+	// NeedsAllPeers is never called.
+	//
+	// Deprecated: A node connects to all its peers in the same way, whether it needs them or not.
+	NeedsAllPeers func() bool
 	// HearsOfNewMembers, if set, reports whether SetMembers would be called soon for a node that has joined. It must not
 	// block.
 	HearsOfNewMembers func() bool
@@ -176,7 +179,7 @@ func Open(cfg Config, store storage.Store) (*Node, error) {
 		LocalHello: self, Listener: cfg.Listener, Dialer: cfg.Dialer, Certificates: cfg.Certificates,
 		AnswerJoinRequest: cfg.AnswerJoinRequest, PeerAddresses: peers, OnRefusal: cfg.Observer.OnRefusal, Logger: cfg.Logger,
 		ElectionTimeout: cfg.ElectionTimeout, OnPeerFound: n.locatePeer, OnCallOfMember: cfg.OnCallOfMember,
-		IsDiskStalled: n.IsDiskStalled, HasLostData: n.HasLostData, NeedsAllPeers: cfg.NeedsAllPeers,
+		IsDiskStalled: n.IsDiskStalled, HasLostData: n.HasLostData,
 	}, (*transportHandler)(n))
 	go n.storeWriter.runLoop()
 	n.transport.Start()

@@ -211,7 +211,6 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 			}
 			return n.answerJoinRequest(ctx, from, payload)
 		},
-		NeedsAllPeers:  func() bool { return !hasSpareVoters(core.Topology()) },
 		OnCallOfMember: calls.note, HearsOfNewMembers: func() bool { return hearsSystemLeader(started.Load(), &cfg) },
 		Fatal: cfg.Fatal, Observer: observeForeignCalls(cfg.Observer, founder), Logger: cfg.Logger,
 	}, cfg.Store)

@@ -58,7 +58,3 @@ func possibleVoters(t *routing.Topology) int {
 	}
 	return ring.VoterCount(min(hosts, t.ReplicationFactor))
 }
-
-// hasSpareVoters reports whether the topology is known, and allows groups that survive the loss of a node. A drained
-// node may still vote, but is no spare: it does not lead for two nodes that lack a link to each other (R39).
-func hasSpareVoters(t *routing.Topology) bool { return t != nil && possibleVoters(t) > 1 }

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"lockd/sharding/routing"
-	"lockd/sharding/shardpb"
 )
 
 func TestTransfersDoNotLowerTheTolerance(t *testing.T) {
@@ -60,21 +59,4 @@ func TestVotersAndClocksOfAHealthyCluster(t *testing.T) {
 			return !ok
 		})
 	})
-}
-
-func TestHasSpareVoters(t *testing.T) {
-	three, drained := []*shardpb.Node{{}, {}, {}}, []*shardpb.Node{{}, {}, {Draining: true}}
-	for name, c := range map[string]struct {
-		topology *routing.Topology
-		want     bool
-	}{
-		"unknown":        {nil, false},
-		"three replicas": {&routing.Topology{Nodes: three, ReplicationFactor: 3}, true},
-		"two replicas":   {&routing.Topology{Nodes: three, ReplicationFactor: 2}, false},
-		"a drained node": {&routing.Topology{Nodes: drained, ReplicationFactor: 3}, false},
-	} {
-		if got := hasSpareVoters(c.topology); got != c.want {
-			t.Errorf("%s: got %t, want %t", name, got, c.want)
-		}
-	}
 }

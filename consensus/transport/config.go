@@ -88,7 +88,9 @@ type Config struct {
 	// IsDiskStalled and HasLostData, if set, are called for each ping, and must not block. Peers see the results in
 	// their PeerStatus.
 	IsDiskStalled, HasLostData func() bool
-	// NeedsAllPeers, if set, reports whether the absence of a single peer can stop a group. It must not block.
+	// NeedsAllPeers is never called.
+	//
+	// Deprecated: A node connects to all its peers in the same way, whether it needs them or not.
 	NeedsAllPeers func() bool
 }
 

@@ -3,12 +3,10 @@ package transport
 import (
 	"context"
 	"errors"
-	"strings"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 )
 
 // peerConnection is a connection whose two streams have exchanged hellos.
@@ -19,7 +17,6 @@ type peerConnection struct {
 	requests, messages grpc.ClientStream
 	hello              Hello  // of the peer
 	ipAddr             string // with the port, if the peer has a DNS name
-	isPadded           bool
 }
 
 func (c *peerConnection) close() {
@@ -33,7 +30,6 @@ func (p *peer) connect() (*peerConnection, error) {
 		p.fallback = p.startFallback()
 	}
 	c, err := p.connectTo(p.ctx, p.addr, p.fallback.connected)
-	p.wasUnpadded.Store(err == nil && !c.isPadded)
 	if err != nil {
 		return nil, err
 	}
@@ -63,13 +59,7 @@ func (p *peer) connectTo(ctx context.Context, addr string, elsewhere <-chan *pee
 	needed, abandon := context.WithCancel(ctx)
 	defer abandon()
 	attempt := func(limit time.Duration, isFirst bool) {
-		// The first attempt finds out whether the path carries full packets, unless the last link did without them.
-		isPadded := (isFirst && !p.wasUnpadded.Load()) || p.transport.canDoWithout(p)
-		// Only a peer that is alive is worth the risk to the other links.
-		if isPadded && !isFirst && p.transport.inboundStreams.has(p.node) {
-			p.transport.probePaddedLinks()
-		}
-		conn, err := p.handshake(needed, addr, limit, isPadded)
+		conn, err := p.handshake(needed, addr, limit)
 		select {
 		case outcomes <- outcome{conn, err, isFirst}:
 		case <-needed.Done():
@@ -102,14 +92,12 @@ func (p *peer) connectTo(ctx context.Context, addr string, elsewhere <-chan *pee
 
 // handshake is one attempt to connect. It fails after limit, or when needed ends. Neither affects the connection
 // that it returns.
-func (p *peer) handshake(
-	needed context.Context, addr string, limit time.Duration, isPadded bool,
-) (*peerConnection, error) {
+func (p *peer) handshake(needed context.Context, addr string, limit time.Duration) (*peerConnection, error) {
 	cc, err := p.newClientConn(addr)
 	if err != nil {
 		return nil, err
 	}
-	c, began := &peerConnection{cc: cc, isPadded: isPadded}, time.Now()
+	c, began := &peerConnection{cc: cc}, time.Now()
 	c.ctx, c.cancel = context.WithCancelCause(p.ctx)
 	context.AfterFunc(c.ctx, cc.close)
 	defer context.AfterFunc(needed, func() { c.cancel(nil) })()
@@ -120,12 +108,8 @@ func (p *peer) handshake(
 	} else {
 		err = p.confirmIdentity(c.ctx, cc)
 	}
-	first := c.ctx
-	if isPadded {
-		first = withPadding(c.ctx)
-	}
 	if err == nil {
-		c.requests, c.hello, err = p.openStream(first, cc, methodRequests)
+		c.requests, c.hello, err = p.openStream(c.ctx, cc, methodRequests)
 	}
 	if err == nil {
 		c.messages, _, err = p.openStream(c.ctx, cc, methodMessages)
@@ -137,46 +121,6 @@ func (p *peer) handshake(
 	c.ipAddr = p.resolvedAddr(c.requests)
 	p.handshakeTime.Store(int64(time.Since(began)))
 	return c, nil
-}
-
-// paddingBytes fills a packet of 1,500 bytes, and is within the limits that proxies have for a header.
-const paddingBytes = 2 << 10
-
-// withPadding makes the handshake of a stream fail on a path that drops full packets because of a wrong MTU. A link
-// would otherwise break at each large message, and return so soon that a leader keeps groups which it cannot serve.
-func withPadding(ctx context.Context) context.Context {
-	// The compression of headers needs 8 bits for an X.
-	return metadata.AppendToOutgoingContext(ctx, "lockd-padding", strings.Repeat("X", paddingBytes))
-}
-
-// canDoWithout reports whether a peer may stay out if its path drops full packets. That must be the only failure,
-// because a group of three voters survives no second one, however many nodes there are. Otherwise such a path is
-// better than none: heartbeats and renewals are small.
-func (t *Transport) canDoWithout(absent *peer) bool {
-	if t.cfg.NeedsAllPeers != nil && t.cfg.NeedsAllPeers() {
-		return false
-	}
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	for _, p := range t.peers {
-		if l := p.activeLink.Load(); p != absent && (l == nil || !l.isPadded || l.isDiskStalled.Load()) {
-			return false
-		}
-	}
-	return len(t.peers) > 1
-}
-
-// probePaddedLinks breaks the padded links whose paths have begun to drop full packets. An idle one would otherwise
-// count for canDoWithout for good, and a group could be left without any two voters that reach each other.
-func (t *Transport) probePaddedLinks() {
-	padding := make([]byte, paddingBytes)
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	for _, p := range t.peers {
-		if l := p.activeLink.Load(); l != nil && l.isPadded {
-			l.sendPaddedPing(padding)
-		}
-	}
 }
 
 // snapshotHandshakeLimit returns the time in which the connection for a snapshot must be ready. Raft waits for the

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -35,7 +36,6 @@ type peer struct {
 	lastIPAddr      atomic.Pointer[string]   // with the port, if addr has a DNS name: see last_address.go
 	triesPlainText  atomic.Bool              // as long as the certificates do not require TLS
 	isRefusing      atomic.Bool              // nothing listened at the last attempt to connect
-	wasUnpadded     atomic.Bool              // the last attempt to connect succeeded without padding
 	reportingDrops  atomic.Bool              // a call of PeerUnreachable is queued
 	sentMessages    atomic.Uint64
 	droppedMessages atomic.Uint64
@@ -158,8 +158,16 @@ func (p *peer) status() PeerStatus {
 	}
 }
 
+// maxSegmentBytes keeps the packets between nodes within 1,280 bytes, the smallest MTU that IPv6 allows. A path with a
+// wrong MTU silently drops full packets. Heartbeats would pass it, but no large entry and no TLS handshake.
+const maxSegmentBytes = 1220
+
+// dialTCP opens every connection between nodes. Its SYN announces maxSegmentBytes, so the limit holds in both
+// directions.
 func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
-	var d net.Dialer
+	d := net.Dialer{Control: func(_, _ string, socket syscall.RawConn) error {
+		return socket.Control(func(fd uintptr) { platform.LimitSegments(fd, maxSegmentBytes) })
+	}}
 	return d.DialContext(ctx, "tcp", addr)
 }
 

@@ -29,7 +29,6 @@ var (
 type peerLink struct {
 	peer          *peer
 	startedAt     time.Time
-	isPadded      bool // its handshake has filled a packet
 	messageQueue  *messageQueue
 	pendingCalls  *pendingCalls
 	watchdog      watchdog
@@ -50,7 +49,6 @@ func (p *peer) connectAndRun() (wasUp bool, err error) {
 	ctx, cancel, requests, messages := c.ctx, c.cancel, c.requests, c.messages
 
 	l := &peerLink{peer: p, startedAt: time.Now(), messageQueue: &messageQueue{frameQueue: newFrameQueue(maxMessageBytes)}}
-	l.isPadded = c.isPadded
 	l.pendingCalls = newPendingCalls(func(pong streamRecord) { l.handlePong(c.hello, pong) })
 	l.reportedLinks.Store(links.Unreported)
 	p.activeLink.Store(l)
@@ -147,11 +145,8 @@ func sendRefusal(stream grpc.ClientStream, reason error) {
 }
 
 // sendPing sends a ping. Its id is the time since the start of the link.
-func (l *peerLink) sendPing() { l.sendPaddedPing(nil) }
-
-// sendPaddedPing sends a ping with a payload, which the peer ignores.
-func (l *peerLink) sendPaddedPing(padding []byte) {
-	l.pendingCalls.enqueueRecord(streamRecord{kind: kindPing, id: uint64(time.Since(l.startedAt)), payload: padding})
+func (l *peerLink) sendPing() {
+	l.pendingCalls.enqueueRecord(streamRecord{kind: kindPing, id: uint64(time.Since(l.startedAt))})
 }
 
 // The flags of a pong.

@@ -16,9 +16,7 @@ func HasCertificate(
 	ctx context.Context, dialer func(ctx context.Context, addr string) (net.Conn, error), addr string,
 ) (bool, error) {
 	if dialer == nil {
-		dialer = func(ctx context.Context, addr string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "tcp", addr)
-		}
+		dialer = dialTCP
 	}
 	conn, err := dialer(ctx, addr)
 	if err != nil {

@@ -36,6 +36,12 @@ func IsLockedByOther(err error) bool {
 // SetUmask sets the permissions that new files of this process do not get.
 func SetUmask(mask int) { syscall.Umask(mask) }
 
+// LimitSegments limits the TCP segments of a socket that is not connected yet. If the system refuses, the socket keeps
+// its default, which is better than no connection.
+func LimitSegments(socket uintptr, bytes int) {
+	_ = unix.SetsockoptInt(int(socket), unix.IPPROTO_TCP, unix.TCP_MAXSEG, bytes)
+}
+
 // FileOwner returns the user and the group of a file.
 func FileOwner(info fs.FileInfo) (user, group int) {
 	stat := info.Sys().(*syscall.Stat_t)

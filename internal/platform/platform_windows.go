@@ -37,6 +37,9 @@ func IsLockedByOther(err error) bool { return errors.Is(err, windows.ERROR_SHARI
 // SetUmask does nothing: see HasFileModes.
 func SetUmask(int) {}
 
+// LimitSegments does nothing, because Windows does not let a program set TCP_MAXSEG.
+func LimitSegments(uintptr, int) {}
+
 // FileOwner returns -1, like os.Getuid and os.Getgid.
 func FileOwner(fs.FileInfo) (user, group int) { return -1, -1 }
 
