@@ -151,6 +151,12 @@ const quotaRetryDelay = time.Second
 // reservedRetryDelay is the suggested retry delay when a transaction has reserved a lock.
 const reservedRetryDelay = 100 * time.Millisecond
 
+// needsOtherNode reports whether this node would refuse a retry too, although another node may serve it.
+func needsOtherNode(err error) bool {
+	return matchesType[*wrongClusterError](err) || matchesType[founding.StoppedError](err) ||
+		errors.Is(err, guard.ErrWrongClock)
+}
+
 // writeErrorDetails writes the members and headers that only some kinds of errors have.
 func (x *requestContext) writeErrorDetails(h http.Header, err error) {
 	var (
@@ -163,7 +169,7 @@ func (x *requestContext) writeErrorDetails(h http.Header, err error) {
 		forbidden   *guard.ForbiddenError
 		ofCaller    *guard.QuotaError
 	)
-	if matchesType[*wrongClusterError](err) || matchesType[founding.StoppedError](err) {
+	if needsOtherNode(err) {
 		// Behind a TCP balancer, every retry on this connection would return here, until the client's lease expires.
 		h.Set("Connection", "close")
 	}

@@ -155,6 +155,9 @@ func (s *Server) NewConsulServer(consul http.Handler) *http.Server {
 	return s.guard.NewServer(s.guard.ProtectConsul(consul, func(w http.ResponseWriter, r *http.Request, c *guard.Caller, err error) {
 		p := problemFor(err)
 		s.countRefusal(&c.Caller, r.RemoteAddr, "", err, p)
+		if needsOtherNode(err) {
+			w.Header().Set("Connection", "close") // so that a TCP balancer sends the retry to another node
+		}
 		http.Error(w, err.Error(), p.statusCode)
 	}))
 }

@@ -113,7 +113,7 @@ func (g *Guard) identifyByToken(p *access.Policy, token string, c *Caller) error
 		return ok
 	}
 	if g.isClockToBlame(isValidAt) {
-		return errWrongClock
+		return ErrWrongClock
 	}
 	return &UnauthenticatedError{reason: errTokenNotValid.reason, tokenID: access.FindTokenID(token)}
 }
@@ -192,7 +192,7 @@ func (g *Guard) LostAccess(ctx context.Context, c *Caller) error {
 		return err == nil
 	}
 	if g.isClockToBlame(isValidAt) {
-		return errWrongClock
+		return ErrWrongClock
 	}
 	return lost
 }

@@ -37,7 +37,7 @@ func (g *Guard) identifyByJWT(ctx context.Context, p *access.Policy, text string
 	case p.Open && refused.IsForeign:
 		return false, nil
 	case refused.IsUntimely && g.isClockToBlame(func(now time.Time) bool { return g.jwts.MayBeValid(ctx, p, text, now) }):
-		return false, errWrongClock
+		return false, ErrWrongClock
 	}
 	return false, unauthenticated(refused.Error())
 }

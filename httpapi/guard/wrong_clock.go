@@ -7,9 +7,9 @@ import (
 	"lockd/internal/clocks"
 )
 
-// errWrongClock replaces a 401 for which this node's clock is to blame. A client gives up at a 401, but tries another
+// ErrWrongClock replaces a 401 for which this node's clock is to blame. A client gives up at a 401, but tries another
 // node after a 503. The request is still not served: what other nodes say of the time never lets a caller in.
-var errWrongClock = &api.UnavailableError{
+var ErrWrongClock = &api.UnavailableError{
 	RetryAfter: time.Second, Reason: "the clock of this node is wrong, so it cannot accept the token; use another node",
 }
 
