@@ -50,7 +50,7 @@ func tlsNginxUnderSubPath(t *testing.T) string {
 	location := regexp.MustCompile(`(?s)location /lockd/ \{.*\n    \}`).
 		FindString(documentedConfig(t, "nginx-sub-path.conf"))
 	location = replacePattern(t, location, `proxy_pass http://`, "proxy_pass https://")
-	return replacePattern(t, documentedConfig(t, "nginx-tls.conf"), `location / \{[^}]*\}`, location)
+	return replacePattern(t, documentedConfig(t, "nginx-tls.conf"), `(?s)location / \{.*\n    \}`, location)
 }
 
 // decodingNginx is the usual way to serve a sub-path. It decodes paths, speaks HTTP/1.0 and replaces Host.

@@ -1,0 +1,183 @@
+//go:build browser
+
+package e2e
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"lockd/internal/testing/proc"
+)
+
+const stubLock = "/v1/namespaces/jobs/locks/"
+
+var keepalivePaths = []string{
+	"/v1/leases/keepalive", "/v1/leases/id.secret/keepalive", "/v1/multilock/keepalive",
+	stubLock + "a/keepalive", stubLock + "a%2Fb/keepalive", stubLock + "-/keepalive?lock=a%2Facquire",
+}
+
+// stubbedNginx is one of our configurations for nginx, in front of two nodes that are stubs.
+type stubbedNginx struct {
+	t      *testing.T
+	url    string
+	client *http.Client
+}
+
+// forEachNginx runs a parallel test for each of our configurations for nginx.
+func forEachNginx(t *testing.T, test func(*testing.T, proxyConfig)) {
+	for _, config := range []proxyConfig{
+		{"plain", "nginx", documentedConfig(t, "nginx.conf"), "", true},
+		{"sub-path", "nginx", documentedConfig(t, "nginx-sub-path.conf"), "/lockd", true},
+		{"tls", "nginx", documentedConfig(t, "nginx-tls.conf"), "", true},
+		{"tls-sub-path", "nginx", tlsNginxUnderSubPath(t), "/lockd", true},
+	} {
+		t.Run(config.name, func(t *testing.T) {
+			t.Parallel()
+			test(t, config)
+		})
+	}
+}
+
+func startStubbedNginx(t *testing.T, config proxyConfig, first, second http.HandlerFunc) stubbedNginx {
+	// TestProxiesOfASecuredCluster covers TLS, which does not affect where a request goes.
+	config.text = strings.NewReplacer("443 ssl", "80", "https://", "http://", "ssl_certificate", "#",
+		"proxy_ssl_", "#").Replace(config.text)
+	stub := func(handler http.HandlerFunc) *proc.Node {
+		server := httptest.NewServer(handler)
+		t.Cleanup(server.Close)
+		return &proc.Node{URL: server.URL}
+	}
+	client := &http.Client{Transport: &http.Transport{}, Timeout: proc.Patience}
+	t.Cleanup(client.CloseIdleConnections)
+	return stubbedNginx{t, "http://" + config.start(t, stub(first), stub(second), ""), client}
+}
+
+// status sends a request such as "GET /healthz", and returns 0 if ctx is cancelled first.
+func (n stubbedNginx) status(ctx context.Context, request string) int {
+	method, path, _ := strings.Cut(request, " ")
+	r, err := http.NewRequestWithContext(ctx, method, n.url+path, nil)
+	if err != nil {
+		n.t.Error(err)
+		return 0
+	}
+	response, err := n.client.Do(r)
+	if err == nil {
+		defer response.Body.Close()
+		_, err = io.Copy(io.Discard, response.Body)
+	}
+	if ctx.Err() != nil {
+		return 0
+	}
+	if err != nil {
+		n.t.Error(err)
+		return 0
+	}
+	return response.StatusCode
+}
+
+func (n stubbedNginx) expect(want int, request string) {
+	if got := n.status(n.t.Context(), request); got != want {
+		n.t.Errorf("%s: status %d, want %d", request, got, want)
+	}
+}
+
+func TestNginxSendsNoMoreKeepalivesToAHungNode(t *testing.T) {
+	t.Parallel()
+	forEachNginx(t, func(t *testing.T, config proxyConfig) {
+		// A busy machine must not reach the timeout, after which nginx tries the node again.
+		config.text = strings.ReplaceAll(config.text, "proxy_read_timeout 15s", "proxy_read_timeout 1h")
+		var giveUp atomic.Value
+		hung := func(_ http.ResponseWriter, r *http.Request) {
+			giveUp.Load().(context.CancelFunc)() // as a client does when its second request has succeeded
+			<-r.Context().Done()
+		}
+		n := startStubbedNginx(t, config, hung, func(http.ResponseWriter, *http.Request) {})
+		var failed []string
+		for _, path := range keepalivePaths {
+			for range 6 {
+				ctx, cancel := context.WithCancel(t.Context())
+				giveUp.Store(cancel)
+				if n.status(ctx, "POST "+path) != http.StatusOK {
+					failed = append(failed, path)
+				}
+				cancel()
+			}
+		}
+		if len(failed) != 1 {
+			t.Errorf("want only the first keepalive at the hung node to fail, got %q", failed)
+		}
+	})
+}
+
+func TestNginxAwaitsKeepalivesIfAllNodesAreSlow(t *testing.T) {
+	t.Parallel()
+	slow := func(http.ResponseWriter, *http.Request) { time.Sleep(5 * time.Second) }
+	forEachNginx(t, func(t *testing.T, config proxyConfig) {
+		n := startStubbedNginx(t, config, slow, slow)
+		var requests sync.WaitGroup
+		for _, path := range keepalivePaths {
+			requests.Go(func() { n.expect(http.StatusOK, "POST "+path) })
+		}
+		requests.Wait()
+	})
+}
+
+// More requests want to wait than Debian's worker_connections could hold.
+func TestNginxRefusesOnlyWaitsWhenFull(t *testing.T) {
+	t.Parallel()
+	const crowd, bound = 400, 300
+	forEachNginx(t, func(t *testing.T, config proxyConfig) {
+		arrived := make(chan struct{}, crowd)
+		node := func(_ http.ResponseWriter, r *http.Request) {
+			if strings.HasSuffix(r.URL.Path, "/crowded/acquire") {
+				arrived <- struct{}{}
+				<-r.Context().Done()
+			}
+		}
+		n := startStubbedNginx(t, config, node, node)
+		n.client.Timeout = 10 * proc.Patience
+		var waiters sync.WaitGroup
+		t.Cleanup(waiters.Wait)
+		for i := range crowd {
+			ended := make(chan int, 1)
+			waiters.Go(func() { ended <- n.status(t.Context(), "POST "+stubLock+"crowded/acquire") })
+			select {
+			case <-arrived:
+				if i >= bound {
+					t.Fatalf("%d requests wait", i+1)
+				}
+			case status := <-ended:
+				if i < bound || status != http.StatusTooManyRequests {
+					t.Fatalf("request %d has the status %d", i+1, status)
+				}
+			}
+		}
+		for _, request := range []string{
+			"POST " + stubLock + "a%2Frelease/acquire", "POST " + stubLock + "-/acquire?lock=a?cancel=true",
+			"POST /v1/multilock/acquire", "GET " + stubLock + "a?index=1&wait=60s", "GET /v1/namespaces/jobs/events",
+		} {
+			n.expect(http.StatusTooManyRequests, request)
+		}
+		for _, path := range keepalivePaths {
+			n.expect(http.StatusOK, "POST "+path)
+		}
+		for _, request := range []string{
+			"POST " + stubLock + "acquire/release", "POST " + stubLock + "a%2Facquire%3F/release",
+			"POST " + stubLock + "-/release?lock=a/acquire", "POST " + stubLock + "-/release?lock=a?wait=1",
+			"POST " + stubLock + "a/acquire?cancel=true", "POST " + stubLock + "-/acquire?lock=a%2Fb&cancel=true",
+			"POST " + stubLock + "a/verify", "GET " + stubLock + "-/verify?token=1&lock=a%2Fevents",
+			"POST " + stubLock + "a/force-release", "POST /v1/multilock/acquire?cancel=true",
+			"POST /v1/multilock/release", "POST /v1/batch", "POST /v1/leases/revoke", "DELETE /v1/leases/id.secret",
+			"GET /healthz", "GET /readyz",
+		} {
+			n.expect(http.StatusOK, request)
+		}
+	})
+}
