@@ -3,6 +3,8 @@ package lockd;
 import java.net.UnknownHostException;
 import java.security.cert.CertPathBuilderException;
 import java.security.cert.CertPathValidatorException;
+import java.security.cert.CertificateExpiredException;
+import java.security.cert.CertificateNotYetValidException;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
@@ -139,6 +141,12 @@ final class Exchange<T> {
     private static String describe(Throwable error) {
         String text = error.getClass().getSimpleName();
         for (Throwable cause = error; cause != null; cause = cause.getCause()) {
+            if (cause.getCause() instanceof CertificateExpiredException) {
+                return "its certificate has expired";
+            }
+            if (cause.getCause() instanceof CertificateNotYetValidException) {
+                return "its certificate is not valid yet: check the clocks";
+            }
             if (cause instanceof CertPathBuilderException || cause instanceof CertPathValidatorException) {
                 return "its certificate is not trusted: "
                         + "name the file of the right authority in LOCKD_CACERT or caFile()";

@@ -35,6 +35,7 @@ final class Flight {
     private boolean isSent;
     private boolean isCopied;
     private boolean isOverdue;
+    private boolean hasAvoidedAddress;
     /** Whether it has no connection any more. It stays in the lane until its exchange has a result. */
     private boolean isOver;
 
@@ -55,6 +56,10 @@ final class Flight {
 
     /** Does what is due at a tick, or after a cancellation or a lookup. */
     void review(long now) {
+        long dueAt = exchange.sentAt + Pool.MAX_SILENCE_MS + (isSent ? exchange.request.waitMs() : 0);
+        if (now >= dueAt) {
+            avoidAddress();
+        }
         if (now >= exchange.timeoutAt) {
             if (reused != null && !isRenewal && !exchange.result.isDone()) {
                 node.pool.doubtIfSilentSince(false, reusedAt);
@@ -80,12 +85,21 @@ final class Flight {
     }
 
     void fail(Throwable error) {
+        avoidAddress();
         disconnect();
         if (!exchange.result.isDone() && !lane.loop.isClosed()) {
             copyToIdleConnection();
         }
         exchange.failWith(error);
         lane.flights.remove(this);
+    }
+
+    /** Sends the next new connection to another IP address of the name, if it has one. */
+    private void avoidAddress() {
+        if (connection != null && !hasAvoidedAddress) {
+            hasAvoidedAddress = true;
+            node.avoid(connection.route.ips().get(0));
+        }
     }
 
     private void advance() {
@@ -122,8 +136,15 @@ final class Flight {
 
     private <T> void deliver(Exchange<T> receiver, HttpResponse http) {
         Response<T> response = receiver.interpret(http);
-        if (isRenewal) {
-            node.pool.noteRenewal(response.needsRetry(), clock.now());
+        if (reused == null && connection.isReusable()) {
+            node.pool.closeReplaced();
+        }
+        connection.hasGatewayError = http.isGatewayStatus() && response.failure().problem() == null;
+        if (connection.hasGatewayError) {
+            node.pool.noteGatewayError();
+        }
+        if (response.needsRetry()) {
+            avoidAddress();
         }
         connection.grantedAt = receiver.request.isAcquire() && response.failure() == null ? clock.now() : -Clock.NEVER;
         giveBack(response.needsRetry()); // first, because the response may cause the next request
@@ -145,8 +166,9 @@ final class Flight {
         if (isRenewal || !lane.transport.pace.isSlow(now)) {
             node.pool.doubtIfSilentSince(isRenewal, now - Pool.MAX_SILENCE_MS);
         }
+        long grantSeenAt = lane.transport.grantSeenAt; // first, or a new holder could slip between the two
         boolean isHolder = lane.transport.isHolder();
-        Predicate<Connection> mayTake = idle -> fits(idle) && (isHolder || !isKeptForNewHolder(idle, now));
+        Predicate<Connection> mayTake = idle -> fits(idle) && (isHolder || !isKeptForNewHolder(idle, grantSeenAt, now));
         for (Pool.Idle idle; (idle = node.pool.take(exchange.request, isHolder, mayTake, now)) != null; ) {
             if (adopt(idle)) {
                 reusedAt = now;
@@ -161,9 +183,9 @@ final class Flight {
      * The client becomes a holder only when the caller's thread has seen its grant. Until then, a wait could occupy the
      * connection that the renewals will need, and a copy of the acquire would close it when it is cancelled.
      */
-    private boolean isKeptForNewHolder(Connection idle, long now) {
+    private boolean isKeptForNewHolder(Connection idle, long grantSeenAt, long now) {
         boolean mayCostConnection = exchange.request.isAcquire() || exchange.request.waitMs() > 0;
-        return mayCostConnection && now < idle.grantedAt + Attempts.TIMEOUT_MS;
+        return mayCostConnection && idle.grantedAt > grantSeenAt && now < idle.grantedAt + Attempts.TIMEOUT_MS;
     }
 
     /** A connection keeps the certificates and the route with which it was opened. */
@@ -192,8 +214,9 @@ final class Flight {
             return false;
         }
         exchange.proxy = route.proxy();
+        node.pool.noteNewConnection();
         try {
-            connection = new Connection(node.address, route, exchange.tls);
+            connection = new Connection(node.address, node.chooseIp(route), exchange.tls);
         } catch (IOException e) { // overdue requests may be on dead connections, and the retry needs their descriptors
             List.copyOf(lane.flights).stream().filter(flight -> flight.isOverdue).forEach(Flight::drop);
             throw e;

@@ -1,5 +1,8 @@
 package lockd;
 
+import static java.net.HttpURLConnection.HTTP_BAD_GATEWAY;
+import static java.net.HttpURLConnection.HTTP_UNAVAILABLE;
+
 import java.util.Locale;
 import java.util.Map;
 
@@ -13,6 +16,11 @@ record HttpResponse(int status, Map<String, String> headers, String body, boolea
     /** Returns null for a header that is absent. */
     String header(String name) {
         return headers.get(name.toLowerCase(Locale.ROOT));
+    }
+
+    /** Returns whether it has a status by which a gateway says that it reaches no node. Nodes send 503 too. */
+    boolean isGatewayStatus() {
+        return status == HTTP_BAD_GATEWAY || status == HTTP_UNAVAILABLE;
     }
 
     /** The default would show the secret of a lease. */

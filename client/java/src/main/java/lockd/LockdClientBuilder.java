@@ -34,7 +34,7 @@ public final class LockdClientBuilder {
 
     /**
      * Sets the nodes, such as {@code https://n1.example.com:8080}, in place of {@code LOCKD_ADDR}. The default is
-     * {@code 127.0.0.1:8080}. Name each node or a balancer, because Java uses only the first IP address of a name.
+     * {@code 127.0.0.1:8080}.
      */
     public LockdClientBuilder addresses(String... addresses) {
         return set("LOCKD_ADDR", String.join(",", List.of(addresses)), "addresses()");

@@ -14,6 +14,9 @@ import java.util.function.Predicate;
  * silence on one puts all in doubt that have been idle since before that request. They are skipped, but not closed: the
  * node may only be slow, and a renewal falls back on them. Silence on a new connection says nothing about the others.
  * While the cluster's {@link Pace} is slow, the silence of a call counts only once it has timed out.
+ *
+ * <p>Behind a TCP balancer, only a new connection reaches another gateway. So after a few errors that come from no
+ * node, a request tries a new one. The old one stays until that has responded, because the balancer may be full.
  */
 final class Pool {
     /** Just below the delay of a request's second copy, which thus gets a new connection. */
@@ -21,20 +24,19 @@ final class Pool {
     /** Less than the limits of nodes and of common proxies. */
     static final long MAX_IDLE_MS = 45_000;
 
+    private static final int MAX_GATEWAY_ERRORS = 3;
+
     /** The best comes last. */
     private final List<Idle> idle = new ArrayList<>();
     /** They are apart because the silence of a wait is normal, and must not cost renewals a handshake. */
     private final Doubt ofCalls = new Doubt();
     private final Doubt ofRenewals = new Doubt();
-    /** Until then, a renewal that has failed needs the best connection. Calls in a row would keep it for ever. */
-    private long retryExpectedUntil = -Clock.NEVER;
+    /** Since the last new connection. Successes on other connections do not count against them. */
+    private int gatewayErrors;
     private boolean isClosed;
 
     /** A connection, with the time of its last response, and that by which it is sorted. */
     record Idle(Connection connection, long since, long rank) {
-        boolean hasFailed() {
-            return rank < -Clock.NEVER / 2; // see Flight.giveBack
-        }
     }
 
     private static final class Doubt {
@@ -59,24 +61,13 @@ final class Pool {
         Doubt doubt = isForRenewal ? ofRenewals : ofCalls;
         long limit = isForRenewal ? doubt.limit : Math.max(doubt.limit, now - MAX_IDLE_MS);
         int reserved = isHolder && !isForRenewal ? 1 : 0;
-        if (reserved > 0 && isOnlyTheBestHealthy()) { // every retry would get a connection that has failed
-            if (!request.isPaced()) { // it may wait, and keep the best one from renewals for that long
-                idle.remove(0).connection.close();
-                return null;
-            }
-            reserved = now < retryExpectedUntil ? 1 : 0;
-        }
         for (int i = idle.size() - 1 - reserved; i >= 0; i--) {
             if (idle.get(i).since > limit && fits.test(idle.get(i).connection)) {
-                return idle.remove(i);
+                boolean needsNew = idle.get(i).connection.hasGatewayError && gatewayErrors >= MAX_GATEWAY_ERRORS;
+                return needsNew ? null : idle.remove(i);
             }
         }
         return null;
-    }
-
-    private boolean isOnlyTheBestHealthy() {
-        int best = idle.size() - 1;
-        return best > 0 && !idle.get(best).hasFailed() && idle.get(best - 1).hasFailed();
     }
 
     /** Returns the best connection, even if it is in doubt, or null. */
@@ -98,8 +89,22 @@ final class Pool {
         }
     }
 
-    synchronized void noteRenewal(boolean needsRetry, long now) {
-        retryExpectedUntil = needsRetry ? now + Attempts.TIMEOUT_MS : -Clock.NEVER;
+    synchronized void noteGatewayError() {
+        gatewayErrors++;
+    }
+
+    synchronized void noteNewConnection() {
+        gatewayErrors = 0;
+    }
+
+    /** Closes the connection that has brought the latest error of a gateway, if there is one. */
+    synchronized void closeReplaced() {
+        for (int i = 0; i < idle.size(); i++) {
+            if (idle.get(i).connection.hasGatewayError) {
+                idle.remove(i).connection.close();
+                return;
+            }
+        }
     }
 
     synchronized void put(Idle entry) {

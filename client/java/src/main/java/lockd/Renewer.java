@@ -65,6 +65,7 @@ final class Renewer {
 
     void add(Grant grant) {
         grants.add(grant);
+        session.transport.grantSeenAt = session.clock.now();
         loop.keepTicking();
     }
 

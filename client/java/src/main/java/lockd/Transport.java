@@ -31,6 +31,8 @@ final class Transport {
 
     /** Whether a request has completed. The first one loads the classes for TLS, which can take a second. */
     volatile boolean isWarm;
+    /** When a caller has last seen its grant. */
+    volatile long grantSeenAt = -Clock.NEVER;
 
     private BooleanSupplier isHolder = () -> false;
     private volatile boolean isClosed;

@@ -107,6 +107,46 @@ class ConnectionsTest extends Fixture {
         assertEquals(2, connectionsForB());
     }
 
+    @Test
+    void refusedWaitOfAHolderKeepsItsConnection() throws Exception {
+        Transport transport = holdWithStoppedClock().scope.session.transport;
+        node.on("refused", call -> FakeNode.problem(503, "unavailable"));
+        for (int i = 0; i < 6; i++) {
+            sendWait(transport, "/refused");
+        }
+        assertEquals(2, relay.pipes.size());
+    }
+
+    @Test
+    void everyThirdErrorOfAGatewayReplacesAConnection() throws Exception {
+        Transport transport = holdWithStoppedClock().scope.session.transport;
+        node.on("refused", call -> new Reply(502, ""));
+        for (int i = 0; i < 7; i++) {
+            sendWait(transport, "/refused");
+        }
+        assertEquals(4, relay.pipes.size());
+        await(() -> relay.pipes.stream().filter(pipe -> !pipe.isClosedByClient).count() == 2);
+    }
+
+    @Test
+    void connectionOfAGrantIsFreeOnceItsCallerHasSeenIt() throws Exception {
+        HeldLock lock = holdWithStoppedClock();
+        lock.scope.session.renewer.remove(lock.own); // as after a release at another node
+        sendWait(lock.scope.session.transport, "/release");
+        assertEquals(1, relay.pipes.size());
+    }
+
+    private HeldLock holdWithStoppedClock() throws InterruptedException {
+        client.close();
+        client = builderWithStoppedClock().addresses(relay.address()).build();
+        return client.lock("a");
+    }
+
+    private static void sendWait(Transport transport, String path) throws Exception {
+        var request = new Request<>(path, "jobs", Map.of(), "{}", 30_000, Void.class, none -> true);
+        transport.send(transport.nodes.current(), request, Clock.NEVER).get();
+    }
+
     private long connectionsForB() {
         return relay.pipes.stream().filter(pipe -> pipe.sent.indexOf("acquire?lock=b") >= 0).count();
     }

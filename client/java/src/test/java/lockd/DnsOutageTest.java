@@ -18,6 +18,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import lockd.Identity.Kind;
 import lockd.Settings.Setting;
+import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
@@ -40,6 +41,20 @@ class DnsOutageTest extends Fixture {
         runJvm("-Djdk.net.hosts.file=" + hosts, "-Dsun.net.inetaddr.ttl=0", Program.class.getName(),
                 "https://" + node.address().replace("127.0.0.1", NAME), pem.toString(), hosts.toString(), outage);
         assertEquals(List.of("a"), node.locks("acquire"));
+    }
+
+    @Test
+    void callGoesToAnotherAddressIfTheFirstRefuses(@TempDir Path directory) throws Exception {
+        Path hosts = Files.writeString(directory.resolve("hosts"), "127.0.0.2 " + NAME + "\n127.0.0.1 " + NAME + "\n");
+        runJvm("-Djdk.net.hosts.file=" + hosts, Caller.class.getName(), NAME + ":" + node.port());
+        assertEquals(List.of("a"), node.locks("acquire"));
+    }
+
+    /** Exits with 0 once it has had a lock. */
+    static final class Caller extends Fixture {
+        public static void main(String[] arguments) throws Exception {
+            new Caller().builder(Map.of()).addresses(arguments[0]).build().lock("a").close();
+        }
     }
 
     /** Stops each lookup just before its query. Java 17 has no portable way to let DNS itself hang. */

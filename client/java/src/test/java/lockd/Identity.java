@@ -20,6 +20,8 @@ final class Identity {
 
     final String certificate;
 
+    private final Kind kind;
+    private final byte[] subject;
     private final KeyPair keys;
 
     /** A kind of key, with the name and the DER identifier of its signatures. */
@@ -43,28 +45,36 @@ final class Identity {
 
     /** The certificate is for 127.0.0.1. */
     Identity(String name, Kind kind) throws GeneralSecurityException {
-        this(name, kind, der(0x87, hex("7f000001")));
+        this(name, kind, der(0x87, hex("7f000001")), null);
     }
 
     Identity(String name, Kind kind, String dnsName) throws GeneralSecurityException {
-        this(name, kind, der(0x82, ascii(dnsName)));
+        this(name, kind, der(0x82, ascii(dnsName)), null);
     }
 
-    private Identity(String name, Kind kind, byte[] altName) throws GeneralSecurityException {
+    private Identity(String name, Kind kind, byte[] altName, Identity issuerOfExpired) throws GeneralSecurityException {
+        this.kind = kind;
+        Identity issuer = issuerOfExpired == null ? this : issuerOfExpired;
+        String end = issuerOfExpired == null ? "99991231235959Z" : "20210101000000Z";
         KeyPairGenerator generator = KeyPairGenerator.getInstance(kind.algorithm);
         generator.initialize(kind.bits);
         keys = generator.generateKeyPair();
         byte[] version3AndSerial = hex("a003020102" + "020101");
-        byte[] subject = new X500Principal("CN=" + name).getEncoded();
-        byte[] validity = der(SEQUENCE, der(0x17, ascii("200101000000Z")), der(0x18, ascii("99991231235959Z")));
+        subject = new X500Principal("CN=" + name).getEncoded();
+        byte[] validity = der(SEQUENCE, der(0x17, ascii("200101000000Z")), der(0x18, ascii(end)));
         byte[] altNames = der(SEQUENCE, hex("0603551d11"), der(0x04, der(SEQUENCE, altName)));
-        byte[] content = der(SEQUENCE, version3AndSerial, hex(kind.identifier), subject, validity, subject,
+        byte[] content = der(SEQUENCE, version3AndSerial, hex(kind.identifier), issuer.subject, validity, subject,
                 keys.getPublic().getEncoded(), der(0xa3, der(SEQUENCE, altNames)));
         Signature signer = Signature.getInstance(kind.signature);
-        signer.initSign(keys.getPrivate());
+        signer.initSign(issuer.keys.getPrivate());
         signer.update(content);
         byte[] signature = der(BIT_STRING, new byte[1], signer.sign());
         certificate = pem("CERTIFICATE", der(SEQUENCE, content, hex(kind.identifier), signature));
+    }
+
+    /** Returns an identity for 127.0.0.1 that this one has signed, and that has expired. */
+    Identity issueExpired() throws GeneralSecurityException {
+        return new Identity("expired", kind, der(0x87, hex("7f000001")), this);
     }
 
     String pkcs8() {

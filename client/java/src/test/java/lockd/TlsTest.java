@@ -134,6 +134,21 @@ class TlsTest extends Fixture {
     }
 
     @Test
+    void expiredCertificateIsNotBlamedOnTheCa() throws Exception {
+        Identity expired = server.issueExpired();
+        Setting own = new Setting(write("expired", expired.certificate + expired.pkcs8()).toString(), "expired");
+        node.close();
+        node = FakeNode.withTls(new TlsFiles(own, own, own).get());
+        connect(write("certificate", ec.certificate), write("key", ec.pkcs8()));
+        inThread(() -> client.lock("a"));
+        await(() -> {
+            sleepMachine(Duration.ofMillis(100));
+            return log.toString().contains("its certificate");
+        });
+        assertTrue(log.toString().contains("its certificate has expired"), log::toString);
+    }
+
+    @Test
     void wrongCaIsReportedAndCanBeReplaced() throws Exception {
         write("ca", rsa.certificate);
         connect(write("certificate", ec.certificate), write("key", ec.pkcs8()));
