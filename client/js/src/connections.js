@@ -14,6 +14,7 @@ const { now } = require("./clock");
  * @property {number} usedAt when it was last taken or put back
  * @property {boolean} [isReused] whether its socket has brought a response before the current request
  * @property {boolean} [hasFailed] whether its last response was a 5xx
+ * @property {boolean} [hasGatewayError] whether that was a 502 or 503 from no node
  * @property {Connection | null} [replaces] an idle one, which is closed once this one has brought a response
  */
 
@@ -23,6 +24,7 @@ const { now } = require("./clock");
  */
 
 const MAX_IDLE = 32;
+const MAX_GATEWAY_ERRORS = 3;
 // The addresses of a DNS name can keep changing.
 const MAX_RESERVED = 16;
 // The timeout closes an idle socket before a node or a proxy does.
@@ -39,7 +41,8 @@ const AGENT_OPTIONS = { keepAlive: true, timeout: 45000, maxSockets: 1 };
  * The silence of a new connection says nothing about the others. A full proxy leaves new connections unanswered, and
  * still serves the old ones. So it closes none of them, and makes even those worth a try that may be dead.
  *
- * Behind a balancer, each connection may lead to another node. So one that has brought a 5xx is the last choice.
+ * Behind a balancer, each connection may lead to another node. So one that has brought a 5xx is the last choice. Only
+ * a new connection reaches another gateway, so a request tries one after a few errors that come from no node.
  */
 class Connections {
   constructor() {
@@ -53,6 +56,8 @@ class Connections {
     this.unanswered = new Map();
     /** @type {Set<Connection>} Overdue ones that say nothing about the others, because the cluster is slow. */
     this.excused = new Set();
+    /** @type {WeakMap<Node, number>} Since the last new connection. */
+    this.gatewayErrors = new WeakMap();
   }
 
   /**
@@ -64,10 +69,12 @@ class Connections {
   take(node, isForHolder, silence) {
     const old = this.findIdle(node, isForHolder, Boolean(silence && !silence.isReused));
     const mayHaveDiedToo = old && silence?.isReused && old.usedAt <= silence.usedAt;
-    if (old && !mayHaveDiedToo) {
+    const isAtBrokenGateway = old?.hasGatewayError && (this.gatewayErrors.get(node) || 0) >= MAX_GATEWAY_ERRORS;
+    if (old && !mayHaveDiedToo && !isAtBrokenGateway) {
       this.removeIdle(old);
       return Object.assign(old, { usedAt: now() });
     }
+    this.gatewayErrors.delete(node);
     // A resumed session would keep a client certificate that has been replaced.
     const newTLSAgent = () => new https.Agent({ ...AGENT_OPTIONS, maxCachedSessions: 0 });
     const agent = node.address.isTLS ? newTLSAgent() : new http.Agent(AGENT_OPTIONS);
@@ -112,6 +119,13 @@ class Connections {
    * @param {boolean} isForHolder whether it has served a holder, or brought a grant
    */
   put(connection, isForHolder) {
+    if (connection.hasGatewayError) {
+      this.gatewayErrors.set(connection.node, (this.gatewayErrors.get(connection.node) || 0) + 1);
+      if (connection.replaces?.hasGatewayError) { // it is no better, and an outage must not add connections
+        this.discard(connection);
+        return;
+      }
+    }
     this.excused.delete(connection);
     const late = this.lateOnesLike(connection);
     if (late.get(connection.node) === connection) {

@@ -169,6 +169,7 @@ class Transport {
     try {
       const response = await this.exchangeOn(connection, request, token, signal, progress);
       connection.hasFailed = response.status >= 500;
+      connection.hasGatewayError = isGatewayError(connection.node, response);
       const isGrant = response.status === 200 && request.path.includes("/acquire");
       this.connections.put(connection, Boolean(request.isFromHolder) || isGrant);
       return response;
@@ -313,6 +314,15 @@ function parseResponse(node, status, text) {
   // The text is left out, because a proxy's error page may repeat the request with its secrets.
   const hint = /HTTP request.*HTTPS/.test(text) ? ": use an https:// address" : ", not from a lockd node";
   return new Failure(node, status, { detail: `${status} ${http.STATUS_CODES[status] || "response"}${hint}` });
+}
+
+/**
+ * @param {Node} node
+ * @param {{status: number, text: string}} response
+ * @returns {boolean} whether it is a 502 or 503 from no node
+ */
+function isGatewayError(node, { status, text }) {
+  return [502, 503].includes(status) && !parseResponse(node, status, text).code;
 }
 
 /**

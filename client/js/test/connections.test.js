@@ -135,6 +135,17 @@ test("a holder leaves a connection that keeps failing for an idle one that works
   assert.ok(!later[0].destroyed);
 });
 
+test("every third error of a gateway tries a new connection, and an outage adds none", async (t) => {
+  const sockets = [];
+  const addrs = await startNode(t, ({ socket }, respond, response) => {
+    response.statusCode = sockets.push(socket) <= 4 ? 502 : 200;
+    respond();
+  });
+  await (await hold(newClient(t, { addrs, onWarning: () => {} }), "jobs/a")).release();
+  assert.ok(new Set(sockets).size > 1);
+  await until(() => sockets.some((socket) => socket.destroyed));
+});
+
 test("a job lowers its TTL on the connection of its grant", async (t) => {
   const sockets = new Set();
   const addrs = await startNode(t, ({ socket }, respond) => respond(sockets.add(socket)));
