@@ -141,6 +141,7 @@ _MAX_SHORT_REQUESTS_PER_LINE = 24  # which leaves room for others while the grou
 _MAX_LONG_WITHDRAWALS = 4  # for each namespace: see _Withdrawal
 _MAX_BRIEF_TERMS = 3
 _MAX_HINTS = 1024  # namespaces whose leader is remembered
+_MAX_GATEWAY_ERRORS: int = 3  # then a request tries a new connection
 _MAX_IDLE = 64  # connections, of all clients
 # The sockets of one loop, if it has to use select(), which takes only 512 on Windows. Waits leave room for requests that
 # end soon, and those for releases. Renewals have a loop of their own.
@@ -2576,7 +2577,6 @@ class _Message(NamedTuple):
     key: str = ""
     namespace: str = ""  # that it concerns, or the first of several
     is_from_holder: bool = False  # it may use the connection that waiters leave alone
-    needs_new_connection: bool = False
     silent_since: float = -math.inf  # a new connection replaces one that has been idle since before then
     accepts_doubtful: bool = False  # a connection that may be dead is better than a new one
     hedge_delay: float = math.inf  # after which a second node gets it at the latest
@@ -4048,7 +4048,6 @@ class _Lane:
         self.retry_at = 0
         self.node = None  # that gets the next keepalive; None for the client's current one
         self.is_renewing = False
-        self.failures = 0  # in a row
 
 
 class _Renewer(_Keeper):
@@ -4095,12 +4094,8 @@ class _Renewer(_Keeper):
             is_renewed = all(result.get("code") in (None, "", "lease_not_found") for result in results)
             return bool(results) and (is_renewed or request is hedged.requests[0])
 
-        # Behind a TCP balancer, only a new connection reaches another node. It may also be refused, so they alternate.
-        reconnects = len(self.client._nodes) == 1 and lane.failures % 2 == 1
         body = {"leases": [grant._lease for grant in batch]}
-        message = _Message(
-            "/v1/leases/keepalive", body, is_from_holder=True, needs_new_connection=reconnects, is_in_background=True
-        )
+        message = _Message("/v1/leases/keepalive", body, is_from_holder=True, is_in_background=True)
         timeout = min(_CALL_TIMEOUT, min(grant._want.ttl for grant in batch) / 6)
         on_end = functools.partial(self.handle_answer, lane, batch)
         hedged = _HedgedRequest(self.client, self.loop, message, _HEDGE_DELAY, timeout, on_end, is_final)
@@ -4126,9 +4121,9 @@ class _Renewer(_Keeper):
             failed = sum(1 for grant in batch if grant._renewal_error)
             retrying = lane if error else failing_lane
             if failed:
-                retrying.node, retrying.retry_at, retrying.failures = next_node, lane.retry_at, retrying.failures + 1
+                retrying.node, retrying.retry_at = next_node, lane.retry_at
             if not failed or lane is not retrying:
-                lane.node, lane.retry_at, lane.failures = next_node if failed == len(batch) else request.node, 0, 0
+                lane.node, lane.retry_at = next_node if failed == len(batch) else request.node, 0
             if failed == len(batch) and lane is not failing_lane:
                 self.client._avoid(request.node)  # it may be cut off from the cluster
         self.run()
@@ -5593,7 +5588,7 @@ class _HedgedRequest:
         first = self.requests[0]
         if not first.has_reused_connection:  # a full proxy serves only old connections
             is_from_holder = self.message.is_from_holder
-            self.message = self.message._replace(needs_new_connection=False, accepts_doubtful=is_from_holder)
+            self.message = self.message._replace(accepts_doubtful=is_from_holder)
         elif self.message.is_from_holder:  # all of them may have died together
             self.message = self.message._replace(silent_since=first.sent_at)
         self.send(min(self.client._nodes, key=lambda node: node == first.node))
@@ -5812,6 +5807,8 @@ class _Request:
             self.client._hints.learn(self.client._nodes, self.message.namespace, self.node, hint)
         # Behind a balancer, another connection may reach the right cluster.
         if not response.will_close and not getattr(answer, "_foreign_nodes", None):
+            is_from_gateway = response.status in (502, 503) and not getattr(answer, "code", "")
+            self.connection.gateway_errors = self.connection.gateway_errors + 1 if is_from_gateway else 0
             self.connection.idle_since = _clock()
             self.connections.put(self.connection)
             self.connection = None
@@ -5875,6 +5872,7 @@ class _Connection:
         self.has_responded = False  # otherwise its silence says nothing about the other connections
         self.is_excused = False  # its overdue response says nothing about the others, because the cluster is slow
         self.has_failed = False  # its last response was a 5xx
+        self.gateway_errors: int = 0  # 502 and 503 from no node, in a row, since the last new connection to the node
         self.replaces = []  # at most one idle connection, which is closed once this one has proved to work
         self.received = None  # what has arrived of a response, while that is incomplete
         self.sock = socket.socket(node.family or (socket.AF_INET6 if ":" in node.address.host else socket.AF_INET))
@@ -5991,7 +5989,8 @@ class _Connections:
     A new connection that stays silent casts no doubt on others, and replaces only one of its own kind. A full proxy
     leaves it in the backlog, and keeps serving the old ones. So even those that may be dead are then worth a try.
 
-    Behind a balancer, each connection may lead to another node. So one that has brought a 5xx is the last choice.
+    Behind a balancer, each connection may lead to another node. So one that has brought a 5xx is the last choice. Only
+    a new connection reaches another gateway, so a request tries one after a few errors that come from no node.
     """
 
     def __init__(self) -> None:
@@ -6001,7 +6000,7 @@ class _Connections:
 
     def take(self, client: Client, node: _Node, context: Any, message: _Message) -> "_Connection | None":
         reserved = 0 if message.is_from_holder or not client._is_holder() else 1
-        while not message.needs_new_connection:
+        while True:
             with self.mutex:
                 doubtful, trusted = self.sort_out(client, node)
                 candidates = doubtful + trusted if message.accepts_doubtful else trusted
@@ -6010,6 +6009,8 @@ class _Connections:
                     break
                 connection = next((c for c in reversed(fitting) if not c.has_failed), fitting[0])
                 if connection.idle_since < message.silent_since:
+                    break
+                if connection.gateway_errors and sum(c.gateway_errors for c in fitting) >= _MAX_GATEWAY_ERRORS:
                     break
                 self.idle.remove(connection)
             if _clock() - connection.idle_since < _IDLE_TIMEOUT and connection.is_usable():
@@ -6020,7 +6021,10 @@ class _Connections:
     def open(self, client: Client, node: _Node, context: Any, message: _Message) -> _Connection:
         """Return a new connection, which has yet to connect."""
         with self.mutex:
-            replaced = [c for c in self.sort_out(client, node)[1] if c.idle_since < message.silent_since][-1:]
+            trusted = self.sort_out(client, node)[1]
+            replaced = [c for c in trusted if c.idle_since < message.silent_since or c.gateway_errors][-1:]
+            for old in trusted:
+                old.gateway_errors = 0  # they serve again if the new one fails
         try:
             connection = _Connection(self, client, node, context)
         except OSError as e:
@@ -6034,8 +6038,9 @@ class _Connections:
 
     def put(self, connection: _Connection) -> None:
         with self.mutex:
-            if not connection.is_overdue and not connection.has_failed:
-                self.remove([c for c in connection.replaces if c in self.idle])  # or each slow response would add one
+            if not connection.is_overdue:  # or each slow response, and an outage, would add connections
+                no_better = [c for c in connection.replaces if c.has_failed or not connection.has_failed]
+                self.remove([c for c in no_better if c in self.idle])
             connection.replaces = []
             if connection.is_overdue and not connection.is_excused:
                 doubtful = self.sort_out(connection.client, connection.node)[0]

@@ -174,14 +174,14 @@ func TestCopyOfAKeepaliveAvoidsDeadConnections(t *testing.T) {
 import queue
 client = lockd.Client(ttl=600)
 lock, loop = client.lock("jobs/nightly"), client._current_engine().runtime.renewals
-def renew(**options):
-    answers, message = queue.SimpleQueue(), lockd._Message("/v1/leases/keepalive", {}, is_from_holder=True, **options)
+def renew(is_from_holder):
+    answers, message = queue.SimpleQueue(), lockd._Message("/v1/leases/keepalive", {}, is_from_holder=is_from_holder)
     request = lockd._HedgedRequest(client, loop, message, lockd._HEDGE_DELAY, 10, lambda _, answer: answers.put(answer))
     loop.submit(lambda: request.send(client._nodes[0]))
     return type(answers.get()).__name__
-say(renew(needs_new_connection=True))
+say(renew(False))  # leaves the holder's connection alone, and opens a second
 input()
-say(renew())
+say(renew(True))
 input()
 `)
 	p.want("dict")
@@ -212,13 +212,16 @@ import queue
 client = lockd.Client(ttl=600)
 lock, loop = client.lock("jobs/nightly"), client._current_engine().runtime.renewals
 answers, node = queue.SimpleQueue(), client._nodes[0]
-message = lockd._Message("/v1/leases/keepalive", {}, is_from_holder=True, needs_new_connection=True)
+message = lockd._Message("/v1/leases/keepalive", {}, is_from_holder=True)
 put = lambda _, answer: answers.put(type(answer).__name__)
+[served] = loop.connections.idle
 for _ in range(3):
+    served.gateway_errors = lockd._MAX_GATEWAY_ERRORS
     loop.submit(lockd._Request(client, loop, message, node, 0.1, put).send)
     say(answers.get())
 say(len(loop.connections.all) <= 2)
 loop.connections.close_idle(client, False)  # as after the timeout of a waiter
+served.gateway_errors = lockd._MAX_GATEWAY_ERRORS
 loop.submit(lambda: lockd._HedgedRequest(client, loop, message, lockd._HEDGE_DELAY, 20, put).send(node))
 say(answers.get())
 engine, end = client._current_engine(), lock._grant._valid_until

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Callable, Generator, Iterator, NamedTuple
 from .addresses import _Node
 from .clock import _clock
 from .messages import _Message
-from .settings import _IDLE_TIMEOUT, _MAX_IDLE, _MAX_RESPONSE_BYTES
+from .settings import _IDLE_TIMEOUT, _MAX_GATEWAY_ERRORS, _MAX_IDLE, _MAX_RESPONSE_BYTES
 
 if TYPE_CHECKING:
     from .client import Client
@@ -40,6 +40,7 @@ class _Connection:
         self.has_responded = False  # otherwise its silence says nothing about the other connections
         self.is_excused = False  # its overdue response says nothing about the others, because the cluster is slow
         self.has_failed = False  # its last response was a 5xx
+        self.gateway_errors: int = 0  # 502 and 503 from no node, in a row, since the last new connection to the node
         self.replaces = []  # at most one idle connection, which is closed once this one has proved to work
         self.received = None  # what has arrived of a response, while that is incomplete
         self.sock = socket.socket(node.family or (socket.AF_INET6 if ":" in node.address.host else socket.AF_INET))
@@ -156,7 +157,8 @@ class _Connections:
     A new connection that stays silent casts no doubt on others, and replaces only one of its own kind. A full proxy
     leaves it in the backlog, and keeps serving the old ones. So even those that may be dead are then worth a try.
 
-    Behind a balancer, each connection may lead to another node. So one that has brought a 5xx is the last choice.
+    Behind a balancer, each connection may lead to another node. So one that has brought a 5xx is the last choice. Only
+    a new connection reaches another gateway, so a request tries one after a few errors that come from no node.
     """
 
     def __init__(self) -> None:
@@ -166,7 +168,7 @@ class _Connections:
 
     def take(self, client: Client, node: _Node, context: Any, message: _Message) -> "_Connection | None":
         reserved = 0 if message.is_from_holder or not client._is_holder() else 1
-        while not message.needs_new_connection:
+        while True:
             with self.mutex:
                 doubtful, trusted = self.sort_out(client, node)
                 candidates = doubtful + trusted if message.accepts_doubtful else trusted
@@ -175,6 +177,8 @@ class _Connections:
                     break
                 connection = next((c for c in reversed(fitting) if not c.has_failed), fitting[0])
                 if connection.idle_since < message.silent_since:
+                    break
+                if connection.gateway_errors and sum(c.gateway_errors for c in fitting) >= _MAX_GATEWAY_ERRORS:
                     break
                 self.idle.remove(connection)
             if _clock() - connection.idle_since < _IDLE_TIMEOUT and connection.is_usable():
@@ -185,7 +189,10 @@ class _Connections:
     def open(self, client: Client, node: _Node, context: Any, message: _Message) -> _Connection:
         """Return a new connection, which has yet to connect."""
         with self.mutex:
-            replaced = [c for c in self.sort_out(client, node)[1] if c.idle_since < message.silent_since][-1:]
+            trusted = self.sort_out(client, node)[1]
+            replaced = [c for c in trusted if c.idle_since < message.silent_since or c.gateway_errors][-1:]
+            for old in trusted:
+                old.gateway_errors = 0  # they serve again if the new one fails
         try:
             connection = _Connection(self, client, node, context)
         except OSError as e:
@@ -199,8 +206,9 @@ class _Connections:
 
     def put(self, connection: _Connection) -> None:
         with self.mutex:
-            if not connection.is_overdue and not connection.has_failed:
-                self.remove([c for c in connection.replaces if c in self.idle])  # or each slow response would add one
+            if not connection.is_overdue:  # or each slow response, and an outage, would add connections
+                no_better = [c for c in connection.replaces if c.has_failed or not connection.has_failed]
+                self.remove([c for c in no_better if c in self.idle])
             connection.replaces = []
             if connection.is_overdue and not connection.is_excused:
                 doubtful = self.sort_out(connection.client, connection.node)[0]

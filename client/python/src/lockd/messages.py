@@ -17,7 +17,6 @@ class _Message(NamedTuple):
     key: str = ""
     namespace: str = ""  # that it concerns, or the first of several
     is_from_holder: bool = False  # it may use the connection that waiters leave alone
-    needs_new_connection: bool = False
     silent_since: float = -math.inf  # a new connection replaces one that has been idle since before then
     accepts_doubtful: bool = False  # a connection that may be dead is better than a new one
     hedge_delay: float = math.inf  # after which a second node gets it at the latest

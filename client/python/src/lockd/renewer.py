@@ -34,7 +34,6 @@ class _Lane:
         self.retry_at = 0
         self.node = None  # that gets the next keepalive; None for the client's current one
         self.is_renewing = False
-        self.failures = 0  # in a row
 
 
 class _Renewer(_Keeper):
@@ -81,12 +80,8 @@ class _Renewer(_Keeper):
             is_renewed = all(result.get("code") in (None, "", "lease_not_found") for result in results)
             return bool(results) and (is_renewed or request is hedged.requests[0])
 
-        # Behind a TCP balancer, only a new connection reaches another node. It may also be refused, so they alternate.
-        reconnects = len(self.client._nodes) == 1 and lane.failures % 2 == 1
         body = {"leases": [grant._lease for grant in batch]}
-        message = _Message(
-            "/v1/leases/keepalive", body, is_from_holder=True, needs_new_connection=reconnects, is_in_background=True
-        )
+        message = _Message("/v1/leases/keepalive", body, is_from_holder=True, is_in_background=True)
         timeout = min(_CALL_TIMEOUT, min(grant._want.ttl for grant in batch) / 6)
         on_end = functools.partial(self.handle_answer, lane, batch)
         hedged = _HedgedRequest(self.client, self.loop, message, _HEDGE_DELAY, timeout, on_end, is_final)
@@ -112,9 +107,9 @@ class _Renewer(_Keeper):
             failed = sum(1 for grant in batch if grant._renewal_error)
             retrying = lane if error else failing_lane
             if failed:
-                retrying.node, retrying.retry_at, retrying.failures = next_node, lane.retry_at, retrying.failures + 1
+                retrying.node, retrying.retry_at = next_node, lane.retry_at
             if not failed or lane is not retrying:
-                lane.node, lane.retry_at, lane.failures = next_node if failed == len(batch) else request.node, 0, 0
+                lane.node, lane.retry_at = next_node if failed == len(batch) else request.node, 0
             if failed == len(batch) and lane is not failing_lane:
                 self.client._avoid(request.node)  # it may be cut off from the cluster
         self.run()

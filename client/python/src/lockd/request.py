@@ -60,7 +60,7 @@ class _HedgedRequest:
         first = self.requests[0]
         if not first.has_reused_connection:  # a full proxy serves only old connections
             is_from_holder = self.message.is_from_holder
-            self.message = self.message._replace(needs_new_connection=False, accepts_doubtful=is_from_holder)
+            self.message = self.message._replace(accepts_doubtful=is_from_holder)
         elif self.message.is_from_holder:  # all of them may have died together
             self.message = self.message._replace(silent_since=first.sent_at)
         self.send(min(self.client._nodes, key=lambda node: node == first.node))
@@ -279,6 +279,8 @@ class _Request:
             self.client._hints.learn(self.client._nodes, self.message.namespace, self.node, hint)
         # Behind a balancer, another connection may reach the right cluster.
         if not response.will_close and not getattr(answer, "_foreign_nodes", None):
+            is_from_gateway = response.status in (502, 503) and not getattr(answer, "code", "")
+            self.connection.gateway_errors = self.connection.gateway_errors + 1 if is_from_gateway else 0
             self.connection.idle_since = _clock()
             self.connections.put(self.connection)
             self.connection = None

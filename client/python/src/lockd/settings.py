@@ -71,6 +71,7 @@ _MAX_SHORT_REQUESTS_PER_LINE = 24  # which leaves room for others while the grou
 _MAX_LONG_WITHDRAWALS = 4  # for each namespace: see _Withdrawal
 _MAX_BRIEF_TERMS = 3
 _MAX_HINTS = 1024  # namespaces whose leader is remembered
+_MAX_GATEWAY_ERRORS: int = 3  # then a request tries a new connection
 _MAX_IDLE = 64  # connections, of all clients
 # The sockets of one loop, if it has to use select(), which takes only 512 on Windows. Waits leave room for requests that
 # end soon, and those for releases. Renewals have a loop of their own.
