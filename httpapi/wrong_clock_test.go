@@ -13,7 +13,8 @@ import (
 func TestRefusalForAWrongClockClosesTheConnection(t *testing.T) {
 	token, id, hash := access.NewToken([access.TokenRandomBytes]byte{1})
 	expired := access.Token{ID: id, Name: "job", Hash: hash, ExpiresAt: time.Now().Add(-time.Second)}
-	for offset, want := range map[time.Duration]int{time.Hour: http.StatusServiceUnavailable, 0: http.StatusUnauthorized} {
+	statuses := map[time.Duration]int{time.Hour: http.StatusServiceUnavailable, 0: http.StatusUnauthorized}
+	for offset, want := range statuses {
 		n := start(t, &fakeService{policy: &access.Policy{Tokens: []access.Token{expired}}}, func(c *Config) {
 			c.ClockOffset = func() (time.Duration, bool) { return offset, true }
 		})
