@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"lockd/api"
@@ -70,6 +71,30 @@ func (w *world) separateLeaders(breakLink func(from, to string)) (end func()) {
 			}
 			return f.send(post("/v1/multilock/acquire", "", body), new(struct{}))
 		})
+	}
+}
+
+// dropFullPackets gives all paths between the nodes a wrong MTU, while entries fill several packets. It breaks no link,
+// so it excuses no loss.
+func dropFullPackets(w *world) (end func()) {
+	c := w.cluster
+	for _, from := range c.Nodes {
+		for _, to := range c.OtherNodes(from) {
+			c.network.SetLink(from.Name, to.Name, proc.LinkConditions{MTU: 1280})
+		}
+	}
+	large := api.AcquireOptions{TTL: "1s", Metadata: map[string]string{
+		"a": strings.Repeat("x", 900), "b": strings.Repeat("y", 900),
+	}}
+	namespace := w.pickNeighbour()
+	f := w.startFlood("large acquires", 4, func(f *flood) error {
+		defer f.pace()
+		lock := api.LockName{Namespace: namespace, Lock: rand.Text()}
+		return f.send(post(lock.Path()+"/acquire", "", api.AcquireRequest{AcquireOptions: large}), new(struct{}))
+	})
+	return func() {
+		f.stop()
+		c.heal()
 	}
 }
 

@@ -42,6 +42,7 @@ var faults = []fault{
 	lasting("split-cluster", splitCluster, ""),
 	lasting("broken-link", breakOneLink, "python-lock-reused"),
 	lasting("one-way-link", breakLinkOneWay, "hint-at-stranger"),
+	lasting("wrong-mtu", dropFullPackets, "late-copies"),
 	lasting("leaderless-group", separateVoters, ""),
 	lasting("slow-disk", hangLeadersDisk, ""),
 	{name: "kill-all", run: killAll},

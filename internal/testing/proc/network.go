@@ -63,6 +63,8 @@ type LinkConditions struct {
 	// OnlyToPort, if set, limits the conditions to TCP packets for this port. Connections that the other host has
 	// opened are then not affected.
 	OnlyToPort uint16
+	// MTU, if set, drops larger packets without notifying their sender.
+	MTU int
 }
 
 // appliesTo takes an IPv4 packet.
@@ -232,7 +234,7 @@ func (n *Network) passPacket(from, to *networkHost, packet []byte) {
 	}
 	copies := 1
 	switch {
-	case n.random.Float64() < link.DropRate:
+	case n.random.Float64() < link.DropRate, link.MTU > 0 && len(packet) > link.MTU:
 		counts.Dropped++
 		n.mu.Unlock()
 		return
