@@ -238,9 +238,6 @@ func TestEarlierWaitLeavesTheConnectionOfAGrant(t *testing.T) {
 // The copy is still connecting when the response to the first request arrives.
 func TestCopyOfAReleaseLeavesTheConnectionOfKeepalives(t *testing.T) {
 	inNetwork(t, oneNode, func(t *testing.T, c *Client, n *fakeNetwork) {
-		held, released := take(t, c, "a/x"), take(t, c, "a/y")
-		time.Sleep(idleConnTimeout + time.Second) // until only one connection is left
-		n.stallsHandshakes.Store(true)
 		var releases atomic.Int32
 		n.delay = func(r *fakeRequest) time.Duration {
 			if !r.isFor("release") {
@@ -249,6 +246,9 @@ func TestCopyOfAReleaseLeavesTheConnectionOfKeepalives(t *testing.T) {
 			releases.Add(1)
 			return hedgeDelay * 3 / 2
 		}
+		held, released := take(t, c, "a/x"), take(t, c, "a/y")
+		time.Sleep(idleConnTimeout + time.Second) // until only one connection is left
+		n.stallsHandshakes.Store(true)
 		if err := released.Unlock(); err != nil {
 			t.Fatal(err)
 		}
