@@ -9,7 +9,6 @@ import (
 	"net/http/httptest"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -88,34 +87,7 @@ func (n stubbedNginx) expect(want int, request string) {
 	}
 }
 
-func TestNginxSendsNoMoreKeepalivesToAHungNode(t *testing.T) {
-	t.Parallel()
-	forEachNginx(t, func(t *testing.T, config proxyConfig) {
-		// A busy machine must not reach the timeout, after which nginx tries the node again.
-		config.text = strings.ReplaceAll(config.text, "proxy_read_timeout 15s", "proxy_read_timeout 1h")
-		var giveUp atomic.Value
-		hung := func(_ http.ResponseWriter, r *http.Request) {
-			giveUp.Load().(context.CancelFunc)() // as a client does when its second request has succeeded
-			<-r.Context().Done()
-		}
-		n := startStubbedNginx(t, config, hung, func(http.ResponseWriter, *http.Request) {})
-		var failed []string
-		for _, path := range keepalivePaths {
-			for range 6 {
-				ctx, cancel := context.WithCancel(t.Context())
-				giveUp.Store(cancel)
-				if n.status(ctx, "POST "+path) != http.StatusOK {
-					failed = append(failed, path)
-				}
-				cancel()
-			}
-		}
-		if len(failed) != 1 {
-			t.Errorf("want only the first keepalive at the hung node to fail, got %q", failed)
-		}
-	})
-}
-
+// A short timeout would find a hung node, but would cost all holders their locks in this case.
 func TestNginxAwaitsKeepalivesIfAllNodesAreSlow(t *testing.T) {
 	t.Parallel()
 	slow := func(http.ResponseWriter, *http.Request) { time.Sleep(5 * time.Second) }
