@@ -272,7 +272,7 @@ func failOn(n *fakeNetwork, last int64, status int, body string) *atomic.Int64 {
 }
 
 func TestHolderLeavesABrokenGateway(t *testing.T) {
-	for _, status := range []int{http.StatusBadGateway, http.StatusServiceUnavailable} {
+	for _, status := range []int{500, 502, 503, 504} {
 		t.Run(fmt.Sprint(status), func(t *testing.T) {
 			inNetwork(t, oneNode, func(t *testing.T, c *Client, n *fakeNetwork) {
 				l := take(t, c, "a/x")

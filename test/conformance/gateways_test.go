@@ -13,13 +13,15 @@ import (
 	"lockd/test/internal/adapter"
 )
 
-// breakGateway responds with 503 on the connections that are open by now, and serves new ones. So does a TCP balancer
+// breakGateway responds with errors on the connections that are open by now, and serves new ones. So does a TCP balancer
 // before several gateways, of which one has broken.
 func breakGateway(s *scene, _ *adapter.Process) (end func()) {
 	broken := s.proxy.connections.Load()
+	statuses := []int{502, 504, 503, 500}
+	var failures atomic.Int64
 	s.proxy.inject(func(r request, forward handler) (response, error) {
 		if r.connection() <= broken {
-			return refuseRenewal(r, forward)
+			return errorPage(statuses[int(failures.Add(1))%len(statuses)]), nil
 		}
 		return forward(r)
 	})

@@ -319,10 +319,10 @@ function parseResponse(node, status, text) {
 /**
  * @param {Node} node
  * @param {{status: number, text: string}} response
- * @returns {boolean} whether it is a 502 or 503 from no node
+ * @returns {boolean} whether it is a 5xx from no node
  */
 function isGatewayError(node, { status, text }) {
-  return [502, 503].includes(status) && !parseResponse(node, status, text).code;
+  return status >= 500 && !parseResponse(node, status, text).code;
 }
 
 /**

@@ -40,7 +40,7 @@ class _Connection:
         self.has_responded = False  # otherwise its silence says nothing about the other connections
         self.is_excused = False  # its overdue response says nothing about the others, because the cluster is slow
         self.has_failed = False  # its last response was a 5xx
-        self.gateway_errors: int = 0  # 502 and 503 from no node, in a row, since the last new connection to the node
+        self.gateway_errors: int = 0  # 5xx from no node, in a row, since the last new connection to the node
         self.replaces = []  # at most one idle connection, which is closed once this one has proved to work
         self.received = None  # what has arrived of a response, while that is incomplete
         self.sock = socket.socket(node.family or (socket.AF_INET6 if ":" in node.address.host else socket.AF_INET))

@@ -27,7 +27,7 @@ final class Connection {
     final SSLContext tls;
     /** The time of its last response, if that was a grant. */
     long grantedAt = -Clock.NEVER;
-    /** Whether its last response was a 502 or 503 from no node. */
+    /** Whether its last response was a 5xx from no node. */
     boolean hasGatewayError;
 
     private final Address address;

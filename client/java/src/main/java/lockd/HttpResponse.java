@@ -1,7 +1,6 @@
 package lockd;
 
-import static java.net.HttpURLConnection.HTTP_BAD_GATEWAY;
-import static java.net.HttpURLConnection.HTTP_UNAVAILABLE;
+import static java.net.HttpURLConnection.HTTP_INTERNAL_ERROR;
 
 import java.util.Locale;
 import java.util.Map;
@@ -18,9 +17,9 @@ record HttpResponse(int status, Map<String, String> headers, String body, boolea
         return headers.get(name.toLowerCase(Locale.ROOT));
     }
 
-    /** Returns whether it has a status by which a gateway says that it reaches no node. Nodes send 503 too. */
+    /** Returns whether it has a status by which a gateway says that it reaches no node. Nodes send these too. */
     boolean isGatewayStatus() {
-        return status == HTTP_BAD_GATEWAY || status == HTTP_UNAVAILABLE;
+        return status >= HTTP_INTERNAL_ERROR;
     }
 
     /** The default would show the secret of a lease. */
