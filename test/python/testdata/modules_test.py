@@ -1,4 +1,4 @@
-"""Checks that the imports of the modules in src/lockd say what each one uses."""
+"""Checks that the imports of the modules in client/python/src/lockd say what each one uses."""
 
 import ast
 import builtins

@@ -30,7 +30,7 @@ func startAsyncioNode(t *testing.T) *testNode {
 func TestAsyncio(t *testing.T) {
 	t.Parallel()
 	n := startAsyncioNode(t)
-	source := manual.Read(t, "client/python/testdata/asyncio_test.py")
+	source := manual.Read(t, "test/python/testdata/asyncio_test.py")
 	classes := regexp.MustCompile(`(?m)^class (\w+)\(Case\):`).FindAllStringSubmatch(source, -1)
 	if len(classes) == 0 {
 		t.Fatal("found no tests")

@@ -12,7 +12,7 @@ import (
 func TestModules(t *testing.T) {
 	t.Parallel()
 	cmd := exec.CommandContext(t.Context(), "python3", "-B", "-S", "testdata/modules_test.py")
-	cmd.Env = append(os.Environ(), "PYTHONPATH=src")
+	cmd.Env = append(os.Environ(), "PYTHONPATH=../../client/python/src")
 	if output, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, output)
 	}

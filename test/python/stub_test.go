@@ -13,7 +13,7 @@ import (
 // The stub has every public name of the module, with the same parameters, and no name that the module lacks.
 func TestStubMatchesModule(t *testing.T) {
 	t.Parallel()
-	source, err := filepath.Abs(".")
+	source, err := filepath.Abs("../../client/python")
 	if err != nil {
 		t.Fatal(err)
 	}
