@@ -13,15 +13,16 @@ export GOFLAGS CGO_ENABLED=0 GOTOOLCHAIN=auto
 logs=$(mktemp -d) || exit 1
 trap 'rm -rf "$logs"' EXIT
 
-# check_steps exits unless each argument names one of the steps in $all_steps.
+# check_steps exits unless each argument names one of the steps in $all_steps. If the script takes a word in place of
+# steps, $other_usage has it.
 check_steps() {
-  local name
+  local name usage="$0 [step...]${other_usage:+, or $0 $other_usage}"
   for name in "$@"; do
     if [[ $name = -h || $name = --help ]]; then
-      printf 'usage: %s [step...]\nThe steps are: %s\n' "$0" "${all_steps[*]:?}"
+      printf 'usage: %s\nThe steps are: %s\n' "$usage" "${all_steps[*]:?}"
       exit 0
     elif [[ " ${all_steps[*]:?} " != *" $name "* ]]; then
-      printf 'usage: %s [step...]\nThere is no step "%s". The steps are: %s\n' "$0" "$name" "${all_steps[*]}" >&2
+      printf 'usage: %s\nThere is no step "%s". The steps are: %s\n' "$usage" "$name" "${all_steps[*]}" >&2
       exit 2
     fi
   done

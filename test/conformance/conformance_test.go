@@ -67,6 +67,9 @@ func TestConformance(t *testing.T) {
 	defer crowd.Done() // once all have been started
 	start := func(name string, sc scenario, test func(*testing.T)) {
 		isInCrowd := !sc.needsCalm && !sc.isLong
+		if testing.Short() && !isInCrowd {
+			return
+		}
 		if isInCrowd {
 			crowd.Add(1)
 		}
@@ -88,7 +91,7 @@ func TestConformance(t *testing.T) {
 			}
 		}
 	}
-	if goClient, ok := clients[string(adapter.Go)]; ok {
+	if goClient, ok := clients[string(adapter.Go)]; ok && !testing.Short() {
 		for _, sc := range scenarios {
 			if !sc.appliesTo(adapter.Go) || sc.needsCalm {
 				continue

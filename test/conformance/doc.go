@@ -8,6 +8,8 @@
 // require that a scenario fails. Java has no fallbacks for older nodes, so it leaves out the scenarios marked
 // isForOlderNodes.
 //
+// With -short, each client runs once, without the scenarios marked isLong or needsCalm. The wrong clients do not run.
+//
 // The scenarios named job-* hold each library's call for a scheduled job, and lockd run, to the same rules. Those with
 // older-node in their name test the fallback for nodes that send no verdict. job-forgotten-key needs an outage of 95 s,
 // so -skip Conformance//job-forgotten-key shortens a run.

@@ -32,6 +32,9 @@ func (r *repository) checkCommand(command string) error {
 }
 
 func checkSteps(script string, steps []string) error {
+	if slices.Equal(steps, []string{"quick"}) {
+		return requireText(script, "\nother_usage=quick\n")
+	}
 	for _, step := range steps {
 		if err := requireText(script, "\nstep_"+step+"()"); err != nil {
 			return err
