@@ -114,3 +114,21 @@ func TestCombineSurvivorsWithoutAGroup(t *testing.T) {
 		t.Errorf("%+v, %v", got, err)
 	}
 }
+
+// The surviving log of a group ends before a move, so it still has a lock that the range's next group has released.
+func TestCombineSurvivorsDeletesAnOutdatedRange(t *testing.T) {
+	const beforeMove = "own all\nacquire far/x a oneshot ns=far\nacquire jobs/y b oneshot\n"
+	outdated, latest := newScript(t), newScript(t)
+	outdated.commands(beforeMove)
+	latest.commands(beforeMove + "freeze 1 far\nexport 1\ngroup b\nimport 1 far\nactivate 1 far\nrelease far/x a")
+	got, err := CombineSurvivors([]*State{outdated.state, latest.state}, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if holders := got.State.Lock("far", "x").Holders; len(holders) != 0 {
+		t.Errorf("the released lock has the holders %v", holders)
+	}
+	if holders := got.State.Lock("jobs", "y").Holders; len(holders) != 1 {
+		t.Errorf("the lock outside the range has the holders %v, want one", holders)
+	}
+}

@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"strings"
 	"testing"
 
 	"lockd/lease/leasepb"
@@ -53,5 +54,21 @@ func TestR27ReleasedLocksDoNotFillTheGroup(t *testing.T) {
 	end := &leasepb.Command{Request: &leasepb.Attempt{Boot: 1, Id: 1, SendCount: 1}, Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: id[:]}}}
 	if r := s.Apply(4, 1, end).Result; len(r.Released) != 1 || s.Stats().Bytes != 0 {
 		t.Errorf("%v, and %d bytes are left", r, s.Stats().Bytes)
+	}
+}
+
+// To finish a key again would replace the result that its retries get, so the replica stops instead.
+func TestOnlyAPendingKeyCanBeFinished(t *testing.T) {
+	s := newScript(t)
+	s.commands("create a key=done")
+	for _, key := range []string{"done", "unknown"} {
+		t.Run(key, func(t *testing.T) {
+			defer func() {
+				if problem, _ := recover().(string); !strings.Contains(problem, "inconsistent state") {
+					t.Errorf("got the panic %q, want one that reports an inconsistent state", problem)
+				}
+			}()
+			s.state.finishKey(keyRef{homeHash: HashNamespace("jobs"), hash: hashText(key)}, nil, false)
+		})
 	}
 }

@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -207,5 +208,26 @@ func TestOldRulesEndWithTheirFormat(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// A queued Prepare also waits for an intent on a lock that its lease already holds. The first format finds such a
+// Prepare through the holders of that lock, so it must look past a holder that waits for nothing.
+func TestResolvedIntentWakesThePrepareOfALaterHolder(t *testing.T) {
+	for _, format := range []uint64{uint64(oldQueueScan), Format} {
+		s := formatScript{newScript(t), format}
+		s.do("own far", "acquire far/y c oneshot ns=far")
+		for _, name := range []string{"a", "b"} {
+			token := s.result("prepare 1 far/x:shared " + name).Grants[0].Token
+			s.do(fmt.Sprintf("finish commit 1 far %s locks=far/x:%d decision=1", name, token))
+		}
+		s.do("prepare 2 far/x:shared,far/y b wait=9s attempt=1/1", "prepare 3 far/x:shared a", "release far/y c")
+		if s.state.Stats().Waiters != 1 {
+			t.Fatalf("format %d: the Prepare does not wait for the intent", format)
+		}
+		s.do("finish abort 3 far a")
+		if x := intentOf(s.state, "far", "y"); x == nil || x.lease != s.leases["b"] {
+			t.Errorf("format %d: the Prepare has not reserved the free lock", format)
+		}
 	}
 }
