@@ -16,7 +16,7 @@
 // command's -overlay flag compiles the mutants. A test must pass without the mutant and fail twice
 // with it, so that an overloaded machine kills no mutants.
 //
-// The exit status is not zero if fewer than 85 % of the machine mutants or not all deliberate
+// The exit status is not zero if fewer than 70 % of the machine mutants or not all deliberate
 // mutants are killed, or if a deliberate mutant no longer applies to the source.
 package main
 
@@ -43,6 +43,10 @@ func main() {
 		os.Exit(1)
 	}
 }
+
+// machinePercent is the share of machine mutants that must be killed. The tests kill about 85 %, but the soak's sample
+// of 50 falls below that for almost half of all seeds. So it can only show a collapse: one seed in 600 is below 70 %.
+const machinePercent = 70
 
 const usageText = "usage: mutation machine|deliberate [flags]"
 
@@ -74,7 +78,7 @@ func runCommandLine(ctx context.Context, args []string) error {
 	switch args[0] {
 	case "machine":
 		mutants, err = machineMutantsOfPackages(".", strings.Split(*in, ","))
-		run.wantedCount, run.wantedPercent = cmp.Or(*n, 200), 85
+		run.wantedCount, run.wantedPercent = cmp.Or(*n, 200), machinePercent
 	case "deliberate":
 		mutants, err = deliberateMutants(".")
 		run.wantedCount, run.wantedPercent = cmp.Or(*n, len(mutants)), 100

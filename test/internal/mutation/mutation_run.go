@@ -58,13 +58,22 @@ func (d *mutationRun) runMutants(ctx context.Context, mutants []*mutant) (err er
 		return err
 	}
 	counts, err := d.tryMutants(ctx, mutants)
+	summary, tooFew := summarize(counts, d.wantedPercent)
+	fmt.Printf("\n%s\n", summary)
+	return errors.Join(err, tooFew)
+}
+
+// summarize returns the last line of the report, and an error if too few mutants were killed. Explained survivors do
+// not count, because no test can kill them.
+func summarize(counts map[mutantOutcome]int, wantedPercent int) (string, error) {
 	killed, killable := counts[outcomeKilled], counts[outcomeKilled]+counts[outcomeSurvived]
-	fmt.Printf("\n%d of %d killed; %d more survived, explained; %d did not compile\n", killed, killable, counts[outcomeExplained], counts[outcomeDoesNotCompile])
-	if killable == 0 || 100*killed < d.wantedPercent*killable {
-		tooFew := fmt.Errorf("%d of %d mutants were killed, want %d %%", killed, killable, d.wantedPercent)
-		return errors.Join(err, tooFew)
+	percent := 100 * killed / max(killable, 1) // rounded down, so that one survivor is never 100 %
+	summary := fmt.Sprintf("%d of %d killed (%d %%); %d more survived, explained; %d did not compile",
+		killed, killable, percent, counts[outcomeExplained], counts[outcomeDoesNotCompile])
+	if killable == 0 || percent < wantedPercent {
+		return summary, fmt.Errorf("%d of %d mutants were killed, want %d %%", killed, killable, wantedPercent)
 	}
-	return err
+	return summary, nil
 }
 
 // tryMutants tries the first wantedCount mutants that compile, one on each core, and counts the outcomes. An error

@@ -244,3 +244,24 @@ func TestFirstFailureIsFound(t *testing.T) {
 		}
 	}
 }
+
+func TestSummaryHasTheRate(t *testing.T) {
+	for _, tc := range []struct {
+		killed, survived, wantedPercent int
+		want                            string
+		isEnough                        bool
+	}{
+		{35, 15, machinePercent, "35 of 50 killed (70 %)", true},
+		{34, 16, machinePercent, "34 of 50 killed (68 %)", false},
+		{0, 0, machinePercent, "0 of 0 killed (0 %)", false},
+		{546, 0, 100, "546 of 546 killed (100 %)", true},
+		{545, 1, 100, "545 of 546 killed (99 %)", false},
+	} {
+		counts := map[mutantOutcome]int{outcomeKilled: tc.killed, outcomeSurvived: tc.survived, outcomeExplained: 3}
+		got, err := summarize(counts, tc.wantedPercent)
+		want := tc.want + "; 3 more survived, explained; 0 did not compile"
+		if got != want || (err == nil) != tc.isEnough {
+			t.Errorf("got %q and error %v, want %q and enough kills: %v", got, err, want, tc.isEnough)
+		}
+	}
+}
