@@ -11,38 +11,15 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"testing"
 	"time"
 
 	"lockd/client"
 	"lockd/internal/testing/offer"
-	"lockd/internal/testing/proc"
 	"lockd/test/internal/adapter"
 )
-
-// releasedGo is the Go client of v0.8.0. It shows what the nodes achieve alone, so its figures are only logged.
-const releasedGo adapter.Client = "go-0.8.0"
-
-const releasedCommit = "950f2cb9"
-
-// adapterCommand returns the command line of a library's adapter.
-func adapterCommand(t *testing.T, library adapter.Client) []string {
-	if library != releasedGo {
-		return library.CommandLine(t)
-	}
-	path := filepath.Join(t.TempDir(), "goadapter")
-	build := exec.Command("go", "run", "-C", proc.CommitSource(t, releasedCommit), "-exec", "cp",
-		"./test/internal/adapter/goadapter", path)
-	if output, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build the adapter of %s: %v: %s", library, err, output)
-	}
-	return []string{path, "client"}
-}
 
 func (c *cluster) startAdapter(command []string, owner string, ttl time.Duration) *adapter.Process {
 	return adapter.Start(c.t, adapter.Options{

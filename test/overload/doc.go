@@ -20,5 +20,5 @@
 // A cluster has recovered when for 6 s no pair fails, and 80 to 130 % of the offered rate complete. More is a backlog.
 //
 // The first four rows also run with each other library, through its adapter and with at most 1,000 open calls
-// (-overload.calls). They run with the Go client of v0.8.0 too, whose figures are only logged.
+// (-overload.calls).
 package overload

@@ -24,7 +24,7 @@ import (
 var (
 	cores        = flag.Float64("overload.cores", 0.1, "`share` of a core for each node")
 	onlyRows     = flag.String("overload.rows", "", "`list` of rows, such as pause,busy; default: all")
-	onlyClients  = flag.String("overload.clients", "", "`list` of clients, such as go,java,go-0.8.0; default: all")
+	onlyClients  = flag.String("overload.clients", "", "`list` of clients, such as go,java; default: all")
 	libraryCalls = flag.Int("overload.calls", 1000, "largest `number` of open calls of a library other than Go's")
 )
 
@@ -61,15 +61,15 @@ var rows = []row{
 }
 
 func TestOverload(t *testing.T) {
-	libraries := append(slices.Clone(adapter.Libraries), releasedGo)
 	selectedRows := choose(t, *onlyRows, rows, func(r row) string { return r.name })
-	for _, library := range choose(t, *onlyClients, libraries, func(c adapter.Client) string { return string(c) }) {
+	libraries := choose(t, *onlyClients, adapter.Libraries, func(c adapter.Client) string { return string(c) })
+	for _, library := range libraries {
 		for _, r := range selectedRows {
 			if r.isGoOnly && library != adapter.Go {
 				continue
 			}
 			t.Run(string(library)+"/"+r.name, func(t *testing.T) {
-				r.run(newScene(t, library, adapterCommand(t, library), r.fleet))
+				r.run(newScene(t, library, r.fleet))
 			})
 		}
 	}

@@ -22,7 +22,6 @@ const (
 // scene is a cluster with limited CPU time, holders that only renew their locks, and a load.
 type scene struct {
 	*cluster
-	library  adapter.Client
 	holders  []*adapter.Call
 	load     *offer.Generator
 	script   *script // nil unless the load comes from it
@@ -44,10 +43,11 @@ func (f fleet) within(calls int) fleet {
 }
 
 // newScene connects all clients while the nodes have no limit. It then sets the limit, and measures the capacity.
-func newScene(t *testing.T, library adapter.Client, command []string, f fleet) *scene {
-	s := &scene{cluster: startCluster(t), library: library}
+func newScene(t *testing.T, library adapter.Client, f fleet) *scene {
+	command := library.CommandLine(t)
+	s := &scene{cluster: startCluster(t)}
 	cgroup.Prefer(t, os.Getpid()) // the adapters inherit it
-	if library != adapter.Go && library != releasedGo {
+	if library != adapter.Go {
 		f = f.within(*libraryCalls)
 	}
 	if library == adapter.Java {
@@ -111,17 +111,12 @@ func (s *scene) finish() (lost int) {
 	return lost
 }
 
-// require fails the case if a requirement is not met, except with a released client.
+// require fails the case if a requirement is not met.
 func (s *scene) require(isMet bool, requirement string) {
 	s.t.Helper()
-	if isMet {
-		return
+	if !isMet {
+		s.t.Errorf("not met: %s", requirement)
 	}
-	if s.library == releasedGo {
-		s.t.Logf("not met, and not required of this client: %s", requirement)
-		return
-	}
-	s.t.Errorf("not met: %s", requirement)
 }
 
 // step is the period over which a rate is taken. In a shorter one, batches would complete in too few waves.
