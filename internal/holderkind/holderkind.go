@@ -72,18 +72,18 @@ func Of(h Holder, job Job) Kind {
 }
 
 func isFreeze(h Holder, job Job) bool {
-	if h.IsLong || h.TTL > day {
+	isMarkedUnattended := h.mark == unattended || h.mark == unattendedDay
+	mayBePause := isMarkedUnattended && !h.hasOverdueAfter // a pause and a script's lockd acquire look alike
+	switch {
+	case h.IsLong || h.TTL > day:
 		return true
-	}
-	if h.mark == process {
+	case h.mark == process:
 		return false
-	}
-	if h.hasOverdueAfter || h.mark != unattended && h.mark != unattendedDay {
+	case !mayBePause:
 		return h.TTL == day && !job.MayAskForADay
-	}
-	// Scripts use lockd acquire too, and the other hosts of a job that works must not report them.
-	if h.TTL == 0 {
+	case h.TTL == 0: // only the home group knows the TTL, so the mark stands for it
 		return h.mark == unattendedDay || job.IsMonitored
 	}
-	return h.TTL == day || h.TTL > MaxScriptTTL && job.IsMonitored
+	// Scripts use lockd acquire too, and the other hosts of a job that works must not report them.
+	return h.TTL == day || (h.TTL > MaxScriptTTL && job.IsMonitored)
 }
