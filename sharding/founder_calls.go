@@ -54,16 +54,14 @@ func (c *memberCalls) listenTime(cfg *Config) time.Duration {
 	return timeouts.ScaleTimeout(foundersListenTime)
 }
 
-// patienceWith returns the time in which this node must query a caller or leave, or 0 if it may stay.
+// isUrgent reports whether this node must leave unless it can query a caller in time. Only founders that await each
+// other have a time of listening.
 //
 // The founders' leader may get no call itself, and creates a cluster if this node stays for the time of listening. It
 // cannot do that if the caller is one of the nodes that it awaits. A late founder may then be slow to reach its peers.
-func (c *memberCalls) patienceWith(caller routing.Member, cfg *Config) time.Duration {
+func isUrgent(caller routing.Member, cfg *Config) bool {
 	isCaller := func(m routing.Member) bool { return m.Name == caller.Name && m.PeerAddr == caller.PeerAddr }
-	if slices.ContainsFunc(cfg.Cluster.InitialMembers, isCaller) {
-		return 0
-	}
-	return c.listenTime(cfg) / 4 // a call can take half of that time to arrive
+	return cfg.Cluster.AwaitAllMembers && !slices.ContainsFunc(cfg.Cluster.InitialMembers, isCaller)
 }
 
 // note does not block. Callers retry, so a call that is dropped comes again.
@@ -85,7 +83,7 @@ func (c *memberCalls) mayCreateCluster() bool {
 }
 
 // giveWayToCallers ends the node if a caller's cluster does not expect it as a founder that is merely late.
-// It also does so if it cannot query the caller in time: see patienceWith.
+// It also does so if it cannot query the caller in time: see isUrgent.
 func (n *Node) giveWayToCallers(ctx context.Context, calls *memberCalls) {
 	var slowQuery sync.WaitGroup
 	defer slowQuery.Wait()
@@ -93,8 +91,8 @@ func (n *Node) giveWayToCallers(ctx context.Context, calls *memberCalls) {
 	defer stop()
 	log := n.cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 1, Period: awaitedReminder})
 	var leaving sync.Once
-	check := func(caller routing.Member, patience time.Duration) {
-		if n.mustGiveWay(ctx, caller, patience, &log) {
+	check := func(caller routing.Member) {
+		if n.mustGiveWay(ctx, caller, calls, &log) {
 			leaving.Do(func() { n.cfg.Fatal(&RunningClusterError{Caller: caller}) })
 			stop()
 		}
@@ -104,12 +102,12 @@ func (n *Node) giveWayToCallers(ctx context.Context, calls *memberCalls) {
 	for calls != nil && n.IsFounding() {
 		select {
 		case caller := <-calls.callers:
-			if patience := calls.patienceWith(caller, &n.cfg); patience > 0 {
-				check(caller, patience)
+			if isUrgent(caller, &n.cfg) {
+				check(caller)
 			} else if isSlowQueryOpen.CompareAndSwap(false, true) {
 				slowQuery.Go(func() {
 					defer isSlowQueryOpen.Store(false)
-					check(caller, 0)
+					check(caller)
 				})
 			}
 		case <-ctx.Done():
@@ -119,8 +117,8 @@ func (n *Node) giveWayToCallers(ctx context.Context, calls *memberCalls) {
 }
 
 // mustGiveWay queries a caller, and reports whether this node has to leave.
-func (n *Node) mustGiveWay(ctx context.Context, caller routing.Member, patience time.Duration, log *zerolog.Logger) bool {
-	standing, err := n.queryCaller(ctx, caller, patience)
+func (n *Node) mustGiveWay(ctx context.Context, caller routing.Member, calls *memberCalls, log *zerolog.Logger) bool {
+	standing, err := n.queryCaller(ctx, caller, calls)
 	// A founder registers its store only after it has a topology. Without one, the name is taken by another store.
 	if !n.IsFounding() || ctx.Err() != nil {
 		return false
@@ -128,15 +126,16 @@ func (n *Node) mustGiveWay(ctx context.Context, caller routing.Member, patience 
 	if err != nil {
 		log.Warn().Err(err).Str("peer", caller.Name).Str("addr", caller.PeerAddr).
 			Msg("a member of a cluster calls this node, which therefore creates none, but cannot query that member")
-		return patience > 0
+		return isUrgent(caller, &n.cfg)
 	}
 	return standing == founding.Taken || standing == founding.Vacant
 }
 
-// queryCaller returns what a caller's cluster knows about this node. A limit of 0 means that of any inquiry.
-func (n *Node) queryCaller(ctx context.Context, caller routing.Member, limit time.Duration) (founding.Standing, error) {
-	if limit > 0 {
-		limited, cancel := context.WithTimeout(ctx, limit)
+// queryCaller returns what a caller's cluster knows about this node.
+func (n *Node) queryCaller(ctx context.Context, caller routing.Member, calls *memberCalls) (founding.Standing, error) {
+	if isUrgent(caller, &n.cfg) {
+		// The call may have taken half of the time of listening to arrive.
+		limited, cancel := context.WithTimeout(ctx, calls.listenTime(&n.cfg)/4)
 		defer cancel()
 		ctx = limited
 	}
