@@ -11,22 +11,30 @@ import (
 
 // This file decides who votes in a group. The placement knows only where the replicas should be.
 
-// chooseVoters returns the nodes that should vote. ChooseVoters does not distinguish between voters that are drained,
-// dead or about to be removed, and keeps the first. So those that can lead the group must come first.
+// The fitness of a node to lead a group, the best first.
+const (
+	canLead = iota
+	mayNotLead
+	lagsBehind
+)
+
+// chooseVoters returns the nodes that should vote. ring.ChooseVoters keeps the first of the voters that are drained,
+// dead or about to be removed. So those that can lead the group must come first.
 func (j *replicaJob) chooseVoters(m *shardpb.Members) []uint64 {
-	rank := func(h ring.Host) int {
+	fitness := func(h ring.Host) int {
+		keepsReplicas := h.State == ring.HostUp || h.State == ring.HostDown
 		switch {
-		case h.State < ring.HostDraining:
-			return 0
+		case keepsReplicas:
+			return canLead
 		case !slices.Contains(m.CaughtUp, h.Node):
-			return 2
+			return lagsBehind
 		case !IsLeaderEligible(j.system.findNode(h.Node)):
-			return 1
+			return mayNotLead
 		}
-		return 0
+		return canLead
 	}
 	hosts := slices.Clone(j.want)
-	slices.SortStableFunc(hosts, func(a, b ring.Host) int { return cmp.Compare(rank(a), rank(b)) })
+	slices.SortStableFunc(hosts, func(a, b ring.Host) int { return cmp.Compare(fitness(a), fitness(b)) })
 	return j.votersAmong(hosts, j.group, m.Voters)
 }
 
