@@ -135,8 +135,8 @@ long_race_packages='bench/load|cmd/lockd' long_race_test='^TestCertificatesAreRe
 
 # race_tests runs "go test -race" with the given flags on the packages from its input.
 #
-# The race detector of Go 1.26 can crash in tests with synctest (https://go.dev/issue/78156). If that is all that went
-# wrong in a package, the package is tested once more.
+# The race detector can crash in tests with synctest (https://go.dev/issue/78156, reported for Go 1.26 and not known to
+# be fixed in 1.27). If that is all that went wrong in a package, the package is tested once more.
 race_tests() {
   local packages crashed output=$logs/race.output
   # The detector needs cgo, but the programs that the tests build do not.
