@@ -14,7 +14,7 @@ import (
 // else the first that becomes free. Lock.Name says which, and Lock.Resources has its name without the namespace.
 //
 // Clients may name different lists, and a name that is repeated counts once. The result must be the only Want of its
-// call, with no field changed. The cluster needs data format 7.
+// call, with no field changed.
 func AnyOf(names ...string) Want { return Want{anyOf: newResourceList(names)} }
 
 // Name returns the name of the lock as "namespace/lock". After AnyOf, it is the one that was granted. Of several

@@ -122,7 +122,7 @@ type HomeLeaseService interface {
 }
 
 // LockKeepaliveService checks the locks of a keepalive with the precedence of a renewal (R35). Its methods may leave
-// checks open, for example at a leader of an earlier release. Each such check then needs a ReadLock, as do all with a
+// checks open, for example while the node has no topology. Each such check then needs a ReadLock, as do all with a
 // Service that does not implement the interface.
 type LockKeepaliveService interface {
 	// KeepaliveLocks is Keepalive for one lease. With the renewal, it decides the checks of the lease's home group.

@@ -156,8 +156,8 @@ type Outcome struct {
 	Result *leasepb.Result
 	// Events are in order of Index.
 	Events []Event
-	// Timers must be started and stopped by the leader, in this order. From format 7 on, it need not start those of
-	// keys and lanes, because AgeRecords ends them (R37).
+	// Timers must be started and stopped by the leader, in this order. It need not start those of keys and lanes,
+	// because AgeRecords ends them (R37), except under oldRecordTimers.
 	Timers []TimerChange
 	// AttemptResults are the results of attempts that waited before this entry.
 	AttemptResults []AttemptResult
@@ -331,7 +331,7 @@ type Stats struct {
 	LockDelays      int   // that run now
 	IdempotencyKeys int   // remembered or pending, with those of numbered requests
 	Bytes           int64 // memory of the records, which the quota of a group limits
-	KeyBytes        int64 // memory of the keys, which Bytes includes only before format 6
+	KeyBytes        int64 // memory of the keys, which Bytes does not include
 	// Transactions are those of leases with their home here, EndedLeases are not yet
 	// acknowledged by all groups, and Intents are locks reserved here.
 	Transactions, EndedLeases, Intents int

@@ -11,7 +11,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// newLogger returns the process's logger, which never blocks on out, and its logWriter,
+// newLogger returns the process's logger, which never blocks on out, and its cli.LogWriter,
 // which the caller must close. dropped is called for each dropped line.
 func newLogger(c Config, out io.Writer, dropped func()) (zerolog.Logger, *cli.LogWriter) {
 	sink := printable.Writer(out)

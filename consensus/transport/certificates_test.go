@@ -97,7 +97,7 @@ func (l *logBuffer) String() string {
 	return l.text.String()
 }
 
-// New files must be used within certificateCheckInterval. Files that do not fit together
+// New files must be used from the next periodic check on. Files that do not fit together
 // must not replace those in use.
 func TestChangedCertificateFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -126,7 +126,7 @@ func End(cluster Cluster, request *Request) (*Report, error) {
 	return report, nil
 }
 
-// wasHeardWithin allows for the rounding of both times. It ignores a silence of 0, which a leader of an earlier release
+// wasHeardWithin allows for the rounding of both times. It ignores a silence of 0, which a leader before v0.4.0
 // reports for as long as a minimum hold lasts if it has never heard from the holder.
 func wasHeardWithin(l *api.Lease, d time.Duration) bool {
 	return l.HeardMillis != nil && *l.HeardMillis > 0 && *l.HeardMillis < d.Milliseconds()-1

@@ -72,7 +72,7 @@ const (
 	register
 	// sendRegistered sends the acquire to the group of its locks again, with the registration.
 	sendRegistered
-	// sendHome sends the acquire to the home of the lease, which has its key or its transaction from before format 6.
+	// sendHome sends the acquire to the home of the lease, which alone can decide it, as when it stores the key.
 	sendHome
 	// confirmLease reads the lease at its home.
 	confirmLease
