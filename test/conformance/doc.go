@@ -1,8 +1,9 @@
 // Package conformance has the rules for a correct client as scenarios, and runs them against every client.
 //
 // A client is driven through its adapter (package adapter), and reaches real nodes through a proxy that injects
-// faults. Scenarios check what the client tells its user, and what a rival for the same lock gets. They do not check
-// which requests the client sends. docs/design/testing.md describes the suite, which needs the build tag conformance.
+// faults. Scenarios check what the client tells its user, and what a rival for the same lock gets. They look at
+// requests only where the rule is about them, as background-renewal does for a header. docs/design/testing.md describes
+// the suite, which needs the build tag conformance.
 //
 // scenarios_test.go lists the scenarios. The subtests under wrong give the Go client a flaw, such as ignoring lost, and
 // require that a scenario fails. Java has no fallbacks for older nodes, so it leaves out the scenarios marked
