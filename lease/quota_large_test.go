@@ -47,7 +47,7 @@ func TestR8FullTable(t *testing.T) {
 	for n := range maxRememberedKeys - 1 {
 		var hash KeyHash
 		binary.BigEndian.PutUint64(hash[:], uint64(n))
-		s.keyRecords.Load(&keyRecord{hash: hash, state: keyDone, replayRule: replayAlways, index: 1})
+		s.keyRecords.Load(&keyRecord{homeHash: HashNamespace("jobs"), hash: hash, state: keyDone, replayRule: replayAlways, index: 1})
 	}
 	keyed := func(name string) *leasepb.Result {
 		hash := hashText(name)
