@@ -29,3 +29,17 @@ func TestStopReachesTheWorkerOfAScriptOnce(t *testing.T) {
 			kill $!; read x <finish; kill $(pgrep -P $!) $workers; echo >started` + end, "cleaned 143", ""},
 	})
 }
+
+// Both runs have a reason to stop the worker, as when their host is cut off. The later one must send no second SIGTERM.
+func TestNestedRunsStopTheirWorkerOnce(t *testing.T) {
+	t.Parallel()
+	const start = `echo 'sleep 600 & trap "trap - TERM; echo >finish; sleep 4; echo cleaned; exit" TERM
+		echo >started; wait' >worker
+		lockd run --ttl 1h --grace 20m $a -- sh -c '
+			lockd run --ttl 1h --grace 20m --max-time 3s $b -- sh worker; echo next step' &
+		read x <started; `
+	runScripts(t, map[string]scriptCase{
+		"the outer run first": {start + `kill $!; read x <finish; wait $!; echo $?`, "cleaned 143", "time limit"},
+		"the inner run first": {start + `read x <finish; kill $!; wait $!; echo $?`, "cleaned 143", "time limit"},
+	})
+}

@@ -29,6 +29,7 @@ type descendants struct {
 	ownSupervisor *permission   // of the first process if this one is its watchdog, else nil
 	killingSince  time.Duration // the first killOnce, on permissionClock, or 0
 	stopOrder     stopOrder
+	isStopClaimed *atomic.Bool // in a supervisor, this is shared with outer runs
 
 	mu       sync.Mutex
 	reported map[int]bool // processes that report has got a message about
@@ -75,7 +76,7 @@ func startDescendants(
 	}
 	d := &descendants{
 		ended: make(chan syscall.WaitStatus, 1), allGone: make(chan struct{}), report: report, reported: make(map[int]bool),
-		first: cmd.Process.Pid, hints: hints, children: children,
+		first: cmd.Process.Pid, hints: hints, children: children, isStopClaimed: new(atomic.Bool),
 	}
 	if !isSubreaper {
 		d.lineage = newLineage(syscall.Getpid(), hints.job, earlier)
@@ -206,12 +207,17 @@ func (d *descendants) listChildrenLocked() []process {
 func hasMembers(group int) bool { return !errors.Is(syscall.Kill(-group, 0), syscall.ESRCH) }
 
 // askToExit sends SIGTERM to the processes whose turn has come, or on the last call to all that still wait for it. The
-// caller repeats it until it is done.
+// caller repeats it until it is done. If several runs stop a nested command, only the first of them sends SIGTERM.
 func (d *descendants) askToExit(isLastCall bool) (isDone bool) {
 	all, isFirstCall := d.list(), !d.stopOrder.hasBegun
+	if isFirstCall && d.isStopClaimed.Swap(true) {
+		return true
+	}
 	due := d.stopOrder.next(all, kindOf, isLastCall)
-	for _, p := range due {
-		takeOverNestedStop(p.id) // before its watchdog has a signal to forward
+	for i := 0; i < len(due); i++ { // parents come first, so only later processes are dropped
+		if takeOverNestedStop(due[i].id) { // before its watchdog has a signal to forward
+			due = d.stopOrder.drop(due, descendantsOf(all, isChildOf(due[i].id)))
+		}
 	}
 	d.signal(due, syscall.SIGTERM, syscall.SIGCONT) // a stopped process gets the first signal after the second
 	if isFirstCall {

@@ -34,6 +34,7 @@ type sharedMemory struct {
 	state       atomic.Int32     // see revoke
 
 	isStoppedByOuterRun atomic.Bool // see takeOverNestedStop
+	isStopClaimed       atomic.Bool // the supervisor or an outer run has begun to send SIGTERM to the command
 }
 
 // newPermission returns an unlimited permission, and the file with which another process

@@ -103,3 +103,11 @@ func (o *stopOrder) next(all []process, kindOf func(process) parentKind, isLastC
 	}
 	return due
 }
+
+// drop forgets processes that get their SIGTERM from another run, and returns due without them.
+func (o *stopOrder) drop(due, dropped []process) []process {
+	for _, p := range dropped {
+		delete(o.waiting, p.id)
+	}
+	return slices.DeleteFunc(due, func(p process) bool { return slices.Contains(dropped, p) })
+}

@@ -16,10 +16,14 @@ func kindOf(p process) parentKind {
 }
 
 // takeOverNestedStop keeps a process from forwarding SIGTERM, if it is a nested supervisor. Its command would otherwise
-// get the signal twice, and the command's children too early.
-func takeOverNestedStop(process int) {
-	if p, isSupervisor := openNestedPermission(process); isSupervisor {
-		p.isStoppedByOuterRun.Store(true)
-		p.unmap()
+// get the signal twice, and the command's children too early. It reports whether that supervisor was stopping its
+// command already.
+func takeOverNestedStop(process int) (wasStopping bool) {
+	p, isSupervisor := openNestedPermission(process)
+	if !isSupervisor {
+		return false
 	}
+	defer p.unmap()
+	p.isStoppedByOuterRun.Store(true)
+	return p.isStopClaimed.Swap(true)
 }

@@ -11,4 +11,4 @@ func kindOf(p process) parentKind {
 }
 
 // takeOverNestedStop does nothing, because only Linux lets this process reach another supervisor's shared memory.
-func takeOverNestedStop(int) {}
+func takeOverNestedStop(int) (wasStopping bool) { return false }

@@ -175,6 +175,7 @@ func (s *Supervisor) runUntilGone(cmd *exec.Cmd, limits Limits) (status int, out
 	if err != nil {
 		return 0, Outcome{}, err
 	}
+	d.isStopClaimed = &s.permission.isStopClaimed
 	r := newRun(limits, d, readClock())
 	for {
 		if s.mayLeaveDaemons(r) && s.permission.endUnlessLent() {
