@@ -77,7 +77,8 @@ func holderPrograms(t *testing.T, binary, source, prefix string) (programs []hol
 // nodes are upgraded under load, and none of their releases fails. They have deadlines, so this test needs a quiet
 // machine, and does not run beside the others.
 //
-// The lock history is full and evicts throughout. It must keep the runs of jobs, and all replicas must end up equal.
+// The lock history is full and evicts throughout. It must keep the runs of monitored jobs, no job whose lock is closed
+// may run again, and all replicas must end up equal.
 func TestHoldersKeepTheirLocksThroughAnUpgrade(t *testing.T) {
 	c := newCluster(t, 3, append([]string{"--groups", "4"}, snapshotArgs...)...)
 	c.start(previous.binary(t), c.Nodes...)
@@ -85,7 +86,9 @@ func TestHoldersKeepTheirLocksThroughAnUpgrade(t *testing.T) {
 	stopFlood := floodHistory(c)
 	c.awaitEvictions()
 	c.runJobs()
+	finishJobs := repeatClosedJobs(c)
 	upgradeWithHolders(t, c)
+	finishJobs()
 	stopFlood()
 	for _, lock := range jobClients {
 		c.requireMonitored(lock, len(c.Nodes)+2) // before the upgrade, after each node, and in the new format
