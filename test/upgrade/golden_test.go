@@ -108,6 +108,15 @@ var goldenChecksums = map[string]string{
 	"sharding/systemgroup/testdata/formats/12.log":                "bfcdb5287f9263d20840c9de536f81e8",
 	"sharding/systemgroup/testdata/formats/12.snapshot":           "37760a01d73d8e976cfc62a1d8fab0ae",
 	"sharding/systemgroup/testdata/formats/12.tests.json.gz":      "f128e679319c7647f2489a578a6e508d",
+
+	"lease/testdata/formats/13.history.log":                  "49a5d7942d9a2f1b59a859101719edc5",
+	"lease/testdata/formats/13.history.snapshot":             "2cb2f30cb8b5dbe02b52b9c53a58f9a0",
+	"lease/testdata/formats/13.log":                          "913fba96f35bf39c6f3b6afae885c2d8",
+	"lease/testdata/formats/13.snapshot":                     "b3f510d421a3205d74c5ccb84b2585df",
+	"lease/testdata/formats/13.tests.json.gz":                "97bf25cc77cfeac15f114cea3d3fd493",
+	"sharding/systemgroup/testdata/formats/13.log":           "15dec302fd6ad25001172590a09b6b6c",
+	"sharding/systemgroup/testdata/formats/13.snapshot":      "8ed16d2e0ba3d413406aa47961d3f63f",
+	"sharding/systemgroup/testdata/formats/13.tests.json.gz": "25b08eeb305254f6015f7a49284808be",
 }
 
 func TestGoldenFilesAreUnchanged(t *testing.T) {
