@@ -217,6 +217,30 @@ func TestVoterThatLeavesMayLeadTheJointConfiguration(t *testing.T) {
 	}
 }
 
+// Nodes 1 and 4 are a majority of the new voters, but nodes 2 and 3 are one of the old voters. So responses from node 4
+// alone must not make the leader's stale reads look fresh.
+func TestContactOfAJointLeaderNeedsBothMajorities(t *testing.T) {
+	n, _ := jointCases["a voter is replaced"].begin(t)
+	leader := n.nodes[1].r
+	for !leader.isJoint() {
+		if n.deliverSteps(1) == 0 {
+			t.Fatal("the leader never has the joint configuration")
+		}
+	}
+	n.drop = isolate(2, 3)
+	cutAt := n.now
+	for range 3 {
+		n.tick(1)
+		n.deliver()
+	}
+	if !leader.isJoint() || leader.contacts.lastResponseAt[4] <= cutAt {
+		t.Fatal("node 4 has not responded to a joint leader: the test did not reach its intended case")
+	}
+	if got := leader.LastContact(); got != cutAt {
+		t.Errorf("the last contact was at %v, want %v", got, cutAt)
+	}
+}
+
 // A learner gets a snapshot with a joint configuration. The learner and the leader restart with
 // it, and the change still ends.
 func TestSnapshotOfAJointConfiguration(t *testing.T) {
