@@ -575,3 +575,25 @@ func TestSnapshotKeepsTheRoundOfATransaction(t *testing.T) {
 		t.Errorf("round %+v, want %+v", restored.round, want)
 	}
 }
+
+// The state machine never stores such a key, but a damaged snapshot could contain one.
+func TestCheckFindsMalformedKeysOfWaiters(t *testing.T) {
+	for name, damage := range map[string]func(*keyRecord){
+		"of another lease": func(k *keyRecord) { k.lease = NewID("jobs", [12]byte{0xff}) },
+		"of a release":     func(k *keyRecord) { k.replayRule = replayAlways },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newScript(t)
+			s.commands("acquire jobs/x h oneshot\nacquire jobs/x a oneshot wait=9s attempt=1/1 key=k")
+			if err := s.state.checkRecords(); err != nil {
+				t.Fatalf("before the damage: %v", err)
+			}
+			key := slices.Collect(s.state.keyRecords.Scan)[0]
+			damage(key)
+			s.state.setKeyRecord(key)
+			if err := s.state.checkRecords(); err == nil || !strings.Contains(err.Error(), "key is not pending") {
+				t.Errorf("got %v, want a key that is not pending", err)
+			}
+		})
+	}
+}
