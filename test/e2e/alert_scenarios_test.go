@@ -437,7 +437,12 @@ func (l *alertLab) bulkyClient() *lockclient.Client {
 func fillGroupBesideBusyOnes(l *alertLab) {
 	l.startNode(smallGroups...)
 	l.work("a/busy")
-	l.requireAbsent(`lockd_acquire_results_total{result="granted"} > 1000`, "LockdAcquiresFail")
+	// One client needs more than the usual limit for these grants while other steps of the soak take the CPU.
+	const isBusy = `lockd_acquire_results_total{result="granted"} > 1000`
+	l.prometheus.poll(5*proc.Patience, "the client has had its grants", func() bool {
+		return len(l.prometheus.query(isBusy)) > 0
+	})
+	l.requireAbsent(isBusy, "LockdAcquiresFail")
 	release := l.leakUntilRefused("leak")
 	l.awaitPending("LockdAcquiresFail", 0)
 	// The refusal leaves the rule's short range after three minutes, and the page must still fire after five.
