@@ -57,11 +57,17 @@ type installation struct {
 // There is no Kubernetes on CI. Docker runs the pods with the same environment, names, user and
 // certificates, which the commands of docs/kubernetes.md make.
 func TestPodsOfKubernetes(t *testing.T) {
-	b := manual.Blocks(t, "docs/kubernetes.md", "Kubernetes")
+	install := manual.Blocks(t, "docs/kubernetes.md", "Install")
 	k := installation{
-		createCA: b[0].Text(), issueCertificates: b[1].Text(), apply: b[2].Text(), createTokens: b[3].Text(),
-		monitor: b[4].Text(), replaceVolume: b[5].Text(), shrink: b[6].Text(), restore: b[7].Text(),
-		upgradeBesideBrokenPod: b[8].Text(),
+		createCA:               install[0].Text(),
+		issueCertificates:      install[1].Text(),
+		apply:                  install[2].Text(),
+		createTokens:           install[3].Text(),
+		monitor:                manual.Blocks(t, "docs/kubernetes.md", "Monitor the cluster")[0].Text(),
+		replaceVolume:          manual.Blocks(t, "docs/kubernetes.md", "Replace a lost volume")[0].Text(),
+		shrink:                 manual.Blocks(t, "docs/kubernetes.md", "Shrink")[0].Text(),
+		restore:                manual.Blocks(t, "docs/kubernetes.md", "Restore a backup")[0].Text(),
+		upgradeBesideBrokenPod: manual.Blocks(t, "docs/kubernetes.md", "Upgrade")[0].Text(),
 	}
 	// Only the loop applies to pods. test/packaging runs the other steps of an upgrade.
 	for _, step := range manual.Parse("docs/upgrade.md", manual.Read(t, "docs/upgrade.md")) {
