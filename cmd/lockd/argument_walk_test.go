@@ -15,6 +15,7 @@ import (
 // The same goes for all switches and times.
 var overridableFlags = []string{
 	"limit", "permits", "held-exit", "reason", "uses", "run --owner", "acquire --owner", "hold --owner",
+	"ui --port",
 }
 
 // TestNoArgumentIsDropped runs each client command with pairs of lines that differ in one word. The requests, the

@@ -24,7 +24,7 @@ var walkValues = map[string]string{
 // cover their behavior. Here, the source must at least use the value.
 var readBySource = []string{
 	"serve", "restore", "bench", "health", "ignore-leader-hints", "run --grace", "run --max-time",
-	"run --close", "jobs retire --wait",
+	"run --close", "jobs retire --wait", "ui --port",
 }
 
 // TestEveryFlagHasItsEffect runs each command with and without each flag that it accepts. The requests, the output or

@@ -139,6 +139,8 @@ func (w *flagWalk) observeWords(cmd *cobra.Command, words []string) string {
 		status = w.runHold(ctx, args, &stdout, &stderr)
 	case "watch": // it runs until its output fails
 		status = cli.Run(ctx, program(), args, io.MultiWriter(&stdout, closedPipe{}), &stderr)
+	case "ui": // likewise, and its address is random
+		status = cli.Run(ctx, program(), args, closedPipe{}, &stderr)
 	default:
 		status = cli.Run(ctx, program(), args, &stdout, &stderr)
 	}

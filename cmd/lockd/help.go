@@ -44,7 +44,7 @@ var commandGroups = []struct {
 		"run", "status", "locks", "take", "jobs", "history", "leases", "watch", "acquire", "keepalive", "release",
 		"hold", "clear-rank",
 	}},
-	{"Cluster Commands:", []string{"cluster", "access", "bench"}},
+	{"Cluster Commands:", []string{"cluster", "access", "ui", "bench"}},
 	{"Server Commands:", []string{"serve", "health", "restore"}},
 }
 

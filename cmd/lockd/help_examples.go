@@ -87,6 +87,11 @@ lockd jobs retire -w 2h jobs/nightly`,
 # What happened last night?
 lockd history jobs/nightly
 lockd history --output json jobs/nightly`,
+	"lockd ui": `
+# As root on a node, or wherever other commands reach the cluster.
+lockd ui
+# Always use the same port, so that one SSH tunnel serves every start.
+lockd ui --port 7777`,
 	"lockd watch": `
 # All locks of the namespace jobs.
 lockd watch jobs

@@ -26,7 +26,7 @@ var layers = [][]string{
 	{"consensus/storage", "internal/longlease", "internal/overdue"},
 	{
 		"api", "client/fence", "client/python", "cmd/lockd/datadir", "internal/access", "internal/audit",
-		"internal/misconfig", "internal/pki", "internal/source", "internal/supervisor", "lease",
+		"internal/misconfig", "internal/pageproxy", "internal/pki", "internal/source", "internal/supervisor", "lease",
 	},
 	{
 		"internal/batchstream",

@@ -54,6 +54,7 @@ func Commands() []*cobra.Command {
 		leasesCommand(),
 		cli.NewCommand("watch [flags] NAMESPACE[/PREFIX]", "stream the lock events of a namespace",
 			cobra.ExactArgs(1), watchCommand),
+		uiCommand(),
 		bench,
 		clusterCommand(),
 		accessCommand(),
