@@ -57,7 +57,7 @@ func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 			"lacks. With --from-data-dir, the default is the longest TTL or --hold that any client has ever "+
 			"used. With --from, locks are granted immediately by default. If the backup was made during such a "+
 			"pause, only the rest of that pause applies, which may be too short for locks that were granted "+
-			"later")
+			"later. Give at least 2h if jobs use lockd run --every")
 	f.BoolVar(&r.KeepLeases, "keep-leases", false,
 		"let old clients keep renewing their leases where a restore would stop them: after --from with "+
 			"--closed-for, or if a --from-data-dir may lack the latest changes. The risk is that holders do not "+
@@ -191,7 +191,8 @@ func (r *restoreOptions) checkSource() error {
 	case r.FenceLeases && r.KeepLeases:
 		return errors.New("--fence-leases and --keep-leases exclude each other")
 	case r.FenceLeases && r.backupPath != "" && r.GrantPause == 0:
-		return errors.New("--fence-leases with --from needs --closed-for, the longest TTL that clients use")
+		return errors.New("--fence-leases with --from needs --closed-for, the longest TTL or minimum hold " +
+			"that clients use; that of lockd run --every is up to 2h")
 	case len(r.config.Cluster.JoinAddrs) > 0:
 		return errors.New("a restore makes a cluster of this node alone: leave out join, here and when it is served; " +
 			"the other nodes join it, with empty directories")

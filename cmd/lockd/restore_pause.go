@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 
+	"lockd/internal/scheduled"
 	"lockd/sharding"
 	"lockd/sharding/systemgroup"
 )
@@ -13,7 +14,8 @@ import (
 func (r *restoreOptions) printGrantPause(stdout io.Writer, restored sharding.RestoreSummary) {
 	if restored.GrantPause == 0 {
 		fmt.Fprintln(stdout, "Locks that were granted after the backup are free. If their holders may still work, "+
-			"restore again with --closed-for and their TTL.")
+			"restore again with --closed-for and their TTL or minimum hold.")
+		warnOfEvery(stdout)
 		return
 	}
 	fmt.Fprintf(stdout, "No lock is granted for the first %v, because the last ones may be missing.\n",
@@ -24,6 +26,14 @@ func (r *restoreOptions) printGrantPause(stdout io.Writer, restored sharding.Res
 	}
 	warnOfKnownTimes(stdout, restored)
 	r.warnOfUnknownTTLs(stdout, restored)
+	if restored.MayLackLongestTTL && restored.GrantPause < scheduled.MaxImpliedHold {
+		warnOfEvery(stdout)
+	}
+}
+
+// warnOfEvery is for an operator who looks for the longest hold in crontabs that show none.
+func warnOfEvery(stdout io.Writer) {
+	fmt.Fprintf(stdout, "Jobs that use lockd run --every have a minimum hold of up to %v.\n", scheduled.MaxImpliedHold)
 }
 
 // warnOfKnownTimes warns of each time in the restored data that exceeds the pause.
@@ -54,7 +64,7 @@ func (r *restoreOptions) warnOfUnknownTTLs(stdout io.Writer, restored sharding.R
 	isBackup := len(r.dataDirs) == 0
 	if isBackup && r.GrantPause == 0 {
 		fmt.Fprintln(stdout, "Locks that were granted after the backup are free after that time. If their holders "+
-			"may still work then, restore again with --closed-for and their TTL.")
+			"may still work then, restore again with --closed-for and their TTL or minimum hold.")
 		return
 	}
 	source := "directories"

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -158,6 +159,11 @@ func TestRestoreWarnsWheneverThePauseMayBeTooShort(t *testing.T) {
 					if isWanted := slices.Contains(want, text); strings.Contains(out, text) != isWanted {
 						t.Errorf("%q is wanted: %v, in\n%s", text, isWanted, out)
 					}
+				}
+				hasPauseOfHours := regexp.MustCompile(`granted for the first \d+h`).MatchString(out)
+				mayLackHolds := slices.Contains(want, later) || slices.Contains(want, unknown)
+				if isWanted := mayLackHolds && !hasPauseOfHours; strings.Contains(out, "--every") != isWanted {
+					t.Errorf("the hold of --every is wanted: %v, in\n%s", isWanted, out)
 				}
 				lacksMajority := c.source == "minority" || c.source == "system majority"
 				if strings.Contains(out, "directories of a majority are missing") != lacksMajority {

@@ -27,6 +27,10 @@ const (
 	retryPause = time.Second
 )
 
+// MaxImpliedHold is the longest minimum hold that lockd run --every sets. A recovery of the cluster has to wait that
+// long before it grants a lock.
+const MaxImpliedHold = 2 * time.Hour
+
 // RetireActivity ends the owner of the brief hold that retires a job.
 const RetireActivity = holderkind.RetireActivity
 
