@@ -20,8 +20,8 @@ import (
 const jobsHelp = `List jobs and how their last runs ended. Monitored jobs that are in trouble come first.
 
 A lock is listed as a job if a holder has reported an exit status, as lockd run does, or if it is
-monitored. To monitor a job, run it with a limit such as --overdue-after 26h. Monitoring begins when
-that run has ended, has become overdue, or has probably died.
+monitored. To monitor a job, give lockd run --every or --overdue-after. Monitoring begins when that
+run has ended, has become overdue, or has probably died.
 
 A job has the first of these states that applies:
 
@@ -32,7 +32,14 @@ A job has the first of these states that applies:
     succeeded  the last run has succeeded
 
 While a later run is in progress, the job keeps the state of the run before it. A failed or overdue
-job does not change this command's exit status.
+job changes this command's exit status only with --check.
+
+--check is for cron, or for a monitoring system that runs commands. It prints only the monitored
+jobs that have failed, are overdue or have a holder that is probably dead, and then exits with 1. If
+there is none, it exits with 0 and prints nothing, or an empty list with --output json. It also
+exits with 1 if it cannot tell: if a part of the cluster does not respond, if it finds no monitored
+job, or if the history has forgotten monitored jobs within the last day. It sees only the jobs that
+your access token may read.
 
 The table shows only 20 of the jobs that are not monitored: failed ones first, and then the most
 recent. To see all, use --output json. To list a namespace that is called retire or help, add a
@@ -43,7 +50,8 @@ var errNoJobList = errors.New("the cluster is too old to list or monitor jobs; u
 // jobsCall is a call of lockd jobs.
 type jobsCall struct {
 	call
-	wait timeValue // of a retirement
+	isCheck bool
+	wait    timeValue // of a retirement
 }
 
 // jobsCommand is lockd jobs: it shows how all jobs have fared, and retires them.
@@ -54,6 +62,8 @@ func jobsCommand() *cobra.Command {
 	cmd.Long = jobsHelp
 	c.nodes.bindFlags(cmd.PersistentFlags())
 	bindOutputFlag(cmd.Flags(), &c.output)
+	cmd.Flags().BoolVar(&c.isCheck, "check", false,
+		"print only the monitored jobs that are in trouble; exit with 1 if there are any, or if that is unknown")
 	retire := c.verb("retire [flags] NAME", "stop monitoring a job", cobra.ExactArgs(1), c.retire)
 	retire.Long = retireHelp
 	retire.Flags().VarP(&c.wait, "wait", "w",
@@ -75,6 +85,16 @@ func (c *jobsCall) showJobs(ctx context.Context) error {
 		found.Jobs = slices.DeleteFunc(found.Jobs, func(j api.Job) bool { return !strings.HasPrefix(j.Lock, prefix) })
 		slices.SortFunc(found.Jobs, compareJobs)
 		return found, err
+	}
+	if c.isCheck {
+		monitored, err := list(url.Values{"monitored": {"true"}})
+		if err != nil {
+			return fmt.Errorf("cannot tell whether a job is in trouble: %w", err)
+		}
+		if len(monitored.Jobs) == 0 {
+			c.pointToDefaultNamespace(ctx, "lockd jobs --check", c.hasJob)
+		}
+		return c.checkJobs(monitored, namespace, prefix)
 	}
 	if c.output == "json" {
 		jobs, err := list(url.Values{})
@@ -98,9 +118,7 @@ func (c *jobsCall) showJobs(ctx context.Context) error {
 		fmt.Fprintln(out, noMonitoredJobsText(namespace, prefix))
 	}
 	if monitored.HasRecentEviction(time.Now()) {
-		cmdline.Warnf(c.Stderr, "the history forgot monitored jobs for lack of room, most recently %s ago; "+
-			"they are missing until they run again, so compare this list with your schedulers",
-			formatRoughly(time.Since(monitored.LastEvictedAt.Time)))
+		cmdline.Warnf(c.Stderr, "%s", evictionText(&monitored, time.Now()))
 	}
 	all, err := list(url.Values{})
 	if err != nil {

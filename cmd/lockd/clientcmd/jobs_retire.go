@@ -18,8 +18,8 @@ import (
 const retireHelp = `Stop monitoring a job that you no longer run, so that its alerts clear. Its history stays, and no
 success is recorded.
 
-First remove the job from its schedule, or remove --overdue-after (the metadata overdue_after) from
-the job. Otherwise its next run turns the monitoring on again.
+First remove the job from its schedule. Otherwise its next run with --every or --overdue-after (the
+metadata overdue_after) turns the monitoring on again.
 
 This command holds the job's lock for a moment, with the metadata overdue_after=never. A run that
 starts just then is refused, which lockd run and the libraries' job calls report. So if the job

@@ -60,7 +60,13 @@ func noMonitoredJobsText(namespace, prefix string) string {
 		text += fmt.Sprintf(" begin with %q", prefix)
 	}
 	return text + ", among those that you may read; " +
-		"a job is monitored once a run with --overdue-after TIME has ended or is in trouble"
+		"a job is monitored once a run with --every or --overdue-after has ended or is in trouble"
+}
+
+func evictionText(page *api.JobPage, now time.Time) string {
+	return fmt.Sprintf("the history forgot monitored jobs for lack of room, most recently %s ago; "+
+		"they are missing until they run again, so compare this list with your schedulers",
+		formatRoughly(now.Sub(page.LastEvictedAt.Time)))
 }
 
 func writeJobs(out io.Writer, jobs []api.Job, now time.Time) {
