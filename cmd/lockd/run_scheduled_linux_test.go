@@ -48,6 +48,11 @@ func TestScheduledRunIsRefused(t *testing.T) {
 			grep -Ec '"web-1" ran at [-0-9]+ [0-9:]+ UTC for .+ \(failed.*\); default/a[0-9]+ opens at .+ UTC \(in ' message`,
 			"75 1", ""},
 
+		"every": {`for host in 1 2; do lockd run --every 1d $a -- echo ran 2>&1; echo $?; done
+			lockd jobs default/$a | grep -Ec "/$a +succeeded .* 26h "`, "ran 0 75 1", ""},
+		"every after a failure": {`for host in 1 2; do lockd run --every 1d $a -- sh -c 'exit 3'; echo $?; done`,
+			"3 1", "failed with status 3"},
+
 		"retryable failure": {run + `--retryable $a $b -- false` + again, "again 0", ""},
 		"retryable success": {run + `--retryable $a -- true` + silent, "75", ""},
 		"retryable with a helper": {run + `--retryable --ttl 1h --grace 30m $a -- sh -c '

@@ -33,11 +33,21 @@ type Limits struct {
 	LeavesDaemons bool
 	// MaxTime is the time from the command's start until SIGTERM, or 0 for no limit.
 	MaxTime time.Duration
+	// MaxTimeSetBy is the flag that has implied MaxTime, for the messages. It is "" if the user has given --max-time.
+	MaxTimeSetBy string
 	// OnExpiry is called when the permission ends and the command gets SIGTERM. It has
 	// the time until SIGKILL.
 	OnExpiry func(left time.Duration)
 	// Report gets messages about processes that are stopped early, or cannot be stopped or signalled.
 	Report func(text string)
+}
+
+// maxTimeOrigin returns the clause that tells a user who gave no --max-time where the limit comes from.
+func (l Limits) maxTimeOrigin() string {
+	if l.MaxTimeSetBy == "" {
+		return ""
+	}
+	return " (set by " + l.MaxTimeSetBy + ")"
 }
 
 // timeLeft is for how long a command may run on.

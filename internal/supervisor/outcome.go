@@ -26,7 +26,7 @@ func (r *run) outcome(interrupt syscall.Signal) Outcome {
 	case r.isExpired:
 		return expiredOutcome
 	case r.isTimedOut:
-		return Outcome{Status: status, Reason: "stopped after --max-time"}
+		return Outcome{Status: status, Reason: "stopped after --max-time" + r.maxTimeOrigin()}
 	case r.hasLostWatchdog:
 		return failure(syscall.SIGKILL, "stopped because lockd run was killed")
 	case interrupt != 0:

@@ -20,6 +20,10 @@ func TestOutcome(t *testing.T) {
 		{run{}, syscall.SIGINT, Outcome{130, "stopped by SIGINT", false}},
 		{run{status: exit3}, syscall.SIGTERM, Outcome{3, "stopped by SIGTERM", false}},
 		{run{isTimedOut: true}, 0, Outcome{123, "stopped after --max-time", false}},
+		{
+			run{isTimedOut: true, Limits: Limits{MaxTimeSetBy: "--every"}}, 0,
+			Outcome{123, "stopped after --max-time (set by --every)", false},
+		},
 		{run{isTimedOut: true, isExpired: true}, 0, Outcome{124, "stopped because a lock was or might be lost", false}},
 		{run{hasLostWatchdog: true}, 0, Outcome{137, "stopped because lockd run was killed", false}},
 		{run{hasStoppedHelpers: true}, 0, Outcome{143, "left processes that had to be killed", false}},

@@ -73,7 +73,8 @@ func (r *run) endIfDue(now time.Duration, left timeLeft) (pause time.Duration) {
 	case mustKill:
 	case now >= r.timeoutAt:
 		r.isTimedOut = true
-		r.Report(fmt.Sprintf("the time limit of %v is over; the command has %v to exit", r.MaxTime, r.Grace))
+		r.Report(fmt.Sprintf("the time limit of %v%s is over; the command has %v to exit",
+			r.MaxTime, r.maxTimeOrigin(), r.Grace))
 		r.terminate(now)
 	case now >= min(r.helpersDueAt, r.passStopAt):
 		helpers := r.list()

@@ -20,7 +20,7 @@ var (
 	// "lockd run:" comes a message, not a command.
 	jobAcquire = regexp.MustCompile(`(lockd\W+(run|hold|acquire)[^:\w\x60\n]|with-lock |` +
 		`\.(lock|mutex|request|acquire|lead)\(|\.(Try)?Lock(With)?\()[^\x60\n]*` + jobNames + `[^\x60\n]*`)
-	holdOption = regexp.MustCompile(`--(min-)?hold\b|\bhold=|\bholdMs:|\bHold:`)
+	holdOption = regexp.MustCompile(`--(hold|min-hold|every)\b|\bhold=|\bholdMs:|\bHold:`)
 	jobURL     = regexp.MustCompile(`(?i)locks/nightly\b|"lock": ?"nightly"`)
 	// commentedAcquire matches a request in the comment of a configuration file.
 	commentedAcquire = regexp.MustCompile(`(?m)^#.*locks/nightly/acquire`)
@@ -53,6 +53,7 @@ func TestAcquiresWithoutHold(t *testing.T) {
 		"```sh\nL=$API/jobs/locks/nightly\ncurl $L/acquire\n```\n": 1,
 		"<code>lockd run jobs/nightly -- report</code>":            1,
 		"lockd run --hold 1h jobs/nightly -- true":                 0,
+		"lockd run --every 1d jobs/nightly -- true":                0,
 		"`lockd run` and `lockd history jobs/nightly`":             0,
 		"lockd run: jobs/nightly opens at 04:00":                   0,
 		`client.lock("reports/daily", hold=3600)`:                  0,

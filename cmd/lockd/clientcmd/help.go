@@ -21,9 +21,9 @@ piece of work: lockd take and a restore wait only an hour for its holder to stop
 on it only for an hour after lockd acquire or lockd keepalive.
 
 To pause a scheduled job, acquire its lock with a --ttl of a day or more. If the job is monitored
-with --overdue-after, more than an hour is enough. The job's hosts then report that they are kept
-out. If your script does the job's work instead of pausing it, add --meta lockd_holder=process, so
-that they do not mistake it for a pause.`
+with --every or --overdue-after, more than an hour is enough. The job's hosts then report that they
+are kept out. If your script does the job's work instead of pausing it, add
+--meta lockd_holder=process, so that they do not mistake it for a pause.`
 
 const takeHelp = `Take a lock away from its holders, for example from a job that hangs. The former holder needs time
 to notice the loss and stop, so other clients get the lock only after its TTL, or after an hour if
@@ -81,9 +81,19 @@ func runHelp() string {
 meanwhile, and stops the command if the lock is lost. NAME is NAMESPACE/LOCK, or just LOCK for a
 lock in the namespace "default". If you name several locks, the command gets all of them or none.
 
-For a job that is scheduled on several hosts, add --hold. Without it, the hosts wait for their turn,
-and each of them runs the job. With --hold 1h, the first host runs it, and for an hour the others
-skip it.
+For a job that is scheduled on several hosts, add --every with the shortest time between two starts.
+The first host then runs the job, the others skip it, and lockd monitors it. Without --every or
+--hold, the hosts wait for their turn, and each of them runs the job. --every schedules nothing. It
+sets those of these flags that you leave out, and --quiet unless standard error is a terminal:
+
+    --every  --hold        --overdue-after          --max-time
+    1m       30s           5m                       5m
+    1h       30m           2h                       2h
+    1d       2h            26h                      22h
+    P        min(P/2, 2h)  max(P + min(P, 2h), 5m)  max(P - 2h, min(2P, 2h), 5m)
+
+If some gaps are longer, add --overdue-after: a monthly job is --every 28d --overdue-after 746h. If
+the job can take longer than the hold, add --ttl 10m, so that it survives an outage of the cluster.
 
 Put pipes and redirections inside the command, as in sh -c './export > data.csv'. Otherwise your
 shell carries them out even if lockd run does not get the lock, and a host that skips the job

@@ -24,6 +24,7 @@ import (
 type runOptions struct {
 	lockOptions
 	grace     time.Duration
+	every     time.Duration
 	hold      time.Duration
 	retryable bool
 	maxTime   timeValue
@@ -32,6 +33,7 @@ type runOptions struct {
 	script    string // of -c
 
 	overdueAfter string
+	maxTimeSetBy string // see supervisor.Limits
 
 	hasReachedCommand bool // a run that ends before that leaves the rest of its hold to other hosts
 }
@@ -39,12 +41,21 @@ type runOptions struct {
 // runCommand is lockd run: it holds locks while a command runs.
 func runCommand(f *pflag.FlagSet) cli.RunFunc {
 	o := new(runOptions)
+	o.bindFlags(f)
+	return o.run
+}
+
+func (o *runOptions) bindFlags(f *pflag.FlagSet) {
 	o.lockOptions.bindFlags(f)
 	f.DurationVar(&o.grace, "grace", 5*time.Second,
 		"`time` that the command gets between SIGTERM and SIGKILL when it has to be stopped. The children of "+
 			"a program other than a shell get SIGTERM when it has exited, or after half of this time. Processes "+
 			"that the command leaves behind get this long to finish before SIGTERM. The default is capped at a "+
 			"quarter of --ttl")
+	f.DurationVar(&o.every, "every", 0,
+		"for a job that several hosts start by the clock, at least this `time` apart: run it on one host, "+
+			"and monitor it. 1d is short for --hold 2h --overdue-after 26h --max-time 22h, and for -q unless "+
+			"standard error is a terminal. Flags that you give win")
 	f.DurationVar(&o.hold, "hold", 0,
 		"for a job that several hosts start: keep the lock for at least this `time` after the start, even "+
 			"if the command exits sooner, so that the other hosts skip the job. "+holdWaitHelp+
@@ -57,14 +68,13 @@ func runCommand(f *pflag.FlagSet) cli.RunFunc {
 			"why and exit with 1")
 	f.Var(&o.maxTime, "max-time",
 		"stop the command if it runs longer than this `time`, such as 2h, or a number of seconds; the wait "+
-			"for the lock does not count; default: no limit")
+			"for the lock does not count; default: no limit, unless --every sets one")
 	f.StringVar(&o.overdueAfter, "overdue-after", "",
 		"monitor the job: lockd jobs and the alerts report it if it fails, or has not succeeded for this "+
 			"`time`, such as 26h or 8d. To stop monitoring it, give \"never\"")
 	cli.RefuseZero(f, "max-time", "the command could not run; leave the flag out for no limit")
 	o.bindFlockFlags(f)
 	cmdline.RecordUses(f, "exclusive", "hold", "command")
-	return o.run
 }
 
 // run runs a command line. The process that the user starts is the watchdog, which executes the
@@ -74,6 +84,7 @@ func (o *runOptions) run(_ context.Context, line *cli.Call) error {
 	if err != nil {
 		return err
 	}
+	o.isAtTerminal = cli.IsTerminal(line.Stderr)
 	if err := cmp.Or(checkLimits(line, names), o.check(names, line.Flags)); err != nil {
 		return err
 	}
@@ -92,10 +103,10 @@ func (o *runOptions) run(_ context.Context, line *cli.Call) error {
 	if s != nil {
 		return o.supervise(s, names, command, report)
 	}
-	o.isAtTerminal = cli.IsTerminal(line.Stderr)
 	line.Stderr = messages
 	o.warnOfSlips(line, names) // only here, or the supervisor would print the warnings again
 	o.warnOfShortTTL(line)
+	o.warnOfMissingHold(line)
 	if _, err := resolveCommand(command); err != nil { // before the lock is taken
 		return o.exitError(failedStart(err))
 	}
@@ -114,6 +125,9 @@ func (o *runOptions) run(_ context.Context, line *cli.Call) error {
 
 // check checks the options, and completes them.
 func (o *runOptions) check(names []string, flags *pflag.FlagSet) error {
+	if err := o.applyEvery(flags); err != nil {
+		return err
+	}
 	if !flags.Changed("grace") {
 		o.grace = min(o.grace, o.ttl/4)
 	}
@@ -125,7 +139,7 @@ func (o *runOptions) check(names []string, flags *pflag.FlagSet) error {
 	case o.exclusive && o.mode() != client.ModeExclusive:
 		return cli.Usagef("--exclusive excludes --shared, --limit and --pool")
 	case o.retryable && !flags.Changed("hold"):
-		return cli.Usagef("--retryable needs --hold; without it, any host may repeat the command anyway")
+		return cli.Usagef("--retryable needs --hold or --every; without a hold, any host may repeat the command")
 	case o.retryable && o.close:
 		return cli.Usagef("--retryable excludes --close, which could leave a failed run working beside the next one")
 	}
@@ -143,12 +157,12 @@ func (o *runOptions) check(names []string, flags *pflag.FlagSet) error {
 }
 
 // warnOfShortTTL warns if a job may outlast its hold, after which only the default TTL carries it through an outage.
-// Such a job works, so cron must not get the warning.
+// Such a job works, so cron must not get the warning. A limit that --every has set says nothing about the job's length.
 func (o *runOptions) warnOfShortTTL(line *cli.Call) {
-	outlastsHold := line.Flags.Changed("hold") && o.maxTime.Duration > max(o.hold, o.ttl)
+	outlastsHold := line.Flags.Changed("hold") && o.maxTimeSetBy == "" && o.maxTime.Duration > max(o.hold, o.ttl)
 	if o.isAtTerminal && outlastsHold && !line.Flags.Changed("ttl") {
 		cmdline.Warnf(line.Stderr, "--max-time is above --hold, so an outage of half a minute after the hold "+
-			"would stop the job; add --ttl 10m")
+			"of %s would stop the job; add --ttl 10m", formatExactly(o.hold))
 	}
 }
 
@@ -210,7 +224,7 @@ func (o *runOptions) execute(
 func (o *runOptions) limits(held *heldLocks, lastFailure func() string, report func(string)) supervisor.Limits {
 	return supervisor.Limits{
 		Remaining: held.remaining, Borrowed: held.borrowedRemaining, Grace: o.grace, MaxTime: o.maxTime.Duration,
-		LeavesDaemons: o.close, Report: report,
+		MaxTimeSetBy: o.maxTimeSetBy, LeavesDaemons: o.close, Report: report,
 		OnExpiry: func(left time.Duration) {
 			why := held.whyEnding()
 			if failure := lastFailure(); failure != "" {
