@@ -132,6 +132,8 @@ type Client struct {
 	cleanups   backgroundCalls // requests that outlive the call that began them
 	probes     backgroundCalls // of leader hints
 
+	directoryTokenFile string // Credentials.AccessTokenFile, if New has taken it from LOCKD_CLIENT_DIR
+
 	lateKeepalives    lateKeepalives
 	streamPolicy      streamPolicy
 	pace              pace
@@ -158,21 +160,25 @@ type Call struct {
 
 // New returns a client of the nodes at addrs, such as "10.0.0.1:8080" or
 // "https://lockd.example.com". Without addrs, it takes the comma-separated list in
-// the environment variable LOCKD_ADDR, or else 127.0.0.1:8080. The nodes may be
-// only a part of the cluster, and are asked in turn when one does not answer.
+// the environment variable LOCKD_ADDR, or else the addresses in the directory
+// LOCKD_CLIENT_DIR, which "lockd access token --save" writes. If neither is set, it
+// uses 127.0.0.1:8080. The nodes may be only a part of the cluster, and are asked in
+// turn when one does not answer.
 //
 // Each IP address of a DNS name counts as a node. A URL may have a path, and user:password for a proxy. If an address
-// is malformed, Check and the calls that choose a node fail.
+// is malformed, or the directory has none, Check and the calls that choose a node fail.
 func New(addrs ...string) *Client {
-	source := "the addresses of the nodes"
+	var err error
 	if len(addrs) == 0 {
-		source, addrs = "LOCKD_ADDR", splitAddrs(os.Getenv("LOCKD_ADDR"))
+		addrs, err = AddrsFromEnvironment()
+	} else if addrs, err = cleanAddrs(addrs); err != nil {
+		err = fmt.Errorf("the addresses of the nodes: %w", err)
 	}
-	addrs, err := cleanAddrs(addrs)
 	host, _ := os.Hostname() // "" is a usable name
 	c := &Client{
 		Owner:       fmt.Sprintf("%s on %s", filepath.Base(os.Args[0]), host),
 		nodes:       newNodeList(addrs),
+		addrErr:     err,
 		crowd:       newCrowd(),
 		clock:       newClock(),
 		lookupIP:    lookupIP,
@@ -181,8 +187,8 @@ func New(addrs ...string) *Client {
 	}
 	c.IgnoreLeaderHints, c.ShuffleAddrs = ignoreLeaderHintsFromEnvironment(), isSwitchedOn("LOCKD_SHUFFLE_ADDRS")
 	c.streamPolicy.isOff = isSwitchedOn("LOCKD_NO_STREAMS")
-	if err != nil {
-		c.addrErr = fmt.Errorf("%s: %w", source, err)
+	if os.Getenv("LOCKD_TOKEN_FILE") == "" {
+		c.directoryTokenFile = c.Credentials.AccessTokenFile
 	}
 	c.namesOnce = sync.OnceValue(func() []*hostName { return findHostNames(c.nodes.named, http.ProxyFromEnvironment) })
 	c.generation.Store(newGeneration())

@@ -18,8 +18,8 @@ import (
 // is. All files are in PEM, except that of the token.
 type Credentials struct {
 	// CACertFile has the certificates of the authorities that sign those of the nodes. New
-	// takes it from LOCKD_CACERT. The default is the authorities of the system. A change is
-	// used within a second.
+	// takes it from LOCKD_CACERT, or else uses ca.pem in LOCKD_CLIENT_DIR. The default is the
+	// authorities of the system. A change is used within a second.
 	CACertFile string
 	// ClientCertFile and ClientKeyFile are shown to nodes that ask for a certificate. New
 	// takes them from LOCKD_CLIENT_CERT and LOCKD_CLIENT_KEY. They are read again for each
@@ -31,6 +31,8 @@ type Credentials struct {
 	// AccessTokenFile has the token, and takes precedence over AccessToken. New takes it
 	// from LOCKD_TOKEN_FILE. A change is used within a second. A request that gets 401 is retried if the
 	// file has changed, and for 30 seconds after the expiry of a JWT.
+	//
+	// Without either variable, New uses the file "token" in LOCKD_CLIENT_DIR. That file gives way to AccessToken.
 	AccessTokenFile string
 	// AccessTokenSource takes precedence over both. A request that gets 401 is retried as with a file.
 	AccessTokenSource TokenSource
@@ -45,13 +47,17 @@ type TokenSource interface {
 
 // CredentialsFromEnvironment returns what the variables of the command line say.
 func CredentialsFromEnvironment() Credentials {
-	return Credentials{
-		CACertFile:      os.Getenv("LOCKD_CACERT"),
+	c := Credentials{
+		CACertFile:      cmp.Or(os.Getenv("LOCKD_CACERT"), directoryFile("ca.pem")),
 		ClientCertFile:  os.Getenv("LOCKD_CLIENT_CERT"),
 		ClientKeyFile:   os.Getenv("LOCKD_CLIENT_KEY"),
 		AccessToken:     accessTokenFromEnvironment(),
 		AccessTokenFile: os.Getenv("LOCKD_TOKEN_FILE"),
 	}
+	if c.AccessToken == "" && c.AccessTokenFile == "" {
+		c.AccessTokenFile = directoryFile("token")
+	}
+	return c
 }
 
 const (
@@ -138,7 +144,7 @@ func (c *Client) accessToken() (string, error) {
 	if source := c.Credentials.AccessTokenSource; source != nil {
 		return source.AccessToken(), nil
 	}
-	file := c.Credentials.AccessTokenFile
+	file := c.tokenFile()
 	if file == "" && c.Credentials.AccessToken == "" {
 		return "", nil
 	}

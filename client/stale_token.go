@@ -42,7 +42,7 @@ func (c *Client) hasStaleToken(resp *http.Response) bool {
 	switch {
 	case c.Credentials.AccessTokenSource != nil:
 		read = c.accessToken
-	case c.Credentials.AccessTokenFile == "":
+	case c.tokenFile() == "":
 		return false
 	}
 	sent := strings.TrimPrefix(resp.Request.Header.Get("Authorization"), "Bearer ")

@@ -15,7 +15,7 @@ func TestClientIgnoresTheEnvironment(t *testing.T) {
 	for name, value := range map[string]string{
 		"LOCKD_ADDR": proc.RefusingAddress(t), "LOCKD_CLUSTER_ID": "0123456789abcdef", "LOCKD_TOKEN": "malformed",
 		"LOCKD_TOKEN_FILE": missing, "LOCKD_CACERT": missing, "LOCKD_CLIENT_CERT": missing, "LOCKD_CLIENT_KEY": missing,
-		"LOCKD_IGNORE_LEADER_HINTS": "true", "LOCKD_SHUFFLE_ADDRS": "true",
+		"LOCKD_IGNORE_LEADER_HINTS": "true", "LOCKD_SHUFFLE_ADDRS": "true", "LOCKD_CLIENT_DIR": missing,
 	} {
 		t.Setenv(name, value)
 	}

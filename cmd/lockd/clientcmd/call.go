@@ -77,7 +77,7 @@ func (c *call) runnable(run func(context.Context) error) cli.RunFunc {
 			// Not the addresses in LOCKD_ADDR: the admin socket has no TLS, and its node refuses the names of others.
 			c.nodes.addrs, httpClient = []string{"http://localhost"}, adminHTTPClient(c.dataDir)
 			c.nodes.flags = nil // the verb has warned of them
-			c.nodes.githubAudience = ""
+			c.nodes.githubAudience, c.nodes.clientDir = "", ""
 		}
 		c.Call, c.callTimeout = line, defaultCallTimeout
 		c.client = c.nodes.newClient(func(text string) { fmt.Fprintf(line.Stderr, "lockd: %s\n", text) }) // may complete c.nodes
@@ -202,6 +202,8 @@ func (c *call) ask(ctx context.Context, r client.Request, to any) (json.RawMessa
 	switch {
 	case r.IdempotencyKey != "" && isProblem && problem.Code == api.OutcomeUnknown:
 		err = errors.Join(err, errOutcomeUnknown)
+	case isOutage && !hasResponse && c.nodes.addrsFile != "":
+		err = errors.Join(err, fmt.Errorf("no node was reached; their addresses are in %s", c.nodes.addrsFile))
 	case isOutage && !hasResponse && c.dataDir == "":
 		err = errors.Join(err, errNoNode)
 	case isOutage && hasResponse && !strings.HasPrefix(r.Path, "/v1/cluster"):

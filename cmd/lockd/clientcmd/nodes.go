@@ -25,6 +25,9 @@ import (
 type nodeOptions struct {
 	addrs             []string // lists as the user gave them, until newClient has parsed them
 	addrErr           error
+	hasAddrFlag       bool   // --addr names an address
+	clientDir         string // from LOCKD_CLIENT_DIR
+	addrsFile         string // in clientDir, if addrs are from there
 	credentials       client.Credentials
 	githubAudience    string
 	github            *githubLogin // nil unless newClient has chosen it
@@ -50,7 +53,7 @@ var lockVariables = []string{
 // IsVariable reports whether only the commands of this package use an environment variable, so
 // that it is no setting of a node.
 func IsVariable(name string) bool {
-	return slices.Contains(lockVariables, name) || name == githubAudienceVariable ||
+	return slices.Contains(lockVariables, name) || name == githubAudienceVariable || name == directoryVariable ||
 		slices.ContainsFunc(nodeFlags, func(flag string) bool { return cli.EnvVariable(flag) == name })
 }
 
@@ -60,9 +63,12 @@ func (o *nodeOptions) bindFlags(f *pflag.FlagSet) {
 	standard := client.CredentialsFromEnvironment()
 	o.credentials.AccessToken = standard.AccessToken
 	o.githubAudience = os.Getenv(githubAudienceVariable)
+	o.clientDir = client.DirectoryFromEnvironment()
 	f.StringArrayVar(&o.addrs, "addr", []string{cmp.Or(os.Getenv("LOCKD_ADDR"), defaultAddr)},
-		"REST `addresses` of nodes, tried in order (LOCKD_ADDR)")
-	f.Lookup("addr").DefValue = "[" + defaultAddr + "]" // LOCKD_ADDR may have a password
+		"REST `addresses` of nodes, tried in order (LOCKD_ADDR, or the addresses in LOCKD_CLIENT_DIR)")
+	addr := f.Lookup("addr")
+	addr.Value = addrValue{addr.Value.(listValue), &o.hasAddrFlag}
+	addr.DefValue = "[" + defaultAddr + "]" // LOCKD_ADDR may have a password
 	f.StringVar(&o.clusterID, "cluster-id", os.Getenv(clusterVariable),
 		"use only nodes of the cluster with this `id` (LOCKD_CLUSTER_ID), which lockd cluster status shows")
 	f.Lookup("cluster-id").DefValue = "" // the variable may have a misplaced secret
@@ -74,7 +80,7 @@ func (o *nodeOptions) bindFlags(f *pflag.FlagSet) {
 		"private key `file` for --client-cert (LOCKD_CLIENT_KEY)")
 	f.StringVar(&o.credentials.AccessTokenFile, "token-file", standard.AccessTokenFile,
 		"`file` with an access token (LOCKD_TOKEN_FILE); or set LOCKD_TOKEN to the token itself")
-	f.BoolVar(&o.ignoreLeaderHints, "ignore-leader-hints", client.New().IgnoreLeaderHints,
+	f.BoolVar(&o.ignoreLeaderHints, "ignore-leader-hints", client.New(defaultAddr).IgnoreLeaderHints,
 		"connect only to --addr, and never directly to a Raft leader at the address that it advertises "+
 			"(LOCKD_IGNORE_LEADER_HINTS)")
 }
@@ -87,7 +93,7 @@ func (o *nodeOptions) newClient(report func(string)) *client.Client {
 		o.github = &githubLogin{audience: o.githubAudience, report: report}
 		o.credentials.AccessTokenSource = o.github
 	}
-	if o.addrErr = o.parseAddrs(); o.addrErr == nil {
+	if o.addrErr = o.resolveAddrs(report); o.addrErr == nil {
 		o.useLocalNode(report)
 		o.addrErr = o.applyTLSFlags(report)
 	}
@@ -116,6 +122,19 @@ func (o *nodeOptions) holderIgnoresHints() bool { return o.ignoreLeaderHints || 
 func (o *nodeOptions) hasToken() bool {
 	c := &o.credentials
 	return c.AccessToken != "" || c.AccessTokenFile != "" || c.AccessTokenSource != nil
+}
+
+func (o *nodeOptions) resolveAddrs(report func(string)) error {
+	if err := o.useClientDir(report); err != nil {
+		return err
+	}
+	return o.parseAddrs()
+}
+
+// namesCredentials reports whether the user has chosen a caller, which the local node's admin must not replace. A
+// client's directory counts even without a token.
+func (o *nodeOptions) namesCredentials() bool {
+	return o.hasToken() || o.credentials.ClientCertFile != "" || o.clientDir != ""
 }
 
 func (o *nodeOptions) parseAddrs() error {
@@ -172,7 +191,7 @@ func (o *nodeOptions) useLocalNode(report func(string)) {
 	}
 	dir, notice := localDataDir(o.addrs)
 	// A node prefers a token to a certificate, so the admin token would replace the caller that the user has named.
-	needsToken := !o.hasToken() && o.credentials.ClientCertFile == ""
+	needsToken := !o.namesCredentials()
 	needsCA := o.credentials.CACertFile == ""
 	// If neither directory has anything for this command, the choice has no effect, and cron must not send mail.
 	isOffered := func(name string) bool {
@@ -231,6 +250,9 @@ func (o *nodeOptions) environment() []string {
 	// Only if needed: the program may be a node of an older release, which refuses unknown variables.
 	if name := "LOCKD_IGNORE_LEADER_HINTS"; o.ignoreLeaderHints || os.Getenv(name) != "" {
 		variables = append(variables, name+"="+strconv.FormatBool(o.ignoreLeaderHints))
+	}
+	if o.clientDir != "" { // the variables above replace it, and a flag may have switched one of its files off
+		variables = append(variables, directoryVariable+"=")
 	}
 	if o.clusterID != "" || os.Getenv(clusterVariable) != "" {
 		variables = append(variables, clusterVariable+"="+o.clusterID)

@@ -24,7 +24,7 @@ type Response struct {
 var restClient = newRESTClient()
 
 func newRESTClient() *client.Client {
-	c := client.New()
+	c := client.New("127.0.0.1:1") // each request names its node
 	// This runs before TestMain can remove the variables that describe the developer's real cluster.
 	c.Credentials, c.ClusterID = client.Credentials{}, ""
 	c.IgnoreLeaderHints, c.ShuffleAddrs = false, false

@@ -1,0 +1,81 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+)
+
+// directoryVariable names a directory whose files stand for LOCKD_ADDR, LOCKD_CACERT and LOCKD_TOKEN_FILE.
+const directoryVariable = "LOCKD_CLIENT_DIR"
+
+// commentPattern matches a comment in a file of addresses. A "#" inside an address is left for ParseAddrs to refuse.
+var commentPattern = regexp.MustCompile(`(?m)(^|\s)#.*`)
+
+// DirectoryFromEnvironment returns the directory in LOCKD_CLIENT_DIR, without white space and quotes, or "".
+func DirectoryFromEnvironment() string { return unquote(os.Getenv(directoryVariable)) }
+
+// AddrsFromEnvironment returns the addresses in LOCKD_ADDR, or else those in the file "addresses" of LOCKD_CLIENT_DIR.
+// It returns none only if neither variable is set: a directory without addresses is an error.
+func AddrsFromEnvironment() ([]string, error) {
+	addrs, err := ParseAddrs(os.Getenv("LOCKD_ADDR"))
+	if err != nil {
+		return nil, fmt.Errorf("LOCKD_ADDR: %w", err)
+	}
+	dir := DirectoryFromEnvironment()
+	if len(addrs) > 0 || dir == "" {
+		return addrs, nil
+	}
+	if addrs, err = readAddrs(filepath.Join(dir, "addresses")); err != nil {
+		return nil, fmt.Errorf("%s: %w", directoryVariable, err)
+	}
+	return addrs, nil
+}
+
+func readAddrs(path string) ([]string, error) {
+	text, err := readTextFile(path)
+	if err != nil {
+		return nil, err
+	}
+	addrs, err := ParseAddrs(commentPattern.ReplaceAllString(string(text), ""))
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	if len(addrs) == 0 {
+		return nil, fmt.Errorf("%s has no address", path)
+	}
+	return addrs, nil
+}
+
+// directoryFile returns the path of an optional file in LOCKD_CLIENT_DIR, or "" if the file is certainly absent. If the
+// directory is missing or closed to this user, it returns the path, so that reading the file reports the problem.
+func directoryFile(name string) string {
+	dir := DirectoryFromEnvironment()
+	if dir == "" {
+		return ""
+	}
+	path := filepath.Join(dir, name)
+	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
+		if _, err := os.Stat(dir); err == nil {
+			return ""
+		}
+	}
+	// The file is read again later, perhaps from another working directory. Links stay unresolved, because Kubernetes
+	// updates a Secret by replacing one.
+	if absolute, err := filepath.Abs(path); err == nil {
+		return absolute
+	}
+	return path
+}
+
+// tokenFile returns the file that has the access token, or "". The directory's file is only a default, so it gives way
+// to an AccessToken that the program has set.
+func (c *Client) tokenFile() string {
+	if c.Credentials.AccessToken != "" && c.Credentials.AccessTokenFile == c.directoryTokenFile {
+		return ""
+	}
+	return c.Credentials.AccessTokenFile
+}

@@ -1,0 +1,74 @@
+package clientcmd
+
+import (
+	"os"
+	"path/filepath"
+
+	"github.com/spf13/pflag"
+
+	"lockd/client"
+)
+
+// directoryVariable names a directory whose files stand for LOCKD_ADDR, LOCKD_CACERT and LOCKD_TOKEN_FILE.
+const directoryVariable = "LOCKD_CLIENT_DIR"
+
+// The files in a client's directory.
+const (
+	addressesFileName = "addresses"
+	caFileName        = "ca.pem"
+	tokenFileName     = "token"
+)
+
+// listValue is the value of a flag that may be repeated.
+type listValue interface {
+	pflag.Value
+	pflag.SliceValue
+}
+
+// addrValue is the value of --addr. It records whether the flag names an address. An empty flag, as a script's unset
+// variable makes it, must not lead past the client's directory to the default address.
+type addrValue struct {
+	listValue
+	isNamed *bool
+}
+
+// Set implements pflag.Value.
+func (v addrValue) Set(list string) error {
+	*v.isNamed = *v.isNamed || namesAddr(list)
+	return v.listValue.Set(list)
+}
+
+// namesAddr reports whether a list has an address, even a malformed one.
+func namesAddr(list string) bool {
+	addrs, err := client.ParseAddrs(list)
+	return err != nil || len(addrs) > 0
+}
+
+// useClientDir takes the addresses from the client's directory, unless the user has named some. The directory's other
+// files are already the defaults of their flags.
+func (o *nodeOptions) useClientDir(report func(string)) error {
+	if o.clientDir == "" || o.hasAddrFlag {
+		return nil
+	}
+	if namesAddr(os.Getenv("LOCKD_ADDR")) {
+		// An outer lockd run sets both variables, so an inner one would silently use the outer one's cluster.
+		file := os.Getenv("LOCKD_TOKEN_FILE")
+		if file != "" && !isSameFile(file, filepath.Join(o.clientDir, tokenFileName)) {
+			report("warning: LOCKD_ADDR and LOCKD_TOKEN_FILE override the addresses and the token in " +
+				directoryVariable + "; unset them to use the directory")
+		}
+		return nil
+	}
+	addrs, err := client.AddrsFromEnvironment()
+	if err != nil {
+		return err
+	}
+	o.addrs, o.addrsFile = addrs, filepath.Join(o.clientDir, addressesFileName)
+	return nil
+}
+
+func isSameFile(a, b string) bool {
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
+}
