@@ -27,6 +27,9 @@ type accessCall struct {
 	grace time.Duration
 	uses  int
 	yes   bool
+
+	saveDir    string
+	savedRoute *clientRoute // nil unless the addresses in saveDir are new
 }
 
 // accessCommand is lockd access: it shows or changes tokens and rules.
@@ -48,6 +51,8 @@ func accessCommand() *cobra.Command {
 	cli.RefuseZero(f, "uses", "no node could join")
 	f.DurationVar(&c.grace, "grace", time.Hour,
 		"for rotate and rotate-lease-key: `time` for which the old access token or key keeps working")
+	f.StringVar(&c.saveDir, "save", "", "for token and rotate: write the access token, the CA's certificate and "+
+		"the nodes' addresses into this `directory`, which a client names in LOCKD_CLIENT_DIR")
 	f.BoolVar(&c.yes, "yes", false, "for enable: skip the confirmation prompt")
 	recoverToken := c.verb("recover", "create a new admin token, given access to a node's data directory",
 		cli.NoArgs, c.recoverAdminToken)
@@ -55,12 +60,16 @@ func accessCommand() *cobra.Command {
 	allow := c.verb("allow NAME [RULE...]", "replace the rules for a name in a certificate or JWT, or for anyone",
 		cobra.MinimumNArgs(1), c.setGrant)
 	allow.Long = allowHelp
+	token := c.verb("token NAME RULE...", "create an access token with these rules and print it",
+		cobra.MinimumNArgs(2), c.createToken)
+	token.Long = `Create an access token and print it. "lockd help access" explains the rules.` + saveHelp
+	rotate := c.verb("rotate ID", "replace an access token and print the new one", cobra.ExactArgs(1), c.rotateToken)
+	rotate.Long = "Replace an access token and print the new one. The old one expires after --grace." + rotateSaveHelp
 	cmd.AddCommand(recoverToken, enable,
 		c.verb("list", "list access tokens and rules (the default)", cli.NoArgs, c.listAccess),
-		c.verb("token NAME RULE...", "create an access token with these rules and print it",
-			cobra.MinimumNArgs(2), c.createToken),
+		token,
 		c.verb("revoke ID", "revoke an invitation or an access token", cobra.ExactArgs(1), c.revoke),
-		c.verb("rotate ID", "replace an access token and print the new one", cobra.ExactArgs(1), c.rotateToken),
+		rotate,
 		c.verb("rotate-lease-key", "replace the key that signs leases", cli.NoArgs, c.rotateLeaseKey),
 		allow,
 		c.verb("whoami", "show your name, how you have proven it, and your rules", cli.NoArgs, c.showCaller),

@@ -33,6 +33,7 @@ var sharedAccessFlags = []struct {
 		"issuer remove":    "the issuer's JWTs are refused immediately",
 		"rotate-authority": "the old CA is refused as soon as all nodes have new certificates",
 	}},
+	{"save", []string{"token", "rotate"}, nil},
 	{"yes", []string{"enable"}, nil},
 }
 
@@ -63,6 +64,11 @@ func (c *accessCall) checkFlags(verb string, line *cli.Call) error {
 	if verb == "recover" || verb == "enable" {
 		line.WarnUnused("this command prints only text", "output")
 		return c.findLocalNode(line)
+	}
+	if c.saveDir == "" && (verb == "token" || verb == "rotate") {
+		if err := line.RefuseUnused("it is empty, so the token would be printed", "save"); err != nil {
+			return err
+		}
 	}
 	if c.dataDir == "" {
 		return nil

@@ -48,7 +48,9 @@ func (c *accessCall) replaceLocalToken(old access.TokenID, successor string) err
 		}
 		fmt.Fprintf(c.Stderr, "%s has the new token\n", path)
 	}
-	if file := c.nodes.credentials.AccessTokenFile; fileHasToken(file, old) {
+	file := c.nodes.credentials.AccessTokenFile
+	isSaved := c.saveDir != "" && isSameFile(file, filepath.Join(c.saveDir, tokenFileName))
+	if fileHasToken(file, old) && !isSaved {
 		fmt.Fprintf(c.Stderr, "%s still has the old token: store the new one there\n", file)
 	}
 	return nil

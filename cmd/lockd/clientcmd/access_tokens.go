@@ -31,12 +31,15 @@ func (c *accessCall) newTokenRequest(name string, rules ...string) *api.NewToken
 }
 
 func (c *accessCall) createToken(ctx context.Context) error {
+	if err := c.prepareClientDir(ctx, ""); err != nil {
+		return err
+	}
 	var t api.NewAccessToken
 	response, err := c.ask(ctx, changeAccess(http.MethodPost, "tokens", c.newTokenRequest(c.Args[0], c.Args[1:]...)), &t)
 	if err != nil {
 		return err
 	}
-	return c.printNewToken(response, &t)
+	return c.deliverToken(response, &t)
 }
 
 // parseTokenID returns the id that an argument is, or that of the token in it. Anything longer than an id may be a
@@ -58,6 +61,9 @@ func (c *accessCall) rotateToken(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := c.prepareClientDir(ctx, id); err != nil {
+		return err
+	}
 	var t api.NewAccessToken
 	response, err := c.ask(ctx, changeAccess(http.MethodPost, tokenPath(id)+"/rotate", c.graceBody()), &t)
 	if err != nil {
@@ -65,7 +71,7 @@ func (c *accessCall) rotateToken(ctx context.Context) error {
 	}
 	// The file comes first, because a closed stdout kills the process. The token is printed even if that fails.
 	storeErr := c.replaceLocalToken(id, t.Token)
-	return errors.Join(c.printNewToken(response, &t), storeErr)
+	return errors.Join(c.deliverToken(response, &t), storeErr)
 }
 
 func (c *accessCall) revokeToken(ctx context.Context) error {
@@ -77,7 +83,8 @@ func (c *accessCall) revokeToken(ctx context.Context) error {
 	return show(ctx, &c.call, request, func(out io.Writer, r *api.AccessRevocation) {
 		fmt.Fprintf(out, "%s is refused by %s\n", r.ID, strings.Join(r.Nodes, ", "))
 		if c.dataDirWithToken(id) != "" {
-			fmt.Fprintln(c.Stderr, `that was this machine's admin token: "lockd access recover" writes a new one`)
+			fmt.Fprintln(c.Stderr, `that was this machine's admin token: administrative commands now use the admin `+
+				`socket; if other commands need a token, "lockd access recover" writes a new one`)
 		}
 	})
 }

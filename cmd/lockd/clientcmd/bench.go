@@ -19,7 +19,7 @@ import (
 // benchCommand is lockd bench: it measures a running cluster.
 func benchCommand(f *pflag.FlagSet) cli.RunFunc {
 	var b load.Config
-	c := new(call)
+	c := &call{needsToken: true}
 	c.bindFlags(f)
 	f.StringVar(&b.Workload, "workload", "pair", "`name` of the workload: "+strings.Join(load.Workloads(), ", "))
 	f.IntVar(&b.ClientCount, "clients", 16,

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,7 +21,6 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
-	"lockd/cmd/lockd/datadir"
 	"lockd/internal/cmdline"
 	"lockd/internal/longlease"
 	"lockd/internal/printable"
@@ -40,6 +38,7 @@ type call struct {
 	callTimeout time.Duration
 	maxWait     time.Duration // for how long the command outlasts an outage, if that is longer than one request
 	hasLease    bool          // its secret may be enough, so the login waits until a node asks for it
+	needsToken  bool          // it holds leases with clients of its own, so the admin socket is of no use
 	responses   atomic.Int64  // from nodes, and not from their proxies
 }
 
@@ -74,8 +73,7 @@ func (c *call) runnable(run func(context.Context) error) cli.RunFunc {
 		cmdline.WarnEmpty(line.Stderr, line.Flags)
 		var httpClient *http.Client
 		if c.dataDir != "" {
-			// Not the addresses in LOCKD_ADDR: the admin socket has no TLS, and its node refuses the names of others.
-			c.nodes.addrs, httpClient = []string{"http://localhost"}, adminHTTPClient(c.dataDir)
+			c.nodes.addrs, httpClient = []string{adminSocketURL}, adminHTTPClient(c.dataDir)
 			c.nodes.flags = nil // the verb has warned of them
 			c.nodes.githubAudience, c.nodes.clientDir = "", ""
 		}
@@ -92,6 +90,7 @@ func (c *call) runnable(run func(context.Context) error) cli.RunFunc {
 		if err := c.nodes.checkClient(c.client); err != nil && !c.dropBrokenTokenFile(err) {
 			return err
 		}
+		c.fallBackToAdminSocket(ctx)
 		defer c.nodes.github.close()
 		if !c.hasLease {
 			if err := c.nodes.github.start(ctx, c.maxWait); err != nil {
@@ -110,7 +109,7 @@ func (c *call) dropBrokenTokenFile(cause error) bool {
 		return false
 	}
 	// The secret must not cross the network unencrypted where the token may not.
-	isExposed := func(addr string) bool { return isElsewhere(addr) && !strings.HasPrefix(addr, "https://") }
+	isExposed := func(addr string) bool { return isElsewhere(addr) && !isHTTPS(addr) }
 	credentials.AccessToken, credentials.AccessTokenFile = "", ""
 	if slices.ContainsFunc(c.nodes.addrs, isExposed) || c.nodes.checkClient(c.client) != nil {
 		return false
@@ -136,6 +135,7 @@ func (c *call) addNodes(urls ...string) {
 	next.Credentials, next.ObserveTokenExpiry = c.client.Credentials, c.client.ObserveTokenExpiry
 	next.IgnoreLeaderHints, next.ObserveCall = c.client.IgnoreLeaderHints, c.client.ObserveCall
 	next.ClusterID, next.ObserveWarning = c.client.ClusterID, c.client.ObserveWarning
+	next.HTTPClient = c.client.HTTPClient
 	c.client = next
 }
 
@@ -156,14 +156,6 @@ var errNoNode = errors.New("no node was reached; --addr or LOCKD_ADDR sets their
 // errNoAdminToken is joined to a 401 of a caller that may be an operator without a valid admin token.
 var errNoAdminToken = errors.New(`if you operate this secured cluster and have no valid admin token, ` +
 	`run "lockd access recover" on a node's machine`)
-
-// mayLackAdminToken reports whether a refused caller has no credentials, or uses a node's admin token. The holder of
-// another token needs a new one of that kind instead.
-func (c *call) mayLackAdminToken() bool {
-	credentials := &c.nodes.credentials
-	isAnonymous := !c.nodes.hasToken() && credentials.ClientCertFile == ""
-	return isAnonymous || filepath.Base(credentials.AccessTokenFile) == datadir.AdminToken
-}
 
 func (c *call) countResponse(sent client.Call) {
 	problem, isProblem := errors.AsType[*client.Error](sent.Err)
@@ -208,7 +200,7 @@ func (c *call) ask(ctx context.Context, r client.Request, to any) (json.RawMessa
 		err = errors.Join(err, errNoNode)
 	case isOutage && hasResponse && !strings.HasPrefix(r.Path, "/v1/cluster"):
 		err = errors.Join(err, errServiceDown)
-	case isProblem && problem.Code == "unauthenticated" && c.mayLackAdminToken():
+	case isProblem && problem.Code == "unauthenticated" && c.nodes.mayLackAdminToken():
 		err = errors.Join(err, errNoAdminToken)
 	}
 	return nil, err

@@ -19,6 +19,16 @@ import (
 )
 
 func (c *clusterCall) removeNode(ctx context.Context) error {
+	if c.dataDir != "" && c.wait && !c.dryRun { // the admin socket vanishes with its node
+		var cluster api.Cluster
+		if err := c.read(ctx, "/v1/cluster", &cluster); err != nil {
+			return err
+		}
+		if cluster.Node == c.Args[0] {
+			return fmt.Errorf("%s cannot report on its own removal: run this on another node, or add --wait=false",
+				cli.SanitizeText(cluster.Node))
+		}
+	}
 	return c.submitChange(ctx, http.MethodDelete, nodeURLPath(c.Args[0]), nil)
 }
 

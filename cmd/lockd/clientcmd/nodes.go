@@ -28,6 +28,7 @@ type nodeOptions struct {
 	hasAddrFlag       bool   // --addr names an address
 	clientDir         string // from LOCKD_CLIENT_DIR
 	addrsFile         string // in clientDir, if addrs are from there
+	localDir          string // data directory of the node that addrs mean, unless the user has named credentials
 	credentials       client.Credentials
 	githubAudience    string
 	github            *githubLogin // nil unless newClient has chosen it
@@ -153,7 +154,6 @@ func (o *nodeOptions) parseAddrs() error {
 // applyTLSFlags selects HTTPS if the command line has a flag that plain HTTP would ignore: the node would not be
 // verified, or the caller would be anonymous. An unverified node on this machine is harmless, and only reported.
 func (o *nodeOptions) applyTLSFlags(report func(string)) error {
-	isEncrypted := func(addr string) bool { return strings.HasPrefix(addr, "https://") }
 	for _, name := range []string{"client-cert", "cacert"} {
 		if o.flags == nil || !o.flags.Changed(name) || o.flags.Lookup(name).Value.String() == "" {
 			continue
@@ -165,7 +165,7 @@ func (o *nodeOptions) applyTLSFlags(report func(string)) error {
 			}
 		}
 		switch {
-		case slices.ContainsFunc(o.addrs, isEncrypted):
+		case slices.ContainsFunc(o.addrs, isHTTPS):
 		case isHarmless:
 			report("warning: --cacert has no effect: name an https:// address")
 		default:
@@ -181,6 +181,12 @@ func (o *nodeOptions) checkClient(c *client.Client) error {
 		return o.addrErr
 	}
 	return c.Check()
+}
+
+// mayLackAdminToken reports whether a refused caller has no credentials, or uses a node's admin token. The holder of
+// another token needs a new one of that kind instead.
+func (o *nodeOptions) mayLackAdminToken() bool {
+	return !o.namesCredentials() || filepath.Base(o.credentials.AccessTokenFile) == datadir.AdminToken
 }
 
 // useLocalNode completes the options for nodes on this machine: their data directory has the
@@ -202,6 +208,10 @@ func (o *nodeOptions) useLocalNode(report func(string)) {
 	}
 	if needsToken {
 		o.credentials.AccessTokenFile = localNodeFile(dir, datadir.AdminToken)
+		// Another loopback port may be a tunnel to another cluster, unless the user has named the directory too.
+		if slices.Equal(o.addrs, []string{defaultAddr}) || len(o.addrs) == 1 && os.Getenv("LOCKD_DATA_DIR") != "" {
+			o.localDir = dir
+		}
 	}
 	authorities := localNodeFile(dir, datadir.Authorities)
 	if authorities == "" || !needsCA {
@@ -214,6 +224,8 @@ func (o *nodeOptions) useLocalNode(report func(string)) {
 		}
 	}
 }
+
+func isHTTPS(addr string) bool { return strings.HasPrefix(addr, "https://") }
 
 // isElsewhere reports whether a node is not certainly on this machine.
 func isElsewhere(addr string) bool {

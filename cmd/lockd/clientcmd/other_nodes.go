@@ -14,15 +14,16 @@ import (
 // probeTimeout is how long an address may take to name its cluster.
 const probeTimeout = time.Second
 
-// otherNodes returns the URLs of the cluster's nodes, or none if the cluster does not respond. If a
-// change removes the node that was asked, the command follows the change through the others.
+// otherNodes returns the URLs of the cluster's nodes. If a change removes the node that was asked, the
+// command follows the change through the others. There are none if the cluster does not respond, or
+// if the command uses the admin socket, and so has no token for them.
 //
 // From this machine, an advertised address may lead to another cluster, which must neither get the
 // access token nor report on a change of its own. Such addresses are left out. A cluster of an older
 // release has no name in its responses; there, only addresses that name a cluster can be ruled out.
 func (c *call) otherNodes(ctx context.Context) []string {
 	var v api.Cluster
-	if c.nodes.ignoreLeaderHints || c.read(ctx, "/v1/cluster", &v) != nil {
+	if c.nodes.ignoreLeaderHints || c.dataDir != "" || c.read(ctx, "/v1/cluster", &v) != nil {
 		return nil
 	}
 	scheme, _, hasScheme := strings.Cut(c.nodes.addrs[0], "://")

@@ -1,0 +1,159 @@
+package clientcmd
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"lockd/api"
+	"lockd/cmd/lockd/cli"
+	"lockd/internal/access"
+	"lockd/internal/platform"
+)
+
+const saveHelp = `
+
+With --save DIR, the token is not printed. It goes into a directory with all that a client needs:
+
+    token      the access token
+    addresses  the addresses that the nodes advertise, or yours if you connect in another way,
+               such as through a proxy; you may edit this file
+    ca.pem     the CA file that this command uses; it is left out if the system's CAs suffice
+
+Copy the directory to the client's host, and name it in LOCKD_CLIENT_DIR. A directory that has
+another token is refused. If the token cannot be saved, it is printed after all.`
+
+const rotateSaveHelp = `
+
+With --save DIR, the new token is not printed. It replaces the old one in a directory that
+"lockd access token --save" has written, and ca.pem is refreshed from the CA file that this command
+uses. The addresses stay, and so do the owner and the permissions of the files. A directory that has
+another token is refused, and a missing one is created. If the token cannot be saved, it is printed
+after all.`
+
+// prepareClientDir writes the files of --save except the token, so that most failures come before a token exists.
+// replaced is the token that is being rotated, or "". The directory may have no other one.
+func (c *accessCall) prepareClientDir(ctx context.Context, replaced access.TokenID) error {
+	if c.saveDir == "" {
+		return nil
+	}
+	if err := c.checkSavedToken(replaced); err != nil {
+		return fmt.Errorf("--save: %w", err)
+	}
+	route, err := c.findClientRoute(ctx)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(c.saveDir, 0o700); err != nil {
+		return fmt.Errorf("--save: %w", err)
+	}
+	if route.ca != nil {
+		if err := c.saveFile(caFileName, route.ca); err != nil {
+			return err
+		}
+	}
+	addressesFile := filepath.Join(c.saveDir, addressesFileName)
+	if replaced != "" && !isMissing(addressesFile) { // people edit it
+		return nil
+	}
+	if err := c.saveFile(addressesFileName, []byte(strings.Join(route.addrs, "\n")+"\n")); err != nil {
+		return err
+	}
+	c.savedRoute = route
+	return nil
+}
+
+// checkSavedToken returns an error if saving would destroy a token other than the replaced one.
+func (c *accessCall) checkSavedToken(replaced access.TokenID) error {
+	path := filepath.Join(c.saveDir, tokenFileName)
+	text, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	id := access.FindTokenID(string(text))
+	if id == "" {
+		return fmt.Errorf("%s exists, and has no token of lockd: name a new directory", path)
+	}
+	if id != replaced {
+		return fmt.Errorf(`%s has the token %s: name a new directory, or replace that token with `+
+			`"lockd access rotate %[2]s --save %s"`, path, id, cli.QuoteWord(c.saveDir))
+	}
+	return nil
+}
+
+// deliverToken saves a new token if the user has asked for that, and prints it otherwise.
+func (c *accessCall) deliverToken(response json.RawMessage, t *api.NewAccessToken) error {
+	if c.saveDir == "" {
+		return c.printNewToken(response, t)
+	}
+	if err := c.saveFile(tokenFileName, []byte(t.Token+"\n")); err != nil {
+		return errors.Join(err, c.printNewToken(response, t)) // nobody can get it later
+	}
+	fmt.Fprintf(c.Stderr, "token %s of %s, until %s, is saved in %s\n",
+		t.ID, cli.SanitizeText(t.Name), t.ExpiresAt.Format(expiryFormat), c.saveDir)
+	if c.savedRoute == nil {
+		fmt.Fprintf(c.Stderr, "If other hosts have copies of the directory, update them within %v, "+
+			"when the old token expires.\n", c.grace)
+	} else {
+		c.savedRoute.describe(c.Stderr, c.saveDir)
+		fmt.Fprintf(c.Stderr, "Next, copy the directory to each client's host, make the client's user its owner, "+
+			"and set %s to its full path.\n", directoryVariable)
+	}
+	return c.print(t.AccessToken, func(io.Writer) {}) // without the secret
+}
+
+func (c *accessCall) saveFile(name string, content []byte) error {
+	if err := replaceKeepingOwner(filepath.Join(c.saveDir, name), content); err != nil {
+		return fmt.Errorf("--save: %w", err)
+	}
+	return nil
+}
+
+// replaceKeepingOwner replaces a file in one step, because a client may read it at any time. The file keeps its owner
+// and permissions, or root would lock the client out. A new file is private to the owner of its directory.
+//
+// It never writes through an existing name, where the directory's owner could have put a link to one of root's files.
+func replaceKeepingOwner(path string, content []byte) error {
+	dir := filepath.Dir(path)
+	f, err := os.CreateTemp(dir, filepath.Base(path)+".*.part")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name()) // fails after the rename
+	_, err = f.Write(content)
+	if err = errors.Join(err, inheritAccess(f, path), f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(f.Name(), path); err != nil {
+		return err
+	}
+	return platform.SyncDir(dir)
+}
+
+// inheritAccess gives a new file the owner and the permissions that replaceKeepingOwner promises for path.
+func inheritAccess(f *os.File, path string) error {
+	if !platform.HasFileModes {
+		return nil
+	}
+	old, err := os.Stat(path)
+	if err == nil {
+		return errors.Join(f.Chown(platform.FileOwner(old)), f.Chmod(old.Mode().Perm()))
+	}
+	if !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	dir, err := os.Stat(filepath.Dir(path))
+	if err != nil || os.Geteuid() != 0 { // only root can give a file away
+		return err
+	}
+	return f.Chown(platform.FileOwner(dir))
+}
