@@ -1,7 +1,8 @@
 # Example alerts for your own locks. List the locks in --metrics-locks on every node, put their names and your limits
 # into the alerts of a copy of this file, and load it beside lockd.rules.yml.
 #
-# A job with the metadata overdue_after needs none of this: lockd.rules.yml reports it if it fails or is overdue.
+# A job with --every, or with the metadata overdue_after, needs none of this: lockd.rules.yml reports it if it fails or
+# is overdue.
 groups:
   - name: lockd-locks
     rules:

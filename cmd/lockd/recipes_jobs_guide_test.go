@@ -3,12 +3,9 @@
 package main
 
 import (
-	"fmt"
 	"os"
-	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/testing/manual"
@@ -18,14 +15,10 @@ func (h *recipeHost) newReadersShell() *manual.Shell {
 	return manual.NewShell(h.t, os.Args[0], runMainVariable+"=1", "LOCKD_ADDR="+h.node.Addr())
 }
 
-func TestJobsGuideTrial(t *testing.T) {
-	newRecipeHost(t).newReadersShell().Run(manual.Blocks(t, "docs/jobs.md", "Try it by hand")...)
-}
-
 func TestJobsGuideMonitoring(t *testing.T) {
 	h := newRecipeHost(t)
-	h.run(cli.ExitOK, "lockd run --owner web-1 --hold 1h --overdue-after 26h jobs/nightly -- true")
-	h.run(1, "lockd run --owner db-1 --hold 1h --overdue-after 26h jobs/backup -- false")
+	h.run(cli.ExitOK, "lockd run --owner web-1 --every 1d jobs/nightly -- true")
+	h.run(1, "lockd run --owner db-1 --every 1d jobs/backup -- false")
 	h.newReadersShell().Run(manual.Blocks(t, "docs/jobs.md", "Monitored jobs")...)
 }
 
@@ -49,7 +42,7 @@ func TestJobsGuidePipeline(t *testing.T) {
 	}
 	wantFirstDump("a refusal")
 
-	h.run(cli.ExitOK, "lockd take jobs/backup --now --reason 'the hour is over'")
+	h.run(cli.ExitOK, "lockd take jobs/backup --now --reason 'the hold is over'")
 	h.run(3, job)
 	wantFirstDump("a failed dump")
 	if jobs := h.run(cli.ExitOK, "lockd jobs"); !strings.Contains(jobs, "failed with status 3") {
@@ -57,27 +50,17 @@ func TestJobsGuidePipeline(t *testing.T) {
 	}
 }
 
-// Each row of the table must follow the advice below it, and lockd run must accept its times.
-func TestJobsGuideTimes(t *testing.T) {
+func TestJobsGuideCheck(t *testing.T) {
 	h := newRecipeHost(t)
-	page := manual.Read(t, "docs/jobs.md")
-	for unit, period := range map[string]time.Duration{"minute": time.Minute, "hour": time.Hour, "day": 24 * time.Hour} {
-		row := regexp.MustCompile(`\| every ` + unit + strings.Repeat(" \\| `(\\w+)`", 3)).FindStringSubmatch(page)
-		if row == nil {
-			t.Fatalf("the table has no job that runs every %s", unit)
-		}
-		var times [3]time.Duration
-		for i, text := range row[1:] {
-			var err error
-			if times[i], err = time.ParseDuration(text); err != nil {
-				t.Fatal(err)
-			}
-		}
-		hold, maxTime, overdueAfter := times[0], times[1], times[2]
-		if hold > period/2 || maxTime > hold || overdueAfter <= period+maxTime {
-			t.Errorf("these times contradict the guide: %s", row[0])
-		}
-		h.run(cli.ExitOK, fmt.Sprintf("lockd run --hold %s --max-time %s --overdue-after %s jobs/%s -- true",
-			row[1], row[2], row[3], unit))
+	crontab := blockTexts(t, 1, manual.Blocks(t, "docs/jobs.md", "Get notified without Prometheus"))[0]
+	_, check, _ := strings.Cut(crontab, "* * *  ")
+	check = "unset LOCKD_ADDR; " + strings.Replace(check, "/home/report/job-check", h.dir, 1)
+	h.writeFile("addresses", h.node.Addr())
+	h.run(cli.ExitOK, "lockd run --every 1d jobs/nightly -- true")
+	if mail := h.run(cli.ExitOK, check); mail != "" {
+		t.Errorf("cron sends mail although all is well: %s", mail)
 	}
+	wantText(t, "the provoked mail", h.run(cli.ExitFailed, "lockd jobs --check nothing"), "no monitored jobs")
+	h.run(1, "lockd run --every 1d jobs/backup -- false")
+	wantText(t, "the mail", h.run(cli.ExitFailed, check), "jobs/backup")
 }

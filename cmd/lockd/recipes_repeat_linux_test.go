@@ -68,8 +68,8 @@ IS_COLLEAGUE=1 ./repeat-job
 echo "colleague: $?"
 `)
 	for _, before := range []string{
-		"! lockd run --hold 1h jobs/nightly -- false",
-		"lockd take jobs/nightly --now --reason 'the hour is over'",
+		"! lockd run --every 1d jobs/nightly -- false",
+		"lockd take jobs/nightly --now --reason 'the hold is over'",
 	} {
 		h.run(cli.ExitOK, before)
 		if output := h.run(cli.ExitOK, "./repeat-job"); !strings.Contains(output, "colleague: 75\n") {

@@ -136,7 +136,8 @@ func TestCronRecipe(t *testing.T) {
 	if m == nil {
 		t.Fatal("the crontab has no job")
 	}
-	newRecipeHost(t).runOnTwoHosts(m[2])
+	h := newRecipeHost(t)
+	h.runOnTwoHosts(h.withOwnPrograms(m[2]))
 }
 
 func TestSecondLockRecipe(t *testing.T) {

@@ -90,9 +90,10 @@ func (l *alertLab) awaitFiring(alert string) {
 // runCommand matches a "lockd run" of the manual, without the job that it runs.
 var runCommand = regexp.MustCompile(`(lockd run [^\n` + "`" + `]*?) -- `)
 
-// readRecipes returns the command of the leader, and a script for each other recipe. Their hour lasts 5 s.
+// readRecipes returns the command of the leader, and a script for each other recipe. Their holds last 5 s.
 func (l *alertLab) readRecipes() (leader string, jobs []string) {
-	local := strings.NewReplacer("--hold 1h", "--hold 5s", `"1h"`, `"5s"`, "http://127.0.0.1:8080/v1", "$API")
+	local := strings.NewReplacer("--hold 1h", "--hold 5s", "--every 1d", "--every 1d --hold 5s",
+		`"1h"`, `"5s"`, "http://127.0.0.1:8080/v1", "$API")
 	for _, page := range []string{
 		"docs/recipes.md", "docs/jobs.md", "docs/long-leases.md", "docs/getting-started.md", "docs/any-language.md",
 		"docs/jobs-more.md", "docs/deployments.md", "docs/leaders.md", "docs/fencing.md",
@@ -119,7 +120,7 @@ func (l *alertLab) readRecipes() (leader string, jobs []string) {
 	}
 	// The recipes run in step, so with one lock the same recipe could win every time.
 	for i, job := range jobs {
-		for _, name := range []string{"nightly", "reindex", "staging", "-n production", "jobs/trial"} {
+		for _, name := range []string{"nightly", "reindex", "staging", "-n production", "jobs/backup"} {
 			job = strings.ReplaceAll(job, name, fmt.Sprint(name, "-", i))
 		}
 		jobs[i] = job

@@ -73,11 +73,10 @@ type hostExit struct {
 
 func newJobHost(t *testing.T, name, site string, urls []string, token string) *jobHost {
 	h := &jobHost{t: t, name: name, home: t.TempDir(), site: site}
-	client := filepath.Join(h.home, "lockd-client")
-	env := fmt.Sprintf("export LOCKD_ADDR=%s LOCKD_TOKEN_FILE=$HOME/lockd-client/token\n", strings.Join(urls, ","))
+	client := h.clientDir()
 	if err := errors.Join(
 		os.Mkdir(client, 0o700),
-		os.WriteFile(filepath.Join(client, "env"), []byte(env), 0o600),
+		os.WriteFile(filepath.Join(client, "addresses"), []byte(strings.Join(urls, "\n")+"\n"), 0o600),
 		os.WriteFile(filepath.Join(client, "token"), []byte(token+"\n"), 0o600),
 		os.WriteFile(filepath.Join(h.home, "report"), []byte(nightlyJob), 0o700),
 		os.Symlink(proc.BuildBinary(t), filepath.Join(h.home, "lockd")),
@@ -92,27 +91,29 @@ func newJobHost(t *testing.T, name, site string, urls []string, token string) *j
 	return h
 }
 
+func (h *jobHost) clientDir() string { return filepath.Join(h.home, "nightly") }
+
 // schedule sets the host's line for a night.
 func (h *jobHost) schedule(s scheduler, n night) {
 	h.t.Helper()
-	const prefix, grace = ". $HOME/lockd-client/env && ", 1
+	const grace = 1
 	hold, ttl := int(n.hold().Seconds()), int(nightlyTTL.Seconds())
 	h.scheduler = s
 	switch s {
 	case cronLine:
-		page := manual.Read(h.t, "docs/getting-started.md")
+		page := manual.Read(h.t, "docs/jobs.md")
 		line := regexp.MustCompile(`(?m)^0 3 \* \* \* (.*)`).FindStringSubmatch(page)[1]
-		flags := fmt.Sprintf("--hold %ds --max-time %ds --ttl %ds", hold, hold, ttl)
-		line = replaceOnce(h.t, line, "--hold 1h --max-time 1h", flags)
-		line = replaceOnce(h.t, line, "26h", nightlyOverdueAfter.String())
+		flags := fmt.Sprintf("--every 1d --hold %ds --max-time %ds --ttl %ds --overdue-after %v",
+			hold, hold, ttl, nightlyOverdueAfter)
+		line = replaceOnce(h.t, line, "--every 1d", flags)
 		h.line = replaceOnce(h.t, line, "/usr/local/bin/report", "./report")
 	case curlScript:
 		flags := fmt.Sprintf("--hold %ds --max-time %ds --ttl %ds --grace %ds", hold, hold, ttl, grace)
 		line := replaceOnce(h.t, runJobLine(h.t), "--hold 1h --max-time 1h", flags)
 		writeText(h.t, filepath.Join(h.home, "run-job"), manual.Read(h.t, "deploy/run-job"))
-		h.line = prefix + "sh " + replaceOnce(h.t, line, "26h", nightlyOverdueAfter.String())
+		h.line = "sh " + replaceOnce(h.t, line, "26h", nightlyOverdueAfter.String())
 	default:
-		h.line = fmt.Sprintf("%s%s %d %d %v", prefix, libraryCommands[s], hold, ttl, nightlyOverdueAfter)
+		h.line = fmt.Sprintf("%s %d %d %v", libraryCommands[s], hold, ttl, nightlyOverdueAfter)
 	}
 }
 
@@ -122,7 +123,10 @@ func (h *jobHost) start() {
 	h.output.Reset()
 	cmd, exited := exec.Command("sh", "-c", h.line), make(chan struct{})
 	cmd.Dir, cmd.Stdout, cmd.Stderr = h.home, &h.output, &h.output
-	cmd.Env = []string{"HOME=" + h.home, "PATH=" + h.home + ":/usr/bin:/bin", "HOST=" + h.name, "SITE=" + h.site}
+	cmd.Env = []string{
+		"HOME=" + h.home, "PATH=" + h.home + ":/usr/bin:/bin", "LOCKD_CLIENT_DIR=" + h.clientDir(),
+		"HOST=" + h.name, "SITE=" + h.site,
+	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
 		h.t.Fatal(err)

@@ -173,13 +173,10 @@ func TestRunbook(t *testing.T) {
 
 // followRunbookCredentials runs the runbook's introduction against a secured node.
 func followRunbookCredentials(t *testing.T, blocks []*manual.Block) {
-	remote, local, readiness := blocks[0], blocks[1], blocks[2]
+	local, remote, readiness := blocks[0], blocks[1], blocks[2]
 	address := proc.FreeAddress(t)
 	shell := manual.NewShell(t, proc.BuildBinary(t))
-	shell.Rewrite = func(text string) string {
-		text = regexp.MustCompile(`(n\d\.example\.com|127\.0\.0\.1):8080`).ReplaceAllString(text, address)
-		return strings.ReplaceAll(text, "/var/lib/lockd", "data")
-	}
+	shell.Rewrite = strings.NewReplacer("127.0.0.1:8080", address, "$HOME", "$PWD").Replace
 	shell.Script("lockd serve --secure --data-dir data --listen " + address +
 		" --peer-listen " + proc.FreeAddress(t) + " &")
 	proc.Eventually(t, proc.Patience, "the node is ready", func() bool {
@@ -188,8 +185,10 @@ func followRunbookCredentials(t *testing.T, blocks []*manual.Block) {
 	if response := shell.Run(readiness); !strings.Contains(response, "ready") {
 		t.Errorf("/readyz without a token: %s", response)
 	}
+	// The variables stand for the default address and directory. A node that has joined has no admin token.
+	shell.Script("export LOCKD_ADDR=https://" + address + " LOCKD_DATA_DIR=data; rm -f data/admin.token")
 	shell.Run(local)
-	shell.Script("lockd access ca >ca.pem; cp data/admin.token .; unset LOCKD_DATA_DIR")
+	shell.Script("lockd access token alice admin --save lockd-admin; unset LOCKD_ADDR LOCKD_DATA_DIR")
 	shell.Run(remote)
 }
 

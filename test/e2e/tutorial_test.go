@@ -61,6 +61,8 @@ func (term *terminal) enter(command string) {
 		command = strings.TrimPrefix(command, sleep)
 		term.await(term.conditionBefore(command))
 	}
+	// The screen is a file, for which --every would imply -q.
+	command = strings.ReplaceAll(command, " --every ", " --quiet=false --every ")
 	term.shell.Script("{\n" + command + `} >>"$SCREEN" 2>&1`)
 }
 

@@ -2,6 +2,8 @@ package clientcmd
 
 import (
 	"fmt"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -9,6 +11,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/literal"
+	"lockd/internal/testing/manual"
 )
 
 // checkRunFlags returns the options that lockd run has after these flags, and the warnings about its times.
@@ -58,6 +62,28 @@ func TestEverySetsTheFlagsThatAreLeftOut(t *testing.T) {
 		got := fmt.Sprintf("%s %s %s %s", formatExactly(o.hold), limit, formatExactly(o.maxTime.Duration), o.maxTimeSetBy)
 		if got != want || !o.noWait || !o.isJob || o.ttl != 30*time.Second {
 			t.Errorf("%s: got %q, want %q, in %+v", flags, got, want, o)
+		}
+	}
+}
+
+func TestTablesOfEveryAreTrue(t *testing.T) {
+	row := regexp.MustCompile(`(?m)^ +(\d+[mhd])` + strings.Repeat(` +(\d+[smh])`, 3) + ` *$`)
+	page := strings.NewReplacer("|", " ", "`", "").Replace(manual.Read(t, "docs/jobs.md"))
+	for name, text := range map[string]string{"the help": runHelp(), "the manual": page} {
+		rows := row.FindAllStringSubmatch(text, -1)
+		if len(rows) < 3 {
+			t.Errorf("%s has only the rows %q", name, rows)
+		}
+		for _, cells := range rows {
+			period, err := literal.ParseDuration(cells[1])
+			if err != nil {
+				t.Fatal(err)
+			}
+			times := timesForPeriod(period)
+			want := []string{formatExactly(times.hold), formatExactly(times.overdueAfter), formatExactly(times.maxTime)}
+			if !slices.Equal(cells[2:], want) {
+				t.Errorf("%s has %q, want %q", name, cells[1:], want)
+			}
 		}
 	}
 }
