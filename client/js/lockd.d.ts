@@ -7,10 +7,14 @@ declare global {
   }
 }
 
+/**
+ * LOCKD_CLIENT_DIR may name a directory from `lockd access token --save`. Its files addresses, ca.pem and token provide
+ * whatever these options and their variables leave out.
+ */
 export interface ClientOptions {
   /**
    * Nodes of one cluster, such as "10.0.0.1:8080" or "https://lockd.example.com", as an array or separated by commas.
-   * Default: LOCKD_ADDR, or else 127.0.0.1:8080.
+   * Default: LOCKD_ADDR, then LOCKD_CLIENT_DIR, or else 127.0.0.1:8080.
    */
   addrs?: string | readonly string[];
   /** Skips the nodes of other clusters. `lockd cluster status` shows the id. Default: LOCKD_CLUSTER_ID. */
@@ -30,7 +34,7 @@ export interface ClientOptions {
   token?: string;
   /** A file with the access token, which may change at any time. Default: LOCKD_TOKEN_FILE, unless `token` is set. */
   tokenFile?: string;
-  /** A PEM file with the CA of the nodes. Default: LOCKD_CACERT, or else Node's CAs. */
+  /** A PEM file with the CA of the nodes. Default: LOCKD_CACERT, then LOCKD_CLIENT_DIR, or else Node's CAs. */
   caFile?: string;
   /** A PEM file with a client certificate. Default: LOCKD_CLIENT_CERT. */
   certFile?: string;

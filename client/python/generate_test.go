@@ -24,7 +24,7 @@ const (
 // decorators and annotations without quotes are evaluated on import, so they must be defined before they are used.
 var moduleOrder = []string{
 	"__init__", "settings", "errors", "client", "blocks", "lock", "mutex", "reentry", "lead", "misuse",
-	"environment", "addresses", "hints", "pace", "cluster", "credentials", "tls",
+	"environment", "addresses", "directory", "hints", "pace", "cluster", "credentials", "tls",
 	"clock", "threads", "loop", "runtime", "gates", "engine", "job",
 	"messages", "responses", "retry", "call", "state",
 	"want", "wait", "wait_plan", "acquisition", "withdrawal", "release", "unlock", "keepers", "renewer",

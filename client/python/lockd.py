@@ -265,6 +265,9 @@ class Client:
     local_queue  lets only 32 calls wait at the cluster for one lock. Further ones wait in the client,
                  where other clients can overtake them. Without it, each needs a connection.
 
+    LOCKD_CLIENT_DIR may name a directory from "lockd access token --save". Its files addresses, ca.pem
+    and token provide whatever the arguments and the other variables leave out.
+
     The access token is sent with each request, but without https only to this machine. Its file may
     change at any time, and so may the certificates. A malformed address or token raises LockdError.
 
@@ -282,7 +285,9 @@ class Client:
         source = "LOCKD_ADDR" if addrs is None else "addrs"
         if addrs is None:
             addrs = os.environ.get("LOCKD_ADDR", "")
-        self._nodes = [_Node(address) for address in _parse_addresses(addrs, source)]  # the first is asked next
+        addresses = _parse_addresses(addrs, source) or _addresses_from_directory()
+        addresses = addresses or _parse_addresses("127.0.0.1:8080", "the default")
+        self._nodes = [_Node(address) for address in addresses]  # the first is asked next
         program = os.path.basename(sys.argv[0]) or "python"
         self._owner = "%s on %s" % (program, socket.gethostname()) if owner is None else owner
         self._ttl = ttl
@@ -291,6 +296,8 @@ class Client:
         self._token_file, self._token_source = _path_setting(token_file, "token_file", "LOCKD_TOKEN_FILE")
         if token is None:
             self._token = "" if self._token_file else _token_from_environment()
+            if token_file is None and not self._token_file and not self._token:
+                self._token_file, self._token_source = _directory_file("token")
         elif not isinstance(token, str):
             raise TypeError("token must be a str, not %s" % type(token).__name__)
         elif token_file is None:
@@ -1734,7 +1741,7 @@ def _parse_addresses(addrs: "str | list[str]", source: str) -> "list[_Address]":
                 status=400,
             )
         addresses.append(address)
-    return list(dict.fromkeys(addresses)) or [_parse_address("127.0.0.1:8080")]
+    return list(dict.fromkeys(addresses))
 
 
 def _parse_address(text: str) -> "_Address | None":
@@ -1765,6 +1772,53 @@ def _is_name(host: str) -> bool:
     except ValueError:
         return True
     return False
+
+
+# ---- directory.py: The directory in LOCKD_CLIENT_DIR, whose files stand for LOCKD_ADDR, LOCKD_CACERT and LOCKD_TOKEN_FILE.
+
+# An access token, an invitation or a JWT, which somebody may have pasted in place of the directory.
+_SECRET = re.compile(r"lockdj?_[0-9a-v]*_[0-9a-v]+|e[wy][\w-]{8,}\.e[wy][\w.-]+")
+
+
+def _directory_file(name: str, is_optional: bool = True) -> "tuple[str, str]":
+    """Return the path of a file in the directory, and its name for messages.
+
+    The path is "" without a directory, or if an optional file is certainly absent. If the directory is missing or
+    closed to this user, reading the file reports that.
+    """
+    directory = _path_from_environment("LOCKD_CLIENT_DIR")
+    if not directory:
+        return "", ""
+    # The file is read again after a chdir. Links stay unresolved, because Kubernetes updates a Secret by replacing one.
+    path = os.path.abspath(os.path.join(directory, name))
+    if is_optional and os.path.isdir(directory) and _is_absent(path):
+        return "", ""
+    return path, "%s (LOCKD_CLIENT_DIR)" % _SECRET.sub("(secret)", path)
+
+
+def _is_absent(path: str) -> bool:
+    try:
+        os.lstat(path)
+    except OSError as e:
+        return isinstance(e, FileNotFoundError)
+    return False
+
+
+def _addresses_from_directory() -> "list[_Address]":
+    """Return the directory's addresses. The list is empty only if there is no directory."""
+    path, source = _directory_file("addresses", is_optional=False)
+    if not path:
+        return []
+    try:
+        with open(path, "rb") as file:
+            text = _clean(_decode(file.read()))
+    except OSError as e:  # its own text would show a secret in the path
+        raise LockdError("cannot read %s: %s" % (source, e.strerror), status=400) from None
+    text = _clean(re.sub(r"(?m)(^|\s)#.*", "", text))
+    addresses = _parse_addresses(re.split("[,\n]", text), source)
+    if not addresses:
+        raise LockdError("%s has no address" % source, status=400)
+    return addresses
 
 
 # ---- hints.py: Remembers which of the configured nodes leads the group of each namespace.
@@ -1959,6 +2013,8 @@ class _TLSFiles:
             _path_setting(cert_file, "cert_file", "LOCKD_CLIENT_CERT"),
             _path_setting(key_file, "key_file", "LOCKD_CLIENT_KEY"),
         ]
+        if settings and ca_file is None and not settings[0][0]:
+            settings[0] = _directory_file("ca.pem")
         self.paths, self.sources = [path for path, _ in settings], [source for _, source in settings]
         versions = self.read_versions()
         # One value, for other threads.

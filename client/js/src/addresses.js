@@ -2,7 +2,8 @@
 
 const net = require("node:net");
 const querystring = require("node:querystring");
-const { clean } = require("./settings");
+const { directoryFile } = require("./directory");
+const { clean, readText } = require("./settings");
 
 const DEFAULT_ADDRESS = "127.0.0.1:8080";
 
@@ -22,11 +23,19 @@ const DEFAULT_ADDRESS = "127.0.0.1:8080";
  * @returns {Address[]} at least one
  */
 function parseAddresses(addrs) {
-  if (addrs === undefined) {
-    const variable = process.env.LOCKD_ADDR || "";
-    return parseList(splitList(clean(variable) === "" ? DEFAULT_ADDRESS : variable), "LOCKD_ADDR");
+  if (addrs !== undefined) {
+    return parseList(typeof addrs === "string" ? splitList(addrs) : addrs, "the option addrs");
   }
-  return parseList(typeof addrs === "string" ? splitList(addrs) : addrs, "the option addrs");
+  const variable = process.env.LOCKD_ADDR || "";
+  if (clean(variable) !== "") {
+    return parseList(splitList(variable), "LOCKD_ADDR");
+  }
+  const file = directoryFile("addresses");
+  if (file) {
+    const text = readText(file).replace(/(^|\s)#.*/gm, "");
+    return parseList(splitList(text.trim().replaceAll("\n", ",")), file.source);
+  }
+  return parseList([DEFAULT_ADDRESS], "the default");
 }
 
 /**

@@ -5,6 +5,7 @@ const tls = require("node:tls");
 const { isDeepStrictEqual } = require("node:util");
 const { isConfidential } = require("./addresses");
 const { now } = require("./clock");
+const { optionalDirectoryFile } = require("./directory");
 const { messageOf } = require("./errors");
 const { hasJustExpired, isJWT } = require("./jwt");
 const { clean, optionOrVariable, readText } = require("./settings");
@@ -85,11 +86,12 @@ function parseToken(text, source) {
  * @returns {TokenSource}
  */
 function tokenSource(options, addresses, warn) {
-  const ignoresFile = options.token !== undefined && options.tokenFile === undefined;
-  const file = ignoresFile ? null : optionOrVariable(options.tokenFile, "tokenFile", "LOCKD_TOKEN_FILE");
-  const setting = file || optionOrVariable(options.token, "token", "LOCKD_TOKEN");
+  const given = optionOrVariable(options.token, "token", "LOCKD_TOKEN");
   // `lockd run` passes its fencing tokens in LOCKD_TOKEN.
-  if (!setting || (setting.source === "LOCKD_TOKEN" && /^[\d,]*$/.test(clean(setting.value)))) {
+  const token = given?.source === "LOCKD_TOKEN" && /^[\d,]*$/.test(clean(given.value)) ? null : given;
+  const file = tokenFile(options, token !== null);
+  const setting = file || token;
+  if (!setting) {
     return tokenSourceOf({ file: null, token: "" }, warn);
   }
   const exposed = addresses.find((address) => !isConfidential(address));
@@ -99,6 +101,20 @@ function tokenSource(options, addresses, warn) {
     );
   }
   return tokenSourceOf({ file, token: file ? readToken(file) : parseToken(setting.value, setting.source) }, warn);
+}
+
+/**
+ * Returns the file with the access token. LOCKD_TOKEN_FILE wins over LOCKD_TOKEN, but the directory's file does not.
+ * @param {ClientOptions} options
+ * @param {boolean} hasToken whether the option token or LOCKD_TOKEN has an access token
+ * @returns {Setting | null}
+ */
+function tokenFile(options, hasToken) {
+  if (options.token !== undefined && options.tokenFile === undefined) {
+    return null;
+  }
+  const file = optionOrVariable(options.tokenFile, "tokenFile", "LOCKD_TOKEN_FILE");
+  return file || hasToken || options.tokenFile !== undefined ? file : optionalDirectoryFile("token");
 }
 
 /**
@@ -175,8 +191,9 @@ function tlsSource(options, addresses, warn) {
     const pem = options.tls?.[part];
     return pem === undefined ? null : { value: Buffer.from(pem).toString(), source: `the option tls.${part}` };
   });
+  const caFile = optionOrVariable(options.caFile, "caFile", "LOCKD_CACERT");
   const files = [
-    optionOrVariable(options.caFile, "caFile", "LOCKD_CACERT"),
+    caFile || options.caFile !== undefined ? caFile : optionalDirectoryFile("ca.pem"),
     optionOrVariable(options.certFile, "certFile", "LOCKD_CLIENT_CERT"),
     optionOrVariable(options.keyFile, "keyFile", "LOCKD_CLIENT_KEY"),
   ].map((file, i) => (given[i] ? null : file));

@@ -87,7 +87,7 @@ def _parse_addresses(addrs: "str | list[str]", source: str) -> "list[_Address]":
                 status=400,
             )
         addresses.append(address)
-    return list(dict.fromkeys(addresses)) or [_parse_address("127.0.0.1:8080")]
+    return list(dict.fromkeys(addresses))
 
 
 def _parse_address(text: str) -> "_Address | None":

@@ -16,6 +16,7 @@ from .borrowers import _Borrowers
 from .clock import _clock
 from .cluster import _ClusterCheck
 from .credentials import _has_just_expired, _parse_token, _token_from_environment
+from .directory import _addresses_from_directory, _directory_file
 from .engine import _Engine
 from .environment import _decode, _is_switched_on, _path_setting
 from .errors import ClientClosed, LockdError, LockHeld, LockLost
@@ -63,6 +64,9 @@ class Client:
     local_queue  lets only 32 calls wait at the cluster for one lock. Further ones wait in the client,
                  where other clients can overtake them. Without it, each needs a connection.
 
+    LOCKD_CLIENT_DIR may name a directory from "lockd access token --save". Its files addresses, ca.pem
+    and token provide whatever the arguments and the other variables leave out.
+
     The access token is sent with each request, but without https only to this machine. Its file may
     change at any time, and so may the certificates. A malformed address or token raises LockdError.
 
@@ -80,7 +84,9 @@ class Client:
         source = "LOCKD_ADDR" if addrs is None else "addrs"
         if addrs is None:
             addrs = os.environ.get("LOCKD_ADDR", "")
-        self._nodes = [_Node(address) for address in _parse_addresses(addrs, source)]  # the first is asked next
+        addresses = _parse_addresses(addrs, source) or _addresses_from_directory()
+        addresses = addresses or _parse_addresses("127.0.0.1:8080", "the default")
+        self._nodes = [_Node(address) for address in addresses]  # the first is asked next
         program = os.path.basename(sys.argv[0]) or "python"
         self._owner = "%s on %s" % (program, socket.gethostname()) if owner is None else owner
         self._ttl = ttl
@@ -89,6 +95,8 @@ class Client:
         self._token_file, self._token_source = _path_setting(token_file, "token_file", "LOCKD_TOKEN_FILE")
         if token is None:
             self._token = "" if self._token_file else _token_from_environment()
+            if token_file is None and not self._token_file and not self._token:
+                self._token_file, self._token_source = _directory_file("token")
         elif not isinstance(token, str):
             raise TypeError("token must be a str, not %s" % type(token).__name__)
         elif token_file is None:

@@ -6,6 +6,7 @@ import logging
 import os
 from typing import Iterator
 
+from .directory import _directory_file
 from .environment import _path_setting
 
 
@@ -20,6 +21,8 @@ class _TLSFiles:
             _path_setting(cert_file, "cert_file", "LOCKD_CLIENT_CERT"),
             _path_setting(key_file, "key_file", "LOCKD_CLIENT_KEY"),
         ]
+        if settings and ca_file is None and not settings[0][0]:
+            settings[0] = _directory_file("ca.pem")
         self.paths, self.sources = [path for path, _ in settings], [source for _, source in settings]
         versions = self.read_versions()
         # One value, for other threads.

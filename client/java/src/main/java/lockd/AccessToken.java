@@ -29,10 +29,12 @@ final class AccessToken {
     AccessToken(Setting file, Setting token, Clock clock, Threads threads) {
         fromFile = file == null ? null
                 : new Reloading<>(() -> parse(Settings.read(file), "the file of " + file), clock, threads);
-        // "lockd run" passes its fencing tokens in the variable.
-        boolean isAbsent = token == null
-                || VARIABLE.equals(token.source()) && Settings.clean(token.value()).matches("[\\d,]*");
-        fixed = file != null || isAbsent ? "" : parse(token.value(), token.source());
+        fixed = file != null || isAbsent(token) ? "" : parse(token.value(), token.source());
+    }
+
+    /** Returns whether a setting is null, or has the fencing tokens that "lockd run" passes in the variable. */
+    static boolean isAbsent(Setting token) {
+        return token == null || VARIABLE.equals(token.source()) && Settings.clean(token.value()).matches("[\\d,]*");
     }
 
     /** Only the variable must have a known form. A proxy may have tokens of its own. */

@@ -23,8 +23,8 @@ public final class LockdClient implements AutoCloseable {
     }
 
     /**
-     * Returns a client with the addresses and credentials in {@code LOCKD_ADDR} and the other variables. It sends no
-     * request yet.
+     * Returns a client with the addresses and credentials in {@code LOCKD_CLIENT_DIR}, {@code LOCKD_ADDR} and the
+     * other variables. It sends no request yet.
      *
      * @throws IllegalArgumentException if a variable or one of its files is malformed
      * @throws IllegalStateException if Gson is older than 2.10

@@ -13,12 +13,18 @@ import java.util.function.Supplier;
 import javax.net.ssl.SSLContext;
 import lockd.Settings.Setting;
 
-/** Configures a {@link LockdClient}. Each setting replaces the variable that its method names. */
+/**
+ * Configures a {@link LockdClient}. Each setting replaces the variable that its method names.
+ *
+ * <p>{@code LOCKD_CLIENT_DIR} may name a directory from {@code lockd access token --save}. Its files {@code addresses},
+ * {@code ca.pem} and {@code token} provide whatever the settings and the other variables leave out.
+ */
 public final class LockdClientBuilder {
     private static final long DEFAULT_TTL_MS = 30_000;
 
     /** By variable. */
     private final Map<String, Setting> settings = new HashMap<>();
+    private final ClientDirectory directory;
     private final Clock clock;
     private String owner;
     private long ttlMs = DEFAULT_TTL_MS;
@@ -30,6 +36,7 @@ public final class LockdClientBuilder {
                 settings.put(name, new Setting(value, name));
             }
         });
+        directory = new ClientDirectory(settings.get("LOCKD_CLIENT_DIR"));
     }
 
     /**
@@ -95,8 +102,7 @@ public final class LockdClientBuilder {
         Preloading.run();
         Threads threads = new Threads();
         List<Address> addresses = parseAddresses();
-        var token = new AccessToken(
-                settings.get("LOCKD_TOKEN_FILE"), settings.get(AccessToken.VARIABLE), clock, threads);
+        var token = new AccessToken(findTokenFile(), settings.get(AccessToken.VARIABLE), clock, threads);
         for (Address address : addresses) {
             Checks.require(token.current().isEmpty() || address.isConfidential(),
                     "the access token would reach " + address + " unencrypted: use an https:// address");
@@ -114,8 +120,16 @@ public final class LockdClientBuilder {
         return this;
     }
 
+    /** LOCKD_TOKEN_FILE wins over LOCKD_TOKEN, but the directory's file does not. */
+    private Setting findTokenFile() {
+        Setting file = settings.get("LOCKD_TOKEN_FILE");
+        boolean needsDirectory = file == null && AccessToken.isAbsent(settings.get(AccessToken.VARIABLE));
+        return needsDirectory ? directory.optionalFile("token") : file;
+    }
+
     private List<Address> parseAddresses() {
-        Setting list = settings.getOrDefault("LOCKD_ADDR", new Setting("127.0.0.1:8080", "the default"));
+        Setting given = settings.containsKey("LOCKD_ADDR") ? settings.get("LOCKD_ADDR") : directory.addresses();
+        Setting list = Objects.requireNonNullElse(given, new Setting("127.0.0.1:8080", "the default"));
         List<Address> addresses = new ArrayList<>(Address.parseList(list));
         Setting shuffle = settings.get("LOCKD_SHUFFLE_ADDRS");
         String word = shuffle == null ? "" : Settings.clean(shuffle.value()).toLowerCase(Locale.ROOT);
@@ -129,8 +143,8 @@ public final class LockdClientBuilder {
         if (addresses.stream().noneMatch(Address::isTls)) {
             return () -> null; // the system's CAs are slow to load
         }
-        var files = new TlsFiles(
-                settings.get("LOCKD_CACERT"), settings.get("LOCKD_CLIENT_CERT"), settings.get("LOCKD_CLIENT_KEY"));
+        Setting ca = settings.getOrDefault("LOCKD_CACERT", directory.optionalFile("ca.pem"));
+        var files = new TlsFiles(ca, settings.get("LOCKD_CLIENT_CERT"), settings.get("LOCKD_CLIENT_KEY"));
         return new Reloading<>(files, clock, threads)::get;
     }
 }
