@@ -91,6 +91,13 @@ func TestConformance(t *testing.T) {
 			}
 		}
 	}
+	for name := range scripts {
+		for _, sc := range scenarios {
+			if sc.isForScripts && *adapterFlag == "" {
+				start(name+"/"+sc.name, sc, func(t *testing.T) { st.play(t, sc, scriptCommandLine(t, name), noFault) })
+			}
+		}
+	}
 	if goClient, ok := clients[string(adapter.Go)]; ok && !testing.Short() {
 		for _, sc := range scenarios {
 			if !sc.appliesTo(adapter.Go) || sc.needsCalm {

@@ -15,6 +15,8 @@
 // older-node in their name test the fallback for nodes that send no verdict. job-forgotten-key needs an outage of 95 s,
 // so -skip Conformance//job-forgotten-key shortens a run.
 //
+// Those named directory* test LOCKD_CLIENT_DIR. They also run against the shell scripts with-lock and run-job.
+//
 // Those named nested-* make calls inside the blocks of other calls. nested-programs runs seeded random trees of them,
 // with errors, cancellations and losses, against a fenced store.
 //

@@ -22,6 +22,7 @@ type scenario struct {
 	run             func(*scene)
 	isSecured       bool // it needs the secured cluster
 	isForLibraries  bool // it does not apply to lockd run and lockd hold
+	isForScripts    bool // it also applies to with-lock and run-job
 	isForOlderNodes bool // it needs the fallbacks for nodes of earlier releases
 	isLong          bool // it waits for longer than all others take, so it starts first
 	isEncrypted     bool // it needs three secured nodes, with TLS
@@ -199,6 +200,13 @@ var scenarios = append(troubleScenarios(), []scenario{
 	{name: "rotated-key", run: rotatedKey, isSecured: true},
 	{name: "messy-token", run: messyToken, isSecured: true},
 	{name: "malformed-token", run: malformedToken, isSecured: true},
+	{name: "directory", run: directory, isEncrypted: true, isForScripts: true},
+	{name: "directory-of-open-cluster", run: directoryOfOpenCluster, isForScripts: true},
+	{name: "directory-precedence", run: directoryPrecedence, isEncrypted: true, isForScripts: true},
+	{name: "directory-token-argument", run: directoryTokenArgument, isEncrypted: true, isForLibraries: true},
+	{name: "directory-errors", run: directoryErrors, isEncrypted: true, isForScripts: true},
+	{name: "directory-without-tls", run: directoryWithoutTLS, isSecured: true, isForScripts: true},
+	{name: "directory-in-secret", run: directoryInSecret, isEncrypted: true, isForScripts: true},
 	{name: "jwt", run: jwt, isSecured: true},
 	{name: "jwt-expires-in-wait", run: jwtExpiresInWait, isSecured: true},
 	{name: "jwt-expires-in-hold", run: jwtExpiresInHold, isSecured: true},
