@@ -3,7 +3,6 @@
 package java_test
 
 import (
-	"strings"
 	"testing"
 
 	"lockd/internal/testing/manual"
@@ -31,7 +30,7 @@ cd
 `
 
 // A reader installs the client as the guide says, and runs its program: first against an open node, and then against a
-// secured one with the guide's access token and variables.
+// secured one with the directory of docs/connect.md.
 func TestGuide(t *testing.T) {
 	shell := manual.NewShell(t, proc.BuildBinary(t), "CHECKOUT="+manual.Root(t))
 	serve := func(flags string) {
@@ -50,13 +49,9 @@ func TestGuide(t *testing.T) {
 	shell.Script("kill $!; wait $!; rm -r lockd-data")
 
 	serve("--secure")
-	connect := manual.Blocks(t, "docs/java.md", "Connect")
+	connect := manual.Blocks(t, "docs/connect.md", "A secured cluster")
 	shell.Run(connect[0])
-	const nodes = "https://10.0.0.1:8080,https://10.0.0.2:8080,https://10.0.0.3:8080"
-	before, after, found := strings.Cut(connect[1].Text(), nodes)
-	if !found {
-		t.Fatalf("line %d does not list the nodes %s", connect[1].Line, nodes)
-	}
-	shell.Script(before + "https://$LOCKD_LISTEN" + after)
+	shell.Script("unset LOCKD_ADDR")
+	shell.Run(connect[1])
 	shell.Run(program[1])
 }

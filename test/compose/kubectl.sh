@@ -23,11 +23,12 @@ delete_pod() { docker stop "$1" && docker rm "$1"; }
 
 create_secret() { # name, sources
   local source value
-  grep -qE "(secretName|name): $1," "${root:?}"/deploy/kubernetes/*
+  grep -qE "(secretName|name): $1[,}]" "${root:?}"/deploy/kubernetes/* "$root/docs/connect.md"
   mkdir -p "secrets/$1"
   for source in "${@:2}"; do
     value=${source#*=}
     case $source in
+    --from-file=*=*) cp "${value#*=}" "secrets/$1/${value%%=*}" ;;
     --from-file=*) find "$value" -type f -exec cp -t "secrets/$1" {} + ;;
     --from-literal=*) printf %s "${value#*=}" >"secrets/$1/${value%%=*}" ;;
     *) return 1 ;;

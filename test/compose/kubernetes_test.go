@@ -49,9 +49,9 @@ func scrapePod(t *testing.T, dir, pod string) string {
 type installation struct {
 	kubernetes
 	// The blocks of the manual:
-	createCA, issueCertificates, apply, createTokens, monitor string
-	replaceVolume, shrink, restore, upgradeBesideBrokenPod    string
-	awaitTolerance                                            string
+	createCA, issueCertificates, apply, backUp, connect, monitor string
+	replaceVolume, shrink, restore, upgradeBesideBrokenPod       string
+	awaitTolerance                                               string
 }
 
 // There is no Kubernetes on CI. Docker runs the pods with the same environment, names, user and
@@ -62,7 +62,8 @@ func TestPodsOfKubernetes(t *testing.T) {
 		createCA:               install[0].Text(),
 		issueCertificates:      install[1].Text(),
 		apply:                  install[2].Text(),
-		createTokens:           install[3].Text(),
+		backUp:                 install[3].Text(),
+		connect:                manual.Blocks(t, "docs/kubernetes.md", "Connect your pods")[0].Text(),
 		monitor:                manual.Blocks(t, "docs/kubernetes.md", "Monitor the cluster")[0].Text(),
 		replaceVolume:          manual.Blocks(t, "docs/kubernetes.md", "Replace a lost volume")[0].Text(),
 		shrink:                 manual.Blocks(t, "docs/kubernetes.md", "Shrink")[0].Text(),
@@ -113,12 +114,20 @@ func (k installation) install() {
 	k.shell(k.issueCertificates)
 	k.fail(k.createCA, "certificates") // a second CA would lock the clients out at the next renewal
 	k.shell(k.apply)
-	if token := k.shell(k.createTokens); !strings.Contains(token, "lockd_") {
-		k.t.Errorf("no token in %q", token)
-	}
+	k.shell(k.backUp)
+	k.shell(k.connect)
+	k.checkClientSecret()
 	k.shell(k.monitor)
 	k.lockd("lockd-0", "acquire --ttl 1h --owner survivor jobs/nightly")
 	k.awaitZones() // none
+}
+
+// checkClientSecret runs a client that has nothing but the Secret. lockd-0 stands for the Service.
+func (k installation) checkClientSecret() {
+	ip := run(k.t, "docker", "inspect", "--format", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", "lockd-0")
+	run(k.t, "docker", "run", "--rm", "--network", project, "--add-host", "lockd.default.svc:"+ip,
+		"--volume", filepath.Join(k.dir, "secrets", "lockd-reports")+":/var/run/lockd:ro",
+		"--env", "LOCKD_CLIENT_DIR=/var/run/lockd", lockdImage, "status", "reports/sales")
 }
 
 func (k installation) restartPods() {

@@ -3,6 +3,7 @@ package kubernetestest
 import (
 	"bytes"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -36,6 +37,9 @@ func TestRestoreWritesWhatTheFirstPodReads(t *testing.T) {
 		if !reflect.DeepEqual(pair[0], pair[1]) {
 			t.Errorf("%s: %v, but the StatefulSet has %v", what, pair[0], pair[1])
 		}
+	}
+	if !slices.Contains(restore.Args, "--closed-for=2h") {
+		t.Errorf("%q must close the cluster for two hours, the longest hold of lockd run --every", restore.Args)
 	}
 	want := make(map[string]string)
 	for _, v := range node.Env {
