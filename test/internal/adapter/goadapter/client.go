@@ -40,7 +40,7 @@ func (b *clientBackend) clientOf(command adapter.Command) *client.Client {
 	c := client.New()
 	c.Owner, c.TTL = b.owner, b.ttl
 	if token := os.Getenv(adapter.TokenVariable); token != "" {
-		c.Credentials = client.Credentials{AccessToken: token}
+		c.Credentials.AccessToken = token
 	}
 	b.clients[command.Client] = c
 	return c
