@@ -88,7 +88,7 @@ func TestRefusedOperatorLearnsOfRecover(t *testing.T) {
 	_, dir := startLocalSecuredNode(t)
 	wantRefusal := func(text string, wantsHint bool) {
 		t.Helper()
-		for _, command := range [][]string{{"cluster", "status"}, {"access", "list"}, {"locks"}} {
+		for _, command := range [][]string{{"release"}, {"keepalive"}} { // these do not use the admin socket
 			status, _, stderr := lockd(t, command...)
 			hasHint := strings.Contains(stderr, `"lockd access recover"`)
 			if status != cli.ExitFailed || !strings.Contains(stderr, text) || hasHint != wantsHint {
@@ -96,6 +96,7 @@ func TestRefusedOperatorLearnsOfRecover(t *testing.T) {
 			}
 		}
 	}
+	t.Setenv("LOCKD_LEASE", wantExit(t, cli.ExitOK, "", "acquire", "a"))
 	revoked := readAdminToken(t, dir)
 	mustRunAccess(t, "revoke", revoked)
 	wantRefusal("the token is not valid", true)

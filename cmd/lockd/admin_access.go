@@ -32,7 +32,7 @@ func listenForAdmin(dir string, logger zerolog.Logger) net.Listener {
 	}
 	l, err := net.Listen("unix", path) // private by the umask; on Windows, as private as dir
 	if err != nil {
-		text := `there is no admin socket: "lockd access recover" will not work`
+		text := `there is no admin socket: commands need an admin token, and "lockd access recover" will not work`
 		if limit := len(syscall.RawSockaddrUnix{}.Path) - 1; len(path) > limit {
 			text += fmt.Sprintf("; the path of a socket is at most %d bytes long", limit)
 		}
@@ -112,7 +112,8 @@ func checkProtection(ctx context.Context, c Config, token *access.Token, reachab
 		}
 	}
 	if token != nil && p.FindToken(token.ID) == nil {
-		logger.Info().Msg("this machine has no admin token of the cluster; \"lockd access recover\" makes one")
+		logger.Info().Msg("this machine has no admin token of the cluster, so administrative commands use the admin " +
+			`socket; "lockd access recover" makes a token`)
 		if err := os.Remove(filepath.Join(c.DataDir, datadir.AdminToken)); err != nil {
 			logger.Warn().Err(err).Msg("cannot delete an admin token that the cluster does not know")
 		}

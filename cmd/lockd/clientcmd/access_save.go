@@ -14,6 +14,7 @@ import (
 	"lockd/api"
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/access"
+	"lockd/internal/longlease"
 	"lockd/internal/platform"
 )
 
@@ -101,8 +102,8 @@ func (c *accessCall) deliverToken(response json.RawMessage, t *api.NewAccessToke
 	fmt.Fprintf(c.Stderr, "token %s of %s, until %s, is saved in %s\n",
 		t.ID, cli.SanitizeText(t.Name), t.ExpiresAt.Format(expiryFormat), c.saveDir)
 	if c.savedRoute == nil {
-		fmt.Fprintf(c.Stderr, "If other hosts have copies of the directory, update them within %v, "+
-			"when the old token expires.\n", c.grace)
+		fmt.Fprintf(c.Stderr, "If other hosts have copies of the directory, update them before the old token "+
+			"expires, in %s.\n", longlease.FormatSpan(c.grace))
 	} else {
 		c.savedRoute.describe(c.Stderr, c.saveDir)
 		fmt.Fprintf(c.Stderr, "Next, copy the directory to each client's host, make the client's user its owner, "+

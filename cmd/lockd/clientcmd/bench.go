@@ -55,7 +55,7 @@ func benchCommand(f *pflag.FlagSet) cli.RunFunc {
 		reports, err := runProfiled(ctx, b, *profile)
 		progress.Close()
 		if err != nil {
-			return err
+			return c.nodes.explainRefusal(err)
 		}
 		return c.print(reports, func(out io.Writer) { load.WriteTable(out, reports) })
 	})

@@ -200,10 +200,8 @@ func (c *call) ask(ctx context.Context, r client.Request, to any) (json.RawMessa
 		err = errors.Join(err, errNoNode)
 	case isOutage && hasResponse && !strings.HasPrefix(r.Path, "/v1/cluster"):
 		err = errors.Join(err, errServiceDown)
-	case isProblem && problem.Code == "unauthenticated" && c.nodes.mayLackAdminToken():
-		err = errors.Join(err, errNoAdminToken)
 	}
-	return nil, err
+	return nil, c.nodes.explainRefusal(err)
 }
 
 // needsLogin reports whether a request without a token was refused for that reason.

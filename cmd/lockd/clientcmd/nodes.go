@@ -2,6 +2,7 @@ package clientcmd
 
 import (
 	"cmp"
+	"errors"
 	"net"
 	"net/url"
 	"os"
@@ -66,7 +67,7 @@ func (o *nodeOptions) bindFlags(f *pflag.FlagSet) {
 	o.githubAudience = os.Getenv(githubAudienceVariable)
 	o.clientDir = client.DirectoryFromEnvironment()
 	f.StringArrayVar(&o.addrs, "addr", []string{cmp.Or(os.Getenv("LOCKD_ADDR"), defaultAddr)},
-		"REST `addresses` of nodes, tried in order (LOCKD_ADDR, or the addresses in LOCKD_CLIENT_DIR)")
+		"REST `addresses` of nodes, tried in order (LOCKD_ADDR), in place of those in LOCKD_CLIENT_DIR")
 	addr := f.Lookup("addr")
 	addr.Value = addrValue{addr.Value.(listValue), &o.hasAddrFlag}
 	addr.DefValue = "[" + defaultAddr + "]" // LOCKD_ADDR may have a password
@@ -187,6 +188,15 @@ func (o *nodeOptions) checkClient(c *client.Client) error {
 // another token needs a new one of that kind instead.
 func (o *nodeOptions) mayLackAdminToken() bool {
 	return !o.namesCredentials() || filepath.Base(o.credentials.AccessTokenFile) == datadir.AdminToken
+}
+
+// explainRefusal adds advice to an error that refuses an operator for lack of a token. Other errors and nil stay.
+func (o *nodeOptions) explainRefusal(err error) error {
+	problem, isProblem := errors.AsType[*client.Error](err)
+	if isProblem && problem.Code == "unauthenticated" && o.mayLackAdminToken() {
+		return errors.Join(err, errNoAdminToken)
+	}
+	return err
 }
 
 // useLocalNode completes the options for nodes on this machine: their data directory has the
