@@ -100,21 +100,20 @@ END`)
 	shell.Script("test -e client/own.go && grep -q 'module app' go.mod")
 }
 
-// The guide's access token and variables let its program into a secured cluster.
+// The directory that the guide links to lets its program into a secured cluster.
 func TestGoClientPageConnect(t *testing.T) {
 	t.Parallel()
 	shell := newNodeShell(t)
 	serveInBackground(shell, "lockd serve --secure", "--secure")
-	blocks := manual.Blocks(t, "docs/go.md", "Connect")
+	blocks := manual.Blocks(t, "docs/connect.md", "A secured cluster")
 	shell.Script(blocks[0].Text())
 
 	shell.Script("mkdir work; cd work; ln -s '" + manual.Root(t) + "' lockd" + newUserModule)
-	shell.Script("mv ../../token ../../ca.pem .")
+	shell.Script("mv ../../reports .")
 	shell.Script("export GOPROXY=off; go mod edit -replace lockd=../lockd -require lockd@v0.0.0")
 	run := saveGoProgram(t, shell)
 	shell.Script(`export GOFLAGS="$(go env GOFLAGS) -mod=mod -buildvcs=false"`)
-	const nodes = "https://10.0.0.1:8080,https://10.0.0.2:8080,https://10.0.0.3:8080"
-	shell.Script(replaceOnce(t, blocks[1].Text(), nodes, "https://$LOCKD_LISTEN"))
+	shell.Script("unset LOCKD_ADDR\n" + blocks[1].Text())
 	shell.Run(run)
-	wantRefused(t, shell, "LOCKD_TOKEN_FILE= go run .", "token")
+	wantRefused(t, shell, "rm reports/token; go run .", "token")
 }

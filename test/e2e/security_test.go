@@ -60,11 +60,10 @@ func TestSecurityPageTokensAndRotation(t *testing.T) {
 	id := strings.Split(token, "_")[1]
 	shell.Script("id=" + id + "; cp lockd-data/ca.pem old-ca.pem")
 	output = shell.Run(manual.Blocks(t, "docs/security.md", "Rotate secrets")...)
-	wantInOutput(t, output, id, "admin.token")
+	wantInOutput(t, output, id+" is refused")
 	wantRefused(t, shell, run, "token")
 	wantRefused(t, shell, "cmp ca.pem old-ca.pem", "ca.pem")
-	successor, _, _ := strings.Cut(output, "\n")
-	shell.Script("LOCKD_CACERT=ca.pem LOCKD_ADDR=https://$LOCKD_ADDR " + strings.Replace(run, token, successor, 1))
+	shell.Script("cp ca.pem ci; LOCKD_ADDR= LOCKD_CLIENT_DIR=ci lockd run jobs/deploy-web -- true")
 }
 
 func TestSecurityPageOwnCertificates(t *testing.T) {
