@@ -23,7 +23,7 @@ type refusal struct {
 
 var (
 	foreignSite = &refusal{http.StatusForbidden, "lockd ui serves only its own pages, at 127.0.0.1 or localhost"}
-	unknownPath = &refusal{http.StatusNotFound, "open the address that lockd ui has printed; it changes with each start"}
+	unknownPath = &refusal{http.StatusNotFound, "open the address that lockd ui printed; it changes with each start"}
 	wrongMethod = &refusal{http.StatusMethodNotAllowed, "the pages use only GET and POST"}
 
 	refusedCredentials = &refusal{http.StatusForbidden, "the cluster no longer accepts the credentials of lockd ui, " +
@@ -78,5 +78,6 @@ func (f *refusal) write(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Type", "application/problem+json")
 	w.WriteHeader(f.status)
-	json.NewEncoder(w).Encode(map[string]any{"status": f.status, "detail": detail}) // fails only if the browser has gone
+	problem := map[string]any{"status": f.status, "detail": detail}
+	json.NewEncoder(w).Encode(problem) // fails only if the browser has gone
 }
