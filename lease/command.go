@@ -223,7 +223,7 @@ func isValidLockRef(lock *leasepb.LockRef) bool {
 // between nodes, the commands in the logs, the snapshots and the data directories. A
 // release that adds data which the previous release cannot read increases Format by one,
 // and uses the addition only when the whole cluster has the new format.
-const Format = 13
+const Format = 14
 
 // PromiseFormat is the first format in which the log counts down what was promised under a longer TTL,
 // and in which the lock-delay of a forced release covers that promise.

@@ -46,6 +46,11 @@ var exceptions = []exception{
 		reason:      "The constant is the newest data format.",
 	},
 	{
+		subject: "api", releases: []string{"v0.10.0"},
+		differences: []string{"lockd/lease: Format: value changed from 13 to *"},
+		reason:      "The constant is the newest data format.",
+	},
+	{
 		subject: "locks", releases: []string{"v0.1.0"},
 		differences: []string{"all-leases .leases: array of 0 -> array of 1"},
 		reason:      "Without a namespace, v0.1.0 listed the leases of the namespace default. Later releases list all.",

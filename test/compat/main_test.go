@@ -27,6 +27,7 @@ var releases = []release{
 	{"v0.7.0", "8c900efe"},
 	{"v0.8.0", "950f2cb9"},
 	{"v0.9.0", "8258a386"},
+	{"v0.10.0", "ec389ac5"},
 }
 
 // releasesSince returns the release with a name and all later ones.
