@@ -105,6 +105,22 @@ func PersistJoinReply(store storage.Store, answer []byte) error {
 	return PersistMembers(store, membersOf(reply.Nodes))
 }
 
+// Join gets a node without data admitted to the cluster at cfg.Join.Addrs, and stores the reply. It does not start the
+// node: Open does that later, and then needs no invitation. Join has a time limit even with RejoinIfEmpty.
+func Join(ctx context.Context, cfg Config) error {
+	if len(cfg.Join.Addrs) == 0 {
+		return errors.New("join: no address of a node is given")
+	}
+	if err := checkData(&cfg); err != nil {
+		return err
+	}
+	timeouts := routing.Config{ElectionTimeout: cfg.ElectionTimeout}
+	ctx, cancel := context.WithTimeout(ctx, timeouts.ScaleTimeout(joinTimeout))
+	defer cancel()
+	_, _, err := loadOrJoinCluster(ctx, &cfg)
+	return err
+}
+
 // joinCluster asks the nodes at cfg.Join.Addrs, in turn, to add this process to their
 // cluster.
 func joinCluster(ctx context.Context, cfg *Config) (answer []byte, err error) {
@@ -194,8 +210,8 @@ func (j *joiner) tryAll(ctx context.Context) (reply []byte, err error) {
 			}
 			if isFromRESTPort(err) {
 				restPorts[given] = true
-				err = misconfig.Errorf("join: %s is an HTTP port, such as a node's --listen: --join needs the node's "+
-					"peer address, which is its --peer-listen or --advertise-peer", given)
+				err = misconfig.Errorf("join: %s is an HTTP port, such as a node's port for clients: give the "+
+					"node's peer address, which \"lockd cluster status\" shows as PEER", given)
 			}
 			if !slices.ContainsFunc(j.cfg.Join.Addrs, mayBePeer) {
 				return nil, err
@@ -242,7 +258,7 @@ func (j *joiner) timeoutError() error {
 	if errors.Is(j.lastErr, transport.ErrJoinPostponed) {
 		return fmt.Errorf("join: the cluster has not admitted this node: %w", j.lastErr)
 	}
-	return fmt.Errorf("join: no node answers at %v; check --join and that the cluster is up: %w",
+	return fmt.Errorf("join: no node answers at %v; check the address, the firewalls, and that the cluster is up: %w",
 		j.cfg.Join.Addrs, j.lastErr)
 }
 

@@ -45,7 +45,7 @@ var commandGroups = []struct {
 		"hold", "clear-rank",
 	}},
 	{"Cluster Commands:", []string{"cluster", "access", "ui", "bench"}},
-	{"Server Commands:", []string{"serve", "health", "restore"}},
+	{"Server Commands:", []string{"init", "join", "serve", "health", "restore"}},
 }
 
 func init() {

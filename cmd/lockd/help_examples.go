@@ -189,6 +189,17 @@ lockd restore --from lockd.zip --name new1 --data-dir data/new1
 # If most nodes are lost for good, restore from the data directory of a surviving node.
 lockd restore --from-data-dir data/n1 --name new1 --data-dir data/new1`,
 
+	"lockd init": `
+# Create a cluster. The output has the line for the other machines.
+lockd init
+# On a machine with several private addresses, or only a public one, choose the address for the other nodes.
+lockd init --address 10.0.0.1`,
+	"lockd join": `
+# Run the line that lockd init or lockd access invite has printed.
+lockd join 10.0.0.1:7080 lockdj_INVITATION
+# If several machines have the same host name, give each node its own name.
+lockd join 10.0.0.1:7080 lockdj_INVITATION --name n2`,
+
 	"lockd version":               "lockd version",
 	"lockd man":                   "lockd man .",
 	"lockd help":                  "lockd help run\nlockd help cluster drain",

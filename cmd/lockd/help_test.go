@@ -169,7 +169,7 @@ func TestHelpGroupsTheCommands(t *testing.T) {
 		t.Errorf("the commands without a group are %q, want %q", ungrouped, want)
 	}
 	order := regexp.MustCompile(`Lock Commands:\n  run .*\n  status .*\n  locks .*\n  take ` +
-		`(?s).*Cluster Commands:\n  cluster .*  access .*Server Commands:\n  serve `)
+		`(?s).*Cluster Commands:\n  cluster .*  access .*Server Commands:\n  init .*  serve `)
 	if help := helpOf(t, root); !order.MatchString(help) {
 		t.Error(help)
 	}

@@ -95,6 +95,7 @@ func program() *cobra.Command {
 	serve.Long = serveHelp
 	applyConfigExit(serve)
 	root.AddCommand(serve)
+	root.AddCommand(setupCommands()...)
 	root.AddCommand(clientcmd.Commands()...)
 	root.AddCommand(
 		cli.NewCommand("restore [flags]", "create a new cluster from a backup or from surviving data directories",

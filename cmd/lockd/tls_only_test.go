@@ -37,7 +37,7 @@ func TestWrongPortsNameTheirCure(t *testing.T) {
 			"serve", "--name", "n2", "--data-dir", t.TempDir(), "--listen", "127.0.0.1:0",
 			"--peer-listen", "127.0.0.1:0", "--join",
 		}, join...)...)
-		if status == cli.ExitOK || !strings.Contains(stderr, "--join needs the node's peer address") {
+		if status == cli.ExitOK || !strings.Contains(stderr, "give the node's peer address") {
 			t.Errorf("--join %s: status %d: %s", join, status, stderr)
 		}
 	}

@@ -32,7 +32,7 @@ var layers = [][]string{
 		"internal/batchstream",
 		"docs", "internal/boundedlog", "internal/formats", "internal/holding", "internal/links",
 		"internal/clocks", "internal/holderkind", "internal/literal", "internal/lockhistory",
-		"internal/overload", "internal/platform",
+		"internal/nodesetup", "internal/overload", "internal/platform",
 		"internal/printable", "internal/redact",
 	},
 }

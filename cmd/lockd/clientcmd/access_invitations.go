@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"lockd/api"
+	"lockd/cmd/lockd/cli"
 	"lockd/internal/access"
 )
 
@@ -25,9 +26,18 @@ func (c *accessCall) inviteNode(ctx context.Context) error {
 		fmt.Fprintf(out, "lockd serve --secure --name %s --listen :8080 --peer-listen ADDRESS:7080 --join %s --invitation %s\n", name, strings.Join(i.Join, ","), i.Invitation)
 		fmt.Fprintf(c.Stderr, "%sADDRESS is that of the new machine, as the other nodes see it. %s ends at %s.\n",
 			hint, strings.TrimSpace("The invitation "+i.ID), i.ExpiresAt.Format(expiryFormat)) // older nodes send no id
-		fmt.Fprintln(c.Stderr,
-			"With the Debian package, put these settings into /etc/lockd/lockd.yaml and start the unit instead.")
+		fmt.Fprintf(c.Stderr, "With the Debian package, run this as root on the new machine instead:\n%s\n",
+			joinCommand(i))
 	})
+}
+
+// joinCommand returns the line of lockd join that uses an invitation.
+func joinCommand(i *api.Invitation) string {
+	line := fmt.Sprintf("lockd join %s %s", cli.QuoteWord(strings.Join(i.Join, ",")), i.Invitation)
+	if strings.HasSuffix(i.Node, "*") {
+		return line
+	}
+	return line + " --name " + cli.QuoteWord(i.Node)
 }
 
 // revoke is lockd access revoke, for a token or an invitation.

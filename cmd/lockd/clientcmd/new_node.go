@@ -1,0 +1,96 @@
+package clientcmd
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"lockd/api"
+	"lockd/cmd/lockd/cli"
+	"lockd/internal/printable"
+)
+
+const (
+	// tolerantNodes is the size of the smallest cluster that tolerates a failure.
+	tolerantNodes = 3
+	// votesTimeout limits the wait for a cluster that has just become large enough to tolerate a failure. The third node
+	// can be ready before the second one has its votes.
+	votesTimeout = 10 * time.Second
+)
+
+// ReportNewNode ends lockd init and lockd join: it says how the cluster of the node in dataDir is doing, and what to do
+// next. With mayInvite, it invites the nodes that the cluster lacks. It uses the node's admin socket, whatever cluster
+// the user's variables name.
+func ReportNewNode(ctx context.Context, line *cli.Call, dataDir string, mayInvite bool) error {
+	c := &call{dataDir: dataDir}
+	return c.runnable(func(ctx context.Context) error {
+		v, err := c.readSettledCluster(ctx)
+		if err != nil {
+			return err
+		}
+		missing := tolerantNodes - len(v.Nodes)
+		if mayInvite && missing > 0 {
+			return c.inviteMissingNodes(ctx, missing)
+		}
+		out := printable.Writer(c.Stdout)
+		fmt.Fprintf(out, "cluster %s: %s\n\n", v.ID, toleranceText(v))
+		writeNodes(out, v)
+		switch {
+		case missing > 0:
+			fmt.Fprintln(c.Stderr, "\nnext, let a third machine join")
+		case v.ToleratedFailures() <= 0:
+			fmt.Fprintln(c.Stderr, "\n\"lockd cluster status\" says why")
+		default:
+			fmt.Fprintln(c.Stderr, "\nnext, give each program an access token: "+
+				"lockd access token NAME lock:NAMESPACE/LOCK --save DIRECTORY")
+		}
+		return nil
+	})(ctx, line)
+}
+
+// readSettledCluster returns the cluster, once it tolerates a failure or cannot be expected to.
+func (c *call) readSettledCluster(ctx context.Context) (*api.Cluster, error) {
+	deadline := time.Now().Add(votesTimeout)
+	for {
+		var v api.Cluster
+		if err := c.read(ctx, "/v1/cluster", &v); err != nil {
+			return nil, err
+		}
+		areAllUp := !slices.ContainsFunc(v.Nodes, func(n api.Node) bool { return !n.Up })
+		if len(v.Nodes) < tolerantNodes || !areAllUp || v.ToleratedFailures() > 0 || time.Now().After(deadline) {
+			return &v, nil
+		}
+		select {
+		case <-time.After(votesTimeout / 50):
+		case <-ctx.Done():
+			return nil, errCallStopped
+		}
+	}
+}
+
+// inviteMissingNodes prints the line with which machines join. If an invitation is still valid, it makes no other,
+// because each one is a way into the cluster.
+func (c *call) inviteMissingNodes(ctx context.Context, missing int) error {
+	machines := countedNoun(uint64(missing), "more machine", "more machines")
+	var policy api.AccessPolicy
+	if err := c.read(ctx, "/v1/access", &policy); err != nil {
+		return err
+	}
+	if len(policy.Invitations) > 0 {
+		fmt.Fprintf(c.Stderr, "the cluster is ready; to tolerate a failure, it needs %s\n"+
+			"the invitation %s is still valid; if you have lost its line, this prints another one:\n"+
+			"lockd access invite --uses %d '*'\n", machines, policy.Invitations[0].ID, missing)
+		return nil
+	}
+	var invitation api.Invitation
+	body := &api.InvitationRequest{Node: "*", Uses: missing, TTL: time.Hour.String()}
+	if _, err := c.ask(ctx, changeAccess(http.MethodPost, "invitations", body), &invitation); err != nil {
+		return err
+	}
+	fmt.Fprintf(c.Stderr, "the cluster is ready; to tolerate a failure, run this as root on %s within an hour:\n",
+		machines)
+	_, err := fmt.Fprintln(printable.Writer(c.Stdout), joinCommand(&invitation))
+	return err
+}

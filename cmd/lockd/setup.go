@@ -1,0 +1,224 @@
+package main
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"lockd/cmd/lockd/cli"
+	"lockd/cmd/lockd/clientcmd"
+	"lockd/cmd/lockd/datadir"
+	"lockd/internal/access"
+	"lockd/internal/nodesetup"
+	"lockd/internal/pki"
+)
+
+const setupHelpEnd = `
+
+Run it as root, on a machine with lockd's package and systemd. It adds the settings that
+/etc/lockd/lockd.yaml lacks, starts the service, and waits until the node is ready. Settings that
+are in the file stay, so write any others that you need there first. It never changes a node's data,
+and you can repeat it.`
+
+const initHelp = `Create a cluster with TLS and access tokens, with this machine as its first node. The command prints
+the line with which two more machines join.
+
+To add or replace a node, always use lockd join, also for the first node. lockd init would create a
+second cluster, and notices the mistake only if the other nodes call this machine's address.` + setupHelpEnd
+
+const joinHelp = `Make this machine a node of a secured cluster. lockd init and lockd access invite print the whole line.
+ADDRESS is the peer address of a node, or several with commas. If the cluster does not admit this
+machine within a minute, nothing is set up.` + setupHelpEnd
+
+// readyTimeout limits the wait for a started node. The node continues afterwards.
+const readyTimeout = time.Minute
+
+// setup is a call of lockd init or lockd join.
+//
+// Whatever can fail is done first, in this process: inside the service, errors would only reach the journal, and the
+// node would keep trying after the operator has given up. The file is completed and the service started only then, so a
+// failed attempt leaves nothing to undo.
+type setup struct {
+	*cli.Call
+	setupRequest
+	setupPlan
+	service *nodesetup.Service
+}
+
+func setupCommands() []*cobra.Command {
+	first := cli.NewCommand("init [flags]", "make this machine the first node of a new cluster", cli.NoArgs,
+		setupCommand("the machine's only private address"))
+	first.Long = initHelp
+	join := cli.NewCommand("join [flags] ADDRESS INVITATION", "make this machine a node of a cluster",
+		cobra.ExactArgs(2), setupCommand("the private address from which it reaches ADDRESS"))
+	join.Long = joinHelp
+	return []*cobra.Command{first, join}
+}
+
+func setupCommand(defaultAddress string) func(*pflag.FlagSet) cli.RunFunc {
+	return func(f *pflag.FlagSet) cli.RunFunc {
+		s := new(setup)
+		f.StringVar(&s.name, "name", "",
+			"this node's `name`, unique in the cluster; default: the host name, up to its first dot")
+		f.StringVar(&s.address, "address", "",
+			"`IP` address at which the other nodes reach this machine; default: "+defaultAddress)
+		f.StringVar(&s.zone, "zone", "", "`name` of this node's zone, rack or region")
+		return func(ctx context.Context, line *cli.Call) error {
+			s.Call = line
+			return s.run(ctx)
+		}
+	}
+}
+
+func (s *setup) run(ctx context.Context) (err error) {
+	if err := s.parseArgs(); err != nil {
+		return err
+	}
+	if s.service, err = nodesetup.FindService(); err != nil {
+		return err
+	}
+	hostName, err := os.Hostname()
+	if err != nil {
+		return err
+	}
+	chooseAddr := func() (netip.Addr, error) { return s.chooseAddr(ctx) }
+	if s.setupPlan, err = planSetup(s.setupRequest, packageConfig, hostName, chooseAddr); err != nil {
+		return err
+	}
+	hasData, err := s.hasData()
+	if err != nil {
+		return err
+	}
+	if hasData {
+		err = s.checkRepetition()
+	} else {
+		err = s.createNode(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	clients, peers := s.config.advertisedAddrs(s.config.Addrs.Listen, s.config.Addrs.PeerListen)
+	fmt.Fprintf(s.Stderr, "node %s: clients connect to %s, and other nodes to %s; its settings are in %s\n",
+		s.config.Name, clients, peers, packageConfig)
+	if err := s.startNode(ctx, peers); err != nil {
+		return err
+	}
+	return clientcmd.ReportNewNode(ctx, s.Call, s.config.DataDir, !s.joins())
+}
+
+func (s *setup) parseArgs() (err error) {
+	if len(s.Args) == 0 {
+		return nil
+	}
+	s.invitation = strings.TrimSpace(s.Args[1])
+	if _, err := access.ParseInvitation(s.invitation); err != nil {
+		return cli.Usagef("INVITATION: %w", err)
+	}
+	s.peers, err = parsePeers(s.Args[0])
+	return err
+}
+
+// chooseAddr returns the address at which the node listens for its peers.
+func (s *setup) chooseAddr(ctx context.Context) (netip.Addr, error) {
+	if s.address == "" && s.joins() {
+		ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+		defer cancel()
+		return nodesetup.PrivateSourceAddr(ctx, s.peers)
+	}
+	links, err := nodesetup.Links()
+	if err != nil {
+		return netip.Addr{}, err
+	}
+	if s.address != "" {
+		return nodesetup.ParseOwnAddr(s.address, links)
+	}
+	return nodesetup.OnlyPrivateAddr(links)
+}
+
+// checkRepetition returns an error unless the machine's node is the one that this command would have set up.
+func (s *setup) checkRepetition() error {
+	problem := "was set up in another way"
+	if s.addition == "" {
+		isOther, err := s.isOfOtherCluster()
+		if err != nil || !isOther {
+			return err
+		}
+		problem = "belongs to another cluster"
+	}
+	return fmt.Errorf("this machine has a node already, which %s; nothing was changed\n"+
+		`"lockd cluster status" shows that node's cluster. Only if that has no other node, and nobody uses it, `+
+		`delete it with "dpkg --purge lockd", and install the package again`, problem)
+}
+
+// isOfOtherCluster reports whether the local node is known to have another CA than the invitation.
+func (s *setup) isOfOtherCluster() (bool, error) {
+	if !s.joins() {
+		return false, nil
+	}
+	raw, err := os.ReadFile(filepath.Join(s.config.DataDir, datadir.Authorities))
+	if errors.Is(err, fs.ErrNotExist) { // the service has not run since the node was admitted
+		return false, nil
+	}
+	own, decodeErr := pki.DecodeCertificates(raw)
+	invited, parseErr := access.ParseInvitation(s.invitation)
+	isInvited := func(ca *x509.Certificate) bool { return pki.HashKey(ca) == invited }
+	return !slices.ContainsFunc(own, isInvited), errors.Join(err, decodeErr, parseErr)
+}
+
+// createNode completes the configuration file, if the node may found its cluster or was admitted to it.
+func (s *setup) createNode(ctx context.Context) error {
+	// Appending nothing shows now whether the file can be completed. After the admission, that would be too late.
+	if err := s.service.AppendConfig(packageConfig, ""); err != nil {
+		return err
+	}
+	if err := s.service.AsUser(func() error { return s.prepareNode(ctx) }); err != nil {
+		if ctx.Err() != nil {
+			err = errors.New("interrupted")
+		}
+		return fmt.Errorf("%s\nnothing was set up, so you can repeat this command; the node's settings are in %s",
+			flagsAsSettings(err.Error(), s.Flags), packageConfig)
+	}
+	if err := s.service.AppendConfig(packageConfig, s.addition); err != nil {
+		return fmt.Errorf("%w\nadd these settings yourself, and repeat this command:%s", err,
+			strings.TrimSuffix(s.addition, "\n"))
+	}
+	return nil
+}
+
+// startNode starts the service, and waits until the node is ready.
+func (s *setup) startNode(ctx context.Context, peerAddr string) error {
+	progress := cli.StartProgress(s.Stderr)
+	defer progress.Close()
+	progress.ReportTimed("waiting until the node is ready", readyTimeout)
+	limited, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
+	if err := s.service.Start(limited); err != nil && limited.Err() == nil {
+		return fmt.Errorf("%s\ncorrect that, and repeat this command; \"journalctl -u lockd\" shows the node's log",
+			flagsAsSettings(err.Error(), s.Flags))
+	}
+	for checkHealth(limited, s.config, io.Discard, io.Discard) != nil {
+		select {
+		case <-time.After(10 * readyPollInterval):
+		case <-limited.Done():
+			if ctx.Err() != nil {
+				return errors.New("interrupted; the node is set up, and repeating this command waits until it is ready")
+			}
+			return fmt.Errorf("the node is set up and keeps trying, but is not ready yet; repeat this command to "+
+				"wait again\ncheck that no firewall keeps the other nodes from %s; \"journalctl -u lockd\" shows "+
+				"the node's log", peerAddr)
+		}
+	}
+	return nil
+}

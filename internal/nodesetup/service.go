@@ -1,0 +1,92 @@
+package nodesetup
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/user"
+	"strconv"
+	"time"
+)
+
+// serviceName is the name of the unit, of its user and of its lines in the journal, as in deploy/lockd.service.
+const serviceName = "lockd"
+
+// Service is the systemd service that runs a node.
+type Service struct {
+	uid, gid int
+	groups   []int
+}
+
+// FindService returns the service. If this process cannot set it up, the error says what to do instead.
+func FindService() (*Service, error) {
+	if _, err := os.Stat("/run/systemd/system"); err != nil {
+		return nil, errors.New(`this machine does not run systemd, so start the first node with ` +
+			`"lockd serve --secure", and the others with the line that "lockd access invite" prints; ` +
+			`the manual's page Install (docs/install.md) has the settings`)
+	}
+	account, err := user.Lookup(serviceName)
+	if err != nil {
+		return nil, fmt.Errorf("lockd's service is not installed (%w): install the Debian package, or the service "+
+			"alone as on the manual's page Install (docs/install.md)", err)
+	}
+	if os.Geteuid() != 0 {
+		return nil, errors.New("only root can set up the service: repeat this command with sudo")
+	}
+	groups, err := account.GroupIds()
+	if err != nil {
+		return nil, fmt.Errorf("groups of the user %s: %w", serviceName, err)
+	}
+	var ids []int
+	for _, text := range append([]string{account.Uid, account.Gid}, groups...) {
+		id, err := strconv.Atoi(text)
+		if err != nil {
+			return nil, fmt.Errorf("ids of the user %s: %w", serviceName, err)
+		}
+		ids = append(ids, id)
+	}
+	return &Service{uid: ids[0], gid: ids[1], groups: ids[2:]}, nil
+}
+
+// GiveDir makes the service's user the owner of a directory, which it creates if necessary.
+func (s *Service) GiveDir(dir string) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	return os.Chown(dir, s.uid, s.gid)
+}
+
+// AppendConfig appends text to the service's configuration file. If that is missing, it is created as the package has it.
+func (s *Service) AppendConfig(path, text string) error {
+	_, err := os.Stat(path)
+	isNew := errors.Is(err, os.ErrNotExist)
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(text)
+	if isNew {
+		err = errors.Join(err, f.Chown(0, s.gid), f.Chmod(0o640))
+	}
+	return errors.Join(err, f.Sync(), f.Close())
+}
+
+// Start enables the service and starts it, unless it runs. systemd waits without a limit for a node that its peers
+// cannot reach, so ctx needs a deadline. If ctx ends first, the service continues to start.
+func (s *Service) Start(ctx context.Context) error {
+	began := time.Now()
+	output, err := exec.CommandContext(ctx, "systemctl", "enable", "--now", "--quiet", serviceName).CombinedOutput()
+	if err == nil || ctx.Err() != nil {
+		return ctx.Err()
+	}
+	// systemctl knows only that the node has exited. If it has not run at all, the journal has nothing.
+	reason, journalErr := exec.CommandContext(ctx, "journalctl", "--unit", serviceName, "--identifier", serviceName,
+		"--since", fmt.Sprint("@", began.Unix()), "--lines", "1", "--output", "cat", "--quiet").Output()
+	if journalErr != nil || len(bytes.TrimSpace(reason)) == 0 {
+		reason = fmt.Appendf(nil, "systemctl: %v: %s", err, output)
+	}
+	return fmt.Errorf("the service does not start: %s", bytes.TrimSpace(reason))
+}
