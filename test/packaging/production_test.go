@@ -17,7 +17,10 @@ import (
 	"lockd/internal/testing/proc"
 )
 
-var invitationText = regexp.MustCompile(`lockdj_\S+`)
+var (
+	invitationText = regexp.MustCompile(`lockdj_\S+`)
+	joinLine       = regexp.MustCompile(`(?m)^lockd join .*`)
+)
 
 // enter runs a block in root's home directory, and returns its output. replacements are pairs of the page's text and
 // what the page tells the reader to put in its place. The commands of a console block must print what it shows.
@@ -64,16 +67,20 @@ func (c *container) copyTo(other *container, name, destination string) {
 	runOutside(c.t, "cp", "--archive", filepath.Join(c.root, "root", name), filepath.Join(other.root, destination))
 }
 
-// runAsCron runs the command of a crontab line as cron does: with sh, in the home directory, with a bare environment.
-func (c *container) runAsCron(line string) string {
+// runAsCron runs the command in the last line of a crontab as cron does: with sh, in the home directory, and with
+// hardly any variables but those of the earlier lines.
+func (c *container) runAsCron(crontab string) string {
 	c.t.Helper()
+	lines := strings.Split(strings.TrimSpace(crontab), "\n")
+	variables, line := lines[:len(lines)-1], lines[len(lines)-1]
 	const scheduleFields = 5
 	command := strings.SplitN(line, " ", scheduleFields+1)[scheduleFields]
 	if strings.Count(command, "%") != strings.Count(command, `\%`) {
 		c.t.Fatalf("cron turns %% into a newline: %s", line)
 	}
 	command = strings.ReplaceAll(command, `\%`, "%")
-	return c.run("env", "-i", "--chdir=/root", "HOME=/root", "PATH=/usr/bin:/bin", "/bin/sh", "-c", command)
+	bare := []string{"env", "-i", "--chdir=/root", "HOME=/root", "PATH=/usr/bin:/bin"}
+	return c.run(slices.Concat(bare, variables, []string{"/bin/sh", "-c", command})...)
 }
 
 // awaitMembers waits until the cluster has exactly these nodes, all active, and a leader for each group.
@@ -108,10 +115,8 @@ func (c *container) requireLockIsHeld() {
 // Prometheus, for backups, and as new nodes.
 type site struct {
 	n1, n2, n3, host1, host2 *container
-	// cronJob is the line in the job hosts' crontab.
+	// cronJob is the job hosts' crontab.
 	cronJob string
-	// firstNode configures and starts n1.
-	firstNode *manual.Block
 }
 
 // A reader follows docs/getting-started.md from top to bottom, and then upgrades, operates and restores that cluster.
@@ -123,14 +128,14 @@ func TestFromGettingStartedToRecovery(t *testing.T) {
 	if build := manual.Blocks(t, "docs/install.md", "Build")[0].Text(); installation[0].Text() != build {
 		t.Errorf("the page does not build the package as bootDebian has: %s", build)
 	}
-	for _, c := range machines {
+	for i, c := range machines {
+		c.run("hostname", []string{"n1.example.com", "n2", "n3", "web-1", "web-2"}[i])
 		c.run("sh", "-c", "cp /src/dist/*.deb /root")
 		c.enter(installation[1])
 	}
 	s.startCluster(t)
 	s.n1.run("lockd", "acquire", "--ttl", "1h", longLock)
 	s.scheduleJob(t)
-	s.openWebPages(t)
 	s.monitorAndBackUp(t)
 	s.upgrade(t)
 	s.growAndShrink(t)
@@ -140,24 +145,14 @@ func TestFromGettingStartedToRecovery(t *testing.T) {
 }
 
 func (s *site) startCluster(t *testing.T) {
-	s.firstNode = manual.Blocks(t, "docs/getting-started.md", "2. Start the first node")[0]
-	s.n1.enter(s.firstNode)
-	b := manual.Blocks(t, "docs/getting-started.md", "3. Add the other nodes")
-	invite, shownInvitation, join, status, shownStatus, recoverToken := b[0], b[1], b[2], b[3], b[4], b[5]
-	output := s.n1.enter(invite)
-	requireExcerpt(t, shownInvitation, output)
-	invitation := invitationText.FindString(output)
+	b := manual.Blocks(t, "docs/getting-started.md", "2. Create the cluster")
+	create, join, shownStatus := b[0], b[1], b[2]
+	invitation := invitationText.FindString(s.n1.enter(create))
+	s.checkFailedJoins(t, invitation)
 	s.n2.enter(join, "lockdj_…", invitation)
-	s.n3.enter(join, "lockdj_…", invitation, "n2", "n3", "10.0.0.2", "10.0.0.3")
-	proc.Eventually(t, patience, "the cluster tolerates a failure", func() bool {
-		output = s.n1.enter(status)
-		return strings.Contains(output, "tolerates the failure of 1 node")
-	})
-	requireExcerpt(t, shownStatus, output)
-	s.n2.enter(recoverToken)
-	s.n3.enter(recoverToken)
+	requireExcerpt(t, shownStatus, s.n3.enter(join, "lockdj_…", invitation))
+	s.checkRepeatedSetUp(t, invitation)
 
-	// The used invitation in the file does not keep a node from restarting.
 	s.n2.run("systemctl", "restart", "lockd")
 	s.n2.awaitReady("https://127.0.0.1:8080")
 	if state := s.n2.run("systemctl", "is-enabled", "lockd"); state != "enabled" {
@@ -166,17 +161,22 @@ func (s *site) startCluster(t *testing.T) {
 }
 
 func (s *site) scheduleJob(t *testing.T) {
-	s.n1.enter(manual.Blocks(t, "docs/getting-started.md", "4. Create a token for the job")[0])
-	b := manual.Blocks(t, "docs/getting-started.md", "5. Schedule the job")
+	b := manual.Blocks(t, "docs/getting-started.md", "3. Give the job access")
+	s.n2.enter(b[0])
+	if copying := b[1].Text(); !strings.HasPrefix(copying, "scp -r nightly report@web-1:\n") { // there is no sshd
+		t.Errorf("the page does not copy the directory as this test does: %s", copying)
+	}
+	b = manual.Blocks(t, "docs/getting-started.md", "4. Schedule the job")
 	s.cronJob = b[1].Text()
+	if readme := manual.Parse("README.md", manual.Read(t, "README.md"))[0].Text(); readme != s.cronJob {
+		t.Errorf("the README begins with another crontab:\n%s", readme)
+	}
 	for _, host := range []*container{s.host1, s.host2} {
-		s.n1.copyTo(host, "lockd-client", "/root")
-		if output := host.enter(b[0]); !strings.HasPrefix(output, "jobs/nightly: free") {
-			t.Errorf("the check prints %q", output)
-		}
+		s.n2.copyTo(host, "nightly", "/home/report")
+		host.enter(b[0], "~", "/home/report")
 		host.run("sh", "-c", `printf '#!/bin/sh\necho reported\n' >/usr/local/bin/report; chmod +x /usr/local/bin/report`)
 	}
-	refusal := s.host1.run("sh", "-c", ". ~/lockd-client/env; ! lockd run jobs/other -- true")
+	refusal := s.host1.refuse("LOCKD_CLIENT_DIR=/home/report/nightly lockd run jobs/other -- true")
 	if !strings.Contains(refusal, "lock:jobs/other") {
 		t.Errorf("another lock is not refused for its missing rule: %s", refusal)
 	}
@@ -184,25 +184,28 @@ func (s *site) scheduleJob(t *testing.T) {
 		t.Errorf("the first host did not run the job: %q", output)
 	}
 	s.requireJobIsSkipped(t)
-	s.n3.enter(manual.Blocks(t, "docs/getting-started.md", "6. See how the job went")[0], "web-1", "…")
+	b = manual.Blocks(t, "docs/getting-started.md", "5. See how the job went")
+	s.n3.enter(b[0])
+	s.n1.openWebPages(b[1].Text())
+	ui := manual.Blocks(t, "docs/web-pages.md", "Open the pages of a secured cluster")[0]
+	s.n3.openWebPages(manual.ConsoleSteps(ui.Text())[0].Command) // n3 has no admin token
 }
 
-// openWebPages requests the page of the jobs from another machine, with the certificate and the access token that the
-// reader gives to a browser.
-func (s *site) openWebPages(t *testing.T) {
-	output := strings.Fields(s.n2.enter(manual.Blocks(t, "docs/web-pages.md", "Open the pages of a secured cluster")[0]))
-	get := func(options ...string) string {
-		return runOutside(t, "nsenter", append([]string{
-			"--target", s.host1.firstProcess, "--net", "curl", "--silent", "--show-error", "--user-agent", "Mozilla/5.0",
-			"--cacert", s.n2.root + "/root/lockd-ca.pem", "https://10.0.0.1:8080/ui/jobs",
-		}, options...)...)
+// openWebPages requests the page of the jobs through a line that runs lockd ui.
+func (c *container) openWebPages(line string) {
+	c.t.Helper()
+	process := c.run("sh", "-c", ": >~/ui.out; "+strings.TrimSpace(line)+" >~/ui.out 2>~/ui.err & echo $!")
+	var address string
+	proc.Eventually(c.t, patience, "lockd ui prints its address", func() bool {
+		address = c.run("cat", "/root/ui.out")
+		return address != ""
+	})
+	page := runOutside(c.t, "nsenter", "--target", c.firstProcess, "--net", "curl", "--silent", "--show-error",
+		"--fail-with-body", address+"jobs")
+	if !strings.Contains(page, "./locks/jobs/nightly") {
+		c.t.Errorf("the page does not show the job:\n%s", page)
 	}
-	if page := get(); !strings.Contains(page, "Who are you?") {
-		t.Errorf("without an access token, the page does not ask for one:\n%s", page)
-	}
-	if page := get("--fail", "--oauth2-bearer", output[0]); !strings.Contains(page, "./locks/jobs/nightly") {
-		t.Errorf("the page does not show the job:\n%s", page)
-	}
+	c.run("sh", "-c", "kill "+process)
 }
 
 // upgrade takes each node through docs/upgrade.md, with no other credentials than those of docs/getting-started.md. The
@@ -304,11 +307,12 @@ func requireRunbook(t *testing.T, get func(address string) string) {
 
 func (s *site) growAndShrink(t *testing.T) {
 	b := manual.Blocks(t, "docs/operations.md", "Grow and shrink")
-	invite, join, remove := b[0], b[1], b[2]
+	invite, shownJoin, remove := b[0], b[1], b[2]
 	n4 := s.host1
-	n4.enter(join, "lockdj_…", invitationText.FindString(s.n2.enter(invite)))
-	s.n2.awaitMembers("n1", "n2", "n3", "n4")
-	n4.run("lockd", "access", "recover")
+	output := s.n2.enter(invite)
+	requireExcerpt(t, shownJoin, output)
+	n4.run("sh", "-c", joinLine.FindString(output))
+	n4.awaitMembers("n1", "n2", "n3", "n4")
 	s.n2.enter(manual.Blocks(t, "docs/operations.md", "Add groups")[0])
 	s.n2.enter(remove)
 	s.n2.awaitMembers("n1", "n2", "n3")
@@ -332,7 +336,7 @@ func (c *container) crash() {
 func (s *site) replaceNodes(t *testing.T) {
 	add := manual.Parse("docs/operations.md", manual.Read(t, "docs/operations.md"))
 	add = slices.DeleteFunc(add, func(b *manual.Block) bool { return !b.IsUnder("Add a node") })
-	invite, join := add[0], add[1]
+	invite := add[0]
 	b := manual.Blocks(t, "docs/operations.md", "Replace a node")
 	status := manual.Blocks(t, "docs/operations.md", "Run a command")
 
@@ -343,7 +347,8 @@ func (s *site) replaceNodes(t *testing.T) {
 		return strings.Contains(output, "TOLERATES NO FURTHER FAILURE") && strings.Contains(output, "SILENT: n1")
 	})
 	requireExcerpt(t, status[1], s.n2.enter(status[0]))
-	s.host1.enter(join, "lockdj_…", invitationText.FindString(s.n2.enter(invite)))
+	s.n1.requireFailedSetUp("lockd init", "this would be a second cluster")
+	s.host1.run("sh", "-c", joinLine.FindString(s.n2.enter(invite)))
 	s.n2.awaitMembers("n1", "n2", "n3", "n4")
 	if output := s.n2.enter(b[0]); !strings.Contains(output, "tolerates the failure of 1 node") {
 		t.Errorf("after the replacement:\n%s", output)
@@ -354,8 +359,7 @@ func (s *site) replaceNodes(t *testing.T) {
 	// n3 loses its disk, and returns with the same name and address.
 	s.n3.crash()
 	s.n2.enter(b[1])
-	invitation := invitationText.FindString(s.n2.enter(invite, "n4", "n3"))
-	s.n3.enter(join, "lockdj_…", invitation, "n4", "n3", "10.0.0.4", "10.0.0.3")
+	s.n3.run("sh", "-c", joinLine.FindString(s.n2.enter(invite, "n4", "n3")))
 	s.n2.awaitMembers("n2", "n3", "n4")
 	s.requireJobIsSkipped(t)
 }
@@ -365,19 +369,17 @@ func (s *site) restore(t *testing.T) {
 	for _, c := range []*container{s.n2, s.n3, s.host1} {
 		c.run("systemctl", "stop", "lockd")
 	}
-	configuration, _, _ := strings.Cut(s.firstNode.Text(), "systemctl")
-	s.n1.run("bash", "-ec", configuration)
+	blocks := manual.Blocks(t, "docs/backups.md", "Restore a backup")
+	s.n1.run("sh", "-c", `printf %s "$0" >`+packageConfig, blocks[0].Text())
 	s.host1.run("sh", "-c", "mv ~/lockd-backup/*.zip ~/lockd.zip")
 	s.host1.copyTo(s.n1, "lockd.zip", "/root")
 	var restores int
-	blocks := manual.Blocks(t, "docs/backups.md", "Restore a backup")
 	for _, b := range append(blocks, manual.Parse("docs/recovery.md", manual.Read(t, "docs/recovery.md"))...) {
 		if !b.IsShell() || !strings.Contains(b.Text(), "lockd restore") {
 			continue
 		}
 		restores++
 		s.n1.enter(b)
-		s.n1.run("lockd", "access", "recover")
 		s.n1.awaitMembers("n1")
 		s.n1.requireLockIsHeld()
 	}
