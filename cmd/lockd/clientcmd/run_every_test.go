@@ -59,7 +59,8 @@ func TestEverySetsTheFlagsThatAreLeftOut(t *testing.T) {
 			continue
 		}
 		limit, _ := overdueAfterOf(o.metadata)
-		got := fmt.Sprintf("%s %s %s %s", formatExactly(o.hold), limit, formatExactly(o.maxTime.Duration), o.maxTimeSetBy)
+		got := fmt.Sprintf("%s %s %s %s",
+			formatExactly(o.hold), limit, formatExactly(o.maxTime.Duration), o.maxTimeSetBy)
 		if got != want || !o.noWait || !o.isJob || o.ttl != 30*time.Second {
 			t.Errorf("%s: got %q, want %q, in %+v", flags, got, want, o)
 		}
