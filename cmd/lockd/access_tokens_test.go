@@ -88,7 +88,7 @@ func TestRefusedOperatorLearnsOfRecover(t *testing.T) {
 	_, dir := startLocalSecuredNode(t)
 	wantRefusal := func(text string, wantsHint bool) {
 		t.Helper()
-		for _, command := range [][]string{{"release"}, {"keepalive"}} { // these do not use the admin socket
+		for _, command := range [][]string{{"release"}, {"keepalive"}, {"acquire", "b"}, {"acquire", "-n", "b"}} {
 			status, _, stderr := lockd(t, command...)
 			hasHint := strings.Contains(stderr, `"lockd access recover"`)
 			if status != cli.ExitFailed || !strings.Contains(stderr, text) || hasHint != wantsHint {

@@ -156,12 +156,14 @@ func (o *lockOptions) lockFunc(c *client.Client, onWait func(*client.Error)) loc
 	if o.noWait {
 		options.MaxOutage = o.maxOutage
 		return func(ctx context.Context, wants ...client.Want) (*client.Lock, error) {
-			return c.TryLockWith(ctx, options, wants...)
+			l, err := c.TryLockWith(ctx, options, wants...)
+			return l, o.nodes.explainRefusal(err)
 		}
 	}
 	options.OnWait = onWait
 	return func(ctx context.Context, wants ...client.Want) (*client.Lock, error) {
-		return c.LockWith(ctx, options, wants...)
+		l, err := c.LockWith(ctx, options, wants...)
+		return l, o.nodes.explainRefusal(err)
 	}
 }
 
