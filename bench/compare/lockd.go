@@ -73,7 +73,7 @@ func (s measuredServer) newGoClient(token string) *client.Client {
 // clientEnvironment returns the environment for a client of lockd in another process.
 func (s measuredServer) clientEnvironment() []string {
 	return append(os.Environ(), "LOCKD_ADDR="+strings.Join(s.addrs, ","), "LOCKD_CACERT="+s.caFile,
-		"LOCKD_TOKEN="+s.secret, "LOCKD_TOKEN_FILE=")
+		"LOCKD_TOKEN="+s.secret, "LOCKD_TOKEN_FILE=", "LOCKD_CLIENT_DIR=")
 }
 
 // send sends one request with the admin token to a node of lockd.

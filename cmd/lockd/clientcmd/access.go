@@ -18,6 +18,7 @@ import (
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
+	"lockd/internal/cmdline"
 )
 
 // accessCall is a call of lockd access.
@@ -53,6 +54,7 @@ func accessCommand() *cobra.Command {
 		"for rotate and rotate-lease-key: `time` for which the old access token or key keeps working")
 	f.StringVar(&c.saveDir, "save", "", "for token and rotate: write the access token, the CA's certificate and "+
 		"the nodes' addresses into this `directory`, which a client names in LOCKD_CLIENT_DIR")
+	cmdline.RecordUses(f, "save")
 	f.BoolVar(&c.yes, "yes", false, "for enable: skip the confirmation prompt")
 	recoverToken := c.verb("recover", "create a new admin token, given access to a node's data directory",
 		cli.NoArgs, c.recoverAdminToken)

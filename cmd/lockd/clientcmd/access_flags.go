@@ -9,6 +9,7 @@ import (
 
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/cmdline"
 )
 
 // sharedAccessFlags are the flags that all verbs of lockd access accept, although only some use them. refusedBy has the
@@ -65,6 +66,7 @@ func (c *accessCall) checkFlags(verb string, line *cli.Call) error {
 		line.WarnUnused("this command prints only text", "output")
 		return c.findLocalNode(line)
 	}
+	cmdline.WarnRepeated(line.Stderr, line.Flags, "save")
 	if c.saveDir == "" && (verb == "token" || verb == "rotate") {
 		if err := line.RefuseUnused("it is empty, so the token would be printed", "save"); err != nil {
 			return err

@@ -20,8 +20,6 @@ func parseRunOptions(t *testing.T, line string) (*runOptions, error) {
 	t.Helper()
 	o, flags := new(runOptions), pflag.NewFlagSet("run", pflag.ContinueOnError)
 	o.bindFlags(flags)
-	flags.BoolVarP(&o.isQuiet, "quiet", "q", false, "")
-	flags.DurationVar(&o.hold, "hold", 0, "")
 	if err := flags.Parse(strings.Fields(line)); err != nil {
 		t.Fatal(err)
 	}
