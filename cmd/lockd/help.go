@@ -19,11 +19,13 @@ turns. "lockd serve" runs a node. Most other commands are clients of running nod
 Commands connect to the nodes in LOCKD_ADDR, or to 127.0.0.1:8080 if that is not set. They try the
 addresses in order. To spread many clients over the nodes, set LOCKD_SHUFFLE_ADDRS=1.
 
-A secured cluster needs an access token in LOCKD_TOKEN_FILE, and its CA certificate in LOCKD_CACERT.
-On a node's own machine, you can leave both out: if all addresses are on loopback, commands use
-admin.token and ca.pem from the node's data directory (LOCKD_DATA_DIR). A job in GitHub Actions
-needs no access token either: set LOCKD_GITHUB_AUDIENCE, and it logs in with the JWT that GitHub
-issues for that audience.
+For a secured cluster, set LOCKD_CLIENT_DIR to a directory from "lockd access token --save". It
+stands for LOCKD_ADDR, LOCKD_CACERT and LOCKD_TOKEN_FILE, each of which wins if you set it too.
+
+Root on a node needs none of these: commands use admin.token and ca.pem from the node's data
+directory (LOCKD_DATA_DIR), and administrative commands use its admin socket if that token is
+missing or refused. A job in GitHub Actions needs no access token either: set LOCKD_GITHUB_AUDIENCE,
+and it logs in with the JWT that GitHub issues for that audience.
 
 If you set both a flag and its variable, the flag wins. Write a time with a unit, as in 30s, 1h30m
 or 90d. To turn off a switch that is on by default, add =false, as in --wait=false.`

@@ -8,17 +8,18 @@ lockd serve
 # Run a command under a lock in a cluster.
 export LOCKD_ADDR=10.0.0.1:8080,10.0.0.2:8080,10.0.0.3:8080
 lockd run reindex -- ./reindex
-# Run a scheduled job on only one of the hosts that start it within an hour.
-lockd run --hold 1h jobs/nightly -- ./report`,
+# Run a daily job on only one of the hosts that start it.
+lockd run --every 1d jobs/nightly -- ./report`,
 
 	"lockd run": `
 # Wait up to 10 minutes for the lock.
 lockd run -w 10m reindex -- ./reindex
-# A daily job that several hosts start. One host runs it, and the others skip it silently.
-# lockd stops it after an hour, and reports it as overdue after 26 hours without a success.
-lockd run --hold 1h --max-time 1h -q --overdue-after 26h jobs/nightly -- ./report
+# A daily job that several hosts start. One host runs it, the others skip it, and lockd monitors it.
+lockd run --every 1d jobs/nightly -- ./report
+# The same on weekdays only, for a job that can take longer than two hours.
+lockd run --every 1d --overdue-after 74h --ttl 10m jobs/nightly -- ./report
 # Keep a pipe and a redirection inside the command, so that they happen only under the lock.
-lockd run --hold 1h jobs/backup -- bash -o pipefail -c 'pg_dump shop | gzip > shop.sql.gz'
+lockd run --every 1d jobs/backup -- bash -o pipefail -c 'pg_dump shop | gzip > shop.sql.gz'
 # Run at most three downloads at a time.
 lockd run --limit 3 downloads -- ./download
 # Acquire any free GPU, or any free phone.
@@ -79,7 +80,9 @@ lockd status reindex`,
 	"lockd jobs": `
 # Which jobs have failed, or have not succeeded for too long?
 lockd jobs
-lockd jobs --output json reports`,
+lockd jobs --output json reports
+# For cron: print nothing, and exit with 0, only if all monitored jobs are well.
+lockd jobs --check`,
 	"lockd jobs retire": `
 # The job is no longer scheduled. Wait until the --hold of its last run is over.
 lockd jobs retire -w 2h jobs/nightly`,
@@ -140,6 +143,9 @@ lockd access
 lockd access token ci lock:jobs`,
 	"lockd access list": "lockd access list",
 	"lockd access token": `
+# Save all that a client needs in the directory nightly, for LOCKD_CLIENT_DIR.
+lockd access token nightly lock:jobs/nightly --save nightly
+# Print only the access token.
 lockd access token ci 'lock:jobs/deploy-*' read:jobs
 lockd access token prometheus metrics --ttl 720h`,
 	"lockd access revoke": `
@@ -149,7 +155,9 @@ lockd access revoke inv-4k2m9q0c
 lockd access revoke "$ID"`,
 	"lockd access rotate": `
 # ID is from the column TOKEN of lockd access list. The old access token works for another day.
-lockd access rotate "$ID" --grace 24h`,
+lockd access rotate "$ID" --grace 24h
+# Replace the access token in a client's directory.
+lockd access rotate "$ID" --save nightly`,
 	"lockd access rotate-lease-key": "lockd access rotate-lease-key --grace 2h",
 	"lockd access rotate-authority": "lockd access rotate-authority",
 	"lockd access issuer":           "lockd access issuer",
