@@ -170,7 +170,8 @@ func (c *Client) roundTrip(ctx context.Context, addr, path string, r *Request) (
 		err = failed.Err // its URL is too long for a message
 		if errors.As(err, new(x509.UnknownAuthorityError)) {
 			c.transports.expireCAs() // the file may just have been replaced
-			err = fmt.Errorf("%w; name the file of the right authority in LOCKD_CACERT", err)
+			err = fmt.Errorf("%w; name the file of the right authority in LOCKD_CACERT, "+
+				"or replace ca.pem in LOCKD_CLIENT_DIR", err)
 		}
 		if errors.As(err, new(x509.HostnameError)) {
 			err = fmt.Errorf("%w; use one of these names, or add yours to the node's allowed-hosts", err)

@@ -62,7 +62,8 @@ func (x *requestContext) replyToken(once *accessRequest, t *access.Token) error 
 }
 
 var errNoSuchToken error = &api.NotFoundError{
-	Reason: "there is no token with this id; the id is the part after lockd_, without the secret",
+	Reason: "there is no token with this id; the id is the part after lockd_, without the secret, " +
+		`and "lockd access list" shows it as TOKEN`,
 }
 
 // pathToken returns the token of a path, or nil if there is none.

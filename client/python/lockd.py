@@ -5849,7 +5849,8 @@ class _Request:
         is_untrusted = re.search("self.signed|local issuer", getattr(cause, "verify_message", ""))
         if is_untrusted:
             self.client._tls.forget_default()
-        advice = "; name the file of the right CA in LOCKD_CACERT" if is_untrusted else ""
+        advice = ("; name the file of the right CA in LOCKD_CACERT, or replace ca.pem in LOCKD_CLIENT_DIR"
+                  if is_untrusted else "")
         self.end(LockdError("ask %s: %s%s" % (self.node if self.has_connected else self.url, cause, advice)))
 
     def handle_response(self, response: "_Response", text: bytes) -> None:

@@ -60,6 +60,12 @@ func (s *site) checkRepeatedSetUp(t *testing.T, usedInvitation string) {
 			t.Errorf("a repeated %s prints\n%s", line, output)
 		}
 	}
+	if advice := s.n2.refuse("setpriv --reuid nobody lockd jobs"); !strings.Contains(advice, "with sudo") {
+		t.Errorf("for a user who has forgotten sudo:\n%s", advice)
+	}
+	if advice := s.n2.refuse("LOCKD_CLIENT_DIR='~/a' lockd jobs"); !strings.Contains(advice, "the whole path") {
+		t.Errorf("for a path that cron has not expanded:\n%s", advice)
+	}
 	s.n1.requireFailedSetUp(join, "has a node already")
 	s.n2.requireFailedSetUp("lockd init", `use "lockd join"`)
 	s.n2.requireFailedSetUp(join+" --name other", "overwrites no setting")

@@ -332,7 +332,7 @@ function isGatewayError(node, { status, text }) {
 function describeError(error) {
   const code = isObject(error) ? String(error.code) : "";
   if (/SELF_SIGNED|UNABLE_TO_(VERIFY|GET_ISSUER)/.test(code)) {
-    return `${messageOf(error)}; name the file of the right CA in LOCKD_CACERT`;
+    return `${messageOf(error)}; name the file of the right CA in LOCKD_CACERT, or replace ca.pem in LOCKD_CLIENT_DIR`;
   }
   if (/wrong version number/.test(messageOf(error))) {
     return "the node does not use TLS: use an http:// address";

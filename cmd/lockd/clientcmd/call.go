@@ -151,7 +151,7 @@ var errOutcomeUnknown = errors.New(`the request may have taken effect; "lockd cl
 var errServiceDown = errors.New("\"lockd cluster status\" shows which nodes are down, and which groups have no leader")
 
 // errNoNode replaces errServiceDown if no node has responded, because "lockd cluster status" would fail too.
-var errNoNode = errors.New("no node was reached; --addr or LOCKD_ADDR sets their addresses")
+var errNoNode = errors.New("no node was reached; --addr, LOCKD_ADDR or LOCKD_CLIENT_DIR sets their addresses")
 
 // errNoAdminToken is joined to a 401 of a caller that may be an operator without a valid admin token.
 var errNoAdminToken = errors.New(`if you operate this secured cluster and have no valid admin token, ` +

@@ -31,6 +31,11 @@ func isMissing(path string) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
+func isForbidden(path string) bool {
+	_, err := os.Stat(path)
+	return errors.Is(err, fs.ErrPermission)
+}
+
 // localDataDir returns the data directory that has the credentials for loopback addresses. The package's counts only
 // for the default address: another port may be a tunnel or another user's program, which must not get the admin token.
 func localDataDir(addrs []string) (dir, notice string) {

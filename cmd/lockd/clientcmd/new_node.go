@@ -40,14 +40,21 @@ func ReportNewNode(ctx context.Context, line *cli.Call, dataDir string, mayInvit
 		switch {
 		case missing > 0:
 			fmt.Fprintln(c.Stderr, "\nnext, let a third machine join")
-		case v.ToleratedFailures() <= 0:
-			fmt.Fprintln(c.Stderr, "\n\"lockd cluster status\" says why")
+		case v.ToleratedFailures() <= 0 || !areAllUp(v):
+			fmt.Fprintln(c.Stderr, "\nnext, find out with \"lockd cluster status\" what the cluster lacks; "+
+				"if this node replaces a dead one, continue with \"Replace a node\" in the manual")
+		case len(v.Nodes) > tolerantNodes:
+			fmt.Fprintln(c.Stderr, "\nnext, add this node's REST address to your clients and to Prometheus")
 		default:
 			fmt.Fprintln(c.Stderr, "\nnext, give each program an access token: "+
 				"lockd access token NAME lock:NAMESPACE/LOCK --save DIRECTORY")
 		}
 		return nil
 	})(ctx, line)
+}
+
+func areAllUp(v *api.Cluster) bool {
+	return !slices.ContainsFunc(v.Nodes, func(n api.Node) bool { return !n.Up })
 }
 
 // readSettledCluster returns the cluster, once it tolerates a failure or cannot be expected to.
@@ -58,8 +65,7 @@ func (c *call) readSettledCluster(ctx context.Context) (*api.Cluster, error) {
 		if err := c.read(ctx, "/v1/cluster", &v); err != nil {
 			return nil, err
 		}
-		areAllUp := !slices.ContainsFunc(v.Nodes, func(n api.Node) bool { return !n.Up })
-		if len(v.Nodes) < tolerantNodes || !areAllUp || v.ToleratedFailures() > 0 || time.Now().After(deadline) {
+		if len(v.Nodes) < tolerantNodes || !areAllUp(&v) || v.ToleratedFailures() > 0 || time.Now().After(deadline) {
 			return &v, nil
 		}
 		select {

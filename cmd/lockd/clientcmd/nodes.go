@@ -3,7 +3,9 @@ package clientcmd
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"net"
+	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -195,6 +197,12 @@ func (o *nodeOptions) explainRefusal(err error) error {
 	problem, isProblem := errors.AsType[*client.Error](err)
 	if isProblem && problem.Code == "unauthenticated" && o.mayLackAdminToken() {
 		return errors.Join(err, errNoAdminToken)
+	}
+	// A user who may not read the local node's directory does not find its CA, and so sends plain HTTP.
+	isPlainHTTPRefused := isProblem && problem.Status == http.StatusBadRequest && problem.Code == ""
+	if isPlainHTTPRefused && o.localDir != "" && isForbidden(filepath.Join(o.localDir, datadir.Authorities)) {
+		return errors.Join(err, fmt.Errorf("this user may not read %s: to manage the node on this machine, repeat the "+
+			"command with sudo; to connect as a client, set %s", o.localDir, directoryVariable))
 	}
 	return err
 }

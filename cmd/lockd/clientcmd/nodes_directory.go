@@ -1,8 +1,10 @@
 package clientcmd
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/spf13/pflag"
 
@@ -60,6 +62,9 @@ func (o *nodeOptions) useClientDir(report func(string)) error {
 		return nil
 	}
 	addrs, err := client.AddrsFromEnvironment()
+	if err != nil && strings.ContainsAny(o.clientDir[:1], "~$") {
+		return fmt.Errorf("%w; write the whole path, because cron and systemd expand neither ~ nor $HOME", err)
+	}
 	if err != nil {
 		return err
 	}

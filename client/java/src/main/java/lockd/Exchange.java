@@ -149,7 +149,8 @@ final class Exchange<T> {
             }
             if (cause instanceof CertPathBuilderException || cause instanceof CertPathValidatorException) {
                 return "its certificate is not trusted: "
-                        + "name the file of the right authority in LOCKD_CACERT or caFile()";
+                        + "name the file of the right authority in LOCKD_CACERT or caFile(), "
+                        + "or replace ca.pem in LOCKD_CLIENT_DIR";
             }
             if (cause instanceof UnknownHostException) {
                 return "its name cannot be resolved";
