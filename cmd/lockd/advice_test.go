@@ -93,7 +93,10 @@ func TestMessagesNameOnlyCommandsAndFlagsThatExist(t *testing.T) {
 	}
 	// These have no messages of lockd, or name the flags of other programs. The examples have their own test.
 	skipped := []string{".git", "test", "testing", "testdata", "bench", "run_flock.go", "help_examples.go"}
-	allowed := []string{"--json", "--version", "--cert", "--key"} // a common slip, and flags of cobra and curl
+	// A common slip, and flags of cobra, curl, dpkg and journalctl.
+	allowed := []string{
+		"--json", "--version", "--cert", "--key", "--purge", "--unit", "--identifier", "--since", "--lines",
+	}
 	advised := 0
 	err := filepath.WalkDir("../..", func(path string, entry fs.DirEntry, err error) error {
 		switch isSkipped := err == nil && slices.Contains(skipped, entry.Name()); {

@@ -204,9 +204,9 @@ lockd init
 lockd init --address 10.0.0.1`,
 	"lockd join": `
 # Run the line that lockd init or lockd access invite has printed.
-lockd join 10.0.0.1:7080 lockdj_INVITATION
+lockd join 10.0.0.1:7080 "$INVITATION"
 # If several machines have the same host name, give each node its own name.
-lockd join 10.0.0.1:7080 lockdj_INVITATION --name n2`,
+lockd join 10.0.0.1:7080 "$INVITATION" --name n2`,
 
 	"lockd version":               "lockd version",
 	"lockd man":                   "lockd man .",

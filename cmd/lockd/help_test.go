@@ -101,6 +101,7 @@ func TestEveryCommandHasValidExamples(t *testing.T) {
 	t.Setenv("PATH", "")
 	t.Setenv("LOCKD_ADDR", proc.RefusingAddress(t))
 	t.Setenv("LOCKD_LEASE", "lease.secret")
+	t.Setenv("INVITATION", "lockdj_"+strings.Repeat("0", 52)+"_"+strings.Repeat("0", 32))
 	t.Setenv("GITHUB_RUN_NUMBER", "7")
 	if err := os.WriteFile("lockd.yaml", nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -139,6 +140,7 @@ func TestEveryCommandHasValidExamples(t *testing.T) {
 func TestExamplesOfScheduledJobsHaveAHold(t *testing.T) {
 	t.Setenv("GITHUB_RUN_NUMBER", "7")
 	isJobLock := func(arg string) bool { return strings.HasPrefix(arg, "jobs/") }
+	setsHold := func(arg string) bool { return arg == "--hold" || arg == "--min-hold" || arg == "--every" }
 	jobs := 0
 	for command, script := range examples {
 		for _, args := range lockdCalls(t, script) {
@@ -147,7 +149,7 @@ func TestExamplesOfScheduledJobsHaveAHold(t *testing.T) {
 				continue
 			}
 			jobs++
-			if !slices.Contains(args, "--hold") && !slices.Contains(args, "--min-hold") {
+			if !slices.ContainsFunc(args, setsHold) {
 				t.Errorf("the example %q of %s has no hold", args, command)
 			}
 		}

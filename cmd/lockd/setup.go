@@ -45,6 +45,9 @@ machine within a minute, nothing is set up.` + setupHelpEnd
 // readyTimeout limits the wait for a started node. The node continues afterwards.
 const readyTimeout = time.Minute
 
+// findService is replaced by tests, which run every command, and must not set up the developer's machine.
+var findService = nodesetup.FindService
+
 // setup is a call of lockd init or lockd join.
 //
 // Whatever can fail is done first, in this process: inside the service, errors would only reach the journal, and the
@@ -86,7 +89,7 @@ func (s *setup) run(ctx context.Context) (err error) {
 	if err := s.parseArgs(); err != nil {
 		return err
 	}
-	if s.service, err = nodesetup.FindService(); err != nil {
+	if s.service, err = findService(); err != nil {
 		return err
 	}
 	hostName, err := os.Hostname()

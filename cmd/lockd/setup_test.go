@@ -12,8 +12,14 @@ import (
 	"testing"
 	"time"
 
+	"lockd/internal/nodesetup"
 	"lockd/internal/testing/manual"
 )
+
+// The commands themselves are tested in test/packaging, on machines of its own.
+func init() {
+	findService = func() (*nodesetup.Service, error) { return nil, errors.New("tests do not set up this machine") }
+}
 
 func TestPlanSetup(t *testing.T) {
 	const usual = "name: db-1\ndata-dir: /var/lib/lockd\nlisten: :8080\npeer-listen: 10.0.0.2:7080\nsecure: true\n"
