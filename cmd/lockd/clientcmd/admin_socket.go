@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"syscall"
 	"time"
 
 	"lockd/api"
@@ -56,6 +57,9 @@ func (c *call) isAdminTokenUseless(ctx context.Context) bool {
 	}
 	problem, isProblem := errors.AsType[*client.Error](err)
 	if isProblem && problem.Status == http.StatusUnauthorized {
+		return true
+	}
+	if errors.Is(err, syscall.ECONNREFUSED) { // the node may listen only on its network's address
 		return true
 	}
 	// With the operator's own certificates, the data directory has no CA. Unless the user names one, the node refuses
