@@ -93,9 +93,10 @@ func TestMessagesNameOnlyCommandsAndFlagsThatExist(t *testing.T) {
 	}
 	// These have no messages of lockd, or name the flags of other programs. The examples have their own test.
 	skipped := []string{".git", "test", "testing", "testdata", "bench", "run_flock.go", "help_examples.go"}
-	// A common slip, and flags of cobra, curl, dpkg and journalctl.
+	// A common slip, and flags of cobra, curl, dpkg and systemd.
 	allowed := []string{
-		"--json", "--version", "--cert", "--key", "--purge", "--unit", "--identifier", "--since", "--lines",
+		"--json", "--version", "--cert", "--key", "--purge", "--unit", "--identifier", "--since", "--lines", "--value",
+		"--property",
 	}
 	advised := 0
 	err := filepath.WalkDir("../..", func(path string, entry fs.DirEntry, err error) error {

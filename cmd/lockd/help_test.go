@@ -50,6 +50,7 @@ func lockdCalls(t *testing.T, script string) (calls [][]string) {
 	const recorder = `lockd() { printf '%s\t' "$@" >> calls; echo >> calls; }; ID=7; `
 	shell := exec.Command("/bin/sh", "-euc", recorder+script)
 	shell.Dir = t.TempDir()
+	shell.Env = append(os.Environ(), "INVITATION=lockdj_"+strings.Repeat("0", 52)+"_"+strings.Repeat("0", 32))
 	if output, err := shell.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s\n%s", err, output, script)
 	}
@@ -101,7 +102,6 @@ func TestEveryCommandHasValidExamples(t *testing.T) {
 	t.Setenv("PATH", "")
 	t.Setenv("LOCKD_ADDR", proc.RefusingAddress(t))
 	t.Setenv("LOCKD_LEASE", "lease.secret")
-	t.Setenv("INVITATION", "lockdj_"+strings.Repeat("0", 52)+"_"+strings.Repeat("0", 32))
 	t.Setenv("GITHUB_RUN_NUMBER", "7")
 	if err := os.WriteFile("lockd.yaml", nil, 0o600); err != nil {
 		t.Fatal(err)

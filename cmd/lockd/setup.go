@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -10,7 +9,6 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -22,7 +20,6 @@ import (
 	"lockd/cmd/lockd/datadir"
 	"lockd/internal/access"
 	"lockd/internal/nodesetup"
-	"lockd/internal/pki"
 )
 
 const setupHelpEnd = `
@@ -115,6 +112,9 @@ func (s *setup) run(ctx context.Context) (err error) {
 	clients, peers := s.config.advertisedAddrs(s.config.Addrs.Listen, s.config.Addrs.PeerListen)
 	fmt.Fprintf(s.Stderr, "node %s: clients connect to %s, and other nodes to %s; its settings are in %s\n",
 		s.config.Name, clients, peers, packageConfig)
+	if variables := s.config.localVariables(); variables != "" {
+		fmt.Fprintf(s.Stderr, "so that root's commands on this machine find the node, set: export %s\n", variables)
+	}
 	if err := s.startNode(ctx, peers); err != nil {
 		return err
 	}
@@ -151,38 +151,39 @@ func (s *setup) chooseAddr(ctx context.Context) (netip.Addr, error) {
 }
 
 // checkRepetition returns an error unless the machine's node is the one that this command would have set up.
+//
+// Only the same invitation proves that a join is repeated. A cluster that was restored from data directories has the CA
+// of the old one, whose nodes must never run again.
 func (s *setup) checkRepetition() error {
-	problem := "was set up in another way"
-	if s.addition == "" {
-		isOther, err := s.isOfOtherCluster()
-		if err != nil || !isOther {
+	isSame := s.addition == ""
+	if isSame && s.joins() {
+		used, err := os.ReadFile(filepath.Join(s.config.DataDir, datadir.JoinedWith))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		problem = "belongs to another cluster"
+		isSame = string(used) == s.invitationID()
 	}
-	return fmt.Errorf("this machine has a node already, which %s; nothing was changed\n"+
-		`"lockd cluster status" shows that node's cluster. Only if that has no other node, and nobody uses it, `+
-		`delete it with "dpkg --purge lockd", and install the package again`, problem)
+	if isSame {
+		return nil
+	}
+	return errors.New("this machine has a node already, with other settings or from another invitation; " +
+		"nothing was changed\n" +
+		"\"dpkg --purge lockd\" deletes that node and its data, and you can then install the package again\n" +
+		"do that only if its cluster has removed it, was replaced by a restore, or has no other node and no users")
 }
 
-// isOfOtherCluster reports whether the local node is known to have another CA than the invitation.
-func (s *setup) isOfOtherCluster() (bool, error) {
-	if !s.joins() {
-		return false, nil
-	}
-	raw, err := os.ReadFile(filepath.Join(s.config.DataDir, datadir.Authorities))
-	if errors.Is(err, fs.ErrNotExist) { // the service has not run since the node was admitted
-		return false, nil
-	}
-	own, decodeErr := pki.DecodeCertificates(raw)
-	invited, parseErr := access.ParseInvitation(s.invitation)
-	isInvited := func(ca *x509.Certificate) bool { return pki.HashKey(ca) == invited }
-	return !slices.ContainsFunc(own, isInvited), errors.Join(err, decodeErr, parseErr)
+// invitationID returns the id by which lockd access list shows the invitation, and which is no secret.
+func (r setupRequest) invitationID() string {
+	return string(access.IDOfInvitation(access.HashInvitation(r.invitation)))
 }
 
 // createNode completes the configuration file, if the node may found its cluster or was admitted to it.
 func (s *setup) createNode(ctx context.Context) error {
-	// Appending nothing shows now whether the file can be completed. After the admission, that would be too late.
+	// After the admission, it would be too late to learn that the service cannot use the directory, or that nothing can
+	// be appended to the file.
+	if err := s.service.CheckDataDir(ctx, s.config.DataDir); err != nil {
+		return err
+	}
 	if err := s.service.AppendConfig(packageConfig, ""); err != nil {
 		return err
 	}

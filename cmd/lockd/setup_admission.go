@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"time"
@@ -70,6 +71,10 @@ func (s *setup) prepareNode(ctx context.Context) error {
 	store, err := openStore(s.config.DataDir, r.logger, func(error) {}) // each write returns its error too
 	if err != nil {
 		return err
+	}
+	joinedWith := filepath.Join(s.config.DataDir, datadir.JoinedWith)
+	if err := datadir.ReplaceFile(joinedWith, []byte(s.invitationID())); err != nil {
+		return errors.Join(err, store.Close())
 	}
 	config := r.shardingConfig(store)
 	config.Logger = firstWarningLogger(s.Stderr)

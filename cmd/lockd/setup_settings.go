@@ -17,11 +17,11 @@ import (
 
 	"lockd/api"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/nodesetup"
 )
 
 // The settings that lockd init and lockd join choose, if the file has none.
 const (
-	setupDataDir  = "/var/lib/lockd"
 	setupListen   = ":8080"
 	setupPeerPort = 7080
 )
@@ -78,7 +78,7 @@ func planSetup(r setupRequest, path, hostName string, chooseAddr func() (netip.A
 	for _, s := range []struct{ key, current, required, usual string }{
 		{key: "name", current: config.Name, required: r.name, usual: hostName},
 		{key: "zone", current: config.Zone, required: r.zone},
-		{key: "data-dir", usual: setupDataDir},
+		{key: "data-dir", usual: nodesetup.DataDir},
 		{key: "listen", usual: setupListen},
 		{key: "peer-listen", current: config.Addrs.PeerListen, required: peerListen},
 		{key: "secure", current: fmt.Sprint(config.Secure), required: "true"},
@@ -152,6 +152,20 @@ func (r setupRequest) checkWritten(c Config, written configSettings) error {
 		}
 	}
 	return nil
+}
+
+// localVariables returns the variables that lead commands to the node, or "" if they find it by themselves.
+func (c Config) localVariables() string {
+	var variables []string
+	addr := localAddress(c.Addrs.Listen)
+	parsed, err := netip.ParseAddrPort(addr)
+	if err == nil && parsed.Addr().IsLoopback() && addr != defaultConfig().Addrs.Listen {
+		variables = append(variables, "LOCKD_ADDR="+cli.QuoteWord(c.restURL(addr)))
+	}
+	if len(variables) > 0 || c.DataDir != nodesetup.DataDir {
+		variables = append(variables, "LOCKD_DATA_DIR="+cli.QuoteWord(c.DataDir))
+	}
+	return strings.Join(variables, " ")
 }
 
 // quoteYAML quotes a value that YAML would otherwise not read as that text, such as an IPv6 address in brackets.

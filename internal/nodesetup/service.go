@@ -8,12 +8,17 @@ import (
 	"os"
 	"os/exec"
 	"os/user"
+	"path/filepath"
 	"strconv"
+	"strings"
 	"time"
 )
 
 // serviceName is the name of the unit, of its user and of its lines in the journal, as in deploy/lockd.service.
 const serviceName = "lockd"
+
+// DataDir is the directory that the unit creates for the node's data.
+const DataDir = "/var/lib/lockd"
 
 // Service is the systemd service that runs a node.
 type Service struct {
@@ -57,6 +62,30 @@ func (s *Service) GiveDir(dir string) error {
 		return err
 	}
 	return os.Chown(dir, s.uid, s.gid)
+}
+
+// CheckDataDir returns an error if the unit does not let the node write to an existing directory.
+func (s *Service) CheckDataDir(ctx context.Context, dir string) error {
+	if isWithin(dir, DataDir) {
+		return nil
+	}
+	show := exec.CommandContext(ctx, "systemctl", "show", "--value", "--property=ReadWritePaths", serviceName)
+	paths, err := show.Output()
+	if err != nil {
+		return fmt.Errorf("systemctl show: %w", err)
+	}
+	for path := range strings.FieldsSeq(string(paths)) {
+		if isWithin(dir, strings.TrimLeft(path, "-+")) {
+			return nil
+		}
+	}
+	return fmt.Errorf(`data-dir: the service cannot write to %s: run "systemctl edit lockd", and add the lines `+
+		`"[Service]" and "ReadWritePaths=%[1]s"; then repeat this command`, dir)
+}
+
+func isWithin(path, dir string) bool {
+	relative, err := filepath.Rel(dir, path)
+	return err == nil && filepath.IsLocal(relative)
 }
 
 // AppendConfig appends text to the service's configuration file. If that is missing, it is created as the package has it.

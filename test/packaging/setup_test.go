@@ -35,10 +35,14 @@ func (c *container) requireFailedSetUp(line, want string) {
 	}
 }
 
+func withOtherSecret(invitation string) string {
+	return invitation[:strings.LastIndex(invitation, "_")+1] + strings.Repeat("a", 32)
+}
+
 // checkFailedJoins makes n2 fail in the usual ways, while n1 is alone. None of them needs cleaning up.
 func (s *site) checkFailedJoins(t *testing.T, invitation string) {
 	join := "lockd join 10.0.0.1:7080 " + invitation
-	unknown := invitation[:strings.LastIndex(invitation, "_")+1] + strings.Repeat("a", 32)
+	unknown := withOtherSecret(invitation)
 	s.n2.requireFailedSetUp("setpriv --reuid nobody "+join, "sudo")
 	s.n2.requireFailedSetUp(join+" --name n1", "another name with --name")
 	s.n2.requireFailedSetUp(join+" --address 10.0.0.9", "10.0.0.2 (eth0)")
@@ -69,8 +73,8 @@ func (s *site) checkRepeatedSetUp(t *testing.T, usedInvitation string) {
 	s.n1.requireFailedSetUp(join, "has a node already")
 	s.n2.requireFailedSetUp("lockd init", `use "lockd join"`)
 	s.n2.requireFailedSetUp(join+" --name other", "overwrites no setting")
-	ofOtherCluster := "lockdj_" + strings.Repeat("0", 52) + "_" + strings.Repeat("a", 32)
-	s.n2.requireFailedSetUp("lockd join 10.0.0.1:7080 "+ofOtherCluster, "belongs to another cluster")
+	// A cluster that was restored from data directories invites with the same CA, and must not start an old node.
+	s.n2.requireFailedSetUp("lockd join 10.0.0.1:7080 "+withOtherSecret(usedInvitation), "from another invitation")
 }
 
 // The way for Ansible: the files of the manual make a cluster without lockd init and lockd join.
@@ -93,4 +97,19 @@ func TestSettingsByHand(t *testing.T) {
 	// The used invitation in the file does not keep a node from restarting.
 	n2.run("systemctl", "restart", "lockd")
 	n2.awaitMembers("n1", "n2")
+}
+
+func TestInitWithOwnDirectoryAndPort(t *testing.T) {
+	t.Parallel()
+	n1 := bootNetwork(t, 1)[0]
+	n1.run("sh", "-ec", `dpkg --install /src/dist/*.deb; printf 'data-dir: /srv/lockd\nlisten: :9090' >`+packageConfig)
+	n1.requireFailedSetUp("lockd init --name n1", "ReadWritePaths=/srv/lockd")
+	n1.run("sh", "-ec", `cd /etc/systemd/system; mkdir lockd.service.d
+		printf '[Service]\nReadWritePaths=/srv/lockd\n' >lockd.service.d/override.conf; systemctl daemon-reload`)
+	variables := regexp.MustCompile(`export .*`).FindString(n1.run("lockd", "init", "--name", "n1"))
+	n1.run("sh", "-ec", variables+"; lockd access list")
+
+	// Nothing listens on loopback now, so the admin token is of no use.
+	n1.run("sh", "-ec", "sed -i s/:9090/10.0.0.1:8080/ "+packageConfig+"; systemctl restart lockd")
+	n1.run("sh", "-ec", "LOCKD_DATA_DIR=/srv/lockd lockd access list")
 }

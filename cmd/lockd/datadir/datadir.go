@@ -24,6 +24,8 @@ const (
 	AdminToken = "admin.token"
 	// Authorities has the certificates of the authorities that clients can trust.
 	Authorities = "ca.pem"
+	// JoinedWith has the id of the invitation with which lockd join has set up the node.
+	JoinedWith = "joined-with"
 )
 
 // Find returns the data directory of a node that was started with the same environment in the
