@@ -166,10 +166,12 @@ func (s *setup) checkRepetition() error {
 	if isSame {
 		return nil
 	}
-	return errors.New("this machine has a node already, with other settings or from another invitation; " +
-		"nothing was changed\n" +
-		"\"dpkg --purge lockd\" deletes that node and its data, and you can then install the package again\n" +
-		"do that only if its cluster has removed it, was replaced by a restore, or has no other node and no users")
+	return fmt.Errorf("this machine has a node already, with other settings or from another invitation; "+
+		"nothing was changed\n"+
+		"if that is the node that you want, repeat the line that set it up; \"lockd cluster status\" shows its cluster\n"+
+		"only if that cluster has removed it, was replaced by a restore, or has no other node and no users, "+
+		"start again: run \"dpkg --purge lockd\", check that %s is empty or gone, and install the package",
+		s.config.DataDir)
 }
 
 // invitationID returns the id by which lockd access list shows the invitation, and which is no secret.
