@@ -15,7 +15,8 @@ func TestCommandOfThePage(t *testing.T) {
 	shell.Rewrite = func(command string) string {
 		return "cd '" + manual.Root(t) + "'\n" + strings.TrimSpace(command) + " --only pair/1 --rounds 1\n"
 	}
-	table, _ := splitAtMarkers(t, shell.Run(manual.Blocks(t, "docs/performance.md", "")...), detailsPart)
+	blocks := manual.Blocks(t, "bench/README.md", "Run the comparison")
+	table, _ := splitAtMarkers(t, shell.Run(blocks...), detailsPart)
 	if row := "| `pair/1` | lockd |"; !strings.Contains(table, row) {
 		t.Errorf("no row %q:\n%s", row, table)
 	}
