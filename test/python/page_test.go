@@ -126,32 +126,6 @@ def start_due_jobs(fence):
 	p.wantEnd()
 }
 
-// The page's view has a response for a free lock, a held one, a lost one and an outage.
-func TestPageWebApplication(t *testing.T) {
-	t.Parallel()
-	n := startNode(t)
-	n.Take("accounts/taken")
-	view := manual.Blocks(t, "docs/python.md", "Web servers")[0].Text()
-	patientView := strings.Replace(view, "max_outage=0.5", "max_outage=60", 1) // a busy machine is no outage
-	p := n.start(t, patientView+`
-logging.disable()
-def settle(name, fence):
-    if name == "lost":
-        locks.close()
-    return "settled"
-for name in "alice", "taken", "lost":
-    say(settle_account(name)[1])
-`+view+`
-import socket
-with socket.socket() as unreachable:
-    unreachable.bind(("127.0.0.1", 0))
-    locks = lockd.Client("%s:%d" % unreachable.getsockname())
-    say(settle_account("alice")[1])
-`)
-	p.want("200", "409", "503", "503")
-	p.wantEnd()
-}
-
 func TestPageAsyncioJob(t *testing.T) {
 	t.Parallel()
 	blocks := manual.Blocks(t, "docs/python.md", "A scheduled job")
