@@ -170,8 +170,10 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 		"`name` of this node's zone, rack or region; lockd spreads the replicas and votes of each Raft "+
 			"group over the zones")
 	f.StringVar(&c.DataDir, "data-dir", c.DataDir, "`directory` of this node's data")
-	f.StringVar(&c.Addrs.Listen, "listen", c.Addrs.Listen, "`address` to listen on for the REST API")
-	f.StringVar(&c.Addrs.PeerListen, "peer-listen", c.Addrs.PeerListen, "`address` to listen on for other nodes")
+	f.StringVar(&c.Addrs.Listen, "listen", c.Addrs.Listen,
+		"`address` to listen on for the REST API; port 0 selects a free port")
+	f.StringVar(&c.Addrs.PeerListen, "peer-listen", c.Addrs.PeerListen,
+		"`address` to listen on for other nodes; port 0 selects a free port")
 	f.StringVar(&c.Addrs.ConsulListen, "consul-listen", c.Addrs.ConsulListen,
 		"`address` to listen on for Consul clients, such as 127.0.0.1:8500; default: none")
 	f.StringVar(&c.ConsulNamespace, "consul-namespace", c.ConsulNamespace,
