@@ -80,6 +80,9 @@ func (*Supervisor) UserProcess() int { return os.Getppid() }
 
 // Prepare calls prepare before the command is run. The context of prepare ends if the
 // user wants to stop; the error then is a SignalError, even if prepare succeeds.
+//
+// GitLab and Jenkins cancel a job by signalling its processes one by one, children first, and wait some seconds for
+// each to exit. The watchdog's turn comes last, so a signal to this process or to the witness counts as a stop too.
 func (s *Supervisor) Prepare(prepare func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -88,7 +91,14 @@ func (s *Supervisor) Prepare(prepare func(context.Context) error) error {
 	for {
 		select {
 		case err := <-prepared:
+			if stop := s.pendingStop(); stop != 0 {
+				return s.stoppedBy(stop)
+			}
 			return err
+		case <-s.ownSIGTERM:
+			cancel()
+			<-prepared
+			return s.stoppedBy(syscall.SIGTERM)
 		case received, open := <-s.signals:
 			switch {
 			case !open:
@@ -101,10 +111,23 @@ func (s *Supervisor) Prepare(prepare func(context.Context) error) error {
 			}
 			cancel()
 			<-prepared
-			s.permission.fatalSignal.Store(int64(received.Signal))
-			return SignalError{received.Signal}
+			return s.stoppedBy(received.Signal)
 		}
 	}
+}
+
+// pendingStop returns a signal that has told any process of lockd run to stop, or 0.
+func (s *Supervisor) pendingStop() syscall.Signal {
+	if len(s.ownSIGTERM) > 0 {
+		return syscall.SIGTERM
+	}
+	return s.permission.interruptedBy()
+}
+
+// stoppedBy returns the error of an interrupted Prepare. It records the signal, so that the watchdog can die of it.
+func (s *Supervisor) stoppedBy(stop syscall.Signal) error {
+	s.permission.fatalSignal.Store(int64(stop))
+	return SignalError{stop}
 }
 
 // Finish calls finish after the command. Its context is cancelled if the user tells the job to stop, or has done so.
