@@ -33,9 +33,12 @@ func TestFreezeRecipe(t *testing.T) {
 	blocks := blockTexts(t, 3, manual.Blocks(t, "docs/deployments.md", "Freeze deployments"))
 	freeze, deploy, thaw := blocks[0], blocks[1], blocks[2]
 	h.run(0, "lockd acquire --ttl 24h --owner ordinary other")
-	for range 2 { // the second freeze finds the file of the first
-		h.run(0, freeze)
-		h.run(0, freeze)
+	const success = "a new lease now holds production\n"
+	for range 2 {
+		if output := h.run(0, freeze); output != success {
+			t.Errorf("a new freeze prints %q", output)
+		}
+		h.run(0, freeze) // finds the file of the first
 		if output := h.run(75, deploy); !strings.Contains(output, "holiday freeze") || !strings.Contains(output, "until") {
 			t.Errorf("the refusal: %q", output)
 		}
@@ -48,6 +51,13 @@ func TestFreezeRecipe(t *testing.T) {
 		h.run(0, thaw)
 		h.run(0, deploy)
 	}
+	// A freeze that has ended in another way leaves its file behind.
+	h.run(0, freeze)
+	h.run(0, "lockd take production --reason urgent --now")
+	if output := h.run(0, freeze); !strings.HasSuffix(output, success) {
+		t.Errorf("a freeze after a lost one prints %q", output)
+	}
+	h.run(75, deploy)
 }
 
 func TestFreezeRecipeWithAnotherLock(t *testing.T) {
@@ -65,7 +75,7 @@ func TestFreezeRecipeWithAnotherLock(t *testing.T) {
 func TestBookingRecipe(t *testing.T) {
 	h := newRecipeHost(t)
 	h.writeFile("deploy", "#!/bin/sh\necho deployed\n")
-	blocks := blockTexts(t, 4, manual.Blocks(t, "docs/long-leases.md", "Book an environment"))
+	blocks := blockTexts(t, 3, manual.Blocks(t, "docs/long-leases.md", "Book an environment"))
 	book, ownerDeploys, otherDeploys := blocks[0], blocks[1], blocks[2]
 	for _, end := range []string{
 		"LOCKD_LEASE=$(cat staging.lease) lockd release", "lockd take staging --reason forgotten --now",

@@ -17,12 +17,13 @@ import (
 )
 
 // These recipes are for work that runs behind ssh or in a database, where lockd run cannot stop it. They need sshd,
-// Ansible and PostgreSQL. Each test starts its own server on loopback.
+// git, less, Ansible, PostgreSQL and PgBouncer. Each test starts its own server on loopback.
 
 // startServer runs a command until the test ends, and then stops it with a signal.
 func (h *recipeHost) startServer(cmd *exec.Cmd, stop syscall.Signal) {
 	h.t.Helper()
-	log, err := os.Create(filepath.Join(h.dir, "server.log"))
+	logName := filepath.Base(cmd.Path) + ".log"
+	log, err := os.Create(filepath.Join(h.dir, logName))
 	if err != nil {
 		h.t.Fatal(err)
 	}
@@ -35,7 +36,7 @@ func (h *recipeHost) startServer(cmd *exec.Cmd, stop syscall.Signal) {
 		signalTo(h.t, cmd.Process.Pid, stop)
 		_ = cmd.Wait() // it may report the signal
 		if h.t.Failed() {
-			h.t.Logf("%s:\n%s", cmd.Path, h.readFile("server.log"))
+			h.t.Logf("%s:\n%s", cmd.Path, h.readFile(logName))
 		}
 	})
 }
@@ -153,6 +154,20 @@ func TestSSHRecipe(t *testing.T) {
 	}
 }
 
+// The terminal of ssh -tt makes git start a pager, at which nobody presses a key.
+func TestSSHRecipeStartsNoPager(t *testing.T) {
+	h := newRecipeHost(t)
+	line := blockTexts(t, 2, manual.Blocks(t, "docs/deployments.md", "Deploy through ssh"))[0]
+	h.run(0, `command -v less && git init -q &&
+		git -c user.name=a -c user.email=a@example.com commit -q --allow-empty --no-gpg-sign -m "$(seq 500)"`)
+	h.startSSHServer()
+	h.writeFile("deploy", "#!/bin/sh\ngit log -1 && echo deployed\n")
+	if output := h.startJob(cronOperator, line).awaitExit(); !strings.Contains(output, "deployed") {
+		t.Error(output)
+	}
+	h.wantFree("production")
+}
+
 // newAnsibleHost has a playbook site.yml, which runs one task on the test's own sshd.
 func newAnsibleHost(t *testing.T, task string) *recipeHost {
 	h := newRecipeHost(t)
@@ -201,26 +216,32 @@ func TestAnsibleRecipe(t *testing.T) {
 	})
 }
 
+// newServerDirectory returns a directory for a database, and the user who runs it. Databases do not run as root.
+func (h *recipeHost) newServerDirectory() (dir string, user *syscall.Credential) {
+	h.t.Helper()
+	dir, err := os.MkdirTemp("", "server") // another user cannot reach the host's directory
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	h.t.Cleanup(func() { h.run(0, "rm -r "+dir) })
+	if os.Geteuid() != 0 {
+		return dir, nil
+	}
+	const nobody = 65534
+	if err := os.Chown(dir, nobody, nobody); err != nil {
+		h.t.Fatal(err)
+	}
+	return dir, &syscall.Credential{Uid: nobody, Gid: nobody}
+}
+
 // startPostgreSQL starts a server with a new database, to which the host's psql then connects.
-func (h *recipeHost) startPostgreSQL() {
+func (h *recipeHost) startPostgreSQL() (port string) {
 	h.t.Helper()
 	versions, err := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
 	if err != nil || len(versions) == 0 {
 		h.t.Fatalf("PostgreSQL is not installed: %v", err)
 	}
-	data, err := os.MkdirTemp("", "postgres") // another user cannot reach the host's directory
-	if err != nil {
-		h.t.Fatal(err)
-	}
-	h.t.Cleanup(func() { h.run(0, "rm -r "+data) })
-	var user *syscall.Credential
-	if os.Geteuid() == 0 { // PostgreSQL does not run as root
-		const nobody = 65534
-		user = &syscall.Credential{Uid: nobody, Gid: nobody}
-		if err := os.Chown(data, nobody, nobody); err != nil {
-			h.t.Fatal(err)
-		}
-	}
+	data, user := h.newServerDirectory()
 	command := func(name string, args ...string) *exec.Cmd {
 		cmd := exec.Command(filepath.Join(filepath.Dir(versions[len(versions)-1]), name), args...)
 		cmd.Dir, cmd.SysProcAttr = data, &syscall.SysProcAttr{Credential: user}
@@ -230,28 +251,60 @@ func (h *recipeHost) startPostgreSQL() {
 	if output, err := initdb.CombinedOutput(); err != nil {
 		h.t.Fatalf("initdb: %v\n%s", err, output)
 	}
-	port := freeLoopbackPort(h.t)
+	port = freeLoopbackPort(h.t)
 	h.startServer(command("postgres", "-D", data, "-h", "127.0.0.1", "-p", port, "-k", "", "-F"), syscall.SIGQUIT)
 	h.wrapProgram("psql", "", "-XAtq -h 127.0.0.1 -p "+port+" -U test -d postgres")
 	h.awaitSuccess("psql -c 'SELECT 1'")
+	return port
+}
+
+// startPgBouncer starts PgBouncer in front of PostgreSQL, and leaves an idle connection in its pool.
+func (h *recipeHost) startPgBouncer(databasePort string) (port string) {
+	h.t.Helper()
+	dir, user := h.newServerDirectory()
+	port = freeLoopbackPort(h.t)
+	settings := fmt.Sprintf(`[databases]
+postgres = host=127.0.0.1 port=%s user=test
+[pgbouncer]
+listen_addr = 127.0.0.1
+listen_port = %s
+unix_socket_dir =
+auth_type = any
+admin_users = test
+`, databasePort, port)
+	if err := os.WriteFile(filepath.Join(dir, "pgbouncer.ini"), []byte(settings), 0o644); err != nil {
+		h.t.Fatal(err)
+	}
+	server := exec.Command("/usr/sbin/pgbouncer", "pgbouncer.ini")
+	server.Dir, server.SysProcAttr = dir, &syscall.SysProcAttr{Credential: user}
+	h.startServer(server, syscall.SIGKILL)
+	h.awaitSuccess("psql -p " + port + " -c 'SELECT 1'")
+	return port
 }
 
 // gatedMigration converts prices to cents, in one transaction that cannot commit until the table "gate" has a row. It
-// logs the schema version that it has found.
+// logs the schema version that it has found. CONNECTION has further arguments for psql.
 const gatedMigration = `#!/bin/sh
 set -e
-version=$(psql -c 'SELECT version FROM schema')
+version=$(psql $CONNECTION -c 'SELECT version FROM schema')
 echo "$version" >>versions
 [ "$version" = 1 ] || exit 0
-exec psql -c 'UPDATE prices SET amount = amount * 100;
+exec psql $CONNECTION -c 'UPDATE prices SET amount = amount * 100;
   DO $$ BEGIN WHILE NOT EXISTS (SELECT FROM gate) LOOP PERFORM pg_sleep(0.05); END LOOP; END $$;
   UPDATE schema SET version = 2'
 `
 
 func TestMigrationRecipe(t *testing.T) {
 	h := newRecipeHost(t)
-	recipe := blockTexts(t, 1, manual.Blocks(t, "docs/deployments.md", "Schema migrations"))[0]
-	h.startPostgreSQL()
+	blocks := blockTexts(t, 2, manual.Blocks(t, "docs/deployments.md", "Schema migrations"))
+	setting, recipe := blocks[0], blocks[1]
+	poolPort := h.startPgBouncer(h.startPostgreSQL())
+	h.writeFile("setting.sql", strings.Replace(setting, "migrator", "test", 1))
+	h.run(0, "psql -v ON_ERROR_STOP=1 -f setting.sql && psql -p "+poolPort+" -d pgbouncer -c RECONNECT")
+	pooled := "export CONNECTION='-p " + poolPort + "'\n"
+	const ownOptions = "export CONNECTION='-d postgresql:///postgres?options=-csearch_path%3Dpublic'\n"
+	const lockAlone = "export PGOPTIONS='-c client_connection_check_interval=0'\n" +
+		"lockd run db/migrate -- ./migrate && ./server"
 	h.writeFile("migrate", gatedMigration)
 	h.writeFile("server", "#!/bin/sh\npsql -c 'SELECT amount FROM prices' >amount\n")
 	const secondHasReadVersion = "[ $(wc -l <versions) = 2 ]"
@@ -264,7 +317,9 @@ func TestMigrationRecipe(t *testing.T) {
 	}{
 		{"a long statement", recipe, container, secondHasReadVersion, "100\n"},
 		{"a statement that ends before PostgreSQL checks", recipe, container, "true", "100\n"},
-		{"a lock alone", "lockd run db/migrate -- ./migrate && ./server", cronOperator, secondHasReadVersion, "10000\n"},
+		{"a connection with its own options", ownOptions + recipe, container, secondHasReadVersion, "100\n"},
+		{"behind PgBouncer", pooled + recipe, container, secondHasReadVersion, "100\n"},
+		{"a lock alone", lockAlone, cronOperator, secondHasReadVersion, "10000\n"},
 	} {
 		h.run(0, `rm -f versions amount; psql -c 'DROP TABLE IF EXISTS prices, schema, gate; CREATE TABLE gate ();
 			CREATE TABLE prices AS SELECT 1 AS amount; CREATE TABLE schema AS SELECT 1 AS version'`)

@@ -176,7 +176,7 @@ func TestTerraformRecipe(t *testing.T) {
 	h := newRecipeHost(t)
 	h.writeFile("terraform", "#!/bin/sh\necho \"$LOCKD_LOCK: $*\"\n")
 	recipe := blockTexts(t, 1, manual.Blocks(t, "docs/deployments.md", "Terraform and OpenTofu with any backend"))[0]
-	if output := h.run(0, recipe); output != "terraform/prod: apply -lock=false\n" {
+	if output := h.run(0, recipe); output != "terraform/prod: apply\n" {
 		t.Error(output)
 	}
 }

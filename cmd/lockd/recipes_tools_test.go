@@ -167,6 +167,11 @@ type bucketObject struct {
 // ServeHTTP implements http.Handler.
 func (o *bucketObject) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	isSigned := strings.HasPrefix(r.Header.Get("Authorization"), "AWS4-HMAC-SHA256 Credential=key/")
+	// The secret key of temporary credentials is valid only with their session token, which must be signed too.
+	if strings.HasPrefix(r.Header.Get("Authorization"), "AWS4-HMAC-SHA256 Credential=temporary/") {
+		isSigned = r.Header.Get("X-Amz-Security-Token") == "session/token+=" &&
+			strings.Contains(r.Header.Get("Authorization"), "x-amz-security-token")
+	}
 	if !isSigned || r.Header.Get("X-Amz-Content-Sha256") == "" {
 		w.WriteHeader(http.StatusForbidden)
 		return
@@ -191,13 +196,14 @@ func TestS3Recipe(t *testing.T) {
 	object := &bucketObject{body: []byte("1")}
 	server := httptest.NewServer(object)
 	defer server.Close()
-	variables := "AWS_REGION=eu-central-1 AWS_ACCESS_KEY_ID=key AWS_SECRET_ACCESS_KEY=secret OBJECT=" + server.URL + "/state.json\n"
+	variables := "AWS_REGION=eu-central-1 AWS_SECRET_ACCESS_KEY=secret OBJECT=" + server.URL + "/state.json\n"
 	blocks := blockTexts(t, 2, manual.Blocks(t, "docs/fencing.md", "In S3"))
 	h.writeFile("change-state", "#!/bin/sh\n"+variables+blocks[0])
 	h.writeFile("change", "#!/bin/sh\necho 2 >> $1\n")
-	script := blocks[1]
+	script := "AWS_ACCESS_KEY_ID=key AWS_SESSION_TOKEN= " + blocks[1]
 	h.run(0, script)
-	if string(object.body) != "12\n" {
+	h.run(0, "AWS_ACCESS_KEY_ID=temporary AWS_SESSION_TOKEN=session/token+= "+blocks[1])
+	if string(object.body) != "12\n2\n" {
 		t.Errorf("%q", object.body)
 	}
 	// Another client writes between the two requests.
