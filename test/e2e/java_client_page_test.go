@@ -20,12 +20,12 @@ import (
 
 // javaPageProgram returns a source file with the Java examples of the guide and of the clients' reference. In its
 // template, a line with only "// PAGE: heading" stands for the next example under that heading. The guide's whole
-// program is left out, because client/java runs it as it is written.
+// program is left out, because client/java runs it as it is written. So is the bean, which needs Spring.
 func javaPageProgram(t *testing.T) string {
 	examples := make(map[string][]string) // by heading
 	for _, page := range []string{"docs/java.md", "docs/clients.md"} {
 		for _, b := range manual.Parse(page, manual.Read(t, page)) {
-			if b.Language == "java" && !b.IsUnder("A whole program") {
+			if b.Language == "java" && !b.IsUnder("A whole program") && !strings.HasPrefix(b.Text(), "@Bean") {
 				heading := b.Headings[1] // the section, below the page's title
 				examples[heading] = append(examples[heading], b.Text())
 			}

@@ -25,12 +25,19 @@ var springJars = []string{
 // springJobCommand returns the command that runs the manual's scheduled job under Spring, within a second.
 func springJobCommand(t *testing.T) []string {
 	blocks := manual.Blocks(t, "docs/java.md", "A scheduled job")
-	i := slices.IndexFunc(blocks, func(b *manual.Block) bool { return b.Language == "java" })
-	if i < 0 {
-		t.Fatal("the manual has no job in Java")
+	if len(blocks) != 2 {
+		t.Fatalf("the section has %d blocks, want the job and its scheduler", len(blocks))
 	}
-	source := replaceOnce(t, manual.Read(t, "test/e2e/testdata/SpringJob.java.template"),
-		"// PAGE: A scheduled job", replaceOnce(t, blocks[i].Text(), "0 0 3 * * *", "* * * * * *"))
+	web := manual.Blocks(t, "docs/java.md", "Web servers")[0].Text()
+	source := manual.Read(t, "test/e2e/testdata/SpringJob.java.template")
+	for place, example := range map[string]string{
+		"A scheduled job":         replaceOnce(t, blocks[0].Text(), "0 0 3 * * *", "* * * * * *"),
+		"the scheduler's threads": blocks[1].Text(),
+		// A busy machine is no outage.
+		"Web servers": replaceOnce(t, web, "Duration.ofMillis(500)", "Duration.ofMinutes(1)"),
+	} {
+		source = replaceOnce(t, source, "// PAGE: "+place, example)
+	}
 	file := filepath.Join(t.TempDir(), "SpringJob.java")
 	if err := os.WriteFile(file, []byte(source), 0o600); err != nil {
 		t.Fatal(err)
@@ -38,10 +45,24 @@ func springJobCommand(t *testing.T) []string {
 	return javaclient.CommandLineWithJars(t, file, springJars)
 }
 
-// The transaction is inside the lock, so a failed commit is a failed job.
+// The transaction is inside the lock, so a failed commit is a failed job. The job starts although another one is still
+// running.
 func TestJavaJobUnderSpring(t *testing.T) {
 	t.Parallel()
 	command := springJobCommand(t)
+	run := func(t *testing.T, node *lockdtest.Node, argument, want string) {
+		t.Helper()
+		ctx, cancel := context.WithTimeout(t.Context(), 3*proc.Patience)
+		defer cancel()
+		java := exec.CommandContext(ctx, command[0], slices.Concat(command[1:], []string{argument})...)
+		java.Env, java.Stderr = []string{"LOCKD_ADDR=" + node.Addr()}, t.Output()
+		if output, err := java.Output(); err != nil || string(output) != want {
+			t.Fatalf("the program prints %q (%v), want %q", output, err, want)
+		}
+	}
+	t.Run("a web request commits under its lock too", func(t *testing.T) {
+		run(t, lockdtest.Start(t), "web", "begin\nsettle\ncommit\n200\n")
+	})
 	for _, c := range []struct {
 		commit, wantSeen string
 		wantStatus       float64
@@ -51,15 +72,7 @@ func TestJavaJobUnderSpring(t *testing.T) {
 	} {
 		t.Run(c.commit, func(t *testing.T) {
 			node := lockdtest.Start(t)
-			ctx, cancel := context.WithTimeout(t.Context(), 3*proc.Patience)
-			defer cancel()
-			java := exec.CommandContext(ctx, command[0], slices.Concat(command[1:], []string{c.commit})...)
-			java.Env, java.Stderr = []string{"LOCKD_ADDR=" + node.Addr()}, t.Output()
-			output, err := java.Output()
-			want := "begin\nsend\ncommit\nthe scheduler sees " + c.wantSeen + "\n"
-			if err != nil || string(output) != want {
-				t.Fatalf("the program prints %q (%v), want %q", output, err, want)
-			}
+			run(t, node, c.commit, "begin\nsend\ncommit\nthe scheduler sees "+c.wantSeen+"\n")
 			history := proc.GetJSON("http://"+node.Addr(), lockPath("cron", "billing")+"/history").RequireStatus(t, 200)
 			holds := history.Body["holds"].([]any)
 			if len(holds) != 1 || holds[0].(map[string]any)["exit_status"] != c.wantStatus {
