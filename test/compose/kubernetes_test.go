@@ -95,7 +95,6 @@ func TestPodsOfKubernetes(t *testing.T) {
 func (k installation) requireRecovery(pod string) {
 	k.t.Helper()
 	k.shell("kubectl rollout status statefulset lockd")
-	k.lockd(pod, "access recover")
 	k.shell(`lockd() { docker exec ` + pod + ` /lockd "$@"; }` + "\n" + k.awaitTolerance)
 	if status := k.lockd(pod, "status jobs/nightly"); !strings.Contains(status, "survivor") {
 		k.t.Fatalf("the lock was lost: %s", status)
@@ -114,12 +113,20 @@ func (k installation) install() {
 	k.shell(k.issueCertificates)
 	k.fail(k.createCA, "certificates") // a second CA would lock the clients out at the next renewal
 	k.shell(k.apply)
-	k.shell(k.backUp)
+	k.checkBackup()
 	k.shell(k.connect)
 	k.checkClientSecret()
 	k.shell(k.monitor)
-	k.lockd("lockd-0", "acquire --ttl 1h --owner survivor jobs/nightly")
+	k.shell(`token=$(kubectl exec lockd-0 -- /lockd access token survivor lock:jobs/nightly)
+docker exec --env LOCKD_TOKEN="$token" lockd-0 /lockd acquire --ttl 1h --owner survivor jobs/nightly`)
 	k.awaitZones() // none
+}
+
+// checkBackup also lets kubectl drop the end of its output and exit with 0, as the real one can on a slow network.
+func (k installation) checkBackup() {
+	k.shell(k.backUp)
+	k.fail(`kubectl() { head -c -100 lockd.zip; }`+"\n"+k.backUp, "lockd.part")
+	k.shell("unzip -tq lockd.zip")
 }
 
 // checkClientSecret runs a client that has nothing but the Secret. lockd-0 stands for the Service.

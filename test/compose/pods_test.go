@@ -175,7 +175,7 @@ func (k kubernetes) lockd(pod, args string) string {
 	return run(k.t, "docker", append([]string{"exec", pod, "/lockd"}, strings.Fields(args)...)...)
 }
 
-// cluster returns the status of the cluster, as a pod with an admin token sees it.
+// cluster returns the status of the cluster, as a pod sees it.
 func (k kubernetes) cluster(pod string) (c api.Cluster) {
 	k.t.Helper()
 	if err := json.Unmarshal([]byte(k.lockd(pod, "cluster status --output json")), &c); err != nil {
