@@ -18,7 +18,7 @@ func ExampleClient_RunJob_replicas() {
 		return nil
 	}
 	for range 3 {
-		nightly := client.JobOptions{Hold: time.Hour, OverdueAfter: 26 * time.Hour}
+		nightly := client.JobOptions{Hold: 2 * time.Hour, OverdueAfter: 26 * time.Hour}
 		ran, err := c.RunJob(ctx, nightly, "cron/billing", sendInvoices)
 		fmt.Println(ran, err)
 	}

@@ -8,11 +8,8 @@ import (
 	"log"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"os/signal"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"lockd/client"
@@ -334,57 +331,49 @@ func ExampleClient_TryLockWith() {
 	// try again in a minute
 }
 
-// A leader publishes its address, and a follower watches it. A signal, or an error of the leader, ends both.
+// A leader publishes its address, and a follower watches it.
 func ExampleClient_LeadWith() {
 	c := client.New()
-	isKnown := make(chan struct{})
-	schedule := func(context.Context, uint64) error {
-		<-isKnown
-		return errors.New("the schedule is invalid")
+	defer c.Close()
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	lead := func(ctx context.Context, _ uint64) error {
+		<-ctx.Done()
+		return nil
 	}
 	connectTo := func(address string) {
 		if address != "" {
 			fmt.Println("following", address)
-			close(isKnown)
+			stop() // such as by a signal
 		}
 	}
 
-	defer c.Close()
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
+	follow := func(ctx context.Context) error {
+		known := ""
+		for state, err := range c.Watch(ctx, "scheduler/leader") {
+			if err != nil {
+				return err
+			}
+			address := "" // while nobody leads
+			if state.Held {
+				address = state.Holders[0].Metadata["address"]
+			}
+			if address != known {
+				known = address
+				connectTo(address)
+			}
+		}
+		return nil
+	}
+	followed := make(chan error)
+	go func() { followed <- follow(ctx) }()
+
 	options := client.Options{Metadata: map[string]string{"address": "10.0.0.7:9000"}}
-	lead := func(ctx context.Context, token uint64) error {
-		select {
-		case <-time.After(5 * time.Second): // a leader that was cut off may still be in its last step
-			return schedule(ctx, token)
-		case <-ctx.Done():
-			return nil
-		}
-	}
-	stopped := make(chan error, 1)
-	go func() {
-		stopped <- c.LeadWith(ctx, options, "scheduler/leader", lead)
-		stop()
-	}()
-	known := ""
-	for state, err := range c.Watch(ctx, "scheduler/leader") {
-		if err != nil {
-			break
-		}
-		address := "" // while nobody leads
-		if state.Held {
-			address = state.Holders[0].Metadata["address"]
-		}
-		if address != known {
-			known = address
-			connectTo(address)
-		}
-	}
-	stop()
-	err := <-stopped // context.Canceled after a signal
-	fmt.Println(err)
+	err := c.LeadWith(ctx, options, "scheduler/leader", lead)
+	fmt.Println(errors.Is(err, context.Canceled), errors.Is(<-followed, context.Canceled))
 	// Output:
 	// following 10.0.0.7:9000
-	// the schedule is invalid
+	// true true
 }
 
 // Requests for one account take turns.
@@ -406,7 +395,7 @@ func ExampleClient_LockWith() {
 		}
 		if err == nil {
 			defer l.Unlock()
-			err = settle(l.Context(), name, l.Token())
+			err = settle(l.Context(), name, l.Token()) // begins and commits its own transaction
 		}
 		if err != nil {
 			log.Printf("settle %q: %v", name, err)

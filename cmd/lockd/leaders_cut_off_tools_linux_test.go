@@ -24,20 +24,7 @@ import (
 // a step of two seconds. Each prints its events with the Unix time in milliseconds, and reads its TTL in seconds from
 // the variable TTL.
 
-const slowGoLeader = `package main
-
-import (
-	"context"
-	"fmt"
-	"log"
-	"os"
-	"os/signal"
-	"syscall"
-	"time"
-
-	"lockd/client"
-)
-
+const slowGoLeader = `
 func note(event string) { fmt.Println("event", event, time.Now().UnixMilli()) }
 
 func schedule(ctx context.Context, _ uint64) error {
@@ -49,13 +36,9 @@ func schedule(ctx context.Context, _ uint64) error {
 	return nil
 }
 
-func connectTo(string) {}
-
-func main() {
-	c := client.New()
-	c.TTL, _ = time.ParseDuration(os.Getenv("TTL") + "s")
-	EXAMPLE
-	log.Fatal(err)
+func ttl() time.Duration {
+	ttl, _ := time.ParseDuration(os.Getenv("TTL") + "s")
+	return ttl
 }
 `
 
@@ -133,7 +116,6 @@ const cutOffTTL = "TTL=10"
 
 // slowLeaders returns the leader of each client's guide, with work that is slow to stop.
 func slowLeaders(t *testing.T) []leaderExample {
-	golang := manual.Blocks(t, "docs/go.md", "A leader")[0].Text()
 	python := blockTexts(t, 3, manual.Blocks(t, "docs/python.md", "A leader"))
 	js := manual.Blocks(t, "docs/javascript.md", "A leader")[0].Text()
 	java := withExample(slowJavaLeader, manual.Blocks(t, "docs/java.md", "A leader")[0].Text())
@@ -143,7 +125,7 @@ func slowLeaders(t *testing.T) []leaderExample {
 	}
 	startJava := "exec " + strings.Join(javaclient.CommandLine(t, javaFile), " ")
 	return []leaderExample{
-		{"Go", "./leader", buildGoProgram(t, withExample(slowGoLeader, golang)), "scheduler/leader"},
+		{"Go", "./leader", buildGoLeader(t, slowGoLeader), "scheduler/leader"},
 		{"Python", "python3 -B leader", withExample(slowPythonLeader, python[0]), "services/scheduler"},
 		{"asyncio", "python3 -B leader", withExample(slowAsyncioLeader, python[2]), "services/scheduler"},
 		{"JavaScript", "node leader.mjs", withExample(slowJSLeader, js), "services/scheduler"},

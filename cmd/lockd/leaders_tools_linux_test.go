@@ -16,36 +16,13 @@ import (
 // The programs below complete the manual's leaders and followers. A leader prints "started" when its term begins.
 // The TTL is an hour, so a successor leads only after a release.
 
-const goLeader = `package main
-
-import (
-	"context"
-	"errors"
-	"fmt"
-	"log"
-	"os"
-	"os/signal"
-	"syscall"
-	"time"
-
-	"lockd/client"
-)
+const goLeader = `
+func ttl() time.Duration { return time.Hour }
 
 func schedule(ctx context.Context, _ uint64) error {
 	fmt.Println("started")
 	<-ctx.Done()
 	return nil
-}
-
-func connectTo(string) {}
-
-func main() {
-	c := client.New()
-	c.TTL = time.Hour
-	EXAMPLE
-	if !errors.Is(err, context.Canceled) {
-		log.Fatal(err)
-	}
 }
 `
 
@@ -85,14 +62,13 @@ func withExample(program, example string) string {
 // libraryLeaders returns the leaders of the guides to the clients, except for Java's, which test/e2e runs. Those that
 // have a follower run it beside them, where it must not keep the program alive.
 func libraryLeaders(t *testing.T) []leaderExample {
-	golang := blockTexts(t, 1, manual.Blocks(t, "docs/go.md", "A leader"))[0]
 	pythonBlocks := blockTexts(t, 3, manual.Blocks(t, "docs/python.md", "A leader"))
 	python, pythonFollower, asyncio := pythonBlocks[0], pythonBlocks[1], pythonBlocks[2]
 	jsBlocks := blockTexts(t, 2, manual.Blocks(t, "docs/javascript.md", "A leader"))
 	js, jsFollower := jsBlocks[0], jsBlocks[1]
 	const startFollower = "threading.Thread(target=follow, args=[client]).start()\n"
 	return []leaderExample{
-		{"Go", "./leader", buildGoProgram(t, withExample(goLeader, golang)), "scheduler/leader"},
+		{"Go", "./leader", buildGoLeader(t, goLeader), "scheduler/leader"},
 		{"Python", "python3 -B leader", pythonLeader + pythonFollower + startFollower + python, "services/scheduler"},
 		{"asyncio", "python3 -B leader", withExample(asyncioLeader, asyncio), "services/scheduler"},
 		{"JavaScript", "node leader.mjs", jsLeader + "setImmediate(async () => {\n" + jsFollower + "});\n" + js,
@@ -111,6 +87,14 @@ func shellLeaders(t *testing.T) (examples []leaderExample) {
 
 func leaderRecipe(t *testing.T) string {
 	return blockTexts(t, 1, manual.Blocks(t, "docs/leaders.md", "A leader"))[0]
+}
+
+// buildGoLeader returns the binary of the Go guide's leader, with the given source of the functions ttl and schedule.
+func buildGoLeader(t *testing.T, functions string) string {
+	program := manual.Blocks(t, "docs/go.md", "A leader")[0].Text()
+	return buildGoProgram(t, strings.NewReplacer(
+		"c := client.New()", "c := client.New(); c.TTL = ttl()", "func schedule(", "func guideSchedule(",
+	).Replace(program)+functions)
 }
 
 // buildGoProgram returns the binary of a program that may import this module.

@@ -17,7 +17,7 @@ func withoutIndent(text string) string {
 }
 
 // The Go code in the guide and in the clients' reference is a part of examples and tests that run. The guide's whole
-// program is the exception, because test/e2e runs it as it is written.
+// programs are the exception, because test/e2e and the tests of leaders in cmd/lockd run them.
 func TestGoClientPageShowsCodeThatRuns(t *testing.T) {
 	var tested strings.Builder
 	for _, name := range []string{
@@ -28,7 +28,7 @@ func TestGoClientPageShowsCodeThatRuns(t *testing.T) {
 	examples := 0
 	for _, page := range []string{"docs/go.md", "docs/clients.md"} {
 		for _, b := range manual.Parse(page, manual.Read(t, page)) {
-			if b.Language != "go" || b.IsUnder("A whole program") {
+			if b.Language != "go" || strings.HasPrefix(b.Text(), "package main") {
 				continue
 			}
 			examples++

@@ -49,11 +49,27 @@ func startPageNode(t *testing.T) *testNode {
 	shell := manual.NewShell(t, "/bin/false") // the page does not run lockd
 	shell.Rewrite = strings.NewReplacer("127.0.0.1:8080", n.Addr()).Replace
 	n.moduleDir = shell.Dir
-	shell.Run(manual.Blocks(t, "docs/python.md", "Install")[0])
+	shell.Run(parsePage(t, "docs/python.md")[0])
 	if reference, _ := shell.Script("python3 -m pydoc lockd"); !strings.Contains(reference, "class LockLost") {
 		t.Errorf("pydoc does not describe the module:\n%s", reference)
 	}
 	return n
+}
+
+// The guide's commands download the same modules from an open node, and from a secured one.
+func TestPageInstall(t *testing.T) {
+	t.Parallel()
+	blocks := manual.Blocks(t, "docs/python.md", "Install")
+	listen := proc.FreeAddress(t)
+	shell := manual.NewShell(t, proc.BuildBinary(t), "LOCKD_LISTEN="+listen)
+	shell.Rewrite = strings.NewReplacer("127.0.0.1:8080", startNode(t).Addr()).Replace
+	shell.Run(blocks[0])
+	shell.Script(`mkdir open; mv lockd.py lockd_asyncio.py open
+lockd serve --secure --peer-listen 127.0.0.1:0 &
+until lockd health --secure; do kill -0 $!; sleep 0.1; done
+lockd access token reports 'lock:reports/*' --save reports`)
+	shell.Run(blocks[1])
+	shell.Script("cmp lockd.py open/lockd.py; cmp lockd_asyncio.py open/lockd_asyncio.py")
 }
 
 // Two copies of the guide's program take turns, and print what the guide shows.
@@ -128,12 +144,8 @@ def start_due_jobs(fence):
 
 func TestPageAsyncioJob(t *testing.T) {
 	t.Parallel()
-	blocks := manual.Blocks(t, "docs/python.md", "A scheduled job")
-	i := slices.IndexFunc(blocks, isForAsyncio)
-	if i < 0 {
-		t.Fatal("the section has no example for asyncio")
-	}
-	p := startAsyncioNode(t).start(t, blocks[i].Text()+`
+	call := manual.Blocks(t, "docs/python.md", "A scheduled job")[0].Text()
+	p := startAsyncioNode(t).start(t, "async def invoice(client): "+strings.Replace(call, "ran =", "return await", 1)+`
 import asyncio, lockd_asyncio
 async def send_invoices(lock): say("invoiced")
 async def main():

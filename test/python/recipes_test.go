@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -27,44 +26,45 @@ func (n *testNode) writeRecipe(t *testing.T, heading, rest string) {
 	}
 }
 
+// Requests take turns, each has committed while it still has the lock, and a row with a later fence is refused.
 func TestFastAPIRecipe(t *testing.T) {
 	t.Parallel()
 	n := startAsyncioNode(t)
 	n.writeRecipe(t, "One request at a time in FastAPI", `
-import asyncio
-busy = set()
+import asyncio, os, sqlite3
+os.chdir(os.path.dirname(__file__))
+other = sqlite3.connect("shop.db")
+other.executescript("""CREATE TABLE account (name, balance, fence);
+    INSERT INTO account VALUES ('alice', 7, 0), ('claimed', 7, 1000000)""")
+busy, recipe_settle = set(), settle
 async def settle(name, fence):
     assert name not in busy
     busy.add(name)
-    await asyncio.sleep(0.005)
+    await recipe_settle(name, fence)
+    assert other.execute("SELECT balance, fence FROM account WHERE name = ?", [name]).fetchall() == [(0, fence)]
     busy.remove(name)
-    return fence
 `)
 	n.Take("accounts/taken")
 	addr := n.startFramework(t, "", strings.Fields("/usr/bin/python3 -m uvicorn --log-level warning --fd 3 recipe:app"))
-	post := func(account string, wantStatus int) string {
+	post := func(account string, wantStatus int) {
 		resp, err := (&http.Client{Timeout: testTimeout}).Post("http://"+addr+"/accounts/"+account+"/settle", "", nil)
 		if err != nil {
 			t.Error(err)
-			return ""
+			return
 		}
 		defer resp.Body.Close()
 		body, err := io.ReadAll(resp.Body)
 		if err != nil || resp.StatusCode != wantStatus {
 			t.Errorf("%s: got %s %s, %v", account, resp.Status, body, err)
 		}
-		return string(body)
 	}
-	tokens := make([]string, 10)
 	var requests sync.WaitGroup
 	requests.Go(func() { post("taken", http.StatusConflict) })
-	for i := range tokens {
-		requests.Go(func() { tokens[i] = post("alice", http.StatusOK) })
+	for range 5 {
+		requests.Go(func() { post("alice", http.StatusOK) })
 	}
 	requests.Wait()
-	if slices.Sort(tokens); len(slices.Compact(slices.Clone(tokens))) != len(tokens) {
-		t.Errorf("the tokens are %q", tokens)
-	}
+	post("claimed", http.StatusConflict)
 }
 
 // A worker with several threads gets each task three times.
