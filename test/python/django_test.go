@@ -52,8 +52,8 @@ with socket.socket() as unreachable:
     post("outage")
 `
 
-// With ATOMIC_REQUESTS, the guide's view commits before it releases the lock, and rolls back if the work fails. It has a
-// response for a free lock, a held one, a lost one and an outage.
+// With ATOMIC_REQUESTS, the guide's view commits before it releases the lock, and rolls back if the work fails. It has
+// a response for a free lock, a held one, a lost one and an outage.
 func TestDjangoView(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
