@@ -243,6 +243,29 @@ func TestHoldEndsItsWait(t *testing.T) {
 	awaitQueueLength(t, node, "held", 0)
 }
 
+// A StreamWriter of .NET sends a byte order mark as soon as it is created.
+func TestHoldAcceptsAByteOrderMark(t *testing.T) {
+	t.Parallel()
+	node := lockdtest.Start(t)
+	first := startHold(t, node, "a")
+	first.write("\ufeff")
+	first.requireLine("held .*")
+	startWaiter := func(place int) *holdChild {
+		h := startHold(t, node, "a")
+		awaitQueueLength(t, node, "a", place)
+		h.write("\ufeff")
+		return h
+	}
+	second, impatient := startWaiter(1), startWaiter(2)
+	impatient.write("\r\n")
+	impatient.requireLastLine("failed input has arrived during the wait; .*")
+	first.release()
+	second.requireLine("held .*")
+	second.write("lockd:release 0\r\n")
+	second.requireLastLine("released the program has sent lockd:release.*")
+	second.requireExit(0)
+}
+
 func TestHoldRefusesInputThatNoProgramEnds(t *testing.T) {
 	t.Parallel()
 	node := lockdtest.Start(t)

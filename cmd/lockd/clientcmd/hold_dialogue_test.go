@@ -20,6 +20,8 @@ func TestReadQuestions(t *testing.T) {
 		{"\n\r\nlockd:release\r\n", 2, errReleaseRequested},
 		{"\nlockd:release\nlater\n", 1, errReleaseRequested},
 		{"release\nlockd:released\n lockd:release\nLOCKD:RELEASE\n", 4, errInputEnded},
+		{"\ufefflockd:release\r\n", 0, errReleaseRequested},
+		{"\ufeff\r\nlockd:release\r\n", 1, errReleaseRequested},
 		{"lockd:release", 0, errInputEnded},
 		{strings.Repeat("x", 4096) + "lockd:release\n", 1, errInputEnded},
 		{strings.Repeat("x", 10_000) + "\nlockd:release\n", 1, errReleaseRequested},

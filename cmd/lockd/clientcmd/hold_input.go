@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/signal"
 	"strings"
+	"sync"
 	"syscall"
 	"unicode"
 	"unicode/utf8"
@@ -22,9 +23,13 @@ import (
 // apart from any text that programs send as questions.
 const releaseLine = "lockd:release"
 
+// byteOrderMark may begin the input. A StreamWriter of .NET sends it when it is created, or with its first line.
+const byteOrderMark = "\ufeff"
+
 var (
 	errReleaseRequested = errors.New("the program has sent " + releaseLine)
 	errInputEnded       = errors.New("the input has ended")
+	errWaitIsOver       = errors.New("the wait is over")
 	errEarlyInput       = errors.New(`input has arrived during the wait; read the first "held" line before you write`)
 )
 
@@ -72,21 +77,22 @@ func handleHoldSignals(ctx context.Context) (context.Context, context.CancelFunc
 // of these cancels the lock's context. A grant that it does not return is left to Client.Close.
 //
 // A program that writes early would take the first line for a response, and from then on each response for that to its
-// next question, with a time that has already begun to pass. So nothing reads the input during the wait: whatever was
-// written is still in the pipe for the last check, however the goroutines are scheduled.
+// next question, with a time that has already begun to pass. So the last check finds whatever was written during the
+// wait, however the goroutines are scheduled.
 func acquireUnlessInput(
 	ctx context.Context, acquire func(context.Context) (*client.Lock, error),
 ) (*client.Lock, error) {
-	if err := checkNoInput(); err != nil { // with --min-hold, a needless grant would keep others out
+	var input earlyInput
+	if err := input.check(); err != nil { // with --min-hold, a needless grant would keep others out
 		return nil, err
 	}
 	interrupted, interrupt := context.WithCancelCause(ctx)
-	go func() { interrupt(awaitInput()) }() // cannot be interrupted, so it may end with the process
+	go func() { interrupt(input.await()) }() // cannot be interrupted, so it may end with the process
 	wait, cancelWait := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(interrupted, func() { cancelWait(nil) })
 	l, err := acquire(wait)
 	wasInterrupted := !stop()
-	if err := checkNoInput(); err != nil {
+	if err := input.finish(); err != nil {
 		return nil, err
 	}
 	if wasInterrupted {
@@ -95,16 +101,59 @@ func acquireUnlessInput(
 	return l, err
 }
 
-// checkNoInput returns an error if the input has data, or has ended. It does not block.
-func checkNoInput() error {
-	isReady, err := isInputReady()
-	if err != nil || !isReady {
-		return err
+// earlyInput watches the input during the wait for the lock, when only a byte order mark may arrive.
+type earlyInput struct {
+	mu         sync.Mutex
+	markBytes  int   // how much of the mark has been read
+	err        error // of the first check that failed
+	isFinished bool  // the rest of the input belongs to the dialogue
+}
+
+// await blocks until a check fails, or until input arrives after finish.
+func (e *earlyInput) await() error {
+	for {
+		if err := awaitInput(); err != nil {
+			return err
+		}
+		if err := e.check(); err != nil {
+			return err
+		}
 	}
-	if _, err := os.Stdin.Read(make([]byte, 1)); err != nil {
-		return fmt.Errorf("the wait was withdrawn: %w", explainEndOfInput(err))
+}
+
+// check returns an error if the input has had data other than the mark, or has ended. It does not block.
+func (e *earlyInput) check() error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.isFinished {
+		return errWaitIsOver
 	}
-	return errEarlyInput
+	return e.checkLocked()
+}
+
+// finish is the last check, after which e reads no input.
+func (e *earlyInput) finish() error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.isFinished = true
+	return e.checkLocked()
+}
+
+func (e *earlyInput) checkLocked() error {
+	for e.err == nil {
+		if isReady, err := isInputReady(); err != nil || !isReady {
+			return err
+		}
+		var next [1]byte
+		if _, err := os.Stdin.Read(next[:]); err != nil {
+			e.err = fmt.Errorf("the wait was withdrawn: %w", explainEndOfInput(err))
+		} else if e.markBytes < len(byteOrderMark) && next[0] == byteOrderMark[e.markBytes] {
+			e.markBytes++
+		} else {
+			e.err = errEarlyInput
+		}
+	}
+	return e.err
 }
 
 // readQuestions calls ask for each line before releaseLine or the end of the input, and returns which of these it was.
@@ -113,7 +162,7 @@ func readQuestions(in io.Reader, ask func()) error {
 	lines := bufio.NewReader(in)
 	for {
 		line, err := lines.ReadSlice('\n')
-		status, isRelease := cutReleaseLine(string(line))
+		status, isRelease := cutReleaseLine(strings.TrimPrefix(string(line), byteOrderMark))
 		if isRelease && errors.Is(err, bufio.ErrBufferFull) {
 			status += "..." // what is missing may make it another number, or none
 		}
