@@ -1,5 +1,6 @@
 # lockd as a static binary in an almost empty image. The builder stage needs a registry; a machine
 # without one builds the binary on the host and puts it into the last stage alone.
+# The tag names the line of Go in go.mod, because a dependency of Pebble refuses to build with a newer one.
 FROM golang:1.27 AS build
 # The image sets "local", with which an old copy of it would ignore the patched toolchain that go.mod names.
 ENV GOTOOLCHAIN=auto

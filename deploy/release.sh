@@ -16,6 +16,11 @@ trap 'rm -rf "$work"' EXIT
 export CGO_ENABLED=0
 # Use at least the patched toolchain that go.mod names, even if Go is set up to ignore it.
 export GOTOOLCHAIN=auto
+# A newer patch release will do, but not a newer line of Go: Pebble's dependency cockroachdb/swiss uses the runtime's
+# internals, and refuses to build with a line that it does not know.
+toolchain=$(sed -n 's/^toolchain //p' go.mod)
+selected=$(go env GOVERSION)
+[[ $selected == "${toolchain%.*}".* ]] || GOTOOLCHAIN=$toolchain
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct)
 export SOURCE_DATE_EPOCH
 

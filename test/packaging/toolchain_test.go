@@ -15,18 +15,30 @@ import (
 )
 
 // A release is not built with an older Go than go.mod names, even where Go is set up to ignore the toolchain line.
+// Nor is it built with a newer line of Go, which a dependency may refuse.
 func TestReleaseNeedsTheToolchain(t *testing.T) {
-	const newer = "go1.999.0"
-	cmd := exec.Command("bash", "-e", "-c", `
+	for _, toolchain := range []string{"go1.999.0", "go1.21.999"} {
+		cmd := exec.Command("bash", "-e", "-c", `
 mkdir deploy
 cp "$1/deploy/release.sh" deploy
-printf 'module lockd\n\ngo 1.26.0\n\ntoolchain %s\n' "$2" >go.mod
+printf 'module lockd\n\ngo 1.21.0\n\ntoolchain %s\n' "$2" >go.mod
 git init -q
 git -c user.name=test -c user.email=test@example.com commit -q --allow-empty -m test
-deploy/release.sh dist`, "bash", manual.Root(t), newer)
-	cmd.Dir, cmd.Env = t.TempDir(), append(os.Environ(), "GOTOOLCHAIN=local", "GOPROXY=off")
-	if output, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(output), "download "+newer) {
-		t.Errorf("the script did not insist on %s: %v\n%s", newer, err, output)
+deploy/release.sh dist`, "bash", manual.Root(t), toolchain)
+		cmd.Dir, cmd.Env = t.TempDir(), append(os.Environ(), "GOTOOLCHAIN=local", "GOPROXY=off")
+		if output, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(output), "download "+toolchain) {
+			t.Errorf("the script did not insist on %s: %v\n%s", toolchain, err, output)
+		}
+	}
+}
+
+func TestReadmeNamesTheToolchain(t *testing.T) {
+	toolchain := regexp.MustCompile(`(?m)^toolchain (.*)`).FindStringSubmatch(manual.Read(t, "go.mod"))
+	if toolchain == nil {
+		t.Fatal("go.mod names no toolchain")
+	}
+	if want := "GOTOOLCHAIN=" + toolchain[1] + "`"; !strings.Contains(manual.Read(t, "README.md"), want) {
+		t.Errorf("the README lacks %q", want)
 	}
 }
 
