@@ -7,6 +7,7 @@ const { LockdError, LockLostError } = require("./errors");
 const { Failure, FailureLog } = require("./failure");
 const { Grant } = require("./grant");
 const { CALL_TIMEOUT_MS, HEDGE_DELAY_MS } = require("./pace");
+const { clearRealTimeout, setRealTimeout } = require("./real-time");
 const { MAX_UNCONFIRMED_MS, MIN_PAUSE_MS, isServed, pauseAfter } = require("./retry");
 const { setPatientTimeout } = require("./timers");
 const { withdraw } = require("./withdraw");
@@ -77,7 +78,7 @@ class Acquisition {
     this.closedResponses = 0;
     /** When a node last seemed to have the call in its queue, or the call began. */
     this.servedAt = now();
-    /** @type {Record<string, NodeJS.Timeout>} */
+    /** @type {Record<string, import("./real-time").Timer>} */
     this.timers = {};
     /** @type {(() => void) | null} */
     this.cancelTimeout = null;
@@ -221,7 +222,7 @@ class Acquisition {
             this.leaveNode(sent.node);
           }
           if (this.open.length === 0) {
-            clearTimeout(this.timers.request); // a second request is no longer due, and a retry plans its own time
+            clearRealTimeout(this.timers.request); // a second request is no longer due, and a retry plans its own time
             this.leaveTurn(isServed(outcome));
           }
           this.handleOutcome(outcome);
@@ -287,9 +288,9 @@ class Acquisition {
    * @param {() => void} callback
    */
   setTimer(name, time, callback) {
-    clearTimeout(this.timers[name]);
+    clearRealTimeout(this.timers[name]);
     if (time - now() <= MAX_TIMER_MS) {
-      this.timers[name] = setTimeout(callback, Math.max(Math.ceil(time - now()), 0));
+      this.timers[name] = setRealTimeout(callback, Math.max(Math.ceil(time - now()), 0));
     }
   }
 
@@ -483,7 +484,7 @@ class Acquisition {
 
   /** @private */
   stop() {
-    Object.values(this.timers).forEach(clearTimeout);
+    Object.values(this.timers).forEach(clearRealTimeout);
     this.cancelTimeout?.();
     this.caller?.unlink();
     this.spare?.leave();

@@ -2,6 +2,7 @@
 
 const os = require("node:os");
 const { performance } = require("node:perf_hooks");
+const { timeOfDay } = require("./real-time");
 
 // A smaller difference between two clocks is rounding or a correction of the time of day.
 const MIN_SLEEP_MS = 100;
@@ -35,14 +36,14 @@ function newClock(awake, witness, canBeSet) {
 // On Linux the uptime is CLOCK_BOOTTIME. Elsewhere it has whole seconds or follows the time of day.
 const now = process.platform === "linux"
   ? newClock(() => performance.now(), () => os.uptime() * 1000, false)
-  : newClock(() => performance.now(), Date.now, true);
+  : newClock(() => performance.now(), timeOfDay, true);
 
 /**
  * Returns how far `now` is ahead of a clock that all threads share. Each thread has its own origin.
  * @returns {number}
  */
 function threadOffset() {
-  return now() - Number(process.hrtime.bigint()) / 1e6;
+  return now() - process.uptime() * 1000; // fake timers replace process.hrtime
 }
 
 module.exports = { newClock, now, threadOffset };

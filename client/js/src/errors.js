@@ -1,6 +1,20 @@
 "use strict";
 
+// A bundler can give each route its own copy of these classes, while all routes share one client. So each class has a
+// brand, a symbol that is the same in all copies, and instanceof looks for that.
+/** @type {Map<Function, symbol>} */
+const brands = new Map();
+
 class LockdError extends Error {
+  /**
+   * @param {any} value
+   * @returns {boolean}
+   */
+  static [Symbol.hasInstance](value) {
+    const brand = brands.get(this); // an application's subclass has none
+    return brand ? value?.[brand] === true : Function.prototype[Symbol.hasInstance].call(this, value);
+  }
+
   /**
    * @param {string} message
    * @param {{code?: string, status?: number, cause?: unknown}} [details]
@@ -70,6 +84,14 @@ class ClientClosedError extends LockdError {
     super("the client is closed", { code: "client_closed" });
     this.name = "ClientClosedError";
   }
+}
+
+// A minifier renames classes, but not these keys.
+const classes = { LockdError, LockHeldError, LockLostError, JobBlockedError, SupersededError, ClientClosedError };
+for (const [name, errorClass] of Object.entries(classes)) {
+  const brand = Symbol.for(`lockd.${name}`);
+  brands.set(errorClass, brand);
+  Object.defineProperty(errorClass.prototype, brand, { value: true });
 }
 
 /**

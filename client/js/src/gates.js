@@ -1,5 +1,7 @@
 "use strict";
 
+const { queueRealMicrotask } = require("./real-time");
+
 /** @typedef {import("./cancellation").Signal} Signal */
 /** @typedef {{inside: number, waiting: Set<Ticket>}} Gate */
 
@@ -99,7 +101,7 @@ class Gates {
       gate.waiting.delete(next);
       gate.inside++;
       next.isInside = true;
-      queueMicrotask(() => next.isInside && next.onAdmission());
+      queueRealMicrotask(() => next.isInside && next.onAdmission());
     }
   }
 }

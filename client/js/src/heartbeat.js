@@ -13,6 +13,7 @@ const path = require("node:path");
 const { Worker } = require("node:worker_threads");
 const { now, threadOffset } = require("./clock");
 const { LockdError, messageOf } = require("./errors");
+const { clearRealTimeout, setBackgroundTimeout } = require("./real-time");
 const { termsOf } = require("./ttl-keepalive");
 
 /**
@@ -81,7 +82,7 @@ class Standby {
     this.failure = undefined;
     /** @type {((error: unknown) => void) | undefined} */
     this.onFailure = undefined;
-    /** @type {NodeJS.Timeout | undefined} */
+    /** @type {import("./real-time").Timer | undefined} */
     this.idleTimer = undefined;
     // The modules that the application preloads must not run a second time.
     const options = { execArgv: [], env: { ...process.env, NODE_OPTIONS: "" }, stdout: true, stderr: true };
@@ -100,7 +101,7 @@ class Standby {
    * @param {Order} order
    */
   set(jobId, order) {
-    clearTimeout(this.idleTimer);
+    clearRealTimeout(this.idleTimer);
     this.jobs.add(jobId);
     this.worker.postMessage({ jobId, order });
   }
@@ -124,13 +125,13 @@ class Standby {
     }
     this.worker.postMessage({ jobId, order: null });
     if (this.jobs.size === 0) {
-      this.idleTimer = setTimeout(() => this.stop(), IDLE_MS).unref();
+      this.idleTimer = setBackgroundTimeout(() => this.stop(), IDLE_MS, { ref: false });
     }
   }
 
   /** @private */
   stop() {
-    clearTimeout(this.idleTimer);
+    clearRealTimeout(this.idleTimer);
     if (standby === this) {
       standby = null;
       this.worker.terminate();

@@ -1,5 +1,6 @@
 "use strict";
 
+const { timeOfDay } = require("./real-time");
 const { isObject } = require("./settings");
 
 // The first part of a JWT is a JSON object in base64.
@@ -33,7 +34,7 @@ function hasJustExpired(token) {
   if (!isObject(claims) || typeof claims.exp !== "number") {
     return false;
   }
-  const ageMs = Date.now() - claims.exp * 1000;
+  const ageMs = timeOfDay() - claims.exp * 1000;
   return -MAX_CLOCK_LEAD_MS <= ageMs && ageMs < MAX_GAP_MS;
 }
 

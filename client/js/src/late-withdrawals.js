@@ -2,6 +2,7 @@
 
 const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
+const { setBackgroundTimeout } = require("./real-time");
 const { withdraw } = require("./withdraw");
 
 // For how long a cluster remembers the key of an acquire.
@@ -38,7 +39,7 @@ class LateWithdrawals {
 
   /** @private */
   retryLater() {
-    setTimeout(() => this.retry(), PAUSE_MS).unref();
+    setBackgroundTimeout(() => this.retry(), PAUSE_MS, { ref: false });
   }
 
   /** @private */

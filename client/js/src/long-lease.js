@@ -1,5 +1,7 @@
 "use strict";
 
+const { timeOfDay } = require("./real-time");
+
 // A long lease has a TTL of more than a day. People make one with `lockd acquire`, and no process stands behind it.
 
 /** @typedef {import("../lockd").Holder} Holder */
@@ -19,7 +21,7 @@ function describeLongHolder(holders) {
     return "";
   }
   const leftMs = last.expires_in_ms;
-  const end = leftMs ? `until ${new Date(Date.now() + leftMs).toJSON()}` : "whose end is unknown";
+  const end = leftMs ? `until ${new Date(timeOfDay() + leftMs).toJSON()}` : "whose end is unknown";
   return `${JSON.stringify(last.owner || last.lease_id)} with a long lease ${end}`;
 }
 

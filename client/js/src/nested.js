@@ -9,6 +9,7 @@ const { Turn } = require("./lending");
 const { Loan } = require("./loan");
 const { fullName } = require("./options");
 const { tryInTurn } = require("./queue");
+const { nextTurn } = require("./real-time");
 const { link, settledOrAborted, sleep, withTimeout } = require("./signals");
 
 /** @typedef {import("./cancellation").Signal} Signal */
@@ -186,7 +187,7 @@ class NestedCall {
       this.warnOfDeprecation(lenders);
     }
     // A loan needs no I/O, so a loop of borrowers would otherwise keep the event loop from renewing the lock.
-    await new Promise((resolve) => setImmediate(resolve));
+    await nextTurn();
     return loan;
   }
 

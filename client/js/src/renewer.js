@@ -5,6 +5,7 @@ const { now } = require("./clock");
 const { LockdError, messageOf } = require("./errors");
 const { Failure, FailureLog } = require("./failure");
 const { CALL_TIMEOUT_MS, HEDGE_DELAY_MS } = require("./pace");
+const { clearRealTimeout, setBackgroundTimeout } = require("./real-time");
 const { pauseAfter, sendHedged } = require("./retry");
 const { isObject } = require("./settings");
 const { setPatientTimeout } = require("./timers");
@@ -69,7 +70,7 @@ class Renewer {
     // Leases with an error of their own have their own lane, so a group without a leader does not delay the others.
     this.healthy = new Lane();
     this.failing = new Lane();
-    /** @type {NodeJS.Timeout | undefined} */
+    /** @type {import("./real-time").Timer | undefined} */
     this.timer = undefined;
     this.stepAt = Infinity;
     this.hasWarned = false;
@@ -87,7 +88,7 @@ class Renewer {
     if (this.grants.size > 0) {
       return;
     }
-    clearTimeout(this.timer);
+    clearRealTimeout(this.timer);
     this.stepAt = Infinity;
     this.healthy.endRequest();
     this.failing.endRequest();
@@ -118,9 +119,9 @@ class Renewer {
     const current = now();
     const at = Math.min(time, current + CLOCK_CHECK_INTERVAL_MS);
     if (at < this.stepAt) {
-      clearTimeout(this.timer);
+      clearRealTimeout(this.timer);
       this.stepAt = at;
-      this.timer = setTimeout(() => this.step(), Math.max(at - current, 0));
+      this.timer = setBackgroundTimeout(() => this.step(), Math.max(at - current, 0));
     }
   }
 
@@ -129,7 +130,7 @@ class Renewer {
    * @private
    */
   step() {
-    clearTimeout(this.timer);
+    clearRealTimeout(this.timer);
     this.stepAt = Infinity;
     try {
       const time = now();
@@ -141,7 +142,8 @@ class Renewer {
         this.stepBy(Math.min(next, this.stepLane(this.healthy, time), this.stepLane(this.failing, time)));
       }
     } catch (error) {
-      this.timer = setTimeout(() => this.step(), STEP_RETRY_MS); // stepBy needs the clock, which may be what has failed
+      // stepBy needs the clock, which may be what has failed.
+      this.timer = setBackgroundTimeout(() => this.step(), STEP_RETRY_MS);
       this.warnOnce(error);
     }
   }

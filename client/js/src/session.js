@@ -20,6 +20,7 @@ const { NodeList } = require("./nodes");
 const { modeOf, parseName } = require("./options");
 const { OutageWarnings } = require("./outage");
 const { acquireInTurn } = require("./queue");
+const { clearRealTimeout, queueRealMicrotask, setRealTimeout } = require("./real-time");
 const { release } = require("./release");
 const { Renewer } = require("./renewer");
 const { Scope } = require("./scope");
@@ -44,7 +45,7 @@ class Session {
     const addresses = parseAddresses(options.addrs);
     const onWarning = options.onWarning || ((warning) => process.emitWarning(warning));
     /** @type {(warning: LockdError) => void} A handler that throws cannot disturb renewals or releases. */
-    this.warn = (warning) => queueMicrotask(() => onWarning(warning));
+    this.warn = (warning) => queueRealMicrotask(() => onWarning(warning));
     const warnOf = (/** @type {string} */ problem) => this.warn(new LockdError(problem));
     this.owner = options.owner === undefined ? defaultOwner() : options.owner;
     this.ttlMs = Math.round(options.ttlMs || DEFAULT_TTL_MS);
@@ -294,18 +295,18 @@ class Session {
 
   /** @private */
   async drain() {
-    const timer = setTimeout(() => {
+    const timer = setRealTimeout(() => {
       const names = [...this.renewers.values()].flatMap((renewer) => [...renewer.grants])
         .flatMap((grant) => grant.want.names).join(", ");
       if (names !== "") {
         const advice = "a callback should return when lock.signal aborts, and must not await close()";
         this.warn(new LockdError(`close() still waits for the callbacks of ${names}: ${advice}`));
       }
-    }, SLOW_CLOSE_MS).unref();
+    }, SLOW_CLOSE_MS, { ref: false });
     while (this.tasks.size > 0) {
       await Promise.all(this.tasks);
     }
-    clearTimeout(timer);
+    clearRealTimeout(timer);
     this.environment.lateWithdrawals.close();
     this.transport.close();
   }

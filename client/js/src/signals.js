@@ -1,6 +1,7 @@
 "use strict";
 
 const { Cancellation } = require("./cancellation");
+const { clearRealTimeout, setRealTimeout } = require("./real-time");
 const { setPatientTimeout } = require("./timers");
 
 /** @typedef {import("./cancellation").Signal} Signal */
@@ -13,10 +14,10 @@ const { setPatientTimeout } = require("./timers");
  */
 function sleep(ms, signal) {
   return new Promise((resolve) => {
-    const timer = setTimeout(wake, signal.aborted ? 0 : ms);
+    const timer = setRealTimeout(wake, signal.aborted ? 0 : ms);
     signal.addEventListener("abort", wake);
     function wake() {
-      clearTimeout(timer);
+      clearRealTimeout(timer);
       signal.removeEventListener("abort", wake);
       resolve();
     }

@@ -1,5 +1,7 @@
 "use strict";
 
+const { clearRealTimeout, setRealTimeout } = require("./real-time");
+
 // The end of a timeout is counted in slices.
 const SLICED_MS = 3000;
 const MAX_SLICE_MS = 250;
@@ -19,15 +21,15 @@ function setPatientTimeout(callback, ms) {
   }
   const sliceMs = Math.min(ms / 8, MAX_SLICE_MS);
   let leftMs = Math.max(ms, 0);
-  /** @type {NodeJS.Timeout} */
+  /** @type {import("./real-time").Timer} */
   let timer;
   const startTimer = () => {
     const stepMs = leftMs > SLICED_MS ? Math.min(leftMs - SLICED_MS, MAX_TIMER_MS) : Math.min(leftMs, sliceMs);
     leftMs -= stepMs;
-    timer = setTimeout(leftMs >= 1 ? startTimer : callback, stepMs);
+    timer = setRealTimeout(leftMs >= 1 ? startTimer : callback, stepMs);
   };
   startTimer();
-  return () => clearTimeout(timer);
+  return () => clearRealTimeout(timer);
 }
 
 module.exports = { setPatientTimeout };

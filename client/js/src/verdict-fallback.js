@@ -6,6 +6,7 @@ const { JobBlockedError, LockdError } = require("./errors");
 const { FailureLog } = require("./failure");
 const { describeLongHolder } = require("./long-lease");
 const { parseName } = require("./options");
+const { timeOfDay } = require("./real-time");
 const { sendWithin } = require("./retry");
 const { isObject } = require("./settings");
 
@@ -43,7 +44,7 @@ async function judgeRefusal(transport, name, { holders, closedForMs, reserved },
   if (holders.length > 0 || closedForMs === 0) {
     return;
   }
-  const opening = `${name} opens at ${new Date(Date.now() + closedForMs).toISOString()}`;
+  const opening = `${name} opens at ${new Date(timeOfDay() + closedForMs).toISOString()}`;
   const last = await readLastHold(transport, name, signal);
   signal.throwIfAborted();
   if (last instanceof LockdError) {

@@ -5,9 +5,18 @@
 const assert = require("node:assert/strict");
 const { test } = require("node:test");
 const clock = require("../src/clock");
+const realTime = require("../src/real-time");
 
 let time = 0;
-clock.now = () => time; // before the other modules read it
+const timers = new Set();
+// These are replaced before the other modules read them.
+clock.now = () => time;
+realTime.setRealTimeout = (callback, ms) => {
+  const timer = { at: time + ms, callback };
+  timers.add(timer);
+  return timer;
+};
+realTime.clearRealTimeout = (timer) => timers.delete(timer);
 
 const { Acquisition } = require("../src/acquire");
 const { parseAddresses } = require("../src/addresses");
@@ -23,35 +32,26 @@ const LATENCY_MS = 3;
 const CONNECT_TIMEOUT_MS = 3000;
 const DURATION_MS = 400000;
 
-/** Replaces the timers for the test, and returns a function that runs them until a time. */
-function simulateTimers(t) {
-  const timers = new Set();
-  t.mock.method(global, "setTimeout", (callback, ms) => {
-    const timer = { at: time + ms, callback };
-    timers.add(timer);
-    return timer;
-  });
-  t.mock.method(global, "clearTimeout", (timer) => timers.delete(timer));
-  return async (end) => {
-    for (;;) {
-      await new Promise(setImmediate);
-      const [next] = [...timers].sort((a, b) => a.at - b.at);
-      if (!next || next.at > end) {
-        timers.clear();
-        return;
-      }
-      timers.delete(next);
-      time = next.at;
-      next.callback();
+/** Runs the simulated timers until a time. */
+async function runUntil(end) {
+  for (;;) {
+    await new Promise(setImmediate);
+    const [next] = [...timers].sort((a, b) => a.at - b.at);
+    if (!next || next.at > end) {
+      timers.clear();
+      return;
     }
-  };
+    timers.delete(next);
+    time = next.at;
+    next.callback();
+  }
 }
 
 /**
  * Runs an endless wait, and returns its requests. `faultOf` returns what happens to a request, if it is not queued:
  * "swallowed", "no connection", "reset", or "refused early".
  */
-async function simulate(runUntil, { ttlMs, nodeCount, hasSpare }, faultOf = () => null) {
+async function simulate({ ttlMs, nodeCount, hasSpare }, faultOf = () => null) {
   time = 0;
   const nodes = new NodeList(parseAddresses(["10.0.0.1", "10.0.0.2", "10.0.0.3"].slice(0, nodeCount)), assert.fail);
   const crowd = new Crowd(true);
@@ -72,7 +72,7 @@ async function simulate(runUntil, { ttlMs, nodeCount, hasSpare }, faultOf = () =
     const request = { sentAt: time, endsAt: time + ms, waitMs, fault };
     requests.push(request);
     signal.addEventListener("abort", () => (request.endsAt = Math.min(request.endsAt, time)));
-    setTimeout(() => {
+    realTime.setRealTimeout(() => {
       if (failure.isRetryable && !signal.aborted) {
         nodes.noteFailure(node);
       }
@@ -118,10 +118,9 @@ test("a waiter that dies blocks others for at most two TTLs and five seconds", (
   }
 });
 
-test("a long wait keeps its place with few requests", async (t) => {
-  const runUntil = simulateTimers(t);
+test("a long wait keeps its place with few requests", async () => {
   for (const setUp of setUps()) {
-    const [requests, label] = [await simulate(runUntil, setUp), JSON.stringify(setUp)];
+    const [requests, label] = [await simulate(setUp), JSON.stringify(setUp)];
     assertKeepsPlace(requests, label);
     assertObeysFloor(requests, label);
     for (const { sentAt } of requests) {
@@ -131,15 +130,13 @@ test("a long wait keeps its place with few requests", async (t) => {
   }
 });
 
-test("early refusals do not speed a long wait up", async (t) => {
-  const runUntil = simulateTimers(t);
+test("early refusals do not speed a long wait up", async () => {
   for (const setUp of setUps([1000, 30000])) {
-    assertObeysFloor(await simulate(runUntil, setUp, () => "refused early"), JSON.stringify(setUp));
+    assertObeysFloor(await simulate(setUp, () => "refused early"), JSON.stringify(setUp));
   }
 });
 
-test("a long wait keeps its place in an interruption of half its TTL, up to ten seconds", async (t) => {
-  const runUntil = simulateTimers(t);
+test("a long wait keeps its place in an interruption of half its TTL, up to ten seconds", async () => {
   for (const faults of [["swallowed"], ["no connection"], ["reset"], ["reset", "swallowed"]]) {
     // With a longer TTL, the plan relies on TCP to deliver a swallowed request.
     const ttls = TTLS_MS.filter((ttlMs) => ttlMs <= 20000 || !faults.includes("swallowed"));
@@ -147,7 +144,7 @@ test("a long wait keeps its place in an interruption of half its TTL, up to ten 
       const lengthMs = Math.min(setUp.ttlMs / 2, 10000);
       // The interruptions are far apart, and begin at many points of a request's life.
       const periodMs = 3 * Math.min(setUp.ttlMs + 5000, 30000) + 370;
-      const requests = await simulate(runUntil, setUp, (at) => {
+      const requests = await simulate(setUp, (at) => {
         const isInterrupted = at >= periodMs && at % periodMs < lengthMs;
         return isInterrupted ? faults[Math.floor(((at % periodMs) / lengthMs) * faults.length)] : null;
       });
