@@ -5,6 +5,7 @@ package js_test
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -22,6 +23,7 @@ const save = (report, token) => console.log("saved", report, token);
 const cleanUp = () => console.log("cleaned up");
 const saveRow = (row) => console.log(row);
 const sendInvoices = () => console.log("invoiced");
+const cron = { schedule: (expression, task) => task() };
 const connectTo = (address) => {
   if (address) {
     console.log("following", address);
@@ -91,6 +93,9 @@ git -C repository -c user.name=test -c user.email=test@example.com -c commit.gpg
 			examples += b.Text()
 		}
 	}
+	// Debian has no node-cron, and the test cannot wait for the night.
+	examples = strings.NewReplacer(`import cron from "node-cron";`, "", "cron.schedule(", "await cron.schedule(").
+		Replace(examples)
 	node := lockdtest.Start(t)
 	env := []string{"LOCKD_ADDR=" + node.Addr()}
 
@@ -139,8 +144,18 @@ git -C repository -c user.name=test -c user.email=test@example.com -c commit.gpg
 	})
 	t.Run("the web server has a status for a free, a held and a lost lock, and for an outage", func(t *testing.T) {
 		handler := connect[0].Text() + manual.Blocks(t, "docs/javascript.md", "Web servers")[0].Text() + `
-async function settle(name) {
-  if (name !== "lost") return;
+const db = {
+  async transaction(work) {
+    const transaction = {};
+    await work(transaction);
+    if (transaction.lock && !(await client.state(transaction.lock)).held) throw new Error("a commit without the lock");
+  },
+};
+async function settle(transaction, name) {
+  if (name !== "lost") {
+    transaction.lock = "accounts/" + name;
+    return;
+  }
   for await (const { held } of client.watch("accounts/lost")) if (!held) return;
 }
 for (const name of process.argv.slice(2)) console.log(await settleAccount(name));
@@ -178,6 +193,14 @@ new required.Client().request("installed/lock", async (lock) => {
 			"SupersededError,ClientClosedError\n"
 		if got != want {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+	t.Run("an ESM bundle runs with the page's option", func(t *testing.T) {
+		option := regexp.MustCompile(`--external:\w+`).FindString(manual.Read(t, "docs/javascript.md"))
+		run(t, shell.Dir, nil, "esbuild", "report.mjs", "--bundle", "--platform=node", "--format=esm", option,
+			"--outfile=bundle.mjs")
+		if got := run(t, shell.Dir, env, "node", "bundle.mjs"); !strings.HasSuffix(got, "finished\n") {
+			t.Errorf("got %q", got)
 		}
 	})
 	t.Run("the types work in both kinds of module", func(t *testing.T) {
