@@ -355,6 +355,12 @@ func TestShellScriptExample(t *testing.T) {
 			wantFailure(125, "no node")
 		s.start("dash with-lock --help").wantExit(0)
 	})
+	// GitLab and Jenkins cancel a job's processes one by one, children first.
+	run("cancelled-while-waiting", func(t *testing.T, s *exampleSite) {
+		s.write("curl", "#!/bin/sh\nrm \"$0\"\nkill -TERM $$\n") // the retry finds the real one
+		s.start(`env PATH="$SITE:$PATH" ` + withLock + `sh -c 'echo 1 >>log'`).wantExit(143)
+		s.wantHolders(0)
+	})
 	run("stopped-command-exits-with-0", func(t *testing.T, s *exampleSite) {
 		s.write("polite", politeWork)
 		holder := s.start(withLock + "polite")
