@@ -71,14 +71,15 @@ install_tools() {
     /usr/bin/tsc:node-typescript /usr/bin/eslint:eslint /usr/bin/gunicorn:gunicorn uwsgi-core:uwsgi-core \
     uwsgi_python3:uwsgi-plugin-python3 strace:strace pkill:procps ansible-playbook:ansible-core php:php-cli ruby:ruby \
     javac:default-jdk-headless prometheus-alertmanager:prometheus-alertmanager unzip:unzip busybox:busybox \
-    mvn:maven checkstyle:checkstyle ssh:openssh-client /usr/sbin/sshd:openssh-server ksh:ksh mksh:mksh; do
+    mvn:maven checkstyle:checkstyle ssh:openssh-client /usr/sbin/sshd:openssh-server ksh:ksh mksh:mksh \
+    /usr/sbin/pgbouncer:pgbouncer /usr/sbin/mariadbd:mariadb-server mariadb:mariadb-client less:less git:git; do
     command -v "${tool%:*}" >/dev/null || missing+=("${tool#*:}")
   done
-  for tool in consul tooz gevent fastapi uvicorn celery; do
+  for tool in consul tooz gevent fastapi uvicorn celery django pytest aiosqlite pymysql; do
     [ -d "/usr/lib/python3/dist-packages/$tool" ] || missing+=("python3-$tool")
   done
   for tool in libmaven-{compiler,install,jar,javadoc,resources,source}-plugin-java libsurefire-java junit5 \
-    libgoogle-gson-java libspring-{aop,context,expression,transaction}-java; do
+    libgoogle-gson-java libspring-{aop,context,expression,transaction}-java php-laravel-framework; do
     [ "$(dpkg-query -Wf '${db:Status-Status}' "$tool" 2>/dev/null)" = installed ] || missing+=("$tool")
   done
   compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || missing+=(postgresql)
