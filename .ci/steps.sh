@@ -72,7 +72,8 @@ install_tools() {
     uwsgi_python3:uwsgi-plugin-python3 strace:strace pkill:procps ansible-playbook:ansible-core php:php-cli ruby:ruby \
     javac:default-jdk-headless prometheus-alertmanager:prometheus-alertmanager unzip:unzip busybox:busybox \
     mvn:maven checkstyle:checkstyle ssh:openssh-client /usr/sbin/sshd:openssh-server ksh:ksh mksh:mksh \
-    /usr/sbin/pgbouncer:pgbouncer /usr/sbin/mariadbd:mariadb-server mariadb:mariadb-client less:less git:git; do
+    /usr/sbin/pgbouncer:pgbouncer /usr/sbin/mariadbd:mariadb-server mariadb:mariadb-client less:less git:git \
+    /usr/bin/esbuild:esbuild; do
     command -v "${tool%:*}" >/dev/null || missing+=("${tool#*:}")
   done
   for tool in consul tooz gevent fastapi uvicorn celery django pytest aiosqlite pymysql; do
