@@ -38,12 +38,25 @@ const { Transport } = require("./transport");
 const DEFAULT_TTL_MS = 30000;
 const SLOW_CLOSE_MS = 10000;
 
+/** @param {LockdError} warning */
+function emitWarning(warning) {
+  try {
+    process.emitWarning(warning);
+  } catch (error) {
+    // Jest runs tests in a context with its own Error class, whose instances Node refuses here.
+    if (Reflect.get(Object(error), "code") !== "ERR_INVALID_ARG_TYPE") {
+      throw error;
+    }
+    process.emitWarning(warning.message, warning.name);
+  }
+}
+
 /** The state of one Client, from its construction to close(). */
 class Session {
   /** @param {import("../lockd").ClientOptions} options */
   constructor(options) {
     const addresses = parseAddresses(options.addrs);
-    const onWarning = options.onWarning || ((warning) => process.emitWarning(warning));
+    const onWarning = options.onWarning || emitWarning;
     /** @type {(warning: LockdError) => void} A handler that throws cannot disturb renewals or releases. */
     this.warn = (warning) => queueRealMicrotask(() => onWarning(warning));
     const warnOf = (/** @type {string} */ problem) => this.warn(new LockdError(problem));

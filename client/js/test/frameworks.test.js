@@ -41,3 +41,15 @@ test("an acquire is traced as part of its request, and a renewal as part of none
   assert.deepEqual(new Set(traces.acquire), new Set(["first", "second"]));
   assert.deepEqual(new Set(traces.keepalive), new Set([undefined]));
 });
+
+test("a warning is emitted although Node takes it for no Error, as under Jest", async (t) => {
+  const { emitWarning } = process;
+  const messages = [];
+  t.mock.method(process, "emitWarning", (warning) => {
+    return typeof warning === "string" ? messages.push(warning) : emitWarning({ ...warning });
+  });
+  const client = newClient(t, { onWarning: undefined });
+  const name = newName();
+  await assert.rejects(client.request(name, () => client.request(name, { waitMs: 200 }, () => {})));
+  await until(() => messages.some((message) => message.includes("may wait for itself")));
+});
