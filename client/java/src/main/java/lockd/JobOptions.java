@@ -7,7 +7,7 @@ import java.util.Map;
  * The options of {@link LockdClient#runJob}. They are immutable, so each method returns a copy.
  *
  * <pre>{@code
- * JobOptions.ofHold(Duration.ofHours(1)).overdueAfter(Duration.ofHours(26))
+ * JobOptions.ofHold(Duration.ofHours(2)).overdueAfter(Duration.ofHours(26))
  * }</pre>
  */
 public final class JobOptions {
