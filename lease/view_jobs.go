@@ -37,9 +37,7 @@ type JobPage struct {
 // Jobs returns a page of the locks that are monitored, are in their first run or have reported an exit status, and the
 // intents on them.
 //
-// The history is in order of hash, so every page looks at all of it, or at all of one namespace. The history's budget
-// bounds that to about maxSearchedRecords in the whole cluster, and the group's quota bounds the closed locks beyond
-// it. First runs are read only until they could fill the page.
+// The history and the first runs are read only until they could fill the page, so a list of all jobs reads each once.
 func (s *State) Jobs(o JobListOptions) (jobs []*leasepb.JobView, more bool, met []Intent) {
 	size := 0
 	for _, l := range s.findJobs(o) {
@@ -57,11 +55,6 @@ func (s *State) Jobs(o JobListOptions) (jobs []*leasepb.JobView, more bool, met 
 // findJobs returns the jobs of this page, and at least one of the next, in order. One that has no history gets an empty
 // one.
 func (s *State) findJobs(o JobListOptions) (found []*lockhistory.Lock) {
-	ranges := s.activeRanges
-	if o.Namespace != "" {
-		hash := HashNamespace(o.Namespace)
-		ranges = hashRanges{{First: hash, Last: hash}}
-	}
 	var after lockhistory.Name
 	after.Namespace, after.Lock, _ = strings.Cut(o.After, "/")
 	text := strings.ToLower(o.Contains)
@@ -69,15 +62,20 @@ func (s *State) findJobs(o JobListOptions) (found []*lockhistory.Lock) {
 		return compareJobNames(name, after) > 0 && o.covers(name) &&
 			(text == "" || strings.Contains(strings.ToLower(name.Namespace+"/"+name.Lock), text))
 	}
-	for l := range s.historiesIn(ranges) {
-		if (l.IsMonitored || l.IsJob && !o.MonitoredOnly) && matches(l.Name) {
+	first := slices.MaxFunc([]lockhistory.Name{after, {Namespace: o.Namespace, Lock: o.Lock}}, compareJobNames)
+	for l := range s.history.JobsFrom(first) {
+		if len(found) > o.Limit || o.endsBefore(l.Name) {
+			break
+		}
+		// A namespace that is named was checked by the caller. Any other may be moving, and is then listed elsewhere.
+		isListedHere := o.Namespace != "" || s.activeRanges.containsHash(l.Hash)
+		if isListedHere && (l.IsMonitored || !o.MonitoredOnly) && matches(l.Name) {
 			found = append(found, l)
 		}
 	}
-	first := slices.MaxFunc([]lockhistory.Name{after, {Namespace: o.Namespace, Lock: o.Lock}}, compareJobNames)
 	count := 0
 	for run := range s.firstRunsFrom(lockName{namespace: first.Namespace, lock: first.Lock}) {
-		if count > o.Limit || o.Namespace != "" && run.Namespace != o.Namespace {
+		if count > o.Limit || o.endsBefore(run.Name) {
 			break
 		}
 		if matches(run.Name) {
@@ -91,6 +89,14 @@ func (s *State) findJobs(o JobListOptions) (found []*lockhistory.Lock) {
 
 func compareJobNames(a, b lockhistory.Name) int {
 	return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Lock, b.Lock))
+}
+
+// endsBefore reports whether Namespace and Lock allow neither a name nor any later one.
+func (o *JobListOptions) endsBefore(name lockhistory.Name) bool {
+	if o.Namespace == "" {
+		return false
+	}
+	return name.Namespace > o.Namespace || o.Lock != "" && name.Namespace == o.Namespace && name.Lock > o.Lock
 }
 
 // covers reports whether Namespace, Lock and Patterns allow a name.

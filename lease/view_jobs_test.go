@@ -108,3 +108,30 @@ func TestJobShowsALockDelayOnlyDuringIt(t *testing.T) {
 		}
 	}
 }
+
+// Closed locks are outside the history's budget, so there can be very many, and a list of them has many pages.
+func TestPageReadsOnlyItsOwnJobs(t *testing.T) {
+	const jobCount, limit = 300, 7
+	s := newScript(t)
+	var want []string
+	for job := range jobCount {
+		want = append(want, fmt.Sprintf("team%d/%03d", job%5, job))
+		s.runJob(want[job], 1)
+	}
+	slices.Sort(want)
+	state := s.state.CopyForScan()
+	var got []string
+	for o, more := (JobListOptions{Limit: limit}), true; more; o.After = got[len(got)-1] {
+		if read := len(state.findJobs(o)); read > limit+1 {
+			t.Fatalf("the page after %q reads %d jobs", o.After, read)
+		}
+		var jobs []*leasepb.JobView
+		jobs, more, _ = state.Jobs(o)
+		for _, job := range jobs {
+			got = append(got, job.Lock.Namespace+"/"+job.Lock.Lock)
+		}
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("the pages have %q, want %q", got, want)
+	}
+}

@@ -53,12 +53,13 @@ type Table struct {
 	// LastEvictedMs is the time of the entry that evicted the last of them, or 0.
 	LastEvictedMs int64
 
-	locks *btree.BTreeG[*Lock] // by name
+	locks    *btree.BTreeG[*Lock] // by hash and name
+	jobLocks *btree.BTreeG[*Lock] // those that are jobs or monitored, by name alone
 
 	// The other fields are derived from locks, and are nil in a snapshot.
 	monitored, jobs, usedOnce, others *evictionIndex
 	keptBytes                         int64                // of the locks outside the budget, which are in no index
-	monitoredLocks                    *btree.BTreeG[*Lock] // by name
+	monitoredLocks                    *btree.BTreeG[*Lock] // by hash and name
 	monitoredView                     *MonitoredJobs       // nil if it is outdated
 }
 
@@ -67,6 +68,7 @@ func New() *Table {
 	return &Table{
 		locks: newTree(compareNames), monitoredLocks: newTree(compareNames), monitored: newEvictionIndex(),
 		jobs: newEvictionIndex(), usedOnce: newEvictionIndex(), others: newEvictionIndex(),
+		jobLocks: newTree(compareTexts),
 	}
 }
 
@@ -78,12 +80,19 @@ func compareNames(a, b *Lock) int {
 	if a.Hash != b.Hash {
 		return cmp.Compare(a.Hash, b.Hash)
 	}
+	return compareTexts(a, b)
+}
+
+func compareTexts(a, b *Lock) int {
 	return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Lock, b.Lock))
 }
 
-// Snapshot returns the current contents in O(1), for another goroutine. The copy supports only Find and Between.
+// Snapshot returns the current contents in O(1), for another goroutine. The copy supports only Find, Between and
+// JobsFrom.
 func (t *Table) Snapshot() *Table {
-	return &Table{locks: t.locks.Copy(), EvictedJobs: t.EvictedJobs, LastEvictedMs: t.LastEvictedMs}
+	return &Table{
+		locks: t.locks.Copy(), jobLocks: t.jobLocks.Copy(), EvictedJobs: t.EvictedJobs, LastEvictedMs: t.LastEvictedMs,
+	}
 }
 
 // Bytes returns the size of the table, including the closed locks that are outside its budget.
@@ -107,6 +116,12 @@ func (t *Table) Between(first, last uint64) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		t.locks.Ascend(&Lock{Name: Name{Hash: first}}, func(l *Lock) bool { return l.Hash <= last && yield(l) })
 	}
+}
+
+// JobsFrom yields the locks that are jobs or monitored, in order of namespace and name. It ignores the hash of first.
+// The loop must not change the table.
+func (t *Table) JobsFrom(first Name) iter.Seq[*Lock] {
+	return func(yield func(*Lock) bool) { t.jobLocks.Ascend(&Lock{Name: first}, yield) }
 }
 
 // Add records the end of a hold, which had the event with the given index. It then forgets what exceeds the budget.
@@ -180,6 +195,9 @@ func (t *Table) Put(l Lock) {
 	} else {
 		t.indexOf(&l).add(&l)
 	}
+	if l.IsJob || l.IsMonitored {
+		t.jobLocks.Set(&l)
+	}
 	if l.IsMonitored {
 		t.monitoredLocks.Set(&l)
 		t.monitoredView = nil
@@ -197,6 +215,9 @@ func (t *Table) unindex(l *Lock) {
 		t.keptBytes -= l.size()
 	} else {
 		t.indexOf(l).remove(l)
+	}
+	if l.IsJob || l.IsMonitored {
+		t.jobLocks.Delete(l)
 	}
 	if l.IsMonitored {
 		t.monitoredLocks.Delete(l)
