@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"lockd/consensus"
+	"lockd/lease"
 	"lockd/metrics"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
@@ -116,15 +117,21 @@ func (b memoryBudget) feedLimit(sizes []int64) int64 {
 	return limit
 }
 
-// replicaSizes returns the bytes of the records, the keys and the events of each replica of a data group. The last
-// runs of closed locks count as records, because the node cannot drop them.
+// replicaSizes returns the bytes of the records, the keys and the events of each replica of a data group.
 func (c *Core) replicaSizes() (records, keys, events []int64) {
 	for _, shard := range *c.shards.Load() {
 		stats := shard.Metrics.LatestStats.Load()
-		records, keys = append(records, stats.Bytes+stats.KeptRunBytes), append(keys, stats.KeyBytes)
+		records, keys = append(records, recordBytes(stats)), append(keys, stats.KeyBytes)
 		events = append(events, shard.EventFeed.Bytes())
 	}
 	return records, keys, events
+}
+
+// recordBytes returns what a replica's records take of the node's budget. The last runs of closed locks count too,
+// because the node cannot drop them. But each lock-delay already counts with the longest possible name, which leaves
+// room for an ordinary name and its run.
+func recordBytes(stats *lease.Stats) int64 {
+	return stats.Bytes + max(0, stats.KeptRunBytes-lease.MaxLockNameBytes*int64(stats.LockDelays))
 }
 
 // MemorySample returns the node's memory budget and its use.

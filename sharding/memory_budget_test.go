@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"lockd/lease"
 	"lockd/sharding/routing"
 )
 
@@ -70,6 +71,16 @@ func TestFeedLimit(t *testing.T) {
 	} {
 		if got := budget.feedLimit(tt.sizes); got != tt.want {
 			t.Errorf("%s: %d, want %d", name, got, tt.want)
+		}
+	}
+}
+
+func TestOnlyLongRunsOfClosedLocksTakeMoreRoom(t *testing.T) {
+	const locks, lockBytes = 1000, 812
+	for runBytes, want := range map[int64]int64{0: lockBytes, 352 + 60: lockBytes, 352 + 160 + 40: lockBytes + 40} {
+		stats := &lease.Stats{Bytes: locks * lockBytes, LockDelays: locks, KeptRunBytes: locks * runBytes}
+		if got := recordBytes(stats) / locks; got != want {
+			t.Errorf("with a run of %d bytes, a closed lock counts %d bytes, want %d", runBytes, got, want)
 		}
 	}
 }

@@ -55,7 +55,7 @@ func TestGeneratedTurnoverTable(t *testing.T) {
 		// An acquire and its release each leave a key of 172 bytes, plus the lock's name and owner.
 		pairBytes       = 2 * (172 + 60)
 		maxKeysPerGroup = 1_000_000
-		closedLockBytes = 812 + 352 + 60 // with its last run, which counts only for the node
+		closedLockBytes = 812 // which includes its last run, unless that has long texts
 	)
 	groups, retention := int64(defaultConfig().Cluster.GroupCount), int64(lease.KeyRetention/time.Second)
 	rows := [][]string{{"memory of a node", "pairs a second", "of these, in one namespace", "closed locks"}}
