@@ -102,7 +102,7 @@ var verbCases = map[string]verbCase{
 
 // commandsWithoutRules send no request that needs a rule, or use only the admin socket.
 var commandsWithoutRules = []string{
-	"serve", "health", "restore", "version", "man", "help", "access enable", "access recover",
+	"init", "join", "ui", "serve", "health", "restore", "version", "man", "help", "access enable", "access recover",
 	"completion", "completion bash", "completion fish", "completion powershell", "completion zsh",
 }
 

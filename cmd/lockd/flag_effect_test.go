@@ -23,7 +23,7 @@ var walkValues = map[string]string{
 // readBySource has the commands and flags whose effect does not show in one short exchange with a node. Other tests
 // cover their behavior. Here, the source must at least use the value.
 var readBySource = []string{
-	"serve", "restore", "bench", "health", "ignore-leader-hints", "run --grace", "run --max-time",
+	"init", "join", "serve", "restore", "bench", "health", "ignore-leader-hints", "run --grace", "run --max-time",
 	"run --close", "jobs retire --wait", "ui --port",
 }
 
