@@ -370,8 +370,7 @@ func (s *site) restore(t *testing.T) {
 		c.run("systemctl", "stop", "lockd")
 	}
 	blocks := manual.Blocks(t, "docs/backups.md", "Restore a backup")
-	settings := manual.Blocks(t, "docs/install.md", "Write the settings by hand")[0].Text()
-	s.n1.run("sh", "-c", `printf %s "$0" >`+packageConfig, settings)
+	s.n1.run("sh", "-c", `printf %s "$0" >`+packageConfig, blocks[0].Text())
 	s.host1.run("sh", "-c", "mv ~/lockd-backup/*.zip ~/lockd.zip")
 	s.host1.copyTo(s.n1, "lockd.zip", "/root")
 	var restores int
