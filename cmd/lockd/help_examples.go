@@ -171,7 +171,10 @@ lockd access allow 'spiffe://prod/ns/ci/*' lock:jobs
 # End anonymous access: without a rule, this removes all rules of "anyone".
 lockd access allow anyone`,
 	"lockd access whoami": "lockd access whoami",
-	"lockd access can":    "lockd access can ci lock jobs/deploy-web",
+	"lockd access can": `
+lockd access can ci lock jobs/deploy-web
+# A single word is a namespace, so give the lock "production" its full name.
+lockd access can deploy lock default/production`,
 	"lockd access invite": `
 lockd access invite n2
 # One invitation for three nodes.

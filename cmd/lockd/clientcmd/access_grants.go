@@ -13,6 +13,7 @@ import (
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/access"
+	"lockd/internal/cmdline"
 )
 
 func grantRequest(name string, rules ...string) client.Request {
@@ -44,11 +45,17 @@ func (c *accessCall) printWarnings(warnings []string) {
 // checkAccess exits with cli.ExitFailed if the answer is no. Several tokens, a JWT and a certificate can have the same
 // name, and the command exits with 0 if any of them is allowed.
 func (c *accessCall) checkAccess(ctx context.Context) error {
-	q := url.Values{"name": {c.Args[0]}, "needs": {strings.Join(c.Args[1:], ":")}}
+	needs := strings.Join(c.Args[1:], ":")
+	q := url.Values{"name": {c.Args[0]}, "needs": {needs}}
 	var a api.AccessCheckDetails
 	answer, err := c.ask(ctx, client.Request{Path: "/v1/access/check?" + q.Encode()}, &a)
 	if err != nil {
 		return err
+	}
+	// Commands such as lockd run take the same word for a lock, for which the result may be the opposite.
+	_, target, _ := strings.Cut(needs, ":")
+	if target != "" && target != "default" && !strings.ContainsAny(target, "/*") {
+		cmdline.Warnf(c.Stderr, "%s is read as a namespace here; the lock of that name is default/%s", target, target)
 	}
 	err = c.print(answer, func(out io.Writer) {
 		writeVerdicts(out, &a)
