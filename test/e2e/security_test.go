@@ -58,12 +58,12 @@ func TestSecurityPageTokensAndRotation(t *testing.T) {
 	shell.Script(run)
 
 	id := strings.Split(token, "_")[1]
-	shell.Script("id=" + id + "; cp lockd-data/ca.pem old-ca.pem")
-	output = shell.Run(manual.Blocks(t, "docs/security.md", "Rotate secrets")...)
+	shell.Script("id=" + id)
+	output = shell.Run(manual.Blocks(t, "docs/security.md", "Rotate a token")...)
 	wantInOutput(t, output, id+" is refused")
 	wantRefused(t, shell, run, "token")
-	wantRefused(t, shell, "cmp ca.pem old-ca.pem", "ca.pem")
-	shell.Script("cp ca.pem ci; LOCKD_ADDR= LOCKD_CLIENT_DIR=ci lockd run jobs/deploy-web -- true")
+	shell.Run(manual.Blocks(t, "docs/security.md", "Rotate the lease key")...)
+	shell.Script("LOCKD_ADDR= LOCKD_CLIENT_DIR=ci lockd run jobs/deploy-web -- true")
 }
 
 func TestSecurityPageOwnCertificates(t *testing.T) {

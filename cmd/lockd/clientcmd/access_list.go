@@ -22,12 +22,12 @@ func (c *accessCall) listAccess(ctx context.Context) error {
 			if time.Now().After(t.ExpiresAt.Time) {
 				expiry = "expired"
 			}
-			rows = append(rows, []string{t.Name, t.ID, expiry, lastUsedText(&t), strings.Join(t.Rules, " ")})
+			rows = append(rows, []string{t.Name, t.ID, expiry, lastUsedText(&t), t.MadeBy, strings.Join(t.Rules, " ")})
 		}
 		for _, g := range p.Grants {
-			rows = append(rows, []string{g.Name, "", "", "", strings.Join(g.Rules, " ")})
+			rows = append(rows, []string{g.Name, "", "", "", "", strings.Join(g.Rules, " ")})
 		}
-		writeTable(out, "NAME TOKEN EXPIRES LAST-USED RULES", rows)
+		writeTable(out, "NAME TOKEN EXPIRES LAST-USED MAKER RULES", rows)
 		writeSection(out, issuerHeadings, issuerRows(p.Issuers))
 		writeInvitations(out, p.Invitations)
 		writeLastUsedLimits(c.Stderr, p)
