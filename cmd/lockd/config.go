@@ -127,6 +127,8 @@ type QuotaConfig struct {
 	GroupBytes ByteSize
 	// NodeBytes is the memory budget of all replicas on this node; 0: see Config.memoryBudget.
 	NodeBytes ByteSize
+	// NamespaceBytes is like GroupBytes for one namespace; 0: none.
+	NamespaceBytes ByteSize
 	// CallerLeases, CallerWaits and CallerRate are the quotas of callers with the same name:
 	// leases in each group, requests that wait here, and requests per second. 0: none.
 	CallerLeases, CallerWaits, CallerRate int
@@ -230,6 +232,9 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 		"maximum `size` in memory of all replicas on this node, with their leases, locks, idempotency keys, "+
 			"events and cached logs, at least 1MiB; 0: 7/16 of the machine's or container's memory, or 7 times "+
 			"--max-group-bytes if that is more")
+	f.Var(&c.Quotas.NamespaceBytes, "max-namespace-bytes",
+		"refuse new leases and locks in a namespace some seconds after they take this `size` in memory, at least "+
+			"64KiB; applies to the ten largest namespaces of each Raft group; 0: unlimited")
 	f.IntVar(&c.Quotas.CallerLeases, "max-caller-leases", c.Quotas.CallerLeases,
 		"maximum `number` of leases that callers with the same name may have in each Raft group; 0: "+
 			"unlimited")
@@ -286,13 +291,14 @@ var (
 )
 
 const (
-	minReplaceAfter     = 10 * time.Second // a restart takes a few
-	minHeartbeat        = 10 * time.Millisecond
-	maxElection         = time.Minute
-	maxMissedHeartbeats = 4 // more missed heartbeats may start an election
-	minSnapshotAfter    = 1 << 20
-	minMaxGroupBytes    = 1 << 20
-	minMaxNodeBytes     = 1 << 20
+	minReplaceAfter      = 10 * time.Second // a restart takes a few
+	minHeartbeat         = 10 * time.Millisecond
+	maxElection          = time.Minute
+	maxMissedHeartbeats  = 4 // more missed heartbeats may start an election
+	minSnapshotAfter     = 1 << 20
+	minMaxGroupBytes     = 1 << 20
+	minMaxNamespaceBytes = 64 << 10
+	minMaxNodeBytes      = 1 << 20
 )
 
 // Validate returns all problems of c at once, each with the name of the setting.
@@ -372,6 +378,9 @@ func (c Config) Validate() error {
 	}
 	if c.Quotas.NodeBytes != 0 && c.Quotas.NodeBytes < minMaxNodeBytes {
 		report("max-node-bytes", "%v is neither 0 nor at least %v", c.Quotas.NodeBytes, ByteSize(minMaxNodeBytes))
+	}
+	if size := c.Quotas.NamespaceBytes; size != 0 && size < minMaxNamespaceBytes {
+		report("max-namespace-bytes", "%v is neither 0 nor at least %v", size, ByteSize(minMaxNamespaceBytes))
 	}
 	for _, quota := range []struct {
 		setting string

@@ -104,6 +104,7 @@ func TestEverySourceSetsEveryValue(t *testing.T) {
 		"secure": "true", "insecure": "true", "invitation": testInvitation, "peer-cert": "/c", "peer-key": "/k", "peer-ca": "/a", "peer-names": "spiffe://a/*,*.b",
 		"tls-cert": "cert.pem", "tls-key": "key.pem", "client-ca": "ca.pem", "audit-log": "audit.json", "metrics-namespaces": "jobs,deploy", "timer-slack": "false", "log-level": "debug", "log-format": "json",
 		"metrics-locks": "jobs/a,b", "zone": "west-1a", "remove-after": "2h", "rejoin-if-empty": "true",
+		"max-namespace-bytes": "2MiB",
 	}
 	want := Config{
 		Name:              "n2",
@@ -121,6 +122,7 @@ func TestEverySourceSetsEveryValue(t *testing.T) {
 		DiskTimeout:       4 * time.Minute,
 		Quotas: QuotaConfig{
 			GroupBytes: 5 << 20, NodeBytes: 9 << 20, CallerLeases: 11, CallerWaits: 12, CallerRate: 13,
+			NamespaceBytes: 2 << 20,
 		},
 		Secure:            true,
 		Insecure:          true,

@@ -208,7 +208,10 @@ func (c Config) groupQuotas() routing.Quotas {
 	if groupBytes == 0 {
 		groupBytes = defaultMaxGroupBytes(memorySize())
 	}
-	return routing.Quotas{GroupBytes: groupBytes, LeasesPerCaller: int64(c.Quotas.CallerLeases)}
+	return routing.Quotas{
+		GroupBytes: groupBytes, NamespaceBytes: int64(c.Quotas.NamespaceBytes),
+		LeasesPerCaller: int64(c.Quotas.CallerLeases),
+	}
 }
 
 func (c Config) callerQuotas(maxConns int) guard.Quotas {

@@ -65,7 +65,7 @@ func (b *Batch) Withhold(index int, err error) {
 	b.results[index].Err = err
 }
 
-// Start returns one request for each group that has operations. There may be none.
+// Start returns the requests for the groups that have operations. There may be none.
 func (b *Batch) Start() []*LeaderRequest {
 	ring := b.requests.Topology().Ring
 	pending := make([]int, 0, len(b.results))
@@ -114,19 +114,25 @@ func (b *Batch) Results() []lease.BatchResult {
 
 // divide makes one request for each group that has some of the pending operations. The requests inherit the state,
 // so that a move does not end a doubt, and the time limits of the search, so that it does not extend them.
+//
+// A quota applies to a whole entry, so the full namespaces of a group get a second request. All operations of one
+// namespace stay in one request, and so keep their order.
 func (b *Batch) divide(pending []int, st state, search leaderSearch) (requests []*LeaderRequest) {
-	ring := b.requests.Topology().Ring
+	ring, full := b.requests.Topology().Ring, b.requests.currentFullNamespaces()
 	var namespace string
 	var part *batchPart
 	for _, i := range pending {
 		if op := b.batch.Operations[i]; part == nil || op.Namespace != namespace {
 			namespace = op.Namespace
 			group := ring.GroupForHash(lease.HashNamespace(namespace))
-			at := indexOfGroup(requests, group)
+			at := indexOfPart(requests, group, full[namespace])
 			if at < 0 {
 				at = len(requests)
 				search.restart(group)
-				job := &batchPart{batch: b, group: group, ring: ring, state: st, pending: make([]int, 0, len(pending))}
+				job := &batchPart{
+					batch: b, group: group, ring: ring, state: st, pending: make([]int, 0, len(pending)),
+					isForFullNamespaces: full[namespace],
+				}
 				requests = append(requests, &LeaderRequest{search: search, job: job})
 			}
 			part = requests[at].job.(*batchPart)
@@ -137,6 +143,8 @@ func (b *Batch) divide(pending []int, st state, search leaderSearch) (requests [
 	return requests
 }
 
-func indexOfGroup(requests []*LeaderRequest, group consensus.GroupID) int {
-	return slices.IndexFunc(requests, func(e *LeaderRequest) bool { return e.Group() == group })
+func indexOfPart(requests []*LeaderRequest, group consensus.GroupID, isForFullNamespaces bool) int {
+	return slices.IndexFunc(requests, func(e *LeaderRequest) bool {
+		return e.Group() == group && e.job.(*batchPart).isForFullNamespaces == isForFullNamespaces
+	})
 }

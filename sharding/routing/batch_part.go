@@ -25,6 +25,8 @@ type batchPart struct {
 	ring    *ring.Ring // by which all pending operations belong to group
 	pending []int      // indexes in the batch, ascending
 	state   state
+	// isForFullNamespaces is set if the namespaces of all operations are full. Otherwise none is.
+	isForFullNamespaces bool
 	// hasEndedInDoubt is set if an operation has its result, although an earlier send of it may still arrive.
 	hasEndedInDoubt bool
 }
@@ -56,6 +58,9 @@ func (p *batchPart) buildRequest(time.Duration, Target) Question {
 	p.chooseLeases(entry.Operations)
 	cmd := &leasepb.Command{Format: p.batch.format, AtUnixMs: p.batch.atUnixMs, Op: &leasepb.Command_Batch{Batch: entry}}
 	p.batch.requests.AddQuotas(cmd)
+	if p.isForFullNamespaces {
+		forbidGrowth(cmd)
+	}
 	return Question{Command: shardpb.MustMarshal(cmd)}
 }
 
@@ -155,6 +160,9 @@ func (p *batchPart) decide(index int, a action, r response, outcome *leasepb.Bat
 		decided.Outcome = outcome
 		if outcome.Code != leasepb.Code_OK {
 			decided.Err = lease.ResultError(&leasepb.Result{Code: outcome.Code, Detail: outcome.Detail})
+		}
+		if p.isForFullNamespaces {
+			decided.Err = blameNamespace(p.batch.batch.Operations[index].Namespace, decided.Err)
 		}
 	}
 	p.batch.results[index] = decided

@@ -57,6 +57,8 @@ type command struct {
 	// unverifiedGrants are grants of a replayed result in other groups. Before the job completes, it
 	// queries these groups whether the lease still holds them.
 	unverifiedGrants []*leasepb.Grant
+	// fullNamespace is the namespace because of which cmd may not create records, or "".
+	fullNamespace string
 
 	result *leasepb.Result
 	err    error
@@ -87,6 +89,9 @@ func (c *command) answer() (*leasepb.Result, error) {
 		return nil, c.err
 	}
 	if err := lease.ResultError(c.result); err != nil {
+		if c.fullNamespace != "" {
+			err = blameNamespace(c.fullNamespace, err)
+		}
 		return nil, err
 	}
 	if c.acquire != nil {

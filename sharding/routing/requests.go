@@ -46,6 +46,7 @@ type Requests struct {
 	session         clientSession
 	lanes           lanePool
 	fullNodes       fullNodes
+	fullNamespaces  atomic.Pointer[map[string]bool]
 
 	// Dispatch runs the requests of this node's group leaders to other groups, as Run does.
 	// LocalReplica returns this node's replica of a group, or nil. Peers are the other nodes.
@@ -166,6 +167,9 @@ func (c *Requests) NewCommand(cmd *leasepb.Command) (e *LeaderRequest, answer fu
 		return c.NewRequestByHash(j.hashOfRelease(j.pendingReleases[0]), j), j.mergedResult, nil
 	}
 	j := newCommand(c, cmd, began)
+	if j.fullNamespace = c.fullNamespaceOf(cmd); j.fullNamespace != "" {
+		forbidGrowth(cmd)
+	}
 	e = c.NewRequestByHash(home, j)
 	e.search.deadline = j.waitEnd + AnswerTimeout
 	e.waits = j.waitEnd > began
@@ -261,6 +265,8 @@ type Quotas struct {
 	// LeasesPerCaller is the number of leases that callers with the same name may have in
 	// each group.
 	LeasesPerCaller int64
+	// NamespaceBytes is like GroupBytes for one namespace. It applies to those passed to NoteFullNamespaces.
+	NamespaceBytes int64
 }
 
 // AddQuotas adds the quotas of this node to a command that may create records.
