@@ -34,6 +34,16 @@ signal.sigwait([signal.SIGTERM])
 state = plugin.communicate(b"saved")[0].decode()
 print(state, *signal.sigpending(), file=open("log", "a"), flush=True)
 `,
+	// Its cleanup lasts until its child has had the last call. A SIGTERM for itself would have come before that.
+	"outlast": `#!/usr/bin/env python3
+import signal, subprocess
+child = subprocess.Popen(["sleep", "600"])
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+open("started", "w").close()
+signal.sigwait([signal.SIGTERM])
+child.wait()
+print("clean", *signal.sigpending(), file=open("log", "a"), flush=True)
+`,
 	"deaf": `#!/usr/bin/env python3
 import signal, subprocess
 signal.signal(signal.SIGTERM, lambda *_: None)
@@ -45,7 +55,7 @@ worker
 echo continued >>log
 `,
 	"trap.fish": "function stop --on-signal TERM; end\nworker\n",
-	"Makefile":  "all:\n\t./trap.sh\n",
+	"Makefile":  "all:\n\t./trap.sh\nprogram:\n\t./outlast\nrecursive:\n\tmake program\n",
 }
 
 // With a grace period of half an hour, a process that waits for half of it makes the test fail.
@@ -61,6 +71,8 @@ func TestRunStopsParentsFirst(t *testing.T) {
 		"a parent stays":     {"10s", "deaf", "stopped"},
 		"a parent exits":     {"30m", "xargs -a /dev/null trap.sh", trapped},
 		"make":               {"30m", "make", trapped},
+		"make's program":     {"10s", "make program", "clean"},
+		"make under make":    {"10s", "make recursive", "clean"},
 		"fish":               {"30m", "fish --no-config trap.fish", "stopped"},
 		"an upgraded shell":  {"30m", `sh -c 'cp /bin/bash .; exec ./bash -c "rm bash; . ./trap.sh"'`, trapped},
 	}

@@ -221,11 +221,7 @@ func (d *descendants) askToExit(isLastCall bool) (isDone bool) {
 	}
 	d.signal(due, syscall.SIGTERM, syscall.SIGCONT) // a stopped process gets the first signal after the second
 	if isFirstCall {
-		for _, p := range all {
-			if d.stopOrder.waiting[p.id] {
-				d.signal([]process{p}, syscall.SIGCONT) // its parent may need it
-			}
-		}
+		d.signal(all, syscall.SIGCONT) // a parent may need its child, or pass the signal on to it
 	}
 	return isLastCall || len(d.stopOrder.waiting) == 0
 }

@@ -62,7 +62,8 @@ func (parent parentKind) shields(child parentKind) bool {
 //
 // The command and orphans get it first, and with them the children that they do not shield. Any other process waits,
 // together with all below it, until its parent has exited or the last call has come. A process that is started by one
-// that has had SIGTERM is part of a cleanup, and gets none.
+// that has had SIGTERM is part of a cleanup, and gets none. Nor does a wrapper's child, which has the wrapper's,
+// unless it is a shell: that must have the signal before its own children do.
 type stopOrder struct {
 	hasBegun bool
 	waiting  map[int]bool // an id stays even if a list lacks it, because lists can be incomplete
@@ -96,8 +97,12 @@ func (o *stopOrder) next(all []process, kindOf func(process) parentKind, isLastC
 			continue
 		}
 		isShielded := !isRoot(p) && (o.waiting[p.parent] || kindOf(listed[p.parent]).shields(kindOf(p)))
-		if isLastCall || !isShielded {
-			delete(o.waiting, p.id)
+		if isShielded && !isLastCall {
+			continue
+		}
+		delete(o.waiting, p.id)
+		isSignalledByParent := !isRoot(p) && kindOf(listed[p.parent]) == kindWrapper && kindOf(p) != kindShell
+		if !isSignalledByParent {
 			due = append(due, p)
 		}
 	}
