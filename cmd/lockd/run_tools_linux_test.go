@@ -87,6 +87,13 @@ func TestRunInATerminal(t *testing.T) {
 	}
 	interrupt()
 	command("echo status $?\n", "status 130")
+	// timeout moves to a process group of its own, which the terminal does not signal.
+	command(path+` run a -- timeout 1h sh -c 'trap "echo resu$()med" CONT; echo rea$()dy; `+
+		`while :; do sleep 0.01; done'`+"\n", "ready")
+	enter("\x1a", "[1]+  Stopped")
+	command("fg\n", "resumed")
+	interrupt()
+	command("echo status $?\n", "status 130")
 	command(path+` run --ttl 6s --grace 0s a -- sh -c 'echo rea$()dy; read line; echo "got <$line>"'`+"\n", "ready")
 	enter("\x1a", "[1]+  Stopped") // ctrl-Z
 	command(path+" run -n a -- true; echo status $?\n", "status 75")

@@ -270,13 +270,14 @@ func (s *Supervisor) deliver(received forwardedSignal, command *os.Process, r *r
 	if isFromOuterRun { // it signals each process itself
 		return
 	}
+	hasOwnGroup := s.group == 0 || !r.hasExited && leadsGroup(command.Pid) // timeout leaves the terminal's group
 	switch {
-	case received.isForGroup && s.group != 0: // they are in that group, and have it already
+	case received.isForGroup && !hasOwnGroup: // they are in that group, and have it already
 	case r.hasExited: // the user is waiting for the processes that it left behind
 		for _, p := range r.list() {
 			check("process "+p.String(), syscall.Kill(p.id, received.Signal))
 		}
-	case s.group == 0 && (received.isForGroup || received.Signal == syscall.SIGCONT):
+	case hasOwnGroup && (received.isForGroup || received.Signal == syscall.SIGCONT):
 		check("the command's process group", syscall.Kill(-command.Pid, received.Signal))
 	default:
 		check("the command", command.Signal(received.Signal))

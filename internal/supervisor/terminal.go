@@ -32,6 +32,12 @@ func groupIfLedBy(leader, group int) int {
 	return group
 }
 
+// leadsGroup reports whether a process exists, and leads a process group.
+func leadsGroup(process int) bool {
+	group, err := unix.Getpgid(process)
+	return err == nil && group == process
+}
+
 // jobProcess returns this process if a shell with job control has started it, and can continue
 // it, and else 0.
 func jobProcess() int {
