@@ -101,14 +101,14 @@ func TestNginxAwaitsKeepalivesIfAllNodesAreSlow(t *testing.T) {
 	})
 }
 
-// More requests want to wait than Debian's worker_connections could hold.
+// More requests want to wait than Debian's worker_connections could hold. It takes two crowds to fill nginx.
 func TestNginxRefusesOnlyWaitsWhenFull(t *testing.T) {
 	t.Parallel()
-	const crowd, bound = 400, 300
+	const crowd, bound, boundOfLock = 400, 300, 240
 	forEachNginx(t, func(t *testing.T, config proxyConfig) {
 		arrived := make(chan struct{}, crowd)
 		node := func(_ http.ResponseWriter, r *http.Request) {
-			if strings.HasSuffix(r.URL.Path, "/crowded/acquire") {
+			if strings.Contains(r.RequestURI, "crowded") {
 				arrived <- struct{}{}
 				<-r.Context().Done()
 			}
@@ -117,20 +117,32 @@ func TestNginxRefusesOnlyWaitsWhenFull(t *testing.T) {
 		n.client.Timeout = 10 * proc.Patience
 		var waiters sync.WaitGroup
 		t.Cleanup(waiters.Wait)
-		for i := range crowd {
-			ended := make(chan int, 1)
-			waiters.Go(func() { ended <- n.status(t.Context(), "POST "+stubLock+"crowded/acquire") })
-			select {
-			case <-arrived:
-				if i >= bound {
-					t.Fatalf("%d requests wait", i+1)
-				}
-			case status := <-ended:
-				if i < bound || status != http.StatusTooManyRequests {
-					t.Fatalf("request %d has the status %d", i+1, status)
+		gather := func(lock string, room int) {
+			spellings := []string{lock + "/acquire", "-/acquire?lock=" + lock}
+			for i := range crowd {
+				ended := make(chan int, 1)
+				waiters.Go(func() { ended <- n.status(t.Context(), "POST "+stubLock+spellings[i%2]) })
+				select {
+				case <-arrived:
+					if i >= room {
+						t.Fatalf("%d requests wait for %s", i+1, lock)
+					}
+				case status := <-ended:
+					if i < room || status != http.StatusTooManyRequests {
+						t.Fatalf("request %d for %s has the status %d", i+1, lock, status)
+					}
 				}
 			}
 		}
+		gather("crowded", boundOfLock)
+		for _, request := range []string{
+			"POST " + stubLock + "free/acquire", "POST " + stubLock + "-/acquire?lock=free",
+			"POST /v1/multilock/acquire", "GET /v1/namespaces/jobs/events",
+		} {
+			n.expect(http.StatusOK, request)
+		}
+		n.expect(http.StatusTooManyRequests, "GET "+stubLock+"crowded?index=1&wait=60s")
+		gather("crowded-too", bound-boundOfLock)
 		for _, request := range []string{
 			"POST " + stubLock + "a%2Frelease/acquire", "POST " + stubLock + "-/acquire?lock=a?cancel=true",
 			"POST /v1/multilock/acquire", "GET " + stubLock + "a?index=1&wait=60s", "GET /v1/namespaces/jobs/events",
