@@ -200,9 +200,23 @@ func directoryErrors(s *scene) {
 func directoryWithoutTLS(s *scene) {
 	exposed := strings.Replace(s.proxy.addrs[0], "127.0.0.1", "0.0.0.0", 1)
 	dir := s.newDirectory(files{"addresses": exposed, "token": s.cluster.token})
-	if text := s.requireRefusal("plain HTTP", inDirectory(dir)); !strings.Contains(text, "https") {
-		s.t.Fatalf("the error must advise https: %s", text)
+	tokenFile := "LOCKD_TOKEN_FILE=" + filepath.Join(dir, "token")
+	situations := map[string][]string{
+		"the directory's token": {inDirectory(dir)},
+		"LOCKD_TOKEN":           {inDirectory(dir), "LOCKD_TOKEN=" + s.cluster.token},
+		"LOCKD_TOKEN_FILE":      {inDirectory(dir), tokenFile},
+		"no directory":          {"LOCKD_ADDR=" + exposed, tokenFile},
 	}
+	if s.isScript() { // a script checks all addresses at its start, and the clients each one when they use it
+		situations["a later address"] = []string{"LOCKD_ADDR=" + s.proxy.addrs[0] + "," + exposed, tokenFile}
+		situations["no scheme"] = []string{"LOCKD_ADDR=" + strings.TrimPrefix(exposed, "http://"), tokenFile}
+	}
+	for situation, env := range situations {
+		if text := s.requireRefusal(situation, env...); !strings.Contains(text, "https") {
+			s.t.Fatalf("%s: the error must advise https: %s", situation, text)
+		}
+	}
+	s.requireConnects("loopback", "LOCKD_ADDR="+s.proxy.addrs[0], tokenFile)
 }
 
 // requireRefusal returns the error of a client that must not send a request.

@@ -32,13 +32,18 @@ func scriptCommandLine(t proc.T, name string) []string {
 	return append([]string{filepath.Join(root, "deploy", name)}, scripts[name]...)
 }
 
+func (s *scene) isScript() bool {
+	_, found := scripts[filepath.Base(s.commandLine[0])]
+	return found
+}
+
 // hold starts the client or script under test with only these variables of lockd, and has it take a lock of its own.
 // release also stops it. err has the client's message if it gets no lock.
 func (s *scene) hold(env ...string) (release func(), err error) {
 	s.t.Helper()
 	s.log.Printf("a client starts with %q", env)
 	lock := fmt.Sprint(s.lock, sceneCount.Add(1))
-	if _, isScript := scripts[filepath.Base(s.commandLine[0])]; isScript {
+	if s.isScript() {
 		return s.holdWithScript(lock, env)
 	}
 	var addrs []string
