@@ -1538,8 +1538,9 @@ paths:
 
         With `renew_by_secret`, keepalives, releases, revocations and withdrawals with `lease` need no valid JWT, for as
         long as the lease's maker has some `lock` rule. Their responses name no other lock. A keepalive with a longer
-        `ttl` gets 401, as does a lease that was not made with a JWT. The acquires of a batch get `unavailable`. A lease
-        that has ended gets `lease_not_found`, but a retry that still has the expired JWT gets its first result.
+        `ttl` gets 401, as does a lease that was not made with a JWT. The acquires of a batch get `unavailable`, and a
+        batch of more than 64 KiB gets 401. A lease that has ended gets `lease_not_found`, but a retry that still has
+        the expired JWT gets its first result.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/IssuerRequest"}}}}
       responses:
@@ -1707,7 +1708,9 @@ paths:
       operationId: rotateAuthority
       x-lockd-needs: admin
       summary: Rotate the CA of the nodes.
-      description: Nodes trust the old CA until all have new certificates. Clients need the new `authorities`.
+      description: |
+        Every node must be up. Nodes trust the old CA until all have new certificates. Clients need the new
+        `authorities`.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       responses:
         "200":

@@ -220,6 +220,25 @@ func TestR42EachLeaseIsJudgedByItself(t *testing.T) {
 	wantCodes(t, f.untilAvailable(keepaliveOf(secrets...)), make([]string, len(secrets))...)
 }
 
+func TestBatchWithoutCredentialsHasTheUsualLimit(t *testing.T) {
+	f := newSecretFixture(t)
+	secret := secretOf(ofJWT, 0)
+	padded := func(body string, size int) string { return body + strings.Repeat(" ", size-len(body)) }
+	batch := `{"operations":[` + releaseOpWith(secret) + `]}`
+	wantCodes(t, f.ask("POST", "/v1/batch", padded(batch, 2*maxBodyBytes), bearer(f.issuer.Sign(nil))...), "")
+	for _, headers := range [][]string{nil, f.expired} {
+		wantCodes(t, f.ask("POST", "/v1/batch", padded(batch, maxBodyBytes), headers...), "")
+		f.ask("POST", "/v1/batch", padded(batch, maxBodyBytes+1), headers...).wantStatus(http.StatusUnauthorized)
+	}
+
+	// A holder's other requests keep their limits.
+	secrets := slices.Repeat([]string{secret}, api.MaxKeepaliveLeases)
+	renewal := padded(keepaliveOf(secrets...), maxLongBodyBytes)
+	wantCodes(t, f.ask("POST", "/v1/leases/keepalive", renewal, f.expired...), make([]string, len(secrets))...)
+	release := padded(`{"lease":"`+secret+`"}`, maxLongBodyBytes)
+	f.ask("POST", "/v1/multilock/release", release, f.expired...).wantStatus(http.StatusOK)
+}
+
 // untilAvailable retries a keepalive while the lookup of a lease is late, as a client does.
 func (f *secretFixture) untilAvailable(body string) *answered {
 	for {

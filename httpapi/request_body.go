@@ -124,6 +124,10 @@ func (x *requestContext) readBody(r *http.Request, limit int) error {
 	if r.ContentLength == 0 {
 		return nil
 	}
+	// Anybody may have sent this batch. Its releases can be split, unlike those of a multi-lock, which keep their limit.
+	if limit == maxBatchBodyBytes && x.bySecret.isUndecided() {
+		limit = maxBodyBytes
+	}
 	if r.ContentLength > int64(limit) {
 		return bodyTooLarge(limit)
 	}
