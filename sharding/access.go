@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"lockd/api"
@@ -98,8 +99,10 @@ const (
 // awaitAdoption waits until the nodes have adopted a topology as new as an index of the
 // system group's log, and returns their names in the order of their raft ids. Nodes that do
 // not within adoptionTimeout are left out.
+//
+// The timeout is not scaled. A node that is down uses all of it, and the client gives up after a fixed time.
 func (r *Router) awaitAdoption(ctx context.Context, index uint64) (names []string) {
-	ctx, cancel := context.WithTimeout(ctx, r.core.ScaleTimeout(adoptionTimeout))
+	ctx, cancel := context.WithTimeout(ctx, adoptionTimeout)
 	defer cancel()
 	names = mapParallel(r.core.Topology().Nodes, func(n *shardpb.Node) string {
 		for r.askNode(ctx, consensus.NodeID(n.Id), routing.SystemGroup).GetIndex() < index {
@@ -165,7 +168,10 @@ var errOwnCertificates = &api.RefusedError{Code: api.ChangeConflict, Detail: "th
 
 var (
 	errNoAuthority        = &api.RefusedError{Code: api.ChangeConflict, Detail: "the cluster is open, and has no authority: lockd access enable makes the first one"}
-	errNotAllAreEncrypted = &api.RefusedError{Code: api.ChangeConflict, Detail: "some nodes may still use connections without encryption: start them, or remove them first"}
+	errNotAllAreEncrypted = &api.RefusedError{
+		Code:   api.ChangeConflict,
+		Detail: "some nodes may still use connections without encryption: try again when all have their certificates",
+	}
 )
 
 // nextAuthority returns the new authority that a change needs, or nil. A second one is made only
@@ -180,8 +186,31 @@ func (r *Router) nextAuthority(ctx context.Context, t *routing.Topology, c acces
 		return nil, nil
 	case len(t.Authorities) == 0:
 		return nil, errNoAuthority
-	case !t.IsEncrypted || len(r.awaitAdoption(ctx, t.SystemLogIndex)) < len(t.Nodes):
+	}
+	if err := r.requireAllNodes(ctx, t); err != nil {
+		return nil, err
+	}
+	if !t.IsEncrypted {
 		return nil, errNotAllAreEncrypted
 	}
 	return systemgroup.NewAuthority(t.Authorities[0])
+}
+
+// requireAllNodes refuses a new CA unless every node confirms that it has adopted t.
+func (r *Router) requireAllNodes(ctx context.Context, t *routing.Topology) error {
+	confirmed := r.awaitAdoption(ctx, t.SystemLogIndex)
+	var missing []string
+	for _, n := range t.Nodes {
+		if !slices.Contains(confirmed, n.Name) {
+			missing = append(missing, n.Name)
+		}
+	}
+	if len(missing) == 0 {
+		return nil
+	}
+	return &api.RefusedError{
+		Code: api.ChangeConflict,
+		Detail: "rotating the CA needs every node, but these are down or lag behind: " + strings.Join(missing, ", ") +
+			"; start them, or remove them first",
+	}
 }

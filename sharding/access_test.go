@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"reflect"
+	"strings"
 	"testing"
 	"time"
 
@@ -110,6 +111,34 @@ func testRevocationNamesTheNodesThatFollowIt(t *testing.T) {
 		}
 		return true
 	})
+}
+
+func TestAccessChangesWithANodeDownAndALongElection(t *testing.T) {
+	inBubble(t, testAccessChangesWithANodeDownAndALongElection)
+}
+
+func testAccessChangesWithANodeDownAndALongElection(t *testing.T) {
+	nodes := startConfigured(t, 3, func(c *Config) { c.ElectionTimeout = 2 * time.Second })
+	_, token := testToken(1, "ci", "read")
+	mustChangeAccess(t, nodes, 0, access.Change{NewToken: token, Secure: true})
+	awaitTopologyThat(t, nodes, "encrypted", isEncrypted)
+	stopNode(t, nodes[2])
+	within(t, time.Minute, "a leader of the system group", func() bool {
+		_, err := nodes[0].ChangeAccess(t.Context(), access.Change{Grant: &access.Grant{Name: "a", Rules: token.Rules}})
+		return err == nil
+	})
+
+	start := time.Now() // virtual time
+	names, err := nodes[0].ChangeAccess(t.Context(), access.Change{EndedToken: token.ID})
+	if took := time.Since(start); err != nil || took >= routing.AnswerTimeout || strings.Join(names, " ") != "n1 n2" {
+		t.Errorf("the revocation took %v, and is confirmed by %v: %v", took, names, err)
+	}
+	start = time.Now()
+	_, err = nodes[0].ChangeAccess(t.Context(), access.Change{ReplaceAuthority: true})
+	if took := time.Since(start); err == nil || took >= routing.AnswerTimeout ||
+		!strings.Contains(err.Error(), "down or lag behind: n3;") {
+		t.Errorf("the rotation took %v: %v", took, err)
+	}
 }
 
 func TestNewClusterIsSecuredFromItsFirstEntry(t *testing.T) {

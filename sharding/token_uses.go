@@ -71,7 +71,8 @@ func (r *Router) TokenUses(ctx context.Context) (*access.TokenUses, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, r.core.ScaleTimeout(tokenUsesTimeout))
+	// A silent node uses the whole timeout, which must stay below the client's.
+	ctx, cancel := context.WithTimeout(ctx, min(r.core.ScaleTimeout(tokenUsesTimeout), adoptionTimeout))
 	defer cancel()
 	reports := mapParallel(t.Nodes, func(n *shardpb.Node) *shardpb.TokenUses {
 		id := consensus.NodeID(n.Id)
