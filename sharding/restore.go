@@ -34,6 +34,8 @@ type RestoreSummary struct {
 	Tokens  []access.Token // that the restored cluster accepts, also if they were revoked since
 	// Issuers are those whose JWTs the restored cluster accepts, also if they were removed since.
 	Issuers []access.Issuer
+	// Grants are the rules of certificates, JWTs and access.Anyone, also if they were removed or changed since.
+	Grants []access.Grant
 	// LeaseKeyGrace is for how long the cluster will accept the lease keys of the backup. 0 means for as long as
 	// the restored leases live.
 	LeaseKeyGrace time.Duration
@@ -252,7 +254,8 @@ func (p *RestorePlan) Write(
 func (p *RestorePlan) restoreAccess(c systemgroup.Config, got *RestoreSummary) (err error) {
 	c.Restored.Access = p.access
 	policy := systemgroup.AccessPolicy(p.access)
-	got.Tokens, got.Issuers, got.IsSecured = policy.Tokens, policy.Issuers, p.IsSecured()
+	got.Tokens, got.Issuers, got.Grants = policy.Tokens, policy.Issuers, policy.Grants
+	got.IsSecured = p.IsSecured()
 	if !got.IsSecured || c.OwnCertificates {
 		return nil
 	}

@@ -133,7 +133,7 @@ func TestIssuersAreManagedAuditedAndRestored(t *testing.T) {
 	requireTexts(t, string(audit), `"action":"add_issuer","target":"ci"`, ci.URL, `"action":"remove_issuer","target":"ci"`)
 
 	requireTexts(t, mustRun(t, "restore", "--from", path("old.zip"), "--data-dir", path("new"), "--groups=1"),
-		"lockd access issuer remove ci", "lockd access issuer remove pods")
+		"issuer ci: "+ci.URL, "issuer pods: ", "rules of ci:", "lockd access issuer remove NAME")
 	c.node = start(t, io.Discard, "--data-dir", path("new"), "--secure")
 	defer c.node.stop()
 	c.node.authorities = filepath.Join(path("new"), datadir.Authorities)

@@ -198,13 +198,21 @@ func TestListShowsWhenTokensWereLastUsed(t *testing.T) {
 	}
 }
 
-func TestRestoreListsOnlyValidTokens(t *testing.T) {
+func TestRestoreListsAllAccessWithOneAdvice(t *testing.T) {
 	var out strings.Builder
-	err := new(restoreOptions).reportAccess(&out, sharding.RestoreSummary{Tokens: []access.Token{
-		{ID: "expired0", ExpiresAt: time.Unix(1, 0)},
-		{ID: "valid000", Name: "ci\u202e\n", ExpiresAt: time.Now().Add(time.Hour)},
-	}})
-	if got := out.String(); err != nil || strings.Contains(got, "expired0") || !strings.Contains(got, `ci\u202e is valid`) {
-		t.Errorf("%v: %q", err, got)
+	rules := access.Rules{{Verb: access.Lock, Namespace: "jobs"}}
+	new(restoreOptions).printRestoredAccess(&out, sharding.RestoreSummary{
+		Tokens: []access.Token{
+			{ID: "expired0", ExpiresAt: time.Unix(1, 0)},
+			{ID: "valid000", Name: "ci\u202e", Rules: rules, ExpiresAt: time.Now().Add(time.Hour)},
+			{ID: "valid001", Name: "two\nlines", Rules: rules, ExpiresAt: time.Now().Add(time.Hour)},
+		},
+		Grants: []access.Grant{{Name: access.Anyone, Rules: rules}, {Name: "spiffe://ci", Rules: rules}},
+	})
+	got := out.String()
+	requireTexts(t, got, `valid000 of ci\u202e: lock:jobs`, "valid001", "anyone: lock:jobs", "spiffe://ci: lock:jobs")
+	if strings.Contains(got, "expired0") || strings.Contains(got, "\nlines") ||
+		strings.Count(got, "access revoke") != 1 {
+		t.Errorf("want only valid tokens, each on one line, and one piece of advice:\n%s", got)
 	}
 }

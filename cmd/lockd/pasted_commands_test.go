@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"lockd/cmd/lockd/datadir"
+	"lockd/internal/access"
 	"lockd/sharding"
 )
 
@@ -34,17 +35,16 @@ func TestPrintedCommandsCanBePasted(t *testing.T) {
 		t.Fatal(err)
 	}
 	var restore strings.Builder
-	options, summary := restoreOptions{config: c}, sharding.RestoreSummary{IsSecured: true}
-	if err := options.reportAccess(&restore, summary); err != nil {
-		t.Fatal(err)
-	}
+	options := restoreOptions{config: c}
+	summary := sharding.RestoreSummary{IsSecured: true, Grants: []access.Grant{{Name: access.Anyone}}}
+	options.printRestoredAccess(&restore, summary)
 	options.printNextSteps(&restore, summary)
 
 	example := exampleCommand(c, "https://127.0.0.1:1")
 	for _, tt := range []struct{ text, program, word string }{
 		{example, "curl", "Authorization: Bearer secret"},
 		{example, "curl", filepath.Join(c.DataDir, datadir.Authorities)},
-		{restore.String(), "lockd access recover", c.DataDir},
+		{restore.String(), "lockd access list", c.DataDir},
 		{restore.String(), "lockd serve", c.DataDir},
 	} {
 		if words := pastedWords(t, tt.text, tt.program); !slices.Contains(words, tt.word) {

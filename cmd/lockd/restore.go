@@ -123,16 +123,17 @@ func (r *restoreOptions) restoreCluster(ctx context.Context, stdout, stderr io.W
 		fmt.Fprintf(stdout, "%s has the cluster as it was at %s: %d leases with %d locks.\n",
 			r.config.DataDir, restored.TakenAt.Format(time.RFC3339), restored.Leases, restored.Locks)
 	}
+	err = r.reportCA(stdout, restored.RestoreSummary)
+	fmt.Fprintln(stdout, "The cluster has a new id. Change LOCKD_CLUSTER_ID wherever it is set, or those clients "+
+		"refuse the cluster. Once it is served, this shows the id: LOCKD_CLUSTER_ID= lockd cluster status")
 	r.printGrantPause(stdout, restored.RestoreSummary)
 	r.printLeaseRules(stdout, restored.RestoreSummary)
 	printLongLeases(stdout, restored.RestoreSummary)
 	r.printJobRules(stdout)
 	printTokenRules(stdout, restored.RestoreSummary)
 	printLeaseKeyRules(stdout, restored.RestoreSummary)
-	fmt.Fprintln(stdout, "The cluster has a new id. Change LOCKD_CLUSTER_ID wherever it is set, or those clients "+
-		"refuse the cluster. Once it is served, this shows the id: LOCKD_CLUSTER_ID= lockd cluster status")
 	r.printLayout(stdout, restored.RestoreSummary)
-	err = r.reportAccess(stdout, restored.RestoreSummary)
+	r.printRestoredAccess(stdout, restored.RestoreSummary)
 	r.printNextSteps(stdout, restored.RestoreSummary)
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"lockd/cmd/lockd/cli"
@@ -11,26 +12,9 @@ import (
 	"lockd/sharding"
 )
 
-// reportAccess writes the CA certificate of a restored secured cluster, and says how clients and the operator get in.
-func (r *restoreOptions) reportAccess(stdout io.Writer, restored sharding.RestoreSummary) error {
-	for _, t := range restored.Tokens {
-		if time.Now().After(t.ExpiresAt) {
-			continue
-		}
-		fmt.Fprintf(stdout, "The token %s of %s is valid again, also if it was revoked since. "+
-			"Revoke it with: lockd access revoke %s\n", t.ID, cli.SanitizeText(t.Name), t.ID)
-	}
-	for _, i := range restored.Issuers {
-		name := cli.SanitizeText(i.Name)
-		fmt.Fprintf(stdout, "The issuer %s (%s) is trusted again, also if it was removed or changed since. "+
-			"Remove it with: lockd access issuer remove %s\n", name, cli.SanitizeText(i.URL), name)
-	}
-	if !restored.IsSecured {
-		return nil
-	}
-	fmt.Fprintf(stdout, "The directory has no admin token. Use an earlier one, or write one while the node runs: "+
-		"lockd access recover --data-dir %s\n", cli.QuoteWord(r.config.DataDir))
-	if r.config.TLS.Cert != "" || r.config.TLS.PeerCert != "" {
+// reportCA writes the CA certificate of a restored secured cluster, and says whether clients need it.
+func (r *restoreOptions) reportCA(stdout io.Writer, restored sharding.RestoreSummary) error {
+	if !restored.IsSecured || r.config.TLS.Cert != "" || r.config.TLS.PeerCert != "" {
 		return nil // clients get no certificate of the cluster's CA
 	}
 	path := filepath.Join(r.config.DataDir, datadir.Authorities)
@@ -43,10 +27,40 @@ func (r *restoreOptions) reportAccess(stdout io.Writer, restored sharding.Restor
 			"nodes. Give them %s before you next rotate the CA.\n", path)
 	} else {
 		fmt.Fprintf(stdout, "Warning: the cluster has a new CA, because the key of the old one is not in the restored "+
-			"data. Clients cannot connect until you give them %s as LOCKD_CACERT, unless you serve them a "+
+			"data. Clients cannot connect until you give them %s: copy it into each client's directory "+
+			"(LOCKD_CLIENT_DIR), or over the file in LOCKD_CACERT. They need no new file if you serve them a "+
 			"certificate of your own with --tls-cert.\n", path)
 	}
 	return nil
+}
+
+// printRestoredAccess lists everything that lets a caller in. The source cannot show what was revoked after it was
+// written, so only the operator can tell which entries must go again.
+func (r *restoreOptions) printRestoredAccess(stdout io.Writer, restored sharding.RestoreSummary) {
+	var entries []string
+	for _, t := range restored.Tokens {
+		if time.Now().Before(t.ExpiresAt) {
+			rules := strings.Join(t.Rules.Strings(), " ")
+			entries = append(entries, fmt.Sprintf("token %s of %s: %s", t.ID, t.Name, rules))
+		}
+	}
+	for _, i := range restored.Issuers {
+		entries = append(entries, fmt.Sprintf("issuer %s: %s", i.Name, i.URL))
+	}
+	for _, g := range restored.Grants {
+		entries = append(entries, fmt.Sprintf("rules of %s: %s", g.Name, strings.Join(g.Rules.Strings(), " ")))
+	}
+	if len(entries) == 0 {
+		return
+	}
+	fmt.Fprintln(stdout, "The restored data allows this access:")
+	for _, entry := range entries {
+		fmt.Fprintf(stdout, "  %s\n", cli.SanitizeText(entry))
+	}
+	fmt.Fprintf(stdout, "If you have since revoked, removed or changed any of it, do so again when the node runs, with "+
+		`"lockd access revoke ID", "lockd access issuer remove NAME" or "lockd access allow NAME". As root on this `+
+		"machine, you need no admin token. Check the result with: lockd access list --data-dir %s\n",
+		cli.QuoteWord(r.config.DataDir))
 }
 
 // printNextSteps prints the commands that serve the restored cluster and add nodes to it.

@@ -42,6 +42,7 @@ func TestRestoreOfASecuredCluster(t *testing.T) {
 		status, _, stderr := lockd(t, append(args, "--addr", node.url, "--cacert", ca, "--token-file", token)...)
 		return status, stderr
 	}
+	mustRun(t, "access", "allow", "spiffe://ci", "lock:jobs", "--data-dir", path("old"))
 	if status, stderr := ask(oldCA, "cluster", "backup", path("old.zip")); status != cli.ExitOK {
 		t.Fatal(stderr)
 	}
@@ -56,13 +57,17 @@ func TestRestoreOfASecuredCluster(t *testing.T) {
 		{"twice", "--from-data-dir=" + path("survivor"), "Clients can keep their ca.pem", true},
 	} {
 		newCA := path(c.name, datadir.Authorities)
-		requireTexts(t, mustRun(t, "restore", c.from, "--data-dir", path(c.name), "--groups=1"),
-			c.says, newCA, "lockd access recover --data-dir "+path(c.name), "lockd serve --secure")
+		out := mustRun(t, "restore", c.from, "--data-dir", path(c.name), "--groups=1")
+		forClients, rest, _ := strings.Cut(out, "allows this access")
+		requireTexts(t, forClients, c.says, newCA, "LOCKD_CLUSTER_ID")
+		requireTexts(t, rest, "of admin: admin", "rules of spiffe://ci: lock:jobs",
+			"lockd access list --data-dir "+path(c.name), "lockd serve --secure")
 		copied := path(c.name + ".pem") // before the node can rewrite it
 		if err := os.Rename(newCA, copied); err != nil {
 			t.Fatal(err)
 		}
 		node = start(t, io.Discard, "--data-dir", path(c.name), "--secure")
+		requireTexts(t, mustRun(t, "access", "list", "--data-dir", path(c.name)), "spiffe://ci") // without a token
 		if status, stderr := ask(copied, "cluster", "status"); status != cli.ExitOK {
 			t.Errorf("%s, with the new CA: %s", c.name, stderr)
 		}
