@@ -2639,6 +2639,8 @@ class _Message(NamedTuple):
     held_leases: str = ""  # the ids of those that the caller of a waiting acquire holds
     job: str = ""  # the header Lockd-Job, which requests the node's verdict on a refused job
     is_in_background: bool = False  # the cluster may delay it until its next heartbeat
+    # For a holder: gets the time of sending and the body of a success that arrives after the request has ended.
+    on_late_success: "Callable[[float, dict], object] | None" = None
 
     @property
     def is_paced(self) -> bool:
@@ -4111,6 +4113,9 @@ class _Renewer(_Keeper):
 
     TTLs that are within a factor of two share a pair of lanes. So a lock with a short TTL neither waits for a slow
     request of the others, nor has them renewed at its pace.
+
+    A lane retries after a few seconds, because the node may hang. But the network may only be slow, so a response that
+    arrives later still counts. _Connections bounds the number of requests that stay open for it.
     """
 
     def __init__(self, engine: _Engine, loop: _Loop) -> None:
@@ -4122,6 +4127,12 @@ class _Renewer(_Keeper):
             for lane in self.lanes.values():
                 lane.is_renewing = False  # its request may never end, and a second one does no harm
         super().recover()
+
+    def run(self) -> None:
+        try:
+            self.loop.connections.read_late_responses(self.client)
+        finally:
+            super().run()
 
     def step(self, now: float) -> float:
         members = collections.defaultdict(list)
@@ -4150,12 +4161,23 @@ class _Renewer(_Keeper):
             is_renewed = all(result.get("code") in (None, "", "lease_not_found") for result in results)
             return bool(results) and (is_renewed or request is hedged.requests[0])
 
-        body = {"leases": [grant._lease for grant in batch]}
-        message = _Message("/v1/leases/keepalive", body, is_from_holder=True, is_in_background=True)
+        leases = [grant._lease for grant in batch]
+        message = _Message(
+            "/v1/leases/keepalive", {"leases": leases}, is_from_holder=True, is_in_background=True,
+            on_late_success=functools.partial(self.handle_late_success, batch, leases),
+        )
         timeout = min(_CALL_TIMEOUT, min(grant._want.ttl for grant in batch) / 6)
         on_end = functools.partial(self.handle_answer, lane, batch)
         hedged = _HedgedRequest(self.client, self.loop, message, _HEDGE_DELAY, timeout, on_end, is_final)
         hedged.send(lane.node if lane.node in self.client._nodes else self.client._nodes[0])
+
+    def handle_late_success(self, batch: "list[_Grant]", leases: "list[str]", sent_at: float, answer: dict) -> None:
+        """Apply the results that nothing has outdated. The lane has already retried, so errors change nothing."""
+        with self.client._changed:
+            for grant, lease, result in zip(batch, leases, _keepalive_results(answer, len(batch))):
+                is_current = grant in self.client._held and grant._lease == lease and sent_at > grant._renewed_at
+                if is_current and grant._apply_renewal(_clock(), sent_at, result) is None:
+                    grant._renewal_error = None
 
     def handle_answer(
         self, lane: _Lane, batch: "list[_Grant]", request: "_Request", answer: "dict | LockdError"
@@ -5871,6 +5893,16 @@ class _Request:
             self.connection = None
         self.end(answer)
 
+    def handle_late_response(self, response: "_Response", text: bytes) -> None:
+        """Pass a success on to this request's loop. Any loop may call this, while it has the connections' mutex."""
+        def deliver() -> None:
+            answer = self.interpret(response.status, response.headers.get("lockd-cluster", ""), text)
+            if isinstance(answer, dict):
+                self.message.on_late_success(self.sent_at, answer)
+
+        if self.message.on_late_success and response.status == 200:
+            self.loop.callbacks.append(deliver)
+
     def interpret(self, status: int, cluster: str, text: bytes) -> "dict | LockdError":
         error = self.client._cluster.check(self.node, status, cluster)
         if error:
@@ -5900,6 +5932,7 @@ class _Request:
         self.stop_waiting()
         if self.message.is_from_holder and self.connection and self.connection.is_overdue:
             self.connection.is_excused = self.is_excused
+            self.connection.on_late_response = self.handle_late_response
             self.connections.put(self.connection)
             self.connection = None
         self.close_connection()
@@ -5932,6 +5965,7 @@ class _Connection:
         self.gateway_errors: int = 0  # 5xx from no node, in a row, since the last new connection to the node
         self.replaces = []  # at most one idle connection, which is closed once this one has proved to work
         self.received = None  # what has arrived of a response, while that is incomplete
+        self.on_late_response: "Callable[[_Response, bytes], object] | None" = None  # set while it is overdue
         self.sock = socket.socket(node.family or (socket.AF_INET6 if ":" in node.address.host else socket.AF_INET))
         self.sock.setblocking(False)
         connections.all.add(self)
@@ -5974,13 +6008,16 @@ class _Connection:
                 return parsed
         raise OSError("the response is too large")
 
-    def skip_late_response(self) -> bool:
+    def read_late_response(self) -> bool:
         """Read what has arrived of an overdue response, without waiting. Return False if the connection has ended."""
         steps = self.read_response()
         try:
             next(steps)  # it begins with a wait
             next(steps)
         except StopIteration as result:
+            on_late_response, self.on_late_response = self.on_late_response, None
+            if on_late_response:
+                on_late_response(*result.value)
             return not result.value[0].will_close
         except (OSError, ValueError, http.client.HTTPException):
             return False
@@ -6115,6 +6152,12 @@ class _Connections:
             finally:
                 self.mutex.release()
 
+    def read_late_responses(self, client: Client) -> None:
+        """Read the overdue responses that have arrived. No loop watches an idle connection."""
+        with self.mutex:
+            for node in {c.node for c in self.idle if c.client is client and c.is_overdue}:
+                self.sort_out(client, node)
+
     def close_overdue(self) -> None:
         """Free the files of the connections that may be dead."""
         with self.mutex:
@@ -6124,7 +6167,7 @@ class _Connections:
     def sort_out(self, client: Client, node: _Node) -> "tuple[list[_Connection], list[_Connection]]":
         """Return the idle connections to a node that may be dead, and the others."""
         own = [c for c in self.idle if c.client is client and c.node == node]
-        ended = [c for c in own if c.is_overdue and not c.skip_late_response()]
+        ended = [c for c in own if c.is_overdue and not c.read_late_response()]
         self.remove(ended)
         own = [c for c in own if c not in ended]
         older = max((i for i, c in enumerate(own) if c.is_overdue and c.has_responded and not c.is_excused), default=0)

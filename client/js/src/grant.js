@@ -57,6 +57,8 @@ class Grant {
     /** When others may get the locks. */
     this.deadline = -Infinity;
     this.renewAt = 0;
+    /** When the latest request was sent that has granted or renewed the locks. */
+    this.renewedAt = -Infinity;
     /** Until when the locks stay closed to others, even after their release. A grant that is not used has no hold. */
     this.holdUntil = -Infinity;
     /** Whether the lease still has the hold as its TTL. */
@@ -147,6 +149,7 @@ class Grant {
     const { ttlMs } = this.want;
     const promisedMs = (Number(validity.waited_ms) || 0) + (Number(validity.expires_in_ms) || 0);
     this.deadline = Math.max(this.deadline, sentAt + promisedMs * 0.98 - 100);
+    this.renewedAt = Math.max(this.renewedAt, sentAt);
     // A third of the TTL after the lease was renewed, or soon if the response was late or promised little.
     this.renewAt = Math.max(sentAt + Math.min(promisedMs, ttlMs) - (ttlMs * 2) / 3, now() + ttlMs / 10);
     this.onRenewal?.();

@@ -54,6 +54,9 @@ class Lane {
 /**
  * Renews grants with similar TTLs in batches, and loses those that it cannot keep. Its timer runs, and keeps the
  * process alive, only while there are grants.
+ *
+ * A lane retries after a few seconds, because the node may hang. But the network may only be slow, so a response that
+ * arrives later still counts. Connections bounds the number of requests that stay open for it.
  */
 class Renewer {
   /**
@@ -244,7 +247,14 @@ class Renewer {
     const { nodes } = this.transport;
     const first = lane.node && nodes.order.includes(lane.node) ? lane.node : nodes.choose();
     const leases = batch.map((grant) => grant.lease);
-    const request = { path: "/v1/leases/keepalive", body: { leases }, isFromHolder: true, isInBackground: true };
+    /** @type {import("./transport").Request} */
+    const request = {
+      path: "/v1/leases/keepalive",
+      body: { leases },
+      isFromHolder: true,
+      isInBackground: true,
+      onLateSuccess: (outcome) => this.handleLateSuccess(batch, leases, outcome),
+    };
     const limits = { hedgeMs: HEDGE_DELAY_MS, timeoutMs: Math.min(shortestTTL(batch) / 6, CALL_TIMEOUT_MS) };
     const signal = lane.beginRequest();
     // A second node that is cut off fails quickly, and must not cancel a first one that is only slow.
@@ -256,7 +266,7 @@ class Renewer {
       return;
     }
     lane.endRequest();
-    if (Array.isArray(results) && results.length === batch.length && results.every(isObject)) {
+    if (areResultsOf(batch, results)) {
       const failed = batch.filter((grant, i) => !applyResult(grant, node, sentAt, results[i]));
       this.planRetries(lane, node, failed.length, batch.length);
     } else {
@@ -265,6 +275,29 @@ class Renewer {
       this.backOff(lane, node, cause.retryAfterMs);
     }
     this.step();
+  }
+
+  /**
+   * Applies the results that nothing has outdated. The lane has already retried, so errors change nothing.
+   * @private
+   * @param {Grant[]} batch
+   * @param {string[]} leases the secrets that were sent
+   * @param {import("./transport").Outcome} outcome
+   */
+  handleLateSuccess(batch, leases, { node, sentAt, body: { results } }) {
+    if (!areResultsOf(batch, results)) {
+      return;
+    }
+    try {
+      batch.forEach((grant, i) => {
+        const isCurrent = grant.lease === leases[i] && sentAt > grant.renewedAt;
+        if (isCurrent && !hasFailedResult([results[i]])) {
+          applyResult(grant, node, sentAt, results[i]);
+        }
+      });
+    } catch (error) {
+      this.warnOnce(error);
+    }
   }
 
   /**
@@ -328,6 +361,15 @@ function needsKeepalive(grant, time) {
  */
 function shortestTTL(grants) {
   return Math.min(...grants.map((grant) => grant.want.ttlMs));
+}
+
+/**
+ * @param {Grant[]} batch
+ * @param {unknown} results
+ * @returns {results is Result[]}
+ */
+function areResultsOf(batch, results) {
+  return Array.isArray(results) && results.length === batch.length && results.every(isObject);
 }
 
 /**

@@ -28,6 +28,7 @@ const { setPatientTimeout } = require("./timers");
  * @property {string} [namespace] that it concerns, or the first of several
  * @property {boolean} [isInBackground] whether the cluster may delay it until its next heartbeat
  * @property {boolean} [isFromHolder] whether it may use a reserved connection
+ * @property {(outcome: Outcome) => void} [onLateSuccess] gets a holder's success that arrives after send has resolved
  * @property {import("./connections").Silence} [sentOn] the connection of a holder's request. Its copy is sent only
  *   after silence. It avoids the connections that are as old as a reused one, because they may have died together.
  */
@@ -96,7 +97,12 @@ class Transport {
       const token = this.tokens.current();
       const { status, clusterId, text } = await new Promise((resolve, reject) => {
         exchange.addEventListener("abort", () => reject(exchange.reason)); // the exchange may outlast this
-        this.exchange(node, request, token, exchange, progress).then(resolve, reject);
+        this.exchange(node, request, token, exchange, progress).then((response) => {
+          if (exchange.aborted) {
+            this.handleLateResponse(node, request, sentAt, response);
+          }
+          resolve(response);
+        }).catch(reject);
       });
       responseStatus = status;
       result = parseResponse(node, status, text);
@@ -126,6 +132,20 @@ class Transport {
       this.nodes.noteFailure(node);
     }
     return { node, sentAt, failure: result, body: {} };
+  }
+
+  /**
+   * @private
+   * @param {Node} node
+   * @param {Request} request
+   * @param {number} sentAt
+   * @param {{status: number, clusterId: string, text: string}} response
+   */
+  handleLateResponse(node, { onLateSuccess }, sentAt, { status, clusterId, text }) {
+    const body = parseResponse(node, status, text);
+    if (onLateSuccess && !(body instanceof Failure) && !this.cluster.check(node, clusterId, null)) {
+      onLateSuccess({ node, sentAt, failure: null, body });
+    }
   }
 
   /**

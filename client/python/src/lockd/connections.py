@@ -43,6 +43,7 @@ class _Connection:
         self.gateway_errors: int = 0  # 5xx from no node, in a row, since the last new connection to the node
         self.replaces = []  # at most one idle connection, which is closed once this one has proved to work
         self.received = None  # what has arrived of a response, while that is incomplete
+        self.on_late_response: "Callable[[_Response, bytes], object] | None" = None  # set while it is overdue
         self.sock = socket.socket(node.family or (socket.AF_INET6 if ":" in node.address.host else socket.AF_INET))
         self.sock.setblocking(False)
         connections.all.add(self)
@@ -85,13 +86,16 @@ class _Connection:
                 return parsed
         raise OSError("the response is too large")
 
-    def skip_late_response(self) -> bool:
+    def read_late_response(self) -> bool:
         """Read what has arrived of an overdue response, without waiting. Return False if the connection has ended."""
         steps = self.read_response()
         try:
             next(steps)  # it begins with a wait
             next(steps)
         except StopIteration as result:
+            on_late_response, self.on_late_response = self.on_late_response, None
+            if on_late_response:
+                on_late_response(*result.value)
             return not result.value[0].will_close
         except (OSError, ValueError, http.client.HTTPException):
             return False
@@ -226,6 +230,12 @@ class _Connections:
             finally:
                 self.mutex.release()
 
+    def read_late_responses(self, client: Client) -> None:
+        """Read the overdue responses that have arrived. No loop watches an idle connection."""
+        with self.mutex:
+            for node in {c.node for c in self.idle if c.client is client and c.is_overdue}:
+                self.sort_out(client, node)
+
     def close_overdue(self) -> None:
         """Free the files of the connections that may be dead."""
         with self.mutex:
@@ -235,7 +245,7 @@ class _Connections:
     def sort_out(self, client: Client, node: _Node) -> "tuple[list[_Connection], list[_Connection]]":
         """Return the idle connections to a node that may be dead, and the others."""
         own = [c for c in self.idle if c.client is client and c.node == node]
-        ended = [c for c in own if c.is_overdue and not c.skip_late_response()]
+        ended = [c for c in own if c.is_overdue and not c.read_late_response()]
         self.remove(ended)
         own = [c for c in own if c not in ended]
         older = max((i for i, c in enumerate(own) if c.is_overdue and c.has_responded and not c.is_excused), default=0)

@@ -3,7 +3,7 @@
 import math
 import re
 import urllib.parse
-from typing import NamedTuple
+from typing import Callable, NamedTuple
 
 # A proxy that decodes paths may change a name with one of these, even into the name of another lock.
 _UNSAFE_IN_PATH = re.compile(r"[/\\%?#;+\s]")
@@ -23,6 +23,8 @@ class _Message(NamedTuple):
     held_leases: str = ""  # the ids of those that the caller of a waiting acquire holds
     job: str = ""  # the header Lockd-Job, which requests the node's verdict on a refused job
     is_in_background: bool = False  # the cluster may delay it until its next heartbeat
+    # For a holder: gets the time of sending and the body of a success that arrives after the request has ended.
+    on_late_success: "Callable[[float, dict], object] | None" = None
 
     @property
     def is_paced(self) -> bool:

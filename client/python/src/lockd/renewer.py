@@ -41,6 +41,9 @@ class _Renewer(_Keeper):
 
     TTLs that are within a factor of two share a pair of lanes. So a lock with a short TTL neither waits for a slow
     request of the others, nor has them renewed at its pace.
+
+    A lane retries after a few seconds, because the node may hang. But the network may only be slow, so a response that
+    arrives later still counts. _Connections bounds the number of requests that stay open for it.
     """
 
     def __init__(self, engine: _Engine, loop: _Loop) -> None:
@@ -52,6 +55,12 @@ class _Renewer(_Keeper):
             for lane in self.lanes.values():
                 lane.is_renewing = False  # its request may never end, and a second one does no harm
         super().recover()
+
+    def run(self) -> None:
+        try:
+            self.loop.connections.read_late_responses(self.client)
+        finally:
+            super().run()
 
     def step(self, now: float) -> float:
         members = collections.defaultdict(list)
@@ -80,12 +89,23 @@ class _Renewer(_Keeper):
             is_renewed = all(result.get("code") in (None, "", "lease_not_found") for result in results)
             return bool(results) and (is_renewed or request is hedged.requests[0])
 
-        body = {"leases": [grant._lease for grant in batch]}
-        message = _Message("/v1/leases/keepalive", body, is_from_holder=True, is_in_background=True)
+        leases = [grant._lease for grant in batch]
+        message = _Message(
+            "/v1/leases/keepalive", {"leases": leases}, is_from_holder=True, is_in_background=True,
+            on_late_success=functools.partial(self.handle_late_success, batch, leases),
+        )
         timeout = min(_CALL_TIMEOUT, min(grant._want.ttl for grant in batch) / 6)
         on_end = functools.partial(self.handle_answer, lane, batch)
         hedged = _HedgedRequest(self.client, self.loop, message, _HEDGE_DELAY, timeout, on_end, is_final)
         hedged.send(lane.node if lane.node in self.client._nodes else self.client._nodes[0])
+
+    def handle_late_success(self, batch: "list[_Grant]", leases: "list[str]", sent_at: float, answer: dict) -> None:
+        """Apply the results that nothing has outdated. The lane has already retried, so errors change nothing."""
+        with self.client._changed:
+            for grant, lease, result in zip(batch, leases, _keepalive_results(answer, len(batch))):
+                is_current = grant in self.client._held and grant._lease == lease and sent_at > grant._renewed_at
+                if is_current and grant._apply_renewal(_clock(), sent_at, result) is None:
+                    grant._renewal_error = None
 
     def handle_answer(
         self, lane: _Lane, batch: "list[_Grant]", request: "_Request", answer: "dict | LockdError"

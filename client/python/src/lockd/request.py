@@ -287,6 +287,16 @@ class _Request:
             self.connection = None
         self.end(answer)
 
+    def handle_late_response(self, response: "_Response", text: bytes) -> None:
+        """Pass a success on to this request's loop. Any loop may call this, while it has the connections' mutex."""
+        def deliver() -> None:
+            answer = self.interpret(response.status, response.headers.get("lockd-cluster", ""), text)
+            if isinstance(answer, dict):
+                self.message.on_late_success(self.sent_at, answer)
+
+        if self.message.on_late_success and response.status == 200:
+            self.loop.callbacks.append(deliver)
+
     def interpret(self, status: int, cluster: str, text: bytes) -> "dict | LockdError":
         error = self.client._cluster.check(self.node, status, cluster)
         if error:
@@ -316,6 +326,7 @@ class _Request:
         self.stop_waiting()
         if self.message.is_from_holder and self.connection and self.connection.is_overdue:
             self.connection.is_excused = self.is_excused
+            self.connection.on_late_response = self.handle_late_response
             self.connections.put(self.connection)
             self.connection = None
         self.close_connection()
