@@ -15,7 +15,7 @@ class FakeNode(http.server.BaseHTTPRequestHandler):
         grant = {"namespace": "default", "lock": "x", "token": 1}
         validity = {"expires_in_ms": 600000}
         answer = dict(grant, lease="x", grants=[grant], results=[validity] * len(leases), **validity)
-        body = json.dumps(answer if status == 200 else {"code": "unavailable"}).encode()
+        body = json.dumps(answer if status == 200 else {"code": "unavailable"} if status == 503 else {}).encode()
         if status:
             self.wfile.write(b"HTTP/1.1 %d X\r\nContent-Length: %d\r\n\r\n%s" % (status, len(body), body))
 server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), FakeNode)
@@ -68,6 +68,15 @@ renew()
 say(seen.count(seen[0]))
 leave()
 `, []string{"1"}},
+		{"all lead to a gateway that refuses", `
+lockd._HEDGE_DELAY = lockd._CALL_TIMEOUT = 60
+def respond(connection):
+    seen.append(connection)
+    return 200 if connection not in old else (404, 403, 429)[len(seen) % 3]
+renew()
+say([c in old for c in seen])
+leave()
+`, []string{"[True, True, True, False]"}},
 		{"all are dead, so the copy replaces one", `
 def respond(connection):
     seen.append(connection)

@@ -39,8 +39,8 @@ class _Connection:
         self.idle_since = 0.0  # when it has last sent a request, or got a response
         self.has_responded = False  # otherwise its silence says nothing about the other connections
         self.is_excused = False  # its overdue response says nothing about the others, because the cluster is slow
-        self.has_failed = False  # its last response was a 5xx
-        self.gateway_errors: int = 0  # 5xx from no node, in a row, since the last new connection to the node
+        self.has_failed = False  # its last response was a 5xx, or an error from no node
+        self.gateway_errors: int = 0  # errors from no node, in a row, since the last new connection to the node
         self.replaces = []  # at most one idle connection, which is closed once this one has proved to work
         self.received = None  # what has arrived of a response, while that is incomplete
         self.on_late_response: "Callable[[_Response, bytes], object] | None" = None  # set while it is overdue

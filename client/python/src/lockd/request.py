@@ -280,7 +280,8 @@ class _Request:
             self.client._hints.learn(self.client._nodes, self.message.namespace, self.node, hint)
         # Behind a balancer, another connection may reach the right cluster.
         if not response.will_close and not getattr(answer, "_foreign_nodes", None):
-            is_from_gateway = response.status >= 500 and not getattr(answer, "code", "")
+            is_from_gateway = response.status >= 400 and not getattr(answer, "code", "")
+            self.connection.has_failed = self.connection.has_failed or is_from_gateway
             self.connection.gateway_errors = self.connection.gateway_errors + 1 if is_from_gateway else 0
             self.connection.idle_since = _clock()
             self.connections.put(self.connection)
