@@ -2106,7 +2106,7 @@ components:
       description: |
         `quota_exceeded`: too many waiters, locks of one lease, or remembered keys, or one of the configured quotas, which
         `quota` names. Those never refuse renewals and releases.
-        `group_bytes` limits the memory of a group or a node, for locks or for keys, and `detail` says which.
+        `group_bytes` limits the memory of a namespace, a group or a node, for locks or for keys; `detail` says which.
         `caller_leases` limits a caller's leases in a group. `caller_waits` and `caller_rate` limit its waiting requests
         and its requests per second at one node.
       headers: {Retry-After: {$ref: "#/components/headers/RetryAfter"}}
