@@ -732,11 +732,9 @@ class Client:
         """Return the next outcome of a job, or raise it. Unlike a Queue, a SimpleQueue is safe in a signal handler."""
         while self._changed._is_owned() and outcomes.empty():
             self._changed.wait(0.01)  # a signal handler has interrupted this thread, and the job needs the mutex
-        # Windows delivers Ctrl-C only between waits, and only the main thread handles signals.
-        timeout = _TICK if threading.current_thread() is threading.main_thread() else None
         while True:
             try:
-                outcome = outcomes.get(timeout=timeout)
+                outcome = outcomes.get(timeout=_TICK)  # Windows delivers Ctrl-C only between waits
             except queue.Empty:
                 continue
             if isinstance(outcome, Exception):

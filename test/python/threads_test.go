@@ -4,19 +4,6 @@ package python_test
 
 import "testing"
 
-func TestOnlyTheMainThreadPolls(t *testing.T) {
-	t.Parallel()
-	startNode(t).runScripts(t, statePrelude, []script{{"for the outcome of a call", `
-class Outcomes:
-    def get(self, timeout):
-        say(timeout is not None)
-client._await(Outcomes())
-thread = threading.Thread(target=client._await, args=(Outcomes(),))
-thread.start()
-thread.join()
-`, []string{"True", "False"}}})
-}
-
 func TestNoMoreThreads(t *testing.T) {
 	t.Parallel()
 	startNode(t).runScripts(t, statePrelude+`
