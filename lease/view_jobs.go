@@ -37,7 +37,8 @@ type JobPage struct {
 // Jobs returns a page of the locks that are monitored, are in their first run or have reported an exit status, and the
 // intents on them.
 //
-// The history and the first runs are read only until they could fill the page, so a list of all jobs reads each once.
+// The history and the first runs are read only until they could fill the page, so a list of all jobs reads each once. A
+// search with Contains may still read them all for each page.
 func (s *State) Jobs(o JobListOptions) (jobs []*leasepb.JobView, more bool, met []Intent) {
 	size := 0
 	for _, l := range s.findJobs(o) {
@@ -91,8 +92,19 @@ func compareJobNames(a, b lockhistory.Name) int {
 	return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Lock, b.Lock))
 }
 
-// endsBefore reports whether Namespace and Lock allow neither a name nor any later one.
+// endsBefore reports whether Namespace, Lock and Patterns allow neither a name nor any later one. Without it, each page
+// of one team's jobs would read those of all teams that follow.
 func (o *JobListOptions) endsBefore(name lockhistory.Name) bool {
+	continues := func(p LockPattern) bool {
+		namespace := parseNamePattern(p.Namespace)
+		if !namespace.isPrefix && namespace.matches(name.Namespace) {
+			return !parseNamePattern(p.Lock).endsBefore(name.Lock)
+		}
+		return !namespace.endsBefore(name.Namespace)
+	}
+	if len(o.Patterns) > 0 && !slices.ContainsFunc(o.Patterns, continues) {
+		return true
+	}
 	if o.Namespace == "" {
 		return false
 	}

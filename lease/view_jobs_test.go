@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"lockd/internal/lockhistory"
 	"lockd/lease/leasepb"
 )
 
@@ -133,5 +134,36 @@ func TestPageReadsOnlyItsOwnJobs(t *testing.T) {
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("the pages have %q, want %q", got, want)
+	}
+}
+
+func TestListOfJobsEndsAfterItsLastPattern(t *testing.T) {
+	var names []lockhistory.Name
+	for _, namespace := range []string{"a", "b", "b1", "c"} {
+		for _, lock := range []string{"w", "x", "x1", "y"} {
+			names = append(names, lockhistory.Name{Namespace: namespace, Lock: lock})
+		}
+	}
+	for _, c := range []struct {
+		patterns []LockPattern
+		want     string // the last name that is read
+	}{
+		{[]LockPattern{{"b", ""}}, "b/y"},
+		{[]LockPattern{{"b", "x"}}, "b/x"},
+		{[]LockPattern{{"b", "x*"}, {"a", "y"}}, "b/x1"},
+		{[]LockPattern{{"b*", "w"}}, "b1/y"},
+		{[]LockPattern{{"a", ""}, {"", "w"}}, "c/y"},
+	} {
+		o := JobListOptions{Patterns: c.patterns}
+		var got string
+		for _, name := range names {
+			if o.endsBefore(name) {
+				break
+			}
+			got = name.Namespace + "/" + name.Lock
+		}
+		if got != c.want {
+			t.Errorf("%v: the list ends after %s, want %s", c.patterns, got, c.want)
+		}
 	}
 }

@@ -36,6 +36,9 @@ func (p namePattern) matches(name string) bool {
 	return name == p.start || p.isPrefix && strings.HasPrefix(name, p.start)
 }
 
+// endsBefore reports whether the pattern matches neither a name nor any greater one.
+func (p namePattern) endsBefore(name string) bool { return name > p.start && !p.matches(name) }
+
 func (p namePattern) matchesAll() bool { return p.isPrefix && p.start == "" }
 
 // LeasesMatching is Leases for a reader of some locks. The pages have every lease that holds or waits for a matching
