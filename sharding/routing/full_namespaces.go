@@ -61,7 +61,8 @@ type fullNamespaceError struct{ namespace string }
 
 func (e fullNamespaceError) Error() string {
 	return fmt.Sprintf("%v: namespace %q has reached max-namespace-bytes; "+
-		"release locks or end leases there, or raise that limit on all nodes", lease.ErrQuotaExceeded, e.namespace)
+		"release locks there, wait until its closed locks open, or raise that limit on all nodes",
+		lease.ErrQuotaExceeded, e.namespace)
 }
 
 func (fullNamespaceError) Unwrap() error { return lease.ErrGroupFull }
