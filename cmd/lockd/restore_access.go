@@ -58,9 +58,9 @@ func (r *restoreOptions) printRestoredAccess(stdout io.Writer, restored sharding
 		fmt.Fprintf(stdout, "  %s\n", cli.SanitizeText(entry))
 	}
 	fmt.Fprintf(stdout, "If you have since revoked, removed or changed any of it, do so again when the node runs, with "+
-		`"lockd access revoke ID", "lockd access issuer remove NAME" or "lockd access allow NAME" without a rule. `+
-		"As root on this machine, you need no admin token. Check the result with: "+
-		"lockd access list --data-dir %s\n",
+		`"lockd access revoke ID", "lockd access issuer remove NAME" or "lockd access allow NAME" with the rules `+
+		"that it should have, or none. As root on this machine, you need no admin token. "+
+		"Check the result with: lockd access list --data-dir %s\n",
 		cli.QuoteWord(r.config.DataDir))
 }
 
