@@ -109,7 +109,7 @@ func (h *jobHost) schedule(s scheduler, n night) {
 		h.line = replaceOnce(h.t, line, "/usr/local/bin/report", "./report")
 	case curlScript:
 		flags := fmt.Sprintf("--hold %ds --max-time %ds --ttl %ds --grace %ds", hold, hold, ttl, grace)
-		line := replaceOnce(h.t, runJobLine(h.t), "--hold 1h --max-time 1h", flags)
+		line := replaceOnce(h.t, runJobLine(h.t), "--hold 2h --max-time 1h", flags)
 		writeText(h.t, filepath.Join(h.home, "run-job"), manual.Read(h.t, "deploy/run-job"))
 		h.line = "sh " + replaceOnce(h.t, line, "26h", nightlyOverdueAfter.String())
 	default:

@@ -209,7 +209,7 @@ func testJobArguments(job example, run siteRunner) {
 				s.t.Errorf("%s: a request was sent", options)
 			}
 		}
-		for _, option := range []string{"--hold 1h", "--max-time 1h", "--overdue-after 26h"} {
+		for _, option := range []string{"--hold 2h", "--max-time 1h", "--overdue-after 26h"} {
 			s.start(replaceOnce(s.t, job.command, option, "")).wantFailure(125, strings.Fields(option)[0]+" is required")
 		}
 		s.startJobAt("").wantFailure(125, "LOCKD_ADDR")

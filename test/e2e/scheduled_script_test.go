@@ -64,13 +64,13 @@ func (s *exampleSite) wantRuns(count int) {
 	}
 }
 
-// wantClosed checks that a release has closed the lock for the page's hour.
+// wantClosed checks that a release has closed the lock for the page's two hours.
 func (s *exampleSite) wantClosed() {
 	s.t.Helper()
 	state := s.state()
 	closedFor := time.Duration(state.NumberField("closed_for_ms")) * time.Millisecond
-	if state.Body["held"] != false || closedFor.Round(10*time.Minute) != time.Hour {
-		s.t.Errorf("%s is not closed for an hour: %v", s.lock, state.Body)
+	if state.Body["held"] != false || closedFor.Round(10*time.Minute) != 2*time.Hour {
+		s.t.Errorf("%s is not closed for two hours: %v", s.lock, state.Body)
 	}
 }
 
