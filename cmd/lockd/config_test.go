@@ -258,7 +258,9 @@ func TestValidateReportsEveryProblem(t *testing.T) {
 		ElectionTimeout:   time.Hour,
 		SnapshotBytes:     1,
 		DiskTimeout:       time.Millisecond,
-		Quotas:            QuotaConfig{GroupBytes: 1, NodeBytes: 1, CallerLeases: -1, CallerWaits: -1, CallerRate: -1},
+		Quotas: QuotaConfig{
+			GroupBytes: 1, NodeBytes: 1, NamespaceBytes: 1, CallerLeases: -1, CallerWaits: -1, CallerRate: -1,
+		},
 		TLS:               TLSConfig{PeerNames: []string{"n1"}, ClientCA: "ca.pem"},
 		AuditLog:          "/var/log/",
 		MetricsNamespaces: []string{"a/b"},

@@ -11,6 +11,7 @@ import (
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/testenv"
 )
 
 // mustRun returns the output of a command that must succeed.
@@ -34,7 +35,7 @@ func requireTexts(t *testing.T, output string, texts ...string) {
 
 func TestRestoreOfASecuredCluster(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
+	dir := testenv.ShortTempDir(t)
 	path := func(names ...string) string { return filepath.Join(append([]string{dir}, names...)...) }
 	node := start(t, io.Discard, "--data-dir", path("old"), "--secure")
 	oldCA, token := path("old", datadir.Authorities), path("old", datadir.AdminToken)
