@@ -137,7 +137,7 @@ func (s *Server) readLeases(
 		return s.service.ListLongLeases(ctx, namespace, after, limit)
 	case filter.page.DayLeasesOnly:
 		return s.service.ListDayLeases(ctx, namespace, after, limit)
-	case !x.caller.May(access.Need{Verb: access.Read}): // the groups must not get its text: see search.go
+	case !x.caller.May(access.Need{Verb: access.Read}): // the groups must not get its text: see lease_search.go
 		return s.service.ListLeasesMatching(ctx, x.readablePatterns(), namespace, after, limit)
 	case filter.owner == "":
 		return s.service.ListLeases(ctx, namespace, after, limit)

@@ -8,7 +8,7 @@ import (
 )
 
 // This file decides what a request does with each response: retry, complete, report "certainly not done" or report
-// "unknown" (R20). Nothing else in the package does. A job only classifies its responses (response.go) and carries out
+// "unknown" (R20). Nothing else in the package does. A job only classifies its responses (leader_response.go) and carries out
 // the actions that need its data.
 //
 // A row of retryTable reads: in one of these states, on one of these kinds of response, take this action and enter this

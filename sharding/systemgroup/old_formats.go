@@ -15,7 +15,7 @@ import (
 //
 // Before format 5, all replicas had the number 0, so a node that returned to a group had its old raft id (R21). A
 // deleted replica therefore left a tombstone with its vote and the end of its log, which a data directory can still
-// have. A replica that finds one votes as if it still had that log, until it has caught up (consensus/campaign.go).
+// have. A replica that finds one votes as if it still had that log, until it has caught up (consensus/election_campaign.go).
 
 // An oldRule is a behaviour that has changed. Its value is the last format that had it.
 type oldRule uint64

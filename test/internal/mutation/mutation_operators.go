@@ -41,7 +41,7 @@ var mutationOperators = []mutationOperator{
 // decidingFiles selects files of packages that also contain goroutines, clocks and
 // sockets. Only the tests of whole nodes would find mutants of the other files.
 var decidingFiles = map[string][]string{
-	"consensus": {"replica.go", "durability.go", "replica_log.go", "pending_proposals.go", "read_index.go", "delayed_commits.go", "snapshot.go", "membership.go", "replica_id.go"},
+	"consensus": {"replica.go", "log_durability.go", "log.go", "proposal_pending.go", "read_index.go", "log_delayed_commits.go", "snapshot.go", "membership.go", "membership_replica_id.go"},
 }
 
 // machineMutantsOfPackages returns the machine mutants of all files in some packages.

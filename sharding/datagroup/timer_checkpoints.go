@@ -14,7 +14,7 @@ import (
 // starts the timer from there (R25). Keepalives write no entries, so only a silent lease may
 // have a checkpoint: one without a keepalive for half of its TTL. From the proposal of its
 // checkpoint on, the leader answers a keepalive of that lease only when a renewal was applied.
-// Before a planned change of leader, all timers get a checkpoint (leader_handover.go).
+// Before a planned change of leader, all timers get a checkpoint (timer_handover.go).
 //
 // A long lease counts as silent after checkpointInterval, because a crash would otherwise add weeks to it.
 

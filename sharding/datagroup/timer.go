@@ -34,7 +34,7 @@ type leaderTimers struct {
 	leaseTimers     timerHeap[lease.ID]
 	waitTimers      timerHeap[lease.AttemptID]
 	lockDelayTimers timerHeap[lockDelayID]
-	// promiseTimers fire when the promise of a lease is due for a checkpoint (leader_promises.go).
+	// promiseTimers fire when the promise of a lease is due for a checkpoint (timer_promises.go).
 	promiseTimers timerHeap[lease.ID]
 	// lastMovedAt is when a move last started the timer of a lease here. Only reads use it.
 	lastMovedAt time.Duration
@@ -163,7 +163,7 @@ const firingIndex = -1
 type timerHeap[K comparable] struct {
 	timersByID map[K]*leaderTimer[K] // only those that are built; requests use find
 	heap       []*leaderTimer[K]
-	// buildMissing is set while a new leader has not built all timers (inherited_timers.go).
+	// buildMissing is set while a new leader has not built all timers (timer_inherited.go).
 	buildMissing func(K)
 	// resumedAt is the time at which the process last continued after a pause; 0: it was never paused.
 	resumedAt time.Duration

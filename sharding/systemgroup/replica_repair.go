@@ -14,7 +14,7 @@ import (
 
 // While no replicas are being changed, the controller queues changes itself: a node that has
 // been silent for ReplaceAfter loses its replicas to others, and gets new ones when it has
-// returned. After RemoveAfter it leaves the cluster (dead_nodes.go). Replicas that a cancelled
+// returned. After RemoveAfter it leaves the cluster (nodes_dead.go). Replicas that a cancelled
 // change has left over are removed, and replicas and votes spread over the zones. Otherwise the
 // controller spreads the leaders evenly over the nodes (leader_balance.go).
 
