@@ -41,7 +41,10 @@ var mutationOperators = []mutationOperator{
 // decidingFiles selects files of packages that also contain goroutines, clocks and
 // sockets. Only the tests of whole nodes would find mutants of the other files.
 var decidingFiles = map[string][]string{
-	"consensus": {"replica.go", "log_durability.go", "log.go", "proposal_pending.go", "read_index.go", "log_delayed_commits.go", "snapshot.go", "membership.go", "membership_replica_id.go"},
+	"consensus": {
+		"replica.go", "log_durability.go", "log.go", "proposal_pending.go", "read_index.go", "log_delayed_commits.go",
+		"snapshot.go", "membership.go", "membership_replica_id.go",
+	},
 }
 
 // machineMutantsOfPackages returns the machine mutants of all files in some packages.
@@ -55,6 +58,11 @@ func machineMutantsOfPackages(root string, dirs []string) ([]*mutant, error) {
 		paths, _ := filepath.Glob(filepath.Join(root, dir, "*.go")) // a malformed pattern finds none
 		if len(paths) == 0 {
 			return nil, fmt.Errorf("no Go files in %q", dir)
+		}
+		for _, name := range decidingFiles[dir] {
+			if !slices.Contains(paths, filepath.Join(root, dir, name)) {
+				return nil, fmt.Errorf("decidingFiles names %s/%s, which does not exist", dir, name)
+			}
 		}
 		for _, path := range paths {
 			name := filepath.Base(path)
