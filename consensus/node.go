@@ -19,6 +19,19 @@
 // A Replica makes the decisions of one group, and has no goroutine or clock. A Group runs
 // a Replica on a goroutine. A Node owns the transport and the groups, and writes to the
 // store. Nodes and Groups may be used from any goroutine.
+//
+// # Files
+//
+// A file's prefix is its subject. Read the files of the first row first, in that order.
+//
+//	state_machine.go, group.go, replica.go, node.go
+//	proposal_*         from Propose to the log, and back to the caller
+//	read_index.go      linearizable reads
+//	log*, snapshot.go  entries, their durability and their compaction
+//	election_*         when a replica may campaign
+//	membership*        changes of a group's voters and learners
+//	peer_*             which processes may be peers, and what they may send
+//	disk_*             the store's writer, and disks that hang or lose data
 package consensus
 
 import (

@@ -19,6 +19,19 @@
 //
 // A Server handles requests concurrently, each on the goroutine of net/http. A
 // requestContext belongs to the goroutine of its request.
+//
+// # Files
+//
+// A file's prefix is its subject. Read the files of the first row first, in that order.
+//
+//	service.go, routes.go, locks.go, grant_delivery.go, problem.go
+//	server*, request_*  what all routes share: parsing, checks, keys and JSON
+//	lock*, lease*       the routes of locks and of leases
+//	wait_*              the limits of waiting requests
+//	batch*              batches, as requests and on streams
+//	job*                the verdict on a refused job, histories and monitored jobs
+//	access*, audit*     who may do what, and the record of it
+//	cluster*            the routes for operators
 package httpapi
 
 import (

@@ -17,4 +17,18 @@
 //
 // All decisions follow from events and the time, which is an argument. A Shard belongs to the
 // goroutine of its group, except its EventFeed and Metrics.
+//
+// # Files
+//
+// A file's prefix is its subject. Read the files of the first row first, in that order.
+//
+//	shard.go, leader.go, timer.go, wait.go
+//	timer_*            the remaining time of leases and lock-delays, across leaders and moves
+//	wait_*             queued acquires, and grants that did not reach their client
+//	lease_*            renewals, and leases with locks in other groups
+//	transaction_*      both sides of two-phase commit
+//	proposal_*         what the leader refuses or changes before it appends an entry
+//	leader_*           the leader's own entries and requests
+//	read*, event_*     reads, blocking reads and recent events
+//	shard_*, metrics*  backups, sizes and metrics
 package datagroup

@@ -16,4 +16,17 @@
 // remembers the outcome (R27). No lease id is used for two leases. A command names the term of the leader that it is
 // sent to, and is appended in no other term. Every request is answered at most five seconds after
 // the end of its wait.
+//
+// # Files
+//
+// A file's prefix is its subject. Read the files of the first row first, in that order.
+//
+//	topology.go, requests.go, leader_request.go, command.go, retry_table.go, request_runner.go
+//	leader_*   finding a leader, and one send to it
+//	replica*   the receiving end, on this node or another
+//	command_*  a client's command: its quotas, responses and cancellation
+//	release_*  releases in several groups
+//	batch*     batches, divided among their groups
+//	query*     reads and keepalives
+//	message*   a leader's own requests to other groups, and their encoding
 package routing

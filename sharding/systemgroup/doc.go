@@ -11,4 +11,17 @@
 //  3. No raft id and no group number is given twice.
 //
 // A StateMachine belongs to the goroutine of its group.
+//
+// # Files
+//
+// A file's prefix is its subject. Read the files of the first row first, in that order.
+//
+//	system.go, nodes.go, changes.go, controller.go
+//	system_*             the first entry, validation and timers
+//	nodes_*              nodes that go silent, die or return
+//	replica_*, leader_*  where replicas, votes and leaders belong
+//	range_*              moves of namespaces between groups
+//	access*              tokens, rules, invitations, keys and the CA
+//	recovery_*           what follows a lost majority
+//	old_*                the rules of earlier formats
 package systemgroup
