@@ -6,8 +6,9 @@
 // groups. On every replica, an EventFeed has the recent events.
 //
 // Rules kept here; docs/design/protocol.md explains those with an R:
-//  1. Only a leader measures time. A timer starts in full with the leader's term, or with
-//     the move that brings it, and ends by an entry of that term (R-time).
+//  1. Only a leader measures time. After an election or a move, a timer starts from its
+//     checkpoint (R25), or in full if it has none. It ends by an entry of the leader's
+//     term (R-time).
 //  2. A keepalive is answered only if the lease is alive after the leadership was
 //     confirmed (R5), and if no Expire of the lease is open (R6).
 //  3. The leader ends a wait with a Cancel in the log, and answers when that entry is
@@ -16,19 +17,21 @@
 //     it (R13).
 //
 // All decisions follow from events and the time, which is an argument. A Shard belongs to the
-// goroutine of its group, except its EventFeed and Metrics.
+// goroutine of its group, except its EventFeed, its Metrics and the methods that say otherwise.
 //
 // # Files
 //
 // A file's prefix is its subject. Read the files of the first row first, in that order.
 //
 //	shard.go, leader.go, timer.go, wait.go
-//	timer_*            the remaining time of leases and lock-delays, across leaders and moves
-//	wait_*             queued acquires, and grants that did not reach their client
-//	lease_*            renewals, and leases with locks in other groups
-//	transaction_*      both sides of two-phase commit
-//	proposal_*         what the leader refuses or changes before it appends an entry
-//	leader_*           the leader's own entries and requests
-//	read*, event_*     reads, blocking reads and recent events
-//	shard_*, metrics*  backups, sizes and metrics
+//	timer_*         remaining times and the age of idempotency keys, across leaders and moves
+//	wait_*          queued or blocked acquires, and grants that did not reach their client
+//	lease_*         renewals, long leases, and leases with locks in other groups
+//	transaction_*   both sides of two-phase commit
+//	proposal_*      what the leader refuses, reorders or changes before it appends an entry
+//	leader_*        the leader's own entries, requests and tasks, its part in moves, and checks for tests
+//	read*, event_*  reads, lists, blocking reads, and recent changes and events
+//	shard_*         backups, the results of batches, and the size of the state
+//	metrics*        the metrics of a group, its jobs and its named locks
+//	old_*           deprecated names that have no effect
 package datagroup

@@ -13,6 +13,10 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// Every replica keeps its group's recent events for watchers, within a budget of memory (event_feed.go). The more room
+// an event takes, the sooner a watcher that has fallen behind loses some. So events are packed into blocks of bytes,
+// and a full block is compressed. The encoding never leaves this process: it is neither stored nor sent.
+
 // feedBlockBytes is the size of a block before it is compressed, unless one event is larger.
 const feedBlockBytes = 64 << 10
 
@@ -70,6 +74,7 @@ func eventSize(e *lease.Event) int {
 	return size
 }
 
+// appendEvent appends the encoding of an event to b. readEvent decodes it.
 func appendEvent(b []byte, e *lease.Event) []byte {
 	// The length, which is filled in at the end.
 	start := len(b)

@@ -11,6 +11,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// Clients watch a namespace to learn of its grants and releases. A watcher can be slow, or return after a
+// disconnection, and the group can neither wait for it nor keep events forever. So all watchers of a replica read one
+// bounded list of events, each at its own position. A watcher is told if it may have missed some: because they were
+// dropped, or preceded a snapshot, or happened in another group before a move.
+
 // A feed drops events after feedKeepTime, except the last feedKeepEvents. It drops the oldest ones earlier if it
 // exceeds its part of the node's budget for events (LimitBytes).
 const (

@@ -10,10 +10,13 @@ import (
 	"lockd/lease"
 )
 
-// CheckLeader returns an error if the leader does not match the replicated state: each lease,
-// wait, lock-delay and idempotency key has a timer, each queue entry has a queued request, and
-// there are no others. It returns nil if this replica does not lead. It is for tests, and must be
-// called on the group's goroutine.
+// A leader keeps timers and open requests beside the replicated state, and updates them after each entry. If it missed
+// an update, a lease might never expire, a waiter might get no response, or memory might leak, all without an error.
+// Tests call the checks in this file to find such differences.
+
+// CheckLeader returns an error if the leader does not match the replicated state: each lease, wait and lock-delay has a
+// timer, each queue entry has a queued request, and there are no others. It returns nil if this replica does not lead.
+// It is for tests, and must be called on the group's goroutine.
 func (s *Shard) CheckLeader() error {
 	if s.leader == nil {
 		return nil

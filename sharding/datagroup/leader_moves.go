@@ -16,9 +16,10 @@ import (
 	"lockd/sharding/shardpb"
 )
 
-// The leader's part in moves of ranges. The leader exports frozen ranges, forgets its
-// transactions and requests of a range that left, and continues those of an activated range
-// as a new leader would (R23).
+// A move transfers a range of namespaces to another group, while requests may be waiting for their locks. The range is
+// frozen here, copied, and then activated there. Requests and transactions that stayed with the old leader would never
+// be completed. So that leader exports the frozen range and fails or forgets them, and the leader that activates the
+// range continues them as a new leader would (R23).
 
 // exportedRange is a frozen range in its encoded form.
 type exportedRange struct {

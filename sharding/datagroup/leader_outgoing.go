@@ -8,6 +8,10 @@ import (
 	"lockd/sharding/routing"
 )
 
+// A leader sometimes needs another group, for example to reserve a lock there or to release those of an expired lease.
+// By the time that the response arrives, the leader may have been replaced, or may no longer need it. Such a response
+// must not change anything, so this file drops it.
+
 // outgoing is a request of a leader to the group that has a namespace.
 type outgoing struct {
 	routing.Message

@@ -16,6 +16,11 @@ import (
 	"lockd/sharding/shardpb"
 )
 
+// No client sends a request when a lease expires, a wait runs out or a lock-delay ends, and replicas read no clock when
+// they apply the log. So the leader proposes these entries itself (R-time), as well as those that continue work which
+// was too large for one entry. This file collects the commands that are due, and computes when the leader must wake up
+// for the next ones.
+
 // Limits for the commands that a leader proposes itself. Entries are small and few of them
 // are open at a time, so that the commands of clients are applied between them even if very
 // many leases expire at once.

@@ -9,6 +9,11 @@ import (
 	"lockd/sharding/shardpb"
 )
 
+// A group can grant a lock to a lease that is stored in another group, the lease's home, without knowing whether the
+// lease is still alive. If it has expired, the client would start to work under a lock that is about to be released. So
+// the node that serves the client confirms the lease with the home group's leader before it reports the grant (R29).
+// This file is that leader's side.
+
 // confirmLease tells the serving node of an acquire in another group whether the lease is alive, and for how long. A
 // quorum has confirmed the leadership after the query arrived, so both are certain (R5, R29).
 func (l *shardLeader) confirmLease(now time.Duration, q *shardpb.ConfirmLeaseQuery) queryReply {

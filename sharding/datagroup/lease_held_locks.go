@@ -9,6 +9,11 @@ import (
 	"lockd/sharding/shardpb"
 )
 
+// A lease can be alive although one of its locks was released or taken away, so a renewal alone does not show that the
+// client may continue its work. A keepalive can therefore name locks, and fails unless the lease holds them (R24). This
+// file checks those of one group. If a lock is only reserved for the lease, by a multi-lock that another group decides,
+// the check has to query that group (R4).
+
 // checkHeldLocks responds to the check of a keepalive, after its lease was renewed (R24).
 func (s *Shard) checkHeldLocks(now time.Duration, q *shardpb.HeldLocksQuery) queryReply {
 	id := lease.IDFromBytes(q.Lease)

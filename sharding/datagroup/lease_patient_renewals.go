@@ -7,6 +7,11 @@ import (
 	"lockd/sharding/shardpb"
 )
 
+// Before a leader responds to a keepalive, it confirms with a round of heartbeats that it still leads (R5). That round
+// is most of the cost of a renewal, unless it is the next regular one. This file decides how long a keepalive may wait
+// for that, which is its patience. It has none if a caller may be waiting for the response, or if the holder may be
+// short of time.
+
 const (
 	// timeLeftPerPatience leaves a holder nearly all its time for an outage that begins during the wait.
 	timeLeftPerPatience = 40

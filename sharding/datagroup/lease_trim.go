@@ -13,6 +13,11 @@ import (
 	"lockd/sharding/shardpb"
 )
 
+// A lease lists the namespaces of other groups in which it may have locks, so that its end can release them (R11). A
+// lease that lives for months would collect every namespace that it has ever used. So the leader of its home group
+// regularly queries the other groups, and removes the namespaces in which the lease neither holds nor awaits a lock.
+// This file has both sides of that query.
+
 // Limits of trimming. A page is bounded by what fits into an entry, and the pause keeps a group with millions of
 // listed namespaces from spending its time on them.
 const (

@@ -10,8 +10,9 @@ import (
 	"lockd/sharding/routing"
 )
 
-// A group reports to the home groups in which namespaces their leases have no locks any more (R11), so that a one-shot
-// lease ends with its last lock. A lost report is not repeated: trimming makes up for it.
+// A one-shot lease ends with its last lock. If that lock is in another group than the lease, the lease's home group
+// does not see the release, and the lease would linger. So a group reports to the home groups in which namespaces their
+// leases have no locks any more (R11). A lost report is not repeated: trimming makes up for it (lease_trim.go).
 
 // reportDelay is how long a leader collects reports. No client waits for them, and those for one group share an entry.
 const reportDelay = 20 * time.Millisecond
@@ -45,6 +46,8 @@ func (l *shardLeader) sendReports(unused []lease.EmptyRemoteLease, batchOf func(
 	}
 }
 
+// sendReport sends reports in one command to the home group of the first. If their homes turn out to be in several
+// groups, it sends them again, home by home.
 func (l *shardLeader) sendReport(unused []lease.EmptyRemoteLease) {
 	reports := make([]*leasepb.EmptyRemoteLease, len(unused))
 	for i, d := range unused {

@@ -61,6 +61,8 @@ func (s *Shard) publishStats() {
 	s.Metrics.LastToken.Store(s.State.Counter())
 }
 
+// countEvents counts the grants and expiries of an entry that this replica has applied as the leader, and reports the
+// holds that have ended to Config.HoldEnded and Config.HoldExpired.
 func (s *Shard) countEvents(events []lease.Event) {
 	for i := range events {
 		switch e := &events[i]; e.Type {

@@ -10,6 +10,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// Under overload, clients' commands wait in a queue before they enter the log, and the leader's own commands pass them
+// (R35). That is wrong for two kinds of command. The steps of a move must pass although they come from elsewhere,
+// because leases cannot be renewed while they move. A command that ends a wait or forgets a request must not pass,
+// because a retry of that request may be in the queue.
+
 // precedences has the operations whose place under overload does not depend on who proposes them (R35).
 var precedences = sync.OnceValue(func() map[protowire.Number]overload.Precedence {
 	return map[protowire.Number]overload.Precedence{

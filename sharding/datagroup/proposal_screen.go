@@ -8,6 +8,11 @@ import (
 	"lockd/sharding/routing"
 )
 
+// Each entry costs every replica a write to its disk, even if its command is then refused. So the leader looks at a
+// command before it appends it. It refuses one for a namespace that the group does not serve (R38), and holds back a
+// multi-lock over several groups until there is room for it (R35). A step of a transaction for which no client waits
+// may be delayed, to share the write of another entry.
+
 var _ consensus.ProposalScreener = (*Shard)(nil)
 
 // ScreenProposal returns the result of a command that the leader must not append now, or nil. Package consensus calls

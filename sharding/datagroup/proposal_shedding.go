@@ -12,6 +12,11 @@ import (
 	"lockd/sharding/shardpb"
 )
 
+// When commands arrive faster than a group applies them, keepalives would wait behind them, and holders would lose
+// their locks. So the replica bounds the entries in progress, serves renewals first, and refuses, or sheds, new work
+// that has waited too long (R35). This file tells it which requests are which. New work is an acquire or a new lease of
+// which the group has no trace. A retry that it recognizes is spared, because the first copy may have taken effect.
+
 const (
 	// windowBytes has room for about 20 full batches or 2,000 single commands, which take tens of milliseconds to apply.
 	windowBytes = 256 << 10

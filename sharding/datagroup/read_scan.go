@@ -13,6 +13,11 @@ import (
 	"lockd/sharding/shardpb"
 )
 
+// A list of locks, leases or jobs may have to visit a great many records. On the group's goroutine, that would delay
+// heartbeats and keepalives until the leader is replaced or holders lose their locks (R35). So a list is read in the
+// background, from a copy of the state. The leader then adds the remaining times, which only it knows, and starts again
+// if a multi-lock of another group had reserved a listed lock and has ended meanwhile (R4).
+
 // maxOpenScans bounds the scans of a group that run or wait, each with its copy of the state. A node sends only a few
 // at a time.
 const maxOpenScans = 128
@@ -51,6 +56,8 @@ func (c *scan) run(now time.Duration) queryReply {
 	return c.runInBackground()
 }
 
+// runInBackground copies the state, has another goroutine read the page from the copy, and finishes the scan on the
+// group's goroutine. It returns the promise of the page.
 func (c *scan) runInBackground() queryReply {
 	s := c.leader.shard
 	group := s.requests.LocalReplica(s.id)

@@ -9,6 +9,11 @@ import (
 	"lockd/lease"
 )
 
+// Leases, waits and lock-delays must end when their time is over, and a lease never sooner (S3). Only the leader
+// measures that time (R-time). A keepalive can arrive in time and still be unread or unconfirmed when the timer runs
+// out, so the leader postpones such an expiry, within a bound. Once it has proposed the entry that ends a lease, the
+// timer is firing, and no keepalive extends it (R6).
+
 // Limits for the delay of timers. Keepalives that arrived in time may still wait in this
 // process (R-time).
 const (
@@ -135,7 +140,7 @@ type leaderTimer[K comparable] struct {
 	// checkpointedAt is when the timer started, or when its last checkpoint was proposed.
 	checkpointedAt time.Duration
 	// hasCheckpoint is set while the log may have a checkpoint of the timer. It is always set
-	// for a lock-delay and a key, which no keepalive renews.
+	// for a lock-delay, which no keepalive renews.
 	hasCheckpoint bool
 	// isCheckpointOpen is set while a checkpoint or a renewal is proposed and not applied.
 	isCheckpointOpen bool

@@ -16,8 +16,8 @@ import (
 const (
 	// maxCheckpointAge is the age up to which a checkpoint is not repeated for a hand-over.
 	maxCheckpointAge = 100 * time.Millisecond
-	// maxRepeatedTime is the time that a hand-over may add to a key, or to a lease that is being renewed. A checkpoint
-	// of a lease costs a second entry at its next keepalive.
+	// maxRepeatedTime is the time that a hand-over may add to a lease that is being renewed. A checkpoint of a lease
+	// costs a second entry at its next keepalive.
 	maxRepeatedTime = time.Second
 )
 

@@ -8,6 +8,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A group remembers recent requests for a while, so that a retry does not take effect twice: single ones by their
+// idempotency keys, and batches by their lanes. If each new leader restarted that time, the records would pile up until
+// acquires are refused. So they expire by one clock in the replicated state, which the leader advances with AgeRecords
+// entries and the next leader continues (R37). This file decides when such an entry is due.
+
 const (
 	// agingInterval is the pause between AgeRecords entries in a busy group. The start and the end of a retention can
 	// each be that late.

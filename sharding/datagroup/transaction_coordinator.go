@@ -539,7 +539,7 @@ func (c *coordinator) departEarly(cmd *leasepb.RemoteLeasesEmpty) {
 
 // departNow proposes the stored reports of a lease for the namespaces in which it asks for
 // no lock now. A lost report has no consequence but a longer list: the namespace stays
-// listed until the lease ends.
+// listed until it is trimmed (lease_trim.go).
 func (c *coordinator) departNow(of lease.ID) {
 	cmd := &leasepb.RemoteLeasesEmpty{}
 	c.postponedEmptyReports[of] = slices.DeleteFunc(c.postponedEmptyReports[of], func(d lease.EmptyRemoteLease) bool {

@@ -9,6 +9,11 @@ import (
 	"lockd/sharding/shardpb"
 )
 
+// A multi-lock over several groups reserves its locks before it is decided, so a group that is down can leave a lock
+// unavailable although nobody holds it. This file shows an operator what is pending: the transactions that this group
+// coordinates, with the namespaces that they wait for, and the reservations, or intents, in this group. It also reports
+// the durations of their phases to the metrics.
+
 // The phases of a transaction, as metrics name them.
 const (
 	phasePrepare = "prepare" // from the question to a participant's vote

@@ -311,7 +311,8 @@ func (p *participant) unblockIfSettled(now time.Duration, w *intentResolver) {
 	}
 }
 
-// resolveDueIntents handles the resolvers that are due.
+// resolveDueIntents ends the blocked reads and requests whose time is over, and queries the home groups of the
+// transactions whose status is due. It then schedules its next run.
 func (p *participant) resolveDueIntents() {
 	if p.nextResolveAt == 0 || p.leader.now < p.nextResolveAt {
 		return

@@ -11,6 +11,11 @@ import (
 	"lockd/sharding/routing"
 )
 
+// An acquire that has to wait gets no final result from its own entry. A later entry grants the lock or ends the wait
+// (R13). The queue is replicated, but the calls of its waiters are open only at the leader. This file matches the
+// results of each entry to those calls. A request that a node has sent is an attempt. A new leader inherits attempts
+// without their calls, and gives the nodes a grace period to send them again.
+
 // waitingRequests are the acquires in the queues of a group, with the calls that wait for their results (R13).
 type waitingRequests struct {
 	leader         *shardLeader
@@ -115,7 +120,9 @@ func (q *waitingRequests) takeOwnResult(o *lease.Outcome) {
 	}
 }
 
-// answerRequests answers the attempts that ended with this entry.
+// answerRequests responds to the waiting attempts that an entry has granted or ended, and forgets them. A grant gets
+// the time that it has waited. If an attempt has no open call, takeBackUndelivered decides whether its grant stays
+// (R13). proposed is when this leader appended the entry.
 func (q *waitingRequests) answerRequests(now, proposed time.Duration, o *lease.Outcome) {
 	q.grace.startTimers(now)
 	var grants []answeredGrant

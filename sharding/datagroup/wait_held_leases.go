@@ -9,6 +9,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A program holds lock A under one lease, and waits for lock B under another. The replicated state does not show that
+// the two leases have one caller, so the search for deadlocks would miss a cycle through them. An acquire that may wait
+// can therefore name the other leases that its caller holds. The leader remembers them during the wait, and adds them
+// to the list of waits that the search reads.
+
 // heldLeases are the leases that the callers of waiting attempts hold (Command.HeldLeases). Only the leader keeps
 // them. Its successor learns them when the serving nodes send their attempts again.
 type heldLeases map[lease.AttemptID]*holdingWaiter
@@ -34,7 +39,10 @@ func (h heldLeases) byLease() holdingWaiters {
 // Contains implements lease.WaitListOptions.HoldsOthers.
 func (h holdingWaiters) Contains(id lease.ID) bool { return h[id] != nil }
 
-// messages returns those that have one of the waits, and all transactions, in order of lease.
+// messages tells the search for deadlocks which other leases the caller of each waiting lease holds. It returns one
+// Waiter for each such lease, sorted by lease, with at most holding.MaxLeases distinct held leases. An attempt counts
+// if its lease is the waiter in one of waits, or if it is a transaction: that may be queued in another group, which
+// lists the wait but does not know what its caller holds.
 func (h holdingWaiters) messages(waits []*leasepb.LockView) (messages []*leasepb.Waiter) {
 	isListed := make(map[lease.ID]bool, len(waits))
 	for _, v := range waits {

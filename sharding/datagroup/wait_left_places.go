@@ -11,6 +11,10 @@ import (
 	"lockd/sharding/shardpb"
 )
 
+// A caller with one request open at a time leaves the queue whenever its wait runs out, and then asks again. If it
+// began at the back each time, it would never get a lock whose queue takes longer than one wait. So the leader
+// remembers its place for a few seconds, and writes that into the next acquire with the same idempotency key (R43).
+
 const (
 	// placeRetention is the five seconds in which a caller may return (R43), and some time for the response and the
 	// next request to travel.

@@ -9,6 +9,11 @@ import (
 	"lockd/sharding/routing"
 )
 
+// Before a forced release takes a lock away, it may have to wait for another group, for example to record the loss with
+// the holder's lease. New holders that arrived meanwhile could keep it from ever finishing, so it closes the lock to
+// them with a barrier (R24). This file delays the responses to the requests that a barrier has turned away, until it is
+// gone or their time is over.
+
 // barrierWaits are the requests that met the barrier of a forced release (R24). The lock may be free for them in a
 // moment, so they wait for the end of the barrier as they would for that of an intent.
 type barrierWaits struct {
@@ -51,6 +56,7 @@ func (b *barrierWaits) answerRequests(l *shardLeader) {
 	})
 }
 
+// answerOverdue refuses the requests whose time is over while the barrier is still there, and finds the next deadline.
 func (closed *lockBehindBarrier) answerOverdue(now time.Duration) {
 	if now < closed.firstDeadline {
 		return

@@ -7,6 +7,11 @@ import (
 	"lockd/sharding/routing"
 )
 
+// While an acquire waits in a queue, the node that serves its client can close the call, or lose its link to the
+// leader. The acquire would stay queued, and be granted a lock that nobody uses. So the open call reports both events
+// here, and the leader cancels the wait unless the request returns within its grace period (R13,
+// wait_grace_periods.go).
+
 // pendingAcquire is an acquire that waits in the replicated queue of a lock. A later entry
 // answers it. It belongs to the leader that applied its entry: when that leadership ends,
 // the request fails, and its sender sends it to the next leader.
@@ -29,6 +34,7 @@ func (w *pendingAcquire) Abandon() { w.detach(w.leader.waiting.grace.afterClosed
 // LoseLink notes that the link to the serving node is lost. That node may send the request again.
 func (w *pendingAcquire) LoseLink() { w.detach(w.leader.waiting.grace.afterLostLink()) }
 
+// detach begins the grace period d of an acquire that still waits and has lost its call. A Prepare gets none.
 func (w *pendingAcquire) detach(d *detachment) {
 	switch {
 	case w.IsSettled:

@@ -9,7 +9,10 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// A leader takes back only grants that it has applied itself, and whose result it has passed to no open call (R13).
+// A lock can be granted to a request whose call has just been closed or cut off. Nobody would use or release it, and
+// other waiters would have to wait until its lease expires. So the leader takes the grant back, unless the request
+// returns within its grace period (R13). Taking back a grant that a client has received would give the lock two holders
+// (S1). So a leader takes back only grants that it has applied itself, and whose result it has passed to no open call.
 // It knows nothing of the results that earlier leaders have sent.
 
 // answeredGrant is the grant of an attempt.
