@@ -5,6 +5,10 @@ import (
 	"sync"
 )
 
+// A node that gets no response from a group sends its part of a batch again, and the operations must not take effect
+// twice. A group recognizes the copy by its lane, which is a series of numbered batches: it remembers the outcomes of
+// the latest batch of each lane (R31). If the client names no lane, the node lends the batch one of its own.
+
 // maxIdleLanes bounds the memory of a lanePool. A lane that is dropped costs nothing: its records expire.
 const maxIdleLanes = 1024
 

@@ -14,6 +14,10 @@ import (
 	"lockd/sharding/shardpb"
 )
 
+// A group gets its operations of a batch in one log entry, but they need not end together: one is granted, while the
+// namespace of the next is moving. And if the response is lost, any of them may have been applied. So each operation is
+// judged on its own, and only those that have no final result are sent again (R31).
+
 // batchPart is the job of the operations of a Batch that belong to one group. Each send is one entry with all that are
 // undecided. The group remembers their outcomes under the lane, so the job sends them until they are decided (R31).
 //
@@ -82,7 +86,8 @@ func (p *batchPart) chooseLeases(operations []*leasepb.BatchOperation) {
 	}
 }
 
-// handleResponse implements job.
+// handleResponse implements job. It looks up each pending operation in retryTable, stores the results of those that
+// have ended, and keeps the others for the next send.
 func (p *batchPart) handleResponse(now time.Duration, s *leaderSearch, r response) bool {
 	var outcomes []*leasepb.BatchOutcome
 	if r.kind == result {

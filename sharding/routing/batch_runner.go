@@ -19,6 +19,7 @@ func (c *Requests) RunBatch(ctx context.Context, b *Batch) []lease.BatchResult {
 	return b.Results()
 }
 
+// runSideBySide runs requests, and those that replace them after a move, until the batch has none left.
 func (c *Requests) runSideBySide(ctx context.Context, b *Batch, requests []*LeaderRequest) {
 	type ending struct {
 		request *LeaderRequest

@@ -9,6 +9,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A node has to give up an acquire that it has sent: the client has left, the node is stopping, or no response came in
+// time. The acquire may still be in a queue, or be granted already, and the lock would have a holder that does not know
+// it. So the node sends a Cancel, which removes the waiter or takes the grant back (R13). If the client has an
+// idempotency key, the node normally sends none, because a retry must find its place.
+
 // beginCancel prepares the Cancel of an acquire, and reports whether it has one. No other command can be undone.
 //
 // A client with a key can retry or withdraw its acquire, so a node takes back only a grant that it has received and

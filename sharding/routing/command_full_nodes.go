@@ -12,6 +12,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A node has used up its memory budget, --max-node-bytes. Its replicas must still apply what their groups commit, so it
+// cannot protect itself by refusing entries. Instead it notifies all nodes of the size up to which its groups may grow.
+// Each node writes that limit into the commands that it sends to these groups, and a group that has reached it refuses
+// to grow.
+
 // FullNoticeLifetime is how long a node counts as full after its last notice. So a node that has died or is cut off
 // does not keep its groups from growing.
 const FullNoticeLifetime = 3 * time.Second
@@ -26,7 +31,7 @@ type fullNodes struct {
 type GroupLimits struct {
 	RecordBytes int64 // of leases, locks and waits
 	KeyBytes    int64 // of remembered idempotency keys
-	// IsKeyReserveFull applies KeyBytes to namespaces with few keys too (R36).
+	// IsKeyReserveFull applies KeyBytes to small namespaces too, which may otherwise use a reserve (R36).
 	IsKeyReserveFull bool
 }
 

@@ -10,6 +10,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A leader's response to a command is not always the one for the client. The lock may be reserved by a multi-lock in
+// progress (a transaction). The lease may be stored in another group, its home, which must register it first and
+// confirm afterwards that it is alive (R29). Or the result is a remembered one, whose locks may have been released
+// since. This file tells such cases apart, so that retryTable can choose the next step.
+
 // errParted is returned for a request for several locks of one group that are moving to different groups.
 var errParted = &api.UnavailableError{
 	RetryAfter: 100 * time.Millisecond, Reason: "some of the namespaces move to another group",

@@ -22,11 +22,12 @@
 // A file's prefix is its subject. Read the files of the first row first, in that order.
 //
 //	topology.go, requests.go, leader_request.go, command.go, retry_table.go, request_runner.go
-//	leader_*   finding a leader, and one send to it
-//	replica*   the receiving end, on this node or another
+//	leader_*   finding a leader, and one send to it: both ends of the call, and the kinds of response
+//	replica*   the receiving end: this node's replica, its pending responses, and the view of a remote group
 //	command_*  a client's command: its quotas, responses and cancellation
-//	release_*  releases in several groups
+//	release_*  releases that may concern several groups
 //	batch*     batches, divided among their groups
-//	query*     reads and keepalives
-//	message*   a leader's own requests to other groups, and their encoding
+//	query*     reads, keepalives, and commands for the system group
+//	message*   a leader's own requests to other groups, and the encoding of requests and responses between nodes
+//	errors.go  the errors, and how they travel between nodes
 package routing

@@ -12,6 +12,10 @@ import (
 	"lockd/sharding/shardpb"
 )
 
+// A request often fails at a replica on another node. The node that has sent it must still know whether the request may
+// have taken effect (R20). So the errors of a replica cross the network as reasons, from which the same errors are
+// restored. An error or a reason that a node does not know counts as an unknown outcome.
+
 var (
 	// ErrLeaderChanged is the answer to a queued acquire when its leader has lost the
 	// leadership. The request may still be in the queue, or be granted by the next leader.
@@ -54,6 +58,7 @@ var refusalErrors = []struct {
 	{shardpb.RefusalReason_REFUSAL_ANSWER_TOO_LARGE, errAnswerTooLarge},
 }
 
+// encodeRefusal returns the form in which another node receives a replica's error.
 func encodeRefusal(err error) *shardpb.Refusal {
 	if notLeader, ok := errors.AsType[*consensus.NotLeaderError](err); ok {
 		return &shardpb.Refusal{Reason: shardpb.RefusalReason_REFUSAL_NOT_LEADER, Leader: uint64(notLeader.Leader), Term: notLeader.Term}

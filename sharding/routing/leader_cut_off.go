@@ -7,6 +7,10 @@ import (
 	"lockd/sharding/shardpb"
 )
 
+// A partition has cut this node off from most of its peers, or from the majority of a group, but clients still reach
+// it. A keepalive that waited here for a leader would use up the time in which its holder could renew at another node.
+// So it fails as soon as it has no leader to try (R39).
+
 var errCutOff = &api.UnavailableError{
 	RetryAfter: 100 * time.Millisecond,
 	Reason:     "this node is cut off from most of the nodes that it needs",

@@ -11,6 +11,10 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A send to a leader can end in many ways: with a result, a refusal, a broken connection, or no response at all. To
+// report "not done" for a send that was applied could leave a lock with a holder that does not know it. So this file
+// sorts the endings by what they prove (R20), and an error that it does not know proves nothing.
+
 // responseKind is what a response proves about the send to which it belongs. It selects the row of retryTable.
 type responseKind uint8
 

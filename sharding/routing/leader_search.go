@@ -8,6 +8,11 @@ import (
 	"lockd/consensus"
 )
 
+// The replica that a node takes for a group's leader may have died or lost its leadership, and during an election there
+// is none. Failing immediately would show each election to clients, and retrying without a pause would flood the group
+// (R38). So a request follows the refusals that name a newer leader, pauses before it tries the same replica again, and
+// gives up after a limited time.
+
 const (
 	// LeaderTimeout is the time for which a request looks for a leader before it fails.
 	LeaderTimeout = 1500 * time.Millisecond

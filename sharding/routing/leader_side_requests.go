@@ -2,6 +2,10 @@ package routing
 
 import "sync"
 
+// A LeaderRequest talks to one group at a time, so work in several groups would cost one round trip after the other. To
+// save that time, its job can start further requests and wait for them later. A release does so for its parts
+// (release_parallel.go), and an acquire for the read of its lease (command_early_read.go).
+
 // sideRequests are leader requests that run beside the job that has started them. The job waits for them by returning
 // a Question with awaited set. Each ends by its own deadline, even if the job is abandoned.
 type sideRequests struct {

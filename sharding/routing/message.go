@@ -13,6 +13,11 @@ import (
 	"lockd/sharding/shardpb"
 )
 
+// The leader of a group sometimes needs another group: to prepare a multi-lock, to free the locks of a lease that has
+// ended, or to move namespaces. Such a request meets the same elections and lost responses as a client's. It is sent
+// again until its deadline, so it must be harmless if it arrives twice, and its sender must assume that one that has
+// failed may have been applied.
+
 // Dispatch runs a request that a group's leader sends for itself, without blocking. done is
 // called once, on any goroutine, when the request has ended, or with the error that kept it
 // from starting. cancel tells that the answer is not needed any more.
@@ -45,7 +50,8 @@ func (m *Message) buildRequest(time.Duration, Target) Question {
 	return Question{Command: shardpb.MustMarshal(m.Command)}
 }
 
-// handleResponse implements job.
+// handleResponse implements job. It follows retryTable, except that an acquire that may have been applied is not sent
+// again.
 func (m *Message) handleResponse(now time.Duration, s *leaderSearch, r response) bool {
 	switch r.kind {
 	case lost, movedInQueue, rejected:

@@ -34,6 +34,8 @@ func (j *QueryRequest) handleResponse(now time.Duration, s *leaderSearch, r resp
 	return j.state == finished
 }
 
+// advance looks up a response in retryTable, stores the result or the error if it ends the request, and returns the
+// action.
 func (j *QueryRequest) advance(now time.Duration, s *leaderSearch, r response) action {
 	if r.kind == overloaded && j.Command != nil {
 		r.kind = notApplied // commands of the system group are too rare to add to the load

@@ -13,6 +13,11 @@ import (
 	"lockd/sharding/shardpb"
 )
 
+// One keepalive can renew many leases, and each must be renewed by the leader of the group that stores it, its home.
+// That leader may be unable to decide some of them: a lease's namespace is moving, or its expiry is still pending in
+// the log (R6). This must not fail the others. So each lease gets its own result, and only those without one are sent
+// again.
+
 // NewKeepaliveResults returns one empty result for each lease.
 func NewKeepaliveResults(ids []lease.ID) []lease.KeepaliveResult {
 	out := make([]lease.KeepaliveResult, len(ids))

@@ -11,6 +11,10 @@ import (
 	"lockd/sharding/shardpb"
 )
 
+// An operator can take a lock from a lease that stays alive, so a renewal alone does not prove that the holder may keep
+// working. A keepalive can therefore name its locks, and fails unless the lease holds them (R24). The renewal checks
+// those in the lease's own group. This file asks the other groups about the rest.
+
 // LockCheckBatch is the job that checks the locks of a keepalive in one group, after the renewal (R24).
 //
 // It ends as soon as one lock is not held, because that decides the keepalive. It leaves its checks open if the leader

@@ -13,6 +13,10 @@ import (
 	"lockd/sharding/shardpb"
 )
 
+// A list of the whole cluster, such as that of its namespaces, needs a response from every group. But a namespace that
+// moves meanwhile can leave one group before that is asked, and reach the next after that has responded. So a list is
+// complete only when the responses cover every hash that a namespace can have, and not when each group has responded.
+
 // NamespaceScan is the job of a query about all namespaces in some ranges of hashes. Each
 // group answers for its active ranges and names them, and the scan asks further groups for
 // the remaining ranges. A range that moves may be active in no group: the scan waits for it
@@ -33,6 +37,8 @@ var (
 	_ rangedAnswer = (*shardpb.InFlight)(nil)
 )
 
+// handleResponse implements job. It notes which ranges a response covers, and continues with the group of the first one
+// that is left.
 func (j *NamespaceScan) handleResponse(now time.Duration, s *leaderSearch, r response) bool {
 	if r.kind != result {
 		return j.QueryRequest.handleResponse(now, s, r)

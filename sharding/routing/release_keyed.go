@@ -9,6 +9,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A client releases several locks, or all locks of a lease, without naming all their fencing tokens. A copy of the
+// request can arrive late, when the lease has acquired one of the locks again, and would release it under its holder.
+// With an idempotency key that must not happen, in any group and even after a move (R8). So the node leads the release
+// through steps, which leave a record in the lease's group and in each other namespace that they visit.
+
 // needsSteps reports whether a command is a release that must run in steps to take effect once (R8). A release that
 // names all of its tokens needs none, because it cannot end a later grant. Where the locks are does not matter: a move
 // can separate them before a late copy of the request arrives.
@@ -74,7 +79,8 @@ func (j *keyedRelease) buildRequest(now time.Duration, t Target) Question {
 	return j.current.buildRequest(now, t)
 }
 
-// handleResponse implements job.
+// handleResponse implements job. It passes the response to the current step. When that has ended, it merges the result,
+// and either completes the release or chooses the next step and its group.
 func (j *keyedRelease) handleResponse(now time.Duration, s *leaderSearch, resp response) bool {
 	if j.withoutSteps != nil {
 		return j.withoutSteps.handleResponse(now, s, resp)

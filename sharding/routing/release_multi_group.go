@@ -15,6 +15,11 @@ import (
 	"lockd/sharding/shardpb"
 )
 
+// A lease is stored in one group, its home, but can hold locks in others, so no single log entry can release them all.
+// The node divides such a release into parts, one for each group, and merges their results. A part can fail after an
+// earlier one has released locks, and the client must then not be told that nothing was done. A lock may also be only
+// reserved so far, by a multi-lock in progress (a transaction). The home is then asked to abort that.
+
 // multiGroupRelease is the job of a release that concerns several groups: the home group of
 // the lease and the groups of the locks. It asks them one after the other, unless a
 // parallelRelease does that for it. If the lease does not hold a lock, a transaction may be

@@ -12,6 +12,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A client releases locks in several groups, as after a multi-lock, and names the fencing token of each. Asking one
+// group after the other would keep the last locks from their waiters for several round trips, so the node asks all
+// groups at the same time. Some parts can then succeed while others fail, and the client must be told neither that all
+// is released nor that nothing was done.
+
 // parallelRelease is the job of a release in several namespaces that names all of its tokens. Such a release can only
 // end those grants, so no part depends on another, and each group gets its part immediately.
 //
@@ -68,7 +73,8 @@ func (j *parallelRelease) buildRequest(now time.Duration, t Target) Question {
 	return Question{awaited: j.running}
 }
 
-// handleResponse implements job.
+// handleResponse implements job. When the parts that were sent have completed, it merges their results. Then it
+// completes the release, plans further parts, or asks the home group whether the lease exists.
 func (j *parallelRelease) handleResponse(now time.Duration, s *leaderSearch, r response) bool {
 	whole := j.whole
 	switch {

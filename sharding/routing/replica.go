@@ -10,6 +10,11 @@ import (
 	"lockd/sharding/shardpb"
 )
 
+// Most queries that reach a replica are about its group's data, and go to the state machine. But the cluster also
+// manages the group itself: it reads and changes the members, and transfers the leadership. This file passes such
+// queries to raft. A new leader would give a dead client's lease its full TTL again, so the old one logs the remaining
+// times before a transfer (R25).
+
 // GroupView is this node's knowledge of a group: a GroupClient or a RemoteGroup.
 type GroupView interface {
 	Status() consensus.ReplicaStatus

@@ -45,7 +45,8 @@ func (l *remoteLeaders) forgetLeader(t Target) {
 // the receiver of a command refuses the command and names the leader.
 const GuessTerm = 1
 
-// Status implements GroupView.
+// Status implements GroupView. It names the last known leader. Without one, it guesses a replica on another node, and
+// the next one after each failure.
 func (r RemoteGroup) Status() consensus.ReplicaStatus {
 	l := &r.requests.remoteLeaders
 	l.mu.Lock()
