@@ -10,6 +10,10 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// When a group is added or removed, namespaces change their group while clients use them. If two groups served a
+// namespace at the same time, each could grant the same lock. This file has the records by which a group knows how far
+// each move has come.
+//
 // A move transfers the namespaces of some hash ranges from one group to another (R1).
 // Every step is a log entry with the move's number and ranges:
 //

@@ -48,6 +48,8 @@ func (cmd copyRecords) validate() string {
 	return validateMove(cmd.Move)
 }
 
+// apply adds the next chunk of a stream to the move's staged range. With the last chunk of a page, it stores the page's
+// keys and lanes in the group's tables. A chunk that was received before succeeds without an effect.
 func (cmd copyRecords) apply(s *State) *leasepb.Result {
 	if s.followsOldRule(oldRecordTimers) {
 		return refuseWith(leasepb.Code_INVALID, "the group's format cannot copy records ahead")

@@ -11,6 +11,9 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// Some namespaces are about to be copied to another group, and a change during the copy would be lost. So the Freeze
+// takes their records out of the live state, where no command finds them (R7).
+//
 // This file separates the records that move from those that stay; move_merge.go joins
 // them again. The two sides treat each other as different groups, which they may soon be.
 // If a lease has locks on both sides, it keeps its record on the side of its home, and
@@ -55,9 +58,9 @@ func (s *State) freezeRanges(m rangeMove, copiesAhead bool) {
 	s.outcome.ActiveRangesChanged = true
 }
 
-// endWorkAcrossSplit ends the work that a move would divide (R7). It restarts
-// transactions if their home moves, or if they have intents or queue entries on the other
-// side. It cancels requests that would wait on the other side of their lease, unless they can.
+// endWorkAcrossSplit ends the work that a move would divide (R7). It restarts pending transactions if their home moves,
+// or if it stays and they have intents or queue entries that move. It ends the other requests that would wait apart
+// from their lease's home, unless the group of the lock decides them and the lease's TTL has started.
 func (s *State) endWorkAcrossSplit(m rangeMove) {
 	moves := m.ranges.containsHash
 	var rounds []TransactionID

@@ -12,6 +12,10 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// The steps of a move (move.go) come from the system group's leader, and can arrive twice, or long after their move has
+// ended. A late Purge could delete namespaces that have come back since, and their locks would be granted a second
+// time. So each step is first checked against the numbers of the moves that are open or have ended in its ranges (R1).
+
 // refuseStep returns nil if a step can be applied, a success if it has ended the move before,
 // and a refusal if the move has ended, was begun with other ranges, or meets another open move.
 // last is the step if it ends the move, else 0.
@@ -124,6 +128,8 @@ func (cmd importChunk) validate() string {
 	return validateMove(cmd.Move)
 }
 
+// apply accepts the chunks only in their order. A retry has no effect, and is refused if it is the last chunk of other
+// content than was staged. If the complete range is not valid, it stays staged, but can never be activated.
 func (cmd importChunk) apply(s *State) *leasepb.Result {
 	m := newRangeMove(cmd.Move)
 	g := s.stagedRange(m.number)

@@ -10,6 +10,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// Namespaces are about to move, and their group has too many records of retries (idempotency keys, and the lanes of
+// batches) to copy while the namespaces are frozen. So the old group's leader sends them ahead, in pages. Clients keep
+// changing them meanwhile, and a retry that met an outdated copy could take effect twice. This file notes which records
+// have changed since they were sent, and sends those again (R37). move_copy.go is the receiving side.
+
 // maxFrozenPages bounds the changes that are left to copy when a stream allows the freeze, and so the time for which
 // no lease in the ranges is renewed. A stream that falls further behind continues until the traffic lets it catch up.
 const maxFrozenPages = 16
@@ -111,6 +116,9 @@ func (s *State) RecordsToCopy(move *leasepb.Move, term, index uint64) *leasepb.C
 	return nil
 }
 
+// encodeNextPage fills a page, first with records that were never sent and then with those that have changed since, and
+// replaces st.chunks with its chunks. The last chunk says whether the ranges may be frozen now (IsCaughtUp), and
+// whether the stream is complete (IsLast).
 func (st *recordStream) encodeNextPage(s *State, move *leasepb.Move) {
 	p := &recordPage{from: s, records: New()}
 	p.records.format, p.records.activeRanges = s.format, st.ranges

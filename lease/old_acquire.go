@@ -7,6 +7,10 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A log can have entries of earlier releases, and a group keeps their rules until its format is raised. A replica that
+// applied today's rules to such an entry could disagree with the others about who holds a lock. This file has the old
+// cases of an acquire and of its Cancel (old_formats.go).
+
 // applyOldAcquire returns the result of an acquire that an earlier release has sent, or whose key such a release has
 // stored. It returns nil if the current rules decide.
 func (s *State) applyOldAcquire(cmd acquire) *leasepb.Result {

@@ -6,6 +6,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// An operator takes a lock away from its holders, for example because one of them hangs. Their leases may still be
+// renewed, so a holder could continue to work beside the next one. Each loss is therefore noted in the lease's record,
+// from which keepalives report it (R24). If that record is in another group, the entry releases nothing yet: it returns
+// the losses, and the command is sent again when they are noted.
+
 // forceRelease releases a lock for all its holders, or only for that with the given
 // token. The leases live on, except one-shot leases without other locks. If a holder is a
 // remote lease, its home group must first note the loss (R24).
@@ -39,6 +44,10 @@ func (cmd forceRelease) dependsOnIntent(s *State, x *intent) bool {
 	return x != nil && (cmd.Token == 0 || cmd.Token == x.token || s.followsOldRule(oldNoBarrier))
 }
 
+// releaseHolders removes the holder with the command's token, or as many holders as the entry's budget allows. A
+// transaction whose intent could change the outcome is aborted first, or the result is RESERVED if its home is in
+// another group. With More in the result, the command must be sent again: holders are left, or losses must be noted
+// first.
 func (cmd forceRelease) releaseHolders(s *State) *leasepb.Result {
 	var holders entryList
 	if k := s.lockRecord(lockNameOf(cmd.Lock)); k != nil {

@@ -2,6 +2,10 @@ package lease
 
 import "lockd/lease/leasepb"
 
+// A cluster is restored from disks that may lack the last entries of a log, so by default the restore ends the leases.
+// But a long lease, such as a person's freeze of deployments, has no process that would notice and acquire its lock
+// again, and the deployments would resume. So long leases keep their locks, but can no longer be renewed (R26).
+
 // WithOnlyLongLeases is WithoutLeases, except that long leases keep their locks: no process would acquire them again.
 // Like the dropped leases, they may lack their latest locks, so they are fenced (R26). It is for the state that
 // CombineSurvivors returns, in which every lock is with its lease and no request is pending.

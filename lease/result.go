@@ -271,8 +271,8 @@ var errorsByCode = map[leasepb.Code]error{
 	leasepb.Code_UNAVAILABLE:          ErrUnavailable,
 }
 
-// ResultError returns the error of a refused result. It returns nil for a success, and
-// for QUEUED and ENDING, which are not final. The text contains the detail of the result.
+// ResultError returns the error of a refused result. It returns nil for a success, and for QUEUED and RELEASE_PENDING,
+// which are not final. The text contains the detail of the result, except for SUPERSEDED, WRONG_GROUP and RESERVED.
 func ResultError(r *leasepb.Result) error {
 	err := cmp.Or(errorsByCode[r.GetCode()], ErrRefused)
 	switch r.GetCode() {

@@ -7,6 +7,10 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A replica that starts from a snapshot must know which slots of a semaphore (slot.go) are taken, or it would give one
+// to a second holder (R32). A snapshot stores the slots only with the holder, intent or lock-delay that has them. This
+// file encodes them there, rebuilds each lock's set of taken slots, and checks that no slot is taken twice.
+
 // modeHasSlots is added to the mode in a record if slots follow. Records without slots so need no byte for a flag.
 const modeHasSlots = 1 << 6
 

@@ -8,6 +8,10 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A snapshot may have been written by an earlier release, and its fields have no names or tags: only their order says
+// what they are. This file lists the fields of the records in that order, in code methods that both write and read
+// (snapshot.go). A new field must depend on the format or on a flag, or older snapshots would be misread.
+
 // Kinds of records. Some belong to the record before them: a holder and an intent to their lock, a key entry to its key, a released entry to
 // its ended lease, a chunk to its staged range, and a lost lock and a partly released lease to
 // their lease. The records of an exported range follow its frozen or complete staged range, up to
@@ -213,6 +217,8 @@ func (n *lockName) code(c *snapshotCodec) {
 	c.codeText(&n.lock)
 }
 
+// code writes or reads a lock, whose flags say which optional fields follow, and then the records of its holders and
+// its intent. The entries of its queue are not stored: they are rebuilt from the queued requests.
 func (l *lockRecord) code(c *snapshotCodec) {
 	l.name.code(c)
 	codeNumber(c, &l.lastToken)

@@ -8,6 +8,9 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
+// A restore is given a backup, which may be damaged, or take far more memory when decoded than its size suggests. So
+// its snapshots are first read through without building a state.
+
 // VerifySnapshot checks that r has one snapshot and nothing else: its format, the size and number of its records, and
 // its checksum. Unlike DecodeSnapshot, it keeps only one record in memory, and does not look into it.
 //

@@ -9,6 +9,10 @@ import (
 	"github.com/tidwall/btree"
 )
 
+// A bug in Apply, or a snapshot with a valid checksum and wrong content, can leave records that contradict each other,
+// such as two holders of an exclusive lock. A replica would continue to grant locks from them. This file looks for such
+// contradictions, in tests and whenever a snapshot or the range of a move is decoded.
+
 // Check verifies the rules of the package comment, and that derived data agrees with its
 // source. It visits the whole state: tests call it after every step.
 func (s *State) Check() error { return errors.Join(s.checkRecords(), s.checkDerivedState()) }
@@ -159,6 +163,8 @@ func (c *stateChecker) checkLease(l *lease) {
 	c.require(l.remainingMillis == 0 || l.ttlStarted && isValidDelay(l.remainingMillis), "lease %v has a checkpoint without a TTL", l.id)
 }
 
+// checkLock verifies that a lock's holders are compatible and in order of token, that its queue is in order and matches
+// the requests, that its intent and lock-delays are well formed, and that its permits and slots add up.
 func (c *stateChecker) checkLock(l *lockRecord) {
 	s := c.state
 	ok := c.subject("lock", l.name)

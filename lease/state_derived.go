@@ -8,6 +8,11 @@ import (
 	"github.com/tidwall/btree"
 )
 
+// Apply must find records by more than their names, such as all locks of a lease that has expired, and cannot search
+// the whole group for them. So it keeps indexes and totals, which snapshots leave out. A replica that starts from a
+// snapshot must arrive at the same ones as a replica that has applied every entry, or the two would decide differently.
+// This file rebuilds them, and has functions with which a move takes a record out of them or adds it.
+
 // derivedState is computed from the replicatedState, and changes with it.
 type derivedState struct {
 	namespaces       *btree.BTreeG[*namespaceUsage]
@@ -208,6 +213,8 @@ func (s *State) deriveQueueEntries(r *queuedRequest) error {
 	return nil
 }
 
+// deriveLockCounts completes a lock that was read from a snapshot. It counts the permits, computes the taken slots,
+// gives the entries and the intent the lock's name, and counts the intent in its lease.
 func (s *State) deriveLockCounts(l *lockRecord) error {
 	for _, d := range l.lockDelays {
 		l.usedPermits += d.permits

@@ -12,6 +12,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// The hash of a namespace's name decides which group has its locks, and each group serves some ranges of hashes. A node
+// with an outdated map can send a command to the wrong group, which must not grant the lock too. So a group knows its
+// ranges from its own log (R1). This file has those ranges, the arithmetic on them, and the index of the namespaces in
+// use.
+
 // HashRange is a part of the hash space, both ends included.
 type HashRange struct {
 	First, Last uint64

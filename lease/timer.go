@@ -7,6 +7,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// Leases, waits and lock-delays end after some time, but replicas that read their own clocks would disagree about when.
+// So Apply only tells the leader which timers to start and stop, and the leader proposes an entry when one runs out
+// (R-time). A new leader does not know how long they have run, and starting them in full after each election could keep
+// a dead client's lock for very long. It starts them from the last checkpoint in the log, if there is one (R25).
+
 // TimerKind is the kind of time limit that a timer measures.
 type TimerKind uint8
 
@@ -14,8 +19,8 @@ const (
 	TimerLease          TimerKind = iota + 1 // the TTL of a lease; the leader proposes Expire
 	TimerWait                                // the wait of an attempt; the leader proposes Cancel
 	TimerLockDelay                           // a lock-delay; the leader proposes EndLockDelay
-	TimerIdempotencyKey                      // the retention of a key; the leader proposes ForgetKeys
-	TimerLane                                // the retention of a lane's record; the leader proposes ForgetLanes
+	TimerIdempotencyKey                      // the retention of a key; AgeRecords ends it without a timer (R37)
+	TimerLane                                // the retention of a lane's record; AgeRecords ends it too
 )
 
 // KeyRetention is how long an idempotency key is remembered after the answer.

@@ -7,6 +7,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A multi-lock must get all of its locks or none, but they can be in several groups, and no entry changes more than
+// one. So each namespace is first sent a Prepare. It reserves its locks with intents, and votes with their fencing
+// tokens. The lease's home group may then report the grant to the client at any moment (txn_decide.go), so nobody else
+// gets such a lock until its intent has become a holder or is removed (R9).
+
 // intent reserves a lock for a transaction, and becomes a holder if the transaction
 // commits. A lock has at most one intent. It excludes all other grants, so that its
 // token, which is assigned when the intent is created, stays in order (R9). An intent is
@@ -157,6 +162,9 @@ func (cmd prepare) ownership(s *State) ownership {
 	return s.ownershipOfNamespace(cmd.Acquire.Locks[0].Namespace)
 }
 
+// apply creates the intents and returns the vote if all locks are available. Otherwise it queues the Prepare, or
+// refuses if that must not wait. It first cancels what earlier rounds of the lease have left in the queues of these
+// locks.
 func (cmd prepare) apply(s *State) *leasepb.Result {
 	a := acquireContext{
 		cmd: cmd.Acquire, id: IDFromBytes(cmd.Acquire.Lease), transactionID: TransactionIDOf(cmd.Transaction),

@@ -72,6 +72,8 @@ func (s *State) buildLockHeader(l *lockRecord) *leasepb.LockView {
 	return v
 }
 
+// buildLockView describes a lock with its holders after a token, and the front of its queue. Each list ends at
+// MaxListed entries or maxListedBytes, but has at least one entry if there is any.
 func (s *State) buildLockView(l *lockRecord, holdersAfter uint64) *leasepb.LockView {
 	v := s.buildLockHeader(l)
 	v.HoldersAfter, v.Pool = holdersAfter, l.poolNames()
@@ -248,6 +250,8 @@ func (s *State) waitMessage(p *lockEntry) *leasepb.Grant {
 	return g
 }
 
+// buildLeaseView describes a lease with the locks that it holds or waits for in this group, and those for which its
+// pending transactions wait in any group.
 func (s *State) buildLeaseView(l *lease) *leasepb.LeaseView {
 	v := &leasepb.LeaseView{
 		Lease:       l.id[:],

@@ -7,6 +7,10 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A job finds its lock held, or a page lists a holder. That can be a run of the job, or somebody who only keeps the job
+// out, as a freeze does. Package holderkind tells them apart by the owner, the TTL and some keys of the metadata
+// (marks).
+//
 // A view carries the facts for package holderkind, and not its result. The TTL of a remote lease is added later, and
 // only a refused job knows its own mode and hold.
 

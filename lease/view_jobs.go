@@ -11,6 +11,10 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// Somebody lists the jobs, to see which have failed or are overdue. lockd stores no schedules, and between two runs a
+// job's lock may have no record at all. So the list comes from the history. That alone would miss a job whose first run
+// hangs, so the jobs in their first run are added (history_first_runs.go).
+
 // maxJobHolders bounds the holders that the view of a job lists.
 const maxJobHolders = 10
 

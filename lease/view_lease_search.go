@@ -9,6 +9,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A caller whose access token covers only some locks lists the leases. The group may have a million, nearly all of
+// other teams, and to read them all for a page of the caller's few would be slow. This file starts from the caller's
+// patterns instead. It finds the leases of each matching namespace or lock, and merges these sources in order of id. If
+// the patterns match too much, it reads all leases after all.
+
 // LockPattern matches locks as an access rule does. Each field is a name, or a prefix followed by "*". An empty
 // field matches all names.
 type LockPattern struct {

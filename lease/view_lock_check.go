@@ -2,6 +2,9 @@ package lease
 
 import "errors"
 
+// A lease can be alive although it has lost a lock, for example by a forced release. A successful renewal alone would
+// let its client continue to work. So a keepalive can name locks, and fails unless the lease holds them (R24).
+
 // LockCheck is a keepalive's check whether its lease holds a lock (R24), with the result. A new check is open. It is
 // decided by setting either IsHeld or Err.
 type LockCheck struct {

@@ -28,6 +28,7 @@ func (s *State) DayLeasePage(namespace string, after ID, limit int) (leases []*l
 	return s.indexedLeasePage(s.derived.dayLeaseIDs, namespace, after, limit)
 }
 
+// indexedLeasePage is Leases for the leases in an index.
 func (s *State) indexedLeasePage(
 	index *btree.BTreeG[ID], namespace string, after ID, limit int,
 ) (leases []*leasepb.LeaseView, more bool) {

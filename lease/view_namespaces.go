@@ -66,7 +66,8 @@ func (scan *NamespaceScan) findNamespace(s *State) (found bool) {
 	return false
 }
 
-// readLeases returns what is left of the limit, as readLocks does.
+// readLeases adds the namespace's next leases to the summary, and turns to its locks after the last one. It returns
+// what is left of the limit, as readLocks does.
 func (scan *NamespaceScan) readLeases(s *State, limit int) int {
 	sum, hash := &scan.summary, scan.nextLease.HomeHash()
 	for l := range itemsFrom(s.leases, &lease{id: scan.nextLease}) {

@@ -37,6 +37,8 @@ func containsInAnyCase(text string) func(string) bool {
 	return func(whole string) bool { return strings.Contains(strings.ToLower(whole), text) }
 }
 
+// searchOwners returns a page of the leases that may have a matching owner, and whether another page may follow. Each
+// lease and each of its locks takes one from the budget. The lease that uses it up ends the page, even without a match.
 func (s *State) searchOwners(
 	matches func(owner string) bool, namespace string, after ID, limit, budget int,
 ) ([]*leasepb.LeaseView, bool) {
