@@ -24,6 +24,7 @@ const (
 	malformedForLockGroup = "an acquire for the group of the locks names several namespaces, or has no lease"
 )
 
+// validate returns the problem of an acquire whose fields are out of range or do not fit together, or "".
 func (cmd acquire) validate() string {
 	switch {
 	case !isValidLeaseID(cmd.GetLease()):

@@ -6,6 +6,9 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A client needs one of several equal things, such as test machines, and each has a lock. If it waited for one of them,
+// another might be free all the while. If it sent an acquire for each, it might be granted several.
+//
 // An acquire with Any names alternatives, and is granted exactly one: the first in its order that it can get without
 // overtaking a request (R40). It waits like a request for all of them, with an entry in each queue and one arrival
 // number. Unlike such a request it never keeps a free lock from those behind it, because it takes that lock.

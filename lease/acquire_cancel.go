@@ -8,6 +8,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A client stops waiting for a lock: its time is over, it has disconnected, or its node has failed. Its request is
+// still in the replicated queue, and would be granted a lock that nobody uses. So a Cancel entry ends the attempt,
+// which is one client's request among those that share a place in the queue (R13). The grant may reach the log first.
+// If no client has received it, the Cancel can take it back (acquire_recipients.go).
+
 // withdrawAttempt removes one of several attempts from a request, which stays for the
 // others.
 func (s *State) withdrawAttempt(r *queuedRequest, i int, reason string) {

@@ -6,6 +6,9 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A client whose acquire waits loses its connection and retries, or a second worker asks for the same locks under the
+// same lease. The retry must not lose its place in the queue, and the lease must not end up waiting for itself.
+//
 // A lease has one queue entry or transaction for a lock. A retry, or another request of the lease for the same locks,
 // joins it as a further attempt, and all attempts get the same grant.
 

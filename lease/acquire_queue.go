@@ -9,6 +9,12 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// An acquire finds a lock taken, and may wait. A later entry must grant it, perhaps under another leader, so the wait
+// is part of the replicated state. This file adds such a request to the queues of its locks, and later grants or
+// cancels it. Either way, each attempt gets a result: an attempt is one request of a client, and several of one lease
+// can share a wait (R13). The part of a multi-lock that a transaction asks of this group, a Prepare, waits in the same
+// queues.
+
 // maxAttemptsPerRequest bounds the attempts that share one queued request. Each is a
 // connected client, and needs an entry of its own when its wait ends.
 const maxAttemptsPerRequest = 64

@@ -7,6 +7,9 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// Several deployments want one lock, and only the newest is worth running. In an ordinary queue, each outdated one
+// would get its turn first.
+//
 // An acquire with Supersede cancels the waiting request for its lock that also has it, and takes its place (R33). So
 // at most one such request waits for a lock, and the lock's record points to it.
 // Requests of one lease share their position in the queue and are superseded together, so they must agree on Supersede.

@@ -7,6 +7,9 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A holder wants to change what others read about it, such as the address of its server. If it had to release the lock
+// and acquire it again, somebody else could get the lock in between.
+//
 // An acquire can give a new owner or new metadata to the locks that its lease already holds, or to
 // the request in which the lease already waits (R28). A holder changes at the moment in which the
 // acquire is granted, so that a refused acquire changes no holder. It keeps its token.

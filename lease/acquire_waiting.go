@@ -2,6 +2,10 @@ package lease
 
 import "lockd/lease/leasepb"
 
+// Waiting requests are replicated, but their timers and the calls that await their results exist only at the leader.
+// After an election or a move, the new leader must find these requests, or their waits would never time out (R13). This
+// file lists them, from the queues and from the transactions, as attempts: one for each request of a client.
+
 // WaitingAttempt is an attempt that waits for locks.
 type WaitingAttempt struct {
 	Attempt         AttemptID

@@ -7,6 +7,9 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A client gives up an acquire to which it has had no response. The acquire may be on its way, queued or granted, and
+// could leave a lock with a holder that does not know it.
+//
 // A client withdraws an acquire by sending it again, with the same idempotency key and with Acquire.Withdrawal (R30).
 // The withdrawal is routed like its acquire, so both meet in the log that stores the key, in either order. It leaves a
 // withdrawn key, which refuses the copies of the acquire that are still on their way.

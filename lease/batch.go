@@ -6,6 +6,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A busy client sends many acquires and releases in one request, a batch, and a group applies its share in one entry.
+// If the response is lost, the client sends the batch again, and no operation may take effect twice. An idempotency key
+// for each would need too much memory. So the client numbers its batches in a sequence, called a lane, and the group
+// replays the outcomes that it has recorded for the lane's latest batch (R31, batch_lane.go).
+
 // batch applies independent acquires and releases in order, each at most once (R31). An operation has exactly the
 // effect of the single command, whose code it runs, or none at all.
 type batch struct{ *leasepb.Batch }

@@ -9,6 +9,9 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A client sends a batch again if its response is lost, and must get the first outcomes. It sends the batches of one
+// lane, a numbered sequence, one after another, so it can only be waiting for the latest.
+//
 // A group keeps one record for each lane, with the outcomes of the lane's latest batch (R31). The record belongs to
 // no namespace, so a move copies all records, and the old group keeps its own.
 

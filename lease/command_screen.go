@@ -6,6 +6,10 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A namespace has moved to another group. A node that does not know it yet sends a command to the old one, and retries
+// when it is refused. If each refusal went through the log, it would cost every replica a disk write. So the leader
+// finds such commands before it proposes them (R38). Apply still checks those that pass (R1).
+
 // RefuseMisrouted returns a WRONG_GROUP result if that is all that applying the command now would yield, and nil
 // otherwise. It changes nothing, so a leader can call it before it proposes the command (R38).
 func (s *State) RefuseMisrouted(cmd *leasepb.Command) *leasepb.Result {
@@ -15,6 +19,8 @@ func (s *State) RefuseMisrouted(cmd *leasepb.Command) *leasepb.Result {
 	return ownership{elsewhere: 1}.refusal()
 }
 
+// isMisrouted reports whether a command is well-formed, and the group owns none of the namespaces by which it is
+// routed, or not the one that stores the key of a release.
 func (s *State) isMisrouted(cmd *leasepb.Command) bool {
 	isOwned := func(op *leasepb.BatchOperation) bool { return s.ownsNamespace(op.GetNamespace()) }
 	if slices.ContainsFunc(cmd.GetBatch().GetOperations(), isOwned) {

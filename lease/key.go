@@ -7,6 +7,9 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A command is applied, but its response is lost, so the client or its node sends it again. Applied a second time, an
+// acquire could make a second lease, and a release could end a later grant.
+//
 // Client sessions (raft thesis, section 6.3). A group remembers the outcome of each command of a
 // client under a key, so that a repeat is a look-up. The key is the client's Idempotency-Key (R8), or
 // else the number that the serving process gave the request (R27). A record is deleted after
@@ -249,8 +252,8 @@ func (s *State) isKeyOfOther(k *keyRecord, a AttemptID) bool {
 	return k.attemptID != (AttemptID{}) && k.attemptID != a && !s.followsOldRule(oldKeyRecords)
 }
 
-// applyAndRemember applies a command with a new key. It stores the key if the command
-// succeeds or waits.
+// applyAndRemember applies a command with a new key. If the command succeeds or waits, it stores the key with what a
+// retry needs to get the same result. After a refusal, rememberRefusal decides whether a record stays.
 func (s *State) applyAndRemember(op operation, k *keyRecord) *leasepb.Result {
 	if s.followsOldRule(oldKeyRecords) {
 		k.attemptID = AttemptID{}

@@ -8,6 +8,12 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A retry can arrive while its request waits, or after it has ended. key.go decides it from the request's record, and
+// this file stores and deletes those records. A record is pending while its request waits, and is kept for at least
+// KeyRetention after a success, unless it is known to be needed no more. A refusal usually leaves no record, so that a
+// retry begins anew. It does leave one if a delayed copy of the request could still take effect (R27), or if a retry
+// could supersede a newer request (R33).
+
 // KeyHash is the hash of an Idempotency-Key, or of the body that came with it.
 type KeyHash [16]byte
 

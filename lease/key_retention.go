@@ -12,6 +12,9 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A group remembers the outcomes of requests for their retries, and must forget them in time, but never early. If each
+// new leader began their retention anew, frequent elections would let the records fill the group.
+//
 // Keys, numbered requests and lanes expire by one replicated clock (R37). A leader continues the clock from its last
 // value in the log, so the clock never runs faster than real time, and a change of leader restarts nothing.
 //

@@ -1,5 +1,8 @@
 package lease
 
+// Retries, delayed copies, cancellations and withdrawals of one request can reach the log in any order. A combination
+// that nobody has thought of could apply the request twice, or grant one that its client has given up.
+//
 // This file decides what a command does when it meets the record of its request (R8, R27, R30, R33). The callers only
 // check that the record belongs to the request, name the event, and carry out the action.
 
@@ -136,6 +139,7 @@ var keyActions = func() (actions [keyEventCount][keyStateCount]keyAction) {
 	return actions
 }()
 
+// actionFor returns the action of keyRules for an event and a state. It panics if they cannot occur together.
 func (s *State) actionFor(event keyEvent, state keyState) keyAction {
 	action := keyActions[event][state]
 	if action == cannotOccur {

@@ -245,6 +245,7 @@ func (s *State) mutableLease(l *lease) *lease {
 	return l
 }
 
+// createLease stores a new lease with its home in this group, and counts it. Its TTL does not run until startLeaseTTL.
 func (s *State) createLease(id ID, home string, of *leasepb.NewLease) *lease {
 	n := s.mutableNamespace(home)
 	n.leaseCount++

@@ -1,5 +1,10 @@
 package lease
 
+// After the loss of a majority, a recovered cluster grants nothing until the holders that it may have forgotten must
+// have stopped. It cannot wait out a TTL of weeks. So a lease with a TTL above a day, a long lease, keeps others out
+// for its whole TTL, but one response permits its holder to work for only an hour (R26). Other groups in which the
+// lease has locks do not know its TTL, and are told that it is long.
+
 // LongLeaseFormat is the first format in which nodes accept long leases.
 //
 // Deprecated: Every cluster that accepts commands has this format, so there is nothing to check.

@@ -7,6 +7,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// An operator takes a lock away by force, but the holder's lease lives on. Its keepalives would succeed, and it would
+// keep working beside the next holder. So the lease records the lost lock, and the responses to its keepalives name it
+// (R24). The end of the file handles another loss, that of a whole group's log: the leases that had their home or locks
+// there are ended.
+
 // maxLostLocks bounds the lost locks that the record of a lease keeps. The oldest ones
 // beyond it are forgotten.
 const maxLostLocks = maxLockEntriesPerLease
@@ -165,6 +170,8 @@ func (cmd endLostLeases) validate() string {
 	return validateRanges(cmd.GetRanges())
 }
 
+// apply aborts the pending transactions that ask for locks in the lost ranges, and ends the leases that list a
+// namespace there. Remote leases with their home there lose their locks in this group.
 func (cmd endLostLeases) apply(s *State) *leasepb.Result {
 	lost := newHashRanges(cmd.Ranges)
 	s.invalidateAllTickets() // no Drop will come from the lost group

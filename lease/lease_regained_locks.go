@@ -20,6 +20,7 @@ func (s *State) endsLoss(l *lease, lock lockName, token uint64) bool {
 // keepGrants removes the recipients of holders, so that the home group of their lease can forget an earlier loss.
 type keepGrants struct{ *leasepb.KeepGrants }
 
+// validate requires a lease, and 1 to MaxLocksPerAcquire grants of one namespace, each with its token.
 func (cmd keepGrants) validate() string {
 	isMalformed := func(g *leasepb.Grant) bool {
 		return !isValidLockName(g.GetNamespace(), g.GetLock()) || g.Token == 0 || g.Namespace != cmd.Grants[0].Namespace

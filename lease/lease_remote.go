@@ -4,9 +4,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// A remote lease is the record of a lease that has locks in this group and its home in
-// another one. It has no TTL, and ends with its last lock here. When the lease ends, the
-// home group sends a Drop, which releases these locks.
+// A lease acquires a lock in this group, but is stored and renewed in another one, its home. This group sees no
+// keepalives, and cannot tell when the lease expires. So it keeps a remote lease, a record without a TTL. When the
+// lease ends, the home group sends a Drop, which releases its locks here (R22). The record goes with its last lock,
+// unless it may stay idle for the next acquire. The home group must go on listing a namespace for as long as the lease
+// may have locks in it (R11).
 
 func (s *State) createRemoteLease(id ID) *lease {
 	l := &lease{id: id, isRemote: true, ttlStarted: true, generation: s.generation}
@@ -161,6 +163,8 @@ func (cmd dropRemoteLease) ownership(s *State) ownership {
 	return s.ownershipOfNamespace(cmd.Namespace)
 }
 
+// apply releases what the lease has in the namespace, and then removes its registration there. If the budget of the
+// entry ends first, the result has More.
 func (cmd dropRemoteLease) apply(s *State) *leasepb.Result {
 	id := IDFromBytes(cmd.Lease)
 	l := s.liveLease(id)

@@ -26,6 +26,7 @@ func (l leaseLimit) refuse(advice string) *leasepb.Result {
 	return refuseWith(leasepb.Code_QUOTA_EXCEEDED, string(l)+advice)
 }
 
+// exceedsLeaseLimit reports whether a result is the refusal for one of the leaseLimits.
 func exceedsLeaseLimit(r *leasepb.Result) bool {
 	isNamed := func(l leaseLimit) bool { return strings.HasPrefix(r.Detail, string(l)) }
 	return r.Code == leasepb.Code_QUOTA_EXCEEDED && slices.ContainsFunc(leaseLimits, isNamed)

@@ -6,6 +6,10 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// An overloaded leader refuses new work, so that it can still renew leases (R35). Such a refusal tells the client that
+// nothing was done, which could be untrue for a retry: its first copy may be queued or granted. This file tells new
+// work from the rest, before the command is proposed.
+
 // NewWork reports for each operation of a batch, or else for the command as a whole, whether an overloaded leader may
 // refuse it (R35). That is so for an acquire or a new lease of which the state has no trace. It changes nothing.
 func (s *State) NewWork(cmd *leasepb.Command) []bool {

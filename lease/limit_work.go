@@ -124,6 +124,8 @@ type continueUnfinished struct{ *leasepb.ContinueUnfinished }
 
 func (continueUnfinished) validate() string { return "" }
 
+// apply releases further locks of ended leases, and schedules the unfinished locks, whose queues are served at the end
+// of the entry.
 func (continueUnfinished) apply(s *State) *leasepb.Result {
 	var unfinished []unfinishedWork
 	for m := range s.derived.unfinishedWork.Scan {

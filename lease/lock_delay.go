@@ -6,6 +6,10 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A holder has gone, but its last writes may still be on their way to a system that checks no fencing tokens. They
+// could overwrite those of the next holder. So a lock can stay closed for a while after its holder (R14). The state has
+// no clock: the leader measures the delay, and proposes the entry that ends it.
+
 // lockDelay keeps a part of a lock taken after its holder has gone, until EndLockDelay is
 // applied (R14). Of a shared or permit lock, the other parts can be granted.
 type lockDelay struct {

@@ -4,6 +4,9 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// Requests do not always arrive in the order of their age: the CI run of an old commit can be slow, and reach the lock
+// last. By arrival alone it would supersede the newer run, or deploy after it.
+//
 // A superseding acquire can have a rank, such as the number of a CI run. The lock remembers the greatest rank that it
 // has accepted, also while it is free, and supersedes every request with a smaller one immediately (R41).
 //

@@ -2,6 +2,10 @@ package lease
 
 import "lockd/lease/leasepb"
 
+// All requests for a semaphore must name the same limit while it is in use, which would fix the limit of a busy one
+// forever. So an acquire can ask to resize it. A lower limit may leave a waiter that asks for more permits than there
+// are. It could never be granted, and would block the queue, so it is refused.
+
 // resizeLock gives a permit lock another limit. Holders keep their permits. Waiting requests
 // for more permits than the limit are refused, as far as the budget of the entry allows, and
 // else when they are the next in the queue.
