@@ -16,10 +16,10 @@ import (
 	"lockd/sharding/shardpb"
 )
 
-// A move transfers a range of namespaces to another group, while requests may be waiting for their locks. The range is
-// frozen here, copied, and then activated there. Requests and transactions that stayed with the old leader would never
-// be completed. So that leader exports the frozen range and fails or forgets them, and the leader that activates the
-// range continues them as a new leader would (R23).
+// A move transfers a range of namespaces to another group: the range is frozen in the old group, copied, and then
+// activated in the new one. The old group's leader exports the frozen range. It can no longer complete the requests and
+// transactions that are open there, so it fails the requests, which their senders repeat, and forgets the transactions.
+// The leader that activates the range continues its waits and transactions as after an election (R23).
 
 // exportedRange is a frozen range in its encoded form.
 type exportedRange struct {

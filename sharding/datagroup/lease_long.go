@@ -8,9 +8,10 @@ import (
 	"lockd/lease"
 )
 
-// After the loss of its majority, a group grants no lock until the holders that it may have forgotten have stopped
-// working. It cannot wait for the TTL of a long lease, which may be 90 days. So a long lease keeps others out for its
-// whole TTL, but one grant or renewal permits its holder to work for an hour at most (R26).
+// If a group has lost most of its replicas for good, the recovered data may lack grants whose holders are still
+// working. So the recovery includes a pause without grants, in which those holders must stop. It cannot last for the
+// TTL of a long lease, which may be 90 days. So a long lease keeps others out for its whole TTL, but one grant or
+// renewal permits its holder to work for an hour at most (R26).
 
 // errTTLChangesKind is the leader's own guard. The serving node refuses such a change first, and explains it.
 var errTTLChangesKind = fmt.Errorf("%w: a lease is long from its creation, or never", lease.ErrRefused)

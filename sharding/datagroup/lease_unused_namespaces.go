@@ -11,8 +11,8 @@ import (
 )
 
 // A one-shot lease ends with its last lock. If that lock is in another group than the lease, the lease's home group
-// does not see the release, and the lease would linger. So a group reports to the home groups in which namespaces their
-// leases have no locks any more (R11). A lost report is not repeated: trimming makes up for it (lease_trim.go).
+// does not see the release, and the lease would linger. So a group reports to the home group when such a lease has no
+// locks left in a namespace (R11). A lost report is not repeated: trimming makes up for it (lease_trim.go).
 
 // reportDelay is how long a leader collects reports. No client waits for them, and those for one group share an entry.
 const reportDelay = 20 * time.Millisecond

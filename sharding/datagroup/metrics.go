@@ -61,8 +61,8 @@ func (s *Shard) publishStats() {
 	s.Metrics.LastToken.Store(s.State.Counter())
 }
 
-// countEvents counts the grants and expiries of an entry that this replica has applied as the leader, and reports the
-// holds that have ended to Config.HoldEnded and Config.HoldExpired.
+// countEvents counts the grants and expiries of an entry that this replica has applied as the leader. It calls
+// Config.HoldEnded for each holder that a lock has lost, and Config.HoldExpired too if the holder's lease has expired.
 func (s *Shard) countEvents(events []lease.Event) {
 	for i := range events {
 		switch e := &events[i]; e.Type {

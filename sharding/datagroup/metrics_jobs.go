@@ -8,9 +8,9 @@ import (
 )
 
 // An alert must report a monitored job that has failed or is overdue, even while its group is busy. So the leader
-// publishes the group's jobs where a scrape can read them without waiting. The jobs of a group without a leader are in
-// no scrape, which must not look as if all were well. So each sample also says which share of all namespace hashes, the
-// ring, it covers.
+// publishes the group's jobs where a scrape of the metrics can read them without waiting. The jobs of a group without a
+// leader are in no scrape, which must not look as if all were well. So each sample also says which share of the ring it
+// covers. The ring is the set of all hashes that a namespace can have.
 
 // JobsSample returns the group's monitored jobs, or nil unless this replica leads. Any goroutine may call it, and it
 // neither gives the group work nor waits for it.

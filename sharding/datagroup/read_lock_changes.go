@@ -7,11 +7,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// If a lock and its lease are in different groups, the node that serves an acquire must confirm that the lease is alive
-// (R29). To save a round trip, it sends that query together with the acquire. But the lease might then end after the
-// query and before the lock became free, and the client would get a lock that was never free while its lease lived
-// (S6). So the leader of the lock reports for how long the lock was unchanged, and the node queries again unless that
-// covers its first query.
+// If a lock and its lease are in different groups, the node that serves an acquire must ask the lease's group whether
+// the lease is alive (R29). To save a round trip, it sends that query at the same time as the acquire. But the lease
+// might then end after the query and before the lock became free, and the client would get a lock that was never free
+// while its lease lived (S6). So the lock's group reports for how long the lock was unchanged, and the node queries
+// again unless that time reaches back to the start of its first query.
 
 // lockChangeSlots is the size of lockChanges. Locks that share a slot count as changed together, which only costs a
 // serving node another query.

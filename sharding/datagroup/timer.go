@@ -10,9 +10,10 @@ import (
 )
 
 // Leases, waits and lock-delays must end when their time is over, and a lease never sooner (S3). Only the leader
-// measures that time (R-time). A keepalive can arrive in time and still be unread or unconfirmed when the timer runs
-// out, so the leader postpones such an expiry, within a bound. Once it has proposed the entry that ends a lease, the
-// timer is firing, and no keepalive extends it (R6).
+// measures that time (R-time). When a timer runs out, a keepalive that arrived in time may still be unread after a
+// pause of the process, or be waiting for the leader to confirm that it leads (R5). The leader then postpones the
+// expiry, within a bound. Once it has proposed the entry that ends a lease, the timer is firing, and no keepalive
+// extends it (R6).
 
 // Limits for the delay of timers. Keepalives that arrived in time may still wait in this
 // process (R-time).

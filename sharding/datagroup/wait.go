@@ -13,8 +13,8 @@ import (
 
 // An acquire that has to wait gets no final result from its own entry. A later entry grants the lock or ends the wait
 // (R13). The queue is replicated, but the calls of its waiters are open only at the leader. This file matches the
-// results of each entry to those calls. A request that a node has sent is an attempt. A new leader inherits attempts
-// without their calls, and gives the nodes a grace period to send them again.
+// results of each entry to those calls. An attempt is one request of a client, however often its node sends it. A new
+// leader inherits attempts without their calls, and gives the nodes a grace period to send them again.
 
 // waitingRequests are the acquires in the queues of a group, with the calls that wait for their results (R13).
 type waitingRequests struct {

@@ -13,9 +13,9 @@ import (
 )
 
 // A client can send many independent acquires and releases in one request, a batch. Their namespaces can belong to
-// different groups, and can move to another group while the batch is under way. So the node sends each group its part,
-// and after a move divides the operations that have no result yet again. One that may have been applied before the move
-// must still not be reported as not done (R31).
+// different groups, and can move to another group while the batch is under way. So the node sends each group its part.
+// After a move, it makes new parts of the operations that have no result yet. These parts remember whether an earlier
+// send may have been applied, because their operations must then not be reported as "not done" (R31).
 
 // Batch divides the operations of a client's batch among their groups, and collects the results (R31). It is a plain
 // value. Its driver runs the requests of Start side by side, passes each one that has ended to Continue, and runs the

@@ -10,9 +10,9 @@ import (
 )
 
 // A client releases several locks, or all locks of a lease, without naming all their fencing tokens. A copy of the
-// request can arrive late, when the lease has acquired one of the locks again, and would release it under its holder.
-// With an idempotency key that must not happen, in any group and even after a move (R8). So the node leads the release
-// through steps, which leave a record in the lease's group and in each other namespace that they visit.
+// request can arrive late, when the lease has acquired one of the locks again, and would release it while its holder is
+// working. With an idempotency key that must not happen, in any group and even after a move (R8). So the node carries
+// the release out in steps, which store the key in the lease's group and in each other namespace that it concerns.
 
 // needsSteps reports whether a command is a release that must run in steps to take effect once (R8). A release that
 // names all of its tokens needs none, because it cannot end a later grant. Where the locks are does not matter: a move

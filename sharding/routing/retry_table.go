@@ -8,8 +8,9 @@ import (
 )
 
 // This file decides what a request does with each response: retry, complete, report "certainly not done" or report
-// "unknown" (R20). Nothing else in the package does. A job only classifies its responses (leader_response.go) and carries out
-// the actions that need its data.
+// "unknown" (R20). A job classifies its responses (leader_response.go) and carries out the actions that need its data.
+// Some jobs decide more. A Message never repeats an acquire that may have been applied (message.go). A release in
+// several parts uses the table for each part, and itself decides what their results mean for the whole (release_*.go).
 //
 // A row of retryTable reads: in one of these states, on one of these kinds of response, take this action and enter this
 // state. The states exist to remember one fact: whether an earlier send may have had an effect. An overloaded leader,
