@@ -9,8 +9,8 @@ import (
 
 // A lock is granted just as its client disconnects. Nobody knows of the grant, so the lock would stay taken until its
 // lease ends. But a retry, or another request of the lease, may have received the same grant, and to take it back then
-// would let in a second holder. So a holder records which requests were granted it, and is taken back only when all of
-// them are cancelled (R13).
+// would let in a second holder. So a holder records which requests were granted it, and the grant is taken back only
+// when all of them are cancelled (R13).
 
 // GraceFormat is the first format in which a wait with an Idempotency-Key outlasts its call by a grace
 // period, and in which a keyed grant that nobody has received is taken back (R13).

@@ -34,7 +34,7 @@ type laneRecord struct {
 	// isAmbiguous is set if a move has shown that the client used the sequence number for two different batches. The
 	// record then matches neither, because it cannot list the outcomes of both.
 	isAmbiguous bool
-	// index identifies the last use of the record for ForgetLanes.
+	// index identifies the last use of the record for ForgetLanes, which only old logs have.
 	index     uint64
 	outcomes  laneOutcomes
 	retention retention
@@ -108,8 +108,8 @@ func (s *State) laneRecord(id laneID) *laneRecord {
 	return r
 }
 
-// storeLane replaces the record of a lane, and starts its retention anew. The new index voids a ForgetLanes that is
-// already proposed.
+// storeLane replaces the record of a lane, and starts its retention anew. In an old log, the new index voids a
+// ForgetLanes that was already proposed.
 func (s *State) storeLane(r laneRecord) {
 	r.index, r.retention = s.nextNumber(), s.newRetention()
 	if old := s.setLane(&r); old != nil {
@@ -157,7 +157,8 @@ func (s *State) mergeLane(in *laneRecord) {
 	s.storeLane(merged)
 }
 
-// forgetLanes deletes the records of lanes when their retention has ended on the leader's clock.
+// forgetLanes deletes the records of lanes whose retention has ended on the leader's clock. Only old logs have it:
+// leaders now propose AgeRecords instead (key_retention.go).
 type forgetLanes struct{ *leasepb.ForgetLanes }
 
 func (cmd forgetLanes) validate() string {

@@ -6,10 +6,10 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// When a holder leaves a lock, the history records the hold (history.go). Not every holder of a job's lock is a run of
-// the job: a person may have taken the lock to keep the job out, and the end of that hold says nothing about the job's
-// health. This file tells such holders from runs, and reads from a holder's metadata (overdue_after) whether its job is
-// monitored.
+// When a holder leaves a lock, the history records how it has ended (history.go). Not every holder of a job's lock is a
+// run of the job: a person may have taken the lock to keep the job out, and the way in which that holder ends says
+// nothing about the job's health. This file tells such holders from runs, and reads from a holder's metadata
+// (overdue_after) whether its job is monitored.
 
 // JobsFormat is the first format in which the history remembers when a job is overdue.
 const JobsFormat = uint64(oldNoMonitoredJobs) + 1

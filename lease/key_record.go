@@ -11,8 +11,8 @@ import (
 // A retry can arrive while its request waits, or after it has ended. key.go decides it from the request's record, and
 // this file stores and deletes those records. A record is pending while its request waits, and is kept for at least
 // KeyRetention after a success, unless it is known to be needed no more. A refusal usually leaves no record, so that a
-// retry begins anew. It does leave one if a delayed copy of the request could still take effect (R27), or if a retry
-// could supersede a newer request (R33).
+// retry begins anew. It does leave one if a node has sent a request without an Idempotency-Key more than once, because
+// an earlier copy may still arrive (R27), or if a retry could supersede a newer request (R33).
 
 // KeyHash is the hash of an Idempotency-Key, or of the body that came with it.
 type KeyHash [16]byte
@@ -50,7 +50,7 @@ type keyRecord struct {
 
 	// Retention.
 	retention       retention
-	index           uint64 // identifies the record for ForgetKeys; 0 while it is pending
+	index           uint64 // identifies the record in commands, such as Cancel; 0 while it is pending
 	remainingMillis int64  // what was left at the last move or checkpoint, or 0
 	waitMillis      int64  // a numbered, superseding or withdrawn acquire may be sent again for so much longer
 	isInSpare       bool   // it counts towards the spare, and not the budget for keys (limit_keys.go)
@@ -218,8 +218,8 @@ func (s *State) dropPendingKey(ref keyRef) {
 	s.dropKey(k)
 }
 
-// forgetKeys deletes keys when their retention has ended on the leader's clock. Its timers date from before
-// format 7; see key_retention.go.
+// forgetKeys deletes keys whose retention has ended on the leader's clock. Only old logs have it: leaders now propose
+// AgeRecords instead (key_retention.go).
 type forgetKeys struct{ *leasepb.ForgetKeys }
 
 func (cmd forgetKeys) validate() string {

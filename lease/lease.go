@@ -101,8 +101,8 @@ type lease struct {
 	// isMadeWithJWT is set if madeBy was proven with a JWT. A token or a certificate can have the same name.
 	isMadeWithJWT bool
 	uses          lockCounts
-	// isRemote is set if the home of the lease is in another group. This group then knows
-	// only the lease's id and its locks here.
+	// isRemote is set if the home of the lease is in another group. This group then knows the lease's id and its locks
+	// here, and its owner if it is registered, but not its TTL.
 	isRemote bool
 	// staysIdle is set for a remote lease that keeps its record here without any lock, until
 	// RemoveIdleLeases removes it.

@@ -9,8 +9,9 @@ import (
 
 // A lease has expired or is revoked, and all its locks must be released. It may have more of them than one entry may
 // touch (limit_work.go), and some may be in other groups. If its record went at once, a change of leader could leave
-// those locks held forever. So the lease is marked as ended, and later entries release the rest. It is then remembered
-// until each of those groups has acknowledged a Drop, the command that releases its locks there (R22).
+// those locks held forever. So the lease is marked as ended, and later entries release the locks that the first has
+// left. It is then remembered until each of those groups has acknowledged a Drop, the command that releases its locks
+// there (R22).
 
 // endLease revokes a lease. Its locks open without a lock-delay: a client revokes a
 // lease only when its holder has stopped (R14). If another client ends the lease by force,

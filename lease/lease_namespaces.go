@@ -10,8 +10,8 @@ import (
 
 // A lease is stored in one group, its home, but can hold locks in others. When it ends, a group that is not notified
 // would keep those locks forever. So the lease lists each namespace of another group in which it may have locks (R11).
-// Each has a number, so that a late report that the namespace is empty cannot remove it after a newer grant. This file
-// has that list, and the indexes that find the leases which list a namespace.
+// Each has a number, so that a late report that the lease has nothing left there cannot remove it from the list after a
+// newer grant. This file has that list, and the indexes that find the leases which list a namespace.
 
 // remoteNamespace is a namespace of another group in which a lease may hold locks, with
 // the number under which the home group listed it last (R11).

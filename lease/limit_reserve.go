@@ -56,13 +56,13 @@ func (s *State) fitsIntoReserve(g growth, usedBytes int64) bool {
 	return true
 }
 
-// smallNamespaceBytes returns the size below which a namespace may use a reserve.
+// smallNamespaceBytes returns the size below which a namespace is small, and may use a reserve.
 func smallNamespaceBytes(reserve int64) int64 {
 	return min(reserve/reserveShares, maxSmallNamespaceBytes)
 }
 
 // keyFitsIntoReserve reports whether a group that is full of keys accepts one for the namespace with this hash all the
-// same, because that namespace has few.
+// same, because that namespace is small. Only its keys count for that.
 //
 // Keys beyond their budget occupy the room for locks until they expire, both in the group and on its nodes. So the
 // reserve needs no memory of its own. It ends when a node has no such room left, or has given enough of it to keys.

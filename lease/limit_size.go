@@ -8,8 +8,8 @@ import (
 
 // Every replica keeps its group's records in memory, so clients that take ever more locks could bring down its node. A
 // full group therefore refuses new leases, locks and waits. All replicas must refuse the same commands, so none may
-// measure its real memory. This file computes the group's size from fixed sizes of records, and compares it with the
-// limit in the command.
+// measure its real memory. This file computes the group's size from a fixed size for each record and the lengths of its
+// strings, and compares it with the limit in the command.
 
 // MaxGroupBytes bounds the memory of a group's records, in bytes: some four million locks
 // with a lease each. Above it, new leases, locks and waiting requests are refused.

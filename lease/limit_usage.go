@@ -1,9 +1,9 @@
 package lease
 
-// Usage says how full the tables of a group are. Each value is the part of a limit that is in use. From 1 on, the
-// group refuses new records of that kind.
+// Usage says how full the tables of a group are. Each value is the part of a limit that is in use. From 1 on, the group
+// refuses new records of that kind, except that small namespaces have a reserve for Locks and for Keys (R36).
 type Usage struct {
-	Locks float64 // with leases and waits; small namespaces may take it beyond 1 (R36)
+	Locks float64 // with leases and waits
 	Keys  float64 // by their number or their size, whichever is nearer to its limit
 	Lanes float64
 }

@@ -35,8 +35,8 @@ func (n lockName) String() string { return n.namespace + "/" + n.lock }
 // maxWaitersPerLock bounds the queue of one lock.
 const maxWaitersPerLock = 100_000
 
-// lockRecord is the record of a lock that has a holder, a queue, an intent, a rank or a lock-delay. Other locks have no
-// record.
+// lockRecord is the record of a lock that has a holder, a queue, an intent, a barrier, a rank, a lock-delay or
+// unfinished work (limit_work.go). Other locks have no record.
 //
 // Two checks decide every grant. hasRoomFor is about safety: it compares the request with the holders, and with what
 // may stand for one, such as the intent of a transaction or the lock-delay of an expired lease. isNextInQueue is about

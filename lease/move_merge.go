@@ -10,8 +10,8 @@ import (
 
 // A move brings namespaces to a group, or is cancelled and gives them back. Until now their records were apart from the
 // group's, so a lease may be known on both sides, and one side may not have heard yet that a multi-lock was committed
-// or that a lease has ended. Within one group nobody would deliver that message, and the locks would stay taken. This
-// file joins the records, and completes such work in the same entry (R23).
+// or that a lease has ended. A group has only one record of each lease, so this file joins the records, and completes
+// such work in the same entry (R23).
 
 // mergeExportedRange makes an exported range active, and starts its timers as a new leader does (R-time, R25). Leases
 // with records on both sides get a single one. Messages that one side still had to send to the other take effect in

@@ -11,8 +11,8 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// Some namespaces are about to be copied to another group, and a change during the copy would be lost. So the Freeze
-// takes their records out of the live state, where no command finds them (R7).
+// Some namespaces are about to be copied to another group, and a change during the copy would be lost. So a step of the
+// move, the Freeze, takes their records out of the live state, where no command finds them (R7).
 //
 // This file separates the records that move from those that stay; move_merge.go joins
 // them again. The two sides treat each other as different groups, which they may soon be.

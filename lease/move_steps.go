@@ -128,8 +128,9 @@ func (cmd importChunk) validate() string {
 	return validateMove(cmd.Move)
 }
 
-// apply accepts the chunks only in their order. A retry has no effect, and is refused if it is the last chunk of other
-// content than was staged. If the complete range is not valid, it stays staged, but can never be activated.
+// apply accepts the chunks only in their order. A retry has no effect. A retry of the last chunk is refused unless its
+// count and checksum match what is staged. If the complete range is not valid, it stays staged, but can never be
+// activated.
 func (cmd importChunk) apply(s *State) *leasepb.Result {
 	m := newRangeMove(cmd.Move)
 	g := s.stagedRange(m.number)

@@ -11,9 +11,10 @@ import (
 )
 
 // Namespaces are about to move, and their group has too many records of retries (idempotency keys, and the lanes of
-// batches) to copy while the namespaces are frozen. So the old group's leader sends them ahead, in pages. Clients keep
-// changing them meanwhile, and a retry that met an outdated copy could take effect twice. This file notes which records
-// have changed since they were sent, and sends those again (R37). move_copy.go is the receiving side.
+// batches) to copy while the move keeps clients waiting (the freeze). So the old group's leader sends them ahead, in
+// pages. Clients keep changing them meanwhile, and a retry that met an outdated copy could take effect twice. This file
+// notes which records have changed since they were sent, and sends those again (R37). move_copy.go is the receiving
+// side.
 
 // maxFrozenPages bounds the changes that are left to copy when a stream allows the freeze, and so the time for which
 // no lease in the ranges is renewed. A stream that falls further behind continues until the traffic lets it catch up.

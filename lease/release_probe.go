@@ -6,10 +6,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// A release of several locks runs in steps (release_steps.go). One step has found nothing to release, and was refused
-// because its group has no room for another idempotency key. If the release ended there, the lease would keep its locks
-// in the remaining namespaces. A probe asks those namespaces, without storing a key, whether the release ends anything.
-// If it does, the steps continue, and may store their keys although the group is full.
+// A release of several locks that has an idempotency key, and does not name all their tokens, runs in steps
+// (release_steps.go). One step has found nothing to release, and was refused because its group has no room for another
+// idempotency key. If the release ended there, the lease would keep its locks in the remaining namespaces. A probe asks
+// those namespaces, without storing a key, whether the release ends anything. If it does, the steps continue, and may
+// store their keys although the group is full.
 
 // probeRelease reports whether a part with the same fields would end a holder or a wait, or has done so for another
 // copy of the request. It changes nothing. It stops at a namespace of another group, and names those that are left.

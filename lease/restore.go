@@ -10,10 +10,10 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// A cluster is rebuilt from a backup, or from the disks that have survived. The states of its groups are of different
-// moments: a move or a multi-lock may be half done, and later fencing tokens may have been granted. This file merges
-// the states into one, finishes or undoes what was under way, and raises the counter so that tokens keep growing (R16).
-// SplitOff then divides that state among the groups of the new cluster.
+// A cluster is rebuilt from a backup, or from the disks that have survived. The states of its groups may be of
+// different moments, a move or a multi-lock may be half done, and greater fencing tokens may have been granted since.
+// This file merges the states into one, finishes or undoes what was under way, and raises the counter so that tokens
+// keep growing (R16). SplitOff then divides that state among the groups of the new cluster.
 
 // CounterJump exceeds all numbers that one cluster can have used since a backup. A restore adds it to the counter if
 // it has no better bound (R16).

@@ -10,8 +10,9 @@ import (
 )
 
 // The holders of a semaphore often share a list of things, such as devices, and each must know which one is its own. A
-// pool is that list: it gives a name to each slot (slot.go). If two requests had different lists, two slots could mean
-// the same device. So while a lock's permits are in use or awaited, a request with another pool is refused (R32).
+// pool is that list: it gives a name to each slot, which is one of the semaphore's numbered places (slot.go). If two
+// requests had different lists, two slots could mean the same device. So while a lock's permits are in use or awaited,
+// a request with another pool is refused (R32).
 
 // Limits of a pool. Every request carries the whole list, and every read of the lock returns it.
 const (

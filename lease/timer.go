@@ -10,7 +10,8 @@ import (
 // Leases, waits and lock-delays end after some time, but replicas that read their own clocks would disagree about when.
 // So Apply only tells the leader which timers to start and stop, and the leader proposes an entry when one runs out
 // (R-time). A new leader does not know how long they have run, and starting them in full after each election could keep
-// a dead client's lock for very long. It starts them from the last checkpoint in the log, if there is one (R25).
+// a dead client's lock for very long. It starts them from the last checkpoint, an entry with the time that was left, if
+// there is one (R25).
 
 // TimerKind is the kind of time limit that a timer measures.
 type TimerKind uint8
@@ -35,8 +36,8 @@ type TimerID struct {
 	Namespace, Lock string
 	// Boot is that of the attempt, for TimerWait.
 	Boot uint64
-	// Number is that of the attempt, for TimerWait. For TimerLockDelay, TimerIdempotencyKey
-	// and TimerLane, it is the index that the leader's command must name.
+	// Number is that of the attempt, for TimerWait. For TimerLockDelay, it is the index that the leader's command must
+	// name. For TimerIdempotencyKey and TimerLane, it is the index of the record.
 	Number   uint64
 	Key      [16]byte // for TimerIdempotencyKey and TimerLane
 	HomeHash uint64   // for TimerIdempotencyKey: hash of the namespace that stores the key

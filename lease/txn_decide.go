@@ -8,9 +8,9 @@ import (
 )
 
 // A multi-lock has asked the namespaces of its locks to reserve them (txn_prepare.go). Meanwhile its wait can run out,
-// its lease can end, and its coordinator can be replaced. If one group granted its locks while another gave them up,
-// the client would get only some. So one entry in the lease's home group decides, once (R12): it grants all locks,
-// gives up, or starts another round under a new number.
+// its lease can end, and the leader that coordinates it can be replaced. If one group granted its locks while another
+// gave them up, the client would get only some. So one entry in the lease's home group decides, once (R12): it grants
+// all locks, gives up, or starts another round under a new number.
 
 // decide commits, aborts or restarts a pending transaction. A transaction that is
 // not pending was decided before: numbers are never used again. The end of a lease aborts

@@ -8,9 +8,10 @@ import (
 )
 
 // A multi-lock must get all of its locks or none, but they can be in several groups, and no entry changes more than
-// one. So each namespace is first sent a Prepare. It reserves its locks with intents, and votes with their fencing
-// tokens. The lease's home group may then report the grant to the client at any moment (txn_decide.go), so nobody else
-// gets such a lock until its intent has become a holder or is removed (R9).
+// one. Such a request becomes a transaction, which first sends a Prepare to the namespaces of its locks. Each reserves
+// its locks with records called intents, and votes with their fencing tokens. The lease's home group may then report
+// the grant to the client at any moment (txn_decide.go), so nobody else gets such a lock until its intent has become a
+// holder or is removed (R9).
 
 // intent reserves a lock for a transaction, and becomes a holder if the transaction
 // commits. A lock has at most one intent. It excludes all other grants, so that its

@@ -6,10 +6,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// A multi-lock that waits tries to reserve its locks in rounds: all at once, one namespace after the other in order of
-// name (a walk), or first the namespace that has blocked it (the pivot). The home group's leader can change during a
-// round. A new one that continued in another order could deadlock with another multi-lock, and one that began again
-// would lose the place in the queue. So the transaction's record has the kind of its round, and its times (R17).
+// A multi-lock that waits in several namespaces tries to reserve its locks in rounds: all at once, one namespace after
+// the other in order of name (a walk), or first the namespace that has blocked it (the pivot). The home group's leader
+// can change during a round. A new one that continued in another order could deadlock with another multi-lock, and one
+// that began again would lose the place in the queue. So the transaction's record has the kind of its round, and its
+// times (R17).
 
 // RoundFormat is the first format in which a transaction records its round. Before, a new coordinator restarts it.
 //
