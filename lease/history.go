@@ -10,8 +10,12 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// This file connects package lockhistory to the state: it records a hold where one ends, and takes the records through
-// snapshots, moves and restores. Nothing else reads them, so the history decides nothing.
+// When a holder has gone, people still want to know how its run ended. So this file records a hold where it ends, in
+// package lockhistory, and takes the records through snapshots, moves and restores.
+//
+// The history never chooses who gets a lock, but its size matters. The last runs of closed locks count towards a node's
+// memory budget (recordBytes in sharding/node_memory_budget.go), and a full node refuses acquires. Recorded holds also
+// count towards the work of an entry (limit_work.go) and the size of a move (move.go).
 
 // HistoryFormat is the first format in which locks have a history, and releases a report.
 const HistoryFormat = uint64(oldNoHistory) + 1
@@ -96,16 +100,16 @@ func (s *State) recordEnd(l *lease, p *lockEntry, how endCause) {
 		return
 	}
 	budget := lockhistory.Budget{Share: s.historyBudget(), ForMonitored: monitoredJobsBudget}
-	if how.lockDelayMillis > 0 && !s.followsOldRule(oldClosedLocksShareBudget) {
+	name := historyName(p.lock)
+	switch {
+	case how.lockDelayMillis <= 0:
+		s.history.Add(name, h, monitoring, event.Index, budget)
+	case s.followsOldRule(oldClosedLocksShareBudget):
+		s.addOldClosedHold(name, h, monitoring, event.Index, budget)
+	default:
 		// The lock-delay counts towards the group's quota, which therefore bounds the number of these runs.
-		s.history.AddKept(historyName(p.lock), h, monitoring, event.Index, budget)
-		return
+		s.history.AddKept(name, h, monitoring, event.Index, budget)
 	}
-	if h.End == lockhistory.Released && how.lockDelayMillis > 0 && !s.followsOldRule(oldClosedLocksAreForgotten) {
-		s.history.AddClosed(historyName(p.lock), h, monitoring, event.Index, budget)
-		return
-	}
-	s.history.Add(historyName(p.lock), h, monitoring, event.Index, budget)
 }
 
 // recordOpening lets the history forget a lock as any other, once its last lock-delay has ended.

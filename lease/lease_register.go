@@ -9,8 +9,10 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// A group may grant a lock to a remote lease only if the end of the lease will reach it: the home group must list the
-// namespace, or wait for its Drop (R11, R22). Registration establishes that without a transaction (R29):
+// A lease lives in one group, its home, and may ask for a lock in another, where it is a remote lease. If the home did
+// not know of that lock, the lease could end and the lock stay held forever. So a group grants a lock to a remote lease
+// only if the end of the lease will reach it: the home group must list the namespace, or wait for its Drop (R11, R22).
+// Registration establishes that without a transaction (R29):
 //
 //  1. The group of the namespace refuses the acquire, and issues a ticket: a new number of its counter.
 //  2. Register lists the namespace in the home group, under a new number of that group.
@@ -274,25 +276,36 @@ func ConfirmedResult(r, home *leasepb.Result) *leasepb.Result {
 	return r
 }
 
-// recordInLockGroup returns the record of the numbered acquire that a Cancel means, if that acquire had ForLockGroup.
-// For one that has not arrived yet, it returns a new record. Attempts are unique, so a record with the namespace of
-// the lock is no other request's.
+// recordInLockGroup finds the record of the acquire that a Cancel is for, if that acquire was numbered (R27) and had
+// ForLockGroup. Such a record is stored with the namespace of the lock, under the id of the attempt. No two requests
+// have the same id, so a record that is found there belongs to this acquire.
+//
+// If the acquire may still arrive, the result is a new record, which the caller stores to make the acquire void.
 func (cmd cancel) recordInLockGroup(s *State) (k keyRecord, found bool) {
 	if s.followsOldRule(oldNoRegistration) || cmd.Reason == leasepb.CancelReason_CANCEL_WAIT_OVER {
 		return k, false
 	}
+	if cmd.Attempt.GetSendCount() == 0 {
+		return k, false // the acquire has no number
+	}
 	k = newKeyWithLease(replayWhileHeld, cmd.Lease)
 	k.homeHash, k.hash = HashNamespace(cmd.Lock.Namespace), attemptIDOf(cmd.Attempt).sessionKey()
+	// The node that sent the acquire knows that it had ForLockGroup, and says so with these two fields. For any other
+	// Cancel, only the record can show it.
 	isOfServingNode := cmd.ForLockGroup && s.scratch.command.Request != nil
-	switch known := s.keyRecord(k.homeHash, k.hash); {
-	case cmd.Attempt.GetSendCount() == 0:
-		return k, false
-	case known == nil:
+	known := s.keyRecord(k.homeHash, k.hash)
+	if known == nil {
 		return k, isOfServingNode
-	case known.state == keyVoid && known.sendCount < cmd.Attempt.SendCount && !isOfServingNode:
-		return k, false // the acquire was refused here, and a later send went to the home of the lease
-	case known.isNumbered() && known.replayRule == replayWhileHeld:
-		return *known, isOfServingNode || k.homeHash != k.lease.HomeHash()
 	}
-	return k, false
+	isOfEarlierSend := known.state == keyVoid && known.sendCount < cmd.Attempt.SendCount
+	if isOfEarlierSend && !isOfServingNode {
+		return k, false // the acquire was refused here, and a later send went to the home of the lease
+	}
+	isNumberedAcquire := known.isNumbered() && known.replayRule == replayWhileHeld
+	if !isNumberedAcquire {
+		return k, false
+	}
+	// The home namespace of the lease also has the records of acquires without ForLockGroup.
+	isOutsideHome := k.homeHash != k.lease.HomeHash()
+	return *known, isOfServingNode || isOutsideHome
 }

@@ -9,10 +9,14 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// Remembered keys have a budget of their own, as large as the room for locks (R8). A new key is one of three kinds:
+// A group remembers a request's idempotency key, so that a retry takes effect once (R8), and may forget none early.
+// A busy client could thus fill the memory with keys. But a group that refused every new key would refuse releases too,
+// and their locks would stay held.
 //
-//   - The key of an acquire or of a new lease is refused when the budget is used up, unless its namespace has few
-//     keys, and may use the reserve (R36).
+// So remembered keys have a budget of their own, as large as the room for locks. A new key is one of three kinds:
+//
+//   - The key of an acquire or of a new lease is refused when the budget is used up, unless its namespace is small,
+//     counted by its keys, and may use the reserve (R36).
 //   - The key of a release that ends a holder, a wait or a lease is never refused. The size of each of these includes
 //     the room for that key. If the budget is used up, the key keeps that room: keys beyond the budget count as locks
 //     until they expire. So they can stop new grants, and cannot grow without bound.
@@ -197,19 +201,21 @@ func (cmd forceRelease) endsNothing(s *State) bool {
 	return l.holders.len() == 0 && l.intent == nil && !opensLock
 }
 
-// The details of the refusals for keys begin with these texts, by which the serving node recognizes them.
+// A refusal for keys has no code of its own, so the node that serves the client recognizes it by how its detail begins.
+// The error then matches ErrFullOfKeys, and a scheduled job is told to retry. That node may run another release than
+// the leader, so these texts are part of the protocol between nodes: do not change a byte of them.
 const (
-	tooManyKeys       = "too many idempotency keys are remembered; "
-	keysFillTheirRoom = "remembered idempotency keys fill their "
+	keyCountRefusalPrefix = "too many idempotency keys are remembered; "
+	keyBytesRefusalPrefix = "remembered idempotency keys fill their "
 )
 
 func isRefusedForKeys(r *leasepb.Result) bool {
-	return r.Code == leasepb.Code_QUOTA_EXCEEDED && strings.HasPrefix(r.Detail, tooManyKeys) ||
-		r.Code == leasepb.Code_GROUP_FULL && strings.HasPrefix(r.Detail, keysFillTheirRoom)
+	return r.Code == leasepb.Code_QUOTA_EXCEEDED && strings.HasPrefix(r.Detail, keyCountRefusalPrefix) ||
+		r.Code == leasepb.Code_GROUP_FULL && strings.HasPrefix(r.Detail, keyBytesRefusalPrefix)
 }
 
 func refuseFullKeyTable() *leasepb.Result {
-	return refuseWith(leasepb.Code_QUOTA_EXCEEDED, tooManyKeys+"try again in two minutes")
+	return refuseWith(leasepb.Code_QUOTA_EXCEEDED, keyCountRefusalPrefix+"try again in two minutes")
 }
 
 // refuseForKeys returns the refusal of a group that is full of keys.
@@ -218,11 +224,11 @@ func (s *State) refuseForKeys() *leasepb.Result {
 		return refuseFullKeyTable()
 	}
 	if node := s.scratch.command.GetNodeFullOfKeys(); node != "" {
-		const reason = keysFillTheirRoom + "part of max-node-bytes on node %s; " +
+		const reason = keyBytesRefusalPrefix + "part of max-node-bytes on node %s; " +
 			"try again in two minutes, or raise that limit and restart the node"
 		return refuseWith(leasepb.Code_GROUP_FULL, fmt.Sprintf(reason, node))
 	}
-	const reason = keysFillTheirRoom + "budget of %d MiB; " +
+	const reason = keyBytesRefusalPrefix + "budget of %d MiB; " +
 		"try again in two minutes, use batches, add groups to the cluster, or raise max-group-bytes"
 	return refuseWith(leasepb.Code_GROUP_FULL, fmt.Sprintf(reason, s.keyByteLimit()>>20))
 }

@@ -8,9 +8,9 @@ package lease
 // This file lists every rule that has changed. To read the current rules, take each call of followsOldRule as false.
 // Code that only old logs or old nodes reach is in the other files named old_*.go.
 //
-// To change what an entry does, name the released behaviour here, with the last released format as its value. Raise
-// Format if it is released. Then add a log that fails without the rule (CONTRIBUTING.md has the steps). Nothing else
-// in the package may branch on a format.
+// To change what an entry does, name the released behaviour here, with the last released format as its value. Then add
+// a log that fails without the rule. If Format itself is released, first take the steps of "Open a new format".
+// CONTRIBUTING.md has both recipes. Nothing else in the package may branch on a format.
 
 // firstFormat is the format of a group until a command names another one. Version 0.1.0 named none.
 const firstFormat = 1
@@ -210,7 +210,7 @@ const (
 const (
 	// oldClosedLocksShareBudget: the last run of a closed lock counts towards the history's budget, and can be evicted.
 	oldClosedLocksShareBudget oldRule = 12
-	// oldNoKeyReserve: a group that is full of keys refuses its quiet namespaces too.
+	// oldNoKeyReserve: a group that is full of keys refuses its small namespaces too.
 	oldNoKeyReserve oldRule = 12
 )
 

@@ -10,9 +10,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// Two-phase commit over several groups, after Gray (Notes on Data Base Operating Systems,
-// 1978). The log of the home group is the memory of the coordinator. This file is the
-// coordinator's side, txn_prepare.go that of the participants.
+// A multi-lock can name locks in several groups, and must get all of them or none, although no log entry reaches more
+// than one group. So it becomes a transaction: each group first reserves its locks with intents, and then the home
+// group of the lease decides for all. This is two-phase commit, after Gray (Notes on Data Base Operating Systems,
+// 1978). The log of the home group is the memory of the coordinator. This file is the coordinator's side, and
+// txn_prepare.go is the participants'.
 //
 // Every command may arrive late, and twice. The acquire that begins a transaction is
 // recognized by its attempt. Decide names a pending transaction, and numbers are never
@@ -224,11 +226,14 @@ func (s *State) isLocallyBlocked(w requestedLock) bool {
 // is refused if others have a lock and the transaction waits for it.
 func (s *State) joinTransaction(a *acquireContext, t *transaction) *leasepb.Result {
 	both := *t
+	wants := s.scratch.requestedLocks
+	waitsForLocks := t.mayWaitForLocks() && a.missingCount > 0
 	// Between two rounds, the locks of a transaction can be free. Another request of the lease for some
 	// of them is then a conflict: no other lease is in its way.
-	wants := s.scratch.requestedLocks
-	isInTheWay := sameLocks(t.requestedLocks, wants) || s.hasLockElsewhere(wants) || len(s.unavailableLocks(wants)) > 0
-	if refusal := s.joinPendingAcquire(a, &both.pendingAcquire, t.anchorLock(), t.mayWaitForLocks() && a.missingCount > 0 && isInTheWay); refusal != nil {
+	mayBeBlocked := sameLocks(t.requestedLocks, wants) || s.hasLockElsewhere(wants) ||
+		len(s.unavailableLocks(wants)) > 0
+	mustWait := waitsForLocks && mayBeBlocked
+	if refusal := s.joinPendingAcquire(a, &both.pendingAcquire, t.anchorLock(), mustWait); refusal != nil {
 		return refusal
 	}
 	s.derived.recordBytes += both.sizeBytes() - t.sizeBytes()

@@ -6,6 +6,11 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// A transaction has reserved its locks in several groups, each with an intent, and the home group of the lease has
+// decided it. Until the other groups learn the decision, those locks stay reserved. Finish brings it to them, and may
+// arrive late or twice, so it grants only the intents that were voted for (R3). The home group remembers a committed
+// transaction until every namespace has acknowledged its Finish.
+
 // finish carries out the decision about a transaction in one namespace. Only intents
 // with a token that was voted for become holders (R3). An intent that a late Prepare has
 // created has another token, and is removed.
@@ -46,11 +51,11 @@ func (cmd finish) apply(s *State) *leasepb.Result {
 	for _, r := range queued {
 		s.cancelRequest(l, r, reasonUndone, leasepb.Code_LOCK_HELD)
 	}
-	// A remote lease that stays idle must not list the namespace because of late messages: the lease
-	// may have ended, and this group would grant it locks.
-	// Neither must one that can be registered (R29).
-	mayGrantAlone := l.staysIdle || !s.followsOldRule(oldNoRegistration)
-	if l.isRemote && (isHolder || !mayGrantAlone && cmd.Commit && len(mine) > 0) {
+	// A remote lease that lists a namespace can get locks there without a transaction (R29). So only a new holder lists
+	// it: a Finish that grants nothing may be a late message for a lease that has ended.
+	// Before registration, only a lease that stays idle could get such locks, and the others needed no holder.
+	listsByOldRule := s.followsOldRule(oldNoRegistration) && !l.staysIdle && cmd.Commit && len(mine) > 0
+	if l.isRemote && (isHolder || listsByOldRule) {
 		s.listNamespace(l, cmd.Namespace, cmd.DecisionNumber)
 	}
 	s.noteRemoteRelease(l, cmd.Namespace)
