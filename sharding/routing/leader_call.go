@@ -11,6 +11,11 @@ import (
 	"lockd/sharding/shardpb"
 )
 
+// A request has to reach the leader of its group, which may be on this node or on another. Its response can take long,
+// as when an acquire waits in a queue, and the client may leave meanwhile. A waiter that stayed queued would be granted
+// a lock that nobody uses (R13). This file has both ends of one send, which carry the response back to the caller, and
+// a cancellation to the replica that got the request.
+
 // ReplicaCall is the receiving end of a command or a query for a replica of this node. The caller is a client of this
 // node, or another node. It turns what the state machine returns into one response, which for a queued acquire comes
 // long after the entry was applied. It also remembers a cancellation that arrives before the entry is applied, which
@@ -72,7 +77,10 @@ func (c *ReplicaCall) Cancel(linkLost bool, undelivered func(r *leasepb.Result, 
 		c.undelivered = undelivered
 		if !linkLost {
 			c.Abandon()
-		} else if c.isLinkLost = true; c.pending != nil {
+			return
+		}
+		c.isLinkLost = true
+		if c.pending != nil {
 			c.pending.LoseLink()
 		}
 	})
@@ -81,7 +89,8 @@ func (c *ReplicaCall) Cancel(linkLost bool, undelivered func(r *leasepb.Result, 
 // Abandon tells that the answer is not needed any more. Unlike Cancel, it must be called on the
 // group's goroutine.
 func (c *ReplicaCall) Abandon() {
-	if c.isAbandoned = true; c.pending != nil {
+	c.isAbandoned = true
+	if c.pending != nil {
 		c.pending.Abandon()
 	}
 }
@@ -107,12 +116,13 @@ func NewCall(answered func(answer proto.Message, err error)) *Call {
 	return c
 }
 
-// Ask sends the question of a leader request to its target. g is this node's replica, or nil if the
-// group is remote.
-func (c *Call) Ask(now time.Duration, g GroupClient, peers PeerCaller, e *LeaderRequest) {
-	c.Replica, c.group = g, e.Group()
-	q := e.Question(now)
-	switch t := e.target; {
+// Ask sends the command or query of a request to the replica that LeaderRequest.Step has chosen, on this node or over
+// the network. The response or error goes to Answered, possibly before Ask returns. If the request only has to wait for
+// its side requests, nothing is sent. g is this node's replica, or nil if the group is remote.
+func (c *Call) Ask(now time.Duration, g GroupClient, peers PeerCaller, lr *LeaderRequest) {
+	c.Replica, c.group = g, lr.Group()
+	q := lr.Question(now)
+	switch t := lr.target; {
 	case q.awaited != nil:
 		c.Replica = nil
 		q.awaited.then(func() { c.Answered(nil, nil) })
@@ -128,7 +138,7 @@ func (c *Call) Ask(now time.Duration, g GroupClient, peers PeerCaller, e *Leader
 	case len(q.Command) > lease.MaxCommandBytes:
 		c.Answered(nil, ErrMalformed) // no replica could read it
 	default:
-		if withPlace := e.search.requests.WithPlace; withPlace != nil {
+		if withPlace := lr.search.requests.WithPlace; withPlace != nil {
 			q.Command = withPlace(c.group, q.Command)
 		}
 		g.Propose(consensus.Proposal{Data: q.Command, RequiredTerm: t.Term, Done: c.onApplied})
