@@ -273,7 +273,7 @@ func (b *batcher) handleResponse(sent *batch, node string, response *batchRespon
 	} else if !isRetryable(failure) {
 		b.pausedUntil = now + refusedBatchPause
 		if codeOf(failure) == api.NotBatchable {
-			b.pausedUntil = now + upgradePause
+			b.pausedUntil = now + notBatchablePause
 		}
 		sent.refusals++
 	}

@@ -40,9 +40,8 @@ const (
 	failedBatchPause = time.Second
 	// refusedBatchPause is how long a client sends no batch after a node or proxy has refused the route.
 	refusedBatchPause = time.Minute
-	// upgradePause takes its place if a node refuses a whole batch as not_batchable. No upgrade between supported
-	// releases causes that, because batches only need format 6.
-	upgradePause = 5 * time.Second
+	// notBatchablePause is how long a client sends no batch after a node has refused a whole one as not_batchable.
+	notBatchablePause = 5 * time.Second
 	// overdueAfter is the age from which a batch may be at a node that hangs.
 	overdueAfter = 100 * time.Millisecond
 )

@@ -149,7 +149,7 @@ func TestHintSurvivesAClusterWithoutBatches(t *testing.T) {
 		f.leader, f.clusterOf = "hint", func(string) string { return "one" }
 		f.onBatch = func(*fakeRequest, *api.BatchRequest) any { return problem(http.StatusConflict, api.NotBatchable) }
 		cycle(t, c, "a/x")
-		time.Sleep(upgradePause)
+		time.Sleep(notBatchablePause)
 		f.forgetRequests()
 		cycle(t, c, "a/x")
 		f.wantRequests("batch@hint acquire@hint release@hint")
@@ -198,7 +198,7 @@ func TestRefusedBatchFallsBack(t *testing.T) {
 	}{
 		{problem(http.StatusNotFound, "not_found"), refusedBatchPause, false},
 		{problem(http.StatusMethodNotAllowed, ""), refusedBatchPause, false},
-		{problem(http.StatusConflict, api.NotBatchable), upgradePause, false},
+		{problem(http.StatusConflict, api.NotBatchable), notBatchablePause, false},
 		{problem(http.StatusForbidden, ""), refusedBatchPause, true},
 		{problem(http.StatusRequestEntityTooLarge, ""), refusedBatchPause, true},
 		{problem(http.StatusNotImplemented, ""), refusedBatchPause, true},

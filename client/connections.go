@@ -207,7 +207,7 @@ func (p *connectionPool) put(conn *connection) {
 	}
 }
 
-// closeIf closes the idle connections that match. It visits the best one first.
+// closeIf closes the idle connections that match.
 func (p *connectionPool) closeIf(matches func(*connection) bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -229,12 +229,20 @@ func (p *connectionPool) closeIdleSince(limit time.Time) {
 func (p *connectionPool) closeAfterSilence(keepsBest bool) {
 	p.streams.closeIdle()
 	limit := time.Now().Add(-promptResponse)
-	p.closeIf(func(conn *connection) bool {
-		conn.isDoubtful = conn.isDoubtful || !conn.idleSince.After(limit)
-		isKept := keepsBest
-		keepsBest = false
-		return conn.isDoubtful && !isKept
-	})
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	var spared *connection
+	if keepsBest {
+		spared = p.findIdle(connectionChoice{isForHolder: true})
+	}
+	for _, conn := range slices.Backward(p.idle) {
+		if !conn.idleSince.After(limit) {
+			conn.isDoubtful = true
+		}
+		if conn.Err() != nil || (conn.isDoubtful && conn != spared) {
+			p.remove(conn).Close()
+		}
+	}
 }
 
 // close closes the idle connections and streams, and the others when their requests complete.
