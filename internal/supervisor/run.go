@@ -85,7 +85,8 @@ func (r *run) endIfDue(now time.Duration, left timeLeft) (pause time.Duration) {
 	if mustKill {
 		return killInterval
 	}
-	pause = min(checkInterval, r.askAgain(now, remaining))
+	untilNextTerm := r.continueTerminating(now, remaining)
+	pause = min(checkInterval, untilNextTerm)
 	if r.isExpired {
 		return min(pause, remaining, r.killAt-now)
 	}
@@ -93,9 +94,9 @@ func (r *run) endIfDue(now time.Duration, left timeLeft) (pause time.Duration) {
 	return min(pause, remaining/2, untilExpiry, min(r.killAt, r.timeoutAt, r.helpersDueAt, r.passStopAt)-now)
 }
 
-// askAgain sends SIGTERM to the processes that no longer wait for their parents, and returns the time until the next
-// check. If the permission cuts the grace period short, they still get half of what is left.
-func (r *run) askAgain(now, remaining time.Duration) (pause time.Duration) {
+// continueTerminating sends SIGTERM to the processes that no longer wait for their parents, and returns the time until
+// the next check. If the permission cuts the grace period short, they still get half of what is left.
+func (r *run) continueTerminating(now, remaining time.Duration) (pause time.Duration) {
 	if r.lastCallAt == unlimited {
 		return unlimited
 	}
