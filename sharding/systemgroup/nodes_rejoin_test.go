@@ -150,17 +150,19 @@ func TestR46DisplacedVoterOutlastsLostSuccessors(t *testing.T) {
 func TestR46DisplacedSystemVoterYieldsToANodeThatReturns(t *testing.T) {
 	c := newRealm(t, 1, "n1", "n2", "n3", "n4", "n5", "n6")
 	c.sys.config.ReplaceAfter = time.Minute
-	c.down = []uint64{3, 6, 7}
+	const displaced, returning = 3, 6
+	const successor = 7 // the id that the new n3 will get; it never comes up
+	c.down = []uint64{displaced, returning, successor}
 	c.leadAllGroupsBy(1)
 	c.idle(2 * downAfter)
 	c.vacate(rejoining())
 	c.idle(time.Minute)
-	if c.votesOf(3) != 1 || c.votesOf(6) != 0 {
+	if c.votesOf(displaced) != 1 || c.votesOf(returning) != 0 {
 		t.Fatalf("the groups are %v", c.nodes)
 	}
-	c.down = []uint64{3, 7}
+	c.down = []uint64{displaced, successor}
 	c.runKeepingVoters(3, 2*time.Minute)
-	if c.votesOf(3) != 0 || c.votesOf(6) != 1 {
+	if c.votesOf(displaced) != 0 || c.votesOf(returning) != 1 {
 		t.Errorf("the system group has the voters %v", c.nodes[routing.SystemGroup].Voters)
 	}
 }

@@ -215,19 +215,30 @@ answers, node = queue.SimpleQueue(), client._nodes[0]
 message = lockd._Message("/v1/leases/keepalive", {}, is_from_holder=True)
 put = lambda _, answer: answers.put(type(answer).__name__)
 [served] = loop.connections.idle
+
+# After too many gateway errors, a request avoids the served connection and opens a new one, which stays silent.
 for _ in range(3):
     served.gateway_errors = lockd._MAX_GATEWAY_ERRORS
     loop.submit(lockd._Request(client, loop, message, node, 0.1, put).send)
-    say(answers.get())
-say(len(loop.connections.all) <= 2)
+    say("on a new connection: " + answers.get())
+say("at most two connections: %s" % (len(loop.connections.all) <= 2))
+
+# The served connection must still be there when a hedged request falls back to it.
 loop.connections.close_idle(client, False)  # as after the timeout of a waiter
 served.gateway_errors = lockd._MAX_GATEWAY_ERRORS
 loop.submit(lambda: lockd._HedgedRequest(client, loop, message, lockd._HEDGE_DELAY, 20, put).send(node))
-say(answers.get())
+say("hedged: " + answers.get())
+
+# The keepalive that changes a grant's TTL must get through too.
 engine, end = client._current_engine(), lock._grant._valid_until
 engine.loop.submit(lambda: engine.shortener.shorten(lock._grant, lambda: answers.put(lock._grant._valid_until > end)))
-say(answers.get())
+say("renewed: %s" % answers.get())
 `)
-	p.want("LockdError", "LockdError", "LockdError", "True", "dict", "True")
+	for range 3 {
+		p.want("on a new connection: LockdError")
+	}
+	p.want("at most two connections: True")
+	p.want("hedged: dict") // a decoded response, and no error
+	p.want("renewed: True")
 	p.wantEnd()
 }
