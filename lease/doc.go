@@ -14,12 +14,16 @@
 //
 //	state.go, command.go, lease.go, lock.go, lock_entry.go, acquire.go, release.go, lease_end.go
 //	acquire_*, lock_*, slot*  queues, and the kinds of locks
+//	result.go, timer*         what Apply returns: results and errors, and the timers for the leader
+//	command_*                 the kinds of commands, and the leader's check before it proposes one
+//	state_*                   the group's ranges, the indexes and totals, and Check
 //	key*, batch*              retries that take effect once
 //	lease_*, txn*, release_*  leases and locks in different groups
 //	move*                     ranges that change their group
 //	limit_*                   what a full or busy group refuses
 //	snapshot*, restore*       the encoding of the state, and recovery
-//	view*, history*           reads and reports, on which no grant depends
+//	view*                     reads and reports, which change nothing
+//	history*                  past holds; the last runs of closed locks count in a node's memory budget
 //	old_*                     the rules of earlier formats
 //
 // # Records

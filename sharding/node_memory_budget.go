@@ -39,7 +39,7 @@ func (b memoryBudget) logLimit(replicas int) int64 {
 }
 
 // groupLimits returns the limits for groups with records and keys of these sizes. As within a group, the keys of
-// releases that exceed the part for keys still occupy the room of their locks (R8). So do the keys of quiet
+// releases that exceed the part for keys still occupy the room of their locks (R8). So do the keys of small
 // namespaces, which are accepted until the excess is an eighth of that part (R36).
 func (b memoryBudget) groupLimits(records, keys []int64) routing.GroupLimits {
 	return routing.GroupLimits{

@@ -692,7 +692,7 @@ type Command struct {
 	// of the node that has lowered it. A release with a key has the quotas too. Since format 6.
 	MaxKeyBytes    int64  `protobuf:"varint,70,opt,name=max_key_bytes,json=maxKeyBytes,proto3" json:"max_key_bytes,omitempty"`
 	NodeFullOfKeys string `protobuf:"bytes,71,opt,name=node_full_of_keys,json=nodeFullOfKeys,proto3" json:"node_full_of_keys,omitempty"`
-	// A node has no room left for the keys of quiet namespaces either (R36). Since format 13.
+	// A node has no room left for the keys of small namespaces either (R36). Since format 13.
 	KeyReserveIsFull bool `protobuf:"varint,121,opt,name=key_reserve_is_full,json=keyReserveIsFull,proto3" json:"key_reserve_is_full,omitempty"`
 	// For a client's command: its number in the session of the serving process. Without a key,
 	// the group remembers the outcome under it. Since format 5.

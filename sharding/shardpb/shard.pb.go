@@ -1327,7 +1327,7 @@ type FullNotice struct {
 	GroupBytes int64 `protobuf:"varint,1,opt,name=group_bytes,json=groupBytes,proto3" json:"group_bytes,omitempty"`
 	// The same for the remembered idempotency keys of each group.
 	KeyBytes int64 `protobuf:"varint,2,opt,name=key_bytes,json=keyBytes,proto3" json:"key_bytes,omitempty"`
-	// Even namespaces with few keys must stay within key_bytes (R36).
+	// Even small namespaces must stay within key_bytes (R36).
 	KeyReserveIsFull bool `protobuf:"varint,3,opt,name=key_reserve_is_full,json=keyReserveIsFull,proto3" json:"key_reserve_is_full,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -8484,7 +8484,7 @@ func (x *Members) GetIsPacePending() bool {
 // The response is an empty SystemApplied.
 type CheckpointQuery struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// ranges, if there are any, are about to move, and only their timers are logged. v0.9.0 logs all.
+	// ranges, if there are any, are about to move, and only their timers are logged.
 	Ranges        []*leasepb.HashRange `protobuf:"bytes,1,rep,name=ranges,proto3" json:"ranges,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
