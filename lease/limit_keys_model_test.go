@@ -30,7 +30,7 @@ func (room keyRoomModel) refuses(m *model, cmd *leasepb.Command) bool {
 	}
 	force := cmd.GetForceRelease()
 	if force == nil {
-		return cmd.KeyReserveIsFull // the few keys of a test leave every namespace quiet (R36)
+		return cmd.KeyReserveIsFull // the few keys of a test leave every namespace small (R36)
 	}
 	for _, c := range m.claims {
 		if c.held && c.want.lock == lockNameOf(force.Lock) {

@@ -165,7 +165,7 @@ func (g *fullGroup) fillWithKeys(t *testing.T, namespace func(n int) string, cha
 	return 0
 }
 
-func TestR36QuietNamespacesHaveAReserveOfKeys(t *testing.T) {
+func TestR36SmallNamespacesHaveAReserveOfKeys(t *testing.T) {
 	const nodeLimit = reserveTestLimit / 4
 	for limit, change := range map[int64]func(*leasepb.Command){
 		reserveTestLimit: func(*leasepb.Command) {},
@@ -181,7 +181,7 @@ func TestR36QuietNamespacesHaveAReserveOfKeys(t *testing.T) {
 			}
 		}
 		wantBytes("the busy namespace", func(int) string { return "busy" }, limit)
-		wantBytes("a quiet namespace", func(int) string { return "quiet" }, limit+reserveTestLimit/128)
+		wantBytes("a small namespace", func(int) string { return "quiet" }, limit+reserveTestLimit/128)
 		for why, fill := range map[string]func(*leasepb.Command){
 			"of locks":     func(cmd *leasepb.Command) { cmd.FullNode = "n1" },
 			"of such keys": func(cmd *leasepb.Command) { cmd.KeyReserveIsFull = true },

@@ -195,7 +195,7 @@ func TestRemovalEndsWithTheRealTolerance(t *testing.T) {
 }
 
 func TestRemovalDoesNotWaitForADeadNodeToStop(t *testing.T) {
-	c := newBereavedRealm(t)
+	c := newRealmWithN3Down(t)
 	began := c.now
 	if c.ask(removeNode("n3")); c.now-began >= retireTimeout {
 		t.Errorf("the removal took %v of simulated time", c.now-began)

@@ -31,8 +31,8 @@ func (c *realm) vacate(q *shardpb.VacateQuery) *shardpb.Vacancy {
 	return response.(*shardpb.Vacancy)
 }
 
-// newBereavedRealm returns a cluster of three in which n3 counts as down.
-func newBereavedRealm(t *testing.T) *realm {
+// newRealmWithN3Down returns a cluster of three in which n3 counts as down.
+func newRealmWithN3Down(t *testing.T) *realm {
 	c := newRealm(t, 3, "n1", "n2", "n3")
 	c.down = []uint64{3}
 	c.idle(2 * downAfter)
@@ -40,7 +40,7 @@ func newBereavedRealm(t *testing.T) *realm {
 }
 
 func TestR46EmptiedNodeTakesItsNameBack(t *testing.T) {
-	c := newBereavedRealm(t)
+	c := newRealmWithN3Down(t)
 	check := rejoining()
 	check.Member = 0
 	if v := c.vacate(check); v.Member != 3 || c.sys.currentChange() != nil {
@@ -87,7 +87,7 @@ func TestR46RejoinLowersNoVoters(t *testing.T) {
 	for name, upFor := range map[string]time.Duration{"unreachable": 0, "crashed": 3 * time.Second} {
 		for _, hasZones := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, " zones=", hasZones), func(t *testing.T) {
-				c := newBereavedRealm(t)
+				c := newRealmWithN3Down(t)
 				q := rejoining()
 				if hasZones {
 					c.register(1, "a")
@@ -127,7 +127,7 @@ func (c *realm) mustStayJoining(joining consensus.NodeID) {
 
 func TestR46DisplacedVoterOutlastsLostSuccessors(t *testing.T) {
 	for _, end := range []string{"another rejoins", "the name is removed"} {
-		c := newBereavedRealm(t)
+		c := newRealmWithN3Down(t)
 		c.down = []uint64{3, 4}
 		c.vacate(rejoining())
 		c.runKeepingVoters(3, time.Minute)
@@ -168,7 +168,7 @@ func TestR46DisplacedSystemVoterYieldsToANodeThatReturns(t *testing.T) {
 }
 
 func TestR46RejoinWaitsForARemoval(t *testing.T) {
-	c := newBereavedRealm(t)
+	c := newRealmWithN3Down(t)
 	removal := removeNode("n3")
 	removal.Force = true
 	c.request(removal)
@@ -183,7 +183,7 @@ func TestR46RejoinWaitsForARemoval(t *testing.T) {
 
 func TestOldFormatKeepsTheReplicaOfADisplacedMember(t *testing.T) {
 	for format, wantsRefusal := range map[uint64]bool{rejoinFormat - 1: true, rejoinFormat: false} {
-		c := newBereavedRealm(t)
+		c := newRealmWithN3Down(t)
 		c.entry(shardpb.MustMarshal(newDisplacement(rejoining().Add, c.sys.findNode(3))))
 		c.setFormat(format)
 		applied := c.sys.recordPlacement(&shardpb.PlaceReplica{Group: 1, Node: 3, Removed: true})
@@ -264,7 +264,7 @@ func TestR46MemberIsNotDisplaced(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c, q := newBereavedRealm(t), rejoining()
+			c, q := newRealmWithN3Down(t), rejoining()
 			tt.prepare(c, q)
 			v := c.vacate(q)
 			says := func(got, want string) bool { return (got == "") == (want == "") && strings.Contains(got, want) }
@@ -279,7 +279,7 @@ func TestR46MemberIsNotDisplaced(t *testing.T) {
 }
 
 func TestVacateQueryEndsWithTheLeadership(t *testing.T) {
-	c := newBereavedRealm(t)
+	c := newRealmWithN3Down(t)
 	promise := c.sys.Query(c.now, c.now, rejoining()).(*routing.Promise)
 	if v := c.vacate(rejoining()); !strings.Contains(v.Obstacle, "earlier request") {
 		t.Errorf("a second query got %v", v)
