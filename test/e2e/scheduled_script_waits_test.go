@@ -17,7 +17,7 @@ import (
 
 // testJobRechecks covers what can go wrong while run-job waits for a final verdict.
 func testJobRechecks(run siteRunner) {
-	const recheck = "hold=3600s,ttl=1s,anything=a b"
+	const recheck = "hold=7200s,ttl=1s,anything=a b"
 	// serveRechecks returns the URL of a node whose refusals are pending, and counts its rechecks.
 	serveRechecks := func(s *exampleSite, pause time.Duration, status int, body string) (string, *atomic.Int64) {
 		var rechecks atomic.Int64
@@ -26,7 +26,7 @@ func testJobRechecks(run siteRunner) {
 			if r.Method == http.MethodGet {
 				rechecks.Add(1)
 			} else {
-				status, wantHeader = http.StatusConflict, "hold=3600s"
+				status, wantHeader = http.StatusConflict, "hold=7200s"
 				body = fmt.Sprintf(`{"code":"lock_held","job":{"harmless":true,"recheck":%q,"retry_after_ms":%d}}`,
 					recheck, pause.Milliseconds())
 			}
