@@ -7,9 +7,9 @@ import (
 	"lockd/consensus"
 )
 
-// RemoteGroup implements GroupView for a group without a replica on this node. It only knows
-// the group's last known leader, or guesses one from the replicas. A wrong guess costs one
-// more request, because the refusal names the leader.
+// RemoteGroup implements GroupView for a group whose replica on this node is missing, or may never learn of the leader
+// (see FindGroup). It only knows the group's last known leader, or guesses one from the replicas. A wrong guess costs
+// one more request, because the refusal names the leader.
 type RemoteGroup struct {
 	requests *Requests
 	id       consensus.GroupID
