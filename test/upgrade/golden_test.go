@@ -117,6 +117,15 @@ var goldenChecksums = map[string]string{
 	"sharding/systemgroup/testdata/formats/13.log":           "15dec302fd6ad25001172590a09b6b6c",
 	"sharding/systemgroup/testdata/formats/13.snapshot":      "8ed16d2e0ba3d413406aa47961d3f63f",
 	"sharding/systemgroup/testdata/formats/13.tests.json.gz": "25b08eeb305254f6015f7a49284808be",
+
+	"lease/testdata/formats/14.history.log":                  "c48ff5395c5e0df27d767bc7e8654e72",
+	"lease/testdata/formats/14.history.snapshot":             "b5f35dd238ca8f54fe0af5b561719e62",
+	"lease/testdata/formats/14.log":                          "806be8435a8f747de7b2f5723d3c9def",
+	"lease/testdata/formats/14.snapshot":                     "cbe8c2e7fa67df86a2d043b6047825bf",
+	"lease/testdata/formats/14.tests.json.gz":                "8f6078568b8cb8cb4515858a09f8c1c9",
+	"sharding/systemgroup/testdata/formats/14.log":           "c0398cb3194f5175d4b29dad5171eb53",
+	"sharding/systemgroup/testdata/formats/14.snapshot":      "96daf61fa828198646bf338b7e190d47",
+	"sharding/systemgroup/testdata/formats/14.tests.json.gz": "13595a2cc8b412fef7b928251128cff1",
 }
 
 func TestGoldenFilesAreUnchanged(t *testing.T) {
