@@ -58,10 +58,28 @@ func FindService() (*Service, error) {
 
 // GiveDir makes the service's user the owner of a directory, which it creates if necessary.
 func (s *Service) GiveDir(dir string) error {
+	if err := makeParents(filepath.Clean(dir)); err != nil {
+		return err
+	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
 	return os.Chown(dir, s.uid, s.gid)
+}
+
+// makeParents creates the missing parents of a path. They belong to root, and the service must be able to enter them.
+func makeParents(path string) error {
+	parent := filepath.Dir(path)
+	if _, err := os.Stat(parent); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	if err := makeParents(parent); err != nil {
+		return err
+	}
+	if err := os.Mkdir(parent, 0o755); err != nil {
+		return err
+	}
+	return os.Chmod(parent, 0o755) // the umask has made it private
 }
 
 // CheckDataDir returns an error if the unit does not let the node write to an existing directory.

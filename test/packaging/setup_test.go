@@ -99,17 +99,18 @@ func TestSettingsByHand(t *testing.T) {
 	n2.awaitMembers("n1", "n2")
 }
 
+// The directory's parent does not exist either.
 func TestInitWithOwnDirectoryAndPort(t *testing.T) {
 	t.Parallel()
 	n1 := bootNetwork(t, 1)[0]
-	n1.run("sh", "-ec", `dpkg --install /src/dist/*.deb; printf 'data-dir: /srv/lockd\nlisten: :9090' >`+packageConfig)
-	n1.requireFailedSetUp("lockd init --name n1", "ReadWritePaths=/srv/lockd")
+	n1.run("sh", "-ec", `dpkg --install /src/dist/*.deb; printf 'data-dir: /data/lockd\nlisten: :9090' >`+packageConfig)
+	n1.requireFailedSetUp("lockd init --name n1", "ReadWritePaths=/data/lockd")
 	n1.run("sh", "-ec", `cd /etc/systemd/system; mkdir lockd.service.d
-		printf '[Service]\nReadWritePaths=/srv/lockd\n' >lockd.service.d/override.conf; systemctl daemon-reload`)
+		printf '[Service]\nReadWritePaths=/data/lockd\n' >lockd.service.d/override.conf; systemctl daemon-reload`)
 	variables := regexp.MustCompile(`export .*`).FindString(n1.run("lockd", "init", "--name", "n1"))
 	n1.run("sh", "-ec", variables+"; lockd access list")
 
 	// Nothing listens on loopback now, so the admin token is of no use.
 	n1.run("sh", "-ec", "sed -i s/:9090/10.0.0.1:8080/ "+packageConfig+"; systemctl restart lockd")
-	n1.run("sh", "-ec", "LOCKD_DATA_DIR=/srv/lockd lockd access list")
+	n1.run("sh", "-ec", "LOCKD_DATA_DIR=/data/lockd lockd access list")
 }
