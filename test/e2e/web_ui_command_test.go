@@ -153,6 +153,10 @@ func TestUICommandOutlivesItsNode(t *testing.T) {
 	tab.Open(ui.address.String() + "locks/jobs/nightly")
 	tab.Eval("document.querySelector('[name=reason]').value = 'stuck'") // this pauses the updates
 	first.Kill()
+	// Before a rejoin, the operator moves the directory away. It has the command's token and CA.
+	if err := os.Rename(first.DataDir, first.DataDir+".old"); err != nil {
+		t.Fatal(err)
+	}
 	takeAway(tab)
 	tab.AwaitText("the form may or may not have taken effect")
 	proc.Eventually(t, proc.Patience, "another node shows that the form was not retried", func() bool {

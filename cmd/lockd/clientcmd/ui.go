@@ -3,6 +3,7 @@ package clientcmd
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -12,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -46,7 +48,8 @@ var errSocketNodeStopped = errors.New("the node on this machine has stopped, and
 // uiCall is lockd ui.
 type uiCall struct {
 	call
-	port uint16
+	port    uint16
+	lastTLS atomic.Pointer[tls.Config]
 }
 
 func uiCommand() *cobra.Command {
@@ -105,6 +108,9 @@ func (c *uiCall) serve(ctx context.Context) error {
 func (c *uiCall) newProxy(ctx context.Context) (*pageproxy.Proxy, error) {
 	if c.dataDir == "" {
 		c.addNodes(c.otherNodes(ctx)...) // root on a node has named only that node
+		if _, err := c.readTLSConfig(); err != nil {
+			return nil, err
+		}
 	}
 	config := pageproxy.Config{Authorize: c.client.Authorize, Send: c.sendOnce}
 	for _, addr := range c.nodes.addrs {
@@ -129,7 +135,7 @@ func (c *uiCall) sendOnce(r *http.Request) (*http.Response, error) {
 		r.Close = true
 		return c.client.HTTPClient.Transport.RoundTrip(r)
 	}
-	config, err := c.client.Credentials.TLSConfig()
+	config, err := c.readTLSConfig()
 	if err != nil {
 		return nil, err
 	}
@@ -138,6 +144,20 @@ func (c *uiCall) sendOnce(r *http.Request) (*http.Response, error) {
 		DialContext: (&net.Dialer{Timeout: uiConnectTimeout}).DialContext, TLSHandshakeTimeout: uiConnectTimeout,
 	}
 	return transport.RoundTrip(r)
+}
+
+// readTLSConfig reads the CA file. If that fails, the last configuration stays in use, as the last token does. On a
+// node, both files are in the data directory, which the operator moves away before a rejoin.
+func (c *uiCall) readTLSConfig() (*tls.Config, error) {
+	config, err := c.client.Credentials.TLSConfig()
+	if err == nil {
+		c.lastTLS.Store(config)
+		return config, nil
+	}
+	if last := c.lastTLS.Load(); last != nil {
+		return last, nil
+	}
+	return nil, err
 }
 
 // explain says how to reach the address from another computer, and what it allows.
