@@ -148,6 +148,25 @@ func TestSaveNeverLosesAToken(t *testing.T) {
 	}
 }
 
+// The directory may belong to another cluster, whose clients would fail with this cluster's CA.
+func TestRefusedSaveChangesNoFile(t *testing.T) {
+	startLocalSecuredNode(t)
+	foreign, _ := saveClientDir(t)
+	token := readSaved(t, foreign, "token")
+	startLocalSecuredNode(t)
+	ca := readSaved(t, foreign, "ca.pem")
+	wantExit(t, cli.ExitFailed, "no token with this id", "access", "rotate", token, "--save", foreign)
+	if readSaved(t, foreign, "ca.pem") != ca || readSaved(t, foreign, "token") != token {
+		t.Error("a refused rotation has changed the directory")
+	}
+
+	empty := t.TempDir()
+	wantExit(t, cli.ExitFailed, "nonsense", "access", "token", "job", "nonsense:rule", "--save", empty)
+	if files, err := os.ReadDir(empty); err != nil || len(files) > 0 {
+		t.Errorf("a refused token has left the files %v, %v", files, err)
+	}
+}
+
 func TestRotateRefreshesTheDirectory(t *testing.T) {
 	node, data := startLocalSecuredNode(t)
 	dir, _ := saveClientDir(t)

@@ -29,8 +29,9 @@ type accessCall struct {
 	uses  int
 	yes   bool
 
-	saveDir    string
-	savedRoute *clientRoute // nil unless the addresses in saveDir are new
+	saveDir        string
+	route          *clientRoute // what --save writes beside the token
+	keepsAddresses bool         // the addresses in saveDir stay as they are
 }
 
 // accessCommand is lockd access: it shows or changes tokens and rules.

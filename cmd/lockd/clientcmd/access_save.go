@@ -38,36 +38,36 @@ uses. The addresses stay, and so do the owner and the permissions of the files. 
 another token is refused, and a missing one is created. If the token cannot be saved, it is printed
 after all.`
 
-// prepareClientDir writes the files of --save except the token, so that most failures come before a token exists.
-// replaced is the token that is being rotated, or "". The directory may have no other one.
-func (c *accessCall) prepareClientDir(ctx context.Context, replaced access.TokenID) error {
+// prepareClientDir makes the checks of --save, so that most failures come before a token exists. It changes no file,
+// because the cluster may still refuse, and the directory may be one that works with another cluster. replaced is the
+// token that is being rotated, or "". The directory may have no other one.
+func (c *accessCall) prepareClientDir(ctx context.Context, replaced access.TokenID) (err error) {
 	if c.saveDir == "" {
 		return nil
 	}
 	if err := c.checkSavedToken(replaced); err != nil {
 		return fmt.Errorf("--save: %w", err)
 	}
-	route, err := c.findClientRoute(ctx)
+	if c.route, err = c.findClientRoute(ctx); err != nil {
+		return err
+	}
+	if err := makeWritableDir(c.saveDir); err != nil {
+		return fmt.Errorf("--save: %w", err)
+	}
+	c.keepsAddresses = replaced != "" && !isMissing(filepath.Join(c.saveDir, addressesFileName)) // people edit it
+	return nil
+}
+
+// makeWritableDir creates a directory if it is missing, and checks that it accepts new files.
+func makeWritableDir(dir string) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	f, err := os.CreateTemp(dir, "*.part")
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(c.saveDir, 0o700); err != nil {
-		return fmt.Errorf("--save: %w", err)
-	}
-	if route.ca != nil {
-		if err := c.saveFile(caFileName, route.ca); err != nil {
-			return err
-		}
-	}
-	addressesFile := filepath.Join(c.saveDir, addressesFileName)
-	if replaced != "" && !isMissing(addressesFile) { // people edit it
-		return nil
-	}
-	if err := c.saveFile(addressesFileName, []byte(strings.Join(route.addrs, "\n")+"\n")); err != nil {
-		return err
-	}
-	c.savedRoute = route
-	return nil
+	return errors.Join(f.Close(), os.Remove(f.Name()))
 }
 
 // checkSavedToken returns an error if saving would destroy a token other than the replaced one.
@@ -96,20 +96,34 @@ func (c *accessCall) deliverToken(response json.RawMessage, t *api.NewAccessToke
 	if c.saveDir == "" {
 		return c.printNewToken(response, t)
 	}
-	if err := c.saveFile(tokenFileName, []byte(t.Token+"\n")); err != nil {
+	if err := c.saveClientDir(t.Token); err != nil {
 		return errors.Join(err, c.printNewToken(response, t)) // nobody can get it later
 	}
 	fmt.Fprintf(c.Stderr, "token %s of %s, until %s, is saved in %s\n",
 		t.ID, cli.SanitizeText(t.Name), t.ExpiresAt.Format(expiryFormat), c.saveDir)
-	if c.savedRoute == nil {
+	if c.keepsAddresses {
 		fmt.Fprintf(c.Stderr, "If other hosts have copies of the directory, update them before the old token "+
 			"expires, in %s.\n", longlease.FormatSpan(c.grace))
 	} else {
-		c.savedRoute.describe(c.Stderr, c.saveDir)
+		c.route.describe(c.Stderr, c.saveDir)
 		fmt.Fprintf(c.Stderr, "Next, copy the directory to each client's host, make the client's user its owner, "+
 			"and set %s to its full path.\n", directoryVariable)
 	}
 	return c.print(t.AccessToken, func(io.Writer) {}) // without the secret
+}
+
+func (c *accessCall) saveClientDir(token string) error {
+	if c.route.ca != nil {
+		if err := c.saveFile(caFileName, c.route.ca); err != nil {
+			return err
+		}
+	}
+	if !c.keepsAddresses {
+		if err := c.saveFile(addressesFileName, []byte(strings.Join(c.route.addrs, "\n")+"\n")); err != nil {
+			return err
+		}
+	}
+	return c.saveFile(tokenFileName, []byte(token+"\n"))
 }
 
 func (c *accessCall) saveFile(name string, content []byte) error {
