@@ -51,23 +51,24 @@ func (c *accessCall) prepareClientDir(ctx context.Context, replaced access.Token
 	if c.route, err = c.findClientRoute(ctx); err != nil {
 		return err
 	}
-	if err := makeWritableDir(c.saveDir); err != nil {
+	if err := checkWritable(filepath.Join(c.saveDir, tokenFileName)); err != nil {
 		return fmt.Errorf("--save: %w", err)
 	}
 	c.keepsAddresses = replaced != "" && !isMissing(filepath.Join(c.saveDir, addressesFileName)) // people edit it
 	return nil
 }
 
-// makeWritableDir creates a directory if it is missing, and checks that it accepts new files.
-func makeWritableDir(dir string) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+// checkWritable takes all steps of replacing a file but the last, so it notices a full disk or a foreign owner too. It
+// creates the directory if necessary.
+func checkWritable(path string) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(dir, "*.part")
+	part, err := writeReplacement(path, []byte("\n"))
 	if err != nil {
 		return err
 	}
-	return errors.Join(f.Close(), os.Remove(f.Name()))
+	return os.Remove(part)
 }
 
 // checkSavedToken returns an error if saving would destroy a token other than the replaced one.
@@ -138,20 +139,27 @@ func (c *accessCall) saveFile(name string, content []byte) error {
 //
 // It never writes through an existing name, where the directory's owner could have put a link to one of root's files.
 func replaceKeepingOwner(path string, content []byte) error {
-	dir := filepath.Dir(path)
-	f, err := os.CreateTemp(dir, filepath.Base(path)+".*.part")
+	part, err := writeReplacement(path, content)
 	if err != nil {
 		return err
 	}
-	defer os.Remove(f.Name()) // fails after the rename
+	if err := os.Rename(part, path); err != nil {
+		return errors.Join(err, os.Remove(part))
+	}
+	return platform.SyncDir(filepath.Dir(path))
+}
+
+// writeReplacement writes a new file that is ready to be renamed to path, and returns its name.
+func writeReplacement(path string, content []byte) (part string, err error) {
+	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*.part")
+	if err != nil {
+		return "", err
+	}
 	_, err = f.Write(content)
 	if err = errors.Join(err, inheritAccess(f, path), f.Sync(), f.Close()); err != nil {
-		return err
+		return "", errors.Join(err, os.Remove(f.Name()))
 	}
-	if err := os.Rename(f.Name(), path); err != nil {
-		return err
-	}
-	return platform.SyncDir(dir)
+	return f.Name(), nil
 }
 
 // inheritAccess gives a new file the owner and the permissions that replaceKeepingOwner promises for path.
