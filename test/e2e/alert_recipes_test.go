@@ -144,8 +144,9 @@ func (l *alertLab) newRecipeHost() func(script string) *exec.Cmd {
 	return func(script string) *exec.Cmd {
 		cmd := exec.Command("sh", "-c", script)
 		cmd.Dir = dir
+		number := fmt.Sprint(runNumber.Add(1))
 		cmd.Env = append(l.command().Env, "PATH="+dir+":"+os.Getenv("PATH"), "API="+l.Nodes[0].URL+"/v1",
-			"ANDROID=lab/pixel-7", "GITHUB_SHA=abc", fmt.Sprint("GITHUB_RUN_NUMBER=", runNumber.Add(1)))
+			"ANDROID=lab/pixel-7", "GITHUB_SHA=abc", "GITHUB_RUN_NUMBER="+number, "minute="+number)
 		return cmd
 	}
 }
