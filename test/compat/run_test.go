@@ -66,7 +66,7 @@ func runScript(t *testing.T, binary string, s script, role role) facts {
 			continue
 		}
 		if role == currentTree && step.label == "metrics" {
-			r.awaitCensus(expectation, action)
+			r.awaitLateMetrics(expectation, action)
 		}
 		res := r.perform(step.label, expectation, action)
 		r.results[step.label] = res
@@ -174,11 +174,14 @@ func (r *scriptRun) perform(label, expectation string, action []string) result {
 	return result{}
 }
 
-// awaitCensus retries a scrape until it has the metrics that a leader gets only with its first census, seconds after its
-// election. Otherwise they would count as removed whenever the current tree runs a script faster than a release.
-func (r *scriptRun) awaitCensus(expectation string, scrape []string) {
-	proc.Eventually(r.t, patience, "lockd_oldest_hold_seconds is exported", func() bool {
-		return strings.Contains(r.perform("metrics", expectation, scrape).text, "\nlockd_oldest_hold_seconds{")
+// awaitLateMetrics retries a scrape until it has the metrics that appear only seconds after a start: those of a
+// leader's first census, and the tolerance. Otherwise they would count as removed whenever the current tree runs
+// a script faster than a release.
+func (r *scriptRun) awaitLateMetrics(expectation string, scrape []string) {
+	proc.Eventually(r.t, patience, "lockd_oldest_hold_seconds and lockd_tolerated_failures are exported", func() bool {
+		text := r.perform("metrics", expectation, scrape).text
+		return strings.Contains(text, "\nlockd_oldest_hold_seconds{") &&
+			strings.Contains(text, "\nlockd_tolerated_failures")
 	})
 }
 
