@@ -132,3 +132,15 @@ func TestCombineSurvivorsDeletesAnOutdatedRange(t *testing.T) {
 		t.Errorf("the lock outside the range has the holders %v, want one", holders)
 	}
 }
+
+// A restore tells the operator which group's content it has taken for each move that was under way.
+func TestCombineSurvivorsReportsWhoHasTheRangeOfAnOpenMove(t *testing.T) {
+	const frozen = "own all\nacquire far/x a oneshot ns=far\nfreeze 1 far\n"
+	sender, receiver := newScript(t), newScript(t)
+	sender.commands(frozen)
+	receiver.commands(frozen + "export 1\ngroup b\nimport 1 far\nactivate 1 far")
+	got, err := CombineSurvivors([]*State{sender.state, receiver.state}, 0)
+	if want := []SurvivingMove{{Number: 1, Group: 1}}; err != nil || !slices.Equal(got.Moves, want) {
+		t.Errorf("the moves are %+v, want %+v; error %v", got.Moves, want, err)
+	}
+}

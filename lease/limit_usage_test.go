@@ -10,6 +10,10 @@ import (
 // Operators rely on a usage of 1 meaning refusals, and on any smaller one meaning none.
 func TestUsageIsOneExactlyWhenATableRefuses(t *testing.T) {
 	id := numberedLease(0)
+	isLaneRefused := func(g smallGroup, n int) bool {
+		acquires, _ := batchPair(fmt.Sprint(n), 1)
+		return g.apply("", acquires).Outcomes[0].Code != leasepb.Code_OK
+	}
 	for name, tt := range map[string]struct {
 		prepare   func(g smallGroup)
 		usage     func(Usage) float64
@@ -42,12 +46,14 @@ func TestUsageIsOneExactlyWhenATableRefuses(t *testing.T) {
 			},
 		},
 		"lanes": {
-			prepare: func(g smallGroup) { g.SetLaneBudget(5000) },
-			usage:   func(u Usage) float64 { return u.Lanes },
-			isRefused: func(g smallGroup, n int) bool {
-				acquires, _ := batchPair(fmt.Sprint(n), 1)
-				return g.apply("", acquires).Outcomes[0].Code != leasepb.Code_OK
-			},
+			prepare:   func(g smallGroup) { g.SetLaneBudget(5000) },
+			usage:     func(u Usage) float64 { return u.Lanes },
+			isRefused: isLaneRefused,
+		},
+		"lanes that fill their budget exactly": {
+			prepare:   func(g smallGroup) { g.SetLaneBudget(20 * (laneRecordBytes + laneOutcomeBytes)) },
+			usage:     func(u Usage) float64 { return u.Lanes },
+			isRefused: isLaneRefused,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

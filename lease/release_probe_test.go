@@ -125,3 +125,16 @@ func TestS6RefusedPartVoidsItsEarlierSends(t *testing.T) {
 		t.Errorf("the late send gets %v, and %d locks are held", r, g.Stats().HeldLocks)
 	}
 }
+
+func TestStepWithMalformedNamespacesIsRefused(t *testing.T) {
+	for name, namespaces := range map[string][]string{
+		"none":            nil,
+		"too many":        slices.Repeat([]string{"jobs"}, MaxPartNamespaces+1),
+		"an invalid name": {"jobs", ""},
+	} {
+		part := releaseStep(leasepb.ReleaseStep_RELEASE_STEP_PART, func(r *leasepb.Release) { r.Namespaces = namespaces })
+		if r := (smallGroup{State: atHome()}).apply("release", part); r.Code != leasepb.Code_INVALID {
+			t.Errorf("%s: %v", name, r)
+		}
+	}
+}

@@ -191,6 +191,11 @@ func TestDecodeContradiction(t *testing.T) {
 		"an open move that has ended": func(s *State) {
 			s.endedMoves = s.endedMoves.withEndedMove(rangeMove{100, s.frozenRanges[0].state.activeRanges}, stepThaw)
 		},
+		"a history of another group": func(s *State) {
+			other := newScript(t)
+			other.runJob("elsewhere/x", 1)
+			s.copyHistories(other.state)
+		},
 		"a staged range without chunks": func(s *State) { s.stagedRanges[1].chunks = nil },
 		"permits over the limit": func(s *State) {
 			l := s.lockRecord(lockName{"other", "p"})
