@@ -424,6 +424,21 @@ func TestR20SnapshotOverAProposalMakesItUnknown(t *testing.T) {
 	}
 }
 
+func TestProposalOfAnOlderTermDoesNotHoldUpTheNext(t *testing.T) {
+	n := newTestNet(t, 3)
+	n.elect(1)
+	var stale, next outcome
+	n.turn(1, func(r *Replica) {
+		r.queueProposals([]Proposal{
+			{Data: []byte("x"), RequiredTerm: r.leadership.leadingTerm - 1, Done: stale.set},
+			{Data: []byte("a"), Done: next.set},
+		})
+	})
+	n.deliver()
+	stale.wantNotLeader(t, "proposal of an older term")
+	next.want(t, "next proposal", "a@3")
+}
+
 // R-time: queued proposals fail when the leadership ends, and a proposal with a
 // RequiredTerm is not appended in another term.
 func TestRTimeProposalsDoNotOutliveTheirTerm(t *testing.T) {
