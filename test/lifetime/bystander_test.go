@@ -3,6 +3,7 @@ package lifetime
 import (
 	"context"
 	"crypto/rand"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -114,21 +115,31 @@ func (w *world) keepLock(ctx context.Context, b *bystander) (judged time.Duratio
 	b.isHolding.Store(false)
 	t.until = now()
 	outages := append(w.ledger.outagesOf(b.position), w.history.stalls.outages()...)
-	if isLost {
-		w.reportLoss(b, lock, t, t.excuseForLoss(outages))
-	}
-	if err := g.release(); err != nil {
+	situation := w.describeSituation()
+	err = g.release() // after a loss, the error has the client's reason
+	if err != nil {
 		w.logf("bystander %s: release %s: %v", b.name(), lock, err)
+	}
+	if isLost {
+		w.reportLoss(b, lock, t, t.excuseForLoss(outages), fmt.Sprintf("%s; its release returns: %v", situation, err))
 	}
 	return t.judgedTime(outages)
 }
 
+// describeSituation says what may have caused a loss that is noticed now. CI keeps no logs, so the message of a failure
+// must have it.
+func (w *world) describeSituation() string {
+	since := now() - longTTL
+	return fmt.Sprintf("%s; %s; the test stalled for up to %.1fs", w.ledger.describeFault(),
+		w.ledger.describeLastDamage(), w.history.stalls.longestSince(since).Seconds())
+}
+
 // reportLoss fails the test if there is no excuse. The run continues.
-func (w *world) reportLoss(b *bystander, lock string, t tenure, e excuse) {
+func (w *world) reportLoss(b *bystander, lock string, t tenure, e excuse, details string) {
 	w.ledger.countLoss(e)
 	w.logf("bystander %s has lost %s, with the excuse %q", b.name(), lock, e)
 	if e == noExcuse {
-		w.t.Errorf("%.0fs: needless loss, %s: %s has lost %s, held since %.0fs",
-			t.until.Seconds(), w.ledger.describeFault(), b.name(), lock, t.from.Seconds())
+		w.t.Errorf("%.1fs: needless loss: %s has lost %s, held since %.1fs, %s",
+			t.until.Seconds(), b.name(), lock, t.from.Seconds(), details)
 	}
 }

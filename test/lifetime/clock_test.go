@@ -39,7 +39,7 @@ type stallDetector struct {
 	mu        sync.Mutex
 	lastTick  time.Duration
 	trustFrom time.Duration
-	long      []outage
+	stalls    []outage // those longer than stallLength
 }
 
 func (d *stallDetector) run(ctx context.Context) {
@@ -56,8 +56,8 @@ func (d *stallDetector) tick() {
 	if tick-d.lastTick > stallLength {
 		d.trustFrom = tick + stallRecovery
 	}
-	if d.lastTick != 0 && tick-d.lastTick >= excusedStall {
-		d.long = append(d.long, outage{testStalled, d.lastTick, tick})
+	if d.lastTick != 0 && tick-d.lastTick > stallLength {
+		d.stalls = append(d.stalls, outage{testStalled, d.lastTick, tick})
 	}
 	d.lastTick = tick
 }
@@ -67,7 +67,20 @@ func (d *stallDetector) outages() []outage {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.tick()
-	return slices.Clone(d.long)
+	return slices.DeleteFunc(slices.Clone(d.stalls), func(o outage) bool { return o.until-o.from < excusedStall })
+}
+
+// longestSince returns the length of the longest stall that has ended after a time, and at least stallLength.
+func (d *stallDetector) longestSince(since time.Duration) time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	longest := stallLength
+	for _, o := range d.stalls {
+		if o.until > since {
+			longest = max(longest, o.until-o.from)
+		}
+	}
+	return longest
 }
 
 // trusts reports whether a check that began at a time counts.

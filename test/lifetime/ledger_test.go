@@ -57,6 +57,21 @@ func (l *ledger) describeFault() string {
 	return fmt.Sprintf("%.1fs into %s (after %s)", (now() - l.faultSince).Seconds(), l.fault, l.previousFault)
 }
 
+// describeLastDamage names the nodes and links that were last out of order, even if they have been repaired.
+func (l *ledger) describeLastDamage() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	until := now()
+	for _, d := range slices.Backward(l.states) {
+		if len(d.down) > 0 || len(d.cut) > 0 {
+			return fmt.Sprintf("from %.1fs to %.1fs, %v were down and %v were cut",
+				d.since.Seconds(), until.Seconds(), d.down, d.cut)
+		}
+		until = d.since
+	}
+	return "no node or link was damaged"
+}
+
 func (l *ledger) outagesOf(p position) []outage {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -76,7 +76,9 @@ func TestLifetime(t *testing.T) {
 func (w *world) inflict(f fault) {
 	w.awaitBystanders()
 	w.ledger.noteFault(f.name)
-	w.t.Logf("%.0fs: %s", now().Seconds(), f.name)
+	if testing.Verbose() { // CI shows only the first lines of a failed test
+		w.t.Logf("%.0fs: %s", now().Seconds(), f.name)
+	}
 	w.logf("fault %s", f.name)
 	f.run(w)
 	w.logf("fault %s is over", f.name)
@@ -99,6 +101,7 @@ func (w *world) awaitProgress() {
 // judge reports the first violations of the history, and how the bystanders have fared.
 func (w *world) judge() {
 	const shown = 5
+	w.t.Logf("the run ends %s", w.ledger.describeFault())
 	w.stopUsers()
 	w.t.Logf("%d bystanders: %s", len(w.bystanders), w.ledger.summary())
 	violations := check(w.history.snapshot())
