@@ -94,8 +94,7 @@ func (c *cluster) credentialFiles(t proc.T) []string {
 	return []string{"LOCKD_CACERT=" + c.caFile, "LOCKD_TOKEN_FILE=" + tokenFile}
 }
 
-// startSecuredCluster starts a node that needs an access token, and still serves plain HTTP for the proxy. Its leases
-// must have at most shortTTL, which is the grace period of its key rotations.
+// startSecuredCluster starts a node that needs an access token, and still serves plain HTTP for the proxy.
 func startSecuredCluster(t *testing.T) *cluster {
 	node := proc.StartCluster(t, proc.Options{NodeCount: 1, NodeArgs: []string{"--groups", "1"}}).Nodes[0]
 	for _, args := range [][]string{{"access", "enable", "--yes"}, {"access", "allow", "anyone"}} {

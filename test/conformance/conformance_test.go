@@ -27,7 +27,12 @@ func TestMain(m *testing.M) {
 }
 
 // A stage has the clusters on which scenarios run.
-type stage struct{ open, secured, encrypted *cluster }
+type stage struct {
+	open, secured, encrypted *cluster
+	// rotating is secured too. It has only leases with shortTTL, because a longer one would prevent a rotation of the
+	// lease key with that grace period.
+	rotating *cluster
+}
 
 func (st stage) play(t proc.T, sc scenario, commandLine []string, flaw fault) {
 	c, stranger := st.open, st.secured
@@ -36,6 +41,9 @@ func (st stage) play(t proc.T, sc scenario, commandLine []string, flaw fault) {
 	}
 	if sc.isEncrypted {
 		c = st.encrypted
+	}
+	if sc.rotatesKey {
+		c = st.rotating
 	}
 	s := newScene(t, c, stranger, commandLine, flaw)
 	s.startsFirst = sc.isLong
@@ -55,7 +63,10 @@ func TestConformance(t *testing.T) {
 			clients[string(c)] = c.CommandLine(t)
 		}
 	}
-	st := stage{startOpenCluster(t), startSecuredCluster(t), startEncryptedCluster(t)}
+	st := stage{
+		open: startOpenCluster(t), secured: startSecuredCluster(t), encrypted: startEncryptedCluster(t),
+		rotating: startSecuredCluster(t),
+	}
 	if java, ok := clients[string(adapter.Java)]; ok {
 		clients[string(adapter.Java)] = st.shareJavaClasses(t, java)
 	}

@@ -95,7 +95,7 @@ func jwt(s *scene) {
 func jwtExpiresInWait(s *scene) {
 	file := s.newTokenFile(expiredJWT) // the brief one must not run out while the client starts
 	c := s.startClient(shortTTL, file.variable())
-	held, err := s.rival(0, shortTTL).Lock(s.ctx, client.Exclusive(s.lock)) // see startSecuredCluster for the TTL
+	held, err := s.rival(0, shortTTL).Lock(s.ctx, client.Exclusive(s.lock))
 	if err != nil {
 		s.t.Fatalf("the rival: %v", err)
 	}

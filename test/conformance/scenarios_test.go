@@ -21,6 +21,7 @@ type scenario struct {
 	name            string
 	run             func(*scene)
 	isSecured       bool // it needs the secured cluster
+	rotatesKey      bool // it needs the cluster whose lease key can be rotated
 	isForLibraries  bool // it does not apply to lockd run and lockd hold
 	isForScripts    bool // it also applies to with-lock and run-job
 	isForOlderNodes bool // it needs the fallbacks for nodes of earlier releases
@@ -200,7 +201,7 @@ var scenarios = append(troubleScenarios(), []scenario{
 	{name: "unnamed-cluster", run: unnamedCluster},
 	{name: "malformed-cluster-id", run: malformedClusterID},
 	{name: "two-clusters", run: twoClusters},
-	{name: "rotated-key", run: rotatedKey, isSecured: true},
+	{name: "rotated-key", run: rotatedKey, rotatesKey: true},
 	{name: "messy-token", run: messyToken, isSecured: true},
 	{name: "malformed-token", run: malformedToken, isSecured: true},
 	{name: "directory", run: directory, isEncrypted: true, isForScripts: true},
