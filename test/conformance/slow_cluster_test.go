@@ -15,8 +15,11 @@ func slowCluster(s *scene) {
 	const delay, crowd = 1500 * time.Millisecond, 20 // the delay is longer than the hedge of a prompt cluster
 	c := s.startClient(longTTL)
 	s.proxy.inject(func(r request, forward handler) (response, error) {
-		time.Sleep(delay)
-		return forward(r)
+		// The delay includes the node's own time. On a busy machine, their sum could exceed even the longest hedge.
+		due := time.Now().Add(delay)
+		out, err := forward(r)
+		time.Sleep(time.Until(due))
+		return out, err
 	})
 	connectionsFor := func(rounds, calls int) int {
 		before := s.proxy.connections.Load()
