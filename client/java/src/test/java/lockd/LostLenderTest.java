@@ -96,7 +96,13 @@ class LostLenderTest extends NestedFixture {
         });
         lent.get();
         await(() -> LockSupport.getBlocker(call.thread()) instanceof Condition);
+        CompletableFuture<Void> closed = new CompletableFuture<>();
+        node.on("acquire", request -> {
+            closed.join(); // an earlier grant would make close report the loss too
+            return node.grant(request);
+        });
         lent.get().close();
+        closed.complete(null);
         assertFailsWith(LockLostException.class, call.result());
     }
 
