@@ -30,6 +30,10 @@ import (
 // contains the key that proves the ownership of leases.
 const privateUmask = 0o077
 
+// repeatedSignalWindow is the time after a signal to stop in which further ones are ignored. GNU timeout sends each
+// signal twice, to its child and to its process group, and the second must not cut the cleanup short.
+const repeatedSignalWindow = time.Second
+
 func main() {
 	root, args := program(), withCommand(os.Args[1:])
 	if slack := wantedTimerSlack(args); slack > 0 {
@@ -42,7 +46,8 @@ func main() {
 		platform.SetUmask(privateUmask)
 		var stop func()
 		ctx, stop = signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
-		context.AfterFunc(ctx, stop) // a second signal then ends the process at once
+		// After stop, another signal kills the process.
+		context.AfterFunc(ctx, func() { time.AfterFunc(repeatedSignalWindow, stop) })
 	}
 	os.Exit(cli.Run(ctx, root, args, os.Stdout, os.Stderr))
 }
