@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"lockd/internal/testing/manual"
 )
@@ -174,6 +175,25 @@ func TestLeadersHandOver(t *testing.T) {
 				h.wantFree(e.lock)
 			})
 		}
+	}
+}
+
+// GNU timeout sends each signal twice. The exit status is not checked, because a second signal that arrives after the
+// release may find no handler.
+func TestLeadersReleaseDespiteASecondSignal(t *testing.T) {
+	t.Parallel()
+	for _, e := range libraryLeaders(t) {
+		t.Run(e.name, func(t *testing.T) {
+			h := newRecipeHost(t)
+			h.install(e)
+			leader := h.startJob(serviceManager, e.command)
+			waitForLine(t, leader.output, "started")
+			leader.stop(serviceManager)
+			time.Sleep(time.Millisecond) // the kernel merges signals that are pending together
+			leader.stop(serviceManager)
+			leader.awaitExit()
+			h.wantFree(e.lock)
+		})
 	}
 }
 
