@@ -81,12 +81,15 @@ func scriptExample(t *testing.T) example {
 }
 
 // playbookExample has the given TTL and limit for its step.
+//
+// Ansible starts Python for each request. On a busy machine, a play would outlast a short TTL, and even proc.Patience,
+// so it gets a higher priority. Without root, nice only warns.
 func playbookExample(t *testing.T, ttl, limit string) example {
 	playbook := manual.Read(t, "docs/examples/playbook.yml")
 	playbook = replaceOnce(t, replaceOnce(t, playbook, "ttl: 10m", "ttl: "+ttl), "KILL 5m", "KILL "+limit)
 	return example{name: "ansible", lock: "hosts/$NAME", hasOneAddress: true,
 		command: `env ANSIBLE_REMOTE_TEMP="$SITE" ANSIBLE_PIPELINING=1 LC_ALL=C.UTF-8 ` +
-			`ansible-playbook -c local -i "$NAME," -e "api_url=$LOCKD_ADDR" ` +
+			`nice -n -10 ansible-playbook -c local -i "$NAME," -e "api_url=$LOCKD_ADDR" ` +
 			`-e ansible_python_interpreter=/usr/bin/python3 play.yml`,
 		files: map[string]string{"play.yml": playbook, "migrate": shellWork}}
 }
