@@ -37,6 +37,7 @@ func stderrAtTerminal(t *testing.T, node *lockdtest.Node, line string) string {
 func TestLinesThatWorkWarnOnlyAtATerminal(t *testing.T) {
 	t.Parallel()
 	terminalNode, cronNode := lockdtest.Start(t), lockdtest.Start(t)
+	// The lines run in any order, and acquire keeps its locks, so no other line may name them.
 	for line, want := range map[string]string{
 		"run --hold 1h --max-time 2h a -- true":                   "add --ttl 10m",
 		"run --hold 1h --max-time 2h --ttl 30s b -- true":         "",
@@ -48,7 +49,7 @@ func TestLinesThatWorkWarnOnlyAtATerminal(t *testing.T) {
 		"run --meta team=pay day=monday -- true":                  "day=... is the name of a lock",
 		"run --meta team=pay jobs/day=monday f -- true":           "is the name of a lock",
 		"run orders 42 -- true":                                   "write orders/42 for one lock",
-		"acquire orders 43":                                       "write orders/43 for one lock",
+		"acquire offers 43":                                       "write offers/43 for one lock",
 		"run default/i 42 -- true":                                "",
 		"run i j k -- true":                                       "",
 		"run --any i j -- true":                                   "",
