@@ -28,7 +28,6 @@ func heldTokens(t *testing.T, url, namespace string) map[string]int64 {
 // Pages of other sites read nothing from an open node on loopback, and change nothing. The same
 // page can do everything under a host name that the node allows.
 func TestForeignPagesCannotUseANode(t *testing.T) {
-	t.Parallel()
 	consul := proc.FreeAddress(t)
 	n := proc.StartCluster(t, proc.Options{NodeCount: 1, NodeArgs: []string{"--consul-listen", consul, "--allowed-hosts", "friend.example"}}).Nodes[0]
 	checkForeignPages(t, n, consul)

@@ -112,7 +112,6 @@ func TestWebPagesShowADeadHolderAfterAnElection(t *testing.T) {
 }
 
 func TestWebPagesEndTheLeasesOfAHost(t *testing.T) {
-	t.Parallel()
 	n := proc.StartCluster(t, proc.Options{NodeCount: 1}).Nodes[0]
 	hold := func(owner, lock string) {
 		proc.PostJSON(n.URL, acquirePath("jobs", lock), m{"ttl": "10m", "owner": owner}).RequireStatus(t, 200)

@@ -30,7 +30,6 @@ func takeAway(tab *browser.Tab) {
 }
 
 func TestWebPagesBehindProxies(t *testing.T) {
-	t.Parallel()
 	args := []string{"--groups", "1", "--allowed-hosts", "lockd.example"}
 	n := proc.StartCluster(t, proc.Options{NodeCount: 1, NodeArgs: args}).Nodes[0]
 	hold := func(namespace, owner string) {
@@ -91,7 +90,6 @@ func TestWebPagesBehindProxies(t *testing.T) {
 }
 
 func TestWebPagesAskForATokenBehindAProxy(t *testing.T) {
-	t.Parallel()
 	c := startSecuredCluster(t, proc.Options{NodeCount: 1, NodeArgs: []string{"--allowed-hosts", "lockd.example"}})
 	n := c.Nodes[0]
 	hold := lockclient.Request{Method: "POST", Path: acquirePath("jobs", "-") + "?lock=a%2Fb", Body: m{"ttl": "10m"}}

@@ -15,7 +15,6 @@ import (
 )
 
 func TestFrontPageLeadsWithTrouble(t *testing.T) {
-	t.Parallel()
 	url := proc.StartCluster(t, proc.Options{}).Nodes[0].URL
 	ctx, cancel := context.WithCancel(t.Context())
 	var waiters sync.WaitGroup

@@ -11,7 +11,6 @@ import (
 )
 
 func TestLockPageShowsRealRuns(t *testing.T) {
-	t.Parallel()
 	c := proc.StartCluster(t, proc.Options{})
 	run := func(host int, flags, line string) *runningJob {
 		flags = fmt.Sprintf("--owner web-%d %s jobs/nightly", host, flags)

@@ -11,7 +11,6 @@ import (
 )
 
 func TestWebPagesShowJobsOnAPhone(t *testing.T) {
-	t.Parallel()
 	c := proc.StartCluster(t, proc.Options{NodeCount: 1})
 	startJob(t, c, "--meta overdue_after=26h jobs/backup", "working").wantLine("working").finish(0)
 	startJob(t, c, "--meta overdue_after=26h jobs/billing", "working; exit 3").wantLine("working").finish(3)
@@ -46,7 +45,6 @@ func TestWebPagesShowJobsOnAPhone(t *testing.T) {
 }
 
 func TestJobTakesOneLineOnADesktop(t *testing.T) {
-	t.Parallel()
 	url := serveSampleJobs(t, sampleJobs())
 	tab := browser.OpenTab(t)
 	tab.SetScreen(1280, 800, "light")

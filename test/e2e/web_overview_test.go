@@ -14,7 +14,6 @@ import (
 
 // A visitor types a node's address, sees what clients of another node have done, and follows a failure to the runbook.
 func TestWebPagesShowTheWholeCluster(t *testing.T) {
-	t.Parallel()
 	c := proc.StartCluster(t, proc.Options{})
 	for i := range 12 {
 		proc.PostJSON(c.Nodes[1].URL, acquirePath(fmt.Sprint("ns", i), "a"), m{"ttl": "10m"}).RequireStatus(t, 200)
@@ -50,7 +49,6 @@ func TestWebPagesShowTheWholeCluster(t *testing.T) {
 }
 
 func TestWebPagesTakeAPermitFromTheChosenHolder(t *testing.T) {
-	t.Parallel()
 	n := proc.StartCluster(t, proc.Options{NodeCount: 1}).Nodes[0]
 	for _, owner := range []string{"alice", "bob"} {
 		permit := m{"ttl": "10m", "mode": "permit", "limit": 2, "owner": owner}

@@ -61,7 +61,6 @@ func update(t *testing.T, tab *browser.Tab) {
 // Somebody finds the longest wait and takes the lock away, with the keyboard alone and with or without
 // the script. With it, the page then shows by itself who has the lock.
 func TestWebPagesTakeALockAway(t *testing.T) {
-	t.Parallel()
 	for name, hasScript := range map[string]bool{"with script": true, "without script": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -121,7 +120,6 @@ func requireNoStoredToken(t *testing.T, tab *browser.Tab) {
 // With access control, the script asks for a token and sends it, also when it opens other pages, and after a reload.
 // Without the script, the page names the command that shows the same.
 func TestWebPagesAskForAToken(t *testing.T) {
-	t.Parallel()
 	c := startSecuredCluster(t, proc.Options{NodeCount: 1})
 	n := c.Nodes[0]
 	holdAndAwait(t, n, c.adminToken)
@@ -155,7 +153,6 @@ func TestWebPagesAskForAToken(t *testing.T) {
 
 // A token that merely lacks a rule is still good for the other pages. One that the node refuses is good for nothing.
 func TestWebPagesForgetARefusedToken(t *testing.T) {
-	t.Parallel()
 	c := startSecuredCluster(t, proc.Options{NodeCount: 1})
 	n := c.Nodes[0]
 	holdAndAwait(t, n, c.adminToken)

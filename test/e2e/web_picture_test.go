@@ -27,7 +27,6 @@ import (
 var picturePath = flag.String("picture", "", "write the screenshot of the one selected test to this file")
 
 func TestPictureOfJobs(t *testing.T) {
-	t.Parallel()
 	url := serveSampleJobs(t, sampleJobs()[:4])
 	tab := browser.OpenTab(t)
 	tab.SetScreen(1080, 600, "light")
@@ -42,7 +41,6 @@ func TestPictureOfJobs(t *testing.T) {
 }
 
 func TestPictureOfALock(t *testing.T) {
-	t.Parallel()
 	n := proc.StartCluster(t, proc.Options{NodeCount: 1}).Nodes[0]
 	path := acquirePath("deploy", "production")
 	proc.PostJSON(n.URL, path, m{

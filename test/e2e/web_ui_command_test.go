@@ -131,7 +131,6 @@ func (p *uiProcess) stop(signal syscall.Signal, messages ...string) {
 
 // The command knows only the first node. The pages outlive it, and so do their buttons.
 func TestUICommandOutlivesItsNode(t *testing.T) {
-	t.Parallel()
 	nodes := startClusterWithOwnCA(t, 3)
 	first := nodes[0]
 	proc.Eventually(t, proc.Patience, "a node may fail", func() bool {
@@ -173,7 +172,6 @@ func TestUICommandOutlivesItsNode(t *testing.T) {
 }
 
 func TestUICommandHasOnlyTheRightsOfItsToken(t *testing.T) {
-	t.Parallel()
 	n := startClusterWithOwnCA(t, 1)[0]
 	runOnNode(t, n, "acquire", "--ttl", "10m", "--owner", "alice", "jobs/nightly")
 	token := runOnNode(t, n, "access", "token", "carol", "read:jobs/*")
@@ -212,7 +210,6 @@ func TestUICommandHasOnlyTheRightsOfItsToken(t *testing.T) {
 }
 
 func TestUICommandOnTheAdminSocketStopsWithItsNode(t *testing.T) {
-	t.Parallel()
 	n := startClusterWithOwnCA(t, 1)[0]
 	runOnNode(t, n, "acquire", "--ttl", "10m", "--owner", "alice@web1", "jobs/nightly")
 	if err := os.Remove(filepath.Join(n.DataDir, "admin.token")); err != nil {

@@ -127,6 +127,9 @@ type Tab struct {
 const tabTimeout = 10 * time.Minute
 
 // OpenTab starts a browser with an empty page. It ends with the test.
+//
+// Chromium can fail a request when the machine gains or loses an IP address, and each proc.Network adds one. So a
+// top-level test with a browser must not call t.Parallel, unless it has its own network namespace.
 func OpenTab(t testing.TB) *Tab {
 	t.Helper()
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.NoSandbox, chromedp.WSURLReadTimeout(proc.Patience),
