@@ -256,6 +256,8 @@ class ConnectionsTest extends Fixture {
 
     @Test
     void crowdForFreeLocksSharesFewConnections() throws Exception {
+        // A call leaves its gate after half of this limit, and on a slow machine the crowd may not be complete by then.
+        Options patient = DETACHED.maxOutage(Duration.ofHours(1));
         Semaphore responses = new Semaphore(0);
         node.on("acquire", call -> {
             responses.acquireUninterruptibly();
@@ -264,7 +266,7 @@ class ConnectionsTest extends Fixture {
         List<Future<HeldLock>> calls = new ArrayList<>();
         for (int i = 0; i < 200; i++) {
             String name = "lock-" + i;
-            calls.add(inThread(() -> client.lock(name, Options.defaults().detached())));
+            calls.add(inThread(() -> client.lock(name, patient)));
         }
         await(() -> node.locks("acquire").size() >= 128 && threadsAtAGate() == 200 - 128);
         assertEquals(128, node.locks("acquire").size());
