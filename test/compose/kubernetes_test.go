@@ -96,6 +96,10 @@ func (k installation) requireRecovery(pod string) {
 	k.t.Helper()
 	k.shell("kubectl rollout status statefulset lockd")
 	k.shell(`lockd() { docker exec ` + pod + ` /lockd "$@"; }` + "\n" + k.awaitTolerance)
+	// The tolerance says nothing about a node whose replicas have moved away while it was down.
+	proc.Eventually(k.t, patience, pod+" sees all nodes up", func() bool {
+		return !slices.ContainsFunc(k.cluster(pod).Nodes, func(n api.Node) bool { return !n.Up })
+	})
 	if status := k.lockd(pod, "status jobs/nightly"); !strings.Contains(status, "survivor") {
 		k.t.Fatalf("the lock was lost: %s", status)
 	}
