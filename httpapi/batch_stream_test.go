@@ -3,6 +3,7 @@ package httpapi
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"net"
@@ -227,6 +228,19 @@ func TestFullListenerEvictsAnIdleStream(t *testing.T) {
 	n.http.Start()
 	n.http.URL = "http://" + l.Addr().String()
 	server, served := NewHTTPServer(n.server), make(chan error, 1)
+	becameIdle := make(chan struct{})
+	reportIdle := sync.OnceFunc(func() { close(becameIdle) })
+	baseContext := server.BaseContext
+	server.BaseContext = func(accepting net.Listener) context.Context { // runs after l.Serve has replaced ConnState
+		track := server.ConnState
+		server.ConnState = func(conn net.Conn, state http.ConnState) {
+			track(conn, state)
+			if state == http.StateIdle {
+				reportIdle()
+			}
+		}
+		return baseContext(accepting)
+	}
 	go func() { served <- l.Serve(server, listener.NewTLS(new(listener.TLSFiles), nil, true)) }()
 	t.Cleanup(func() {
 		if err := errors.Join(server.Close(), <-served); !errors.Is(err, http.ErrServerClosed) {
@@ -235,6 +249,11 @@ func TestFullListenerEvictsAnIdleStream(t *testing.T) {
 	})
 
 	oldest := n.openStream()
+	select { // a client can have its response before the node marks the stream as idle
+	case <-becameIdle:
+	case <-time.After(frameTimeout / 2):
+		t.Fatal("the stream has not become idle")
+	}
 	for range maxConns {
 		n.openStream().ask(lanedAcquire).wantCodes("ok")
 	}
