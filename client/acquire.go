@@ -139,7 +139,7 @@ func (c *Client) acquire(
 	g.waits.RLock()
 	defer g.waits.RUnlock()
 	if err := g.err(ctx); err != nil {
-		return nil, a.describe(a.withEnclosingLoss(err))
+		return nil, a.describe(err)
 	}
 	now := c.clock()
 	a.plan = planWait(ctx, now, o.MaxWait, a.longestRequestWait())
@@ -155,7 +155,7 @@ func (c *Client) acquire(
 		l, err = a.acquireNested()
 	}
 	if err != nil {
-		return nil, a.describe(a.withEnclosingLoss(err))
+		return nil, a.describe(err)
 	}
 	if o.ForJob {
 		c.renewer.shortenNow(l)

@@ -39,8 +39,7 @@
 // shared call inside the same shared lock borrows the enclosing grant where it would
 // otherwise wait behind a writer, and so for itself. Any other wait for an enclosing
 // lock causes a warning. The call still waits, which is right for a background task
-// that the holder does not wait for. Options.Reentrant, with which a call also borrows
-// an exclusive lock, is deprecated.
+// that the holder does not wait for.
 //
 // The package needs nothing but the standard library. Package lockdtest starts a
 // node for tests of programs that use a Client.

@@ -27,12 +27,6 @@ var ErrLost = errors.New("lockd: the lock is lost")
 // would supersede the newer one. The error of the call wraps it, and errors.As finds an *Error with SupersededBy.
 var ErrSuperseded = errors.New("lockd: a newer request has superseded this one")
 
-// ErrNested is returned by a call with Options.Reentrant that can neither borrow an enclosing lock nor wait for it: it
-// wants a shared lock exclusively, or an exclusively held one together with locks that are not held. A retry does not
-// help. Errors wrap it, and do not match ErrHeld. Options.Reentrant is deprecated: acquire all the locks in the outer
-// call, and pass that Lock to your helpers.
-var ErrNested = errors.New("lockd: the enclosing lock cannot be borrowed")
-
 // Error is an answer other than success. The fields Code and Detail say what went
 // wrong; an Error that is ErrHeld also has the Holders.
 type Error struct{ api.Problem }

@@ -28,7 +28,7 @@ type Lock struct {
 	firstMode  Mode
 	otherModes []Mode
 
-	// isBorrower is set if the Lock has no lease, but only claims on the grants of others.
+	// isBorrower is set if the Lock has no lease, but only loans of the grants of others.
 	isBorrower bool
 	rest       *Lock // holds the names of a borrower that no enclosing lock has lent; nil if there are none
 
@@ -67,7 +67,7 @@ type Lock struct {
 	nodeErrs   nodeFailures  // since the last response to a keepalive
 	lostErr    error         // set when the lock is lost
 	leaseEnded bool          // there is nothing left to release
-	loans      lending
+	lending    lending
 }
 
 // Context returns a context for the work under the lock. It is derived from the
@@ -88,10 +88,10 @@ func (l *Lock) setContext(callerCtx context.Context) {
 	l.ctx, l.cancel = context.WithCancelCause(&l.scope)
 }
 
-// holderOf returns the Lock whose lease has one of the names. The claims of a borrower never change.
+// holderOf returns the Lock whose lease has one of the names. The loans of a borrower never change.
 func (l *Lock) holderOf(i int) *Lock {
 	if l.isBorrower {
-		return l.loans.claims[i].holder
+		return l.lending.loans[i].holder
 	}
 	return l
 }
@@ -111,7 +111,7 @@ func (l *Lock) Tokens() []uint64 { return append([]uint64(nil), l.tokens...) }
 func (l *Lock) Remaining() time.Duration {
 	l.client.renewer.mu.Lock()
 	defer l.client.renewer.mu.Unlock()
-	if l.loans.hasEnded || l.lostErr != nil {
+	if l.hasEnded() || l.lostErr != nil {
 		return 0
 	}
 	return l.validity() - l.client.clock()

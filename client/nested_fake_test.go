@@ -23,7 +23,6 @@ type lockTable struct {
 	isGranted map[string]bool // the lease has had its grant, which may have ended
 	lastToken uint64
 	warnings  []string
-	onRelease func() // may be nil
 }
 
 type tableGrant struct {
@@ -117,9 +116,6 @@ func (table *lockTable) answer(r *fakeRequest) any {
 	}
 	if r.isFor("release") {
 		table.grants = slices.DeleteFunc(table.grants, has(body.Lease))
-		if table.onRelease != nil {
-			table.onRelease()
-		}
 	}
 	return struct{}{}
 }
@@ -171,8 +167,6 @@ func (table *lockTable) tryGrant(lease string, locks []api.RequestedLock) (grant
 	}
 	return grant, false
 }
-
-var reentrant = Options{Reentrant: true}
 
 // mustLock returns a lock that the call has to get within a minute.
 func mustLock(t *testing.T, c *Client, ctx context.Context, o Options, wants ...Want) *Lock {

@@ -36,44 +36,6 @@ type Options struct {
 	// Use it instead of TryLock followed by Lock. If TryLock gives up during an outage, its request may still be
 	// granted, and Lock would then wait behind that grant for a whole TTL.
 	OnWait func(refusal *Error)
-	// Reentrant is deprecated, and keeps working as described here. Instead, acquire the lock once, pass the *Lock to
-	// your helpers, and wait for them before Unlock. A helper works under the Lock's Context, and sends the Lock's
-	// Token with each write. With Reentrant, a small mistake can let two requests in together, give late work a fencing
-	// token that your storage accepts, or make a call wait for ever.
-	//
-	// A call is nested in a Lock if its context is derived from that Lock's Context. If a nested call with Reentrant
-	// wants the same lock through the same Client, it borrows the lock: it sends no request, and uses the grant of the
-	// enclosing Lock, which is its lender. Without such a lender, the option changes nothing.
-	//
-	// A shared lock lends to any number of shared calls. An exclusive lock lends to one call at a time, in the order of
-	// their arrival, so parallel borrowers exclude each other at any depth. The others wait for their turn as they
-	// would for a held lock. Nothing stops the lender meanwhile, so it must wait for its borrowers before it touches
-	// the resource again.
-	//
-	// At each level, pass on the Context of the innermost Lock, even to a call for a different lock. A call can then
-	// borrow from all the locks around it. The call fails with ErrNested if it wants a shared lock exclusively, or an
-	// exclusively held lock together with further locks. A shared call that adds a further lock queues for that lock.
-	// If writers take both locks together, take both in the outer call too.
-	//
-	// A Lock lends until its Unlock, and the grant is released when its last user has called Unlock. If a call is
-	// still waiting for its turn when its lender ends, it borrows from a lock further out, or acquires the lock anew.
-	// Other clients may have held the lock in between.
-	//
-	// A borrower has the lender's fencing token, and is lost with the lender. If the lender is already lost, the call
-	// fails with ErrLost, even after the lender's Unlock, because a new token would let stale work pass the fence. A
-	// call for a different lock proceeds. If Close has released the lender, the call fails with ErrClosed. To start
-	// over, use a context from outside the lock.
-	//
-	// The context alone decides who may borrow, so pass it only to work that the lender waits for. That is also true
-	// of context.WithoutCancel: a worker or a connection that was started with such a context borrows the lock, and
-	// runs beside its holder. Normally, the lender's Unlock cancels the borrower's context. After WithoutCancel, the
-	// borrower keeps the lock instead, and lends it until its own Unlock. A loop could pass a lock on like that for
-	// ever. So that other clients get their turn, each call in such a chain first gives its lender time to end, from
-	// 10 ms up to a minute.
-	//
-	// A borrower's Owner, Metadata, TTL and report have no effect. Permits, pools, AnyOf, superseding calls, calls with
-	// a Hold, Lead and RunJob never borrow, and a permit never lends.
-	Reentrant bool
 }
 
 // LockWith is Lock with options for this call.

@@ -53,6 +53,7 @@ type leaseRenewer struct {
 	lanes map[int]*laneSet
 	// connectAt is when keepConnected may next start a keepalive.
 	connectAt time.Duration
+	unlocks   uint64 // see lending.endedAs
 }
 
 type laneSet [laneCount]renewalLane

@@ -58,13 +58,13 @@ func (l *Lock) UnlockWith(ctx context.Context, o UnlockOptions) error {
 func (l *Lock) end(ctx context.Context, o UnlockOptions) error {
 	mu := &l.client.renewer.mu
 	mu.Lock()
-	if l.loans.claims == nil {
-		l.loans.hasEnded = true
-		l.loans.releasing.Add(1)
+	l.client.renewer.unlocks++
+	l.lending.endedAs = l.client.renewer.unlocks
+	if !l.isBorrower && len(l.lending.borrowers) == 0 {
 		mu.Unlock()
-		return l.unlock(ctx, o)
+		return l.releaseGrant(ctx, o)
 	}
-	due := l.endClaims(ctx, o)
+	due := l.endLoans(ctx, o)
 	err := l.lostErr
 	mu.Unlock()
 	if l.rest != nil {
@@ -74,20 +74,7 @@ func (l *Lock) end(ctx context.Context, o UnlockOptions) error {
 		err = joinDistinct(err, l.rest.UnlockWith(ctx, o))
 	}
 	for _, release := range due {
-		err = joinDistinct(err, release.holder.unlock(release.patience, release.options))
-	}
-	return err
-}
-
-// unlock releases the grant of a holder. It records a loss that only the release has revealed, for later calls that ask
-// to borrow the Lock.
-func (l *Lock) unlock(ctx context.Context, o UnlockOptions) error {
-	defer l.loans.releasing.Done()
-	err := l.releaseGrant(ctx, o)
-	if errors.Is(err, ErrLost) {
-		l.client.renewer.mu.Lock()
-		defer l.client.renewer.mu.Unlock()
-		l.lostErr = err
+		err = joinDistinct(err, release.holder.releaseGrant(release.patience, release.options))
 	}
 	return err
 }

@@ -68,55 +68,6 @@ export interface RequestOptions {
   ifAvailable?: boolean;
   /** Reject with a LockHeldError after waiting for this long. 0 does not wait. Default: no limit. */
   waitMs?: number;
-  /**
-   * This option is deprecated, and keeps working as described here. Instead, pass the lock to your helpers, as
-   * `Client.request` describes. With `inside`, a small mistake can let two requests in together, give late work a
-   * fencing token that your storage accepts, or make a call wait for ever.
-   *
-   * The value is the lock that encloses this call, from a callback or from `acquire`. The call then borrows the locks
-   * that it needs: it sends no request, and uses the grant of the enclosing lock, which is its lender. It can also
-   * borrow from the lock that the enclosing one was taken `inside`, and so on. So give the innermost lock at each
-   * level, even to a call for a different lock. Only the same client lends. With null, undefined or a lock that was
-   * released normally, the call is an ordinary one.
-   *
-   * An exclusive holder or borrower lends each name to one call at a time, in the order of their arrival, so parallel
-   * borrowers exclude each other. `signal`, `ifAvailable` and `waitMs` apply to the wait for that turn. A borrower
-   * that names its own lender again waits for itself, with a warning. Nothing stops the lender meanwhile, so it must
-   * await its borrowers before it continues its own work. A background task that the holder does not await must not
-   * have this option, or it runs beside the holder.
-   *
-   * Each call lends until it ends, and the lock is released after its last user. If a call is still waiting for its
-   * turn when its lender ends, it borrows from a lock further out, or acquires the lock anew. Other clients may have
-   * held the lock in between. `Promise.all` returns at the first error, and so can end a lender early, whereas
-   * `Promise.allSettled` waits for all. If borrowers keep outliving their lenders, as in a loop that restarts itself,
-   * further calls first give their lender time to end, so that other clients get their turn.
-   *
-   * A borrower has the lender's fencing token, and is lost with the lender. If the lender is lost, the call rejects
-   * with a LockLostError, because a new token would let stale work pass the fence. That also happens while the call
-   * waits, and even if the lender had ended before its loss was discovered. Start a retry from outside that lock. A
-   * call for a different lock proceeds.
-   *
-   * The call rejects with a LockdError if it wants a shared lock exclusively, or an exclusively held lock together
-   * with further locks. A shared call that adds a further lock queues for that lock. If writers take both locks
-   * together, take both in the outer call too. Once a callback has borrowed an exclusive lock with this option, even
-   * the shared calls in it need the option to borrow.
-   *
-   * A borrower's `owner`, `metadata`, `ttlMs` and `report` have no effect on borrowed names. Leaders, jobs, and calls
-   * with `limit`, `pool`, `any`, `holdMs`, `supersede` or `rank` never borrow, and a permit never lends.
-   */
-  inside?: Lock | null;
-  /**
-   * This option is deprecated, and keeps working as described here. Instead, pass the lock to your helpers, as
-   * `Client.request` describes.
-   *
-   * The call borrows by the rules of `inside`, but from any running callback in whose asynchronous context it is made.
-   * A lost lock fails the call only until that lock's callback has settled. A call cannot have both options.
-   *
-   * Unrelated work can inherit a callback's context, and then runs inside an exclusive lock beside its holder. For
-   * example, if the callback opens a connection or starts a worker, all their later events have its context. The
-   * client warns when it first lends an exclusive lock in this way.
-   */
-  reentrant?: boolean;
   /** Makes the lock a semaphore with this many permits. All clients must name the same limit. */
   limit?: number;
   /** How many permits of the semaphore to take. Default: 1. */

@@ -1,7 +1,6 @@
 package lockdtest_test
 
 import (
-	"context"
 	"errors"
 	"testing"
 	"time"
@@ -50,31 +49,5 @@ func TestNestedReaderPassesWaitingWriter(t *testing.T) {
 	}
 	if err := errors.Join(inner.Unlock(), <-written); err != nil {
 		t.Error(err)
-	}
-}
-
-func TestBorrowerSeesLockTakenAway(t *testing.T) {
-	t.Parallel()
-	node := lockdtest.Start(t)
-	c := node.Client()
-	c.TTL = time.Minute
-	outer, err := c.Lock(t.Context(), client.Exclusive("data/a"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	inner, err := c.LockWith(outer.Context(), client.Options{Reentrant: true}, client.Exclusive("data/a"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if inner.ClosedFor(t.Context()) <= 0 {
-		t.Error("a borrowed lock is open to others")
-	}
-	if err := outer.Unlock(); err != nil || !errors.Is(inner.Context().Err(), context.Canceled) {
-		t.Errorf("Unlock returns %v, and the borrower's context has the error %v", err, inner.Context().Err())
-	}
-	node.Take("data/a")
-	closedFor := inner.ClosedFor(t.Context())
-	if err := inner.Unlock(); closedFor > 0 || !errors.Is(err, client.ErrLost) {
-		t.Errorf("the lock is closed for %v, and the last Unlock returns %v", closedFor, err)
 	}
 }

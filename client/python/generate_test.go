@@ -23,12 +23,12 @@ const (
 // moduleOrder is the order of the modules in lockd.py, where the public classes come early. Base classes,
 // decorators and annotations without quotes are evaluated on import, so they must be defined before they are used.
 var moduleOrder = []string{
-	"__init__", "settings", "errors", "client", "blocks", "lock", "mutex", "reentry", "lead", "misuse",
+	"__init__", "settings", "errors", "client", "blocks", "lock", "mutex", "lead", "misuse",
 	"environment", "addresses", "directory", "hints", "pace", "cluster", "credentials", "tls",
 	"clock", "threads", "loop", "runtime", "gates", "engine", "job",
 	"messages", "responses", "retry", "call", "state",
 	"want", "wait", "wait_plan", "acquisition", "withdrawal", "release", "unlock", "keepers", "renewer",
-	"claims", "scopes", "holding", "grant", "loan", "lending", "borrowers", "nested",
+	"holding", "grant", "loan", "lending", "nested",
 	"scheduled", "verdict", "verdict_fallback", "request", "connections", "process",
 }
 

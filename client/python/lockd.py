@@ -62,7 +62,7 @@ import types
 import urllib.parse
 import uuid
 import weakref
-from typing import Any, Callable, Generator, Iterable, Iterator, Mapping, NamedTuple, NoReturn, Sequence
+from typing import Any, Callable, Generator, Iterator, Mapping, NamedTuple, NoReturn, Sequence
 
 __all__ = ["Client", "ClientClosed", "JobBlocked", "Lock", "LockdError", "LockHeld", "LockLost", "Mutex", "Superseded"]
 __version__ = "0.11.0"
@@ -111,7 +111,6 @@ _MAX_ENCLOSING_LOCKS = 256  # that a context remembers, and so can borrow from
 # their lenders, a call first gives its lender this long to end, and ten times as long for each further such block.
 _FIRST_LENDING_PAUSE = 0.01
 _MAX_LENDING_PAUSE = 60
-_LONG_BORROWER_WAIT = 2  # after which a Mutex warns; a brief wait for a borrower is normal
 _MAX_LISTED_HOLDERS = 10000  # in the result of state and watch
 _MAX_TTL = 24 * 3600
 _MAX_KEEPALIVE_LEASES = 1000
@@ -149,7 +148,6 @@ _MAX_SELECTED = 512
 _MAX_SELECTED_FOR_CALLS = 480
 _MAX_SELECTED_FOR_WAITS = 448
 _MAX_RESPONSE_BYTES = 16 << 20
-_NOT_GIVEN = ...  # the default of an argument for which None is a value
 
 
 # ---- errors.py: The exceptions.
@@ -358,7 +356,6 @@ class Client:
         self._held = set()
         self._releasing = weakref.WeakSet()  # grants that have left _held, until their release has ended
         self._turns = {}  # by Lock: the _Turn of the thread that is in its block, and then those that wait to enter
-        self._borrowers = _Borrowers()
         self._untold = {}  # as a set with an order: the lost locks whose work may not have been told yet
         self._waits = set()  # the _CallerJobs that are running
         self._cleanups = set()  # jobs that are withdrawing a wait, or releasing a grant that nobody has used
@@ -405,7 +402,6 @@ class Client:
         slots: bool = False, pool: "Sequence[str] | None" = None, supersede: bool = False,
         ttl: "float | None" = None, owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None,
         hold: float = 0, any: bool = False, rank: "int | None" = None, max_outage: "float | None" = None,
-        reentrant: bool = False, inside: "Lock | None" = _NOT_GIVEN,
     ):
         """Acquire a lock, or several at once, and return a Lock for a with statement.
 
@@ -439,7 +435,6 @@ class Client:
                  One node that hangs is no outage: another one is asked after half that time. With hold and
                  wait=0, an exclusive lock waits for the cluster for at most half the hold, or 10 seconds if that
                  is more.
-        inside and reentrant are deprecated, and described at the end.
 
         The lock is held when this call returns. Later with statements take it again, on the same terms.
 
@@ -458,46 +453,10 @@ class Client:
         Any other wait for the lock of an enclosing block logs a warning, except in a thread that has not inherited the
         block's context, as in a pool. The call still waits, which is right for a background task that the holder does
         not wait for.
-
-        The deprecated options inside and reentrant
-        -------------------------------------------
-        These options let a call borrow an exclusive lock too, without a request. They keep working as described here,
-        but pass the Lock instead. With them, a small mistake can let two requests in together, give late work a
-        fencing token that your storage accepts, or make a call wait for ever. A call cannot have both options.
-
-        inside   is an enclosing Lock of this client, which may be held in any thread. The call borrows from that Lock
-                 or from the blocks around it. Those are the blocks that its own call has named with inside, and the
-                 blocks of its own thread. So give the innermost Lock at each level, even to a call for a different
-                 lock. With None, or if all those blocks were released normally, the call is an ordinary one.
-        reentrant borrows the lock from an enclosing with block of this client in the caller's thread and task. It also
-                 borrows from other threads and tasks whose context the caller has inherited. For an exclusive lock,
-                 that logs a warning, because unrelated work, such as a server's next request, can inherit the context
-                 and then run beside the holder.
-
-        An exclusive holder or borrower lends to one call at a time, so parallel borrowers take turns. Nothing stops
-        the lender meanwhile, so it must wait for them before it continues its own work. A background task that the
-        holder does not wait for must not have either option, or it runs beside the holder.
-
-        If a block ends while a call still waits for its turn, that call borrows from a block further out, or acquires
-        the lock anew. Other clients may have held the lock in between. asyncio.gather returns at the first error, and
-        so can end a block early. A TaskGroup waits for all its tasks.
-
-        If the lender was lost, the call raises LockLost, because a new token would let stale work pass the fence. With
-        reentrant, that is so until the lender's block ends, and with inside also later. Start a retry from outside
-        that block. A call for a different lock proceeds.
-
-        The call raises LockdError if it wants a shared lock exclusively, or an exclusively held lock together with
-        further locks. A shared call that adds a further lock queues for that lock. If writers take both locks
-        together, take both in the outer call too. Calls with limit, pool, any, hold, supersede or rank never borrow,
-        nor do lead and run_job.
-
-        A block in a generator lends only to calls that the generator itself makes. A block in an asynchronous
-        generator also lends to the task that consumes it.
         """
         want = _Want(
             self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool, any=any,
             supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank, max_outage=max_outage,
-            reentrant=reentrant, inside=_scopes_of_inside(inside),
         )
         use = _next_operation(sys._getframe().f_back)
         if use == "GET_AWAITABLE":  # with a method __await__ to refuse this, libraries would take a Lock for awaitable
@@ -513,12 +472,9 @@ class Client:
     ) -> "Mutex":
         """Return a Mutex, which acquires nothing until a with statement or a decorated function needs it.
 
-        reentrant lets a caller that holds the Mutex enter it again, with the same fencing token. Unlike the option of
-        lock, it is not deprecated. It also borrows a lock of the same name from an enclosing block, but only if this
-        thread and task have entered that block. The other arguments are those of lock, except for inside.
-
-        Give other threads the Lock, and do not let them acquire it again. The documentation of Mutex shows how a
-        program can hang otherwise.
+        reentrant lets a caller that holds the Mutex enter it again, with the same fencing token. It also borrows a lock
+        of the same name from an enclosing block, but only if this thread and task have entered that block. The other
+        arguments are those of lock. Give other threads the Lock, and do not let them acquire it again.
         """
         if not names:
             raise ValueError("a mutex needs the name of a lock")
@@ -527,7 +483,6 @@ class Client:
             supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank, max_outage=max_outage,
             reentrant=reentrant,
         )
-        want.is_bound_to_caller = True
         return Mutex(self, want.description, functools.partial(Lock._take, self, want, on_lost, True), reentrant)
 
     def run_job(
@@ -885,35 +840,15 @@ def _enclosing_locks() -> "list[_Holding]":
     return [holding for holding in holdings if holding and holding._encloses() and holding._pid == os.getpid()]
 
 
-def _held_leases(named: "Sequence[_Scope]") -> str:
-    """Return the header that names the leases of the innermost blocks, which are inherited or named."""
-    scopes = [*(holding._scope for holding in _enclosing_locks()), *named]
-    holdings = [scope.open_holding() for scope in scopes]
-    ids = {g.lease_id: None for holding in holdings if holding for g in holding._grants() if g._end_reason is None}
+def _held_leases() -> str:
+    """Return the header that names the leases of the innermost blocks."""
+    grants = [grant for holding in _enclosing_locks() if holding._is_open() for grant in holding._grants()]
+    ids = {grant.lease_id: None for grant in grants if grant._end_reason is None}
     return ",".join(list(ids)[-_MAX_HELD_LEASES:])
-
-
-def _named_scopes(holding: "_Holding") -> "tuple[_Scope, ...]":
-    """Return the blocks that a call names by giving a lock as inside, the outermost first."""
-    return (*_without_ended(holding._around), holding._scope)
-
-
-def _scopes_around(named: "Sequence[_Scope]") -> "tuple[_Scope, ...]":
-    """Return the blocks that are proven to be around a new one: those that it names, and the caller's own."""
-    holdings = _enclosing_locks()
-    if not holdings:
-        return tuple(named)
-    caller, suspended, around = _current_caller(), _suspended_locks(holdings), set()
-    for holding in reversed(holdings):
-        # A block that is around an inner one has already brought the blocks around itself.
-        if holding._scope not in around and holding._caller == caller and holding not in suspended:
-            around.update(holding._around, [holding._scope])
-    return (*_without_ended(around), *named)
 
 
 def _enter_block(holding: "_Holding", is_running: "Callable[[], object] | None" = None) -> None:
     """is_running reports whether the with statement still runs, if the lock can be released before its end."""
-    holding._around = _scopes_around(holding._want.inside)
     holding._is_statement_running = is_running
     holding._caller = _current_caller()
     holding._generator = _generator_of_block(sys._getframe(1))
@@ -952,17 +887,6 @@ def _key_of_frame(frame: Any) -> "tuple[int, object]":
     return id(frame), frame.f_code
 
 
-def _call_site() -> str:
-    """Return the file and the line at which the program has called the library."""
-    frame = sys._getframe()
-    while frame.f_back:
-        module = frame.f_globals.get("__name__") or ""
-        if module != __name__ and not {"lockd", "lockd_asyncio", "contextlib"}.intersection(module.split(".")):
-            break
-        frame = frame.f_back
-    return "%s:%s" % (frame.f_code.co_filename, frame.f_lineno)
-
-
 def _current_caller() -> "tuple[threading.Thread, object]":
     """Return the thread, and the task of asyncio or None."""
     asyncio = sys.modules.get("asyncio")  # without it there are no tasks, and it is slow to import
@@ -987,18 +911,6 @@ def _call_if_alive(reference: weakref.WeakMethod, argument: object) -> None:
         method(argument)
 
 
-def _scopes_of_inside(inside: object) -> "tuple[_Scope, ...] | None":
-    """Check the option inside of Client.lock, and return the argument of _Want."""
-    if isinstance(inside, Lock):
-        return _named_scopes(inside._meant_holding())
-    if inside is _NOT_GIVEN:
-        return None
-    if inside is not None:
-        kind = type(inside)
-        raise TypeError("inside must be a lockd.Lock or None, not %s.%s" % (kind.__module__, kind.__name__))
-    return ()
-
-
 class Lock:
     """A lock, or several that are acquired together. Any thread may use it.
 
@@ -1018,10 +930,6 @@ class Lock:
 
     lease_id is the public id of the latest grant's lease, by which state and watch name the holder.
     It is no secret. With several locks of which some are borrowed, it is that of the first lock.
-
-    Once it has been acquired again, only the thread that has used its latest grant can give it as the deprecated option
-    inside. Elsewhere, the call raises RuntimeError, because it could be work of an earlier grant. Each block of a Mutex
-    has its own Lock.
     """
 
     def __init__(
@@ -1044,7 +952,6 @@ class Lock:
         self._description = want.description
         self._want = want
         self._on_lost = on_lost
-        self._is_reused = False  # it has been acquired again
         # Its attribute grant is the one that a thread has last used, in a block or in on_lost.
         self._local = threading.local()
         # If a signal's exception comes before the block, this object is dropped. A bare lock is meant to outlive it.
@@ -1151,8 +1058,6 @@ class Lock:
         While calls inside its block still borrow the lock, this returns immediately, and the last of them releases it.
         """
         self._local.grant = getattr(self._local, "grant", self._grant)  # a second call must not hit a later grant
-        for turn in reversed(self._local.grant._reentries):  # these blocks have the same Lock, and must not keep it
-            turn.begin_release(lambda _: None)  # the release below reports a loss
         self._local.grant.release()
 
     def wait_lost(self, timeout: "float | None" = None) -> bool:
@@ -1173,7 +1078,6 @@ class Lock:
                 # Nothing may keep this object alive if the block never begins. A traceback can, hence the deadline.
                 report_loss = functools.partial(_call_if_alive, weakref.WeakMethod(report_loss))
                 grant._enter_by = _clock() + self._want.ttl
-            self._is_reused = hasattr(self, "_grant")
             # In this order, a thread that passes check() cannot read the token of an earlier grant.
             self.tokens, self.token = grant.tokens, grant.tokens[0]
             self.name, self.lease_id = grant.name, grant.lease_id
@@ -1185,18 +1089,6 @@ class Lock:
 
         outcomes = queue.SimpleQueue()
         self._client._run(_new_wait(self._client, self._want, wait, user, outcomes.put), outcomes, accept)
-
-    def _meant_holding(self) -> "_Holding":
-        """Return the grant that the caller names by giving this Lock as inside."""
-        latest, own = self._grant, getattr(self._local, "grant", None)
-        if own is latest or not self._is_reused:
-            return latest
-        if own and own._scope.loss:
-            return own
-        raise RuntimeError(
-            "lock %s: inside cannot tell which grant is meant, because this Lock was acquired again in another thread; "
-            "use client.mutex(), or a new client.lock() for each with statement" % self._description
-        )
 
     def _report_loss(self, grant: "_Holding") -> None:
         self._local.grant = grant  # a release() in on_lost must not hit a later grant
@@ -1246,38 +1138,6 @@ class Mutex:
     Do not yield while you hold a Mutex. It cannot tell apart generators that share a thread and a context, so a
     reentrant Mutex lets them all in. Use Client.lock in a generator.
 
-    Other threads can borrow an exclusive lock with the deprecated options inside and reentrant of Client.lock. A block
-    that enters the Mutex again never runs beside such a borrower. It waits for a borrower that is running, and it keeps
-    out the borrowers of the outer block until it ends. So if it waits for those, the program hangs, and keeps the lock
-    for ever. That happens here if finish begins before both tasks have borrowed the lock:
-
-        sales = client.mutex("reports/sales", reentrant=True)
-
-        def add_row(lock, row):
-            with client.lock("reports/sales", inside=lock):  # waits for the end of finish
-                save_row(row, fence=lock.token)
-
-        @sales
-        def finish(tasks):
-            for task in tasks:
-                task.result()  # waits for add_row
-
-        @sales
-        def export():
-            finish([pool.submit(add_row, sales.current, row) for row in ("north", "south")])
-
-    The remedy is a helper that uses the Lock that it was given, and acquires nothing:
-
-        def add_row(lock, row):
-            lock.check()
-            save_row(row, fence=lock.token)
-
-    Such helpers run in parallel, so give them a threading.Lock if they must take turns.
-
-    Entering again yields a Lock that is equal to the outer one. The two differ only as the value of inside: a call that
-    names the inner Lock borrows from the inner block, and a call that names the outer Lock waits for the end of the
-    inner block.
-
     A with statement or an ExitStack releases its own Lock, in whichever thread it ends. After any other call of
     __exit__, the Locks that it could mean are kept until all their blocks have ended.
     """
@@ -1295,7 +1155,7 @@ class Mutex:
         entry = self._own_entry()
         if not entry or entry.pid != os.getpid():
             raise RuntimeError("lock %s: this caller does not hold the Mutex" % self._description)
-        return entry.yielded
+        return entry.lock
 
     def __enter__(self) -> Lock:
         is_running = _WatchedExit.of_statement(self, sys._getframe().f_back)
@@ -1311,42 +1171,35 @@ class Mutex:
             if not self._is_reentrant:
                 raise RuntimeError("lock %s: this thread holds the Mutex, which is not reentrant" % self._description)
             lock = outer.lock
-            turn = _begin_reentry(lock, is_running)
-            yielded = _Reentry(lock, turn) if turn else outer.yielded
+            lock.check()
             with self._client._changed:
                 others = [user for user in lock._grant._users if user() and user is not is_running]
                 lock._grant._users = others + [is_running]
         else:
-            lock = yielded = self._acquire()
-            turn = None
+            lock = self._acquire()
             try:
                 lock._enter(is_running)
             except BaseException:
                 lock._abandon_if_unused()
                 raise
         entry = _Entry(lock, _block_owner(sys._getframe()), thread, task, is_running)
-        entry.turn, entry.yielded = turn, yielded
         _entries_of_context.set((*(known for known in _entries_of_context.get() if known()), weakref.ref(entry)))
         with self._client._changed:
             self._entries.append(entry)
-        return yielded
+        return lock
 
     @_WatchedExit
     def __exit__(self, exc_type: object, exc_value: object, traceback: object) -> None:
         owner = _block_owner(sys._getframe())
         with self._client._changed:
             before = {entry.lock for entry in self._entries if entry.lock}
-            reentries = [entry for entry in self._entries if entry.turn]
             candidates = self._record_exit(owner)
             self._drop_ended_blocks()
             unused = before - {entry.lock for entry in self._entries}
-            ended = set(reentries).difference(self._entries)
         with contextlib.ExitStack() as releases:  # all of them run, even if one raises
             for lock in unused:
                 # The loss of another block's lock is no error of this block.
                 releases.callback(lock.__exit__, exc_type if lock in candidates else LockLost, exc_value, traceback)
-            for entry in ended:  # these run first
-                releases.callback(_end_reentry, entry.lock, entry.turn)
         if exc_type is None:
             for lock in candidates - unused:
                 if len(candidates) == 1 or not lock._grant._is_released:
@@ -1409,8 +1262,6 @@ class _Entry:
     ) -> None:
         self.is_running = is_running  # see _WatchedExit
         self.lock = lock
-        self.turn = None  # the _Loan with which a block that has entered again borrows lock
-        self.yielded = lock  # or the _Reentry that stands for it
         self.owner = owner  # see _block_owner
         self.pid = os.getpid()
         self.thread = thread
@@ -1430,100 +1281,6 @@ def _block_owner(frame: Any) -> object:
         if frame.f_code.co_name not in ("__enter__", "__exit__") or not frame.f_back:
             return frame
         frame = frame.f_back
-
-
-# ---- reentry.py: The turn of a block that enters a Mutex again, which keeps it from running beside a borrower.
-
-class _Reentry(Lock):
-    """The Lock of such a block. It equals the outer Lock, and shares all of its state.
-
-    It differs only as the option inside, where it names the block's turn. A call that names the outer Lock may have
-    been started before the block, so it has to wait for its end. But the block itself may wait for its own helpers.
-    """
-
-    __slots__ = ("_outer", "_turn")
-
-    def __init__(self, outer: Lock, turn: "_Loan") -> None:
-        self.__dict__ = outer.__dict__
-        self._outer = outer
-        self._turn = turn
-
-    def __eq__(self, other: object) -> bool:
-        return self._outer is getattr(other, "_outer", other)
-
-    def __hash__(self) -> int:
-        return hash(self._outer)
-
-    def _meant_holding(self) -> "_Holding":
-        return super()._meant_holding() if self._is_reused else self._turn
-
-
-def _begin_reentry(outer: Lock, is_running: "Callable[[], object]") -> "_Loan | None":
-    """Borrow the locks of a Mutex for a further block, and enter the loan. Return None if they have no turns."""
-    client, held, turn = outer._client, outer._grant, None
-    try:
-        with client._changed:
-            outer.check()
-            lenders = _own_lenders(held)
-            if not lenders:
-                return None
-            named = _in_nesting_order([*_named_scopes(held), *(lender._scope for lender in lenders.values())])
-            want = _Want(client, ["/".join(name) for name in lenders], wait=held._want.wait, inside=named)
-            want.is_bound_to_caller = True
-            claims = [lender._scope.claims[name] for name, lender in lenders.items()]
-            if not any(claim.borrowers or claim in client._borrowers.queues for claim in claims):
-                turn = _Loan(client, want, lenders, is_running)
-                turn._ends_with_users = True
-                turn.begin()
-        if not turn:
-            outcomes = queue.SimpleQueue()
-            turn = client._run(_new_wait(client, want, want.wait, is_running, outcomes.put), outcomes, _tie_to_users)
-        with client._changed:
-            outer.check()  # if another thread has released it meanwhile, turn is a new grant
-            _enter_reentry(turn, held, is_running)
-    except BaseException:  # also KeyboardInterrupt
-        if turn:
-            turn.abandon(has_worked=False)
-        raise
-    return turn
-
-
-def _own_lenders(held: "_Holding") -> "dict[tuple[str, str], _Holding]":
-    """Return, for each name that has turns, the innermost of the caller's own calls that have borrowed it.
-
-    Waiting for the turn that such a call has would never end, even if it is in a suspended generator or has no block.
-    """
-    caller, lenders = _current_caller(), {}
-    for name in held._want.names:
-        lender = borrower = held
-        while borrower and lender._want.mode == "exclusive":
-            borrower = next((h for h in lender._scope.claims[name].open_borrowers() if h.belongs_to(caller)), None)
-            lender = borrower or lender
-        if lender._want.mode == "exclusive":
-            lenders[name] = lender
-    return lenders
-
-
-def _tie_to_users(turn: "_Holding") -> "_Holding":
-    turn._ends_with_users = True
-    return turn
-
-
-def _enter_reentry(turn: "_Loan", held: "_Holding", is_running: "Callable[[], object]") -> None:
-    turn._is_reentry, turn._block_thread = True, threading.current_thread()
-    held._reentries += (turn,)
-    _enter_block(turn, is_running)
-    # It lends to whom the outer block would, so also to the code that has suspended its generator inside that block.
-    turn._generator = turn._generator and held._generator
-    turn._scope.is_lent_by_name = held._scope.is_lent_by_name
-
-
-def _end_reentry(outer: Lock, turn: "_Loan") -> None:
-    """Give back a turn. The outer Lock reports a loss."""
-    with outer._client._changed:
-        turn._is_statement_running = None
-        outer._grant._reentries = tuple(other for other in outer._grant._reentries if other is not turn)
-        turn.begin_release(lambda _: None)
 
 
 # ---- lead.py: Marks the requests of Client.lead, and paces its terms.
@@ -2931,9 +2688,7 @@ class _Want:
         pool: "Sequence[str] | None" = None, supersede: bool = False, ttl: "float | None" = None,
         owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None, hold: float = 0,
         any: bool = False, rank: "int | None" = None, max_outage: "float | None" = None, reentrant: bool = False,
-        inside: "tuple[_Scope, ...] | None" = None,
     ) -> None:
-        """inside has the blocks that the option names, and is None if the option was not given at all."""
         self.names = [_parse_name(name) for name in names]
         if not isinstance(any, int):
             raise TypeError('any is True or False; give the locks as names: lock("lab/a", "lab/b", any=True)')
@@ -2974,13 +2729,7 @@ class _Want:
             raise ValueError("supersede needs a single lock")
         mode = "shared" if shared else "exclusive" if limit is None and pool is None else "permit"
         self.mode = mode
-        if reentrant and inside is not None:
-            raise ValueError(
-                "inside replaces reentrant: give only one of them, or better neither, and pass the lock to your helpers"
-            )
-        self.is_reentrant = reentrant
-        self.inside = inside or ()
-        self.is_bound_to_caller = False  # it re-enters only the locks of its own thread and task
+        self.is_reentrant = reentrant  # a Mutex that enters the locks of its own thread and task again
         # A request that the cluster would refuse must not succeed by borrowing.
         is_valid = limit is None and permits is None and len(set(self.names)) == len(self.names)
         self.may_borrow = is_valid and mode != "permit" and not (any or hold or supersede)
@@ -3138,8 +2887,7 @@ class _Wait(_CallerJob):
         self.wait = wait
         self.end = _clock() + wait
         self.user = user
-        self.held_leases = _held_leases(want.inside)
-        self.around = _scopes_around(want.inside)
+        self.held_leases = _held_leases()
         self.acquisition = None
         self.line = None
         self.is_counted = False  # in _Engine.waits
@@ -3325,8 +3073,6 @@ class _Wait(_CallerJob):
             self.acquisition.on_settled.append(self.leave_line)
         elif self.line:
             self.leave_line()
-        if outcome is self.grant:
-            self.grant._around = self.around
         if isinstance(outcome, LockdError):
             outcome.args = ("lock %s: %s" % (self.want.description, outcome),)
         super().finish(outcome)
@@ -4047,7 +3793,6 @@ class _Reaper(_Keeper):
                     grant.abandon(has_worked=True)
             elif grant._ends_with_users and not grant._is_in_use():
                 grant.abandon(has_worked=bool(grant._block_thread))
-        self.client._borrowers.wake_overdue()
         return math.inf
 
 
@@ -4214,133 +3959,12 @@ def _keepalive_results(answer: "dict | LockdError", count: int) -> "list[dict]":
     return results if is_valid else []
 
 
-# ---- claims.py: Records who has borrowed a lock from whom.
-
-class _Claim:
-    """One block's use of one name. The claims on a grant form a tree, which client._changed guards.
-
-    The tree has only the root and the open claims: one that ends hands its borrowers to its own lender. So the turn of
-    an exclusive claim is free when it has no borrowers, and a chain of blocks that outlive each other stays short.
-    """
-
-    __slots__ = ("holding", "lender", "borrowers", "is_ended", "loss", "was_kept", "_root", "_is_direct", "_outlived")
-
-    def __init__(self, holding: "_Holding", lender: "_Claim | None" = None) -> None:
-        """A borrower's claim must then be added to lender.borrowers."""
-        self.holding = weakref.ref(holding)
-        self.lender = lender
-        self.borrowers: "set[_Claim]" = set()
-        self.is_ended = False
-        # The root records the fate of the grant. Its block can end normally before that is known.
-        self.loss: "str | None" = None
-        self.was_kept = False  # the release has ended, and has revealed no loss
-        self._root = lender and lender.root
-        self._is_direct = True  # the block from which it has borrowed is still open
-        self._outlived = 0  # how many blocks from here up to lender have outlived the block that lent to them
-
-    @property
-    def root(self) -> "_Claim":
-        """The claim of the block that has acquired the grant."""
-        return self._root or self
-
-    def end(self) -> "_Claim | None":
-        """Leave the tree, and return the lender. After an exception from a signal handler, it can be called again."""
-        self.is_ended, lender = True, self.lender
-        for borrower in list(self.borrowers):
-            borrower._outlived += borrower._is_direct
-            borrower._is_direct = False
-            if lender and borrower.lender is self:
-                borrower._outlived += self._outlived
-                borrower.lender = lender
-                lender.borrowers.add(borrower)
-        if lender:
-            self.borrowers.clear()
-            lender.borrowers.discard(self)
-            self.lender = None
-        return lender
-
-    def open_borrowers(self) -> "list[_Holding]":
-        holdings = [borrower.holding() for borrower in self.borrowers]
-        return [holding for holding in holdings if holding and holding._is_open()]
-
-    def descends_from(self, other: "_Claim") -> bool:
-        claim = self.lender
-        while claim and claim is not other:
-            claim = claim.lender
-        return claim is other
-
-    def pause(self) -> float:
-        """Return for how many seconds a call lets this claim's block end, before it borrows from it."""
-        if not self.root.is_ended:
-            return 0
-        generation, claim = 0, self
-        while claim:
-            generation, claim = generation + claim._outlived, claim.lender
-        if generation < 2:
-            return 0
-        return min(_FIRST_LENDING_PAUSE * 10 ** min(generation - 2, 10), _MAX_LENDING_PAUSE)
-
-
-# ---- scopes.py: What nested calls know of a block, also after its end.
-
-class _Scope:
-    """Stands for a _Holding in the calls inside it.
-
-    It keeps neither the _Holding nor the blocks around it alive. Otherwise a loop that passes each lock to its next
-    round would keep all of them.
-    """
-
-    serials = itertools.count()
-
-    def __init__(self, holding: "_Holding") -> None:
-        self.holding = weakref.ref(holding)
-        self.client = holding._client
-        self.pid = holding._pid
-        self.mode = holding._want.mode
-        self.serial = next(self.serials)  # a borrower's is greater than its lender's
-        self.claims: "dict[tuple[str, str], _Claim]" = {}
-        self.loss: "str | None" = None  # why the lock was lost before the block had ended
-        self.is_lent_by_name = False  # it has borrowed with the option inside, or its lender has
-
-    def open_holding(self) -> "_Holding | None":
-        holding = self.holding()
-        return holding if holding and holding._is_open() else None
-
-    def lender(self) -> "_Holding | None":
-        """Return the _Holding if it is open and held. This checks its deadline, so it may set loss."""
-        holding = self.open_holding()
-        return holding if holding and not holding.lost else None
-
-    def loss_of(self, name: "tuple[str, str]") -> "str | None":
-        """Return why the block was lost, or its grant of a name, even if that was noticed after the block's end."""
-        root = self.claims[name].root
-        grant = root.holding()
-        if grant:
-            grant._lose_if_expired(_clock())
-        return self.loss or root.loss
-
-
-def _in_nesting_order(scopes: "Iterable[_Scope]") -> "tuple[_Scope, ...]":
-    """Return the scopes of this process without duplicates, the outermost first."""
-    pid = os.getpid()
-    return tuple(sorted({scope for scope in scopes if scope.pid == pid}, key=lambda scope: scope.serial))
-
-
-def _without_ended(scopes: "Iterable[_Scope]") -> "tuple[_Scope, ...]":
-    """Drop the ended blocks that cannot make a call fail. Of those that have used one grant, the last is enough."""
-    relevant, seen = [], set()
-    for scope in reversed(_in_nesting_order(scopes)):
-        doubtful = {claim.root for claim in scope.claims.values() if not claim.root.was_kept}
-        if scope.loss or doubtful - seen or scope.open_holding():
-            relevant.append(scope)
-            seen |= doubtful
-    return tuple(reversed(relevant[:_MAX_ENCLOSING_LOCKS]))
-
-
 # ---- holding.py: What the holder of a grant has in common with a call that borrows it.
 
 class _Holding:
     """One call's use of its locks: a _Grant or a _Loan. Once it is lost or released, it is never held again."""
+
+    _ends = itertools.count()
 
     def __init__(self, client: Client, want: _Want, user: "Callable[[], object]") -> None:
         self.name = "/".join(want.names[0])
@@ -4367,10 +3991,9 @@ class _Holding:
         self._ends_with_users = False
         self._enter_by = math.inf  # when its renewals stop, unless the with statement that it is for has begun
         self._warned_names = ()  # for which a call inside it has waited
-        self._scope = _Scope(self)
-        self._around = ()  # the _Scopes of the blocks that are proven to be around its block
+        self._loss_in_block = None  # why the lock was lost before its block had ended
+        self._ended_as = math.inf  # orders the ends of all blocks
         self._is_statement_running = None  # see _enter_block
-        self._reentries = ()  # the _Loans with which its Mutex was entered again
 
     @property
     def lost(self) -> bool:
@@ -4477,7 +4100,7 @@ class _Holding:
     def _encloses(self) -> bool:
         """Report whether it still counts for the calls inside its block. A loss does, even after an early release."""
         is_running = self._is_statement_running
-        return self._is_open() or bool(self._scope.loss and is_running and is_running())
+        return self._is_open() or bool(self._loss_in_block and is_running and is_running())
 
     def _grants(self) -> "Sequence[_Grant]":
         raise NotImplementedError
@@ -4493,18 +4116,17 @@ class _Holding:
             return
         self._end_reason = self._end_reason or reason
         if self._is_in_use():  # otherwise its block has ended in time, and only borrowers have lost the lock
-            self._scope.loss = self._end_reason
+            self._loss_in_block = self._end_reason
             if self._on_lost:
                 self._plan_telling()
-        self._client._borrowers.wake_watchers(self._scope)
         self._is_loss_noted = True
 
     def _stop_lending(self) -> None:
-        """End its claims, and wake the calls that wait for it or for its turns."""
-        lenders = [claim.end() for claim in self._scope.claims.values()]
-        for lender in lenders:
-            self._client._borrowers.offer(lender)
-        self._client._borrowers.wake_watchers(self._scope)
+        self._ended_as = min(self._ended_as, next(self._ends))
+
+    def _generation(self, name: "tuple[str, str]") -> int:
+        """Return how many blocks, from this one up to the grant, have outlived the block that lent to them."""
+        return 0
 
     def _plan_telling(self) -> None:
         if self._is_told or self in self._client._untold:
@@ -4523,7 +4145,6 @@ class _Grant(_Holding):
     def __init__(self, client, want, sent_at, grant, user):
         want = want.narrowed(grant)
         super().__init__(client, want, user)
-        self._scope.claims = {name: _Claim(self) for name in want.names}
         self.tokens = _tokens_of(grant)
         self.slots = [slot for g in grant.get("grants", [grant]) for slot in g.get("slots", [])]
         self.resources = [name for g in grant.get("grants", [grant]) for name in g.get("resources", [])]
@@ -4577,11 +4198,10 @@ class _Grant(_Holding):
             reason = lost_reason or (str(error) if isinstance(error, LockLost) else None)
             with self._client._changed:
                 self._client._releasing.discard(self)
-                self._record_fate(reason)
             if reason:
                 self._was_lost = True
                 if not self._is_left:
-                    self._scope.loss = reason
+                    self._loss_in_block = reason
                 on_done(LockLost("%s: %s" % (self._description, reason)))
             elif error:
                 unconfirmed = LockdError("release %s: no node has confirmed it: %s" % (self._description, error))
@@ -4667,12 +4287,6 @@ class _Grant(_Holding):
         self._stop_lending()
         self._client._changed.notify_all()
 
-    def _record_fate(self, loss: "str | None") -> None:
-        """Tell the calls inside its blocks that it was lost, or else that its release has ended."""
-        for claim in self._scope.claims.values():
-            claim.loss, claim.was_kept = claim.loss or loss, not loss
-        self._client._borrowers.wake_watchers(self._scope)
-
     def _is_needed(self, now: float) -> bool:
         return any(now < holding._enter_by and holding._is_in_use() for holding in (self, *self._loans))
 
@@ -4729,7 +4343,6 @@ class _Grant(_Holding):
             self._loss = self._loss or reason
             for holding in (self, *self._loans):
                 holding._note_loss(self._loss)
-            self._record_fate(self._loss)
             self._client._changed.notify_all()
             self._client._held.discard(self)  # last, so that the keepers complete what an error has interrupted
 
@@ -4748,30 +4361,20 @@ class _Loan(_Holding):
         """The caller has client._changed, and keeps it until it has called begin."""
         super().__init__(client, want, user)
         self.slots, self.resources = [], []
-        self._scope.claims = {name: _Claim(self, lender._scope.claims[name]) for name, lender in lenders.items()}
-        self._scope.is_lent_by_name = bool(want.inside) or any(h._scope.is_lent_by_name for h in lenders.values())
+        self._lenders = lenders
         self._sources = {name: lender._grant_of(name) for name, lender in lenders.items()}
         self._own = None  # the _Grant of the names that were not borrowed
         self._due = []  # the grants whose release it has begun
-        self._taker = None  # the thread and the task that have borrowed it
-        self._is_reentry = False  # it is the turn of a block that has entered a Mutex again
 
     def begin(self) -> None:
-        """Keep the grants, and take the turns. In this order, the reaper can undo what a signal has interrupted."""
+        """Keep the grants. The reaper undoes what a signal has interrupted."""
         for grant in self._grants():
             grant._add_loan(self)
-        for claim in self._scope.claims.values():
-            claim.lender.borrowers.add(claim)
-
-    def belongs_to(self, caller: "tuple[object, object]") -> bool:
-        """Report whether a thread and task are in its block, or hold it without one."""
-        return caller == (self._caller if self._block_thread else self._taker)
 
     def add_own(self, grant: "_Grant") -> None:
         """Take over the grant of the other names. The caller has client._changed."""
         self._own, grant._users = grant, []
         self._sources = {**self._sources, **dict.fromkeys(grant._want.names, grant)}
-        self._scope.claims.update(grant._scope.claims)
         grant._add_loan(self)
         if grant._end_reason:
             self._note_loss(grant._end_reason)
@@ -4810,7 +4413,7 @@ class _Loan(_Holding):
             error = max(filter(None, outcomes), key=lambda error: isinstance(error, LockLost), default=None)
             self._was_lost = isinstance(error, LockLost)
             if self._was_lost:
-                self._scope.loss = self._scope.loss or str(error)
+                self._loss_in_block = self._loss_in_block or str(error)
             on_done(error)
 
         outcomes = []
@@ -4835,8 +4438,12 @@ class _Loan(_Holding):
 
     # The methods below are called with client._changed.
 
+    def _generation(self, name: "tuple[str, str]") -> int:
+        lender = self._lenders.get(name)
+        return lender._generation(name) + (lender._ended_as < self._ended_as) if lender else 0
+
     def _give_back(self) -> None:
-        """Stop keeping the grants, and free the turns."""
+        """Stop keeping the grants."""
         self._stop_lending()
         if self._own:
             self._own._leave()
@@ -4849,316 +4456,82 @@ class _Loan(_Holding):
         return self._is_released or now >= self._enter_by or self._ends_with_users and not self._is_in_use()
 
 
-# ---- lending.py: The rules by which a call borrows the locks of the calls that enclose it. All of them need client._changed.
+# ---- lending.py: The rules by which a call borrows the locks of the blocks around it. All of them need client._changed.
 
 class _Surroundings:
     """The blocks around a call when it was made. It must be created in the caller's context, and needs no mutex then.
 
-    A block is named if it is the option inside, or proven to be around that one. Others are inherited with the
-    context, which does not prove that they wait for the call: a server's requests can inherit each other's contexts.
+    A block that the call has inherited with its context may not wait for it: a server's requests can inherit each
+    other's contexts. So an exclusive grant is lent only by the caller's own blocks, those of its thread and task.
     """
 
     def __init__(self, client: Client, want: _Want) -> None:
         self.client = client
         self.want = want
-        self.caller = _current_caller()
-        self.call_site = "" if client._borrowers.has_warned_of_inheritance else _call_site()
-        holdings = _enclosing_locks()
-        inherited = [holding._scope for holding in holdings]
-        self.suspended = {h._scope for h in _suspended_locks(holdings)}  # the call may be unrelated to these
-        own = {holding._scope for holding in holdings if self.is_own(holding)}
-        # The call's option asks the blocks in asked to lend, but relies on none in doubtful. The outermost is first.
-        if want.inside:
-            self.named = self.named_scopes(own)
-            self.scopes = _in_nesting_order([*self.named, *inherited])
-            self.asked, self.doubtful = self.named, set()
-        else:
-            self.named, self.scopes = (), inherited
-            self.asked = inherited if want.is_reentrant else ()
-            self.doubtful = set(inherited) - own if want.is_bound_to_caller else self.suspended
-        self.innermost = next((scope for scope in reversed(self.scopes) if scope.open_holding()), None)
+        self.holdings = _enclosing_locks()  # the outermost first
+        caller, suspended = _current_caller(), _suspended_locks(self.holdings)
+        self.own = [holding for holding in self.holdings if holding._caller == caller and holding not in suspended]
 
-    def named_scopes(self, own: "set[_Scope]") -> "tuple[_Scope, ...]":
-        """Return the named blocks, and those that continue them, whose turn the call would wait for in vain."""
-        roots = {claim.root for scope in self.want.inside for claim in scope.claims.values()}
-        borrowers = [scope for scope in own if any(claim.root in roots for claim in scope.claims.values())]
-        return _in_nesting_order([*self.want.inside, *borrowers])
-
-    def is_own(self, holding: _Holding) -> bool:
-        """Report whether the caller's own thread and task are in a block, which therefore waits for the call."""
-        return holding._caller == self.caller and holding._scope not in self.suspended
-
-    def is_risky(self, name: "tuple[str, str]", lender: _Holding) -> bool:
-        """Report whether a block would lend an exclusive grant only because the call has inherited it."""
-        is_proven = self.is_own(lender) or lender._scope in self.named
-        return lender._grant_of(name)._want.mode == "exclusive" and not is_proven
-
-    def candidates(self, name: "tuple[str, str]", scopes: "Sequence[_Scope]") -> "Iterator[_Scope]":
-        """Yield those of the scopes that could lend a name, the innermost first."""
-        for scope in reversed(scopes if self.want.may_borrow else ()):
-            if scope.client is self.client and name in scope.claims and scope.mode != "permit":
-                yield scope
-
-    def asked_lenders(self) -> "dict[tuple[str, str], _Holding]":
-        """Return the lender of each name that the call's option borrows. Raise LockLost inside a lost block.
+    def nearest(self) -> "dict[tuple[str, str], _Holding]":
+        """Return the innermost block that holds each name. Raise LockLost if a Mutex would enter a lost block again.
 
         A new grant would give the work of that block a token that passes the fence, although its reads are stale.
         """
-        lenders = {}
-        for name in self.want.names:
-            for scope in self.candidates(name, self.asked):
-                lender = scope.lender()
-                if lender:
-                    lenders[name] = lender
-                    break
-                loss = scope.loss_of(name)
-                if loss and scope not in self.doubtful:
-                    raise LockLost("the enclosing lock %s was lost: %s" % ("/".join(name), loss))
-        if any(lender._scope in self.doubtful for lender in lenders.values()):
-            return {}
-        if lenders and self.want.inside and self.want.mode == "shared":  # readers also lend through the context
-            for name, nearest in self.nearest_lenders().items():
-                if nearest._want.mode == "shared" and (name not in lenders or lenders[name]._want.mode != "shared"):
-                    lenders[name] = nearest
-        return {name: self.own_reentry(name, lender) or lender for name, lender in lenders.items()}
+        blocks = {}
+        for holding in reversed(self.holdings if self.want.may_borrow else ()):
+            if holding._client is not self.client or holding._want.mode == "permit":
+                continue
+            for name in set(holding._want.names).intersection(self.want.names).difference(blocks):
+                if holding._is_open() and not holding.lost:
+                    blocks[name] = holding
+                elif holding._loss_in_block and self.want.is_reentrant and holding in self.own:
+                    raise LockLost("the enclosing lock %s was lost: %s" % ("/".join(name), holding._loss_in_block))
+        return blocks
 
-    def own_reentry(self, name: "tuple[str, str]", lender: _Holding) -> "_Holding | None":
-        """Return the innermost of the blocks with which the caller itself has taken the lender's turn for a Mutex."""
-        reentry = None
-        while lender and lender._want.mode == "exclusive":
-            borrowers = lender._scope.claims[name].open_borrowers()
-            lender = next((loan for loan in borrowers if loan._is_reentry and self.is_own(loan)), None)
-            reentry = lender or reentry
-        return reentry
+    def enters_again(self, blocks: "dict[tuple[str, str], _Holding]") -> bool:
+        """Report whether a reentrant Mutex borrows without a request. Raise LockdError if it can only wait in vain."""
+        if not (self.want.is_reentrant and blocks and all(block in self.own for block in blocks.values())):
+            return False
+        for name, block in blocks.items():
+            if self.want.mode == "exclusive" and block._want.mode == "shared":
+                problem = "an enclosing call shares %s/%s, which cannot be upgraded: take it exclusively there"
+                raise LockdError(problem % name, status=400)
+            if block._want.mode == "exclusive" and len(blocks) < len(self.want.names):
+                raise LockdError(
+                    "an enclosing call holds %s/%s exclusively, but not all of the other locks: "
+                    "take them there too, or in a separate call" % name, status=400,
+                )
+        return True
 
-    def settle(self, own: _Holding) -> "list[_Scope]":
-        """Find out the fate of the grants that a new one replaces. Return those whose release has yet to show it.
-
-        A block can end normally without knowing of a loss, because its release waits for a borrower, or is in flight.
-        """
-        releasing = []
-        for name in own._want.names:
-            for scope in self.candidates(name, self.asked):
-                root = scope.claims[name].root
-                grant = root.holding()
-                if not grant or root.loss or root.was_kept:
-                    continue
-                if not grant._is_released and "exclusive" in (grant._want.mode, own._want.mode):
-                    grant._lose("another call has been granted it")
-                elif grant._is_released and scope not in self.doubtful:
-                    releasing.append(grant._scope)
-        return releasing
-
-    def nearest_lenders(self) -> "dict[tuple[str, str], _Holding]":
-        """Return the innermost block that holds each name, whatever the call's options.
-
-        An exclusive grant that was lent by name is left out unless that block is proven, or strangers would get in.
-        """
-        lenders = {}
-        for name in self.want.names:
-            lender = next(filter(None, (scope.lender() for scope in self.candidates(name, self.scopes))), None)
-            if lender and not (lender._scope.is_lent_by_name and self.is_risky(name, lender)):
-                lenders[name] = lender
-        return lenders
+    def lend_to_reader(self, blocks: "dict[tuple[str, str], _Holding]") -> bool:
+        """Report whether the call is a shared one that may borrow from these blocks, once the cluster refuses it."""
+        return bool(blocks) and self.want.mode == "shared" and all(
+            (block if block in self.own else block._grant_of(name))._want.mode == "shared"
+            for name, block in blocks.items()
+        )
 
     def obstacles(self, want: _Want) -> "list[tuple[tuple[str, str], _Holding]]":
         """Return the names for which a call may wait for itself, each with the nearest enclosing lock of any client."""
         if want.is_any:
             return []
-        held = [h for h in map(_Scope.open_holding, self.scopes) if h and h._end_reason is None]
+        held = [holding for holding in self.holdings if holding._is_open() and holding._end_reason is None]
         nearest = {name: holding for holding in held for name in holding._want.names if name in want.names}
         return [(name, h) for name, h in nearest.items() if not want.mode == h._want.mode == "permit"]
-
-    def turn_takers(self, lenders: "dict[tuple[str, str], _Holding]") -> "Iterator[tuple[tuple[str, str], _Holding]]":
-        """Yield the names whose turn is with a block that may wait for the call, each with that block."""
-        for name, lender in _turns_of(lenders).items():
-            # A Mutex has several Locks for one grant, so the call may easily have named the wrong one.
-            reentries = [loan._scope for loan in lender._scope.claims[name].open_borrowers() if loan._is_reentry]
-            for scope in self.candidates(name, [*self.scopes, *reentries]):
-                holding = scope.open_holding()
-                if holding and scope.claims[name].descends_from(lender._scope.claims[name]):
-                    yield name, holding
-                    break
-
-
-def _is_shared_inside_shared(want: _Want, holdings: "Sequence[_Holding]") -> bool:
-    return want.mode == "shared" and all(holding._want.mode == "shared" for holding in holdings)
-
-
-def _check_reentry(want: _Want, lenders: "dict[tuple[str, str], _Holding]") -> None:
-    """Raise LockdError for a reentrant call that can neither borrow its locks nor wait for them."""
-    for name, lender in lenders.items():
-        if want.mode == "exclusive" and lender._want.mode == "shared":
-            raise LockdError(
-                "an enclosing call shares %s/%s, which cannot be upgraded: take it exclusively there" % name, status=400
-            )
-        if lender._want.mode == "exclusive" and len(lenders) < len(want.names):
-            raise LockdError(
-                "an enclosing call holds %s/%s exclusively, but not all of the other locks: "
-                "take them there too, or in a separate call" % name, status=400,
-            )
-
-
-def _are_grants_shared(lenders: "dict[tuple[str, str], _Holding]") -> bool:
-    return all(lender._grant_of(name)._want.mode == "shared" for name, lender in lenders.items())
-
-
-def _turns_of(lenders: "dict[tuple[str, str], _Holding]") -> "dict[tuple[str, str], _Holding]":
-    """Return the names, each with its lender, that are lent to one call at a time."""
-    return {name: lender for name, lender in lenders.items() if lender._want.mode == "exclusive"}
-
-
-# ---- borrowers.py: The calls that wait for the blocks from which they borrow. All of this needs client._changed.
-
-class _Place(NamedTuple):
-    """What a call needs to borrow exclusive locks."""
-
-    number: int  # in the order of arrival
-    turns: "tuple[_Claim, ...]"  # the claims of its lenders, which must all be free together
-    in_order: "frozenset[_Claim]"  # those for which it lets earlier calls go first
-
-
-class _TurnQueue:
-    """The calls that want the turn of one claim."""
-
-    def __init__(self) -> None:
-        self.calls: "dict[int, _NestedWait]" = {}  # by their numbers
-        self.numbers: "list[int]" = []  # a heap, which may still have those of calls that have left
-        # The calls that need not be first, and have last been stopped by this turn.
-        self.overtakers: "collections.OrderedDict[_NestedWait, None]" = collections.OrderedDict()
-
-    def add(self, number: int, call: "_NestedWait") -> None:
-        if len(self.numbers) > 2 * len(self.calls):
-            self.numbers = sorted(self.calls)
-        self.calls[number] = call
-        heapq.heappush(self.numbers, number)
-
-    def first(self) -> "_NestedWait":
-        while self.numbers[0] not in self.calls:
-            heapq.heappop(self.numbers)
-        return self.calls[self.numbers[0]]
-
-
-class _Borrowers:
-    """The calls of a client that wait for lenders. The first that came gets all of its turns together.
-
-    A free turn is offered to one call, and the end of a block concerns only the calls that wait for that block. So
-    the work for each call does not grow with their number. Waking a call only submits, so any thread may do it.
-    """
-
-    def __init__(self) -> None:
-        self.numbers = itertools.count()
-        self.turns: "dict[_NestedWait, _Place]" = {}
-        self.queues: "dict[_Claim, _TurnQueue]" = {}
-        self.lenders: "dict[_NestedWait, set[_Scope]]" = {}  # whose end or loss wakes the call
-        self.watchers: "dict[_Scope, dict[_NestedWait, None]]" = {}  # the reverse, in the order of arrival
-        self.woken: "set[_NestedWait]" = set()  # calls that are about to look again
-        self.has_warned_of_inheritance = False
-
-    def watch(self, call: "_NestedWait", lenders: "Iterable[_Scope]") -> None:
-        """Replace the blocks whose end or loss wakes a call."""
-        old, new = self.lenders.pop(call, set()), set(lenders)
-        for scope in old - new:
-            del self.watchers[scope][call]
-            if not self.watchers[scope]:
-                del self.watchers[scope]
-        for scope in new - old:
-            self.watchers.setdefault(scope, {})[call] = None
-        if new:
-            self.lenders[call] = new
-
-    def take_turns(self, call: "_NestedWait", turns: "tuple[_Claim, ...]", in_order: "frozenset[_Claim]") -> bool:
-        """Join the queues, or keep the place there. Report whether the call may borrow now, after which it leaves."""
-        old = self.turns.get(call)
-        place = self.turns[call] = _Place(old.number if old else next(self.numbers), turns, in_order)
-        for claim in turns:
-            if not old or claim not in old.turns:
-                self.queues.setdefault(claim, _TurnQueue()).add(place.number, call)
-        if old:
-            self.leave_queues(call, old.number, [claim for claim in old.turns if claim not in turns])
-        if self.is_due(call):
-            return True
-        for claim in turns:  # one of them may have been offered to this call
-            self.offer(claim)
-        return False
-
-    def leave_turns(self, call: "_NestedWait") -> None:
-        place = self.turns.pop(call, None)
-        if place:
-            self.leave_queues(call, place.number, place.turns)
-
-    def leave(self, call: "_NestedWait") -> None:
-        self.leave_turns(call)
-        self.watch(call, ())
-        self.woken.discard(call)
-
-    def leave_queues(self, call: "_NestedWait", number: int, claims: "Sequence[_Claim]") -> None:
-        for claim in claims:
-            line = self.queues[claim]
-            del line.calls[number]
-            line.overtakers.pop(call, None)
-            if not line.calls:
-                del self.queues[claim]
-        for claim in claims:
-            self.offer(claim)
-
-    def is_due(self, call: "_NestedWait") -> bool:
-        """Report whether a call can have all its turns. If not, offer will find it when its obstacle has gone."""
-        place = self.turns[call]
-        for obstacle in place.turns:
-            if obstacle.borrowers or obstacle in place.in_order and self.queues[obstacle].first() is not call:
-                break
-        else:
-            return True
-        if obstacle not in place.in_order:
-            self.queues[obstacle].overtakers[call] = None
-        for claim in place.turns:
-            if claim is not obstacle or claim in place.in_order:
-                self.queues[claim].overtakers.pop(call, None)
-        return False
-
-    def offer(self, claim: "_Claim | None") -> None:
-        """If the turn of a claim is free, wake the next call that can use it."""
-        line = self.queues.get(claim)
-        if not line or claim.borrowers:
-            return
-        call = line.first()
-        while not self.is_due(call):  # which removes it from the overtakers, because this turn is free
-            if not line.overtakers:
-                return
-            call = next(iter(line.overtakers))
-        self.wake(call)
-
-    def wake_watchers(self, scope: "_Scope") -> None:
-        for call in list(self.watchers.get(scope, ())):
-            self.wake(call)
-
-    def wake_overdue(self) -> None:
-        """Make up for what an exception from a signal handler has interrupted."""
-        for scope in list(self.watchers):
-            if not scope.lender():
-                self.wake_watchers(scope)
-        for claim in list(self.queues):
-            self.offer(claim)
-
-    def wake(self, call: "_NestedWait") -> None:
-        if call not in self.woken:
-            with contextlib.suppress(RuntimeError):  # the loop has no thread; the reaper tries again
-                call.loop.submit(call.guarded(call.look_again))
-                self.woken.add(call)
 
 
 # ---- nested.py: The wait of a call for locks that an enclosing call holds.
 
-_PASS_THE_LOCK = "pass the lock to your helpers instead of acquiring it again"
+_SELF_WAIT = (
+    "lock %s/%s: an enclosing call holds it, so this call may wait for itself; "
+    "pass the lock to your helpers instead of acquiring it again"
+)
 
 
 def _new_wait(
     client: Client, want: _Want, wait: float, user: "Callable[[], object]", on_done: "Callable[[Any], object]"
 ) -> _Wait:
     """Return the wait of a call in the current context. Its result is a _Holding."""
-    scopes = [*want.inside, *(holding._scope for holding in _enclosing_locks())]
-    is_nested = any(name in scope.claims for scope in scopes for name in want.names)
+    is_nested = any(name in holding._want.names for holding in _enclosing_locks() for name in want.names)
     return (_NestedWait if is_nested else _Wait)(client, want, wait, user, on_done)
 
 
@@ -5171,181 +4544,64 @@ class _NestedWait(_Wait):
         super().__init__(client, want, wait, user, on_done)
         self.surroundings = _Surroundings(client, want)
         self.whole_want = self.want  # want is limited to the rest while the call acquires that
-        self.pause_ends = {}  # by the _Claim of each lender that the call has given time to end
         self.refusal = None  # of the try for a grant of its own
-        self.is_decided = False  # it no longer waits for a lender or for that try
-        self.is_settling = False  # it has a grant, and waits for the release of an earlier one
-        self.warn_at = _clock() + _LONG_BORROWER_WAIT
+        self.refused_at = 0.0
 
     def start(self) -> None:
-        self.decide()
-
-    def look_again(self) -> None:
-        """React to the end or the loss of a lender, or to a free turn."""
-        with self.client._changed:
-            self.client._borrowers.woken.discard(self)
-            if self.is_decided and not self.grant:  # it waits at the cluster for its other names
-                self.watch(self.surroundings.asked_lenders())
-        if self.is_settling:
-            self.finish(self.grant)
-        else:
-            self.decide()
-
-    def decide(self) -> None:
         """Choose the next step. Enclosing locks can end at any time, so each step looks at them anew."""
-        if self.is_decided:
-            return
+        self.set_part("end", None)
         with self.client._changed:
             if self.is_interrupted:
                 raise self.interruption()
-            lenders = self.find_lenders()
-            self.watch(lenders)
-            # Readers need no pause while no writer waits.
-            tries_first = bool(self.pauses(lenders)) and _are_grants_shared(lenders) and not self.refusal
-            if not tries_first and (self.must_pause(lenders) or self.must_wait_for_turn(lenders)):
-                return
+            lenders = self.surroundings.nearest()
+            is_reader = self.surroundings.lend_to_reader(lenders)
+            # Readers get a grant of their own unless a writer waits.
+            may_borrow = self.surroundings.enters_again(lenders) or is_reader and self.refusal
+            must_pause = may_borrow and _clock() < self.refused_at + self.pause(lenders)
             rest = [name for name in self.want.names if name not in lenders]
-            if not rest and not tries_first:
+            if may_borrow and not must_pause and not rest:
                 self.borrow(lenders)
-            self.client._borrowers.leave_turns(self)
-        self.set_part("end", None)
-        self.set_part("warning", None)
-        self.is_decided = True
-        if tries_first:
-            self.try_own()
-        elif not lenders:
-            self.acquire_all()
-        elif rest:
+            obstacles = [holding._want.mode for _, holding in self.surroundings.obstacles(self.want)]
+        if self.grant:
+            self.finish(self.grant)
+        elif may_borrow and not must_pause:
             # A loan would keep the lender's grant while the call waits, perhaps behind a writer that needs it too.
             self.want = self.want.limited_to(rest)
             self.acquire()
-        else:
-            self.finish(self.grant)
-
-    def find_lenders(self) -> "dict[tuple[str, str], _Holding]":
-        lenders = self.surroundings.asked_lenders()
-        _check_reentry(self.whole_want, lenders)
-        if lenders or not self.refusal:
-            return lenders
-        lenders = self.surroundings.nearest_lenders()
-        return lenders if _is_shared_inside_shared(self.want, list(lenders.values())) else {}
-
-    def watch(self, lenders: "dict[tuple[str, str], _Holding]") -> None:
-        self.client._borrowers.watch(self, [lender._scope for lender in lenders.values()])
-
-    def pauses(self, lenders: "dict[tuple[str, str], _Holding]") -> "dict[_Claim, float]":
-        claims = [h._scope.claims[name] for name, h in lenders.items() if not self.surroundings.is_own(h)]
-        return {claim: claim.pause() for claim in claims if claim.pause()}
-
-    def must_pause(self, lenders: "dict[tuple[str, str], _Holding]") -> bool:
-        """Give the lenders time to end, if they may be rounds of a loop. See _FIRST_LENDING_PAUSE."""
-        now = until = _clock()
-        for claim, pause in self.pauses(lenders).items():
-            until = max(until, self.pause_ends.setdefault(claim, now + pause))
-        if until <= now:
-            return False
-        self.client._borrowers.leave_turns(self)  # a call of the lender's own thread must not queue behind this one
-        if now >= self.end:
-            raise self.refusal or _held_by(lenders, "an enclosing call still holds it")
-        self.set_timer("end", min(until, self.end), self.decide)
-        return True
-
-    def must_wait_for_turn(self, lenders: "dict[tuple[str, str], _Holding]") -> bool:
-        exclusive = _turns_of(lenders)
-        turns = {lender._scope.claims[name]: lender._scope for name, lender in exclusive.items()}
-        # A call that holds a further lock inside the lender does not let earlier ones go first: they may want that too.
-        in_order = frozenset(claim for claim, scope in turns.items() if scope is self.surroundings.innermost)
-        if self.client._borrowers.take_turns(self, tuple(turns), in_order):
-            return False
-        if self.wait > 0:
-            self.warn_of_waits(
-                self.surroundings.turn_takers(lenders),
-                lambda _: "a block inside the lender has borrowed it, so this call may wait for itself; "
-                + _PASS_THE_LOCK,
-            )
-            if self.want.is_bound_to_caller:
-                self.set_timer("warning", self.warn_at, lambda: self.warn_of_borrowers(exclusive))
-        if _clock() >= self.end:
-            raise _held_by(exclusive, "an enclosing call lends it to another call")
-        self.set_timer("end", self.end, self.decide)
-        return True
-
-    def borrow(self, lenders: "dict[tuple[str, str], _Holding]") -> None:
-        self.grant = _Loan(self.client, self.whole_want, lenders, self.user)
-        self.grant._taker = self.surroundings.caller
-        self.grant.begin()
-        for name, lender in lenders.items():
-            if self.surroundings.is_risky(name, lender) and not self.client._borrowers.has_warned_of_inheritance:
-                self.client._borrowers.has_warned_of_inheritance = True
-                self.log(
-                    name,
-                    "borrowing an exclusive lock from another thread or task through an inherited context is "
-                    "deprecated, because unrelated work can inherit that context and run beside the holder; "
-                    + _PASS_THE_LOCK + " at " + self.surroundings.call_site,
-                )
-
-    def acquire_all(self) -> None:
-        obstacles = [holding for _, holding in self.surroundings.obstacles(self.want)]
-        # Readers get a grant of their own unless a writer waits, and only then is there anything to borrow or warn of.
-        may_try = obstacles and _is_shared_inside_shared(self.want, obstacles) and not self.want.supersedes
-        if may_try and not self.refusal:
-            self.try_own()
         elif self.refusal and _clock() >= self.end:
             self.finish(self.refusal)
+        elif must_pause:
+            self.set_timer("end", _clock() + _FIRST_LENDING_PAUSE, self.start)
+        elif not self.refusal and not self.want.supersedes and obstacles and {self.want.mode, *obstacles} == {"shared"}:
+            self.attempt(_WaitPlan(_clock(), self.end, self.want.ttl, longest_request=0), self.handle_own_try)
         else:
             self.acquire()
 
-    def try_own(self) -> None:
-        self.attempt(_WaitPlan(_clock(), self.end, self.want.ttl, longest_request=0), self.handle_own_try)
+    def pause(self, lenders: "dict[tuple[str, str], _Holding]") -> float:
+        """Return for how many seconds the call lets its lenders end, if they may be rounds of a loop."""
+        others = [(name, lender) for name, lender in lenders.items() if lender not in self.surroundings.own]
+        generation = max((h._generation(name) for name, h in others if h._grant_of(name)._is_left), default=0)
+        return 0 if generation < 2 else min(_FIRST_LENDING_PAUSE * 10 ** min(generation - 2, 10), _MAX_LENDING_PAUSE)
+
+    def borrow(self, lenders: "dict[tuple[str, str], _Holding]") -> None:
+        self.grant = _Loan(self.client, self.whole_want, lenders, self.user)
+        self.grant.begin()
 
     def handle_own_try(self, outcome: object) -> None:
         if isinstance(outcome, LockHeld):
-            self.refusal, self.is_decided = outcome, False
-            self.decide()
+            self.refusal, self.refused_at = outcome, _clock()
+            self.start()
         else:
             self.handle_outcome(outcome)
 
     def acquire(self) -> None:
-        if self.wait > 0:
-            self.warn()
+        """A warning is no error, because a task in the background may rightly queue behind the block that started it."""
+        with self.client._changed:
+            for name, holding in self.surroundings.obstacles(self.want) if self.wait > 0 else ():
+                if name not in holding._warned_names:
+                    holding._warned_names += (name,)
+                    self.loop.callbacks.append(lambda text=_SELF_WAIT % name: _warn_in_background(text))
         super().start()
-
-    def warn(self) -> None:
-        """The call still waits, because a task in the background may rightly queue behind the block that started it."""
-        with self.client._changed:
-            self.warn_of_waits(
-                self.surroundings.obstacles(self.want),
-                lambda holding: "an enclosing call holds it, so this call may wait for itself; " + self.advice(holding),
-            )
-
-    def warn_of_borrowers(self, lenders: "dict[tuple[str, str], _Holding]") -> None:
-        """Explain why a Mutex does not let its holder in again. The client cannot see what a borrower waits for."""
-        with self.client._changed:
-            self.warn_of_waits(
-                lenders.items(),
-                lambda _: "entering the Mutex again waits for a call that has borrowed the lock, "
-                "and hangs if that call waits for this one; " + _PASS_THE_LOCK,
-            )
-
-    def advice(self, obstacle: _Holding) -> str:
-        if obstacle._client is not self.client:
-            return "that lock belongs to another client, and only the same client lends; " + _PASS_THE_LOCK
-        if self.want.inside and self.want.may_borrow:
-            return "the option inside does not name that lock; " + _PASS_THE_LOCK
-        return _PASS_THE_LOCK
-
-    def warn_of_waits(
-        self, obstacles: "Iterable[tuple[tuple[str, str], _Holding]]", text_for: "Callable[[_Holding], str]"
-    ) -> None:
-        """Warn once for each name of each block. The caller has client._changed."""
-        for name, holding in obstacles:
-            if name not in holding._warned_names:
-                holding._warned_names += (name,)
-                self.log(name, text_for(holding))
-
-    def log(self, name: "tuple[str, str]", text: str) -> None:
-        """Log a warning once the caller has let go of client._changed."""
-        self.loop.callbacks.append(lambda: _warn_in_background("lock %s/%s: %s" % (*name, text)))
 
     def borrow_beside(self, rest: _Grant) -> None:
         """Borrow the names that rest lacks. If a lender has gone meanwhile, release rest and start again."""
@@ -5354,10 +4610,9 @@ class _NestedWait(_Wait):
                 self.loop.submit(self.guarded(self.start_again))
 
         with self.client._changed:
-            found = self.surroundings.asked_lenders() or self.surroundings.nearest_lenders()
-            lenders = {name: lender for name, lender in found.items() if name not in self.want.names}
+            lenders = {name: h for name, h in self.surroundings.nearest().items() if name not in self.want.names}
             is_complete = len(lenders) + len(self.want.names) == len(self.whole_want.names)
-            if is_complete and _is_shared_inside_shared(self.want, list(lenders.values())) and not self.is_interrupted:
+            if is_complete and self.surroundings.lend_to_reader(lenders) and not self.is_interrupted:
                 self.borrow(lenders)
                 self.grant.add_own(rest)
             else:
@@ -5370,36 +4625,14 @@ class _NestedWait(_Wait):
     def start_again(self) -> None:
         self.set_part("seat", None)
         self.engine.waits -= self.is_counted
-        self.want, self.refusal, self.is_counted, self.is_decided = self.whole_want, None, False, False
-        self.decide()
+        self.want, self.refusal, self.is_counted = self.whole_want, None, False
+        self.start()
 
     def finish(self, outcome: object) -> None:
-        if self.is_done:
-            return
-        if isinstance(outcome, _Grant) and self.must_settle(outcome):
-            return
-        if isinstance(outcome, _Grant) and self.want is not self.whole_want:
+        if not self.is_done and isinstance(outcome, _Grant) and self.want is not self.whole_want:
             self.borrow_beside(outcome)
-            return
-        with self.client._changed:
-            self.client._borrowers.leave(self)
-        super().finish(outcome)
-
-    def must_settle(self, own: _Grant) -> bool:
-        """Wait for the releases of the grants that the call has asked for. Raise LockLost if one of them was lost."""
-        self.is_settling = False
-        with self.client._changed:
-            releasing = self.surroundings.settle(own)
-            self.surroundings.asked_lenders()
-            self.client._borrowers.watch(self, releasing)
-        self.is_settling = bool(releasing)
-        return self.is_settling
-
-
-def _held_by(lenders: "dict[tuple[str, str], _Holding]", text: str) -> LockHeld:
-    grants = [(name, lender._grant_of(name)) for name, lender in lenders.items()]
-    holders = [{"owner": g._want.owner, "token": g._token_of(name), "lease_id": g.lease_id} for name, g in grants]
-    return LockHeld(text, {"code": "lock_held", "holders": holders}, 409)
+        else:
+            super().finish(outcome)
 
 
 # ---- scheduled.py: The rules of Client.run_job: what it asks for, and what it reports.

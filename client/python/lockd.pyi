@@ -9,7 +9,6 @@ from typing import Any, Callable, ContextManager, Iterable, Iterator, Mapping, S
 
 __all__ = ["Client", "ClientClosed", "JobBlocked", "Lock", "LockdError", "LockHeld", "LockLost", "Mutex", "Superseded"]
 __version__: str
-_NOT_GIVEN: Any
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 _Client = TypeVar("_Client", bound="Client")
@@ -94,8 +93,6 @@ class Client:
         hold: float = ...,
         any: bool = ...,
         max_outage: float | None = ...,
-        reentrant: bool = ...,  # deprecated, as is inside: pass the Lock to your helpers
-        inside: Lock | None = ...,
     ) -> Lock:
         ...
 
@@ -246,7 +243,6 @@ class _Want:
         any: bool = ...,
         max_outage: float | None = ...,
         reentrant: bool = ...,
-        inside: tuple[_Scope, ...] | None = ...,
     ) -> None:
         ...
 
@@ -271,15 +267,6 @@ class _Read(_CallerJob):
 
 
 def _warn_if_cut(state: dict[str, Any]) -> bool:
-    ...
-
-
-class _Scope:
-    def __init__(self, holding: _Holding) -> None:
-        ...
-
-
-def _named_scopes(holding: _Holding) -> tuple[_Scope, ...]:
     ...
 
 

@@ -36,7 +36,7 @@ import lockd
 if TYPE_CHECKING:
     import ssl
 
-if not hasattr(lockd, "_named_scopes"):
+if not hasattr(lockd, "_new_wait"):
     raise ImportError(
         f"{getattr(lockd, '__file__', None) or 'lockd.py'} is missing or too old for lockd_asyncio: "
         "download /clients/lockd.py from the node that served lockd_asyncio.py",
@@ -113,8 +113,6 @@ class Client:
         hold: float = 0,
         any: bool = False,
         max_outage: float | None = None,
-        reentrant: bool = False,
-        inside: Lock | None = lockd._NOT_GIVEN,
     ) -> AsyncContextManager[Lock]:
         """Return a context manager for one async with statement, which holds a lock or several at once.
 
@@ -127,21 +125,11 @@ class Client:
         Acquire a lock once, and pass the Lock to your helpers, because a second exclusive call for it waits for the
         first. A helper calls Lock.check, and sends Lock.token with each write. Wait for all helpers before the block
         ends, also after an error. A TaskGroup does that, but plain gather returns at the first error.
-
-        inside and reentrant are deprecated, so pass the Lock instead. With them, a small mistake can let two requests
-        in together, give late work a fencing token that your storage accepts, or make a call wait for ever. They keep
-        working by the rules in lockd.Client.lock, which mean this for tasks:
-
-        - Other tasks borrow the lock of a block, one at a time, if they give its Lock as inside.
-        - reentrant borrows from the task's own blocks, and from the block in which the task was created. For an
-          exclusive lock, the latter logs a warning, because an unrelated task, such as a server's next request, can
-          inherit that block's context and then run beside the holder.
-        - A loss cancels the task of every borrower.
         """
         return _Block(self, functools.partial(
             lockd._Want, self._blocking, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots,
             any=any, pool=pool, supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank,
-            max_outage=max_outage, reentrant=reentrant, inside=_scopes_of_inside(inside),
+            max_outage=max_outage,
         ))
 
     async def acquire(
@@ -162,18 +150,16 @@ class Client:
         any: bool = False,
         max_outage: float | None = None,
         on_lost: Callable[[HeldLock], object] | None = None,
-        reentrant: bool = False,
-        inside: Lock | None = lockd._NOT_GIVEN,
     ) -> HeldLock:
         """Return a lock that is held until its release, or until the client is closed.
 
         A loss cancels no task. on_lost, which may be a coroutine function, is then called in this event loop. The other
-        arguments are those of lock. As there, inside and reentrant are deprecated: pass the lock to your helpers.
+        arguments are those of lock.
         """
         block = _Block(self, functools.partial(
             lockd._Want, self._blocking, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots,
             any=any, pool=pool, supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank,
-            max_outage=max_outage, reentrant=reentrant, inside=_scopes_of_inside(inside),
+            max_outage=max_outage,
         ))
         return await block.acquire(on_lost)
 
@@ -378,18 +364,6 @@ class HeldLock(Lock):
         self._lock.begin_release(outcome.set)
         await outcome.wait_despite_cancellation(self._lock.end_patience)
         await outcome.get()
-
-
-def _scopes_of_inside(inside: object) -> tuple[lockd._Scope, ...] | None:
-    """Check the option inside, and return the argument of lockd._Want."""
-    if isinstance(inside, Lock):
-        return lockd._named_scopes(inside._lock)
-    if inside is lockd._NOT_GIVEN:
-        return None
-    if inside is not None:
-        kind = type(inside)
-        raise TypeError(f"inside must be a lockd_asyncio.Lock or None, not {kind.__module__}.{kind.__name__}")
-    return ()
 
 
 class _Outcome:

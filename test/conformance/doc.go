@@ -17,8 +17,7 @@
 //
 // Those named directory* test LOCKD_CLIENT_DIR. They also run against the shell scripts with-lock and run-job.
 //
-// Those named nested-* make calls inside the blocks of other calls. nested-programs runs seeded random trees of them,
-// with errors, cancellations and losses, against a fenced store.
+// Those named nested-* make calls inside the blocks of other calls.
 //
 // Those named trouble-* disturb the process of a holder, or its proxy. Each also runs against three secured nodes.
 // test/conformance/troubles_test.go has the table, which says where a runtime cannot have a trouble, or dies of it.

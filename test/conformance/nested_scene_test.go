@@ -38,17 +38,6 @@ func within(wait time.Duration, command adapter.Command) adapter.Command {
 	return command
 }
 
-// lingering keeps the block of a call open after a loss. Its TTL makes the client notice that soon.
-func lingering(command adapter.Command) adapter.Command {
-	command.Lingers, command.TTLMillis = true, shortTTL.Milliseconds()
-	return command
-}
-
-func naming(lender block, command adapter.Command) adapter.Command {
-	command.Lender = lender.ID()
-	return command
-}
-
 func ofSecondClient(command adapter.Command) adapter.Command {
 	command.Client = 1
 	return command
@@ -128,16 +117,6 @@ func (s *scene) requireSelfWaitWarnings(c *adapter.Process, locks ...string) {
 	s.requireAdviceToPassLock("wait for itself")
 }
 
-// requireDeprecations stops the client, which must have called a use deprecated this many times.
-func (s *scene) requireDeprecations(c *adapter.Process, want int) {
-	s.t.Helper()
-	c.Stop()
-	if warnings := s.warnings("deprecated"); len(warnings) != want {
-		s.t.Fatalf("the client has warned %q, want %d deprecations", warnings, want)
-	}
-	s.requireAdviceToPassLock("deprecated")
-}
-
 // requireAdviceToPassLock checks the advice of each warning with a text.
 func (s *scene) requireAdviceToPassLock(text string) {
 	s.t.Helper()
@@ -158,14 +137,6 @@ func (s *scene) warnings(text string) (lines []string) {
 	return lines
 }
 
-// takeAway takes a lock from its holder, and opens it to others immediately.
-func (s *scene) takeAway(lock string) {
-	s.t.Helper()
-	body := api.ForceReleaseRequest{Reason: "the holder hangs", LockDelay: "0s"}
-	s.cluster.do(s.t, post(s.path(lock)+"/force-release", body), nil)
-	s.log.Printf("%s is taken away", lock)
-}
-
 // leaveLost ends blocks in this order, each of which must report a loss.
 func (s *scene) leaveLost(blocks ...block) {
 	s.t.Helper()
@@ -174,14 +145,4 @@ func (s *scene) leaveLost(blocks ...block) {
 			s.t.Fatalf("a block ends with %v, want the outcome %s", err, adapter.Lost)
 		}
 	}
-}
-
-// requireOwnGrant waits for the grant of a call, which must be newer than that of a block, and ends it.
-func (s *scene) requireOwnGrant(what string, call *adapter.Call, older block) {
-	s.t.Helper()
-	b := s.enter(what, call)
-	if b.tokens[0] <= older.tokens[0] {
-		s.t.Fatalf("%s has the token %d, want one above %d", what, b.tokens[0], older.tokens[0])
-	}
-	s.leave(b)
 }

@@ -38,9 +38,7 @@ var (
 	withGenerators = []adapter.Client{adapter.Python, adapter.Asyncio, adapter.JavaScript}
 	withEventLoop  = []adapter.Client{adapter.Asyncio, adapter.JavaScript}
 	// inheritingContexts are those in which a task inherits the enclosing locks without naming them.
-	inheritingContexts = []adapter.Client{adapter.Python, adapter.Asyncio, adapter.JavaScript}
-	// knowingThreads are those that can tell which blocks belong to the thread or task of a call.
-	knowingThreads = []adapter.Client{adapter.Python, adapter.Asyncio, adapter.Java}
+	inheritingContexts = []adapter.Client{adapter.Go, adapter.Python, adapter.Asyncio, adapter.JavaScript}
 	// librariesExceptGo are those in which a job can report by itself, and an acquire has a limit for outages.
 	librariesExceptGo = []adapter.Client{adapter.Python, adapter.Asyncio, adapter.JavaScript, adapter.Java}
 )
@@ -94,17 +92,10 @@ var scenarios = append(troubleScenarios(), []scenario{
 	{name: "one-address-left", run: oneAddressLeft},
 	{name: "dead-waiters", run: deadWaiters},
 	{name: "living-waiters", run: livingWaiters},
-	{name: "nested-borrowing", run: nestedBorrowing, isForLibraries: true},
-	{name: "nested-lifetime", run: nestedLifetime, isForLibraries: true},
-	{name: "nested-limits", run: nestedLimits, isForLibraries: true},
-	{name: "nested-loss", run: nestedLoss, isForLibraries: true},
-	{name: "nested-inherited-loss", run: nestedInheritedLoss, only: inheritingContexts},
-	{name: "nested-outliving", run: nestedOutliving, isForLibraries: true},
-	{name: "nested-named", run: nestedNamed, isForLibraries: true},
-	{name: "nested-own-thread", run: nestedOwnThread, only: knowingThreads},
-	{name: "nested-strangers", run: nestedStrangers, only: inheritingContexts},
-	{name: "nested-deprecation", run: nestedDeprecation, only: inheritingContexts},
-	{name: "nested-programs", run: nestedPrograms, isForLibraries: true},
+	{name: "nested-borrowing", run: nestedBorrowing, only: inheritingContexts},
+	{name: "nested-lifetime", run: nestedLifetime, only: inheritingContexts},
+	{name: "nested-limits", run: nestedLimits, only: inheritingContexts},
+	{name: "nested-outliving", run: nestedOutliving, only: inheritingContexts},
 	{name: "nested-mutexes", run: nestedMutexes, only: []adapter.Client{adapter.Python}},
 	{name: "nested-runs", run: nestedRuns, only: []adapter.Client{adapter.Run}},
 	{name: "decoding-proxy", run: decodingProxy},

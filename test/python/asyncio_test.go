@@ -92,7 +92,7 @@ async def main():
 func TestAsyncioRefusesOldModule(t *testing.T) {
 	t.Parallel()
 	p := startAsyncioNode(t).start(t, `
-del lockd._named_scopes
+del lockd._new_wait
 lockd.__file__ = "lib/lockd.py"
 try:
     import lockd_asyncio

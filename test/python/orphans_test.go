@@ -81,7 +81,7 @@ interrupt_everywhere("mutex", enter, client.mutex)
 `, []string{"True"}},
 		{"a borrower", `
 def block(name):
-    with client.lock(name, reentrant=True):
+    with client.mutex(name, reentrant=True):
         pass
 gc.freeze()  # so that each collection is quick
 with client.lock("borrower"):
@@ -89,7 +89,7 @@ with client.lock("borrower"):
         if not interrupt_at(position, functools.partial(block, "borrower")):
             break
         gc.collect()
-        block("borrower")  # the turn becomes free
+        block("borrower")
 until(lambda: not held("borrower"))
 say(position > 100)
 `, []string{"True"}},

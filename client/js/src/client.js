@@ -3,9 +3,7 @@
 const { LockHeldError } = require("./errors");
 const { checkJob, runJob } = require("./job");
 const { lead } = require("./lead");
-const {
-  CLIENT_OPTIONS, LEAD_OPTIONS, REQUEST_OPTIONS, STATE_OPTIONS, checkOptions, namedBlockOf,
-} = require("./options");
+const { CLIENT_OPTIONS, LEAD_OPTIONS, REQUEST_OPTIONS, STATE_OPTIONS, checkOptions } = require("./options");
 const { LOSS_REPORT } = require("./report");
 const { runInScope } = require("./scope");
 const { Session } = require("./session");
@@ -150,18 +148,17 @@ class Client {
  */
 function runWithGrant(session, names, options, callback) {
   checkOptions(options, REQUEST_OPTIONS);
-  const inside = namedBlockOf(options);
   return session.run(options.signal, /** @returns {Promise<Awaited<T>>} */ async (signal) => {
     let grant;
     try {
-      grant = await session.acquireOrBorrow(names, options, inside, signal);
+      grant = await session.acquireOrBorrow(names, options, signal);
     } catch (error) {
       if (options.ifAvailable && error instanceof LockHeldError && !signal.aborted) {
         return await callback(null);
       }
       throw error;
     }
-    return await session.hold(grant, callback, signal, inside);
+    return await session.hold(grant, callback, signal);
   });
 }
 

@@ -5,7 +5,7 @@ const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
 const { LockLostError } = require("./errors");
 const { FailureLog } = require("./failure");
-const { Claim, dismiss, giveBack } = require("./lending");
+const { Claim } = require("./lending");
 const { abortLostWork, newLock } = require("./lock");
 const { fullName } = require("./options");
 
@@ -86,8 +86,6 @@ class Grant {
     this.loans = null;
     /** @type {Promise<void> | null} The release, once the last user has begun it. */
     this.releasing = null;
-    /** Whether the release has ended, so that no loss can be discovered any more. */
-    this.isReleased = false;
     /** @type {(() => void) | null} Is called after each renewal. */
     this.onRenewal = null;
   }
@@ -193,20 +191,14 @@ class Grant {
     for (const holder of holders) {
       holder.lost = holder.lost || this.lost;
     }
-    try {
-      dismiss([...this.roots?.values() || [], ...[...this.loans || []].flatMap((loan) => [...loan.claims.values()])]);
-    } finally {
-      holders.forEach(abortLostWork);
-    }
+    holders.forEach(abortLostWork);
   }
 
   /** Records that the callback has settled, and stops any work that it has left behind, except for borrowers. */
   finish() {
     this.check(now());
     this.isFinished = true;
-    if (this.roots) {
-      giveBack([...this.roots.values()]);
-    }
+    this.roots?.forEach((root) => root.end());
     this.work.abort();
   }
 
@@ -227,7 +219,7 @@ class Grant {
   /** What nested calls can borrow. */
   get claims() {
     this.roots = this.roots || new Map(this.locks.map((lock) => {
-      const root = new Claim(this, fullName(lock), lock.token, this.want.mode, null);
+      const root = new Claim(this, fullName(lock), lock.token, null);
       root.hasEnded = this.isFinished;
       return [root.name, root];
     }));

@@ -2,7 +2,6 @@
 
 const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
-const { giveBack } = require("./lending");
 const { newLock } = require("./lock");
 const { fullName } = require("./options");
 const { LOSS_REPORT } = require("./report");
@@ -65,8 +64,8 @@ class Loan {
       this.own.report = this.lost && this.report?.exit_status === 0 ? LOSS_REPORT : this.report;
       this.own.finish();
     }
-    this.work.abort(); // before the next call gets its turn
-    giveBack(this.borrowed);
+    this.work.abort();
+    this.borrowed.forEach((claim) => claim.end());
     this.grants.forEach((grant) => grant.removeLoan(this));
   }
 

@@ -101,4 +101,4 @@ function checkBeforeReads(signal, check) {
   });
 }
 
-module.exports = { abortLostWork, newLock };
+module.exports = { abortLostWork, holders, newLock };

@@ -2,7 +2,6 @@
 
 // Checks of what callers pass. A misspelt option is an error, because ignoring it could change who gets a lock.
 
-const { blockOf } = require("./block");
 const { isObject } = require("./settings");
 
 /** @typedef {[isValid: (value: unknown) => boolean, expected: string]} Rule */
@@ -69,8 +68,6 @@ const REQUEST_OPTIONS = {
   mode: [(value) => value === "exclusive" || value === "shared", '"exclusive" or "shared"'],
   any: flag,
   ifAvailable: flag,
-  inside: [(value) => value === null || blockOf(value) !== null, "a lock from request or acquire, null or undefined"],
-  reentrant: flag,
   waitMs: [(value) => typeof value === "number" && value >= 0, "0 or more milliseconds"],
   limit: count,
   permits: count,
@@ -143,20 +140,6 @@ function modeOf({ mode, limit, permits, slots, pool, ifAvailable, waitMs }) {
 }
 
 /**
- * Returns the block that a request names. Both options are an error even without a lock, so that the mistake does not
- * wait for the first caller that has one.
- * @param {import("../lockd").RequestOptions} options
- * @returns {import("./block").Block | null}
- */
-function namedBlockOf(options) {
-  if (options.reentrant && "inside" in options) {
-    throw new TypeError("the options inside and reentrant exclude each other: " +
-      "give only one of them, or better neither, and pass the lock to your helpers");
-  }
-  return blockOf(options.inside);
-}
-
-/**
  * Splits a name at its first slash.
  * @param {unknown} name
  * @returns {LockName}
@@ -185,5 +168,5 @@ function fullName({ namespace, lock }) {
 
 module.exports = {
   CLIENT_OPTIONS, REQUEST_OPTIONS, LEAD_OPTIONS, JOB_OPTIONS, STATE_OPTIONS,
-  checkOptions, fullName, modeOf, namedBlockOf, parseName,
+  checkOptions, fullName, modeOf, parseName,
 };

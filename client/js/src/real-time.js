@@ -4,7 +4,7 @@
 // the same, so the client takes its timers and the time of day from here, and never from the globals.
 
 const { AsyncResource } = require("node:async_hooks");
-const { setTimeout, clearTimeout, setImmediate } = require("node:timers");
+const { setTimeout, clearTimeout } = require("node:timers");
 const vm = require("node:vm");
 
 /** @typedef {NodeJS.Timeout | AbortController} Timer */
@@ -12,7 +12,7 @@ const vm = require("node:vm");
 
 // Jest replaces only the globals. node:test and Sinon also replace the exports of node:timers, with functions that have
 // other names. They leave the scheduler's prototype alone, but its timers are too slow to cancel for everyday use.
-const hasRealTimers = Object.entries({ setTimeout, clearTimeout, setImmediate }).every(([key, f]) => f.name === key);
+const hasRealTimers = Object.entries({ setTimeout, clearTimeout }).every(([key, f]) => f.name === key);
 const scheduler = Reflect.get(require("node:timers/promises"), "scheduler");
 /** @type {() => Scheduler} */
 const realScheduler = () => Object.getPrototypeOf(scheduler);
@@ -64,11 +64,6 @@ function clearRealTimeout(timer) {
   }
 }
 
-/** @returns {Promise<void>} resolves when the callback of a setImmediate would run */
-function nextTurn() {
-  return hasRealTimers ? new Promise((resolve) => setImmediate(resolve)) : realScheduler().yield.call(scheduler);
-}
-
 /**
  * Like queueMicrotask, which Jest replaces.
  * @param {() => void} callback
@@ -84,4 +79,4 @@ function timeOfDay() {
   return dateNow();
 }
 
-module.exports = { setRealTimeout, setBackgroundTimeout, clearRealTimeout, nextTurn, queueRealMicrotask, timeOfDay };
+module.exports = { setRealTimeout, setBackgroundTimeout, clearRealTimeout, queueRealMicrotask, timeOfDay };

@@ -86,7 +86,6 @@ class Session {
     this.tasks = new Set();
     /** @type {Promise<void> | null} */
     this.closing = null;
-    this.hasWarnedOfDeprecation = false;
   }
 
   /**
@@ -134,19 +133,18 @@ class Session {
    * @returns {Promise<Grant>} for hold
    */
   acquire(names, options, signal) {
-    const scope = new Scope(this, null, false);
+    const scope = new Scope(this);
     return this.acquireAtCluster(this.buildWant(names, options, scope), scope, signal);
   }
 
   /**
    * @param {import("../lockd").Names} names
    * @param {Options} options
-   * @param {Block | null} inside
    * @param {Signal} signal
    * @returns {Promise<Holder>} for hold
    */
-  acquireOrBorrow(names, options, inside, signal) {
-    const scope = new Scope(this, inside, Boolean(options.reentrant));
+  acquireOrBorrow(names, options, signal) {
+    const scope = new Scope(this);
     const want = this.buildWant(names, options, scope);
     if (!scope.isEmpty && mayBorrow(want)) {
       return new NestedCall(this, want, scope, signal).run();
@@ -221,11 +219,10 @@ class Session {
    * @param {Holder} holder
    * @param {(block: Block) => T} callback
    * @param {Signal} signal of the call: if it has aborted, the callback does not run
-   * @param {Block | null} [inside]
    * @returns {Promise<Awaited<T>>}
    */
-  async hold(holder, callback, signal, inside = null) {
-    const block = new Block(this, holder, inside);
+  async hold(holder, callback, signal) {
+    const block = new Block(this, holder);
     const own = holder instanceof Loan ? holder.own : holder;
     if (own) {
       this.renewerFor(own.want.ttlMs).add(own);
@@ -247,7 +244,6 @@ class Session {
     }
     block.end();
     const lost = await this.finish(holder, signal);
-    block.outcome = { loss: lost };
     if (lost) {
       const cause = result.status === "rejected" ? result.reason : lost;
       throw cause === lost ? cause : new LockLostError(lost.message, cause);
@@ -287,7 +283,7 @@ class Session {
    */
   async releaseGrant(grant, signal) {
     this.renewerFor(grant.want.ttlMs).remove(grant);
-    const problem = await release(this.transport, grant, signal).finally(() => (grant.isReleased = true));
+    const problem = await release(this.transport, grant, signal);
     if (problem) {
       this.warn(problem);
     }

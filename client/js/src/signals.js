@@ -25,23 +25,6 @@ function sleep(ms, signal) {
 }
 
 /**
- * Resolves when a promise has settled, or as soon as the signal aborts.
- * @param {Promise<unknown>} promise
- * @param {Signal} signal
- * @returns {Promise<void>}
- */
-function settledOrAborted(promise, signal) {
-  return new Promise((resolve) => {
-    signal.addEventListener("abort", wake);
-    (signal.aborted ? Promise.resolve() : promise).then(wake, wake);
-    function wake() {
-      signal.removeEventListener("abort", wake);
-      resolve();
-    }
-  });
-}
-
-/**
  * Runs work with a signal that aborts after a time, or with the parent.
  * @template T
  * @param {number} ms
@@ -112,4 +95,4 @@ function addListener(signal) {
   return { controllers, listener };
 }
 
-module.exports = { settledOrAborted, sleep, withTimeout, link };
+module.exports = { sleep, withTimeout, link };

@@ -7,20 +7,23 @@ const { once } = require("node:events");
 const os = require("node:os");
 const { test } = require("node:test");
 const { LockLostError } = require("..");
-const { blockOf } = require("../src/block");
-const { forceRelease, newClient, newName, newWarnedClient } = require("./helpers");
+const { holders } = require("../src/lock");
+const { enter, forceRelease, newClient, newName, newWarnedClient, untilQueued } = require("./helpers");
 
 const QUICK = { ttlMs: 3000 };
-const grantOf = (lock) => blockOf(lock).holder;
+const grantOf = (lock) => holders.get(lock);
 
 test("no listener sees a signal of the lost grant that has not aborted", async (t) => {
   const [client, name] = [newClient(t), newName()];
-  const outer = await client.acquire(name, { mode: "shared" });
-  const borrow = () => client.acquire(name, { mode: "shared", inside: outer });
-  const signals = [outer, await borrow(), await borrow()].map((lock) => lock.signal);
+  const outer = await enter(client, name, { mode: "shared" });
+  newClient(t).request(name, Boolean).catch(() => {});
+  await untilQueued(client, name, 1);
+  outer.done.catch(() => {});
+  const borrow = () => outer.inside(() => client.acquire(name, { mode: "shared" }));
+  const signals = [outer.lock, await borrow(), await borrow()].map((lock) => lock.signal);
   const seen = [];
   signals.forEach((signal) => signal.addEventListener("abort", () => seen.push(signals.every((s) => s.aborted))));
-  grantOf(outer).lose("a test", false);
+  grantOf(outer.lock).lose("a test", false);
   assert.deepEqual(seen, [true, true, true]);
 });
 

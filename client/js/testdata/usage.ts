@@ -12,9 +12,6 @@ export async function use(signal: AbortSignal, ifAvailable: boolean): Promise<vo
   const resource: string | undefined = await client.request("a/b", { pool: ["x", "y"] }, (lock) => lock.resource);
   const slots: readonly number[] = await client.request("a/b", { limit: 2, slots: true }, (lock) => lock.slots);
   const successor: string = new SupersededError([resource, slots].join()).supersededBy.owner;
-  await client.request("a/b", () => client.request("a/b", { reentrant: true }, (lock) => lock.token));
-  const helper = (outer?: Lock | null) => client.request("a/b", { inside: outer }, (lock) => lock.token);
-  await Promise.all([helper(), helper(maybe), client.request("a/b", helper), helper(await client.acquire("a/b"))]);
   await client.request(successor, { supersede: true }, () => {});
   await (await client.acquire("a/b", { holdMs: 1000, owner: "me", ttlMs: 5000 }))[Symbol.asyncDispose]();
   await client.request("a/b", (lock) => lock.report(1, error));
@@ -36,7 +33,7 @@ export async function use(signal: AbortSignal, ifAvailable: boolean): Promise<vo
   await client.runJob("a/b", { holdMs: 1000, waitMs: 1000 }, () => {});
   // @ts-expect-error: there is no such mode
   await client.request("a/b", { mode: "read" }, () => {});
-  // @ts-expect-error: a name is no lock
+  // @ts-expect-error: there is no such option
   await client.request("a/b", { inside: "a/b" }, () => {});
   // @ts-expect-error: a pool is an array
   await client.request("a/b", { pool: "x,y" }, () => {});

@@ -18,7 +18,6 @@ TOKEN = os.environ.get("ADAPTER_TOKEN")
 CALLS = ("acquire", "job", "state", "lead", "watch", "close")
 
 _blocks: dict[int, contextvars.Context] = {}  # of the calls with "encloses"
-_locks: dict[int, object] = {}  # of the same calls
 _hog = MemoryHog()
 
 
@@ -56,7 +55,6 @@ def report_grant(command: dict[str, Any], lock: Any, **fields: object) -> None:
     """Write the event of a grant, and be busy if asked. The caller must be in its block, which later calls may need."""
     if command.get("encloses"):
         _blocks[command["id"]] = contextvars.copy_context()
-        _locks[command["id"]] = lock
     emit(command["id"], "granted", tokens=lock.tokens, **fields)
     if "busy_ms" in command:
         time.sleep(command["busy_ms"] / 1000)
@@ -71,8 +69,6 @@ def options_of(command: dict[str, Any]) -> dict[str, Any]:
     """Return the keyword arguments of Client.lock for an acquire."""
     names = ("any", "limit", "pool", "permits", "supersede", "rank", "shared", "reentrant", "owner", "metadata")
     options = {name: command[name] for name in names if name in command}
-    if "lender" in command:
-        options.update(inside=_locks[command["lender"]], reentrant=False)
     durations = ("wait", "ttl", "hold", "max_outage")
     times = {name: command[name + "_ms"] / 1000 for name in durations if name + "_ms" in command}
     return dict(options, **times, slots="limit" in command)

@@ -94,13 +94,6 @@ func (c *Call) Begin(command Command) *Call {
 	return c.process.Begin(command)
 }
 
-// Lend starts a call that names the block of this one as its lender, but runs outside it. This call must have Encloses
-// and a grant.
-func (c *Call) Lend(command Command) *Call {
-	command.Lender = c.id
-	return c.process.Begin(command)
-}
-
 // ID returns the number by which commands refer to the call.
 func (c *Call) ID() int { return c.id }
 

@@ -18,8 +18,8 @@ const { Client, JobBlockedError, LockHeldError, LockLostError, SupersededError }
 /** @typedef {{max_outage_ms?: number, overdue_after_ms?: number}} JobTimes */
 /** @typedef {JobTimes & {retryable?: boolean, ending?: string, error_text?: string}} Job */
 /** @typedef {{shared?: boolean, rank?: number}} Mode */
-/** @typedef {{client?: number, encloses?: boolean, inside?: number, reentrant?: boolean}} Nesting */
-/** @typedef {{lender?: number, twice?: boolean, lingers?: boolean}} Borrowing */
+/** @typedef {{client?: number, encloses?: boolean, inside?: number}} Nesting */
+/** @typedef {{lingers?: boolean}} Borrowing */
 /** @typedef {{trouble?: string, busy_ms?: number}} Trouble */
 /** @typedef {Call & Terms & Mode & LeaseTerms & Report & Job & Nesting & Borrowing & Trouble} Command */
 
@@ -76,18 +76,6 @@ function reportGrant({ id, encloses }, lock) {
   emit(id, "granted", { tokens, slots, resources });
 }
 
-/**
- * @param {number} id
- * @returns {import("../../../client/js").Lock}
- */
-function lockOf(id) {
-  const block = blocks.get(id);
-  if (!block) {
-    throw new Error(`the call ${id} encloses nothing`);
-  }
-  return block.lock;
-}
-
 /** @param {Command} command */
 async function hold(command) {
   const { id, locks, limit, pool, permits, supersede, owner, metadata } = command;
@@ -103,8 +91,6 @@ async function hold(command) {
     signal: controller.signal, limit, slots: limit !== undefined, pool, permits, supersede, owner, metadata,
     waitMs: command.wait_ms, ttlMs: command.ttl_ms, holdMs: command.hold_ms, any: command.any, rank: command.rank,
     mode: command.shared ? "shared" : undefined,
-    ...(command.reentrant && { reentrant: true }), // a release without this option refuses even its name
-    ...(command.lender !== undefined && { inside: lockOf(command.lender), reentrant: undefined }),
   };
   /** @type {(block: (lock: import("../../../client/js").Lock) => Promise<void>) => Promise<void>} */
   const withLock = async (block) => {
@@ -121,7 +107,7 @@ async function hold(command) {
       throw new JobError(command.error_text);
     }
   };
-  await withLock(command.twice ? () => withLock(innermost) : innermost);
+  await withLock(innermost);
 }
 
 /**

@@ -45,10 +45,6 @@ type Command struct {
 	// Inside is the ID of a granted call with Encloses. The new call runs in a task that this block has started, and
 	// that can outlive it.
 	Inside int `json:"inside,omitempty"`
-	// Lender is the ID of a granted call with Encloses, which the new call names as its lender.
-	Lender int `json:"lender,omitempty"`
-	// IsTwice repeats an acquire inside its own block, in the same thread or task. The events are the inner call's.
-	IsTwice bool `json:"twice,omitempty"`
 	// Lingers keeps the block of an acquire open after a loss, until OpRelease.
 	Lingers     bool `json:"lingers,omitempty"`
 	IsShared    bool `json:"shared,omitempty"`

@@ -9,14 +9,12 @@ import os
 import sys
 import threading
 import weakref
-from typing import TYPE_CHECKING, Any, Callable, Sequence
+from typing import TYPE_CHECKING, Any, Callable
 
-from .scopes import _without_ended
 from .settings import _MAX_ENCLOSING_LOCKS, _MAX_HELD_LEASES
 
 if TYPE_CHECKING:
     from .holding import _Holding
-    from .scopes import _Scope
 
 # Flags of code objects, as in inspect, which is slow to import.
 _CO_GENERATOR = 0x20
@@ -73,35 +71,15 @@ def _enclosing_locks() -> "list[_Holding]":
     return [holding for holding in holdings if holding and holding._encloses() and holding._pid == os.getpid()]
 
 
-def _held_leases(named: "Sequence[_Scope]") -> str:
-    """Return the header that names the leases of the innermost blocks, which are inherited or named."""
-    scopes = [*(holding._scope for holding in _enclosing_locks()), *named]
-    holdings = [scope.open_holding() for scope in scopes]
-    ids = {g.lease_id: None for holding in holdings if holding for g in holding._grants() if g._end_reason is None}
+def _held_leases() -> str:
+    """Return the header that names the leases of the innermost blocks."""
+    grants = [grant for holding in _enclosing_locks() if holding._is_open() for grant in holding._grants()]
+    ids = {grant.lease_id: None for grant in grants if grant._end_reason is None}
     return ",".join(list(ids)[-_MAX_HELD_LEASES:])
-
-
-def _named_scopes(holding: "_Holding") -> "tuple[_Scope, ...]":
-    """Return the blocks that a call names by giving a lock as inside, the outermost first."""
-    return (*_without_ended(holding._around), holding._scope)
-
-
-def _scopes_around(named: "Sequence[_Scope]") -> "tuple[_Scope, ...]":
-    """Return the blocks that are proven to be around a new one: those that it names, and the caller's own."""
-    holdings = _enclosing_locks()
-    if not holdings:
-        return tuple(named)
-    caller, suspended, around = _current_caller(), _suspended_locks(holdings), set()
-    for holding in reversed(holdings):
-        # A block that is around an inner one has already brought the blocks around itself.
-        if holding._scope not in around and holding._caller == caller and holding not in suspended:
-            around.update(holding._around, [holding._scope])
-    return (*_without_ended(around), *named)
 
 
 def _enter_block(holding: "_Holding", is_running: "Callable[[], object] | None" = None) -> None:
     """is_running reports whether the with statement still runs, if the lock can be released before its end."""
-    holding._around = _scopes_around(holding._want.inside)
     holding._is_statement_running = is_running
     holding._caller = _current_caller()
     holding._generator = _generator_of_block(sys._getframe(1))
@@ -138,17 +116,6 @@ def _suspended_locks(holdings: "list[_Holding]") -> "list[_Holding]":
 def _key_of_frame(frame: Any) -> "tuple[int, object]":
     """Identify a frame without a reference, which would keep its with statements, and so its locks, alive."""
     return id(frame), frame.f_code
-
-
-def _call_site() -> str:
-    """Return the file and the line at which the program has called the library."""
-    frame = sys._getframe()
-    while frame.f_back:
-        module = frame.f_globals.get("__name__") or ""
-        if module != __name__ and not {"lockd", "lockd_asyncio", "contextlib"}.intersection(module.split(".")):
-            break
-        frame = frame.f_back
-    return "%s:%s" % (frame.f_code.co_filename, frame.f_lineno)
 
 
 def _current_caller() -> "tuple[threading.Thread, object]":

@@ -12,7 +12,6 @@ import weakref
 from typing import Any, Callable, Iterator, Mapping, Sequence
 
 from .addresses import _Address, _Lookup, _Node, _parse_addresses
-from .borrowers import _Borrowers
 from .clock import _clock
 from .cluster import _ClusterCheck
 from .credentials import _has_just_expired, _parse_token, _token_from_environment
@@ -25,7 +24,7 @@ from .hints import _Hints
 from .holding import _Holding
 from .job import _CallerJob
 from .lead import _candidate_metadata, _Terms
-from .lock import Lock, _scopes_of_inside
+from .lock import Lock
 from .misuse import _ASYNC_ADVICE, _PickleGuard, _next_operation, _refuse_lazy_function, _refuse_lazy_result
 from .mutex import Mutex
 from .pace import _Pace
@@ -33,7 +32,7 @@ from .process import _clients
 from .retry import _random
 from .runtime import _current_runtime
 from .scheduled import _call_job, _job_want
-from .settings import _CLEANUP_TIMEOUT, _MAX_FOREIGN_STREAK, _NOT_GIVEN, _RELEASE_TIMEOUT, _TICK
+from .settings import _CLEANUP_TIMEOUT, _MAX_FOREIGN_STREAK, _RELEASE_TIMEOUT, _TICK
 from .state import _Read, _warn_if_cut
 from .threads import (
     _Condition, _Thread, _is_io_thread, _launch, _process_mutex, _start_thread, _warn_of_uwsgi_without_threads,
@@ -157,7 +156,6 @@ class Client:
         self._held = set()
         self._releasing = weakref.WeakSet()  # grants that have left _held, until their release has ended
         self._turns = {}  # by Lock: the _Turn of the thread that is in its block, and then those that wait to enter
-        self._borrowers = _Borrowers()
         self._untold = {}  # as a set with an order: the lost locks whose work may not have been told yet
         self._waits = set()  # the _CallerJobs that are running
         self._cleanups = set()  # jobs that are withdrawing a wait, or releasing a grant that nobody has used
@@ -204,7 +202,6 @@ class Client:
         slots: bool = False, pool: "Sequence[str] | None" = None, supersede: bool = False,
         ttl: "float | None" = None, owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None,
         hold: float = 0, any: bool = False, rank: "int | None" = None, max_outage: "float | None" = None,
-        reentrant: bool = False, inside: "Lock | None" = _NOT_GIVEN,
     ):
         """Acquire a lock, or several at once, and return a Lock for a with statement.
 
@@ -238,7 +235,6 @@ class Client:
                  One node that hangs is no outage: another one is asked after half that time. With hold and
                  wait=0, an exclusive lock waits for the cluster for at most half the hold, or 10 seconds if that
                  is more.
-        inside and reentrant are deprecated, and described at the end.
 
         The lock is held when this call returns. Later with statements take it again, on the same terms.
 
@@ -257,46 +253,10 @@ class Client:
         Any other wait for the lock of an enclosing block logs a warning, except in a thread that has not inherited the
         block's context, as in a pool. The call still waits, which is right for a background task that the holder does
         not wait for.
-
-        The deprecated options inside and reentrant
-        -------------------------------------------
-        These options let a call borrow an exclusive lock too, without a request. They keep working as described here,
-        but pass the Lock instead. With them, a small mistake can let two requests in together, give late work a
-        fencing token that your storage accepts, or make a call wait for ever. A call cannot have both options.
-
-        inside   is an enclosing Lock of this client, which may be held in any thread. The call borrows from that Lock
-                 or from the blocks around it. Those are the blocks that its own call has named with inside, and the
-                 blocks of its own thread. So give the innermost Lock at each level, even to a call for a different
-                 lock. With None, or if all those blocks were released normally, the call is an ordinary one.
-        reentrant borrows the lock from an enclosing with block of this client in the caller's thread and task. It also
-                 borrows from other threads and tasks whose context the caller has inherited. For an exclusive lock,
-                 that logs a warning, because unrelated work, such as a server's next request, can inherit the context
-                 and then run beside the holder.
-
-        An exclusive holder or borrower lends to one call at a time, so parallel borrowers take turns. Nothing stops
-        the lender meanwhile, so it must wait for them before it continues its own work. A background task that the
-        holder does not wait for must not have either option, or it runs beside the holder.
-
-        If a block ends while a call still waits for its turn, that call borrows from a block further out, or acquires
-        the lock anew. Other clients may have held the lock in between. asyncio.gather returns at the first error, and
-        so can end a block early. A TaskGroup waits for all its tasks.
-
-        If the lender was lost, the call raises LockLost, because a new token would let stale work pass the fence. With
-        reentrant, that is so until the lender's block ends, and with inside also later. Start a retry from outside
-        that block. A call for a different lock proceeds.
-
-        The call raises LockdError if it wants a shared lock exclusively, or an exclusively held lock together with
-        further locks. A shared call that adds a further lock queues for that lock. If writers take both locks
-        together, take both in the outer call too. Calls with limit, pool, any, hold, supersede or rank never borrow,
-        nor do lead and run_job.
-
-        A block in a generator lends only to calls that the generator itself makes. A block in an asynchronous
-        generator also lends to the task that consumes it.
         """
         want = _Want(
             self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool, any=any,
             supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank, max_outage=max_outage,
-            reentrant=reentrant, inside=_scopes_of_inside(inside),
         )
         use = _next_operation(sys._getframe().f_back)
         if use == "GET_AWAITABLE":  # with a method __await__ to refuse this, libraries would take a Lock for awaitable
@@ -312,12 +272,9 @@ class Client:
     ) -> "Mutex":
         """Return a Mutex, which acquires nothing until a with statement or a decorated function needs it.
 
-        reentrant lets a caller that holds the Mutex enter it again, with the same fencing token. Unlike the option of
-        lock, it is not deprecated. It also borrows a lock of the same name from an enclosing block, but only if this
-        thread and task have entered that block. The other arguments are those of lock, except for inside.
-
-        Give other threads the Lock, and do not let them acquire it again. The documentation of Mutex shows how a
-        program can hang otherwise.
+        reentrant lets a caller that holds the Mutex enter it again, with the same fencing token. It also borrows a lock
+        of the same name from an enclosing block, but only if this thread and task have entered that block. The other
+        arguments are those of lock. Give other threads the Lock, and do not let them acquire it again.
         """
         if not names:
             raise ValueError("a mutex needs the name of a lock")
@@ -326,7 +283,6 @@ class Client:
             supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank, max_outage=max_outage,
             reentrant=reentrant,
         )
-        want.is_bound_to_caller = True
         return Mutex(self, want.description, functools.partial(Lock._take, self, want, on_lost, True), reentrant)
 
     def run_job(

@@ -7,7 +7,6 @@ import os
 import sys
 from typing import TYPE_CHECKING, Callable, Sequence
 
-from .claims import _Claim
 from .clock import _clock
 from .errors import LockdError, LockLost
 from .holding import _Holding
@@ -26,7 +25,6 @@ class _Grant(_Holding):
     def __init__(self, client, want, sent_at, grant, user):
         want = want.narrowed(grant)
         super().__init__(client, want, user)
-        self._scope.claims = {name: _Claim(self) for name in want.names}
         self.tokens = _tokens_of(grant)
         self.slots = [slot for g in grant.get("grants", [grant]) for slot in g.get("slots", [])]
         self.resources = [name for g in grant.get("grants", [grant]) for name in g.get("resources", [])]
@@ -80,11 +78,10 @@ class _Grant(_Holding):
             reason = lost_reason or (str(error) if isinstance(error, LockLost) else None)
             with self._client._changed:
                 self._client._releasing.discard(self)
-                self._record_fate(reason)
             if reason:
                 self._was_lost = True
                 if not self._is_left:
-                    self._scope.loss = reason
+                    self._loss_in_block = reason
                 on_done(LockLost("%s: %s" % (self._description, reason)))
             elif error:
                 unconfirmed = LockdError("release %s: no node has confirmed it: %s" % (self._description, error))
@@ -170,12 +167,6 @@ class _Grant(_Holding):
         self._stop_lending()
         self._client._changed.notify_all()
 
-    def _record_fate(self, loss: "str | None") -> None:
-        """Tell the calls inside its blocks that it was lost, or else that its release has ended."""
-        for claim in self._scope.claims.values():
-            claim.loss, claim.was_kept = claim.loss or loss, not loss
-        self._client._borrowers.wake_watchers(self._scope)
-
     def _is_needed(self, now: float) -> bool:
         return any(now < holding._enter_by and holding._is_in_use() for holding in (self, *self._loans))
 
@@ -232,6 +223,5 @@ class _Grant(_Holding):
             self._loss = self._loss or reason
             for holding in (self, *self._loans):
                 holding._note_loss(self._loss)
-            self._record_fate(self._loss)
             self._client._changed.notify_all()
             self._client._held.discard(self)  # last, so that the keepers complete what an error has interrupted

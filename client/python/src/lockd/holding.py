@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import math
 import os
 import queue
@@ -10,7 +11,6 @@ import threading
 from typing import TYPE_CHECKING, Callable, Sequence
 
 from .errors import LockLost
-from .scopes import _Scope
 from .threads import _is_io_thread, _start_thread
 from .want import _Want
 
@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
 class _Holding:
     """One call's use of its locks: a _Grant or a _Loan. Once it is lost or released, it is never held again."""
+
+    _ends = itertools.count()
 
     def __init__(self, client: Client, want: _Want, user: "Callable[[], object]") -> None:
         self.name = "/".join(want.names[0])
@@ -47,10 +49,9 @@ class _Holding:
         self._ends_with_users = False
         self._enter_by = math.inf  # when its renewals stop, unless the with statement that it is for has begun
         self._warned_names = ()  # for which a call inside it has waited
-        self._scope = _Scope(self)
-        self._around = ()  # the _Scopes of the blocks that are proven to be around its block
+        self._loss_in_block = None  # why the lock was lost before its block had ended
+        self._ended_as = math.inf  # orders the ends of all blocks
         self._is_statement_running = None  # see _enter_block
-        self._reentries = ()  # the _Loans with which its Mutex was entered again
 
     @property
     def lost(self) -> bool:
@@ -157,7 +158,7 @@ class _Holding:
     def _encloses(self) -> bool:
         """Report whether it still counts for the calls inside its block. A loss does, even after an early release."""
         is_running = self._is_statement_running
-        return self._is_open() or bool(self._scope.loss and is_running and is_running())
+        return self._is_open() or bool(self._loss_in_block and is_running and is_running())
 
     def _grants(self) -> "Sequence[_Grant]":
         raise NotImplementedError
@@ -173,18 +174,17 @@ class _Holding:
             return
         self._end_reason = self._end_reason or reason
         if self._is_in_use():  # otherwise its block has ended in time, and only borrowers have lost the lock
-            self._scope.loss = self._end_reason
+            self._loss_in_block = self._end_reason
             if self._on_lost:
                 self._plan_telling()
-        self._client._borrowers.wake_watchers(self._scope)
         self._is_loss_noted = True
 
     def _stop_lending(self) -> None:
-        """End its claims, and wake the calls that wait for it or for its turns."""
-        lenders = [claim.end() for claim in self._scope.claims.values()]
-        for lender in lenders:
-            self._client._borrowers.offer(lender)
-        self._client._borrowers.wake_watchers(self._scope)
+        self._ended_as = min(self._ended_as, next(self._ends))
+
+    def _generation(self, name: "tuple[str, str]") -> int:
+        """Return how many blocks, from this one up to the grant, have outlived the block that lent to them."""
+        return 0
 
     def _plan_telling(self) -> None:
         if self._is_told or self in self._client._untold:

@@ -111,7 +111,6 @@ class _Reaper(_Keeper):
                     grant.abandon(has_worked=True)
             elif grant._ends_with_users and not grant._is_in_use():
                 grant.abandon(has_worked=bool(grant._block_thread))
-        self.client._borrowers.wake_overdue()
         return math.inf
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Callable, Sequence
 
-from .claims import _Claim
 from .clock import _clock
 from .errors import LockLost
 from .holding import _Holding
@@ -27,30 +26,20 @@ class _Loan(_Holding):
         """The caller has client._changed, and keeps it until it has called begin."""
         super().__init__(client, want, user)
         self.slots, self.resources = [], []
-        self._scope.claims = {name: _Claim(self, lender._scope.claims[name]) for name, lender in lenders.items()}
-        self._scope.is_lent_by_name = bool(want.inside) or any(h._scope.is_lent_by_name for h in lenders.values())
+        self._lenders = lenders
         self._sources = {name: lender._grant_of(name) for name, lender in lenders.items()}
         self._own = None  # the _Grant of the names that were not borrowed
         self._due = []  # the grants whose release it has begun
-        self._taker = None  # the thread and the task that have borrowed it
-        self._is_reentry = False  # it is the turn of a block that has entered a Mutex again
 
     def begin(self) -> None:
-        """Keep the grants, and take the turns. In this order, the reaper can undo what a signal has interrupted."""
+        """Keep the grants. The reaper undoes what a signal has interrupted."""
         for grant in self._grants():
             grant._add_loan(self)
-        for claim in self._scope.claims.values():
-            claim.lender.borrowers.add(claim)
-
-    def belongs_to(self, caller: "tuple[object, object]") -> bool:
-        """Report whether a thread and task are in its block, or hold it without one."""
-        return caller == (self._caller if self._block_thread else self._taker)
 
     def add_own(self, grant: "_Grant") -> None:
         """Take over the grant of the other names. The caller has client._changed."""
         self._own, grant._users = grant, []
         self._sources = {**self._sources, **dict.fromkeys(grant._want.names, grant)}
-        self._scope.claims.update(grant._scope.claims)
         grant._add_loan(self)
         if grant._end_reason:
             self._note_loss(grant._end_reason)
@@ -89,7 +78,7 @@ class _Loan(_Holding):
             error = max(filter(None, outcomes), key=lambda error: isinstance(error, LockLost), default=None)
             self._was_lost = isinstance(error, LockLost)
             if self._was_lost:
-                self._scope.loss = self._scope.loss or str(error)
+                self._loss_in_block = self._loss_in_block or str(error)
             on_done(error)
 
         outcomes = []
@@ -114,8 +103,12 @@ class _Loan(_Holding):
 
     # The methods below are called with client._changed.
 
+    def _generation(self, name: "tuple[str, str]") -> int:
+        lender = self._lenders.get(name)
+        return lender._generation(name) + (lender._ended_as < self._ended_as) if lender else 0
+
     def _give_back(self) -> None:
-        """Stop keeping the grants, and free the turns."""
+        """Stop keeping the grants."""
         self._stop_lending()
         if self._own:
             self._own._leave()

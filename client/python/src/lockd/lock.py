@@ -11,18 +11,17 @@ import threading
 import weakref
 from typing import TYPE_CHECKING, Callable, NamedTuple
 
-from .blocks import _WatchedExit, _always, _enter_block, _named_scopes
+from .blocks import _WatchedExit, _always, _enter_block
 from .clock import _clock
 from .errors import LockdError, LockHeld, LockLost
 from .holding import _Holding
 from .misuse import _ASYNC_ADVICE, _refuse_lazy_function
 from .nested import _new_wait
-from .settings import _NOT_GIVEN, _TICK
+from .settings import _TICK
 from .want import _Want
 
 if TYPE_CHECKING:
     from .client import Client
-    from .scopes import _Scope
 
 
 class _Turn(NamedTuple):
@@ -36,18 +35,6 @@ def _call_if_alive(reference: weakref.WeakMethod, argument: object) -> None:
     method = reference()
     if method:
         method(argument)
-
-
-def _scopes_of_inside(inside: object) -> "tuple[_Scope, ...] | None":
-    """Check the option inside of Client.lock, and return the argument of _Want."""
-    if isinstance(inside, Lock):
-        return _named_scopes(inside._meant_holding())
-    if inside is _NOT_GIVEN:
-        return None
-    if inside is not None:
-        kind = type(inside)
-        raise TypeError("inside must be a lockd.Lock or None, not %s.%s" % (kind.__module__, kind.__name__))
-    return ()
 
 
 class Lock:
@@ -69,10 +56,6 @@ class Lock:
 
     lease_id is the public id of the latest grant's lease, by which state and watch name the holder.
     It is no secret. With several locks of which some are borrowed, it is that of the first lock.
-
-    Once it has been acquired again, only the thread that has used its latest grant can give it as the deprecated option
-    inside. Elsewhere, the call raises RuntimeError, because it could be work of an earlier grant. Each block of a Mutex
-    has its own Lock.
     """
 
     def __init__(
@@ -95,7 +78,6 @@ class Lock:
         self._description = want.description
         self._want = want
         self._on_lost = on_lost
-        self._is_reused = False  # it has been acquired again
         # Its attribute grant is the one that a thread has last used, in a block or in on_lost.
         self._local = threading.local()
         # If a signal's exception comes before the block, this object is dropped. A bare lock is meant to outlive it.
@@ -202,8 +184,6 @@ class Lock:
         While calls inside its block still borrow the lock, this returns immediately, and the last of them releases it.
         """
         self._local.grant = getattr(self._local, "grant", self._grant)  # a second call must not hit a later grant
-        for turn in reversed(self._local.grant._reentries):  # these blocks have the same Lock, and must not keep it
-            turn.begin_release(lambda _: None)  # the release below reports a loss
         self._local.grant.release()
 
     def wait_lost(self, timeout: "float | None" = None) -> bool:
@@ -224,7 +204,6 @@ class Lock:
                 # Nothing may keep this object alive if the block never begins. A traceback can, hence the deadline.
                 report_loss = functools.partial(_call_if_alive, weakref.WeakMethod(report_loss))
                 grant._enter_by = _clock() + self._want.ttl
-            self._is_reused = hasattr(self, "_grant")
             # In this order, a thread that passes check() cannot read the token of an earlier grant.
             self.tokens, self.token = grant.tokens, grant.tokens[0]
             self.name, self.lease_id = grant.name, grant.lease_id
@@ -236,18 +215,6 @@ class Lock:
 
         outcomes = queue.SimpleQueue()
         self._client._run(_new_wait(self._client, self._want, wait, user, outcomes.put), outcomes, accept)
-
-    def _meant_holding(self) -> "_Holding":
-        """Return the grant that the caller names by giving this Lock as inside."""
-        latest, own = self._grant, getattr(self._local, "grant", None)
-        if own is latest or not self._is_reused:
-            return latest
-        if own and own._scope.loss:
-            return own
-        raise RuntimeError(
-            "lock %s: inside cannot tell which grant is meant, because this Lock was acquired again in another thread; "
-            "use client.mutex(), or a new client.lock() for each with statement" % self._description
-        )
 
     def _report_loss(self, grant: "_Holding") -> None:
         self._local.grant = grant  # a release() in on_lost must not hit a later grant

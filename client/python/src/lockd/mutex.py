@@ -15,7 +15,6 @@ from .blocks import _WatchedExit, _always, _current_caller
 from .errors import LockLost
 from .lock import Lock
 from .misuse import _refuse_lazy_function, _refuse_lazy_result
-from .reentry import _Reentry, _begin_reentry, _end_reentry
 
 if TYPE_CHECKING:
     from .client import Client
@@ -36,38 +35,6 @@ class Mutex:
     Do not yield while you hold a Mutex. It cannot tell apart generators that share a thread and a context, so a
     reentrant Mutex lets them all in. Use Client.lock in a generator.
 
-    Other threads can borrow an exclusive lock with the deprecated options inside and reentrant of Client.lock. A block
-    that enters the Mutex again never runs beside such a borrower. It waits for a borrower that is running, and it keeps
-    out the borrowers of the outer block until it ends. So if it waits for those, the program hangs, and keeps the lock
-    for ever. That happens here if finish begins before both tasks have borrowed the lock:
-
-        sales = client.mutex("reports/sales", reentrant=True)
-
-        def add_row(lock, row):
-            with client.lock("reports/sales", inside=lock):  # waits for the end of finish
-                save_row(row, fence=lock.token)
-
-        @sales
-        def finish(tasks):
-            for task in tasks:
-                task.result()  # waits for add_row
-
-        @sales
-        def export():
-            finish([pool.submit(add_row, sales.current, row) for row in ("north", "south")])
-
-    The remedy is a helper that uses the Lock that it was given, and acquires nothing:
-
-        def add_row(lock, row):
-            lock.check()
-            save_row(row, fence=lock.token)
-
-    Such helpers run in parallel, so give them a threading.Lock if they must take turns.
-
-    Entering again yields a Lock that is equal to the outer one. The two differ only as the value of inside: a call that
-    names the inner Lock borrows from the inner block, and a call that names the outer Lock waits for the end of the
-    inner block.
-
     A with statement or an ExitStack releases its own Lock, in whichever thread it ends. After any other call of
     __exit__, the Locks that it could mean are kept until all their blocks have ended.
     """
@@ -85,7 +52,7 @@ class Mutex:
         entry = self._own_entry()
         if not entry or entry.pid != os.getpid():
             raise RuntimeError("lock %s: this caller does not hold the Mutex" % self._description)
-        return entry.yielded
+        return entry.lock
 
     def __enter__(self) -> Lock:
         is_running = _WatchedExit.of_statement(self, sys._getframe().f_back)
@@ -101,42 +68,35 @@ class Mutex:
             if not self._is_reentrant:
                 raise RuntimeError("lock %s: this thread holds the Mutex, which is not reentrant" % self._description)
             lock = outer.lock
-            turn = _begin_reentry(lock, is_running)
-            yielded = _Reentry(lock, turn) if turn else outer.yielded
+            lock.check()
             with self._client._changed:
                 others = [user for user in lock._grant._users if user() and user is not is_running]
                 lock._grant._users = others + [is_running]
         else:
-            lock = yielded = self._acquire()
-            turn = None
+            lock = self._acquire()
             try:
                 lock._enter(is_running)
             except BaseException:
                 lock._abandon_if_unused()
                 raise
         entry = _Entry(lock, _block_owner(sys._getframe()), thread, task, is_running)
-        entry.turn, entry.yielded = turn, yielded
         _entries_of_context.set((*(known for known in _entries_of_context.get() if known()), weakref.ref(entry)))
         with self._client._changed:
             self._entries.append(entry)
-        return yielded
+        return lock
 
     @_WatchedExit
     def __exit__(self, exc_type: object, exc_value: object, traceback: object) -> None:
         owner = _block_owner(sys._getframe())
         with self._client._changed:
             before = {entry.lock for entry in self._entries if entry.lock}
-            reentries = [entry for entry in self._entries if entry.turn]
             candidates = self._record_exit(owner)
             self._drop_ended_blocks()
             unused = before - {entry.lock for entry in self._entries}
-            ended = set(reentries).difference(self._entries)
         with contextlib.ExitStack() as releases:  # all of them run, even if one raises
             for lock in unused:
                 # The loss of another block's lock is no error of this block.
                 releases.callback(lock.__exit__, exc_type if lock in candidates else LockLost, exc_value, traceback)
-            for entry in ended:  # these run first
-                releases.callback(_end_reentry, entry.lock, entry.turn)
         if exc_type is None:
             for lock in candidates - unused:
                 if len(candidates) == 1 or not lock._grant._is_released:
@@ -199,8 +159,6 @@ class _Entry:
     ) -> None:
         self.is_running = is_running  # see _WatchedExit
         self.lock = lock
-        self.turn = None  # the _Loan with which a block that has entered again borrows lock
-        self.yielded = lock  # or the _Reentry that stands for it
         self.owner = owner  # see _block_owner
         self.pid = os.getpid()
         self.thread = thread

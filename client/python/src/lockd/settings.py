@@ -41,7 +41,6 @@ _MAX_ENCLOSING_LOCKS = 256  # that a context remembers, and so can borrow from
 # their lenders, a call first gives its lender this long to end, and ten times as long for each further such block.
 _FIRST_LENDING_PAUSE = 0.01
 _MAX_LENDING_PAUSE = 60
-_LONG_BORROWER_WAIT = 2  # after which a Mutex warns; a brief wait for a borrower is normal
 _MAX_LISTED_HOLDERS = 10000  # in the result of state and watch
 _MAX_TTL = 24 * 3600
 _MAX_KEEPALIVE_LEASES = 1000
@@ -79,4 +78,3 @@ _MAX_SELECTED = 512
 _MAX_SELECTED_FOR_CALLS = 480
 _MAX_SELECTED_FOR_WAITS = 448
 _MAX_RESPONSE_BYTES = 16 << 20
-_NOT_GIVEN = ...  # the default of an argument for which None is a value

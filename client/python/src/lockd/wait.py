@@ -7,7 +7,7 @@ import math
 from typing import TYPE_CHECKING, Any, Callable
 
 from .acquisition import _Acquisition, _CutShort
-from .blocks import _held_leases, _scopes_around
+from .blocks import _held_leases
 from .call import _Call
 from .clock import _clock
 from .errors import LockdError, LockHeld, Superseded, _refusal_in_doubt
@@ -48,8 +48,7 @@ class _Wait(_CallerJob):
         self.wait = wait
         self.end = _clock() + wait
         self.user = user
-        self.held_leases = _held_leases(want.inside)
-        self.around = _scopes_around(want.inside)
+        self.held_leases = _held_leases()
         self.acquisition = None
         self.line = None
         self.is_counted = False  # in _Engine.waits
@@ -235,8 +234,6 @@ class _Wait(_CallerJob):
             self.acquisition.on_settled.append(self.leave_line)
         elif self.line:
             self.leave_line()
-        if outcome is self.grant:
-            self.grant._around = self.around
         if isinstance(outcome, LockdError):
             outcome.args = ("lock %s: %s" % (self.want.description, outcome),)
         super().finish(outcome)

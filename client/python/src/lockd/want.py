@@ -16,7 +16,6 @@ from .settings import _MAX_TTL, _NO_ANSWER_TIMEOUT
 
 if TYPE_CHECKING:
     from .client import Client
-    from .scopes import _Scope
 
 
 class _Want:
@@ -28,9 +27,7 @@ class _Want:
         pool: "Sequence[str] | None" = None, supersede: bool = False, ttl: "float | None" = None,
         owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None, hold: float = 0,
         any: bool = False, rank: "int | None" = None, max_outage: "float | None" = None, reentrant: bool = False,
-        inside: "tuple[_Scope, ...] | None" = None,
     ) -> None:
-        """inside has the blocks that the option names, and is None if the option was not given at all."""
         self.names = [_parse_name(name) for name in names]
         if not isinstance(any, int):
             raise TypeError('any is True or False; give the locks as names: lock("lab/a", "lab/b", any=True)')
@@ -71,13 +68,7 @@ class _Want:
             raise ValueError("supersede needs a single lock")
         mode = "shared" if shared else "exclusive" if limit is None and pool is None else "permit"
         self.mode = mode
-        if reentrant and inside is not None:
-            raise ValueError(
-                "inside replaces reentrant: give only one of them, or better neither, and pass the lock to your helpers"
-            )
-        self.is_reentrant = reentrant
-        self.inside = inside or ()
-        self.is_bound_to_caller = False  # it re-enters only the locks of its own thread and task
+        self.is_reentrant = reentrant  # a Mutex that enters the locks of its own thread and task again
         # A request that the cluster would refuse must not succeed by borrowing.
         is_valid = limit is None and permits is None and len(set(self.names)) == len(self.names)
         self.may_borrow = is_valid and mode != "permit" and not (any or hold or supersede)

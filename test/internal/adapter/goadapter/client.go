@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -58,7 +57,7 @@ func (b *clientBackend) enterBlock(ctx context.Context, command adapter.Command)
 // contextOf returns the context for a call, which ends with ctx. It has the values of an enclosing lock's context, but
 // not its cancellation: the call may outlive that lock, and only the client is to notify it of a loss.
 func (b *clientBackend) contextOf(ctx context.Context, command adapter.Command) context.Context {
-	enclosing := cmp.Or(command.Lender, command.Inside)
+	enclosing := command.Inside
 	if enclosing == 0 {
 		return ctx
 	}
@@ -116,7 +115,7 @@ func (b *clientBackend) lock(ctx context.Context, command adapter.Command) (*cli
 		wants = []client.Want{client.AnyOf(command.Locks...)}
 	}
 	o := client.Options{
-		Owner: command.Owner, Metadata: command.Metadata, Reentrant: command.IsReentrant || command.Lender != 0,
+		Owner: command.Owner, Metadata: command.Metadata,
 		TTL: time.Duration(command.TTLMillis) * time.Millisecond, Hold: time.Duration(command.HoldMillis) * time.Millisecond,
 	}
 	if command.WaitMillis != nil {
@@ -170,7 +169,7 @@ func (b *clientBackend) watchUntil(command adapter.Command, isWanted func(api.Lo
 
 func (b *clientBackend) lead(command adapter.Command) adapter.Event {
 	ctx := b.contextOf(context.Background(), command)
-	o := client.Options{Metadata: command.Metadata, Reentrant: command.IsReentrant}
+	o := client.Options{Metadata: command.Metadata}
 	err := b.clientOf(command).LeadWith(ctx, o, command.Locks[0], func(ctx context.Context, token uint64) error {
 		if command.Encloses {
 			b.enterBlock(ctx, command)

@@ -44,8 +44,6 @@ public final class JavaAdapter {
     private static final Map<Integer, LockdClient> CLIENTS = new ConcurrentHashMap<>();
     /** The calls that are not done. */
     private static final Map<Integer, JavaAdapter> CALLS = new ConcurrentHashMap<>();
-    /** The locks of the calls that enclose others. */
-    private static final Map<Integer, HeldLock> BLOCKS = new ConcurrentHashMap<>();
 
     private static volatile Trouble trouble = new Trouble();
 
@@ -59,7 +57,7 @@ public final class JavaAdapter {
             boolean reentrant, boolean any, Long waitMs, int limit, List<String> pool, int permits, boolean supersede,
             long rank, String owner, long ttlMs, Map<String, String> metadata, long holdMs, Integer exitStatus,
             String reason, boolean bare, boolean brief, boolean retryable, long maxOutageMs, String ending,
-            String errorText, int lender, boolean twice, boolean lingers, String trouble, long overdueAfterMs) {
+            String errorText, boolean lingers, String trouble, long overdueAfterMs) {
     }
 
     /** The error of a job's function, or of a block. */
@@ -288,7 +286,7 @@ public final class JavaAdapter {
 
     private String call() throws JobException, InterruptedException {
         switch (command.op()) {
-            case "acquire" -> hold(command.twice() ? outer -> hold(this::workAndEnd) : this::workAndEnd);
+            case "acquire" -> hold(this::workAndEnd);
             case "job" -> {
                 return client().runJob(command.locks().get(0), jobOptions(), this::runJob) ? "ok" : "skipped";
             }
@@ -316,10 +314,7 @@ public final class JavaAdapter {
         o = command.holdMs() > 0 ? o.hold(Duration.ofMillis(command.holdMs())) : o;
         o = command.maxOutageMs() > 0 ? o.maxOutage(Duration.ofMillis(command.maxOutageMs())) : o;
         o = command.reentrant() ? o.reentrant() : o;
-        if (command.lender() > 0) { // a thread inherits no context, so the field inside then has nothing to choose
-            return o.reentrant().inside(BLOCKS.get(command.lender()));
-        }
-        return command.inside() > 0 ? o.inside(BLOCKS.get(command.inside())) : o;
+        return o;
     }
 
     private JobOptions jobOptions() {
@@ -391,9 +386,6 @@ public final class JavaAdapter {
     }
 
     private void reportGrant(HeldLock lock) {
-        if (command.encloses()) {
-            BLOCKS.put(command.id(), lock);
-        }
         emit("granted", Map.of("tokens", lock.tokens(), "slots", lock.slots(), "resources", lock.resources()));
     }
 

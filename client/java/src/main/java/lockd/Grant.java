@@ -1,7 +1,6 @@
 package lockd;
 
 import java.util.List;
-import java.util.concurrent.CompletableFuture;
 
 /** The locks that one acquire has got from the cluster, with their lease and their deadline. */
 final class Grant {
@@ -20,8 +19,6 @@ final class Grant {
     final List<Wire.Granted> locks;
     final boolean wasAny;
     final Renewer.Progress renewal = new Renewer.Progress();
-    /** Completes when its release is over, and any loss that this has revealed is recorded. */
-    final CompletableFuture<Void> released = new CompletableFuture<>();
 
     /** The secret. It changes when the cluster's key is rotated. */
     volatile String lease;
@@ -29,7 +26,7 @@ final class Grant {
     volatile long holdUntil;
     /** For the release; null for none. */
     volatile Report report;
-    /** Changes only under the lock of {@link Turns}. */
+    /** Changes only under the monitor of {@link Lending}. */
     volatile int claimedNames;
 
     private final Clock clock;
@@ -58,7 +55,7 @@ final class Grant {
         Wire.Acquired body = response.body();
         locks = asked.grantedLocks(body);
         wasAny = asked.isAny();
-        want = (wasAny ? asked.withNames(List.of(locks.get(0).name())) : asked).withoutInside();
+        want = (wasAny ? asked.withNames(List.of(locks.get(0).name())) : asked);
         lease = body.lease();
         long now = clock.now();
         holdUntil = now + want.terms().holdMs;

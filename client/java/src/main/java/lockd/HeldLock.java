@@ -20,7 +20,7 @@ import java.util.function.Consumer;
  */
 public final class HeldLock implements AutoCloseable {
     final Scope scope;
-    /** For its task, and for the calls that name it. It begins with its own scope. */
+    /** For its task. It begins with its own scope. */
     final Chain chain;
     /** Null if all names are borrowed. */
     final Grant own;
@@ -39,7 +39,6 @@ public final class HeldLock implements AutoCloseable {
     private volatile boolean isTold;
     private volatile boolean isClosed;
     private volatile Callback callback;
-    private boolean hasWokenBorrowers;
     private boolean hasTask;
     private boolean wasCloseCalled;
     /** At the watchdog. */
@@ -57,7 +56,7 @@ public final class HeldLock implements AutoCloseable {
 
     /** Makes a lock, which encloses the calls of this thread together with the chain around, unless it is detached. */
     static HeldLock open(Scope scope, Chain around, Grant own, Terms terms) {
-        Chain chain = new Chain(scope, Chain.isOnlyInsideNamed(terms) ? terms.inside.chain : around);
+        Chain chain = new Chain(scope, around);
         HeldLock lock = new HeldLock(chain, own);
         lock.scope.user = terms.isDetached ? null : Thread.currentThread();
         lock.work = lock.session.lifecycle.begin(() -> lock.stop(null));
@@ -69,7 +68,7 @@ public final class HeldLock implements AutoCloseable {
             throw new ClientClosedException();
         }
         if (!terms.isDetached) {
-            Chain.enter(new Chain(scope, around));
+            Chain.enter(chain);
         }
         return lock;
     }
@@ -251,14 +250,6 @@ public final class HeldLock implements AutoCloseable {
         return isStopped;
     }
 
-    /** Must be called by one thread only. */
-    void wakeBorrowersIfStopped() {
-        if (isStopped && !hasWokenBorrowers) {
-            session.threads.timers.execute(() -> session.turns.wake(scope.claims));
-            hasWokenBorrowers = true;
-        }
-    }
-
     /** Lets a listener wait briefly until the task has its interrupt. */
     void awaitInterrupt() {
         if (callback != null) {
@@ -323,7 +314,7 @@ public final class HeldLock implements AutoCloseable {
 
     /** Returns the grants to release. */
     private List<Grant> giveBack() {
-        List<Grant> unused = session.turns.giveBack(scope.claims);
+        List<Grant> unused = session.lending.giveBack(scope.claims);
         Chain.leaveClosed();
         return unused;
     }

@@ -2,9 +2,7 @@ package lockd;
 
 import java.util.ArrayList;
 import java.util.Comparator;
-import java.util.HashSet;
 import java.util.List;
-import java.util.Set;
 
 /** Gets a call its locks, from the calls that enclose it or from the cluster. */
 final class Lending {
@@ -19,76 +17,91 @@ final class Lending {
     /** Closing waits for the whole call, or it could miss a grant that has no HeldLock yet. */
     HeldLock lock(Want want) throws InterruptedException {
         Lifecycle.Work work = session.lifecycle.begin(() -> { });
-        LossGuard guard = new LossGuard(session);
         try {
-            return confirmed(borrowOrAcquire(want, guard), guard);
-        } catch (LockHeldException e) {
-            guard.check(); // a loss during the wait fails the call, however the wait ends
-            throw e;
-        } catch (InterruptedException e) { // the loss interrupts a call that waits in the lender's task
-            Thread.currentThread().interrupt();
-            guard.check();
-            Thread.interrupted();
-            throw e;
+            return borrowOrAcquire(want);
         } finally {
             work.end();
         }
     }
 
-    private static HeldLock confirmed(HeldLock lock, LossGuard guard) throws InterruptedException {
-        try {
-            guard.confirm(lock);
-            return lock;
-        } catch (InterruptedException | RuntimeException | Error e) {
-            lock.abandon();
-            throw e;
-        }
-    }
-
-    /** Decides again after each wait, because the lenders may have ended meanwhile. */
-    private HeldLock borrowOrAcquire(Want want, LossGuard guard) throws InterruptedException {
+    /** Decides again after each wait, because another thread may have closed the lenders meanwhile. */
+    private HeldLock borrowOrAcquire(Want want) throws InterruptedException {
         Terms terms = want.terms();
         long end = session.clock.now() + terms.waitMs;
         boolean mayBorrow = terms.mode != Mode.PERMIT && !want.isAny() && terms.holdMs == 0 && !terms.supersedes
                 && (terms.isReentrant || terms.mode == Mode.SHARED);
-        Set<Lender> pausedFor = new HashSet<>();
-        boolean hasTried = false;
         HeldLock lock = null;
-        while (lock == null) {
-            Chain around = Chain.around(terms);
-            List<Lender> lenders = mayBorrow ? Lender.of(session, want, around) : List.of();
-            if (mayBorrow && terms.isReentrant) {
-                guard.watch(lenders);
-                guard.watch(Lender.enclosing(session, want));
-                guard.check();
-            }
-            boolean areAllShared = lenders.stream().allMatch(lender -> lender.claim().mode == Mode.SHARED);
+        // Without the option, a shared call borrows only if a queued writer would make it wait for itself.
+        for (boolean mustTry = !terms.isReentrant; lock == null; mustTry = false) {
+            Chain around = Chain.ofThread();
+            List<Claim> lenders = mayBorrow ? findLenders(want, around) : List.of();
+            boolean areAllShared = lenders.stream().allMatch(lender -> lender.mode == Mode.SHARED);
             if (lenders.isEmpty() || !terms.isReentrant && !areAllShared) {
                 return hold(want, acquire(want, end, around), List.of(), around);
             }
             checkBorrowing(want, lenders, areAllShared);
-            if (!hasTried && prefersOwnGrant(terms, lenders)) {
-                hasTried = true;
-                lock = tryOwn(want, around);
-            } else if (pause(want, lenders, end, pausedFor)) {
-                lock = borrow(want, lenders, end, around);
+            try {
+                lock = mustTry ? tryOwn(want, around) : borrow(want, lenders, end, around);
+            } finally {
+                if (lock == null && terms.isReentrant) { // a loss during the wait fails the call, however that ends
+                    lenders.forEach(Lending::failIfLost);
+                }
             }
         }
         return lock;
     }
 
+    private static void failIfLost(Claim lender) {
+        if (lender.grant.loss() != null) {
+            throw new LockLostException(lender.grant.loss());
+        }
+    }
+
+    /** Inside a lost lock, a reentrant call fails. With a new grant, its stale work would pass the fence. */
+    private synchronized List<Claim> findLenders(Want want, Chain around) {
+        List<Claim> lenders = new ArrayList<>();
+        boolean isReentrant = want.terms().isReentrant;
+        for (LockName name : want.names()) {
+            Scope nearest = Chain.findOpen(around, scope -> {
+                Claim claim = scope.claimOn(name);
+                return scope.session == session && claim != null && claim.mode != Mode.PERMIT
+                        && (isReentrant || claim.canLend());
+            });
+            if (nearest != null && isReentrant && nearest.loss() != null) {
+                throw new LockLostException(nearest.loss());
+            } else if (nearest != null) {
+                lenders.add(nearest.claimOn(name));
+            }
+        }
+        return lenders;
+    }
+
+    /** Returns no claims if a lender has stopped lending. */
+    private synchronized List<Claim> lend(Want want, List<Claim> lenders) {
+        if (!lenders.stream().allMatch(Claim::canLend)) {
+            return List.of();
+        }
+        if (lenders.stream().anyMatch(lender -> lender.mode == Mode.EXCLUSIVE && lender.isLent())) {
+            throw new IllegalStateException(want.action() + ": a detached call or another thread has borrowed it; "
+                    + PASS_THE_LOCK);
+        }
+        return lenders.stream().map(lender -> lender.lend(want.terms().mode)).toList();
+    }
+
     /**
-     * Returns whether a shared call borrows only if a queued writer would make it wait for itself. For a reentrant one,
-     * that spares it a pause while no writer waits.
+     * Ends claims, and returns the grants that nobody uses any more. It ends them before it needs memory, so that such
+     * a grant expires even if it cannot be released.
      */
-    private boolean prefersOwnGrant(Terms terms, List<Lender> lenders) {
-        return !terms.isReentrant || lenders.stream().allMatch(lender -> lender.claim().grant.isShared())
-                && lenders.stream().anyMatch(lender -> session.turns.pauseMs(lender) > 0);
+    synchronized List<Grant> giveBack(List<Claim> claims) {
+        for (int i = 0; i < claims.size(); i++) {
+            claims.get(i).end();
+        }
+        return claims.stream().map(claim -> claim.grant).filter(grant -> !grant.isInUse()).distinct().toList();
     }
 
     /** Is {@link #lock} for a call that never borrows. */
     HeldLock lockAtCluster(Want want) throws InterruptedException {
-        Chain around = Chain.around(want.terms());
+        Chain around = Chain.ofThread();
         Lifecycle.Work work = session.lifecycle.begin(() -> { });
         try {
             return hold(want, acquire(want, session.clock.now() + want.terms().waitMs, around), List.of(), around);
@@ -97,9 +110,9 @@ final class Lending {
         }
     }
 
-    private static void checkBorrowing(Want want, List<Lender> lenders, boolean areAllShared) {
-        String lent = LockName.join(lenders.stream().map(lender -> lender.claim().name).toList());
-        boolean isAnyShared = lenders.stream().anyMatch(lender -> lender.claim().mode == Mode.SHARED);
+    private static void checkBorrowing(Want want, List<Claim> lenders, boolean areAllShared) {
+        String lent = LockName.join(lenders.stream().map(lender -> lender.name).toList());
+        boolean isAnyShared = lenders.stream().anyMatch(lender -> lender.mode == Mode.SHARED);
         if (want.terms().mode == Mode.EXCLUSIVE && isAnyShared) {
             throw new IllegalStateException(want.action() + ": an enclosing call holds " + lent
                     + " in shared mode, and a nested call cannot upgrade it: take it exclusively there");
@@ -133,16 +146,6 @@ final class Lending {
         }
     }
 
-    /** Only a call that is {@link Chain#isOnlyInsideNamed} can wait for a turn that its own thread has. */
-    private void warnOfOwnTurn(Lender lender) {
-        Claim claim = lender.claim();
-        Scope user = claim.mode == Mode.EXCLUSIVE ? lender.userInThread() : null;
-        if (user != null && user != lender.scope() && user.isFirstWarning(claim.name)) {
-            session.threads.warn("lock " + claim.name + ": this thread has already borrowed it, so this call may wait "
-                    + "for itself; " + PASS_THE_LOCK);
-        }
-    }
-
     /** Returns null if the cluster refuses. */
     private HeldLock tryOwn(Want want, Chain around) throws InterruptedException {
         try {
@@ -152,42 +155,17 @@ final class Lending {
         }
     }
 
-    /** Gives lenders time to end, once each, if {@link Turns#pauseMs} says so. Returns whether they still lend. */
-    private boolean pause(Want want, List<Lender> lenders, long end, Set<Lender> pausedFor)
-            throws InterruptedException {
-        long longestMs = 0;
-        for (Lender lender : lenders) {
-            long pauseMs = session.turns.pauseMs(lender);
-            if (pauseMs > 0 && pausedFor.add(lender)) {
-                longestMs = Math.max(longestMs, pauseMs);
-            }
-        }
-        if (longestMs == 0) {
-            return true;
-        }
-        long pauseEnd = session.clock.now() + longestMs;
-        boolean doAllLend = session.turns.pause(want.terms(), lenders, Math.min(pauseEnd, end));
-        if (doAllLend && end < pauseEnd) {
-            String problem = ": held by an enclosing call that has outlived its own lender, and lends after a pause";
-            throw new LockHeldException(want.action() + problem, List.of(), null);
-        }
-        return doAllLend;
-    }
-
     /**
      * Returns null if a lender has stopped lending. The names without a lender are acquired first. A call that borrowed
      * first could keep a lender's grant for ever, while it waits behind a writer that needs that grant too.
      */
-    private HeldLock borrow(Want want, List<Lender> lenders, long end, Chain around) throws InterruptedException {
+    private HeldLock borrow(Want want, List<Claim> lenders, long end, Chain around) throws InterruptedException {
         List<LockName> rest = new ArrayList<>(want.names());
-        lenders.forEach(lender -> rest.remove(lender.claim().name));
+        lenders.forEach(lender -> rest.remove(lender.name));
         Grant own = rest.isEmpty() ? null : acquire(want.withNames(rest), end, around);
-        if (want.terms().waitMs > 0) {
-            lenders.forEach(this::warnOfOwnTurn);
-        }
         List<Claim> borrowed = List.of();
         try {
-            borrowed = session.turns.borrow(want, lenders, Chain.findOpen(around, scope -> true), end);
+            borrowed = lend(want, lenders);
         } finally {
             if (borrowed.isEmpty() && own != null) {
                 new Release(session, own).run();
@@ -204,7 +182,7 @@ final class Lending {
             if (own != null) {
                 own.claimedNames = 0;
             }
-            session.turns.giveBack(borrowed);
+            giveBack(borrowed);
             throw e;
         }
     }
@@ -218,6 +196,6 @@ final class Lending {
             session.renewer.add(own);
         }
         claims.sort(Comparator.comparingInt(claim -> want.names().indexOf(claim.name)));
-        return HeldLock.open(new Scope(session, claims, terms.inside != null), around, own, terms);
+        return HeldLock.open(new Scope(session, claims), around, own, terms);
     }
 }

@@ -5,7 +5,6 @@ import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.function.Consumer;
 
 /**
@@ -137,16 +136,15 @@ public final class Options {
     /**
      * Lets the thread that holds a lock acquire it again, where you cannot pass the {@link HeldLock} to a helper. The
      * call borrows the lock: it sends no request, and uses the grant of an enclosing call of the same client, which is
-     * its lender. A call is enclosed by the locks that its thread has acquired and not yet closed, or by those of the
-     * deprecated {@link #inside}. Without a lender, it is an ordinary call.
+     * its lender. A call is enclosed by the locks that its thread has acquired and not yet closed. Without a
+     * lender, it is an ordinary call.
      *
      * <p>A borrower has the lender's fencing token and is lost with it, and the lock is released after its last user.
      * The call fails if it wants a shared lock exclusively, or an exclusively held lock together with further locks.
      * Permits, pools, minimum holds, superseding calls, leaders, jobs and {@link LockdClient#lockAny} never borrow.
      *
-     * <p>If the enclosing lock is lost, the call throws {@link LockLostException}, also while it waits for its turn,
-     * because a new token would let stale work pass the fence. Once that lock is closed, the call acquires as usual,
-     * unless it or an enclosing lock names the lost one with {@link #inside}.
+     * <p>If the enclosing lock is lost, the call throws {@link LockLostException}, because a new token would let
+     * stale work pass the fence. Once that lock is closed, the call acquires as usual.
      *
      * <p><b>Do not use this option in a coroutine or a ForkJoinPool. Pass the lock to your helpers there.</b> Parallel
      * streams and CompletableFuture use such a pool. While a task joins another, its thread may run an unrelated one.
@@ -157,45 +155,9 @@ public final class Options {
     }
 
     /**
-     * Nests the call in a lock, whichever thread makes it; this option is deprecated. It keeps working as described
-     * here. Instead, pass the {@link HeldLock} to your tasks, and wait for them before you close it. A task calls
-     * {@link HeldLock#check}, and sends the {@link HeldLock#token} with each write. With {@code inside}, a small
-     * mistake can let two requests in together, give late work a fencing token that your storage accepts, or make a
-     * call wait for ever.
-     *
-     * <p>A call that is also {@link #reentrant} borrows from the given lock, or from the locks around it. So name the
-     * innermost lock at each level, even in a call for a different lock. Only the same client lends. If the lender was
-     * lost, the call fails, even after the lender was closed. Start a retry from outside that lock. A call for a
-     * different lock proceeds.
-     *
-     * <p>An exclusive lock is lent to one call at a time, so parallel borrowers take turns. Nothing stops the lender
-     * meanwhile, so it must wait for them before it continues its own work. A background task that the holder does not
-     * wait for must not borrow, or it runs beside the holder.
-     *
-     * <p>A lock lends until it is closed, and is released after its last user. If a call is still waiting for its turn
-     * when its lender is closed, it borrows from a lock further out, or acquires the lock anew. Other clients may have
-     * held the lock in between. A shared call that adds a further lock queues for that lock. If writers take both locks
-     * together, take both in the outer call too.
-     *
-     * <p>If the calling thread has already borrowed from the given lock, the call borrows from the thread's own lock.
-     * That is not so for a {@link #detached} call or in a ForkJoinPool, where the thread's lock may belong to another
-     * task. Such a call waits for its turn, and warns. So if existing code still borrows in a ForkJoinPool, every
-     * reentrant call there must name the innermost lock, and no task may join another under a borrowed lock.
-     *
-     * <p>Like any lock, the new one encloses the calls of its thread until it is closed. <b>So a coroutine needs
-     * {@link #detached} too</b>, and so does a lock that is handed to another thread. Otherwise unrelated work in the
-     * calling thread could borrow it.
-     */
-    public Options inside(HeldLock lock) {
-        Objects.requireNonNull(lock);
-        return with(t -> t.inside = lock);
-    }
-
-    /**
      * Keeps the lock apart from the calling thread, for work that continues in another thread or in a coroutine.
-     * Otherwise the thread's next {@link #reentrant} call would borrow it. That is also true of a lock that is taken
-     * with the deprecated {@link #inside}. During {@link HeldLock#run}, even a detached lock encloses the calls of its
-     * thread that have no {@code inside}, including those of the tasks that a ForkJoinPool runs there. Closing the
+     * Otherwise the thread's next {@link #reentrant} call would borrow it. During {@link HeldLock#run}, even a
+     * detached lock encloses the calls of its thread, including those of the tasks that a ForkJoinPool runs there. Closing the
      * client releases a detached lock without waiting for its user.
      */
     public Options detached() {

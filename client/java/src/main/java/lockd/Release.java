@@ -97,7 +97,6 @@ final class Release {
 
     private CompletableFuture<Void> start(long endsAt) {
         if (grant.isLeaseGone()) {
-            grant.released.complete(null);
             return Acquirer.IMMEDIATELY;
         }
         long maxOutageMs = grant.want.terms().maxOutageMs;
@@ -114,7 +113,6 @@ final class Release {
             ends.add(retry.start().result.thenAccept(response -> handle(retry, response, sentAt)));
         }
         CompletableFuture<Void> done = CompletableFuture.allOf(ends.toArray(new CompletableFuture<?>[0]));
-        done.whenComplete((none, error) -> grant.released.complete(null));
         session.lifecycle.track(done);
         return done;
     }

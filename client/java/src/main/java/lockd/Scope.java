@@ -8,8 +8,6 @@ import java.util.Set;
 final class Scope {
     final Session session;
     final List<Claim> claims;
-    /** Whether its call had {@link Options#inside}. */
-    final boolean namesOuterLock;
 
     /** The thread that is expected to close the lock, or null. */
     volatile Thread user;
@@ -18,40 +16,23 @@ final class Scope {
     /** Made at the first warning. */
     private Set<LockName> warnedNames;
 
-    Scope(Session session, List<Claim> claims, boolean namesOuterLock) {
+    Scope(Session session, List<Claim> claims) {
         this.session = session;
         this.claims = claims;
-        this.namesOuterLock = namesOuterLock;
     }
 
     boolean isOpen() {
         return isOpen;
     }
 
-    /** Returns the message of the loss, or null. A loss after the end counts, because it may have happened earlier. */
+    /** Returns the message of the loss, or null. */
     String loss() {
-        for (Claim claim : claims) {
-            if (claim.grant.isInUse()) {
-                claim.grant.check();
-            }
-            if (claim.grant.loss() != null) {
-                return claim.grant.loss();
-            }
-        }
-        return null;
+        return claims.stream().map(claim -> claim.grant).filter(grant -> !grant.check()).findFirst().map(Grant::loss)
+                .orElse(null);
     }
 
     void end() {
         isOpen = false;
-    }
-
-    /**
-     * Returns whether no call can depend on it any more: it has ended, and its own grant was released normally. For a
-     * borrowed grant, the scope that has acquired it is further out in the chain.
-     */
-    boolean isObsolete() {
-        return !isOpen && claims.stream().allMatch(claim -> !claim.isRoot() || claim.grant.released.isDone())
-                && loss() == null;
     }
 
     /** Returns the claim on a name, or null. */

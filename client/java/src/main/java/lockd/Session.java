@@ -24,7 +24,6 @@ final class Session {
     final Renewer renewer;
     final Acquirer acquirer;
     final Lending lending;
-    final Turns turns;
     /** By namespace. */
     final Gates<String> releases = new Gates<>(MAX_BLOCKING_RELEASES);
 
@@ -39,7 +38,6 @@ final class Session {
         renewer = new Renewer(this);
         acquirer = new Acquirer(this);
         lending = new Lending(this);
-        turns = new Turns(this);
     }
 
     /** See {@link LockdClient#close}. A second caller releases its own locks, for which the first is waiting. */

@@ -22,7 +22,6 @@ final class Terms implements Cloneable {
 
     boolean isReentrant;
     boolean isDetached;
-    HeldLock inside;
 
     boolean isJob;
     boolean isRetryable;

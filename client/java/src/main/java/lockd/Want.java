@@ -74,13 +74,6 @@ record Want(List<LockName> names, boolean isAny, Terms terms) {
         return new Want(others, false, terms);
     }
 
-    /** A grant must not keep the lock that its call has named, or a loop that passes each on would keep them all. */
-    Want withoutInside() {
-        Terms copy = terms.clone();
-        copy.inside = null;
-        return new Want(names, isAny, copy);
-    }
-
     /** Returns the text for messages, such as "lock jobs/nightly". */
     String action() {
         return (isAny ? "lock any of " : "lock ") + LockName.join(names);

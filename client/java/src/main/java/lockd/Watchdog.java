@@ -63,11 +63,6 @@ final class Watchdog extends Loop {
                 lock.tellIfStopped(now);
             }
         }
-        for (HeldLock lock : slots) {
-            if (lock != null) {
-                lock.wakeBorrowersIfStopped();
-            }
-        }
         threads.interrupts.relieveIfStuck(now);
         park(threads.interrupts.hasWaitingErrands() ? Courier.PATIENCE_MS : TICK_MS);
         isIdle = true;

@@ -9,11 +9,9 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
-import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Future;
 import java.util.concurrent.Semaphore;
-import java.util.concurrent.locks.ReentrantLock;
 import org.junit.jupiter.api.Test;
 
 class CloseTest extends Fixture {
@@ -71,31 +69,6 @@ class CloseTest extends Fixture {
         mayEnd.release();
         assertEquals(List.of("detached", "busy"), releasedAtClose.get());
         assertFailsWith(LockLostException.class, task);
-    }
-
-    /** The guard of the turns stops a call that has its grant from the cluster, but no HeldLock yet. */
-    @Test
-    void waitsForACallThatHasJustGotItsGrant() throws Exception {
-        Options shared = Options.defaults().shared().detached();
-        HeldLock outer = client.lock("a", shared);
-        Thread closer = new Thread(client::close, THREAD_NAME);
-        ReentrantLock guard = outer.scope.session.turns.guard;
-        CompletableFuture<Void> mayGrant = new CompletableFuture<>();
-        node.on("acquire", call -> mayGrant.thenApply(none -> node.grant(call)).join());
-        inThread(() -> client.lockAll(List.of("a", "b"), shared.reentrant().inside(outer)));
-        await(() -> node.locks("acquire").contains("b"));
-        guard.lock();
-        try {
-            mayGrant.complete(null);
-            await(guard::hasQueuedThreads);
-            outer.close();
-            closer.start();
-            await(() -> closer.getState() == Thread.State.TIMED_WAITING || !closer.isAlive());
-        } finally {
-            guard.unlock();
-        }
-        closer.join();
-        assertEquals(List.of("a", "b"), node.locks("release"));
     }
 
     @Test
