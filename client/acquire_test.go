@@ -353,38 +353,6 @@ func TestLateGrantAnswer(t *testing.T) {
 	})
 }
 
-// The caller gives up while the answer with the grant is on its way, and the nodes are slow and have no withdrawals.
-func TestGivingUpReleasesLateGrant(t *testing.T) {
-	inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
-		ctx, cancel := context.WithCancel(t.Context())
-		f.answer = func(r *fakeRequest) any {
-			switch original := f.sent("acquire")[0]; {
-			case r.isFor("release"):
-				return struct{}{}
-			case r.isWithdrawal():
-				return olderNode
-			case r == original:
-				time.Sleep(time.Second)
-				cancel()
-				time.Sleep(time.Second)
-			case r.body != original.body:
-				return problem(http.StatusUnprocessableEntity, api.IdempotencyMismatch)
-			}
-			time.Sleep(2 * rejoinTimeout)
-			return grantFor(DefaultTTL)
-		}
-		if _, err := c.Lock(ctx, Exclusive("jobs/nightly")); !errors.Is(err, context.Canceled) || f.elapsed() != time.Second {
-			t.Errorf("after %v: %v", f.elapsed(), err)
-		}
-		if err := c.Close(); err != nil {
-			t.Error(err)
-		}
-		if released := f.sent("release"); len(released) != 1 || !strings.Contains(released[0].body, "secret") {
-			t.Errorf("%d releases", len(released))
-		}
-	})
-}
-
 // Refusals that no repetition can change are returned at once.
 func TestRefusals(t *testing.T) {
 	for _, refusal := range []*api.Problem{

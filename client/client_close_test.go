@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -54,9 +53,7 @@ func TestCloseCancelsAWait(t *testing.T) {
 			case r.isFor("release"):
 				return struct{}{}
 			case r.isWithdrawal():
-				return olderNode
-			case strings.Contains(r.body, `"wait":"0s"`):
-				return grantFor(time.Minute)
+				return grantFor(time.Minute) // a proxy has dropped the query
 			}
 			time.Sleep(maxRequestWait)
 			return refusedHeld

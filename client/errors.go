@@ -81,9 +81,6 @@ func (e *Error) Error() string {
 	if by := e.SupersededBy; by != nil && cmp.Or(by.Owner, by.LeaseID) != "" {
 		return fmt.Sprintf("superseded by %q", cmp.Or(by.Owner, by.LeaseID))
 	}
-	if e.Field == "any" { // an older node says only that it does not know the member
-		return "any one of several locks needs data format 7: " + e.Detail
-	}
 	return cmp.Or(e.Detail, string(e.Code))
 }
 

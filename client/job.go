@@ -57,7 +57,7 @@ func (c *Client) RunJob(
 	options := c.withDefaults(Options{
 		Owner: o.Owner, Metadata: o.Metadata, TTL: o.TTL, Hold: o.Hold, MaxWait: noWait, ForJob: true,
 	})
-	lockName, err := ParseName(name)
+	_, err = ParseName(name)
 	switch {
 	case err != nil:
 		return false, err
@@ -80,7 +80,7 @@ func (c *Client) RunJob(
 	defer close(work.done)
 	r.lock, err = c.acquire(ctx, r.generation, options, []Want{Exclusive(name)}, work)
 	if refusal, isRefused := errors.AsType[*Error](err); isRefused && errors.Is(refusal, ErrHeld) {
-		return false, r.judgeRefusal(ctx, lockName, refusal)
+		return false, r.judgeRefusal(ctx, refusal)
 	}
 	if err != nil {
 		return false, err
@@ -132,11 +132,11 @@ type jobRun struct {
 }
 
 // judgeRefusal returns nil if another run stands for this one.
-func (r *jobRun) judgeRefusal(ctx context.Context, name api.LockName, refusal *Error) error {
+func (r *jobRun) judgeRefusal(ctx context.Context, refusal *Error) error {
 	readCtx, cancel := r.generation.bind(ctx)
 	defer cancel()
 	if refusal.Job == nil {
-		return r.judgeForOlderNode(ctx, readCtx, name, refusal)
+		return fmt.Errorf("%w: %w", ErrJobBlocked, scheduled.ErrNoVerdict)
 	}
 	verdict, err := r.client.AwaitVerdict(readCtx, *refusal.Job, r.maxOutage)
 	if err != nil {
@@ -146,31 +146,6 @@ func (r *jobRun) judgeRefusal(ctx context.Context, name api.LockName, refusal *E
 		return nil
 	}
 	return fmt.Errorf("%w: %s", ErrJobBlocked, verdict.Detail)
-}
-
-// judgeForOlderNode is judgeRefusal for a refusal without a verdict.
-func (r *jobRun) judgeForOlderNode(ctx, readCtx context.Context, name api.LockName, refusal *Error) error {
-	lock := scheduled.Lock{
-		Name: name, Holders: refusal.Holders, Reserved: refusal.Reserved, ClosedForMillis: refusal.ClosedForMillis,
-	}
-	finding := scheduled.Judge(readCtx, lock, r.client.readHolds)
-	if finding.Verdict.IsHarmless() {
-		return nil
-	}
-	if finding.Verdict == scheduled.Unknown && readCtx.Err() != nil {
-		return r.generation.err(ctx)
-	}
-	return fmt.Errorf("%w: %s", ErrJobBlocked, finding.Describe(time.Duration.String))
-}
-
-// readHolds is a scheduled.HistoryReader.
-func (c *Client) readHolds(ctx context.Context, name api.LockName) ([]api.Hold, error) {
-	var history api.LockHistory
-	err := c.Do(ctx, Request{Lock: name, Path: "/history"}, &history)
-	if codeOf(err) == "not_found" { // an older node lacks the route
-		return nil, nil
-	}
-	return history.Holds, err
 }
 
 // abandon releases the lock of a job that was cancelled or lost before its start. Another host may still run it.

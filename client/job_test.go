@@ -120,7 +120,7 @@ func TestConcurrentJobsAreNotBatched(t *testing.T) {
 				t.Errorf("a batch was sent: %s", r.body)
 			}
 			time.Sleep(time.Millisecond) // so that the calls overlap
-			return refusedHeld
+			return &api.Problem{Status: http.StatusConflict, Code: api.LockHeld, Job: &api.JobVerdict{Harmless: true}}
 		}
 		var jobs sync.WaitGroup
 		for _, name := range []string{"jobs/a", "jobs/b", "jobs/c"} {
@@ -135,22 +135,14 @@ func TestConcurrentJobsAreNotBatched(t *testing.T) {
 }
 
 func TestRunJobStopsWaitingAtClose(t *testing.T) {
-	for _, route := range []string{"acquire", "history"} {
-		inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
-			f.answer = func(r *fakeRequest) any {
-				if r.isFor(route) {
-					return hang()
-				}
-				return &api.Problem{Status: http.StatusConflict, Code: api.LockHeld, ClosedForMillis: 60_000}
-			}
-			c.Hold = time.Hour
-			time.AfterFunc(time.Second, func() { c.Close() })
-			ran, err := c.RunJob(t.Context(), JobOptions{}, "jobs/a", mustNotRun(t))
-			if ran || !errors.Is(err, ErrClosed) {
-				t.Errorf("%s: got %v, %v; want ErrClosed", route, ran, err)
-			}
-		})
-	}
+	inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
+		f.answer = func(*fakeRequest) any { return hang() }
+		c.Hold = time.Hour
+		time.AfterFunc(time.Second, func() { c.Close() })
+		if ran, err := c.RunJob(t.Context(), JobOptions{}, "jobs/a", mustNotRun(t)); ran || !errors.Is(err, ErrClosed) {
+			t.Errorf("got %v, %v; want ErrClosed", ran, err)
+		}
+	})
 }
 
 func TestOverdueAfterLeavesTheClientsMetadataAlone(t *testing.T) {

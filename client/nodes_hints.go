@@ -116,7 +116,7 @@ func isFinalAtHint(r *Request, err error) bool {
 	case api.LockHeld, api.LeaseNotFound, api.NotHolder, api.ModeConflict, api.IdempotencyMismatch:
 		return true
 	}
-	return lacksBatches(r, err) || lacksReports(err)
+	return lacksBatches(r, err)
 }
 
 // noteCluster records the cluster that a configured node has named. Hints that were confirmed for

@@ -10,7 +10,6 @@ import (
 	"math/bits"
 	"math/rand/v2"
 	"net/http"
-	"net/url"
 	"slices"
 	"sync"
 	"time"
@@ -329,14 +328,9 @@ func (r *leaseRenewer) shortenTTL(lane *renewalLane, l *Lock, timeout time.Durat
 func (r *leaseRenewer) changeTTL(
 	lease string, ttl, timeout time.Duration,
 ) (result api.KeepaliveResult, sentAt time.Duration, err error) {
-	post := func(path string, body any) (time.Duration, error) {
-		change := &Request{Method: http.MethodPost, Path: path, Body: body, isForHolder: true}
-		return r.client.send(context.Background(), change, timeout, &result)
-	}
-	sentAt, err = post("/v1/multilock/keepalive", &api.MultilockKeepaliveRequest{Lease: lease, TTL: ttl.String()})
-	if codeOf(err) == "not_found" { // an older node accepts the secret only in the path, which proxies log
-		sentAt, err = post("/v1/leases/"+url.PathEscape(lease)+"/keepalive", &api.ChangeTTLRequest{TTL: ttl.String()})
-	}
+	body := &api.MultilockKeepaliveRequest{Lease: lease, TTL: ttl.String()}
+	change := &Request{Method: http.MethodPost, Path: "/v1/multilock/keepalive", Body: body, isForHolder: true}
+	sentAt, err = r.client.send(context.Background(), change, timeout, &result)
 	switch problem, _ := errors.AsType[*Error](err); codeOf(err) {
 	case api.LeaseNotFound:
 		result.Code, err = api.LeaseNotFound, nil

@@ -120,10 +120,7 @@ func (c *Client) SendTo(ctx context.Context, addr string, r Request) (*http.Resp
 		return c.roundTrip(ctx, addr, r.Path, &r)
 	}
 	if !survivesProxies(r.Lock) {
-		resp, err := c.roundTrip(ctx, addr, pathWithLockInQuery(r.Lock, r.Path), &r)
-		if !mayBeFromOlderNode(r.Lock, err) {
-			return resp, err
-		}
+		return c.roundTrip(ctx, addr, pathWithLockInQuery(r.Lock, r.Path), &r)
 	}
 	return c.roundTrip(ctx, addr, r.Lock.Path()+r.Path, &r)
 }

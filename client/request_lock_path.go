@@ -2,9 +2,7 @@ package client
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
-	"net/http"
 	"net/url"
 	"strings"
 
@@ -27,17 +25,6 @@ func pathWithLockInQuery(name api.LockName, rest string) string {
 	return path
 }
 
-// mayBeFromOlderNode reports whether an error can mean that a node does not know pathWithLockInQuery. Such a node
-// refuses the parameter, unless it has already refused the caller the lock named "-".
-func mayBeFromOlderNode(name api.LockName, err error) bool {
-	e, ok := errors.AsType[*Error](err)
-	if !ok || lacksReports(err) {
-		return false
-	}
-	_, forbidden, _ := strings.Cut(e.Needs, ":")
-	return e.Status == http.StatusBadRequest || forbidden == name.Namespace+"/-"
-}
-
 // checkLockName returns an error if a response is about another lock than its request.
 func checkLockName(want api.LockName, status int, response []byte) error {
 	var got api.LockName
@@ -45,6 +32,6 @@ func checkLockName(want api.LockName, status int, response []byte) error {
 		return nil
 	}
 	detail := fmt.Sprintf("the response is about the lock %q, not %q: a proxy has changed the name; "+
-		"upgrade the nodes, or have the proxy pass paths unchanged", got.Lock, want.Lock)
+		"have the proxy pass paths unchanged", got.Lock, want.Lock)
 	return &Error{api.Problem{Status: status, Detail: detail}}
 }

@@ -29,15 +29,9 @@ func (r report) isSet() bool { return r.ExitStatus != nil }
 
 func (r report) isSuccess() bool { return r.isSet() && *r.ExitStatus == 0 }
 
-// mayBeRefusedReport reports whether a release might succeed without its report. An older node does not know the
-// members, and a proxy's filter may object to the reason.
+// mayBeRefusedReport reports whether a release might succeed without its report. A proxy's filter may object
+// to the reason.
 func mayBeRefusedReport(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && !isRetryable(err) && (e.Status == http.StatusBadRequest || e.Code == "")
-}
-
-// lacksReports reports whether a node has refused a release because it does not know reports.
-func lacksReports(err error) bool {
-	e, ok := errors.AsType[*Error](err)
-	return ok && e.Field == "exit_status"
 }

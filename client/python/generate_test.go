@@ -29,7 +29,7 @@ var moduleOrder = []string{
 	"messages", "responses", "retry", "call", "state",
 	"want", "wait", "wait_plan", "acquisition", "withdrawal", "release", "unlock", "keepers", "renewer",
 	"holding", "grant", "loan", "lending", "nested",
-	"scheduled", "verdict", "verdict_fallback", "request", "connections", "process",
+	"scheduled", "verdict", "request", "connections", "process",
 }
 
 var (

@@ -96,7 +96,6 @@ _KEY_LIFETIME = 120  # for how long a cluster remembers the key of an acquire
 _MAX_SHORTEN_DELAY = 10  # a holder that dies while its lease has the hold as its TTL looks alive for the whole hold
 _MAX_JOB_START_DELAY = 5  # how long a job waits for its lease to get the real TTL
 _CLEANUP_TIMEOUT = 60  # only guards against a loop that no longer runs
-_PLACE_TIMEOUT = 1.5  # longer than a cluster keeps the place of a client that has disconnected
 _MAX_UNCONFIRMED = 90  # well below the two minutes for which a cluster remembers that a key was superseded
 # Only the refusal at the end of a request confirms a superseding wait, so that must come before any proxy's timeout.
 _SHORT_REQUEST_WAIT = 10
@@ -167,8 +166,6 @@ class LockdError(Exception):
         self.holders = problem.get("holders", [])
         self._status = status
         self._retry_after = problem.get("retry_after_ms", 0) / 1000
-        self._closed_for = problem.get("closed_for_ms", 0) / 1000
-        self._is_reserved = problem.get("reserved", False)
         self._verdict = problem.get("job")
         self._foreign_nodes = []  # that the response has shown not to serve the expected cluster
         # An answer without a code comes from a proxy, and the outcome is unknown.
@@ -461,7 +458,7 @@ class Client:
         use = _next_operation(sys._getframe().f_back)
         if use == "GET_AWAITABLE":  # with a method __await__ to refuse this, libraries would take a Lock for awaitable
             raise TypeError(_ASYNC_ADVICE)
-        return Lock._take(self, want, on_lost, use in ("SETUP_WITH", "BEFORE_WITH", "LOAD_SPECIAL"))
+        return Lock(self, want, on_lost, use in ("SETUP_WITH", "BEFORE_WITH", "LOAD_SPECIAL"))
 
     def mutex(
         self, *names: str, reentrant: bool = False, wait: "float | None" = None, shared: bool = False,
@@ -483,7 +480,7 @@ class Client:
             supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank, max_outage=max_outage,
             reentrant=reentrant,
         )
-        return Mutex(self, want.description, functools.partial(Lock._take, self, want, on_lost, True), reentrant)
+        return Mutex(self, want.description, functools.partial(Lock, self, want, on_lost, True), reentrant)
 
     def run_job(
         self, name: str, function: "Callable[[Lock], object]", *, hold: float, retryable: bool = False,
@@ -519,7 +516,7 @@ class Client:
         _refuse_lazy_function(function)
         want = _job_want(self, name, hold, max_outage, ttl, owner, metadata, overdue_after)
         try:
-            lock = Lock._take(self, want, on_lost, True)
+            lock = Lock(self, want, on_lost, True)
         except LockHeld as refusal:
             outcomes = queue.SimpleQueue()
             self._run(_RefusalCheck(self, want, refusal, outcomes.put), outcomes)
@@ -583,7 +580,7 @@ class Client:
             try:
                 with self._changed:
                     self._changed.wait_for(lambda: self._is_closed, terms.pause)
-                lock = Lock._take(self, want, on_lost, True)
+                lock = Lock(self, want, on_lost, True)
             except ClientClosed:
                 return
             except LockLost:  # an operator has ended the wait, but a candidate stays one
@@ -932,20 +929,8 @@ class Lock:
     It is no secret. With several locks of which some are borrowed, it is that of the first lock.
     """
 
-    def __init__(
-        self, client: Client, description: str, path: str, body: dict, wait: "float | None", on_lost: object,
-        cancellation: object = None,
-    ) -> None:
-        """Deprecated: call Client.lock. cancellation has no effect."""
-        self._start(client, _Want.of_request(client, description, path, body, wait), on_lost, False)
-
-    @classmethod
-    def _take(cls, client: Client, want: "_Want", on_lost: object, is_for_block: bool) -> "Lock":
-        lock = cls.__new__(cls)
-        lock._start(client, want, on_lost, is_for_block)
-        return lock
-
-    def _start(self, client: Client, want: "_Want", on_lost: object, is_for_block: bool) -> None:
+    def __init__(self, client: Client, want: "_Want", on_lost: object, is_for_block: bool) -> None:
+        """Programs call Client.lock."""
         if on_lost:
             _refuse_lazy_function(on_lost)
         self._client = client
@@ -2488,8 +2473,6 @@ def _error_of(status, problem):
             return Superseded('superseded by rank %s of "%s"' % (successor["rank"], name), problem, status)
         return Superseded('superseded by "%s"' % name if name else "superseded by a newer request", problem, status)
     text = problem.get("detail") or code or "status %d from something that is not lockd" % status
-    if problem.get("field") == "any":  # an older node says only that it does not know the member
-        text = "any one of several locks needs data format 7: " + text
     kind = LockLost if code in ("lease_not_found", "not_holder") else LockdError
     return kind(text, problem, status)
 
@@ -2596,17 +2579,14 @@ class _Read(_CallerJob):
         self.index = index
         self.wait = 0 if index in (None, -1) else _WATCH_WAIT
         self.query = ["index=%d" % index, "wait=" + _format_duration(self.wait)] if self.wait else []
-        self.paths = [_lock_path(self.namespace, self.lock)]
-        if _UNSAFE_IN_PATH.search(self.lock):
-            # Older nodes know only the plain form. They refuse this one, or take it for the lock named "-".
-            self.paths.insert(0, _route(self.namespace, self.lock, ""))
+        self.path = _route(self.namespace, self.lock, "")
         self.state = None  # the first page, with the holders of those that have followed
         self.failures = {}  # by _Node: its last error
         self.attempts = 0
         self.served_at = _clock()
 
     def start(self) -> None:
-        message = _Message(_with_query(self.paths[0], self.query), namespace=self.namespace)
+        message = _Message(_with_query(self.path, self.query), namespace=self.namespace)
         if self.index is None:
             self.start_part("call", _Call(self.engine, message, _NO_ANSWER_TIMEOUT, self.guarded(self.handle_state)))
             return
@@ -2632,12 +2612,8 @@ class _Read(_CallerJob):
                 self.handle_page(state)
                 return
             state = LockdError("the response names another lock; check the proxy", status=400)
-        self.paths.pop(0)
-        if self.paths and not self.state and isinstance(state, LockdError) and state._status in (400, 403):
-            self.start()
-        else:
-            state.args = ("state of %s/%s: %s" % (self.namespace, self.lock, state),)
-            self.finish(state)
+        state.args = ("state of %s/%s: %s" % (self.namespace, self.lock, state),)
+        self.finish(state)
 
     def handle_page(self, page: dict) -> None:
         state = self.state = self.state or page
@@ -2750,21 +2726,6 @@ class _Want:
             self.body["any"] = True
         elif len(names) == 2 and "/" not in names[0] + names[1]:
             _warn_of_split_name(*names)
-
-    @classmethod
-    def of_request(cls, client: Client, description: str, path: str, body: dict, wait: "float | None") -> "_Want":
-        """Return what the arguments of the Lock constructor ask for. Their path lacks the word "acquire"."""
-        route, mark, query = path.partition("?")
-        if "locks" in body:
-            names = ["%(namespace)s/%(lock)s" % terms for terms in body["locks"]]
-        else:
-            namespace, _, lock = map(urllib.parse.unquote, route.split("/")[3:6])
-            names = [namespace + "/" + dict(urllib.parse.parse_qsl(query)).get("lock", lock)]
-        want = cls(client, names, wait=wait, supersede=bool(body.get("supersede")), owner=body.get("owner"))
-        want.description, want.path, want.body = description, route + "acquire" + mark + query, body
-        modes = {terms.get("mode", "exclusive") for terms in body.get("locks", [body])}
-        want.mode, want.may_borrow = modes.pop() if len(modes) == 1 else "permit", False  # mixed modes lend nothing
-        return want
 
     @property
     def outage_limit(self) -> float:
@@ -3464,21 +3425,7 @@ class _Withdrawal(_Job):
 
     def handle_withdrawal(self, answer: "dict | Exception") -> None:
         self.set_part("gate", None)
-        # Older nodes refuse the parameter. They have no supersede, with which one more acquire could cancel others.
-        if isinstance(answer, LockdError) and not answer._is_retryable and not self.want.supersedes:
-            without_wait = self.want.message(self.message.key, 0)
-            self.set_timer("place", _clock() + _PLACE_TIMEOUT, lambda: self.call(without_wait, self.handle_search))
-        else:
-            self.release_if_granted(answer)  # a proxy may have dropped the query
-
-    def handle_search(self, answer: "dict | Exception") -> None:
-        if isinstance(answer, LockdError) and answer.code == "idempotency_mismatch":
-            self.call(self.message, self.release_if_granted)  # the key has a grant, which the same request brings again
-        else:
-            self.release_if_granted(answer)
-
-    def release_if_granted(self, answer: "dict | Exception") -> None:
-        if isinstance(answer, dict) and "lease" in answer:
+        if isinstance(answer, dict) and "lease" in answer:  # a proxy has dropped the query
             messages = _release_messages(self.want.narrowed(answer).names, _tokens_of(answer), answer["lease"], False)
             self.start_part("call", _Release(self.engine, messages, _CALL_TIMEOUT, self.finish))
         else:
@@ -3807,14 +3754,9 @@ class _Shortener(_Keeper):
                 self.loop.callbacks.append(functools.partial(self.shorten, grant))
         return min((grant._shorten_at for grant in grants), default=math.inf)
 
-    def shorten(
-        self, grant: "_Grant", on_end: "Callable[[], object]" = lambda: None, is_node_older: bool = False
-    ) -> None:
+    def shorten(self, grant: "_Grant", on_end: "Callable[[], object]" = lambda: None) -> None:
         """Send the keepalive with the TTL. on_end is called when that has succeeded, or is left to a later step."""
         def on_done(answer: "dict | Exception") -> None:
-            if isinstance(answer, LockdError) and answer.code == "not_found" and not is_node_older:
-                self.shorten(grant, on_end, is_node_older=True)
-                return
             with self.client._changed:
                 grant._shorten_at = _clock() + min(want.ttl / 3, _MAX_SHORTEN_DELAY)
                 if isinstance(answer, (dict, LockLost)):
@@ -3826,8 +3768,6 @@ class _Shortener(_Keeper):
 
         want = grant._want
         path, body = "/v1/multilock/keepalive", {"lease": grant._lease, "ttl": _format_duration(want.ttl)}
-        if is_node_older:  # it accepts the secret only in the path, which proxies log
-            path = "/v1/leases/%s/keepalive" % urllib.parse.quote(body.pop("lease"), safe="")
         message = _Message(path, body, namespace=want.namespace, is_from_holder=True)
         call = _Call(self.engine, message, want.ttl / 3, on_done)
         call.guarded(call.start)()
@@ -4745,7 +4685,7 @@ class _RefusalCheck(_CallerJob):
         if isinstance(self.refusal._verdict, dict):
             self.follow(self.refusal._verdict)
         else:
-            self.start_part("call", _FallbackVerdict(self.engine, self.want, self.refusal, self.guarded(self.follow)))
+            self.block("the refusal has no verdict; check that your proxy passes the header Lockd-Job")
 
     def follow(self, verdict: "dict | Exception") -> None:
         if isinstance(verdict, Exception):
@@ -4781,86 +4721,11 @@ class _Recheck(_Call):
 
     def handle_answer(self, request: "_Request", answer: "dict | LockdError") -> None:
         if isinstance(answer, dict) and not isinstance(answer.get("job"), dict):
-            answer = LockdError("the response has no verdict: the node is older, or a proxy drops the header Lockd-Job")
+            answer = LockdError("the response has no verdict: a proxy drops the header Lockd-Job")
         if isinstance(answer, LockdError) and answer._status not in _DEFINITE_REFUSALS:
             answer._is_retryable = True
             self.client._avoid(request.node)
         super().handle_answer(request, answer)
-
-
-# ---- verdict_fallback.py: The fallback for nodes before v0.8.0, which give no verdict on a refused job. New rules belong in the node.
-
-class _FallbackVerdict(_Job):
-    """Judges a refusal. Its result has the members "harmless" and "detail" of a node's verdict."""
-
-    def __init__(self, engine: _Engine, want: _Want, refusal: LockHeld, on_done: "Callable[[Any], object]") -> None:
-        super().__init__(engine, on_done)
-        self.want = want
-        self.refusal = refusal
-        self.opens_at = time.time() + refusal._closed_for
-
-    def start(self) -> None:
-        silent = next(filter(_is_silent, self.refusal.holders), None)
-        outsider = _describe_outsider(self.refusal.holders)
-        if outsider:
-            self.block("the lock is held by %s, which does not run the job" % outsider)
-        elif silent:
-            self.block('its holder "%s" has been silent for %d seconds: it is dead or cut off, and may still be working'
-                       % (silent["owner"], silent["heard_ms"] / 1000))
-        elif self.refusal._closed_for and not self.refusal.holders:
-            self.read_history()
-        elif self.refusal.holders or self.refusal._is_reserved:
-            self.finish({"harmless": True})
-        else:
-            self.block("no run has the lock, but others are waiting for it")
-
-    def read_history(self) -> None:
-        silence = LockdError("no node has answered in time")
-        self.set_timer("end", _clock() + _NO_ANSWER_TIMEOUT, lambda: self.handle_history(silence), is_patient=True)
-        message = _Message(_route(*self.want.names[0], "/history"), namespace=self.want.namespace)
-        self.start_part("call", _Call(self.engine, message, _NO_ANSWER_TIMEOUT, self.guarded(self.handle_history)))
-
-    def handle_history(self, history: "dict | Exception") -> None:
-        opening = time.strftime("the lock opens at %Y-%m-%dT%H:%M:%SZ", time.gmtime(self.opens_at))
-        if isinstance(history, dict) and "holds" not in history:
-            history = LockdError("the response is no history; check the proxy")
-        if isinstance(history, LockdError) and history.code == "not_found":  # an older node keeps none
-            self.finish({"harmless": True})
-        elif isinstance(history, Exception):
-            self.block("%s; cannot read how its last run ended: %s" % (opening, history))
-        elif history["holds"] and _has_failed(history["holds"][0]):
-            self.block("%s; %s" % (_describe_failure(history["holds"][0]), opening))
-        else:
-            self.finish({"harmless": True})
-
-    def block(self, why: str) -> None:
-        self.finish({"harmless": False, "detail": why})
-
-
-def _describe_outsider(holders: "list[dict[str, Any]]") -> str:
-    """Name a holder that is no run of the job: its retirement, or a long lease. Return "" if there is none."""
-    for holder in holders:
-        if holder.get("owner", "").endswith(": lockd jobs retire"):
-            return '"%s"' % holder["owner"]
-    return _describe_long_holder(holders)
-
-
-def _is_silent(holder: "dict[str, Any]") -> bool:
-    """Report whether an exclusive holder is known to have sent nothing for longer than its TTL."""
-    return holder.get("mode") == "exclusive" and 0 < holder.get("ttl_ms", 0) < holder.get("heard_ms", 0)
-
-
-def _has_failed(hold: "dict[str, Any]") -> bool:
-    return hold["end"] != "released" or bool(hold.get("exit_status"))
-
-
-def _describe_failure(hold: "dict[str, Any]") -> str:
-    end = "failed with status %d" % hold["exit_status"] if hold.get("exit_status") else hold["end"]
-    if hold.get("reason"):
-        end += ": " + hold["reason"]
-    # A holder that was forced out may have been a freeze, which the history does not tell from a run.
-    verb = "held the lock from" if hold["end"] == "forced" else "ran at"
-    return '"%s" %s %s (%s)' % (hold["owner"], verb, hold["acquired_at"], end)
 
 
 # ---- request.py: Sends a request to a node, and a copy to another if that is slow.

@@ -166,16 +166,7 @@ class Lock:
     resource: str | None
     resources: list[str]
 
-    def __init__(
-        self,
-        client: Client,
-        description: str,
-        path: str,
-        body: dict[str, Any],
-        wait: float | None,
-        on_lost: Callable[[Lock], object] | None,
-        cancellation: object = ...,
-    ) -> None:
+    def __init__(self, client: Client, want: _Want, on_lost: object, is_for_block: bool) -> None:
         ...
 
     def __enter__(self) -> Lock:

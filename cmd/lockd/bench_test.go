@@ -31,17 +31,3 @@ func TestBench(t *testing.T) {
 		t.Errorf("%s", stdout)
 	}
 }
-
-func TestBenchAcceptsTheHiddenClientFlag(t *testing.T) {
-	server := httptest.NewServer(noop.New())
-	defer server.Close()
-	for kind, want := range map[string]int{"lean": cli.ExitOK, "net/http": cli.ExitOK, "4": cli.ExitUsage} {
-		status, _, stderr := lockd(t, "bench", "--addr", server.URL, "--duration=20ms", "--warmup=0s", "--client", kind)
-		if status != want {
-			t.Errorf("--client %s: status %d, want %d\n%s", kind, status, want, stderr)
-		}
-	}
-	if _, help, _ := lockd(t, "bench", "--help"); strings.Contains(help, "--client ") {
-		t.Errorf("the help shows the flag:\n%s", help)
-	}
-}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"regexp"
 	"strings"
 	"testing"
@@ -69,26 +68,6 @@ func TestHistoryExplainsEachHold(t *testing.T) {
 	}
 	if len(history.Holds) != 2 || history.Holds[0].Token != unnamed.Token || history.Holds[1].Reason != "no disk" {
 		t.Errorf("the history is %+v", history)
-	}
-}
-
-func TestHistoryAtAnOldNode(t *testing.T) {
-	t.Parallel()
-	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasSuffix(r.URL.Path, "/history") {
-			http.Error(w, `{"status":404,"code":"not_found"}`, http.StatusNotFound)
-			return
-		}
-		fmt.Fprint(w, `{"namespace":"jobs","lock":"a","last_token":7}`)
-	}))
-	defer node.Close()
-	status, stdout, stderr := lockd(t, "history", "jobs/a", "--addr", node.URL)
-	if status != cli.ExitFailed || stdout != "" || !strings.Contains(stderr, "the cluster is too old") {
-		t.Errorf("history: status %d, %s%s", status, stdout, stderr)
-	}
-	status, stdout, stderr = lockd(t, "status", "jobs/a", "--addr", node.URL)
-	if status != cli.ExitOK || stdout != "jobs/a: free, last token 7\n" || stderr != "" {
-		t.Errorf("status: status %d, %s%s", status, stdout, stderr)
 	}
 }
 

@@ -35,16 +35,6 @@ func TestCommandsKeepTheSecretOutOfURLs(t *testing.T) {
 	const batch, single, revoke = "/v1/leases/keepalive", "/v1/multilock/keepalive", "/v1/leases/revoke"
 	cutOff := func() proxyFault { return respondOnce(batch, 200, `{"results":[{"code":"unavailable"}]}`) }
 	node := &url.URL{Scheme: "http", Host: strings.TrimPrefix(lockdtest.Start(t).Addr(), "http://")}
-	loseFirstResponse := func(path string) proxyFault {
-		timeOut := respondOnce(path, 504, "")
-		return func(w http.ResponseWriter, r *http.Request) bool {
-			isLost := timeOut(w, r)
-			if isLost {
-				httputil.NewSingleHostReverseProxy(node).ServeHTTP(httptest.NewRecorder(), r)
-			}
-			return isLost
-		}
-	}
 	for name, tt := range map[string]struct {
 		command   string
 		faults    []proxyFault
@@ -53,13 +43,9 @@ func TestCommandsKeepTheSecretOutOfURLs(t *testing.T) {
 		output    string // a part of it
 		isExposed bool
 	}{
-		"keepalive":  {command: "keepalive", output: "renewed for"},
-		"release":    {command: "release --output json", output: `"lock": "b"`},
-		"lock-delay": {command: "release --lock-delay 1ms --output json", output: `"lock": "b"`},
-		"lock-delay for one lock at a time": {
-			command: "release --lock-delay 1ms --output json", output: `"lock": "b"`,
-			faults: []proxyFault{respondOnce("/v1/multilock/release", 400, `{"code":"invalid_request"}`)},
-		},
+		"keepalive":    {command: "keepalive", output: "renewed for"},
+		"release":      {command: "release --output json", output: `"lock": "b"`},
+		"lock-delay":   {command: "release --lock-delay 1ms --output json", output: `"lock": "b"`},
 		"show":         {command: "leases SECRET", output: "/b"},
 		"end":          {command: "leases end SECRET --reason test --now --output json", output: `"lock": "b"`},
 		"failed batch": {command: "keepalive", faults: []proxyFault{cutOff()}, output: "renewed for"},
@@ -67,21 +53,9 @@ func TestCommandsKeepTheSecretOutOfURLs(t *testing.T) {
 			command: "keepalive --output json", faults: []proxyFault{cutOff()}, hasLoss: true,
 			status: cli.ExitFailed, output: `"lost"`,
 		},
-		"failed batch at an older node": {
-			command: "keepalive", faults: []proxyFault{cutOff(), respondOnce(single, 404, `{"code":"not_found"}`)},
-			output: "renewed for", isExposed: true,
-		},
 		"failed batch and a proxy's page": {
 			command: "keepalive", faults: []proxyFault{cutOff(), respondOnce(single, 404, "<h1>Not here</h1>")},
 			status: cli.ExitFailed, output: "Not here",
-		},
-		"release at an older node": {
-			command: "release --output json", output: `"lock": "b"`, isExposed: true,
-			faults: []proxyFault{respondOnce(revoke, 405, `{"code":"method_not_allowed"}`)},
-		},
-		"retry of a release at an older node": {
-			command: "release --output json", output: `"lock": "b"`, isExposed: true,
-			faults: []proxyFault{loseFirstResponse(revoke), respondOnce(revoke, 405, `{"code":"method_not_allowed"}`)},
 		},
 		"release and a proxy's page": {
 			command: "release", faults: []proxyFault{respondOnce(revoke, 405, "<h1>Not allowed</h1>")},

@@ -1,8 +1,7 @@
 // Package scheduled has what lockd run and the Go client share for a job that several hosts start at about the same
 // time: how long it waits for the cluster, and how it learns whether another run stands for it (R48).
 //
-// Package client imports this one, so it may use only the standard library and the packages api, holderkind and
-// longlease.
+// Package client imports this one, so it may use only the standard library and the packages api and holderkind.
 package scheduled
 
 import (
@@ -49,7 +48,8 @@ func Header(hold time.Duration) http.Header {
 // LockReader reads a lock with further headers. It returns isFinal with an error that a retry would repeat.
 type LockReader func(context.Context, api.LockName, http.Header) (state api.LockState, isFinal bool, err error)
 
-var errNoVerdict = errors.New("the response has no verdict, as from a node before v0.8.0")
+// ErrNoVerdict means that a node has not got the header that asks for a verdict.
+var ErrNoVerdict = errors.New("the response has no verdict; check that your proxy passes the header Lockd-Job")
 
 // AwaitVerdict queries the nodes until a verdict is final. If none responds with a verdict for maxOutage, the result
 // is api.VerdictUnknown. The only error is that of ctx.
@@ -86,6 +86,6 @@ func recheck(ctx context.Context, v api.JobVerdict, maxOutage time.Duration, rea
 		if isFinal {
 			return nil, err
 		}
-		lastErr = cmp.Or(err, errNoVerdict)
+		lastErr = cmp.Or(err, ErrNoVerdict)
 	}
 }

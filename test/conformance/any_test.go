@@ -3,7 +3,6 @@
 package conformance
 
 import (
-	"bytes"
 	"fmt"
 	"slices"
 	"strings"
@@ -70,20 +69,6 @@ func anyCancelled(s *scene) {
 	other := s.namespace + "/other"
 	s.rivalTakes(other)
 	s.cancelAsGranted(noFault, acquireAny(other, s.lock))
-}
-
-// A client says that the cluster is too old, and does not take all locks instead.
-func anyAtOlderNode(s *scene) {
-	s.proxy.inject(func(r request, forward handler) (response, error) {
-		r.body = bytes.ReplaceAll(r.body, []byte(`"any":`), []byte(`"from_the_future":`))
-		response, err := forward(r)
-		response.body = bytes.ReplaceAll(response.body, []byte("from_the_future"), []byte("any"))
-		return response, err
-	})
-	err := s.requireNoGrant(s.startClient(longTTL).Begin(acquireAny(s.lock, s.namespace+"/other")))
-	if adapter.OutcomeOf(err) != adapter.Failed || !strings.Contains(err.Error(), "format 7") {
-		s.t.Fatalf("the call ends with %v, want a failure that names data format 7", err)
-	}
 }
 
 func acquireAny(locks ...string) adapter.Command {

@@ -86,7 +86,6 @@ var scenarios = append(troubleScenarios(), []scenario{
 	{name: "cancelled-as-granted", run: cancelledAsGranted},
 	{name: "cancelled-behind-proxy", run: cancelledBehindProxy},
 	{name: "cancelled-before-arrival", run: cancelledBeforeArrival},
-	{name: "cancelled-at-older-node", run: cancelledAtOlderNode, isForOlderNodes: true},
 	{name: "closed-during-wait", run: closedDuringWait},
 	{name: "proxy-times-out", run: proxyTimesOut},
 	{name: "one-address-left", run: oneAddressLeft},
@@ -102,7 +101,6 @@ var scenarios = append(troubleScenarios(), []scenario{
 	{name: "any", run: anyOne},
 	{name: "any-is-shuffled", run: anyIsShuffled},
 	{name: "any-cancelled", run: anyCancelled},
-	{name: "any-at-older-node", run: anyAtOlderNode, isForOlderNodes: true},
 	{name: "slots", run: slots},
 	{name: "pool", run: pool},
 	{name: "superseded", run: superseded},
@@ -120,7 +118,6 @@ var scenarios = append(troubleScenarios(), []scenario{
 	{name: "own-terms", run: ownTerms},
 	{name: "hold", run: hold},
 	{name: "hold-after-crash", run: holdAfterCrash, isForLibraries: true},
-	{name: "hold-at-older-node", run: holdAtOlderNode, isForOlderNodes: true},
 	{name: "hold-loses-one-lock", run: holdLosesOneLock},
 	{name: "release-names-tokens", run: releaseNamesTokens},
 	{name: "report", run: report},
@@ -161,13 +158,6 @@ var scenarios = append(troubleScenarios(), []scenario{
 	{name: "job-recheck-cancelled", run: jobRecheckCancelled},
 	{name: "job-outage-after-grant", run: jobOutageAfterGrant},
 	{name: "job-cancelled-before-start", run: jobCancelledBeforeStart},
-	{name: "job-at-older-node", run: withoutVerdicts(jobAtOlderNode), isForOlderNodes: true},
-	{name: "job-older-node-after-runs", run: withoutVerdicts(olderNodeAfterOtherRuns), isForOlderNodes: true},
-	{name: "job-older-node-silent-holder", run: withoutVerdicts(olderNodeWithSilentHolder), isForOlderNodes: true},
-	{name: "job-older-node-waiter", run: withoutVerdicts(olderNodeWithWaiter), isForOlderNodes: true},
-	{name: "job-older-node-long-lease", run: withoutVerdicts(olderNodeWithLongLease), isForOlderNodes: true},
-	{name: "job-older-node-retirement", run: withoutVerdicts(jobBehindRetirement), isForOlderNodes: true},
-	{name: "job-older-node-no-history", run: withoutVerdicts(jobWithoutHistory), isForOlderNodes: true},
 	{name: "job-outage-at-start", run: jobOutageAtStart},
 	{name: "job-outage-hides-grant", run: jobOutageHidesGrant},
 	{name: "job-forgotten-key", run: jobForgottenKey, isLong: true},
@@ -350,11 +340,6 @@ func cancelledWait(s *scene) {
 // A wait is cancelled while its grant is on the way. Nobody has to wait for the TTL of that grant.
 func cancelledAsGranted(s *scene) {
 	s.cancelAsGranted(noFault, adapter.Acquire(adapter.Forever, s.lock))
-}
-
-// The same holds at nodes that have no withdrawals. The client releases the late grant.
-func cancelledAtOlderNode(s *scene) {
-	s.cancelAsGranted(refuseWithdrawals, adapter.Acquire(adapter.Forever, s.lock))
 }
 
 func (s *scene) cancelAsGranted(node fault, acquire adapter.Command) {

@@ -5,14 +5,12 @@ package conformance
 import (
 	"bytes"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"lockd/api"
-	"lockd/client"
 	"lockd/test/internal/adapter"
 )
 
@@ -78,34 +76,6 @@ func holdAfterCrash(s *scene) {
 	if left < command.HoldMillis/2 || left > command.HoldMillis-renewedAfter {
 		s.t.Fatalf("the lease expires in %d ms, want the rest of %d", left, command.HoldMillis)
 	}
-}
-
-// A client gives the lease of a hold its shorter TTL by the older route if a node lacks the newer one. That route has
-// the secret in its URL, so only not_found is a reason to use it, and not a proxy's own 404. Neither is a loss.
-func holdAtOlderNode(s *scene) {
-	var changes atomic.Int64
-	s.proxy.inject(func(r request, forward handler) (response, error) {
-		if r.url.Path != "/v1/multilock/keepalive" {
-			return forward(r)
-		}
-		if changes.Add(1) == 1 {
-			return errorPage(http.StatusNotFound), nil
-		}
-		s.proxy.hasOlderNode.Store(true)
-		r.url.Path = "/v1/multilock/unknown"
-		return forward(r)
-	})
-	command := adapter.Acquire(0, s.lock)
-	command.HoldMillis = longTTL.Milliseconds()
-	call := s.startClient(shortTTL).Begin(command)
-	s.requireGrant(call, s.lock)
-	read := client.Request{Method: http.MethodGet, Path: "/v1/leases/" + s.state(s.lock).Holders[0].LeaseID}
-	s.await("the lease has the shorter TTL", func() bool {
-		var lease struct{ TTL string }
-		s.cluster.do(s.t, read, &lease)
-		return lease.TTL == shortTTL.String()
-	})
-	s.release(call, s.lock)
 }
 
 // The first renewal of a hold changes the TTL. It reports a lost lock as any other renewal does.

@@ -38,7 +38,6 @@ var wrongClients = []wrongClient{
 	{"only-closes-connections", skipWithdrawals, "cancelled-behind-proxy", "does not become free"},
 	{"leaves-late-acquire", withoutBatches(skipWithdrawals), "cancelled-before-arrival", "does not become free"},
 	{"gives-up-at-401", makeRefusalsFinal, "jwt-expires-in-wait", "stopped waiting"},
-	{"no-fallback", withoutBatches(skipReleases), "cancelled-at-older-node", "does not become free"},
 	{"makes-up-slots", replaceInResponses(`"slots":\[1,3]`, `"slots":[0,1]`), "slots", "reports the slots"},
 	{"takes-first-resource", replaceInResponses(`\["pixel 8"]`, `["pixel-7"]`), "pool", "and the resources"},
 	{"retries-when-superseded", restartAfter(`"superseded"`), "superseded", "has cancelled its successor"},
@@ -57,11 +56,7 @@ var wrongClients = []wrongClient{
 	{"job-always-retryable", removeFromRequests(`,"lock_delay":"[^"]*"`), "job-fails", "cut the hold short"},
 	{"job-restarts-hold", restartHolds, "job-outage-at-release", "lengthened the hold"},
 	{"job-with-new-keys", withoutBatches(changeKeys), "job-outage-hides-grant", "does not get the lock"},
-	{"job-ignores-silence", hideMember("heard_ms"), "job-older-node-silent-holder", "want the outcome blocked"},
-	{"job-ignores-long-lease", hideMember("ttl_ms"), "job-older-node-long-lease", "want the outcome blocked"},
-	{"job-ignores-verdict", hideMember("job"), "job-behind-outsider", "want the outcome blocked"},
 	{"job-ignores-recheck", hideMember("recheck"), "job-after-crash", "want it to wait for a verdict"},
-	{"job-ignores-status", hideMember("exit_status"), "job-older-node-after-runs", "want the outcome blocked"},
 	{"long-requests", setWait("50s"), "dead-waiters", "dead waiters have got the lock"},
 	{"short-overlap", setWait("3500ms"), "living-waiters", "has left the queue"},
 	{"polls-quickly", pollQuickly, "dead-waiters", "want at most"},
@@ -223,3 +218,6 @@ func (r *failureRecorder) Fatalf(format string, args ...any) {
 	r.failure = fmt.Sprintf(format, args...)
 	runtime.Goexit()
 }
+
+// hideMember renames a member in all responses, so that the client finds it absent.
+func hideMember(name string) fault { return replaceInResponses(`"`+name+`":`, `"hidden":`) }

@@ -73,69 +73,6 @@ func (s *exampleSite) awaitHolder(what string, matches func(ttl, heard float64) 
 	})
 }
 
-// testJobFallback checks that run-job is silent only if another run stands for its own, at nodes that give no verdict.
-func testJobFallback(job example, run siteRunner) {
-	for name, tt := range map[string]struct {
-		holders []m
-		message string
-	}{
-		"long-lease":     {[]m{{"ttl": "2d", "owner": oddText}}, "long lease"},
-		"second-is-long": {[]m{{"ttl": "1h", "mode": "shared"}, {"ttl": "2d", "mode": "shared"}}, "long lease"},
-		"lease-of-a-day": {[]m{{"ttl": "24h"}}, ""},
-		"retirement":     {[]m{{"ttl": "1h", "owner": retirer}}, "does not run the job"},
-		"odd-text":       {[]m{{"ttl": "1h", "owner": oddText, "metadata": m{"owner": retirer, "ttl_ms": "1"}}}, ""},
-	} {
-		run(name, func(s *exampleSite) {
-			for _, request := range tt.holders {
-				s.post("acquire", request)
-			}
-			s.startJobAt(s.serve(s.newOlderNode())).wantKeptOut(tt.message)
-		})
-	}
-	run("cut-off", func(s *exampleSite) {
-		winner := s.start(job.command, untilDone, "OPTIONS=--ttl 3s")
-		s.awaitWork()
-		s.awaitHolder("the job has its own TTL", func(ttl, _ float64) bool { return ttl == 3000 })
-		winner.gateway.isCut.Store(true)
-		s.awaitHolder("the job is silent", func(ttl, heard float64) bool { return heard > ttl })
-		s.startJobAt(s.serve(s.newOlderNode())).wantFailure(1, "may still be working")
-		winner.gateway.isCut.Store(false)
-		winner.finish()
-		winner.wantSilentExit(0)
-		s.wantRuns(1)
-		s.wantHistory("released 0")
-	})
-	run("closed", func(s *exampleSite) {
-		s.edit("run-job", "election_time=10", "election_time=1")
-		s.post("release?exit_status=3", s.post("acquire", m{"ttl": "1h"}).Body)
-		s.post("release?lock_delay=1h", s.post("acquire", m{"ttl": "1h"}).Body)
-		s.startJobAt(s.serve(s.newOlderNode())).wantKeptOut("") // only the newest entry counts
-		for _, tt := range []struct {
-			status        int
-			body, message string
-		}{
-			{200, `{"holds":[]}`, ""},
-			{404, `{"code":"not_found"}`, ""},
-			{200, `{"holds":[{"end":"expired"}]}`, "(expired)"},
-			{200, "a proxy's page", "cannot read"},
-			{404, "a proxy's page", "cannot read"},
-			{503, `{"code":"unavailable"}`, "cannot read"},
-		} {
-			s.startJobAt(s.serveExcept("history", tt.status, tt.body)).wantKeptOut(tt.message)
-		}
-	})
-	run("rare-refusals", func(s *exampleSite) {
-		for members, message := range map[string]string{
-			`"holders":[],"queue_length":1`:                                   "others are waiting",
-			`"holders":[],"reserved":true`:                                    "",
-			`"holders":[{"token":1,"mode":"exclusive","heard_ms":9}]`:         "",
-			`"holders":[{"token":1,"mode":"shared","heard_ms":9,"ttl_ms":1}]`: "",
-		} {
-			s.startJobAt(s.serveExcept("acquire", 409, `{"code":"lock_held",`+members+"}")).wantKeptOut(message)
-		}
-	})
-}
-
 // testJobCancellations checks that run-job leaves no grant behind that it does not use.
 func testJobCancellations(run siteRunner) {
 	loseGrants := func(s *exampleSite) string {

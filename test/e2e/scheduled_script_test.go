@@ -101,7 +101,6 @@ func TestScheduledJobExample(t *testing.T) {
 	testJobVerdicts(job, run)
 	testJobRechecks(run)
 	testJobStart(job, run)
-	testJobFallback(job, func(name string, test func(*exampleSite)) { run("fallback-"+name, test) })
 	testJobCancellations(run)
 	testJobArguments(job, run)
 	testJobSurroundings(job, run)

@@ -176,31 +176,6 @@ except lockd.LockLost:
 	p.wantEnd()
 }
 
-func TestStateAtOlderNode(t *testing.T) {
-	t.Parallel()
-	n := startNode(t)
-	addr := n.startProxy(t, func(w http.ResponseWriter, r *http.Request) bool {
-		if r.URL.Query().Has("lock") {
-			http.Error(w, `{"code":"invalid_request","field":"lock"}`, http.StatusBadRequest)
-			return false
-		}
-		if strings.HasSuffix(r.URL.Path, "//data") {
-			r.URL.Path, r.URL.RawPath = path.Clean(r.URL.Path), ""
-		}
-		return true
-	})
-	p := n.startWithAddrs(t, addr, `
-client = lockd.Client()
-say(client.state("jobs/a/b")["lock"])
-try:
-    client.state("jobs//data")
-except lockd.LockdError as e:
-    say(e)
-`)
-	p.want("a/b", "state of jobs//data: the response names another lock; check the proxy")
-	p.wantEnd()
-}
-
 func TestErrorHasEachNodesFailure(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)

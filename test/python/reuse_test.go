@@ -34,29 +34,6 @@ def until(condition: object) -> None:
         time.sleep(0.01)
 `
 
-// The stub of v0.3.0 shows the constructor of Lock, which takes the parts of a request.
-func TestLockConstructor(t *testing.T) {
-	t.Parallel()
-	startNode(t).runScripts(t, reusePrelude+`
-def show(path, body, *names):
-    lock = lockd.Lock(client, "the job", path, dict(body, ttl="30s", owner="other"), 0, None, cancellation=None)
-    with lock:
-        say(len(lock.tokens), *[client.state(name)["holders"][0]["owner"] for name in names])
-    say(*[client.state(name)["held"] for name in names])
-`, []script{
-		{"a name in the path", `
-show("/v1/namespaces/parts/locks/%C3%BC/", {}, "parts/\u00fc")
-`, []string{"1 other", "False"}},
-		{"a name in the query", `
-show("/v1/namespaces/parts/locks/-/?lock=a%2Fb", {"supersede": True}, "parts/a/b")
-`, []string{"1 other", "False"}},
-		{"several names", `
-locks = [{"namespace": "parts", "lock": name} for name in "xy"]
-show("/v1/multilock/", {"locks": locks}, "parts/x", "parts/y")
-`, []string{"2 other other", "False False"}},
-	})
-}
-
 // Each with statement holds the lock, or raises.
 func TestLockIsUsedAgain(t *testing.T) {
 	t.Parallel()

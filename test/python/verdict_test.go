@@ -37,10 +37,10 @@ def job_at(addrs, name="a/b", hold=3600, **options):
     except lockd.JobBlocked as e:
         return e
 `, []script{
-		{"only harmless decides, and without a verdict the fallback does", `
-say(job_at(fake(refusal({"verdict": "new", "harmless": True}))), job_at(fake(refusal(None))))
+		{"only harmless decides", `
+say(job_at(fake(refusal({"verdict": "new", "harmless": True}))), "no verdict" in str(job_at(fake(refusal(None)))))
 say({str(job_at(fake(refusal({"verdict": "busy", "harmless": h, "detail": "why"})))) for h in (False, None, "true", 1)})
-`, []string{"False False", "{'job a/b did not run: why'}"}},
+`, []string{"False True", "{'job a/b did not run: why'}"}},
 		{"only a job requests a verdict", `
 say(outcome(lockd.Client(fake(refusal(None))).lock, "a/b", hold=3600, wait=0), *requests)
 `, []string{"LockHeld POST /v1/namespaces/a/locks/b/acquire None"}},

@@ -44,9 +44,6 @@ class Failure {
     this.wasSent = wasSent;
     this.code = problem.code || "";
     this.detail = problem.detail || this.code;
-    if (problem.field === "any") { // an older node says only that it does not know the member
-      this.detail = `any one of several locks needs data format 7: ${this.detail}`;
-    }
     this.retryAfterMs = problem.retry_after_ms || 0;
     /** Whether the node has not responded in time. */
     this.isSilence = false;

@@ -136,11 +136,7 @@ async function read(name, parameters, signal, send) {
     return send({ path: query.length > 0 ? `${path}?${query.join("&")}` : path, namespace });
   };
   // A proxy may decode the path, but leaves the query alone.
-  let outcome = escaped === lock ? null : await sendFor("-", [`lock=${escaped}`, ...parameters]);
-  const refusal = outcome instanceof FailureLog ? null : outcome?.failure;
-  if (!outcome || (refusal && mayBeFromOlderNode(refusal, namespace))) {
-    outcome = await sendFor(escaped, parameters);
-  }
+  const outcome = await (escaped === lock ? sendFor(lock, parameters) : sendFor("-", [`lock=${escaped}`, ...parameters]));
   signal.throwIfAborted();
   if (outcome instanceof FailureLog) {
     throw outcome.toError(action);
@@ -152,15 +148,6 @@ async function read(name, parameters, signal, send) {
     throw new LockdError(`${action}: the response is about another lock; a proxy may have changed the path`);
   }
   return /** @type {LockState} */ (/** @type {unknown} */ (outcome.body));
-}
-
-/**
- * An older node refuses the parameter lock, unless it has already refused the caller the lock named "-".
- * @param {import("./failure").Failure} failure
- * @param {string} namespace
- */
-function mayBeFromOlderNode(failure, namespace) {
-  return failure.status === 400 || failure.problem.needs === `read:${namespace}/-`;
 }
 
 module.exports = { cutListWarning, readChange, readState };

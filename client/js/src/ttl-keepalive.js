@@ -2,7 +2,6 @@
 
 // A keepalive that names its TTL. Unlike a plain one, it does not extend a lease that still has a hold as its TTL.
 
-const { FailureLog } = require("./failure");
 const { sendWithin } = require("./retry");
 
 /** @typedef {{lease: string, namespace: string, ttlMs: number}} LeaseTerms */
@@ -23,16 +22,9 @@ function termsOf({ lease, want: { locks: [{ namespace }], ttlMs } }) {
  * @returns {ReturnType<typeof sendWithin>}
  */
 async function renewWithTTL(transport, { lease, namespace, ttlMs }, timeoutMs, signal) {
-  const ttl = `${ttlMs}ms`;
-  const send = (/** @type {string} */ path, /** @type {object} */ body) => {
-    return sendWithin(transport, { path, namespace, body, isFromHolder: true }, timeoutMs, signal);
-  };
-  const outcome = await send("/v1/multilock/keepalive", { lease, ttl });
-  if (outcome instanceof FailureLog || outcome.failure?.code !== "not_found") {
-    return outcome;
-  }
-  // An older node accepts the secret only in the path, which proxies log.
-  return send(`/v1/leases/${encodeURIComponent(lease)}/keepalive`, { ttl });
+  const body = { lease, ttl: `${ttlMs}ms` };
+  const request = { path: "/v1/multilock/keepalive", namespace, body, isFromHolder: true };
+  return sendWithin(transport, request, timeoutMs, signal);
 }
 
 module.exports = { renewWithTTL, termsOf };

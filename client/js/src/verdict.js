@@ -9,7 +9,6 @@ const { parseName } = require("./options");
 const { MIN_PAUSE_MS, sendWithin } = require("./retry");
 const { isObject } = require("./settings");
 const { sleep } = require("./signals");
-const { judgeRefusal } = require("./verdict-fallback");
 
 /** @typedef {import("./cancellation").Signal} Signal */
 /** @typedef {import("./transport").Transport} Transport */
@@ -31,8 +30,7 @@ const DEFINITE_REFUSALS = [400, 401, 403, 404];
 async function checkRefusal(transport, name, refusal, maxOutageMs, signal) {
   let verdict = verdictOf(refusal);
   if (!verdict) {
-    await judgeRefusal(transport, name, refusal, signal);
-    return;
+    throw new JobBlockedError(`${name}: the refusal has no verdict; check that your proxy passes the header Lockd-Job`);
   }
   while (verdict.recheck) {
     await sleep(Math.max(Number(verdict.retry_after_ms) || 0, MIN_PAUSE_MS), signal);

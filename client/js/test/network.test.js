@@ -69,33 +69,6 @@ test("an address may have a sub-path and a password", async (t) => {
   assert.deepEqual([...seen], ["/lockd/v1/ me:p@ss"]);
 });
 
-test("state falls back to the path for an older node, and notices a proxy that changes it", async (t) => {
-  const addrs = await startProxy(t, (request, body, response) => {
-    if (request.url.includes("?lock=")) {
-      response.writeHead(400).end('{"code":"invalid_request","field":"lock"}');
-      return true;
-    }
-    request.url = request.url.replace("/%2F", "/");
-    return false;
-  });
-  const client = newClient(t, { addrs });
-  assert.equal((await client.state("old/a/b")).lock, "a/b");
-  await assert.rejects(client.state("old//b"), /about another lock/);
-});
-
-test("state falls back to the path if an older node forbids the placeholder", async (t) => {
-  const addrs = await startProxy(t, (request, body, response) => {
-    const hasParameter = request.url.includes("?lock=");
-    if (hasParameter) {
-      response.writeHead(403).end('{"code":"forbidden","needs":"read:old/-"}');
-    }
-    return hasParameter;
-  });
-  const client = newClient(t, { addrs });
-  assert.equal((await client.state("old/a/b")).lock, "a/b");
-  await assert.rejects(client.state("other/a/b"), { code: "forbidden" });
-});
-
 test("responses that are not from lockd grant nothing, and redirects are not followed", async (t) => {
   for (const [status, body, message] of [
     [200, "<html>", /200 OK, not from a lockd node/],

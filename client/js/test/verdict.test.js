@@ -31,10 +31,9 @@ function runJob(t, addrs, name = "a/b") {
   return newClient(t, { addrs }).runJob(name, { holdMs }, assert.fail);
 }
 
-test("only harmless decides, and without a verdict the fallback does", async (t) => {
-  for (const job of [{ verdict: "new", harmless: true }, undefined]) {
-    assert.equal(await runJob(t, (await startFake(t, refusal(job))).addr), false);
-  }
+test("only harmless decides", async (t) => {
+  assert.equal(await runJob(t, (await startFake(t, refusal({ verdict: "new", harmless: true }))).addr), false);
+  await assert.rejects(runJob(t, (await startFake(t, refusal())).addr), /no verdict/);
   for (const harmless of [false, undefined, "true", 1]) {
     const { addr } = await startFake(t, refusal({ verdict: "busy", harmless, detail: "a/b is frozen" }));
     await assert.rejects(runJob(t, addr), { name: "JobBlockedError", message: "a/b is frozen" });

@@ -37,14 +37,7 @@ func benchCommand(f *pflag.FlagSet) cli.RunFunc {
 	f.DurationVar(&b.Warmup, "warmup", 2*time.Second, "`time` to run before measuring")
 	f.IntSliceVar(&b.ServerPIDs, "server-pids", nil,
 		"`ids` of local processes whose CPU time and written bytes to report")
-	// Scripts still pass --client. It has no effect.
-	kind := f.String("client", "net/http", "deprecated")
-	f.Lookup("client").Hidden = true
 	return c.runnable(func(ctx context.Context) error {
-		if *kind != "net/http" && *kind != "lean" {
-			return cli.Usagef("--client %q is neither net/http nor lean; --clients sets the number of clients", *kind)
-		}
-		c.WarnUnused("--minimal-client selects the client", "client")
 		b.Addrs, b.Credentials, b.IgnoreLeaderHints = c.nodes.addrs, c.nodes.credentials, c.nodes.ignoreLeaderHints
 		b.ClusterID = c.nodes.clusterID
 		if err := b.Validate(); err != nil {

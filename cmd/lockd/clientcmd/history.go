@@ -44,8 +44,6 @@ const (
 	maxCurrentHolders = 10
 )
 
-var errNoHistory = errors.New("the cluster is too old to keep a history; upgrade all its nodes")
-
 // historyCommand is lockd history: it shows the last holds of a lock.
 func historyCommand(f *pflag.FlagSet) cli.RunFunc {
 	c := new(call)
@@ -63,7 +61,7 @@ func historyCommand(f *pflag.FlagSet) cli.RunFunc {
 			}
 		}
 		var history api.LockHistory
-		text, err := c.readHistory(ctx, name, &history)
+		text, err := c.ask(ctx, client.Request{Lock: name, Path: "/history"}, &history)
 		if err != nil {
 			return err
 		}
@@ -113,28 +111,10 @@ func (c *call) readFatalSilences(ctx context.Context, holders []api.Holder) map[
 	return silences
 }
 
-// readHistory is ask for the history of a lock. It returns errNoHistory if the node lacks the route.
-func (c *call) readHistory(ctx context.Context, name api.LockName, to *api.LockHistory) (json.RawMessage, error) {
-	text, err := c.ask(ctx, client.Request{Lock: name, Path: "/history"}, to)
-	if lacksRoute(err) {
-		return nil, errNoHistory
-	}
-	return text, err
-}
-
-// lacksRoute reports whether a node does not know the route. An unknown lock has an empty history instead.
-func lacksRoute(err error) bool {
-	problem, isProblem := errors.AsType[*client.Error](err)
-	return isProblem && problem.Code == "not_found"
-}
-
 // readLastHold returns the newest hold of a lock's history with its JSON, or nil if the cluster has recorded none.
 func (c *call) readLastHold(ctx context.Context, name api.LockName) (*api.Hold, json.RawMessage, error) {
 	var history api.LockHistory
-	text, err := c.readHistory(ctx, name, &history)
-	if errors.Is(err, errNoHistory) {
-		return nil, nil, nil
-	}
+	text, err := c.ask(ctx, client.Request{Lock: name, Path: "/history"}, &history)
 	if err != nil || len(history.Holds) == 0 {
 		return nil, nil, err
 	}

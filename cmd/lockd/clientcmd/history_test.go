@@ -107,10 +107,9 @@ func TestStatusAndTheHistoryRoute(t *testing.T) {
 		status                  int
 		history, added, warning string
 	}{
-		"holds":       {http.StatusOK, `{"holds":[{"token":7,"unknown":2},{"token":6}]}`, `{"token":7,"unknown":2}`, ""},
-		"no holds":    {http.StatusOK, `{"holds":[]}`, "", ""},
-		"an old node": {http.StatusNotFound, `{"status":404,"code":"not_found"}`, "", ""},
-		"a failure":   {http.StatusForbidden, `{"status":403,"code":"forbidden"}`, "", "the history cannot be read"},
+		"holds":     {http.StatusOK, `{"holds":[{"token":7,"unknown":2},{"token":6}]}`, `{"token":7,"unknown":2}`, ""},
+		"no holds":  {http.StatusOK, `{"holds":[]}`, "", ""},
+		"a failure": {http.StatusForbidden, `{"status":403,"code":"forbidden"}`, "", "the history cannot be read"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -2,7 +2,6 @@ package clientcmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/url"
 	"slices"
@@ -44,8 +43,6 @@ your access token may read.
 The table shows only 20 of the jobs that are not monitored: failed ones first, and then the most
 recent. To see all, use --output json. To list a namespace that is called retire or help, add a
 slash, as in retire/.`
-
-var errNoJobList = errors.New("the cluster is too old to list or monitor jobs; upgrade all its nodes")
 
 // jobsCall is a call of lockd jobs.
 type jobsCall struct {
@@ -138,9 +135,6 @@ func (c *call) readJobs(ctx context.Context, query url.Values) (api.JobPage, err
 	for {
 		var page api.JobPage
 		err := c.read(ctx, "/v1/jobs?"+query.Encode(), &page)
-		if lacksRoute(err) {
-			return api.JobPage{}, errNoJobList
-		}
 		if err != nil {
 			return api.JobPage{}, err
 		}

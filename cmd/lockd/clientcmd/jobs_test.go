@@ -8,8 +8,6 @@ import (
 	"time"
 
 	"lockd/api"
-	"lockd/client"
-	"lockd/internal/scheduled"
 )
 
 func TestJobsTable(t *testing.T) {
@@ -128,19 +126,6 @@ func TestFreezeWithOverdueAfterIsWarnedOfAtATerminal(t *testing.T) {
 		}
 		if got := strings.Join(o.overdueWarnings([]string{"a"}), "\n"); strings.Contains(got, "freeze") != tt.want {
 			t.Errorf("%+v: got %q", tt, got)
-		}
-	}
-}
-
-func TestRetirementDoesNotPassForARun(t *testing.T) {
-	o := runOptions{lockOptions: lockOptions{isQuiet: true, heldExit: exitHeld}, hold: time.Hour}
-	owners := map[string]bool{"ann@web-1" + scheduled.RetireActivity: true, "ann@web-1: report": false}
-	for owner, want := range owners {
-		refusal := new(client.Error)
-		refusal.Code, refusal.Holders = api.LockHeld, []api.Holder{{Owner: owner}}
-		explained, _ := o.explainRefusal(t.Context(), nil, []string{"a"}, refusal).(explainedRefusal)
-		if explained.hidesFailure != want {
-			t.Errorf("behind %q: %+v", owner, explained)
 		}
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
-	"net/url"
 	"time"
 
 	"lockd/api"
@@ -14,8 +13,7 @@ import (
 	"lockd/internal/longlease"
 )
 
-// Proxies log URLs, so a lease's secret is sent in the body. It is in the path only after a node has responded that it
-// lacks the route. A proxy's own error page has no code, and so does not count as that response.
+// Proxies log URLs, so a lease's secret is sent in the body.
 
 // renewLease returns the result of a renewal, also as text. Lost locks are in the result, and are no error. Unless ttl
 // is 0, it becomes the lease's TTL.
@@ -41,13 +39,6 @@ func (c *call) renewAlone(ctx context.Context, secret, ttl string) (api.Keepaliv
 		Body: api.MultilockKeepaliveRequest{Lease: secret, TTL: ttl},
 	}
 	text, err := c.ask(ctx, renew, &result)
-	if hasCode(err, "not_found") {
-		renew.Path, renew.Body = secretPath(secret)+"/keepalive", nil
-		if ttl != "" {
-			renew.Body = map[string]string{"ttl": ttl}
-		}
-		text, err = c.ask(ctx, renew, &result)
-	}
 	if !hasCode(err, api.NotHolder) {
 		return result, text, err
 	}
@@ -77,14 +68,7 @@ func (c *call) renewInBatch(ctx context.Context, secret string) (api.KeepaliveRe
 
 // revokeLease ends a lease with all its locks. It returns the response as ask does.
 func (c *call) revokeLease(ctx context.Context, secret string, to any) (json.RawMessage, error) {
-	key := rand.Text() // for both routes: a newer node may have ended the lease before an older one got the retry
-	text, err := c.ask(ctx, client.Request{
-		Method: http.MethodPost, Path: "/v1/leases/revoke", IdempotencyKey: key, Body: api.RevokeRequest{Lease: secret},
-	}, to)
-	if hasCode(err, "method_not_allowed") { // an older node reads "revoke" as a lease
-		return c.ask(ctx, client.Request{Method: http.MethodDelete, Path: secretPath(secret), IdempotencyKey: key}, to)
-	}
-	return text, err
+	body := api.RevokeRequest{Lease: secret}
+	revoke := client.Request{Method: http.MethodPost, Path: "/v1/leases/revoke", IdempotencyKey: rand.Text(), Body: body}
+	return c.ask(ctx, revoke, to)
 }
-
-func secretPath(secret string) string { return "/v1/leases/" + url.PathEscape(secret) }

@@ -141,6 +141,29 @@ func (o *lockOptions) warnOfWaitForItself(ctx context.Context, names []string, r
 	}
 }
 
+// refusedName returns the lock that the refusal's own fields describe.
+func refusedName(refusal *client.Error, names []string) api.LockName {
+	if len(refusal.BlockedBy) > 0 {
+		return refusal.BlockedBy[0].LockName
+	}
+	name, _ := client.ParseName(names[0]) // it was checked
+	return name
+}
+
+// refusedLocks returns the locks as far as a refusal shows them.
+func refusedLocks(refusal *client.Error, names []string) []api.LockState {
+	locks := []api.LockState{{
+		LockName: refusedName(refusal, names),
+		Holders:  refusal.Holders, Reserved: refusal.Reserved, ClosedForMillis: refusal.ClosedForMillis,
+	}}
+	for _, other := range refusal.BlockedBy {
+		if other.LockName != locks[0].LockName {
+			locks = append(locks, api.LockState{LockName: other.LockName, Holders: other.Holders})
+		}
+	}
+	return locks
+}
+
 // isRefusal reports whether others have a lock, or have superseded the call.
 func isRefusal(err error) bool {
 	return errors.Is(err, client.ErrHeld) || errors.Is(err, client.ErrSuperseded)

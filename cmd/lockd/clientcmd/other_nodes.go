@@ -19,8 +19,7 @@ const probeTimeout = time.Second
 // if the command uses the admin socket, and so has no token for them.
 //
 // From this machine, an advertised address may lead to another cluster, which must neither get the
-// access token nor report on a change of its own. Such addresses are left out. A cluster of an older
-// release has no name in its responses; there, only addresses that name a cluster can be ruled out.
+// access token nor report on a change of its own. Such addresses are left out.
 func (c *call) otherNodes(ctx context.Context) []string {
 	var v api.Cluster
 	if c.nodes.ignoreLeaderHints || c.dataDir != "" || c.read(ctx, "/v1/cluster", &v) != nil {
@@ -46,18 +45,12 @@ func (c *call) otherNodes(ctx context.Context) []string {
 		defer resp.Body.Close()
 		return resp.Header.Get("Lockd-Cluster"), true
 	}
-	isOlderRelease := sync.OnceValue(func() bool {
-		return slices.ContainsFunc(c.nodes.addrs, func(addr string) bool {
-			cluster, ok := probe(addr)
-			return ok && cluster == ""
-		})
-	})
 	urls := make([]string, len(v.Nodes))
 	var probes sync.WaitGroup
 	for i, n := range v.Nodes {
 		probes.Go(func() {
 			url := scheme + "://" + n.Listen
-			if cluster, ok := probe(url); ok && (cluster == v.ID || cluster == "" && isOlderRelease()) {
+			if cluster, ok := probe(url); ok && cluster == v.ID {
 				urls[i] = url
 			}
 		})

@@ -30,12 +30,12 @@ func TestOtherNodesAreOfTheSameCluster(t *testing.T) {
 		view.Nodes = append(view.Nodes, api.Node{Listen: s.Listener.Addr().String()})
 		return s.URL
 	}
-	ours, older := serve("ours"), serve("")
+	ours := serve("ours")
+	serve("")
 	serve("theirs")
 	t.Setenv("LOCKD_TOKEN", "lockd_secret")
 	for _, tt := range []struct{ args, want []string }{
 		{[]string{"--addr", ours}, []string{ours}},
-		{[]string{"--addr", older}, []string{ours, older}},
 		{[]string{"--addr", ours, "--ignore-leader-hints"}, nil},
 	} {
 		c, flags := &call{callTimeout: defaultCallTimeout}, pflag.NewFlagSet("", pflag.ContinueOnError)

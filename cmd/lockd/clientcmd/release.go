@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
-	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -137,11 +135,7 @@ func (c *call) releaseAll(ctx context.Context, secret string, delay time.Duratio
 		_, err := c.ask(ctx, request, &released)
 		return err
 	})
-	switch problem, isProblem := errors.AsType[*client.Error](err); {
-	case isProblem && problem.Status == http.StatusBadRequest && delay > 0:
-		// A node of v0.3.0 takes a lock-delay only for a single lock.
-		released.Released, err = c.releaseOneByOne(ctx, secret, delay)
-	case hasCode(err, api.NotHolder): // the lease has no locks
+	if hasCode(err, api.NotHolder) { // the lease has no locks
 		err = nil
 	}
 	return released, err
@@ -150,28 +144,4 @@ func (c *call) releaseAll(ctx context.Context, secret string, delay time.Duratio
 func hasCode(err error, code api.ProblemCode) bool {
 	problem, isProblem := errors.AsType[*client.Error](err)
 	return isProblem && problem.Code == code
-}
-
-func (c *call) releaseOneByOne(ctx context.Context, secret string, delay time.Duration) ([]api.GrantedLock, error) {
-	// Unlike a release, reading the lease needs a caller. An anonymous one could see only a part of the locks.
-	if err := c.nodes.github.start(ctx, 0); err != nil {
-		return nil, err
-	}
-	var lease struct {
-		Locks []api.GrantedLock `json:"locks"`
-	}
-	id, _, _ := strings.Cut(secret, ".")
-	if err := c.read(ctx, "/v1/leases/"+url.PathEscape(id), &lease); err != nil {
-		return nil, err
-	}
-	for _, l := range lease.Locks {
-		release := client.Request{
-			Method: http.MethodPost, Lock: l.LockName, Path: "/release", IdempotencyKey: rand.Text(),
-			Body: api.ReleaseRequest{Lease: secret, Token: l.Token, LockDelay: delay.String()},
-		}
-		if _, err := c.ask(ctx, release, nil); err != nil {
-			return nil, fmt.Errorf("release %s/%s: %w", l.Namespace, l.Lock, err)
-		}
-	}
-	return append([]api.GrantedLock{}, lease.Locks...), nil
 }

@@ -62,7 +62,7 @@ func (o *runOptions) acquireLocks(ctx context.Context, c *client.Client, names [
 ) {
 	l, err := o.lock(ctx, c, names, report)
 	if err != nil {
-		return nil, o.explainRefusal(ctx, c, names, err)
+		return nil, o.explainRefusal(ctx, c, err)
 	}
 	return o.adoptGrant(ctx, l, o.grantedNames(l, names))
 }

@@ -6,6 +6,7 @@ import (
 
 	"lockd/api"
 	"lockd/client"
+	"lockd/internal/scheduled"
 )
 
 // explainedRefusal is a refusal with what is known of the run that has caused it.
@@ -29,13 +30,14 @@ func (o *runOptions) awaitsVerdict() bool { return o.isQuiet && o.holdFlag != ""
 
 // explainRefusal turns a refusal into an explainedRefusal, if there is more to say than who holds the lock. It returns
 // other errors as they are.
-func (o *runOptions) explainRefusal(ctx context.Context, c *client.Client, names []string, err error) error {
+func (o *runOptions) explainRefusal(ctx context.Context, c *client.Client, err error) error {
 	refusal, isProblem := errors.AsType[*client.Error](err)
 	if !isProblem || !errors.Is(refusal, client.ErrHeld) || !o.explainsRefusals() {
 		return err
 	}
 	if refusal.Job == nil {
-		return o.explainForOlderNode(ctx, c, names, refusal, err)
+		text := err.Error() + "; " + scheduled.ErrNoVerdict.Error()
+		return explainedRefusal{refusal: refusal, text: text, hidesFailure: true}
 	}
 	verdict := *refusal.Job
 	if o.awaitsVerdict() {

@@ -261,7 +261,7 @@ class Client:
         use = _next_operation(sys._getframe().f_back)
         if use == "GET_AWAITABLE":  # with a method __await__ to refuse this, libraries would take a Lock for awaitable
             raise TypeError(_ASYNC_ADVICE)
-        return Lock._take(self, want, on_lost, use in ("SETUP_WITH", "BEFORE_WITH", "LOAD_SPECIAL"))
+        return Lock(self, want, on_lost, use in ("SETUP_WITH", "BEFORE_WITH", "LOAD_SPECIAL"))
 
     def mutex(
         self, *names: str, reentrant: bool = False, wait: "float | None" = None, shared: bool = False,
@@ -283,7 +283,7 @@ class Client:
             supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank, max_outage=max_outage,
             reentrant=reentrant,
         )
-        return Mutex(self, want.description, functools.partial(Lock._take, self, want, on_lost, True), reentrant)
+        return Mutex(self, want.description, functools.partial(Lock, self, want, on_lost, True), reentrant)
 
     def run_job(
         self, name: str, function: "Callable[[Lock], object]", *, hold: float, retryable: bool = False,
@@ -319,7 +319,7 @@ class Client:
         _refuse_lazy_function(function)
         want = _job_want(self, name, hold, max_outage, ttl, owner, metadata, overdue_after)
         try:
-            lock = Lock._take(self, want, on_lost, True)
+            lock = Lock(self, want, on_lost, True)
         except LockHeld as refusal:
             outcomes = queue.SimpleQueue()
             self._run(_RefusalCheck(self, want, refusal, outcomes.put), outcomes)
@@ -383,7 +383,7 @@ class Client:
             try:
                 with self._changed:
                     self._changed.wait_for(lambda: self._is_closed, terms.pause)
-                lock = Lock._take(self, want, on_lost, True)
+                lock = Lock(self, want, on_lost, True)
             except ClientClosed:
                 return
             except LockLost:  # an operator has ended the wait, but a candidate stays one

@@ -23,8 +23,6 @@ class LockdError(Exception):
         self.holders = problem.get("holders", [])
         self._status = status
         self._retry_after = problem.get("retry_after_ms", 0) / 1000
-        self._closed_for = problem.get("closed_for_ms", 0) / 1000
-        self._is_reserved = problem.get("reserved", False)
         self._verdict = problem.get("job")
         self._foreign_nodes = []  # that the response has shown not to serve the expected cluster
         # An answer without a code comes from a proxy, and the outcome is unknown.

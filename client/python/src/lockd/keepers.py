@@ -5,12 +5,11 @@ from __future__ import annotations
 import contextlib
 import functools
 import math
-import urllib.parse
 from typing import TYPE_CHECKING, Callable
 
 from .call import _Call
 from .clock import _clock
-from .errors import LockdError, LockLost
+from .errors import LockLost
 from .grant import _Grant
 from .loop import _Loop
 from .messages import _Message, _format_duration
@@ -125,14 +124,9 @@ class _Shortener(_Keeper):
                 self.loop.callbacks.append(functools.partial(self.shorten, grant))
         return min((grant._shorten_at for grant in grants), default=math.inf)
 
-    def shorten(
-        self, grant: "_Grant", on_end: "Callable[[], object]" = lambda: None, is_node_older: bool = False
-    ) -> None:
+    def shorten(self, grant: "_Grant", on_end: "Callable[[], object]" = lambda: None) -> None:
         """Send the keepalive with the TTL. on_end is called when that has succeeded, or is left to a later step."""
         def on_done(answer: "dict | Exception") -> None:
-            if isinstance(answer, LockdError) and answer.code == "not_found" and not is_node_older:
-                self.shorten(grant, on_end, is_node_older=True)
-                return
             with self.client._changed:
                 grant._shorten_at = _clock() + min(want.ttl / 3, _MAX_SHORTEN_DELAY)
                 if isinstance(answer, (dict, LockLost)):
@@ -144,8 +138,6 @@ class _Shortener(_Keeper):
 
         want = grant._want
         path, body = "/v1/multilock/keepalive", {"lease": grant._lease, "ttl": _format_duration(want.ttl)}
-        if is_node_older:  # it accepts the secret only in the path, which proxies log
-            path = "/v1/leases/%s/keepalive" % urllib.parse.quote(body.pop("lease"), safe="")
         message = _Message(path, body, namespace=want.namespace, is_from_holder=True)
         call = _Call(self.engine, message, want.ttl / 3, on_done)
         call.guarded(call.start)()

@@ -58,20 +58,8 @@ class Lock:
     It is no secret. With several locks of which some are borrowed, it is that of the first lock.
     """
 
-    def __init__(
-        self, client: Client, description: str, path: str, body: dict, wait: "float | None", on_lost: object,
-        cancellation: object = None,
-    ) -> None:
-        """Deprecated: call Client.lock. cancellation has no effect."""
-        self._start(client, _Want.of_request(client, description, path, body, wait), on_lost, False)
-
-    @classmethod
-    def _take(cls, client: Client, want: "_Want", on_lost: object, is_for_block: bool) -> "Lock":
-        lock = cls.__new__(cls)
-        lock._start(client, want, on_lost, is_for_block)
-        return lock
-
-    def _start(self, client: Client, want: "_Want", on_lost: object, is_for_block: bool) -> None:
+    def __init__(self, client: Client, want: "_Want", on_lost: object, is_for_block: bool) -> None:
+        """Programs call Client.lock."""
         if on_lost:
             _refuse_lazy_function(on_lost)
         self._client = client

@@ -49,8 +49,6 @@ def _error_of(status, problem):
             return Superseded('superseded by rank %s of "%s"' % (successor["rank"], name), problem, status)
         return Superseded('superseded by "%s"' % name if name else "superseded by a newer request", problem, status)
     text = problem.get("detail") or code or "status %d from something that is not lockd" % status
-    if problem.get("field") == "any":  # an older node says only that it does not know the member
-        text = "any one of several locks needs data format 7: " + text
     kind = LockLost if code in ("lease_not_found", "not_holder") else LockdError
     return kind(text, problem, status)
 

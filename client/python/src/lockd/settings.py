@@ -26,7 +26,6 @@ _KEY_LIFETIME = 120  # for how long a cluster remembers the key of an acquire
 _MAX_SHORTEN_DELAY = 10  # a holder that dies while its lease has the hold as its TTL looks alive for the whole hold
 _MAX_JOB_START_DELAY = 5  # how long a job waits for its lease to get the real TTL
 _CLEANUP_TIMEOUT = 60  # only guards against a loop that no longer runs
-_PLACE_TIMEOUT = 1.5  # longer than a cluster keeps the place of a client that has disconnected
 _MAX_UNCONFIRMED = 90  # well below the two minutes for which a cluster remembers that a key was superseded
 # Only the refusal at the end of a request confirms a superseding wait, so that must come before any proxy's timeout.
 _SHORT_REQUEST_WAIT = 10

@@ -9,7 +9,7 @@ from .call import _Call
 from .clock import _clock
 from .errors import LockdError
 from .job import _CallerJob
-from .messages import _UNSAFE_IN_PATH, _Message, _format_duration, _lock_path, _parse_name, _route, _with_query
+from .messages import _Message, _format_duration, _parse_name, _route, _with_query
 from .request import _Request
 from .retry import _is_served, _pause_after
 from .settings import _CALL_TIMEOUT, _MAX_LISTED_HOLDERS, _NO_ANSWER_TIMEOUT, _WATCH_WAIT
@@ -30,17 +30,14 @@ class _Read(_CallerJob):
         self.index = index
         self.wait = 0 if index in (None, -1) else _WATCH_WAIT
         self.query = ["index=%d" % index, "wait=" + _format_duration(self.wait)] if self.wait else []
-        self.paths = [_lock_path(self.namespace, self.lock)]
-        if _UNSAFE_IN_PATH.search(self.lock):
-            # Older nodes know only the plain form. They refuse this one, or take it for the lock named "-".
-            self.paths.insert(0, _route(self.namespace, self.lock, ""))
+        self.path = _route(self.namespace, self.lock, "")
         self.state = None  # the first page, with the holders of those that have followed
         self.failures = {}  # by _Node: its last error
         self.attempts = 0
         self.served_at = _clock()
 
     def start(self) -> None:
-        message = _Message(_with_query(self.paths[0], self.query), namespace=self.namespace)
+        message = _Message(_with_query(self.path, self.query), namespace=self.namespace)
         if self.index is None:
             self.start_part("call", _Call(self.engine, message, _NO_ANSWER_TIMEOUT, self.guarded(self.handle_state)))
             return
@@ -66,12 +63,8 @@ class _Read(_CallerJob):
                 self.handle_page(state)
                 return
             state = LockdError("the response names another lock; check the proxy", status=400)
-        self.paths.pop(0)
-        if self.paths and not self.state and isinstance(state, LockdError) and state._status in (400, 403):
-            self.start()
-        else:
-            state.args = ("state of %s/%s: %s" % (self.namespace, self.lock, state),)
-            self.finish(state)
+        state.args = ("state of %s/%s: %s" % (self.namespace, self.lock, state),)
+        self.finish(state)
 
     def handle_page(self, page: dict) -> None:
         state = self.state = self.state or page

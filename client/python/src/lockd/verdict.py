@@ -11,7 +11,6 @@ from .job import _CallerJob
 from .messages import _Message, _route
 from .request import _Request
 from .settings import _MIN_PAUSE
-from .verdict_fallback import _FallbackVerdict
 from .want import _Want
 
 if TYPE_CHECKING:
@@ -37,7 +36,7 @@ class _RefusalCheck(_CallerJob):
         if isinstance(self.refusal._verdict, dict):
             self.follow(self.refusal._verdict)
         else:
-            self.start_part("call", _FallbackVerdict(self.engine, self.want, self.refusal, self.guarded(self.follow)))
+            self.block("the refusal has no verdict; check that your proxy passes the header Lockd-Job")
 
     def follow(self, verdict: "dict | Exception") -> None:
         if isinstance(verdict, Exception):
@@ -73,7 +72,7 @@ class _Recheck(_Call):
 
     def handle_answer(self, request: "_Request", answer: "dict | LockdError") -> None:
         if isinstance(answer, dict) and not isinstance(answer.get("job"), dict):
-            answer = LockdError("the response has no verdict: the node is older, or a proxy drops the header Lockd-Job")
+            answer = LockdError("the response has no verdict: a proxy drops the header Lockd-Job")
         if isinstance(answer, LockdError) and answer._status not in _DEFINITE_REFUSALS:
             answer._is_retryable = True
             self.client._avoid(request.node)

@@ -6,7 +6,6 @@ import copy
 import math
 import numbers
 import random
-import urllib.parse
 from typing import TYPE_CHECKING, Any, Mapping, Sequence
 
 from .errors import LockdError
@@ -89,21 +88,6 @@ class _Want:
             self.body["any"] = True
         elif len(names) == 2 and "/" not in names[0] + names[1]:
             _warn_of_split_name(*names)
-
-    @classmethod
-    def of_request(cls, client: Client, description: str, path: str, body: dict, wait: "float | None") -> "_Want":
-        """Return what the arguments of the Lock constructor ask for. Their path lacks the word "acquire"."""
-        route, mark, query = path.partition("?")
-        if "locks" in body:
-            names = ["%(namespace)s/%(lock)s" % terms for terms in body["locks"]]
-        else:
-            namespace, _, lock = map(urllib.parse.unquote, route.split("/")[3:6])
-            names = [namespace + "/" + dict(urllib.parse.parse_qsl(query)).get("lock", lock)]
-        want = cls(client, names, wait=wait, supersede=bool(body.get("supersede")), owner=body.get("owner"))
-        want.description, want.path, want.body = description, route + "acquire" + mark + query, body
-        modes = {terms.get("mode", "exclusive") for terms in body.get("locks", [body])}
-        want.mode, want.may_borrow = modes.pop() if len(modes) == 1 else "permit", False  # mixed modes lend nothing
-        return want
 
     @property
     def outage_limit(self) -> float:

@@ -11,7 +11,7 @@ from .job import _CallerJob, _Job
 from .messages import _Message, _with_query
 from .release import _Release, _release_messages
 from .responses import _tokens_of
-from .settings import _CALL_TIMEOUT, _KEY_LIFETIME, _PLACE_TIMEOUT, _WITHDRAW_TIMEOUT
+from .settings import _CALL_TIMEOUT, _KEY_LIFETIME, _WITHDRAW_TIMEOUT
 from .want import _Want
 
 if TYPE_CHECKING:
@@ -52,21 +52,7 @@ class _Withdrawal(_Job):
 
     def handle_withdrawal(self, answer: "dict | Exception") -> None:
         self.set_part("gate", None)
-        # Older nodes refuse the parameter. They have no supersede, with which one more acquire could cancel others.
-        if isinstance(answer, LockdError) and not answer._is_retryable and not self.want.supersedes:
-            without_wait = self.want.message(self.message.key, 0)
-            self.set_timer("place", _clock() + _PLACE_TIMEOUT, lambda: self.call(without_wait, self.handle_search))
-        else:
-            self.release_if_granted(answer)  # a proxy may have dropped the query
-
-    def handle_search(self, answer: "dict | Exception") -> None:
-        if isinstance(answer, LockdError) and answer.code == "idempotency_mismatch":
-            self.call(self.message, self.release_if_granted)  # the key has a grant, which the same request brings again
-        else:
-            self.release_if_granted(answer)
-
-    def release_if_granted(self, answer: "dict | Exception") -> None:
-        if isinstance(answer, dict) and "lease" in answer:
+        if isinstance(answer, dict) and "lease" in answer:  # a proxy has dropped the query
             messages = _release_messages(self.want.narrowed(answer).names, _tokens_of(answer), answer["lease"], False)
             self.start_part("call", _Release(self.engine, messages, _CALL_TIMEOUT, self.finish))
         else:
