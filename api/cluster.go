@@ -195,16 +195,6 @@ const (
 	MoveCancelling MoveState = "cancelling"
 )
 
-// States of a move that only older nodes report.
-const (
-	// Deprecated: Nodes report MoveImporting instead.
-	MoveFreezing MoveState = "freezing"
-	// Deprecated: Nodes report MoveActivating instead.
-	MoveCommitted MoveState = "committed"
-	// Deprecated: Nodes report MoveActivating instead.
-	MovePurging MoveState = "purging"
-)
-
 // Progress counts finished units of work. Total may grow, and is 0 until it is
 // known.
 type Progress struct {

@@ -92,15 +92,8 @@ type Config struct {
 	// from does not prove. It may be called before Open returns. If it is nil, all processes
 	// are refused.
 	AnswerJoinRequest func(ctx context.Context, from transport.PeerIdentity, payload []byte) ([]byte, error)
-	// PeerConnected and PeerDisconnected, if set, are called when another process becomes able or
-	// unable to send requests to this node.
-	PeerConnected, PeerDisconnected func(transport.Hello)
 	// OnCallOfMember is as in transport.Config.
 	OnCallOfMember func(transport.Hello)
-	// NeedsAllPeers is never called.
-	//
-	// Deprecated: A node connects to all its peers in the same way, whether it needs them or not.
-	NeedsAllPeers func() bool
 	// HearsOfNewMembers, if set, reports whether SetMembers would be called soon for a node that has joined. It must not
 	// block.
 	HearsOfNewMembers func() bool
@@ -574,9 +567,6 @@ func (h *transportHandler) PeerConnected(p transport.Hello) {
 		h.transport.SetPeerAddr(p.Node, p.PeerListen)
 	}
 	h.mu.Unlock()
-	if h.cfg.PeerConnected != nil {
-		h.cfg.PeerConnected(p)
-	}
 }
 
 func (h *transportHandler) PeerDisconnected(p transport.Hello) {
@@ -586,9 +576,6 @@ func (h *transportHandler) PeerDisconnected(p transport.Hello) {
 	for _, g := range (*Node)(h).Groups() {
 		report := peerReport{reportDisconnected, NodeID(p.Node)}
 		g.postReport(report, func(now time.Duration) { g.replica.PeerDisconnected(now, report.node) })
-	}
-	if h.cfg.PeerDisconnected != nil {
-		h.cfg.PeerDisconnected(p)
 	}
 }
 

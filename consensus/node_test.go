@@ -110,7 +110,6 @@ func (c *liveCluster) start(id NodeID) {
 			reply(append([]byte("echo "), payload...))
 			return nil
 		},
-		PeerConnected: func(transport.Hello) {}, PeerDisconnected: func(transport.Hello) {},
 		Fatal:        func(err error) { c.fatal(id, err) },
 		Observer:     Observer{OnRefusal: func(string, error) { c.refusals.Add(1) }},
 		RemovedNodes: c.removed, AnswerJoinRequest: c.join,

@@ -91,8 +91,8 @@ type StateMachine interface {
 	Snapshot() Snapshot
 
 	// HasNewFormat reports whether an entry since the last Snapshot has raised the format of
-	// the state. The replica then takes a snapshot soon, because the next version of the
-	// program may not apply entries of the old format any more.
+	// the state. The replica then takes a snapshot soon, so that restarts need not replay
+	// entries of the old format.
 	HasNewFormat() bool
 
 	// Restore reads a snapshot without changing the present state. It may be called on

@@ -402,12 +402,6 @@ groups:
           description: "Locks in group {{ $labels.group }} have been reserved for {{ $value | humanizeDuration }}, and nobody can take them."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdmultilockstuck"
 
-      # Deprecated: it includes standbys, and no alert uses it.
-      - record: group:lockd_oldest_wait_seconds:long
-        expr: |
-          max by (job, cluster, group) (lockd_oldest_wait_seconds) > 300
-          or group:lockd_oldest_wait_seconds:long and group:lockd_group_leading:silent
-
       # A node that lacks the first gauge cannot tell standbys from other waiters.
       - record: group:lockd_oldest_job_wait_seconds:long
         expr: |

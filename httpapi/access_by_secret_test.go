@@ -34,6 +34,10 @@ type makersService struct {
 	haveAllEnded atomic.Bool
 }
 
+func (s *makersService) ReadHomeLease(ctx context.Context, id lease.ID) (*leasepb.LeaseView, error) {
+	return s.ReadLease(ctx, id)
+}
+
 func (s *makersService) ReadLease(ctx context.Context, id lease.ID) (*leasepb.LeaseView, error) {
 	s.reads.Add(1)
 	if s.haveAllEnded.Load() {
@@ -372,10 +376,6 @@ func TestR42SecretDoesNotReplaceACertificate(t *testing.T) {
 
 // homeOnlyService has leases with locks in a group that is down.
 type homeOnlyService struct{ *makersService }
-
-func (s homeOnlyService) ReadHomeLease(ctx context.Context, id lease.ID) (*leasepb.LeaseView, error) {
-	return s.makersService.ReadLease(ctx, id)
-}
 
 func (homeOnlyService) ReadLease(context.Context, lease.ID) (*leasepb.LeaseView, error) {
 	return nil, &api.UnavailableError{Reason: "no leader"}

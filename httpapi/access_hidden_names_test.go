@@ -65,6 +65,10 @@ func (s *tellingService) Keepalive(ctx context.Context, ids []lease.ID) []lease.
 	return results
 }
 
+func (s *tellingService) KeepaliveLocks(ctx context.Context, id lease.ID, _ []*lease.LockCheck) lease.KeepaliveResult {
+	return s.Keepalive(ctx, []lease.ID{id})[0]
+}
+
 func (s *tellingService) ReadLease(_ context.Context, id lease.ID) (*leasepb.LeaseView, error) {
 	v := fakeLease(id)
 	v.Namespace, v.Owner = s.home, hiddenMark
@@ -75,22 +79,10 @@ func (s *tellingService) ReadLease(_ context.Context, id lease.ID) (*leasepb.Lea
 	return v, nil
 }
 
-func (s *tellingService) ListLeases(ctx context.Context, _, _ string, _ int) ([]*leasepb.LeaseView, string, error) {
+func (s *tellingService) ListLeases(ctx context.Context, o lease.ListOptions) ([]*leasepb.LeaseView, string, error) {
+	s.patterns = o.Patterns
 	v, err := s.ReadLease(ctx, fakeID)
 	return []*leasepb.LeaseView{v, {Lease: fakeID[:], Namespace: hiddenMark, Owner: hiddenMark}}, "", err
-}
-
-func (s *tellingService) ListLeasesMatching(
-	ctx context.Context, patterns []lease.LockPattern, namespace, after string, limit int,
-) ([]*leasepb.LeaseView, string, error) {
-	s.patterns = patterns
-	return s.ListLeases(ctx, namespace, after, limit)
-}
-
-func (s *tellingService) ListLeasesOfOwner(
-	ctx context.Context, _, namespace, after string, limit int,
-) ([]*leasepb.LeaseView, string, error) {
-	return s.ListLeases(ctx, namespace, after, limit)
 }
 
 func (s *tellingService) ListLocks(_ context.Context, page api.LocksPage) ([]*leasepb.LockView, string, error) {

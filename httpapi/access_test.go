@@ -312,13 +312,13 @@ func (w *world) ReadLease(_ context.Context, id lease.ID) (*leasepb.LeaseView, e
 	return nil, lease.ErrLeaseNotFound
 }
 
-func (w *world) ListLeases(_ context.Context, _, after string, limit int) (views []*leasepb.LeaseView, next string, err error) {
+func (w *world) ListLeases(_ context.Context, o lease.ListOptions) (views []*leasepb.LeaseView, next string, err error) {
 	leases := make(map[string]*leasepb.LeaseView)
 	for ns := range w.locks {
 		v := w.leaseOf(ns)
 		leases[lease.ID(v.Lease).String()] = v
 	}
-	ids, next := pageAfter(slices.Sorted(maps.Keys(leases)), after, min(limit, w.page))
+	ids, next := pageAfter(slices.Sorted(maps.Keys(leases)), o.After, min(o.Limit, w.page))
 	for _, id := range ids {
 		views = append(views, leases[id])
 	}

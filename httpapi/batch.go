@@ -39,9 +39,6 @@ func (s *Server) executeBatch(x *requestContext, r *http.Request, req *batchRequ
 	if _, isFrame := x.ResponseWriter.(*frameResponse); isFrame && batch.Lane == nil {
 		return errFrameWithoutLane
 	}
-	if s.service.batches == nil {
-		return lease.ErrNotBatchable
-	}
 	secrets, err := s.loadLeaseProofs(r.Context())
 	if err != nil {
 		return err
@@ -60,7 +57,7 @@ func (s *Server) executeBatch(x *requestContext, r *http.Request, req *batchRequ
 	}
 	isRepeatable := batch.Lane != nil
 	if sent := len(batch.Operations); sent > 0 {
-		results, err := s.service.batches.ExecuteBatch(r.Context(), batchCommand(batch, x.startedAt.UnixMilli()))
+		results, err := s.service.ExecuteBatch(r.Context(), batchCommand(batch, x.startedAt.UnixMilli()))
 		if err != nil {
 			return err
 		}

@@ -110,7 +110,7 @@ func (s *Server) releaseUndeliveredBatch(x *requestContext, r *http.Request, ops
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), undeliveredReleaseTimeout)
 	defer cancel()
-	results, err := s.service.batches.ExecuteBatch(ctx, batchCommand(undo, time.Now().UnixMilli()))
+	results, err := s.service.ExecuteBatch(ctx, batchCommand(undo, time.Now().UnixMilli()))
 	for i, id := range leases {
 		if err == nil && (results[i].Err == nil || errors.Is(results[i].Err, lease.ErrLeaseNotFound)) {
 			continue

@@ -62,13 +62,6 @@ func TestBatchResultsHaveTheCodesOfTheOtherRoutes(t *testing.T) {
 	}
 }
 
-func TestBatchesNeedABatchService(t *testing.T) {
-	withoutBatches := struct{ Service }{new(fakeService)}
-	for _, svc := range []Service{withoutBatches, &fakeService{err: lease.ErrNotBatchable}} {
-		prepare(t, svc).call("POST", batchPath, batchBody("", acquireOp)).wantProblem(http.StatusConflict, "not_batchable")
-	}
-}
-
 func TestBatchIsAuthorizedPerOperation(t *testing.T) {
 	locker, lockerToken := tokenFor(1, "ci", "lock:jobs/a")
 	reader, readerToken := tokenFor(2, "viewer", "read")

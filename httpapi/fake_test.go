@@ -24,6 +24,7 @@ type fakeService struct {
 	changedTTL time.Duration
 	keepalive  func(ids []lease.ID) []lease.KeepaliveResult
 	lock       func(ctx context.Context, read api.LockRead) (*leasepb.LockView, time.Duration, error)
+	check      func(ctx context.Context, c *lease.LockCheck) // nil: the lock is held
 	leaseErr   error
 	events     func(ctx context.Context, watch api.EventsRead) (iter.Seq2[*leasepb.Event, bool], error)
 	leaseKeys  func() (*access.LeaseKeys, error)
@@ -212,6 +213,26 @@ func (f *fakeService) Keepalive(_ context.Context, ids []lease.ID) []lease.Keepa
 	return renewals
 }
 
+func (f *fakeService) KeepaliveInBackground(ctx context.Context, id lease.ID) lease.KeepaliveResult {
+	return f.Keepalive(ctx, []lease.ID{id})[0]
+}
+
+func (f *fakeService) KeepaliveLocks(ctx context.Context, id lease.ID, _ []*lease.LockCheck) lease.KeepaliveResult {
+	return f.Keepalive(ctx, []lease.ID{id})[0]
+}
+
+func (f *fakeService) CheckLocks(ctx context.Context, _ lease.ID, checks []*lease.LockCheck) {
+	for _, c := range checks {
+		if c.IsHeld = f.check == nil; !c.IsHeld {
+			f.check(ctx, c)
+		}
+	}
+}
+
+func (f *fakeService) ReadHomeLease(ctx context.Context, id lease.ID) (*leasepb.LeaseView, error) {
+	return f.ReadLease(ctx, id)
+}
+
 func (f *fakeService) ChangeTTL(_ context.Context, _ lease.ID, ttl time.Duration) error {
 	f.changedTTL = ttl
 	return f.err
@@ -280,7 +301,7 @@ func (f *fakeService) ListLocks(_ context.Context, page api.LocksPage) ([]*lease
 	return []*leasepb.LockView{fakeLock(page.Namespace, "nightly")}, "nightly", f.err
 }
 
-func (f *fakeService) ListLeases(_ context.Context, _, after string, _ int) ([]*leasepb.LeaseView, string, error) {
+func (f *fakeService) ListLeases(context.Context, lease.ListOptions) ([]*leasepb.LeaseView, string, error) {
 	return []*leasepb.LeaseView{fakeLease(fakeID)}, "", f.err
 }
 

@@ -79,7 +79,7 @@ func prepare(t *testing.T, svc Service, configure ...func(*Config)) *node {
 	cfg := Config{
 		Config: guard.Config{Logger: zerolog.New(n.logs)}, AuditLog: audit.New(zerolog.New(n.audit).With().Str("node", "n1").Logger()), // as in cmd/lockd
 		MetricsPage: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "up 1\n") }),
-		WebPages:    webui.New,
+		WebPages:    webPages,
 		Activity:    activityOf(svc),
 	}
 	for _, f := range configure {
@@ -254,3 +254,5 @@ func readAnswer(t *testing.T, conn net.Conn) *answered {
 }
 
 func itoa(n int) string { return strconv.Itoa(n) }
+
+func webPages(rest http.Handler) http.Handler { return webui.New(rest, func() bool { return false }) }

@@ -9,10 +9,7 @@ import (
 )
 
 func (s *Server) getHistory(x *requestContext, r *http.Request) error {
-	if s.service.history == nil {
-		return errNoRoute
-	}
-	history, err := s.service.history.ReadHistory(r.Context(), x.namespace, x.pathVars[1])
+	history, err := s.service.ReadHistory(r.Context(), x.namespace, x.pathVars[1])
 	if err != nil {
 		return err
 	}

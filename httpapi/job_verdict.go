@@ -87,8 +87,6 @@ func (a *jsonWriter) writeVerdict(v api.JobVerdict) {
 // may acquire a lock may read it.
 type verdictReader struct{ x *requestContext }
 
-var errNotOffered = errors.New("this service does not offer it")
-
 func (v verdictReader) ReadLock(ctx context.Context, name api.LockName) (*leasepb.LockView, error) {
 	view, _, err := v.x.server.service.ReadLock(ctx, api.LockRead{Namespace: name.Namespace, Lock: name.Lock})
 	return view, v.forCaller(err)
@@ -100,11 +98,7 @@ func (v verdictReader) ReadLease(ctx context.Context, id lease.ID) (*leasepb.Lea
 }
 
 func (v verdictReader) ReadHolds(ctx context.Context, name api.LockName) ([]api.Hold, error) {
-	service := v.x.server.service.history
-	if service == nil {
-		return nil, errNotOffered
-	}
-	history, err := service.ReadHistory(ctx, name.Namespace, name.Lock)
+	history, err := v.x.server.service.ReadHistory(ctx, name.Namespace, name.Lock)
 	if err != nil {
 		return nil, v.forCaller(err)
 	}

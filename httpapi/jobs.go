@@ -15,9 +15,6 @@ import (
 )
 
 func (s *Server) getJobs(x *requestContext, r *http.Request) error {
-	if s.service.jobs == nil {
-		return errNoRoute
-	}
 	o, err := parseJobList(r)
 	if err != nil {
 		return err
@@ -30,7 +27,7 @@ func (s *Server) getJobs(x *requestContext, r *http.Request) error {
 	var lastEvictedMs int64
 	read := func(after string, limit int) ([]*leasepb.JobView, string, error) {
 		o.After, o.Limit = after, limit
-		page, err := s.service.jobs.ListJobs(r.Context(), o)
+		page, err := s.service.ListJobs(r.Context(), o)
 		lastEvictedMs = max(lastEvictedMs, page.LastEvictedMs)
 		return page.Jobs, page.Next, err
 	}

@@ -1,21 +1,11 @@
 package httpapi
 
 import (
-	"context"
-
 	"lockd/api"
 	"lockd/httpapi/internal/pagequery"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )
-
-// LongLeaseService lists long leases. With a Service that does not implement it, such a list reads all leases.
-type LongLeaseService interface {
-	// ListLongLeases is ListLeases for long leases only.
-	ListLongLeases(
-		ctx context.Context, namespace, after string, limit int,
-	) (leases []*leasepb.LeaseView, next string, err error)
-}
 
 // leaseFilter has the parameters that narrow a list of leases.
 type leaseFilter struct {

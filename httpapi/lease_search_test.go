@@ -27,14 +27,22 @@ const searchedLeases = 2*api.MaxPageItems + 100
 func searchedID(i int) lease.ID { return lease.NewID("other", [12]byte{byte(i >> 8), byte(i)}) }
 
 func (s *searchedService) ListLeases(
-	_ context.Context, _, after string, limit int,
+	_ context.Context, o lease.ListOptions,
 ) (views []*leasepb.LeaseView, next string, err error) {
+	switch {
+	case o.DayOnly:
+		return s.dayLeases(), "", nil
+	case o.Owner != "" && o.IgnoreCase:
+		s.texts = append(s.texts, "any case:"+o.Owner)
+	case o.Owner != "":
+		s.texts = append(s.texts, o.Owner)
+	}
 	for i := range searchedLeases {
 		id := searchedID(i)
-		if id.String() <= after {
+		if id.String() <= o.After {
 			continue
 		}
-		if len(views) == limit {
+		if len(views) == o.Limit {
 			return views, searchedID(i - 1).String(), nil
 		}
 		v := &leasepb.LeaseView{Lease: id[:], Namespace: "other", Owner: s.hiddenOwner}
@@ -48,29 +56,8 @@ func (s *searchedService) ListLeases(
 	return views, "", nil
 }
 
-func (s *searchedService) ListLeasesMatching(
-	ctx context.Context, _ []lease.LockPattern, namespace, after string, limit int,
-) ([]*leasepb.LeaseView, string, error) {
-	return s.ListLeases(ctx, namespace, after, limit)
-}
-
-func (s *searchedService) ListLeasesOfOwner(
-	ctx context.Context, text, namespace, after string, limit int,
-) ([]*leasepb.LeaseView, string, error) {
-	s.texts = append(s.texts, text)
-	return s.ListLeases(ctx, namespace, after, limit) // as a leader of an earlier release does
-}
-
-func (s *searchedService) ListLeasesOfOwnerInAnyCase(
-	ctx context.Context, text, namespace, after string, limit int,
-) ([]*leasepb.LeaseView, string, error) {
-	return s.ListLeasesOfOwner(ctx, "any case:"+text, namespace, after, limit)
-}
-
-// ListDayLeases returns a long lease too, which the interface allows.
-func (s *searchedService) ListDayLeases(
-	context.Context, string, string, int,
-) (views []*leasepb.LeaseView, next string, err error) {
+// dayLeases returns a long lease too, which the interface allows.
+func (s *searchedService) dayLeases() (views []*leasepb.LeaseView) {
 	for i, l := range []struct {
 		namespace, owner string
 		days             int64
@@ -81,7 +68,7 @@ func (s *searchedService) ListDayLeases(
 			Locks: []*leasepb.Grant{{Namespace: l.namespace, Lock: "a", Owner: l.owner, Token: 1}},
 		})
 	}
-	return views, "", nil
+	return views
 }
 
 func (s *searchedService) ListLocks(_ context.Context, page api.LocksPage) ([]*leasepb.LockView, string, error) {

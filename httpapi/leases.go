@@ -132,20 +132,18 @@ func (s *Server) readLeases(
 	if namespace != "" && !x.mayReadNamespace(namespace) {
 		return nil, "", nil // a lease that is visible through one of its locks would give its home away
 	}
-	switch ctx := r.Context(); {
+	o := lease.ListOptions{Namespace: namespace, After: after, Limit: limit}
+	switch {
 	case filter.longOnly:
-		return s.service.ListLongLeases(ctx, namespace, after, limit)
+		o.LongOnly = true
 	case filter.page.DayLeasesOnly:
-		return s.service.ListDayLeases(ctx, namespace, after, limit)
+		o.DayOnly = true
 	case !x.caller.May(access.Need{Verb: access.Read}): // the groups must not get its text: see lease_search.go
-		return s.service.ListLeasesMatching(ctx, x.readablePatterns(), namespace, after, limit)
-	case filter.owner == "":
-		return s.service.ListLeases(ctx, namespace, after, limit)
-	case filter.page.IgnoreCase:
-		return s.service.ListLeasesOfOwnerInAnyCase(ctx, filter.owner, namespace, after, limit)
+		o.Patterns = x.readablePatterns()
 	default:
-		return s.service.ListLeasesOfOwner(ctx, filter.owner, namespace, after, limit)
+		o.Owner, o.IgnoreCase = filter.owner, filter.page.IgnoreCase
 	}
+	return s.service.ListLeases(r.Context(), o)
 }
 
 // writeLeaseView writes the members of a lease that every client may see.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"sync"
 	"time"
 
 	"lockd/api"
@@ -19,12 +18,8 @@ import (
 // No lock is checked before the renewal. A lock that is held after it can only be lost by force or by a release,
 // whereas one that was held before it could have been taken away in between.
 
-const (
-	// lockCheckDeadline keeps the renewal and the checks within the five seconds that a request may take.
-	lockCheckDeadline = 4900 * time.Millisecond
-	// maxLockReads bounds the ordinary reads that one keepalive has open. Each copies the lock's holders and waiters.
-	maxLockReads = 4
-)
+// lockCheckDeadline keeps the renewal and the checks within the five seconds that a request may take.
+const lockCheckDeadline = 4900 * time.Millisecond
 
 type lockKeepaliveRequest struct {
 	Lease *plainText   `json:"lease"`
@@ -72,7 +67,7 @@ func (s *Server) renewMultilock(x *requestContext, r *http.Request, req *multilo
 	if needsMoreChecks(checks) {
 		ctx, cancel := context.WithDeadline(r.Context(), x.startedAt.Add(lockCheckDeadline))
 		defer cancel()
-		s.decideOpenChecks(ctx, renewed.Lease, checks)
+		s.service.CheckLocks(ctx, renewed.Lease, checks)
 	}
 	// A certain loss counts even if other locks are in doubt.
 	if i := slices.IndexFunc(checks, (*lease.LockCheck).IsLoss); i >= 0 {
@@ -103,52 +98,6 @@ func findLostLock(lostLocks []*leasepb.LostLock, checks []*lease.LockCheck) *lea
 
 func needsMoreChecks(checks []*lease.LockCheck) bool {
 	return slices.ContainsFunc(checks, (*lease.LockCheck).IsOpen) && !slices.ContainsFunc(checks, (*lease.LockCheck).IsLoss)
-}
-
-// decideOpenChecks gives each check a result, unless it finds a loss first.
-func (s *Server) decideOpenChecks(ctx context.Context, id lease.ID, checks []*lease.LockCheck) {
-	s.service.CheckLocks(ctx, id, checks)
-	if !needsMoreChecks(checks) {
-		return
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var reads sync.WaitGroup
-	room := make(chan struct{}, maxLockReads)
-	for _, c := range checks {
-		if !c.IsOpen() {
-			continue
-		}
-		room <- struct{}{}
-		reads.Go(func() {
-			defer func() { <-room }()
-			if c.IsHeld, c.Err = s.holdsLock(ctx, id, c); c.IsOpen() {
-				c.Err = lease.ErrNotHolder
-				cancel()
-			}
-		})
-	}
-	reads.Wait()
-}
-
-// holdsLock reads a lock linearizably from its own group (R4).
-func (s *Server) holdsLock(ctx context.Context, id lease.ID, c *lease.LockCheck) (bool, error) {
-	read := api.LockRead{Namespace: c.Namespace, Lock: c.Lock, Lease: id, IsUrgent: true}
-	if c.Token == 0 {
-		read.HoldersAfter = maxSafeInteger // the list of holders is not needed
-	} else {
-		read.HoldersAfter = c.Token - 1 // so the list begins with this grant, if it exists
-	}
-	view, _, err := s.service.ReadLock(ctx, read)
-	if err != nil {
-		return false, err
-	}
-	if c.Token == 0 {
-		return view.Found, nil
-	}
-	return slices.ContainsFunc(view.Holders, func(h *leasepb.Holder) bool {
-		return h.Token == c.Token && lease.IDFromBytes(h.Lease) == id
-	}), nil
 }
 
 func (l lockToken) String() string {

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"lockd/api"
 	"lockd/httpapi/guard"
+	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding"
 )
@@ -29,17 +29,11 @@ func onOpenNode(t *testing.T, test func(*testing.T, *rateFixture)) {
 	})
 }
 
-// onBothKindsOfNode also runs the test with a Service that checks a keepalive's locks by ordinary reads, as a node
-// does at a leader of the previous release.
-func onBothKindsOfNode(t *testing.T, test func(*testing.T, *rateFixture)) {
-	for name, serve := range map[string]func(*sharding.Node) Service{
-		"checks": func(n *sharding.Node) Service { return serviceWithoutReads{n} },
-		"reads":  func(n *sharding.Node) Service { return struct{ Service }{n} },
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { test(t, newRealFixture(t, guard.Quotas{}, serve)) })
-		})
-	}
+// onNodeWithoutReads runs a test against a real node at which no lock can be read.
+func onNodeWithoutReads(t *testing.T, test func(*testing.T, *rateFixture)) {
+	synctest.Test(t, func(t *testing.T) {
+		test(t, newRealFixture(t, guard.Quotas{}, func(n *sharding.Node) Service { return serviceWithoutReads{n} }))
+	})
 }
 
 // serviceWithoutReads fails the reads of locks, whose cost depends on their holders and waiters.
@@ -61,7 +55,7 @@ func (f *rateFixture) wantNotHolder(path, body string) (detail string) {
 }
 
 func TestKeepaliveOfALockSucceedsOnlyWhileItsGrantStands(t *testing.T) {
-	onBothKindsOfNode(t, func(t *testing.T, f *rateFixture) {
+	onNodeWithoutReads(t, func(t *testing.T, f *rateFixture) {
 		for _, lock := range []string{nightlyPath, "/v1/namespaces/" + f.remote + "/locks/nightly"} {
 			withLease := `{"lease":"` + f.newLease() + `"}`
 			keepalive := lock + "/keepalive"
@@ -115,7 +109,7 @@ func TestKeepaliveOfALockRenewsAndKeepsTheTTL(t *testing.T) {
 
 // A view of a lock lists only its first hundred holders.
 func TestKeepaliveTellsManySharedHoldersApart(t *testing.T) {
-	onBothKindsOfNode(t, func(t *testing.T, f *rateFixture) {
+	onNodeWithoutReads(t, func(t *testing.T, f *rateFixture) {
 		var holders []*answered
 		for range 250 {
 			holders = append(holders, f.call("POST", acquirePath, `{"mode":"shared"}`))
@@ -131,7 +125,7 @@ func TestKeepaliveTellsManySharedHoldersApart(t *testing.T) {
 }
 
 func TestKeepaliveOfAMultilockNeedsEveryLock(t *testing.T) {
-	onBothKindsOfNode(t, func(t *testing.T, f *rateFixture) {
+	onNodeWithoutReads(t, func(t *testing.T, f *rateFixture) {
 		var locks []string
 		for i := range 64 {
 			locks = append(locks, fmt.Sprintf(`{"namespace":%q,"lock":"%d"}`, []string{"jobs", f.remote}[i%2], i))
@@ -150,51 +144,31 @@ func TestKeepaliveOfAMultilockNeedsEveryLock(t *testing.T) {
 
 func TestKeepaliveInDoubtIsNeitherSuccessNorLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := prepare(t, &fakeService{lock: func(ctx context.Context, r api.LockRead) (*leasepb.LockView, time.Duration, error) {
-			switch r.Lock {
+		n := prepare(t, &fakeService{check: func(ctx context.Context, c *lease.LockCheck) {
+			switch c.Lock {
 			case "leaderless":
-				return nil, 0, &api.UnavailableError{Reason: "no leader"}
+				c.Err = &api.UnavailableError{Reason: "no leader"}
 			case "silent":
 				<-ctx.Done()
-				return nil, 0, ctx.Err()
+				c.Err = ctx.Err()
+			case "held":
+				c.IsHeld = true
+			default:
+				c.Err = lease.ErrNotHolder
 			}
-			return &leasepb.LockView{Found: r.Lock == "held"}, 0, nil
 		}})
 		keepalive := func(first, second string) *answered {
 			const body = `{"lease":%q,"locks":[{"namespace":"a","lock":%q},{"namespace":"a","lock":%q}]}`
 			return n.call("POST", multiKeepalive, fmt.Sprintf(body, fakeLeaseSecret, first, second))
 		}
 		for _, doubtful := range []string{"leaderless", "silent"} {
-			began := time.Now()
 			keepalive(doubtful, "free").wantProblem(http.StatusConflict, "not_holder")
-			if time.Since(began) > 0 {
-				t.Errorf("the loss has waited for the %s lock", doubtful)
-			}
+			began := time.Now()
 			keepalive("held", doubtful).wantProblem(http.StatusGatewayTimeout, "outcome_unknown")
 			if time.Since(began) > 5*time.Second {
 				t.Errorf("the %s lock took %v", doubtful, time.Since(began))
 			}
 		}
-	})
-}
-
-func TestKeepaliveBoundsItsOrdinaryReads(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var open atomic.Int64
-		n := prepare(t, &fakeService{lock: func(context.Context, api.LockRead) (*leasepb.LockView, time.Duration, error) {
-			if count := open.Add(1); count > maxLockReads {
-				t.Errorf("%d reads are open", count)
-			}
-			defer open.Add(-1)
-			time.Sleep(time.Millisecond)
-			return &leasepb.LockView{Found: true}, 0, nil
-		}})
-		var locks []string
-		for i := range 64 {
-			locks = append(locks, fmt.Sprintf(`{"namespace":"a","lock":"%d"}`, i))
-		}
-		body := fmt.Sprintf(`{"lease":%q,"locks":[%s]}`, fakeLeaseSecret, strings.Join(locks, ","))
-		n.call("POST", multiKeepalive, body).wantStatus(http.StatusOK)
 	})
 }
 

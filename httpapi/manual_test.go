@@ -8,13 +8,12 @@ import (
 	"strings"
 	"testing"
 
-	"lockd/httpapi/webui"
 	"lockd/internal/testing/manual"
 )
 
 // everyRoute returns the routes of a server with all optional pages.
 func everyRoute() []*route {
-	return New(Config{MetricsPage: http.NotFoundHandler(), WebPages: webui.New}, new(fakeService)).allRoutes()
+	return New(Config{MetricsPage: http.NotFoundHandler(), WebPages: webPages}, new(fakeService)).allRoutes()
 }
 
 // errorRow matches the statuses and the codes in a row of the manual's table of errors.

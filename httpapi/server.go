@@ -96,7 +96,7 @@ type Observer func(status int, took time.Duration)
 // Server serves the REST API. Its methods are safe for concurrent use.
 type Server struct {
 	cfg              Config
-	service          completeService
+	service          Service
 	guard            *guard.Guard
 	makers           *leasemakers.Cache
 	refusalLog       *boundedlog.Log
@@ -122,7 +122,7 @@ type Server struct {
 
 // New returns a Server that serves the cluster behind svc, until Drain.
 func New(cfg Config, svc Service) *Server {
-	s := &Server{cfg: cfg, service: complete(svc), waitRoom: newWaitRoom(cfg.Quotas.AllWaits)}
+	s := &Server{cfg: cfg, service: svc, waitRoom: newWaitRoom(cfg.Quotas.AllWaits)}
 	s.callerWaits.shares = make(map[waitID]*quotaShare)
 	s.contextPool.New = func() any { return new(requestContext) }
 	s.servingContext, s.stopServing = context.WithCancel(context.Background())

@@ -45,17 +45,33 @@ type LockService interface {
 	// A withdrawal (lease.MakeWithdrawal) that has taken effect returns lease.ErrWithdrawn. Under
 	// overload.RefuseNewWork, one whose key is not stored yet returns that refusal.
 	ExecuteCommand(ctx context.Context, cmd *leasepb.Command) (*leasepb.Result, error)
+	// ExecuteBatch applies a command with a Batch as one entry in each of its groups, and returns one result for each
+	// operation, in order. It chooses the leases of the acquires. If the Batch has no lane, it also chooses the lane,
+	// the sequence number and the body hash. The caller must not use cmd after this call.
+	//
+	// An error means that this call has carried out no operation.
+	ExecuteBatch(ctx context.Context, cmd *leasepb.Command) ([]lease.BatchResult, error)
 
 	// Keepalive renews leases and returns one result for each, in the order of ids. The
 	// Err of a result is lease.ErrLeaseNotFound, *api.UnavailableError or
 	// api.ErrOutcomeUnknown.
 	Keepalive(ctx context.Context, ids []lease.ID) []lease.KeepaliveResult
+	// KeepaliveInBackground is Keepalive for one lease, if no work waits for the response. If the lease has much time
+	// left, it may take a heartbeat interval longer (R5).
+	KeepaliveInBackground(ctx context.Context, id lease.ID) lease.KeepaliveResult
+	// KeepaliveLocks is Keepalive for one lease. With the renewal, it decides the checks of the lease's home group.
+	KeepaliveLocks(ctx context.Context, id lease.ID, checks []*lease.LockCheck) lease.KeepaliveResult
+	// CheckLocks decides the open checks, with one query for each group and the precedence of a renewal (R35). After a
+	// loss, it gives up on the others.
+	CheckLocks(ctx context.Context, id lease.ID, checks []*lease.LockCheck)
 	// ChangeTTL renews a lease and gives it another TTL. Its errors are those of a keepalive.
 	ChangeTTL(ctx context.Context, id lease.ID, ttl time.Duration) error
 	// ReadLease reads one lease, or returns lease.ErrLeaseNotFound.
 	ReadLease(ctx context.Context, id lease.ID) (*leasepb.LeaseView, error)
+	// ReadHomeLease is ReadLease, but omits the locks outside the lease's home group, whose groups may be down.
+	ReadHomeLease(ctx context.Context, id lease.ID) (*leasepb.LeaseView, error)
 	// ListLeases lists leases in order of id. next is "" on the last page.
-	ListLeases(ctx context.Context, namespace, after string, limit int) (leases []*leasepb.LeaseView, next string, err error)
+	ListLeases(ctx context.Context, o lease.ListOptions) (leases []*leasepb.LeaseView, next string, err error)
 	// LeaseKeys returns the cluster's keys for the proofs of leases. It returns
 	// *api.UnavailableError until the cluster has created the first one.
 	LeaseKeys(ctx context.Context) (*access.LeaseKeys, error)
@@ -64,6 +80,10 @@ type LockService interface {
 	// staleFor is the maximum age of a stale read: the time since this replica last heard
 	// from a leader. For a linearizable read it is -1.
 	ReadLock(ctx context.Context, read api.LockRead) (view *leasepb.LockView, staleFor time.Duration, err error)
+	// ReadHistory reads the history of one lock linearizably. That of an unknown lock is empty.
+	ReadHistory(ctx context.Context, namespace, lock string) (*leasepb.LockHistory, error)
+	// ListJobs returns a page of jobs. It fails unless every group that may have some of them responds.
+	ListJobs(ctx context.Context, o lease.JobListOptions) (lease.JobPage, error)
 	// ListLocks and ListNamespaces list in order of name. next is "" on the last page.
 	ListLocks(ctx context.Context, page api.LocksPage) (locks []*leasepb.LockView, next string, err error)
 	ListNamespaces(ctx context.Context, after string, limit int) (names []string, next string, err error)
@@ -77,78 +97,6 @@ type LockService interface {
 	// nil. After each IdleInterval without an event, the sequence has the element (nil,
 	// false).
 	WatchEvents(ctx context.Context, read api.EventsRead) (iter.Seq2[*leasepb.Event, bool], error)
-}
-
-// BatchService executes batches. A Service that does not implement it refuses them as not batchable.
-type BatchService interface {
-	// ExecuteBatch applies a command with a Batch as one entry in each of its groups, and returns one result for each
-	// operation, in order. It chooses the leases of the acquires. If the Batch has no lane, it also chooses the lane,
-	// the sequence number and the body hash. The caller must not use cmd after this call.
-	//
-	// An error means that this call has carried out no operation.
-	ExecuteBatch(ctx context.Context, cmd *leasepb.Command) ([]lease.BatchResult, error)
-}
-
-// LeaseSearchService lists leases by owner, and for callers who may read only some locks. With a Service that does
-// not implement it, such a list reads all leases.
-type LeaseSearchService interface {
-	// ListLeasesMatching is ListLeases, but may omit leases as lease.State.LeasesMatching describes.
-	ListLeasesMatching(
-		ctx context.Context, patterns []lease.LockPattern, namespace, after string, limit int,
-	) (leases []*leasepb.LeaseView, next string, err error)
-	// ListLeasesOfOwner is ListLeases, but may omit leases as lease.State.LeasesOfOwner describes.
-	ListLeasesOfOwner(
-		ctx context.Context, text, namespace, after string, limit int,
-	) (leases []*leasepb.LeaseView, next string, err error)
-}
-
-// PageSearchService finds leases for the web pages. With a Service that does not implement it, they read all leases.
-type PageSearchService interface {
-	// ListLeasesOfOwnerInAnyCase is ListLeasesOfOwner, but ignores case.
-	ListLeasesOfOwnerInAnyCase(
-		ctx context.Context, text, namespace, after string, limit int,
-	) (leases []*leasepb.LeaseView, next string, err error)
-	// ListDayLeases is ListLeases, but may omit leases whose TTL is not exactly a day.
-	ListDayLeases(
-		ctx context.Context, namespace, after string, limit int,
-	) (leases []*leasepb.LeaseView, next string, err error)
-}
-
-// HomeLeaseService finds the maker of a lease even while another group with locks of the lease is down. With a Service
-// that does not implement it, a request that has only a lease's secret may need all these groups.
-type HomeLeaseService interface {
-	// ReadHomeLease is ReadLease, but omits the locks outside the lease's home group.
-	ReadHomeLease(ctx context.Context, id lease.ID) (*leasepb.LeaseView, error)
-}
-
-// LockKeepaliveService checks the locks of a keepalive with the precedence of a renewal (R35). Its methods may leave
-// checks open, for example while the node has no topology. Each such check then needs a ReadLock, as do all with a
-// Service that does not implement the interface.
-type LockKeepaliveService interface {
-	// KeepaliveLocks is Keepalive for one lease. With the renewal, it decides the checks of the lease's home group.
-	KeepaliveLocks(ctx context.Context, id lease.ID, checks []*lease.LockCheck) lease.KeepaliveResult
-	// CheckLocks decides the open checks, with one query for each group. After a loss, it gives up on the others.
-	CheckLocks(ctx context.Context, id lease.ID, checks []*lease.LockCheck)
-}
-
-// BackgroundKeepaliveService renews leases more cheaply if no work waits for the response. A Service that does not
-// implement it gets calls of Keepalive instead.
-type BackgroundKeepaliveService interface {
-	// KeepaliveInBackground is Keepalive for one lease. If that has much time left, it may take a heartbeat interval
-	// longer (R5).
-	KeepaliveInBackground(ctx context.Context, id lease.ID) lease.KeepaliveResult
-}
-
-// HistoryService reads the histories of locks. With a Service that does not implement it, their route does not exist.
-type HistoryService interface {
-	// ReadHistory reads the history of one lock linearizably. That of an unknown lock is empty.
-	ReadHistory(ctx context.Context, namespace, lock string) (*leasepb.LockHistory, error)
-}
-
-// JobService lists jobs. With a Service that does not implement it, their route does not exist.
-type JobService interface {
-	// ListJobs returns a page of jobs. It fails unless every group that may have some of them responds.
-	ListJobs(ctx context.Context, o lease.JobListOptions) (lease.JobPage, error)
 }
 
 // ClusterService describes the cluster, and changes its nodes and groups.

@@ -12,12 +12,6 @@ import (
 // would let in a second holder. So a holder records which requests were granted it, and the grant is taken back only
 // when all of them are cancelled (R13).
 
-// GraceFormat is the first format in which a wait with an Idempotency-Key outlasts its call by a grace
-// period, and in which a keyed grant that nobody has received is taken back (R13).
-//
-// Deprecated: Every cluster that accepts commands has this format, so there is nothing to check.
-const GraceFormat = 6
-
 // A holder records its recipients: the attempts that are answered with its grant. If a
 // client disconnects before the answer, the node that serves it cancels the attempt. When
 // the last recipient is cancelled, the lock is released.
@@ -27,12 +21,7 @@ const GraceFormat = 6
 //
 // A holder without recipients stays until it is released or its lease ends. It has none if another request
 // of the lease relies on the lock, if its acquire was final, if it has ended the report of a loss (R24), or if it was
-// granted under an Idempotency-Key before GraceFormat.
-
-// FinalAcquireFormat is the first format in which an acquire can ask for a grant that is never taken back (R13).
-//
-// Deprecated: Every cluster that accepts commands has this format, so there is nothing to check.
-const FinalAcquireFormat = 6
+// granted under an Idempotency-Key while oldKeyedGrantsStay applied.
 
 func (s *State) isFinal(cmd *leasepb.Acquire) bool {
 	return cmd.IsFinal && !s.followsOldRule(oldNoFinalAcquires)

@@ -40,7 +40,7 @@ func TestR13LateCancelOfAKeySparesItsNextGrant(t *testing.T) {
 
 // R13: nodes of earlier formats do not know final acquires, and all replicas must agree.
 func TestR13FinalGrantStays(t *testing.T) {
-	for _, format := range []uint64{FinalAcquireFormat - 1, FinalAcquireFormat} {
+	for _, format := range []uint64{uint64(oldNoFinalAcquires), uint64(oldNoFinalAcquires) + 1} {
 		for _, sends := range [][]bool{{true}, {false, true}, {true, false}} {
 			id, s, claim := numberedLease(1), New(), ownAll()
 			claim.Format = format
@@ -55,7 +55,7 @@ func TestR13FinalGrantStays(t *testing.T) {
 			}
 			mustApply(t, s, UndoGrant(granted, false, 0)[0])
 			isHeld := s.lockEntry(id, lockName{namespace: "jobs", lock: "x"}) != nil
-			if isHeld != (format == FinalAcquireFormat) {
+			if isHeld != (format == uint64(oldNoFinalAcquires)+1) {
 				t.Errorf("format %d, final sends %v: held is %v after the Cancel", format, sends, isHeld)
 			}
 		}

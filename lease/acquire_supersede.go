@@ -21,11 +21,6 @@ import (
 // deleted, but this one only lapses. A retry then finds either the successor, or the start number with which it is
 // compared to the newest request of the lock. Moves and restores never lower the counter (R16), so the order holds.
 
-// SupersedeFormat is the first format with superseding acquires.
-//
-// Deprecated: Every cluster that accepts commands has this format, so there is nothing to check.
-const SupersedeFormat = 6
-
 // successor identifies a superseding request for those that it replaces. It is never changed in place.
 type successor struct {
 	lease ID

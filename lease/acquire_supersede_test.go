@@ -85,7 +85,7 @@ func decodedSnapshot(t *testing.T, snapshot *Snapshot) *State {
 
 func TestR33OlderFormatRefusesSupersede(t *testing.T) {
 	s := newScript(t)
-	s.state.format = SupersedeFormat - 1
+	s.state.format = uint64(oldNoSupersede)
 	if r := s.execute("acquire jobs/x a oneshot supersede").Result; r.Code != leasepb.Code_INVALID {
 		t.Errorf("got %v", r)
 	}

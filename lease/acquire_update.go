@@ -17,11 +17,6 @@ import (
 // A waiter changes immediately, and keeps the new values even if the later acquire times out. It keeps its position in
 // the queue, unless it waits in several namespaces or outside its lease's group.
 
-// UpdateFormat is the first format in which a repeated acquire stores its owner and metadata.
-//
-// Deprecated: Every cluster that accepts commands has this format, so there is nothing to check.
-const UpdateFormat = 6
-
 // holderUpdate is the owner and the metadata that an acquire names. An empty field keeps the stored value.
 type holderUpdate struct {
 	owner    string

@@ -13,10 +13,10 @@ func withValues(cmd *leasepb.Command, owner, value string) *leasepb.Command {
 	return cmd
 }
 
-// Entries from before UpdateFormat are replayed as they were answered.
+// Entries under oldFixedValues are replayed as they were answered.
 func TestR28EarlierFormatRefusesNewValues(t *testing.T) {
 	s, own, id := New(), ownAll(), numberedLease(1)
-	own.Format = UpdateFormat - 1
+	own.Format = uint64(oldFixedValues)
 	s.Apply(1, 1, own)
 	s.Apply(2, 1, createCommand(id))
 	s.Apply(3, 1, withValues(acquireCommand(id, "x", 0), "ann", "1"))
@@ -43,7 +43,7 @@ func TestR28EarlierFormatRefusesNewValues(t *testing.T) {
 			t.Errorf("a waiting request in the earlier format, %+v: %v", c, code)
 		}
 	}
-	repeat.Format = UpdateFormat
+	repeat.Format = uint64(oldFixedValues) + 1
 	if code := s.Apply(5, 1, repeat).Result.Code; code != leasepb.Code_OK || owner() != "bob" {
 		t.Errorf("in the current format: %v, owner %s", code, owner())
 	}

@@ -14,11 +14,6 @@ import (
 // The withdrawal is routed like its acquire, so both meet in the log that stores the key, in either order. It leaves a
 // withdrawn key, which refuses the copies of the acquire that are still on their way.
 
-// WithdrawalFormat is the first format with withdrawals.
-//
-// Deprecated: Every cluster that accepts commands has this format, so there is nothing to check.
-const WithdrawalFormat = 6
-
 // ErrWithdrawn reports that the idempotency key of an acquire is withdrawn. It is also the result of the withdrawal
 // itself, which is thus never mistaken for a grant.
 var ErrWithdrawn = errors.New("the acquire was withdrawn")

@@ -35,7 +35,7 @@ func TestR30WithdrawalInAFullGroup(t *testing.T) {
 
 func TestR30EarlierFormatRefusesAWithdrawal(t *testing.T) {
 	s, own := New(), ownAll()
-	own.Format = WithdrawalFormat - 1
+	own.Format = uint64(oldNoWithdrawals)
 	s.Apply(1, 1, own)
 	s.Apply(2, 1, createCommand(numberedLease(1)))
 	code := s.Apply(3, 1, keyedAcquire("k", true)).Result.Code

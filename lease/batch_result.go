@@ -6,11 +6,6 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// BatchFormat is the first format with batches (R31).
-//
-// Deprecated: Every cluster that accepts commands has this format, so there is nothing to check.
-const BatchFormat = 6
-
 // MaxBatchOperations bounds the operations of a batch, and so their positions.
 const MaxBatchOperations = 256
 

@@ -56,13 +56,13 @@ func requireInvalid(t *testing.T, s *State, cmd *leasepb.Command) {
 
 func TestBatchNeedsItsFormatAndNoKey(t *testing.T) {
 	s, claim := New(), ownAll()
-	claim.Format = BatchFormat - 1
+	claim.Format = uint64(oldNoBatches)
 	mustApply(t, s, claim)
 	cmd, _ := batchPair("lane", 1)
 	requireInvalid(t, s, cmd)
 
-	cmd.Format = BatchFormat
-	if r := mustApply(t, s, cmd); r.Outcomes[0].Token == 0 || s.Format() != BatchFormat {
+	cmd.Format = uint64(oldNoBatches) + 1
+	if r := mustApply(t, s, cmd); r.Outcomes[0].Token == 0 || s.Format() != uint64(oldNoBatches)+1 {
 		t.Errorf("a batch with its format: %v in format %d", r, s.Format())
 	}
 	requireInvalid(t, s, withTestKey('k', cmd))
@@ -162,7 +162,7 @@ func TestCheckFindsMalformedLanes(t *testing.T) {
 		"stray refusal":    func(_ *State, r *laneRecord) { r.outcomes[1].nodeRefusal = 1 },
 		"ambiguous":        func(_ *State, r *laneRecord) { r.isAmbiguous = true },
 		"size":             func(s *State, _ *laneRecord) { s.derived.laneBytes++ },
-		"format":           func(s *State, _ *laneRecord) { s.format = BatchFormat - 1 },
+		"format":           func(s *State, _ *laneRecord) { s.format = uint64(oldNoBatches) },
 	} {
 		s := newScript(t)
 		s.command("batch p 1 0,acquire,jobs/x,a 1,acquire,jobs/x,b")

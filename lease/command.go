@@ -225,12 +225,6 @@ func isValidLockRef(lock *leasepb.LockRef) bool {
 // and uses the addition only when the whole cluster has the new format.
 const Format = 14
 
-// PromiseFormat is the first format in which the log counts down what was promised under a longer TTL,
-// and in which the lock-delay of a forced release covers that promise.
-//
-// Deprecated: Every cluster that accepts commands has this format, so there is nothing to check.
-const PromiseFormat = 6
-
 // OldestFormat is the first format in which nodes name a format in every command that they propose. A replay rule
 // depends on it, so it never changes. It does not say which releases may share a cluster.
 const OldestFormat = 4
@@ -246,11 +240,6 @@ func (e *FormatError) Error() string {
 		"it needs format %d, and this version of lockd speaks %d at most: go on with a newer version, on the same data",
 		e.RequiredFormat, Format)
 }
-
-// CheckFormat is CheckReadable.
-//
-// Deprecated: Use CheckReadable. The second argument has no effect.
-func CheckFormat(format uint64, _ bool) error { return CheckReadable(format) }
 
 // CheckReadable returns a *FormatError if the format is too new. All older ones stay readable.
 func CheckReadable(format uint64) error {

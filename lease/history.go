@@ -17,9 +17,6 @@ import (
 // memory budget (recordBytes in sharding/node_memory_budget.go), and a full node refuses acquires. Recorded holds also
 // count towards the work of an entry (limit_work.go) and the size of a move (move.go).
 
-// HistoryFormat is the first format in which locks have a history, and releases a report.
-const HistoryFormat = uint64(oldNoHistory) + 1
-
 // minPlainHoldMillis is how long a hold must last to be recorded if its release says nothing. The fastest paths then
 // pay nothing for the history.
 const minPlainHoldMillis = 1000

@@ -39,7 +39,7 @@ func TestLargeHistoryKeepsItsFormat(t *testing.T) {
 			if got := recording.Hash(hashes); got != want {
 				t.Errorf("format %d, restarts %t: the states have the hash %s, want %s", format, restarts, got, want)
 			}
-			if evicted := s.MonitoredJobs().Evicted; (evicted > 0) != (format >= JobsFormat) {
+			if evicted := s.MonitoredJobs().Evicted; (evicted > 0) != (format >= uint64(oldNoMonitoredJobs)+1) {
 				t.Errorf("format %d: %d monitored jobs were evicted", format, evicted)
 			}
 		}

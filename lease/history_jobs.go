@@ -11,9 +11,6 @@ import (
 // nothing about the job's health. This file tells such holders from runs, and reads from a holder's metadata
 // (overdue_after) whether its job is monitored.
 
-// JobsFormat is the first format in which the history remembers when a job is overdue.
-const JobsFormat = uint64(oldNoMonitoredJobs) + 1
-
 // monitoredJobsBudget is the share of one of the four default groups. It is part of the data format.
 const monitoredJobsBudget = lockhistory.ClusterBudget / 4
 

@@ -16,11 +16,6 @@ import (
 // KeyRetention; that of a numbered request earlier, when the process reports that it has heard the
 // answer.
 
-// SessionFormat is the first format with numbered requests.
-//
-// Deprecated: Every cluster that accepts commands has this format, so there is nothing to check.
-const SessionFormat = 5
-
 // keyedOperation is an operation of a client that can have an idempotency key.
 type keyedOperation interface {
 	operation

@@ -38,7 +38,7 @@ func TestR8KeysAreFoundAfterTheUpgrade(t *testing.T) {
 // A replica of v0.2.0 ignores the number of a request, so all replicas of its format must.
 func TestR27NumbersNeedTheirFormat(t *testing.T) {
 	s, claim, cmd := New(), ownAll(), createCommand(numberedLease(1))
-	claim.Format, cmd.Request = SessionFormat-1, &leasepb.Attempt{Boot: 1, Id: 1, SendCount: 1}
+	claim.Format, cmd.Request = uint64(oldNoNumberedRequests), &leasepb.Attempt{Boot: 1, Id: 1, SendCount: 1}
 	s.Apply(1, 1, claim)
 	if r := s.Apply(2, 1, cmd).Result; r.Code != leasepb.Code_OK || s.keyRecords.Len() != 0 {
 		t.Errorf("%v, and %d records", r, s.keyRecords.Len())

@@ -125,9 +125,6 @@ func checkFenced(t *testing.T, s *State, id ID) {
 			t.Errorf("%s: %v", name, r)
 		}
 	}
-	if s.AddressToLockGroup(farAcquire(id, "new").GetAcquire()) {
-		t.Error("another group may grant it a lock without a transaction")
-	}
 	other := numberedLease(3)
 	mustApply(t, s, createCommand(other))
 	if r := s.Apply(1, 1, acquireCommand(other, "x", 0)).Result; r.Code != leasepb.Code_LOCK_HELD {

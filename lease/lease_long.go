@@ -5,11 +5,6 @@ package lease
 // for its whole TTL, but one response permits its holder to work for only an hour (R26). Other groups in which the
 // lease has locks do not know its TTL, and are told that it is long.
 
-// LongLeaseFormat is the first format in which nodes accept long leases.
-//
-// Deprecated: Every cluster that accepts commands has this format, so there is nothing to check.
-const LongLeaseFormat = 10
-
 // The limits of package api, which this package cannot import. They are part of the data format.
 const (
 	maxOrdinaryTTLMillis    = 24 * 60 * 60 * 1000

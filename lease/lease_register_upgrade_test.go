@@ -109,7 +109,7 @@ func TestR30WithdrawalFindsAWaiterOfAnEarlierFormat(t *testing.T) {
 
 			atLock := withdrawalOf(forLockGroup(keyedTry(id, 0, 2)))
 			requireCode(t, "the withdrawal", far, atLock, leasepb.Code_NEEDS_TRANSACTION)
-			ended := home.Apply(1, 1, withdrawalOf(keyedTry(id, WithdrawalFormat, 2))).AttemptResults
+			ended := home.Apply(1, 1, withdrawalOf(keyedTry(id, uint64(oldNoWithdrawals)+1, 2))).AttemptResults
 			if len(ended) != 1 || ended[0].refusalCode != leasepb.Code_WITHDRAWN {
 				t.Errorf("the withdrawal at home ended %+v", ended)
 			}

@@ -1,11 +1,6 @@
 package lease
 
-import (
-	"cmp"
-	"slices"
-
-	"lockd/lease/leasepb"
-)
+import "lockd/lease/leasepb"
 
 // Direct acquires, which have a LockGroupDecision, come from the nodes and logs of formats 4 and 5. Current nodes
 // register the lease instead (R29).
@@ -54,57 +49,6 @@ func (s *State) acquireForRemoteLease(cmd *leasepb.Acquire) *leasepb.Result {
 		}
 	}
 	return s.applyAcquire(cmd, id, false)
-}
-
-// AddressToLockGroup changes an acquire for locks of one namespace in another group, so that this
-// group can grant them alone. It returns false if the acquire needs a transaction.
-//
-// Deprecated: Set ForLockGroup, and register the lease with RegisterCommand.
-func (s *State) AddressToLockGroup(cmd *leasepb.Acquire) bool {
-	l := s.liveLease(IDFromBytes(cmd.Lease))
-	if l == nil || l.isRemote || l.isOneShot || l.isFenced || l.hasLostLockIn(cmd.Locks[0].Namespace) {
-		return false
-	}
-	listed, found := l.remoteNamespaces.get(cmd.Locks[0].Namespace)
-	if !found || s.keyRecord(l.id.HomeHash(), attemptIDOf(cmd.Attempt).sessionKey()) != nil { // it was sent again or cancelled (R27)
-		return false
-	}
-	for t := range s.pendingTransactionsOf(l) {
-		if t.includesNamespace(cmd.Locks[0].Namespace) {
-			return false
-		}
-	}
-	cmd.NamesOwner = namesOwner(cmd)
-	cmd.LockGroupDecision, cmd.Owner = listed.decisionNumber, cmp.Or(cmd.Owner, l.owner)
-	cmd.OwnerOfLease = cmd.Owner == l.owner
-	return true
-}
-
-// CompleteResult adds what the home group knows about the lease to the result of an acquire that
-// AddressToLockGroup has changed. If the lease has ended, the result is LEASE_NOT_FOUND: its locks in
-// the other group are being released. If it has lost a lock meanwhile, only a transaction can remove
-// that from the list of lost locks (R24).
-//
-// Deprecated: Use ConfirmLease and ConfirmedResult.
-func (s *State) CompleteResult(of ID, r *leasepb.Result) *leasepb.Result {
-	l := s.liveLease(of)
-	switch {
-	case r.Code != leasepb.Code_OK:
-		return r
-	case l == nil:
-		return refuseLeaseNotFound()
-	case l.hasLostLockIn(r.Grants[0].Namespace):
-		return refuseWith(leasepb.Code_NEEDS_TRANSACTION, "the lease has lost a lock")
-	}
-	whole := resultForLease(l)
-	whole.Grants, whole.Repeated = r.Grants, r.Repeated
-	return whole
-}
-
-// hasLostLockIn reports whether a lock of a namespace was taken from the lease by force. When the lease
-// gets it again, the commit of a transaction removes it from the list of lost locks (R24).
-func (l *lease) hasLostLockIn(namespace string) bool {
-	return slices.ContainsFunc(l.lostLocks, func(o lostLock) bool { return o.lock.namespace == namespace })
 }
 
 // closeRemoteNamespace stops this group from granting the lease's direct acquires in a namespace. Otherwise a delayed

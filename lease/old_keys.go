@@ -77,7 +77,7 @@ func (s *State) mayHaveKeyAtHome(k *keyRecord) bool {
 }
 
 // hasKeyWithoutSteps reports whether a release without steps has stored the key here, as all releases did before
-// ReleaseStepsFormat. Its retry must look for the outcomes where that release has left them.
+// format 6. Its retry must look for the outcomes where that release has left them.
 func (s *State) hasKeyWithoutSteps(hash KeyHash, cmd release) bool {
 	isStoredAt := func(homeHash uint64) bool {
 		k := s.keyRecord(homeHash, hash)

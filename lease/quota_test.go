@@ -152,21 +152,6 @@ func TestQuotaDoesNotCountNamespacesOfRemoteLeases(t *testing.T) {
 	}
 }
 
-// As in a transaction, an acquire that names the owner of its lease names no other owner.
-func TestAddressToLockGroupComparesOwners(t *testing.T) {
-	s := loaded(1, 1)
-	id := numberedLease(0)
-	l := s.mutableLease(s.liveLease(id))
-	l.owner = "alice"
-	s.listNamespace(l, "far", 1)
-	for owner, isOfLease := range map[string]bool{"": true, "alice": true, "bob": false} {
-		cmd := &leasepb.Acquire{Lease: id[:], Owner: owner, Locks: []*leasepb.LockRequest{{Namespace: "far", Lock: "x", Permits: 1}}}
-		if !s.AddressToLockGroup(cmd) || cmd.OwnerOfLease != isOfLease || cmd.Owner == "" {
-			t.Errorf("owner %q: %v", owner, cmd)
-		}
-	}
-}
-
 // TestQuotaOfAGroup: a full group refuses new leases, locks and waits. It accepts
 // repeats, renewals and releases.
 func TestQuotaOfAGroup(t *testing.T) {

@@ -23,11 +23,6 @@ import (
 // A step that finds nothing may have no room for its key (limit_keys.go). Then PROBE asks the remaining namespaces
 // whether the release ends anything, and if so, the steps continue with EndsSomething and are not refused.
 
-// ReleaseStepsFormat is the first format with releases in steps.
-//
-// Deprecated: Every cluster that accepts commands has this format, so there is nothing to check.
-const ReleaseStepsFormat = 6
-
 // MaxPartNamespaces is the greatest number of namespaces in one part of a release.
 const MaxPartNamespaces = 256
 

@@ -13,11 +13,6 @@ import (
 // for n permits has n free slots below its limit, also after a resize and beside holders without slots. A slot is
 // taken by a holder, by the intent that becomes that holder, or by the lock-delay that follows it.
 
-// SlotFormat is the first format with slots and pools.
-//
-// Deprecated: Every cluster that accepts commands has this format, so there is nothing to check.
-const SlotFormat = 6
-
 // MaxSlotsPerHolder bounds the permits of a request that asks for slots, because grants and events list each slot.
 const MaxSlotsPerHolder = 64
 

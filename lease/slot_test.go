@@ -84,13 +84,13 @@ func TestLimitsOfSlotRequests(t *testing.T) {
 
 func TestSlotsNeedTheirFormat(t *testing.T) {
 	s, claim := New(), ownAll()
-	claim.Format = SlotFormat - 1
+	claim.Format = uint64(oldNoSlots)
 	s.Apply(1, 1, claim)
 	cmd := slotCommand(1, 1, 2)
 	if r := s.Apply(2, 1, cmd).Result; r.Code != leasepb.Code_UNAVAILABLE || s.Stats().Locks != 0 {
 		t.Errorf("before the format: %v", r)
 	}
-	cmd.Format = SlotFormat
+	cmd.Format = uint64(oldNoSlots) + 1
 	if r := s.Apply(3, 1, cmd).Result; len(r.Grants) != 1 || !slices.Equal(r.Grants[0].Slots, []int32{0}) {
 		t.Errorf("with the format: %v", r)
 	}

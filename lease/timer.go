@@ -178,11 +178,6 @@ func (cmd checkpointTimers) apply(s *State) *leasepb.Result {
 	return &leasepb.Result{}
 }
 
-// KeyCheckpointFormat is the first format in which keys have checkpoints.
-//
-// Deprecated: Every cluster that accepts commands has this format, so there is nothing to check.
-const KeyCheckpointFormat = 6
-
 // checkpointKey stores what is left of the retention of a key, unless the key was stored anew since.
 func (s *State) checkpointKey(c *leasepb.KeyCheckpoint) {
 	k := s.keyRecord(c.Key.HomeHash, KeyHash(c.Key.Hash))

@@ -12,11 +12,6 @@ import (
 // that began again would lose the place in the queue. So the transaction's record has the kind of its round, and its
 // times (R17).
 
-// RoundFormat is the first format in which a transaction records its round. Before, a new coordinator restarts it.
-//
-// Deprecated: Every cluster that accepts commands has this format, so there is nothing to check.
-const RoundFormat = 6
-
 // Round describes the current round of a pending transaction, so that a new coordinator can continue it under the
 // same number, and the transaction keeps its place in a queue (R17). The coordinator measures the durations.
 //

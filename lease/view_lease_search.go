@@ -46,6 +46,20 @@ func (p namePattern) endsBefore(name string) bool { return name > p.start && !p.
 
 func (p namePattern) matchesAll() bool { return p.isPrefix && p.start == "" }
 
+// ListOptions selects leases, in order of id. The fields after Limit only help a group to skip leases: it follows the
+// first that is set, and may return others too, so the caller must still filter them.
+type ListOptions struct {
+	Namespace string // "" for all
+	After     string // the id of the last lease of the page before
+	Limit     int
+
+	DayOnly    bool // the TTL is exactly a day
+	LongOnly   bool
+	Owner      string // a part of an owner
+	IgnoreCase bool   // of Owner
+	Patterns   []LockPattern
+}
+
 // LeasesMatching is Leases for a reader of some locks. The pages have every lease that holds or waits for a matching
 // lock in any group, or whose home namespace matches as a whole. They can have other leases too, so the caller must
 // still filter them. Without patterns, they have all.

@@ -14,7 +14,7 @@ type LockSummary struct {
 	// FirstGrantedAtUnixMs and FirstQueuedAtUnixMs are 0 if there is no holder, or no waiter. Holders that this group
 	// knows to have a long lease do not count: an alert would take them for a job that hangs.
 	FirstGrantedAtUnixMs, FirstQueuedAtUnixMs int64
-	// Runs is nil before HistoryFormat.
+	// Runs is nil under oldNoHistory.
 	Runs *lockhistory.Runs
 }
 

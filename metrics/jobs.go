@@ -30,8 +30,8 @@ type JobsSample struct {
 	}
 }
 
-// AddLocksAndJobs is AddNamedLocks that also adds the metrics of monitored jobs. The two share their gauges of the last
-// run, so call only one of these methods, once.
+// AddLocksAndJobs adds the metrics of single locks and of monitored jobs, which share their gauges of the last run.
+// locks must return each lock once, and must not block for long. Call it once.
 func (m *Metrics) AddLocksAndJobs(locks func() []LockSample, jobs func() []JobsSample) {
 	m.registerer.MustRegister(scrapeCollector(func(out chan<- prometheus.Metric) {
 		runs := runsWriter{out: out, isWritten: make(map[api.LockName]bool), hasFirstRun: make(map[api.LockName]bool)}

@@ -17,7 +17,8 @@ func everything(tb testing.TB) *prometheus.Registry {
 	tb.Helper()
 	reg := prometheus.NewPedanticRegistry()
 	m := New(reg, "jobs")
-	m.AddNodeMetrics(ProcessInfo{Name: "n1", Version: "v1", Revision: "abc"}, func() uint64 { return 3 }, func() int { return 3 })
+	m.AddNodeMetrics(ProcessInfo{Name: "n1", Version: "v1", Revision: "abc"}, func() bool { return false },
+		func() uint64 { return 3 }, func() int { return 3 })
 	m.AddGroupMetrics(func() []GroupSample {
 		return []GroupSample{
 			{Group: 1, HasLeader: true, IsLeading: true, Term: 2, State: DataGroupSample{HeldLocks: 7, GrantCount: 9, OldestWait: 2 * time.Minute, Transactions: 2, Intents: 3, OldestIntent: 1500 * time.Millisecond, CommitCount: 5, AbortCount: 1, RestartCount: 2}},

@@ -27,12 +27,6 @@ type LockState struct {
 	OldestHold, OldestWait    time.Duration
 }
 
-// AddNamedLocks adds the metrics of single locks. source must return each lock once, and must not block for long.
-// Call AddNamedLocks once.
-func (m *Metrics) AddNamedLocks(source func() []LockSample) {
-	m.AddLocksAndJobs(source, func() []JobsSample { return nil })
-}
-
 func (s *LockSample) collect(out chan<- prometheus.Metric) {
 	w := sampleWriter{out, prometheus.Labels{"namespace": s.Namespace, "lock": s.Lock}}
 	w.counter("lockd_lock_grants_total",

@@ -13,10 +13,10 @@ import (
 
 func TestAnyOwnerIsOneValidSeries(t *testing.T) {
 	reg := prometheus.NewPedanticRegistry()
-	New(reg).AddNamedLocks(func() []LockSample {
+	New(reg).AddLocksAndJobs(func() []LockSample {
 		owners := []string{"", "a\"}\\\n", "a\"}\\\n", "\xff", "\xfe"}
 		return []LockSample{{Namespace: "n", Lock: "led", State: &LockState{Owners: owners}}, {Namespace: "n", Lock: "b"}}
-	})
+	}, func() []JobsSample { return nil })
 	want := `
 # HELP lockd_lock_holder_info 1 for each owner among a named lock's 10 oldest holders. Leader only.
 # TYPE lockd_lock_holder_info gauge
@@ -44,9 +44,9 @@ func TestRunsHaveOnlyTheSeriesThatAreKnown(t *testing.T) {
 		},
 	} {
 		reg := prometheus.NewPedanticRegistry()
-		New(reg).AddNamedLocks(func() []LockSample {
+		New(reg).AddLocksAndJobs(func() []LockSample {
 			return []LockSample{{Namespace: "n", Lock: "a", State: &LockState{}, Runs: c.runs}}
-		})
+		}, func() []JobsSample { return nil })
 		families, err := reg.Gather()
 		if err != nil {
 			t.Fatal(err)

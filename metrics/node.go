@@ -16,18 +16,11 @@ func (m *Metrics) addGauge(name, help string, labels prometheus.Labels, value fu
 // ProcessInfo identifies this process and its build.
 type ProcessInfo struct {
 	Name, Version, Revision string
-	IsInsecure              bool // allows other machines to connect without encryption
 }
 
 // AddNodeMetrics adds the constant metrics of this process, and the epoch of the ring and the
 // number of groups, which are read at scrape time. Call it once.
-func (m *Metrics) AddNodeMetrics(n ProcessInfo, epoch func() uint64, groups func() int) {
-	m.AddNodeMetricsFunc(n, func() bool { return false }, epoch, groups)
-}
-
-// AddNodeMetricsFunc is AddNodeMetrics for a node whose protection can change while it runs. The node counts as
-// insecure if n or, at scrape time, isInsecure says so. Call only one of the two, once.
-func (m *Metrics) AddNodeMetricsFunc(n ProcessInfo, isInsecure func() bool, epoch func() uint64, groups func() int) {
+func (m *Metrics) AddNodeMetrics(n ProcessInfo, isInsecure func() bool, epoch func() uint64, groups func() int) {
 	one := func() float64 { return 1 }
 	m.addGauge("lockd_build_info", "Version, revision and Go version of the node's binary; always 1.", prometheus.Labels{
 		"version": n.Version, "revision": n.Revision, "goversion": runtime.Version(),
@@ -36,7 +29,7 @@ func (m *Metrics) AddNodeMetricsFunc(n ProcessInfo, isInsecure func() bool, epoc
 	m.addGauge("lockd_insecure",
 		"1 if the node accepts other machines without encryption or access control (see --secure), "+
 			"or if anyone may acquire every lock of a secured cluster (run: lockd access allow anyone), else 0.",
-		nil, func() float64 { return boolToFloat(n.IsInsecure || isInsecure()) })
+		nil, func() float64 { return boolToFloat(isInsecure()) })
 	m.addGauge("lockd_ring_epoch",
 		"Version of the hash ring that this node uses for routing.", nil, func() float64 { return float64(epoch()) })
 	m.addGauge("lockd_groups",

@@ -182,10 +182,13 @@ func restoreAndLook(t *testing.T, archive []byte, kept map[lease.ID][]*leasepb.L
 		c.Cluster.GroupCount = 5
 		return c
 	}
-	if _, err := restoreInto(cfg(), bytes.NewReader(archive), int64(len(archive)/2), RestoreOptions{}); err == nil {
-		t.Error("an incomplete archive was restored")
+	if _, err := PlanRestore(t.Context(), bytes.NewReader(archive), int64(len(archive)/2), RestoreOptions{}); err == nil {
+		t.Error("an incomplete archive was accepted")
 	}
 	half := cfg()
+	if err := beginRestore(half.Store); err != nil {
+		t.Fatal(err)
+	}
 	if _, err := Open(t.Context(), half); !errors.Is(err, errHalfRestored) {
 		t.Errorf("after a restore that failed a node begins: %v", err)
 	}
@@ -252,6 +255,10 @@ func restoreAndLook(t *testing.T, archive []byte, kept map[lease.ID][]*leasepb.L
 }
 
 func restoreInto(c Config, from io.ReaderAt, size int64, o RestoreOptions) (RestoreSummary, error) {
-	got, err := Restore(context.Background(), c.Store, c.Cluster, from, size, o)
-	return got, errors.Join(err, c.Store.Close(), c.Listener.Close())
+	var got SurvivorsSummary
+	plan, err := PlanRestore(context.Background(), from, size, o)
+	if err == nil {
+		got, err = plan.Write(context.Background(), c.Store, c.Cluster)
+	}
+	return got.RestoreSummary, errors.Join(err, c.Store.Close(), c.Listener.Close())
 }

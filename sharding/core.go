@@ -187,7 +187,7 @@ func (c *Core) startMissingReplicas(t *routing.Topology, host ReplicaHost) error
 		if shards[id] != nil || !isHosted || isTooOld {
 			continue
 		}
-		sh := datagroup.NewShard(id, g.Ranges, c.dataGroups, nil, c.Requests)
+		sh := datagroup.NewShard(id, g.Ranges, c.dataGroups, c.Requests)
 		sh.FirstCounter = g.FirstCounter
 		c.adoption.replicaIDs[id] = c.placedReplica(g)
 		if err := host.StartReplica(id, c.adoption.replicaIDs[id], routing.NodeIDs(voters), sh); err != nil {
@@ -247,16 +247,6 @@ func (c *Core) deleteRemovedReplicas(t *routing.Topology, store storage.Store) e
 	}
 	return nil
 }
-
-// LinkOpened has no effect.
-//
-// Deprecated: A leader follows the call of each waiting request, not the connections of processes.
-func (c *Core) LinkOpened(uint64) {}
-
-// LinkClosed has no effect.
-//
-// Deprecated: See LinkOpened.
-func (c *Core) LinkClosed(uint64) {}
 
 // ServeRequest serves a command or query that the node from has sent. replica returns this node's replica of a group,
 // or nil. reply is called once, before ServeRequest returns or later.

@@ -6,7 +6,7 @@
 //     of several groups.
 //   - Core makes all decisions of a node. It has no goroutine, connection or clock, so that a
 //     simulator can run it too.
-//   - Restore and RestoreFromDataDirs create a cluster from a backup, or from surviving disks.
+//   - PlanRestore and PlanRestoreFromDataDirs create a cluster from a backup, or from surviving disks.
 //
 // The parts are packages of their own, from the bottom: ring says which group has a namespace,
 // routing finds the leaders of groups, datagroup stores locks and leases, and systemgroup the

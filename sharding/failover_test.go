@@ -386,7 +386,7 @@ func testPagesOverAllGroups(t *testing.T) {
 	}
 	var ids []string
 	for after := ""; ; {
-		leases, next, err := n.ListLeases(t.Context(), "", after, 4)
+		leases, next, err := n.ListLeases(t.Context(), lease.ListOptions{After: after, Limit: 4})
 		if err != nil {
 			t.Fatal(err)
 		}

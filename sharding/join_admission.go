@@ -86,8 +86,7 @@ func (n *Node) awaitJoinReply(ctx context.Context, answer func() ([]byte, error)
 }
 
 // ErrAdmissionNotAdopted means that the cluster has added a node, but the topology of this node
-// does not have it yet. It matches transport.ErrJoinPostponed, so the new node retries, and also
-// consensus.ErrUnreachable.
+// does not have it yet. It matches transport.ErrJoinPostponed, so the new node retries.
 var ErrAdmissionNotAdopted = transport.Postponef("this node lags behind the system group")
 
 // NewAdmission makes the leader request that adds a process to an open cluster. After the

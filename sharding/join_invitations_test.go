@@ -11,7 +11,6 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"lockd/consensus"
 	"lockd/consensus/storage/memstore"
 	"lockd/consensus/transport"
 	"lockd/internal/access"
@@ -55,7 +54,7 @@ func TestJoinThatCannotBeAuditedIsNotAdmitted(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err = first.answerJoinRequest(t.Context(), transport.PeerIdentity{}, request)
-		if !errors.Is(err, consensus.ErrUnreachable) || !strings.Contains(err.Error(), "cannot record the join") {
+		if !errors.Is(err, transport.ErrJoinPostponed) || !strings.Contains(err.Error(), "cannot record the join") {
 			t.Errorf("the process gets %v", err)
 		}
 		requireNodes(t, first, "n1")

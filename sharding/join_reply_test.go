@@ -9,7 +9,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"lockd/consensus"
 	"lockd/consensus/storage/memstore"
 	"lockd/consensus/transport"
 	"lockd/sharding/ring"
@@ -33,10 +32,8 @@ func TestJoinReplyHasAllEarlierMembers(t *testing.T) {
 			core := NewCore(CoreConfig{Requests: routing.Config{Self: 1, Now: func() time.Duration { return 0 }}})
 			core.AdoptedTopology.Publish(&routing.Topology{Ring: ring.New(nil), Nodes: c.known})
 			encoded, err := core.encodeJoinReply(&shardpb.Node{Name: n3.Name}, n3.Id)
-			for _, retry := range []error{transport.ErrJoinPostponed, consensus.ErrUnreachable} {
-				if errors.Is(err, retry) != (c.want == "") {
-					t.Errorf("error %v, want members %q", err, c.want)
-				}
+			if errors.Is(err, transport.ErrJoinPostponed) != (c.want == "") {
+				t.Errorf("error %v, want members %q", err, c.want)
 			}
 			var reply shardpb.JoinReply
 			if err := proto.Unmarshal(encoded, &reply); err != nil {

@@ -35,7 +35,8 @@ func testLeasesOfATeamOverAllGroups(t *testing.T) {
 		want = append(want, lease.IDFromBytes(own).String(), lease.IDFromBytes(guest).String())
 	}
 	for after := ""; ; {
-		leases, next, err := n.ListLeasesMatching(t.Context(), []lease.LockPattern{{Namespace: "team-*"}}, "", after, 5)
+		patterns := []lease.LockPattern{{Namespace: "team-*"}}
+		leases, next, err := n.ListLeases(t.Context(), lease.ListOptions{After: after, Limit: 5, Patterns: patterns})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -19,8 +19,7 @@ func TestReadsNeedATopology(t *testing.T) {
 		_, errs["history"] = r.ReadHistory(ctx, "jobs", "x")
 		_, errs["lease"] = r.ReadLease(ctx, leaseID(1))
 		_, _, errs["locks"] = r.ListLocks(ctx, api.LocksPage{Namespace: "jobs", Limit: 1})
-		_, _, errs["leases"] = r.ListLeases(ctx, "jobs", "", 1)
-		_, _, errs["long leases"] = r.ListLongLeases(ctx, "jobs", "", 1)
+		_, _, errs["leases"] = r.ListLeases(ctx, lease.ListOptions{Namespace: "jobs", Limit: 1})
 		_, errs["jobs"] = r.ListJobs(ctx, lease.JobListOptions{Namespace: "jobs", Limit: 1})
 		_, _, errs["namespaces"] = r.ListNamespaces(ctx, "", 1)
 		for read, err := range errs {

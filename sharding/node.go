@@ -88,26 +88,6 @@ type Config struct {
 	Logger   zerolog.Logger
 }
 
-// Validate returns all errors in the members and groups of c, joined. It needs no store, so a program can call it
-// before it opens one.
-func (c *Config) Validate() error {
-	var errs []error
-	isNamed := make(map[string]bool)
-	for _, m := range c.Cluster.InitialMembers {
-		if isNamed[m.Name] {
-			errs = append(errs, fmt.Errorf("node %q is named twice", m.Name))
-		}
-		isNamed[m.Name] = true
-	}
-	if len(c.Join.Addrs) == 0 && !isNamed[c.Name] {
-		errs = append(errs, fmt.Errorf("node %q is not among the members of its cluster", c.Name))
-	}
-	if c.Cluster.GroupCount < 1 {
-		errs = append(errs, fmt.Errorf("%d data groups: must be at least 1", c.Cluster.GroupCount))
-	}
-	return errors.Join(errs...)
-}
-
 // Node runs this process's part of the cluster: the replicas of the system group and of
 // data groups. Its Router serves the clients. Its methods may be called from any goroutine.
 type Node struct {

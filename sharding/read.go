@@ -83,7 +83,7 @@ func readStaleLock(ctx context.Context, g *consensus.Group, read api.LockRead) (
 	return view, staleFor, err
 }
 
-// ReadHistory implements the HistoryService of the REST API.
+// ReadHistory implements the Service of the REST API.
 func (r *Router) ReadHistory(ctx context.Context, namespace, lock string) (*leasepb.LockHistory, error) {
 	r.turnstile.Enter()
 	defer r.turnstile.Leave()
@@ -232,20 +232,6 @@ func (r *Router) ListLocks(ctx context.Context, page api.LocksPage) (locks []*le
 	return r.withHolderTimes(ctx, got.Locks), next, nil
 }
 
-// ListLeases implements the Service of the REST API. Without a namespace, it merges the
-// pages of all groups.
-func (r *Router) ListLeases(ctx context.Context, namespace, after string, limit int) (leases []*leasepb.LeaseView, next string, err error) {
-	return r.ListLeasesMatching(ctx, nil, namespace, after, limit)
-}
-
-// ListLeasesMatching implements the LeaseSearchService of the REST API.
-func (r *Router) ListLeasesMatching(
-	ctx context.Context, patterns []lease.LockPattern, namespace, after string, limit int,
-) (leases []*leasepb.LeaseView, next string, err error) {
-	q := &shardpb.LeasesQuery{Namespace: namespace, Limit: int64(limit), Patterns: patternMessages(patterns)}
-	return r.queryLeases(ctx, q, after)
-}
-
 func patternMessages(patterns []lease.LockPattern) (messages []*shardpb.LockPattern) {
 	for _, p := range patterns {
 		messages = append(messages, &shardpb.LockPattern{Namespace: p.Namespace, Lock: p.Lock})
@@ -253,41 +239,31 @@ func patternMessages(patterns []lease.LockPattern) (messages []*shardpb.LockPatt
 	return messages
 }
 
-// ListLeasesOfOwner implements the LeaseSearchService of the REST API.
-func (r *Router) ListLeasesOfOwner(
-	ctx context.Context, text, namespace, after string, limit int,
-) (leases []*leasepb.LeaseView, next string, err error) {
-	return r.queryLeases(ctx, &shardpb.LeasesQuery{Namespace: namespace, Limit: int64(limit), Owner: text}, after)
-}
-
-// ListLeasesOfOwnerInAnyCase implements the PageSearchService of the REST API.
-func (r *Router) ListLeasesOfOwnerInAnyCase(
-	ctx context.Context, text, namespace, after string, limit int,
-) (leases []*leasepb.LeaseView, next string, err error) {
-	q := &shardpb.LeasesQuery{Namespace: namespace, Limit: int64(limit), Owner: text, IgnoreCase: true}
-	return r.queryLeases(ctx, q, after)
-}
-
-func (r *Router) queryLeases(
-	ctx context.Context, q *shardpb.LeasesQuery, after string,
+// ListLeases implements the Service of the REST API. Without a namespace, it merges the pages of all groups.
+func (r *Router) ListLeases(
+	ctx context.Context, o lease.ListOptions,
 ) (leases []*leasepb.LeaseView, next string, err error) {
 	topology, err := r.awaitTopology(ctx)
 	if err != nil {
 		return nil, "", err
 	}
-	namespace, limit := q.Namespace, int(q.Limit)
-	if after != "" {
-		id, err := lease.ParseID(after)
+	q := &shardpb.LeasesQuery{
+		Namespace: o.Namespace, Limit: int64(o.Limit), DayOnly: o.DayOnly, LongOnly: o.LongOnly,
+		Owner: o.Owner, IgnoreCase: o.IgnoreCase, Patterns: patternMessages(o.Patterns),
+	}
+	if o.After != "" {
+		id, err := lease.ParseID(o.After)
 		if err != nil {
 			return nil, "", err
 		}
 		q.After = id[:]
 	}
-	pages, err := r.queryPages(ctx, namespace, q)
+	pages, err := r.queryPages(ctx, o.Namespace, q)
 	if err != nil {
 		return nil, "", err
 	}
-	leases, more := routing.MergePages(pages, (*shardpb.Page).GetLeases, func(a, b *leasepb.LeaseView) int { return bytes.Compare(a.Lease, b.Lease) }, limit)
+	byID := func(a, b *leasepb.LeaseView) int { return bytes.Compare(a.Lease, b.Lease) }
+	leases, more := routing.MergePages(pages, (*shardpb.Page).GetLeases, byID, o.Limit)
 	if more {
 		next = lease.IDFromBytes(leases[len(leases)-1].Lease).String()
 	}

@@ -10,7 +10,7 @@ import (
 	"lockd/sharding/shardpb"
 )
 
-// ListJobs implements the JobService of the REST API. Without a namespace, it merges the pages of all groups.
+// ListJobs implements the Service of the REST API. Without a namespace, it merges the pages of all groups.
 func (r *Router) ListJobs(ctx context.Context, o lease.JobListOptions) (lease.JobPage, error) {
 	if _, err := r.awaitTopology(ctx); err != nil {
 		return lease.JobPage{}, err

@@ -75,7 +75,7 @@ func TestR11LeaseThatEndsDuringARead(t *testing.T) {
 		}
 	}
 	reset()
-	leases, _, err := w.router.ListLeases(t.Context(), "jobs", "", 10)
+	leases, _, err := w.router.ListLeases(t.Context(), lease.ListOptions{Namespace: "jobs", Limit: 10})
 	if err != nil || len(leases) != 2 || lease.IDFromBytes(leases[0].Lease) != alive || len(leases[0].Locks) != 1 || lease.IDFromBytes(leases[1].Lease) != near {
 		t.Errorf("listed %v, %v", leases, err)
 	}

@@ -60,7 +60,7 @@ func newLoopback() *loopback {
 	r := routing.NewRequests(routing.Config{Now: func() time.Duration { return time.Second }, WallClock: time.Now})
 	r.AdoptedTopology.Publish(&routing.Topology{ClusterFormat: lease.Format})
 	all := []*leasepb.HashRange{{Last: math.MaxUint64}}
-	g := &loopback{Shard: datagroup.NewShard(1, all, datagroup.Config{ElectionTimeout: time.Second}, nil, r), now: time.Second}
+	g := &loopback{Shard: datagroup.NewShard(1, all, datagroup.Config{ElectionTimeout: time.Second}, r), now: time.Second}
 	g.StartLeading(g.now, 1)
 	g.pass(0)
 	return g

@@ -143,26 +143,12 @@ var (
 	errHalfRestored = errors.New("a restore into this data directory was interrupted: empty the directory and restore again")
 )
 
-// Restore creates a cluster of one node in an empty store, with c.GroupCount data groups, and fills
-// it from a backup of size bytes. New fencing tokens are greater than all that can have been granted
+// PlanRestore reads a backup of size bytes, from which Write then creates a cluster of one node.
+// New fencing tokens are greater than all that can have been granted
 // since the backup (R16). Leases start with their full TTL when the node is served, and queued
 // requests are dropped. The backup lacks the locks that were granted later: with a GrantPause,
 // others get them only after it, and the leases of the backup are fenced: they keep their locks until they
-// expire, but can neither be renewed nor acquire (R26). After an error the store's data is useless, and Open
-// refuses it.
-func Restore(ctx context.Context, store storage.Store, c systemgroup.Config, from io.ReaderAt, size int64, o RestoreOptions) (got RestoreSummary, err error) {
-	if err := beginRestore(store); err != nil {
-		return got, err
-	}
-	plan, err := PlanRestore(ctx, from, size, o)
-	if err != nil {
-		return got, err
-	}
-	written, err := plan.Write(ctx, store, c)
-	return written.RestoreSummary, err
-}
-
-// PlanRestore is the part of Restore that needs no store.
+// expire, but can neither be renewed nor acquire (R26).
 func PlanRestore(ctx context.Context, from io.ReaderAt, size int64, o RestoreOptions) (*RestorePlan, error) {
 	source := counterSource{now: time.Now(), lastToken: o.LastToken}
 	m, all, err := readBackup(ctx, from, size, source, o)
@@ -203,8 +189,8 @@ func (p *RestorePlan) decodeAccess() error {
 	return nil
 }
 
-// Write creates the cluster in an empty store, as Restore describes. It uses up the plan. For a backup, only the
-// RestoreSummary of the result is set.
+// Write creates the cluster in an empty store, with c.GroupCount data groups. It uses up the plan. For a backup, only
+// the RestoreSummary of the result is set. After an error the store's data is useless, and Open refuses it.
 func (p *RestorePlan) Write(
 	ctx context.Context, store storage.Store, c systemgroup.Config,
 ) (got SurvivorsSummary, err error) {
@@ -372,19 +358,7 @@ type SurvivorsOptions struct {
 	FenceLeases bool
 }
 
-// RestoreFromDataDirs is Restore from the data directories of a cluster's surviving nodes.
-func RestoreFromDataDirs(ctx context.Context, store storage.Store, c systemgroup.Config, from []DataDir, o SurvivorsOptions) (got SurvivorsSummary, err error) {
-	if err := beginRestore(store); err != nil {
-		return got, err
-	}
-	plan, err := PlanRestoreFromDataDirs(from, o)
-	if err != nil {
-		return got, err
-	}
-	return plan.Write(ctx, store, c)
-}
-
-// PlanRestoreFromDataDirs is the part of RestoreFromDataDirs that needs no store.
+// PlanRestoreFromDataDirs is PlanRestore from the data directories of a cluster's surviving nodes.
 func PlanRestoreFromDataDirs(from []DataDir, o SurvivorsOptions) (*RestorePlan, error) {
 	source := counterSource{now: time.Now(), lastToken: o.LastToken}
 	o.progress().Report("reading the data directories", 0, 0)
@@ -519,7 +493,7 @@ func (c *survivingCluster) combineGroups(
 		if uint64(id) <= system.LastGroupID && system.Group(id) == nil {
 			continue // it was removed, and this node has not heard of that
 		}
-		sh := datagroup.NewShard(id, nil, datagroup.Config{}, nil, core.Requests)
+		sh := datagroup.NewShard(id, nil, datagroup.Config{}, core.Requests)
 		if err := logs[id].ApplyAll(sh); err != nil {
 			return err
 		}

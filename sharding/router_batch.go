@@ -16,7 +16,7 @@ var errTTLNotCounted = &api.UnavailableError{
 	RetryAfter: time.Second, Reason: "the system group has not recorded that a TTL or lock-delay can be so long",
 }
 
-// ExecuteBatch implements the BatchService of the REST API.
+// ExecuteBatch implements the Service of the REST API.
 func (r *Router) ExecuteBatch(ctx context.Context, cmd *leasepb.Command) ([]lease.BatchResult, error) {
 	r.turnstile.Enter()
 	defer r.turnstile.Leave()

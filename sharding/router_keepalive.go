@@ -42,7 +42,7 @@ func (r *Router) Keepalive(ctx context.Context, ids []lease.ID) []lease.Keepaliv
 	return response
 }
 
-// KeepaliveInBackground implements the BackgroundKeepaliveService of the REST API.
+// KeepaliveInBackground implements the Service of the REST API.
 func (r *Router) KeepaliveInBackground(ctx context.Context, id lease.ID) lease.KeepaliveResult {
 	return r.renewLease(ctx, singleRenewal{lease: id, inBackground: true})
 }

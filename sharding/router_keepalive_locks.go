@@ -7,17 +7,17 @@ import (
 	"lockd/sharding/routing"
 )
 
-// KeepaliveLocks implements the LockKeepaliveService of the REST API.
+// KeepaliveLocks implements the Service of the REST API.
 func (r *Router) KeepaliveLocks(ctx context.Context, id lease.ID, checks []*lease.LockCheck) lease.KeepaliveResult {
 	return r.renewLease(ctx, singleRenewal{lease: id, checks: checks})
 }
 
-// CheckLocks implements the LockKeepaliveService of the REST API. It queries all groups at the same time, without a
-// goroutine for each, because a fleet renews all at once after an outage.
+// CheckLocks implements the Service of the REST API. It queries all groups at the same time, without a goroutine for
+// each, because a fleet renews all at once after an outage.
 func (r *Router) CheckLocks(ctx context.Context, id lease.ID, checks []*lease.LockCheck) {
 	topology := r.core.Topology()
 	if topology == nil {
-		return // the checks stay open, so the caller reads their locks
+		return // not after a renewal, which waits for it; an open check counts as unknown
 	}
 	batches := routing.SplitLockChecks(topology.Ring, id, checks)
 	ctx, cancel := context.WithCancel(ctx)

@@ -70,7 +70,7 @@ func Start(t testing.TB) *Node {
 	}
 	fatal := func(err error) { t.Error("lockdtest: the node has failed: ", err) }
 	store, err := storage.OpenPebble(storage.PebbleConfig{
-		FS: vfs.Default, Dir: t.TempDir(), NewestFormat: lease.Format, OldestFormat: lease.OldestFormat, Logger: zerolog.Nop(), OnFatal: fatal,
+		FS: vfs.Default, Dir: t.TempDir(), NewestFormat: lease.Format, Logger: zerolog.Nop(), OnFatal: fatal,
 	})
 	if err != nil {
 		t.Fatal("lockdtest: ", err)

@@ -84,7 +84,7 @@ func newClientServers(
 		CountBatchFailure: m.CountBatchFailure,
 		CountResults:      m.CountResults,
 		MetricsPage:       promhttp.HandlerFor(registry, promhttp.HandlerOpts{}),
-		WebPages:          func(rest http.Handler) http.Handler { return webui.NewWithWarning(rest, isInsecure) },
+		WebPages:          func(rest http.Handler) http.Handler { return webui.New(rest, isInsecure) },
 		Config: guard.Config{
 			Logger:          logger.With().Str("part", "http").Logger(),
 			NodeHostnames:   c.ownHostnames(l[0].Addr().String()),

@@ -9,6 +9,7 @@ import (
 
 	"lockd/api"
 	"lockd/consensus/transport"
+	"lockd/httpapi"
 	"lockd/httpapi/guard"
 	"lockd/internal/access"
 	"lockd/internal/listener"
@@ -135,13 +136,13 @@ func (restrictedPeerListener) CheckSource(remote net.Addr, isJoin bool) error {
 
 // exposedService adds the exposure of this node to its description of the cluster.
 type exposedService struct {
-	nodeService
+	httpapi.Service
 	isInsecure func() bool
 }
 
 // DescribeCluster implements httpapi.Service.
 func (s exposedService) DescribeCluster(ctx context.Context) (api.Cluster, error) {
-	c, err := s.nodeService.DescribeCluster(ctx)
+	c, err := s.Service.DescribeCluster(ctx)
 	c.Insecure = c.Insecure || s.isInsecure()
 	return c, err
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"lockd/api"
+	"lockd/httpapi"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/metrics"
@@ -16,7 +17,7 @@ import (
 
 // answeringBatches is a BatchService with fixed results. It clears the command, which it owns.
 type answeringBatches struct {
-	nodeService
+	httpapi.Service
 	results []lease.BatchResult
 	err     error
 }
@@ -38,7 +39,7 @@ func TestBatchesAreCountedByOperation(t *testing.T) {
 			batch.Operations = append(batch.Operations, &leasepb.BatchOperation{Namespace: "jobs", IsRelease: i == 0})
 		}
 		cmd := &leasepb.Command{Op: &leasepb.Command_Batch{Batch: batch}}
-		metered.nodeService = answer
+		metered.Service = answer
 		results, err := metered.ExecuteBatch(t.Context(), cmd)
 		if len(results) != len(answer.results) || !errors.Is(err, answer.err) {
 			t.Errorf("got %v, %v, want %v", results, err, answer)

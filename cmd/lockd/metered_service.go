@@ -19,30 +19,14 @@ import (
 	"lockd/metrics"
 )
 
-// nodeService has the optional interfaces of a node too, which a wrapper of httpapi.Service would hide.
-type nodeService interface {
-	httpapi.Service
-	httpapi.BackgroundKeepaliveService
-	httpapi.BatchService
-	httpapi.LeaseSearchService
-	httpapi.LongLeaseService
-	httpapi.PageSearchService
-	httpapi.HomeLeaseService
-	httpapi.LockKeepaliveService
-	httpapi.HistoryService
-	httpapi.JobService
-}
-
 // meteredService counts the acquires and keepalives that pass through it, by outcome, and the
 // commands that exceed a quota. It notes the time of each complete backup.
 type meteredService struct {
-	nodeService
+	httpapi.Service
 	metrics    *metrics.Metrics
 	lastBackup backupTime
 	logger     zerolog.Logger
 }
-
-var _ nodeService = meteredService{}
 
 // ExecuteCommand implements httpapi.Service.
 func (m meteredService) ExecuteCommand(ctx context.Context, cmd *leasepb.Command) (*leasepb.Result, error) {
@@ -52,7 +36,7 @@ func (m meteredService) ExecuteCommand(ctx context.Context, cmd *leasepb.Command
 		namespace = locks[0].Namespace
 	}
 	isWithdrawal := cmd.GetAcquire().GetWithdrawal() != nil
-	result, err := m.nodeService.ExecuteCommand(ctx, cmd)
+	result, err := m.Service.ExecuteCommand(ctx, cmd)
 	if isWithdrawal && errors.Is(err, lease.ErrWithdrawn) {
 		m.metrics.CountWithdrawal()
 	}
@@ -65,7 +49,7 @@ func (m meteredService) ExecuteCommand(ctx context.Context, cmd *leasepb.Command
 	return result, err
 }
 
-// ExecuteBatch implements httpapi.BatchService. It counts each operation as the same command would count.
+// ExecuteBatch implements httpapi.Service. It counts each operation as the same command would count.
 func (m meteredService) ExecuteBatch(ctx context.Context, cmd *leasepb.Command) ([]lease.BatchResult, error) {
 	ops := cmd.GetBatch().GetOperations()
 	// ExecuteBatch takes ownership of cmd. Releases stay "": their group's leader counts them.
@@ -75,7 +59,7 @@ func (m meteredService) ExecuteBatch(ctx context.Context, cmd *leasepb.Command) 
 			acquiredIn[i] = op.Namespace
 		}
 	}
-	results, err := m.nodeService.ExecuteBatch(ctx, cmd)
+	results, err := m.Service.ExecuteBatch(ctx, cmd)
 	if errors.Is(err, lease.ErrNotBatchable) {
 		return nil, err
 	}
@@ -127,25 +111,25 @@ func acquireOutcome(ctx context.Context, err error) metrics.AcquireOutcome {
 
 // Keepalive implements httpapi.Service.
 func (m meteredService) Keepalive(ctx context.Context, ids []lease.ID) []lease.KeepaliveResult {
-	renewals := m.nodeService.Keepalive(ctx, ids)
+	renewals := m.Service.Keepalive(ctx, ids)
 	for i := range renewals {
 		m.metrics.CountKeepalive(keepaliveOutcome(renewals[i].Err))
 	}
 	return renewals
 }
 
-// KeepaliveLocks implements httpapi.LockKeepaliveService.
+// KeepaliveLocks implements httpapi.Service.
 func (m meteredService) KeepaliveLocks(
 	ctx context.Context, id lease.ID, checks []*lease.LockCheck,
 ) lease.KeepaliveResult {
-	renewed := m.nodeService.KeepaliveLocks(ctx, id, checks)
+	renewed := m.Service.KeepaliveLocks(ctx, id, checks)
 	m.metrics.CountKeepalive(keepaliveOutcome(renewed.Err))
 	return renewed
 }
 
-// KeepaliveInBackground implements httpapi.BackgroundKeepaliveService.
+// KeepaliveInBackground implements httpapi.Service.
 func (m meteredService) KeepaliveInBackground(ctx context.Context, id lease.ID) lease.KeepaliveResult {
-	renewed := m.nodeService.KeepaliveInBackground(ctx, id)
+	renewed := m.Service.KeepaliveInBackground(ctx, id)
 	m.metrics.CountKeepalive(keepaliveOutcome(renewed.Err))
 	return renewed
 }
@@ -165,7 +149,7 @@ func keepaliveOutcome(err error) metrics.KeepaliveOutcome {
 
 // StartBackup implements httpapi.Service.
 func (m meteredService) StartBackup(ctx context.Context) (func(io.Writer) error, error) {
-	write, err := m.nodeService.StartBackup(ctx)
+	write, err := m.Service.StartBackup(ctx)
 	if err != nil {
 		return nil, err
 	}

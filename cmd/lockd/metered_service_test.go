@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"lockd/api"
+	"lockd/httpapi"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/metrics"
@@ -17,7 +18,7 @@ import (
 
 // answering is a Service with a fixed result of ExecuteCommand.
 type answering struct {
-	nodeService
+	httpapi.Service
 	err error
 }
 
@@ -55,7 +56,7 @@ func TestAcquiresAreCountedByOutcome(t *testing.T) {
 		{t.Context(), &leasepb.Command{Op: &leasepb.Command_CreateLease{CreateLease: &leasepb.CreateLease{}}}, lease.ErrGroupFull},
 		{t.Context(), &leasepb.Command{Op: &leasepb.Command_CreateLease{CreateLease: &leasepb.CreateLease{}}}, lease.ErrTooManyLeases},
 	} {
-		service := meteredService{nodeService: answering{err: tt.err}, metrics: m}
+		service := meteredService{Service: answering{err: tt.err}, metrics: m}
 		if _, err := service.ExecuteCommand(tt.ctx, tt.cmd); !errors.Is(err, tt.err) {
 			t.Errorf("err = %v, want %v", err, tt.err)
 		}

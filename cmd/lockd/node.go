@@ -177,7 +177,7 @@ func registerMetrics(registry *prometheus.Registry, m *metrics.Metrics, c Config
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 	)
 	process := metrics.ProcessInfo{Name: c.Name, Version: version, Revision: buildRevision()}
-	m.AddNodeMetricsFunc(process, e.insecurityOf(node), node.RingEpoch, node.GroupCount)
+	m.AddNodeMetrics(process, e.insecurityOf(node), node.RingEpoch, node.GroupCount)
 	m.AddAccessTokens(func() time.Time {
 		if t := node.Topology(); t != nil {
 			return t.AccessPolicy.FirstExpiry(time.Now())

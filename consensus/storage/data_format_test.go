@@ -15,29 +15,28 @@ import (
 // damaged.
 func TestDataOfAnotherFormat(t *testing.T) {
 	fs := vfs.NewMem()
-	open := func(oldest, newest uint64) (*PebbleStore, error) {
-		return OpenPebble(PebbleConfig{FS: fs, Dir: dataDir, NewestFormat: newest, OldestFormat: oldest, OnFatal: func(err error) { t.Errorf("fatal: %v", err) }})
+	open := func(newest uint64) (*PebbleStore, error) {
+		return OpenPebble(PebbleConfig{FS: fs, Dir: dataDir, NewestFormat: newest, OnFatal: func(err error) { t.Errorf("fatal: %v", err) }})
 	}
 	for _, c := range []struct {
-		oldest, newest uint64
-		set            uint64 // format to set if the store opens
-		refusal        string
+		newest  uint64
+		set     uint64 // format to set if the store opens
+		refusal string
 	}{
-		{oldest: 1, newest: 2},
-		{oldest: 1, newest: 2, set: 2},
-		{oldest: 1, newest: 1, refusal: "start lockd v9, or a newer one"},
-		{oldest: 3, newest: 3, refusal: "a version in between"},
-		{oldest: 2, newest: 3},
+		{newest: 2},
+		{newest: 2, set: 2},
+		{newest: 1, refusal: "start lockd v9, or a newer one"},
+		{newest: 3},
 	} {
-		s, err := open(c.oldest, c.newest)
+		s, err := open(c.newest)
 		if c.refusal != "" {
 			if err == nil || !strings.Contains(err.Error(), c.refusal) || errors.Is(err, ErrCorrupt) {
-				t.Errorf("formats %d to %d: %v", c.oldest, c.newest, err)
+				t.Errorf("formats up to %d: %v", c.newest, err)
 			}
 			continue
 		}
 		if err != nil {
-			t.Fatalf("formats %d to %d: %v", c.oldest, c.newest, err)
+			t.Fatalf("formats up to %d: %v", c.newest, err)
 		}
 		if c.set != 0 {
 			if err := SetDataFormat(s, DataFormat{FormatNumber: c.set, SetByVersion: "v9"}); err != nil {

@@ -24,9 +24,8 @@ type PebbleConfig struct {
 	FS vfs.FS
 	// Dir is the data directory. OpenPebble creates it if it does not exist.
 	Dir string
-	// NewestFormat and OldestFormat are the newest and the oldest DataFormat that this
-	// version of lockd reads. OpenPebble refuses data in other formats.
-	NewestFormat, OldestFormat uint64
+	// NewestFormat is the newest DataFormat that this version of lockd reads. OpenPebble refuses newer data.
+	NewestFormat uint64
 	// MaxOpenFiles limits the number of open tables; 0 means Pebble's default.
 	MaxOpenFiles int
 	// MemoryBytes limits the size of all memtables together, within 4 MiB and 32 MiB; 0 means the most.

@@ -462,8 +462,6 @@ func (s *PebbleStore) checkFormat(cfg PebbleConfig) error {
 		return err
 	case f.FormatNumber > cfg.NewestFormat:
 		return fmt.Errorf("lockd %s has raised the data to format %d, and this version reads formats up to %d: start lockd %s, or a newer one, on it", f.SetByVersion, f.FormatNumber, cfg.NewestFormat, f.SetByVersion)
-	case f.FormatNumber != 0 && f.FormatNumber < cfg.OldestFormat:
-		return fmt.Errorf("the data have format %d, of lockd %s, and this version reads none before %d: upgrade the whole cluster to a version in between first", f.FormatNumber, f.SetByVersion, cfg.OldestFormat)
 	}
 	return nil
 }

@@ -88,10 +88,6 @@ type Config struct {
 	// IsDiskStalled and HasLostData, if set, are called for each ping, and must not block. Peers see the results in
 	// their PeerStatus.
 	IsDiskStalled, HasLostData func() bool
-	// NeedsAllPeers is never called.
-	//
-	// Deprecated: A node connects to all its peers in the same way, whether it needs them or not.
-	NeedsAllPeers func() bool
 }
 
 // ConnectionKeeper is a listener that closes idle connections to make room for new ones.

@@ -30,8 +30,6 @@ func (e *RefusedError) Error() string { return "refused by the peer: " + e.Reaso
 
 // ErrJoinPostponed means that a node has responded to a request to join, and cannot admit the process yet. The process
 // should retry later.
-//
-// An error that matches it also matches ErrUnreachable, which is all that programs written for v0.8.0 check.
 var ErrJoinPostponed = errors.New("the node cannot admit this process yet")
 
 // Postponef returns the error with which Config.AnswerJoinRequest makes the process retry later. It matches
@@ -44,9 +42,7 @@ func (e *postponedError) Error() string { return e.reason.Error() }
 
 func (e *postponedError) Unwrap() error { return e.reason }
 
-func (*postponedError) Is(target error) bool {
-	return target == ErrJoinPostponed || target == ErrUnreachable
-}
+func (*postponedError) Is(target error) bool { return target == ErrJoinPostponed }
 
 // SendJoinRequest asks the process at addr to add this process, which has no raft id yet,
 // to its cluster (Config.AnswerJoinRequest). It returns a *RefusedError after a refusal.

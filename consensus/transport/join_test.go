@@ -42,8 +42,8 @@ func TestJoinIsPostponed(t *testing.T) {
 				return nil, postponement
 			})
 			_, err := SendJoinRequest(t.Context(), nil, nil, addr, []byte("n2"))
-			if !errors.Is(err, ErrJoinPostponed) || !errors.Is(err, ErrUnreachable) {
-				t.Fatalf("got %v, want an error that matches ErrJoinPostponed and ErrUnreachable", err)
+			if !errors.Is(err, ErrJoinPostponed) {
+				t.Fatalf("got %v, want an error that matches ErrJoinPostponed", err)
 			}
 			if want := "join through " + addr + ": " + postponement.Error(); err.Error() != want {
 				t.Errorf("got %q, want %q", err, want)
@@ -74,7 +74,7 @@ func TestJoinFails(t *testing.T) {
 			"not now", func(context.Context, PeerIdentity, []byte) ([]byte, error) {
 				return nil, fmt.Errorf("no leader: %w", ErrUnreachable)
 			},
-			func(err error) bool { return errors.Is(err, ErrUnreachable) }, "no leader",
+			func(err error) bool { return errors.Is(err, ErrJoinPostponed) }, "no leader",
 		},
 		{
 			"maybe", func(context.Context, PeerIdentity, []byte) ([]byte, error) {
@@ -190,7 +190,7 @@ func TestTooManyJoins(t *testing.T) {
 	for range maxConcurrentJoins {
 		receive(t, "a question", asked)
 	}
-	if _, err := SendJoinRequest(context.Background(), nil, nil, addr, nil); !errors.Is(err, ErrUnreachable) {
+	if _, err := SendJoinRequest(context.Background(), nil, nil, addr, nil); !errors.Is(err, ErrJoinPostponed) {
 		t.Errorf("one more: %v", err)
 	}
 	close(answer)

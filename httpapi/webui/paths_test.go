@@ -23,7 +23,7 @@ func TestLinksSurviveAProxy(t *testing.T) {
 		f := newFakeREST(t) // fails the test if a page asks for another lock
 		f.lock.Lock, f.waits.Waits[0].Lock, f.waits.Waits[1].Lock = lock, lock, lock
 		f.lease.Owner = "" // a search for an owner would link to a lock of that name
-		pages := New(f)
+		pages := New(f, func() bool { return false })
 		queue := []*url.URL{{Path: "/lockd/ui/"}}
 		seen := make(map[string]bool)
 		foundLock := false

@@ -63,12 +63,9 @@ type pages struct {
 }
 
 // New returns the handler of the pages under /ui/. They read and change locks through the handler of
-// the REST API.
-func New(rest http.Handler) http.Handler { return NewWithWarning(rest, func() bool { return false }) }
-
-// NewWithWarning is New with a warning on every page while isInsecure reports that the node accepts other machines
-// without encryption or access control.
-func NewWithWarning(rest http.Handler, isInsecure func() bool) http.Handler {
+// the REST API. Every page has a warning while isInsecure reports that the node accepts other machines without
+// encryption or access control.
+func New(rest http.Handler, isInsecure func() bool) http.Handler {
 	p := &pages{rest: rest, isInsecure: isInsecure, templates: parsePages()}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /ui/{$}", p.showNow)

@@ -144,7 +144,7 @@ func newFakeREST(t *testing.T) *fakeREST {
 func visit(t *testing.T, rest http.Handler, r *http.Request) (answer *httptest.ResponseRecorder, html string) {
 	t.Helper()
 	answer = httptest.NewRecorder()
-	New(rest).ServeHTTP(answer, r)
+	New(rest, func() bool { return false }).ServeHTTP(answer, r)
 	if got := answer.Header().Get("Content-Type"); got != "text/html; charset=utf-8" {
 		t.Errorf("Content-Type %q", got)
 	}
@@ -302,7 +302,7 @@ func TestDurationInWords(t *testing.T) {
 
 func TestEveryPageWarnsWhileTheNodeIsInsecure(t *testing.T) {
 	var isInsecure bool
-	pages := NewWithWarning(newFakeREST(t), func() bool { return isInsecure })
+	pages := New(newFakeREST(t), func() bool { return isInsecure })
 	for _, isInsecure = range []bool{true, false} {
 		for _, path := range []string{"/ui/", "/ui/locks", "/ui/cluster", "/ui/locks/jobs/nightly", "/ui/missing"} {
 			w := httptest.NewRecorder()

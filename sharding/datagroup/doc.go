@@ -33,5 +33,4 @@
 //	read*, event_*  reads, lists, blocking reads, and recent changes and events
 //	shard_*         backups, the results of batches, and the size of the state
 //	metrics*        the metrics of a group, its jobs and its named locks
-//	old_*           deprecated names that have no effect
 package datagroup

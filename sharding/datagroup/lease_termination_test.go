@@ -62,7 +62,7 @@ func newHomeRig(t *testing.T) *homeRig {
 		return func() { s.recalled = true }
 	}
 	core.AdoptedTopology.Publish(&routing.Topology{Ring: ring, ClusterFormat: lease.Format, DataGroups: []*shardpb.Group{{Group: uint64(home)}}})
-	h.s = NewShard(home, ring.GroupRanges(home), Config{ElectionTimeout: election}, nil, core)
+	h.s = NewShard(home, ring.GroupRanges(home), Config{ElectionTimeout: election}, core)
 	h.elect()
 	h.pass(0)
 	return h

@@ -122,13 +122,14 @@ func TestNamedLockHasRunsOnceItsGroupHasAHistory(t *testing.T) {
 		h.nameLocks("a")
 		h.elect()
 		h.requireSample(0, 0, &metrics.LockState{})
-		if h.s.State.Format() < lease.HistoryFormat {
+		const historyFormat = 9
+		if h.s.State.Format() < historyFormat {
 			h.requireRuns(nil)
 		} else {
 			h.requireRuns(&lockhistory.Runs{})
 		}
 		other := h.acquire(1, "other", time.Minute, 0)
-		other.Format = lease.HistoryFormat
+		other.Format = historyFormat
 		h.do(other)
 		h.requireRuns(&lockhistory.Runs{})
 	})

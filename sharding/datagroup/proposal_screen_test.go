@@ -9,7 +9,7 @@ import (
 
 func TestOnlyStepsAfterACommitAreDeferred(t *testing.T) {
 	commit := &leasepb.Command_Finish{Finish: &leasepb.Finish{Commit: true}}
-	s := NewShard(1, nil, Config{}, nil, nil)
+	s := NewShard(1, nil, Config{}, nil)
 	for name, c := range map[string]struct {
 		cmd  *leasepb.Command
 		want bool

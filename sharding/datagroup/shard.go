@@ -85,9 +85,7 @@ type Shard struct {
 
 // NewShard returns the replica of a data group that has applied no entry. The first leader claims the
 // given ranges.
-func NewShard(
-	id consensus.GroupID, ranges []*leasepb.HashRange, c Config, _ *ProcessLinks, r *routing.Requests,
-) *Shard {
+func NewShard(id consensus.GroupID, ranges []*leasepb.HashRange, c Config, r *routing.Requests) *Shard {
 	s := &Shard{id: id, initialRanges: ranges, config: c, requests: r, State: lease.New(), EventFeed: newEventFeed()}
 	s.policy = s.newOverloadPolicy()
 	s.checkedCommands = make(map[*byte]*leasepb.Command)

@@ -42,7 +42,7 @@ func newRig(t testing.TB) *rig {
 	requests := routing.NewRequests(routing.Config{
 		Now: func() time.Duration { return r.now }, WallClock: func() time.Time { return rigToday },
 	})
-	r.s = NewShard(1, []*leasepb.HashRange{{First: 0, Last: math.MaxUint64}}, Config{ElectionTimeout: election}, nil, requests)
+	r.s = NewShard(1, []*leasepb.HashRange{{First: 0, Last: math.MaxUint64}}, Config{ElectionTimeout: election}, requests)
 	requests.AdoptedTopology.Publish(&routing.Topology{ClusterFormat: lease.Format, DataGroups: []*shardpb.Group{{Group: 1}}})
 	r.elect()
 	r.pass(0)

@@ -32,10 +32,6 @@ type Message struct {
 	Query   proto.Message
 	answer  proto.Message
 	err     error
-	// MaybeDone: the command may have been applied, though its answer did not arrive.
-	//
-	// Deprecated: Assume that any Message that fails may have been applied.
-	MaybeDone bool
 }
 
 // buildRequest implements job.
@@ -53,15 +49,10 @@ func (m *Message) buildRequest(time.Duration, Target) Question {
 // handleResponse implements job. It follows retryTable, except that an acquire that may have been applied is not sent
 // again.
 func (m *Message) handleResponse(now time.Duration, s *leaderSearch, r response) bool {
-	switch r.kind {
-	case lost, movedInQueue, rejected:
-		m.MaybeDone = true
-		if m.Command.GetAcquire() != nil {
-			m.err = r.errorFor(failUnknown)
-			return true
-		}
-	case interrupted:
-		m.MaybeDone = true
+	mayBeApplied := r.kind == lost || r.kind == movedInQueue || r.kind == rejected
+	if mayBeApplied && m.Command.GetAcquire() != nil {
+		m.err = r.errorFor(failUnknown)
+		return true
 	}
 	st := delivering
 	a := st.advance(now, s, r)

@@ -17,8 +17,7 @@ import (
 
 // LockCheckBatch is the job that checks the locks of a keepalive in one group, after the renewal (R24).
 //
-// It ends as soon as one lock is not held, because that decides the keepalive. It leaves its checks open if the leader
-// is too old to know the query.
+// It ends as soon as one lock is not held, because that decides the keepalive.
 type LockCheckBatch struct {
 	lease  lease.ID
 	group  consensus.GroupID
@@ -70,7 +69,7 @@ func (b *LockCheckBatch) handleResponse(now time.Duration, s *leaderSearch, r re
 		r = b.takeResponse(r)
 	}
 	st := reading
-	if err := r.errorFor(st.advance(now, s, r)); err != nil && r.kind != unsupported {
+	if err := r.errorFor(st.advance(now, s, r)); err != nil {
 		b.FailRemaining(err)
 	}
 	if st == finished {

@@ -23,7 +23,6 @@ func twoChecks() []*lease.LockCheck {
 	return []*lease.LockCheck{{Namespace: "jobs", Lock: "x", Token: 7}, {Namespace: "jobs", Lock: "y"}}
 }
 
-// A leader of the previous release ignores the locks in a keepalive.
 func TestR24RenewalWithoutHoldingsDecidesNothing(t *testing.T) {
 	b := &KeepaliveBatch{results: []*lease.KeepaliveResult{{Lease: leaseID(1)}}, Checks: twoChecks()}
 	q := b.buildRequest(0, Target{})
@@ -57,7 +56,7 @@ func TestR24ResponsesToALockCheck(t *testing.T) {
 		{"lost after a move", []RequestEvent{found(isHeld, isUnknown), found(isNotHeld)}, [2]string{"held", "lost"}},
 		{"a loss decides", []RequestEvent{found(isUnknown, isNotHeld)}, [2]string{"open", "lost"}},
 		{"new leader", []RequestEvent{failed(ErrLeaderChanged), found(isHeld, isHeld)}, [2]string{"held", "held"}},
-		{"older leader", []RequestEvent{failed(ErrMalformed)}, [2]string{"open", "open"}},
+		{"not understood", []RequestEvent{failed(ErrMalformed)}, [2]string{"in doubt", "in doubt"}},
 		{"too short", []RequestEvent{found(isHeld)}, [2]string{"in doubt", "in doubt"}},
 		{"cancelled", []RequestEvent{found(isHeld, isUnknown), {Gone: errors.New("gone")}}, [2]string{"held", "in doubt"}},
 	} {

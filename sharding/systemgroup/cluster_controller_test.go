@@ -172,7 +172,7 @@ func (c *realm) found(t *routing.Topology) {
 		if c.shards[id] != nil {
 			continue
 		}
-		sh := datagroup.NewShard(id, g.Ranges, datagroup.Config{ElectionTimeout: time.Second}, nil, c.sys.requests)
+		sh := datagroup.NewShard(id, g.Ranges, datagroup.Config{ElectionTimeout: time.Second}, c.sys.requests)
 		sh.StartLeading(c.now, 1)
 		c.shards[id] = sh
 		if len(g.Ranges) > 0 {

@@ -4,7 +4,6 @@ package compat
 
 import (
 	"go/types"
-	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -15,9 +14,6 @@ import (
 	"lockd/internal/testing/proc"
 )
 
-// firstStableServerAPI is the release from which on the packages of the server are stable too.
-const firstStableServerAPI = "4852690"
-
 func isForClients(path string) bool {
 	return path == "lockd/api" || path == "lockd/client" || strings.HasPrefix(path, "lockd/client/")
 }
@@ -27,9 +23,6 @@ func TestGoAPI(t *testing.T) {
 	current := loadPackages(t, "../..")
 	for _, r := range releases {
 		released := loadPackages(t, proc.CommitSource(t, r.commit))
-		if !slices.Contains(releasesSince(t, firstStableServerAPI), r) {
-			maps.DeleteFunc(released, func(path string, _ *types.Package) bool { return !isForClients(path) })
-		}
 		if len(released) == 0 {
 			t.Fatalf("found no packages of %s", r.name)
 		}
@@ -37,7 +30,7 @@ func TestGoAPI(t *testing.T) {
 	}
 }
 
-// loadPackages returns the packages of a module that other modules can import, by path.
+// loadPackages returns the packages of a module that its clients import, by path.
 func loadPackages(t *testing.T, dir string) map[string]*types.Package {
 	t.Helper()
 	list, err := packages.Load(&packages.Config{Dir: dir, Mode: packages.NeedName | packages.NeedFiles}, "./...")
@@ -46,7 +39,7 @@ func loadPackages(t *testing.T, dir string) map[string]*types.Package {
 	}
 	var paths []string
 	for _, p := range list {
-		if p.Name != "main" && len(p.GoFiles) > 0 && !slices.Contains(strings.Split(p.PkgPath, "/"), "internal") {
+		if isForClients(p.PkgPath) && p.Name != "main" && len(p.GoFiles) > 0 && !slices.Contains(strings.Split(p.PkgPath, "/"), "internal") {
 			paths = append(paths, p.PkgPath)
 		}
 	}

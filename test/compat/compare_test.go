@@ -96,7 +96,7 @@ func TestApplyExceptions(t *testing.T) {
 // An exception for a comparison that never runs could not be reported as unused.
 func TestExceptionsBelongToComparisons(t *testing.T) {
 	compared := map[string][]release{"api": releases, "flags": releases, "settings": releases, "openapi": releases}
-	compared["java"] = releasesSince(t, firstJavaClient)
+	compared["java"] = releases
 	for _, s := range readScripts(t) {
 		compared[s.name] = releasesSince(t, s.since)
 	}

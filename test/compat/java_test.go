@@ -12,13 +12,10 @@ import (
 	"lockd/internal/testing/proc"
 )
 
-// firstJavaClient is the first release with a client for Java.
-const firstJavaClient = "v0.8.0"
-
 func TestJavaAPI(t *testing.T) {
 	t.Parallel()
 	current := javaFacts(listJavaClasses(t, "../.."))
-	for _, r := range releasesSince(t, firstJavaClient) {
+	for _, r := range releases {
 		released := javaFacts(listJavaClasses(t, proc.CommitSource(t, r.commit)))
 		if released["lockd.LockdClient"] == "" {
 			t.Fatalf("the classes of %s were not understood: %v", r.name, released)

@@ -15,20 +15,8 @@ import (
 // release is a version whose programs must keep working.
 type release struct{ name, commit string }
 
-// releases lists all releases, the oldest first.
-var releases = []release{
-	{"v0.1.0", "5b7405b"},
-	{"v0.2.0", "49f3441"},
-	{"4852690", "4852690"},
-	{"v0.3.0", "6d720d9d"},
-	{"v0.4.0", "4bf36ca8"},
-	{"v0.5.0", "c00b39e9"},
-	{"v0.6.0", "59df49d5"},
-	{"v0.7.0", "8c900efe"},
-	{"v0.8.0", "950f2cb9"},
-	{"v0.9.0", "8258a386"},
-	{"v0.10.0", "ec389ac5"},
-}
+// releases lists the releases whose manuals are promised, the oldest first.
+var releases = []release{{"v0.11.0", "b1bda376"}}
 
 // releasesSince returns the release with a name and all later ones.
 func releasesSince(t *testing.T, name string) []release {

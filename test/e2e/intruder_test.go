@@ -206,7 +206,7 @@ func (c *invitedCluster) readAuthority(n *proc.Node) *pki.Authority {
 func openCopy(t *testing.T, n *proc.Node) *storage.PebbleStore {
 	t.Helper()
 	store, err := storage.OpenPebble(storage.PebbleConfig{
-		FS: vfs.Default, Dir: copyDir(t, n.DataDir), NewestFormat: lease.Format, OldestFormat: lease.OldestFormat, Logger: zerolog.Nop(), OnFatal: func(err error) { t.Error(err) },
+		FS: vfs.Default, Dir: copyDir(t, n.DataDir), NewestFormat: lease.Format, Logger: zerolog.Nop(), OnFatal: func(err error) { t.Error(err) },
 	})
 	if err != nil {
 		t.Fatal(err)

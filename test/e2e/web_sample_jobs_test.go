@@ -109,7 +109,7 @@ func serveSampleJobs(t *testing.T, jobs []*sampleJob) string {
 		serve(j.Path()+"/history", api.LockHistory{Holds: j.holds})
 	}
 	serve("/v1/jobs", page)
-	mux.Handle("/ui/", webui.New(mux))
+	mux.Handle("/ui/", webui.New(mux, func() bool { return false }))
 	server := httptest.NewServer(mux)
 	t.Cleanup(server.Close)
 	return server.URL

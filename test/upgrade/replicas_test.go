@@ -135,7 +135,7 @@ func (r storedReplica) encodeAt(t *testing.T, index uint64) []byte {
 	}})
 	var machine consensus.StateMachine = core.NewSystemMachine()
 	if group := logs[0].Group(); group != routing.SystemGroup {
-		machine = datagroup.NewShard(group, nil, datagroup.Config{}, nil, core.Requests)
+		machine = datagroup.NewShard(group, nil, datagroup.Config{}, core.Requests)
 	}
 	if err := logs[0].ApplyAll(machine); err != nil {
 		t.Fatal(err)
