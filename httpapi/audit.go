@@ -58,7 +58,6 @@ func (rt *route) handleAudited(x *requestContext, r *http.Request) error {
 	if x.auditedResult != nil {
 		e.Result = marshalForAudit(x.auditedResult)
 	}
-	e.OldFields = rt.deprecatedAuditFields(&e)
 	return err
 }
 

@@ -96,9 +96,6 @@ func (n *node) wantAudit(fields string) {
 	delete(lines[0], "caller")
 	delete(lines[0], "address")
 	delete(lines[0], "message")
-	for _, name := range deprecatedAuditNames { // TestDeprecatedAuditFields checks them
-		delete(lines[0], name)
-	}
 	got, _ := json.Marshal(lines[0])
 	var want map[string]any
 	if err := json.Unmarshal([]byte("{"+fields+"}"), &want); err != nil {

@@ -32,9 +32,6 @@ func TestGeneratedMetricIndex(t *testing.T) {
 		if len(labels) > 0 {
 			name += "{" + strings.Join(slices.Compact(labels), ",") + "}"
 		}
-		if successor, isDeprecated := strings.CutPrefix(f.GetHelp(), "Deprecated: use "); isDeprecated {
-			text = "Deprecated: use `" + strings.TrimSuffix(successor, ".") + "`."
-		}
 		rows = append(rows, []string{"`" + name + "`", text})
 	}
 	manual.Generated(t, "docs/metrics.md", "metrics", manual.Table(rows...))

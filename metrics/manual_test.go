@@ -21,9 +21,6 @@ func TestEveryMetricIsExplainedByItsHelp(t *testing.T) {
 		if !strings.HasSuffix(f.GetHelp(), ".") {
 			t.Errorf("the help of %s is no sentence: %q", f.GetName(), f.GetHelp())
 		}
-		if strings.HasPrefix(f.GetHelp(), "Deprecated: use lockd_") {
-			continue
-		}
 		words := helpWord.FindAllString(f.GetHelp(), -1)
 		for _, sample := range f.GetMetric() {
 			for _, label := range sample.GetLabel() {

@@ -41,7 +41,7 @@ type Metrics struct {
 	withdrawals       prometheus.Counter
 	namedNamespaces   map[string]*namespaceMetrics // never changed
 	otherNamespaces   *namespaceMetrics
-	phaseDurations    map[string][2]prometheus.Observer // by phase: the metric and its deprecated twin
+	phaseDurations    map[string]prometheus.Observer
 	fsyncDuration     prometheus.Histogram
 	applyDuration     *prometheus.HistogramVec
 	droppedLines      prometheus.Counter
@@ -71,7 +71,7 @@ func New(reg prometheus.Registerer, namespaces ...string) *Metrics {
 		requestDurations: newHistogramVec(reg, "lockd_http_request_duration_seconds",
 			"Latency of REST requests, excluding requests that waited for a lock or a change.",
 			fastBuckets(), "route", "method"),
-		phaseDurations: make(map[string][2]prometheus.Observer),
+		phaseDurations: make(map[string]prometheus.Observer),
 		fsyncDuration: promauto.With(reg).NewHistogram(prometheus.HistogramOpts{
 			Name:    "lockd_fsync_duration_seconds",
 			Help:    "Latency of durable writes to the store, which all groups of the node share.",
@@ -92,9 +92,8 @@ func New(reg prometheus.Registerer, namespaces ...string) *Metrics {
 		"Duration of each phase of the transactions that this node coordinates, per participant: "+
 			"prepare, decide or finish.",
 		fastBuckets(), "phase")
-	deprecatedPhases := newDeprecatedPhaseDurations(reg)
 	for _, name := range transactionPhases {
-		m.phaseDurations[name] = [2]prometheus.Observer{phases.WithLabelValues(name), deprecatedPhases.WithLabelValues(name)}
+		m.phaseDurations[name] = phases.WithLabelValues(name)
 	}
 	for _, name := range quotaNames {
 		m.quotaRefusals.WithLabelValues(name) // so that it is 0 from the start
@@ -127,9 +126,7 @@ func (m *Metrics) ApplyObserver(group uint64) func(took time.Duration) {
 
 // ObservePhase records the duration of one of transactionPhases. It panics for other names.
 func (m *Metrics) ObservePhase(name string, took time.Duration) {
-	for _, histogram := range m.phaseDurations[name] {
-		histogram.Observe(took.Seconds())
-	}
+	m.phaseDurations[name].Observe(took.Seconds())
 }
 
 // CountDroppedLine counts one log line that was not written.

@@ -63,7 +63,6 @@ type DataGroupSample struct {
 	HeldLocks, Leases, Waiters, IdempotencyKeys int
 	Bytes                                       int64         // memory of the records
 	GrantCount                                  uint64        // since the process started
-	ExpiryCount                                 uint64        // locks that an expired lease lost, since the process started
 	OldestWait                                  time.Duration // age of the oldest request in a queue; 0 if there is none
 	OldestJobWait                               time.Duration // likewise, without the standbys of elections
 	LastToken                                   uint64        // counter from which tokens are assigned
@@ -113,7 +112,6 @@ func (s *GroupSample) collect(out chan<- prometheus.Metric) {
 	if s.IsLeading {
 		s.State.writeGauges(w)
 	}
-	s.writeDeprecated(w)
 }
 
 func (s *DataGroupSample) writeGauges(w sampleWriter) {

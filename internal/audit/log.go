@@ -13,8 +13,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -39,8 +37,6 @@ type Entry struct {
 	Result    []byte // what the action has made or ended, in JSON
 	Reason    string // why a request was refused
 	Count     int    // of the refused requests for which the line stands
-	// OldFields are further fields, by name. They repeat parts of the others under deprecated names.
-	OldFields map[string]any
 }
 
 // MarshalZerologObject implements zerolog.LogObjectMarshaler.
@@ -59,7 +55,6 @@ func (e *Entry) MarshalZerologObject(line *zerolog.Event) {
 	text("token_id", e.TokenID)
 	text("jti", e.JWTID)
 	text("address", e.Address)
-	text("remote", e.Address) // deprecated
 	text("request_id", e.RequestID)
 	text("action", e.Action)
 	text("target", e.Target)
@@ -69,13 +64,6 @@ func (e *Entry) MarshalZerologObject(line *zerolog.Event) {
 	encoded("result", e.Result)
 	if e.Count > 0 {
 		line.Int("count", e.Count)
-	}
-	for _, name := range slices.Sorted(maps.Keys(e.OldFields)) {
-		value := e.OldFields[name]
-		if s, isText := value.(string); isText {
-			value = redact.Secrets(s)
-		}
-		line.Fields([]any{name, value})
 	}
 }
 

@@ -15,7 +15,6 @@ type Metrics struct {
 	LatestUsage   atomic.Pointer[lease.Usage] // likewise, under this node's quota
 	LastToken     atomic.Uint64
 	grantCount    atomic.Uint64 // while this replica led
-	expiryCount   atomic.Uint64 // of locks, while this replica led
 	statsOutdated bool          // entries were applied since LatestStats was stored
 
 	decisionCounts [leasepb.Verdict_VERDICT_RESTART + 1]atomic.Uint64 // of transactions by verdict, while this replica led
@@ -35,7 +34,7 @@ func (c *Metrics) SampleState(now time.Duration, today time.Time) metrics.DataGr
 		HeldLocks: stats.HeldLocks, Leases: stats.Leases, Waiters: stats.Waiters,
 		IdempotencyKeys: stats.IdempotencyKeys, Bytes: stats.Bytes,
 		OldestWait: ageAt(today, stats.FirstQueuedAtUnixMs), OldestJobWait: ageAt(today, stats.FirstJobQueuedAtUnixMs),
-		GrantCount: c.grantCount.Load(), ExpiryCount: c.expiryCount.Load(), LastToken: c.LastToken.Load(),
+		GrantCount: c.grantCount.Load(), LastToken: c.LastToken.Load(),
 		Transactions: stats.Transactions, EndedLeases: stats.EndedLeases, Intents: stats.Intents, OldestIntent: oldestIntent,
 		CommitCount: c.decisionCounts[leasepb.Verdict_VERDICT_COMMIT].Load(), AbortCount: c.decisionCounts[leasepb.Verdict_VERDICT_ABORT].Load(),
 		RestartCount: c.decisionCounts[leasepb.Verdict_VERDICT_RESTART].Load(), StatusQueries: c.statusQueries.Load(),
@@ -69,11 +68,8 @@ func (s *Shard) countEvents(events []lease.Event) {
 		case leasepb.EventType_EVENT_ACQUIRED:
 			s.Metrics.grantCount.Add(1)
 		case leasepb.EventType_EVENT_RELEASED, leasepb.EventType_EVENT_EXPIRED, leasepb.EventType_EVENT_FORCED:
-			if e.Type == leasepb.EventType_EVENT_EXPIRED {
-				s.Metrics.expiryCount.Add(1)
-				if f := s.config.HoldExpired; f != nil {
-					f(e)
-				}
+			if f := s.config.HoldExpired; f != nil && e.Type == leasepb.EventType_EVENT_EXPIRED {
+				f(e)
 			}
 			if f := s.config.HoldEnded; f != nil {
 				// The two times can be those of different nodes.

@@ -35,9 +35,6 @@ func TestHoldsAreReportedWithTheirTimeAndEnd(t *testing.T) {
 	if want := []end{{leasepb.EventType_EVENT_FORCED, time.Hour}, {leasepb.EventType_EVENT_EXPIRED, 0}}; !slices.Equal(ends, want) {
 		t.Errorf("%v, want %v", ends, want)
 	}
-	if count := r.s.Metrics.SampleState(r.now, rigToday).ExpiryCount; count != 1 {
-		t.Errorf("%d expiries, want 1", count)
-	}
 }
 
 func TestOldestWaitIsThatOfTheFirstRequestInAQueue(t *testing.T) {
