@@ -21,13 +21,11 @@ func isForClients(path string) bool {
 func TestGoAPI(t *testing.T) {
 	t.Parallel()
 	current := loadPackages(t, "../..")
-	for _, r := range releases {
-		released := loadPackages(t, proc.CommitSource(t, r.commit))
-		if len(released) == 0 {
-			t.Fatalf("found no packages of %s", r.name)
-		}
-		report(t, "api", r, apiDifferences(released, current))
+	released := loadPackages(t, proc.CommitSource(t, releaseCommit))
+	if len(released) == 0 {
+		t.Fatalf("found no packages of %s", releaseName)
 	}
+	report(t, "api", apiDifferences(released, current))
 }
 
 // loadPackages returns the packages of a module that its clients import, by path.
@@ -39,7 +37,8 @@ func loadPackages(t *testing.T, dir string) map[string]*types.Package {
 	}
 	var paths []string
 	for _, p := range list {
-		if isForClients(p.PkgPath) && p.Name != "main" && len(p.GoFiles) > 0 && !slices.Contains(strings.Split(p.PkgPath, "/"), "internal") {
+		isInternal := slices.Contains(strings.Split(p.PkgPath, "/"), "internal")
+		if isForClients(p.PkgPath) && !isInternal && p.Name != "main" && len(p.GoFiles) > 0 {
 			paths = append(paths, p.PkgPath)
 		}
 	}

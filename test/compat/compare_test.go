@@ -85,29 +85,25 @@ func TestExpectations(t *testing.T) {
 }
 
 func TestApplyExceptions(t *testing.T) {
-	table := []exception{{subject: "locks", releases: []string{"v1"}, differences: []string{"a.b: 1 -> *"}}}
+	table := []exception{{subject: "locks", differences: []string{"a.b: 1 -> *"}}}
 	found := []string{"a.b: 1 -> 2", "aXb: 1 -> 2", "c a.b: 1 -> 2"}
-	checkLines(t, applyExceptions(table, "locks", "v1", found), found[1:]...)
-	checkLines(t, applyExceptions(table, "locks", "v2", found), found...)
-	checkLines(t, applyExceptions(table, "flags", "v1", found), found...)
-	checkLines(t, applyExceptions(table, "locks", "v1", nil), "this exception no longer occurs: a.b: 1 -> *")
+	checkLines(t, applyExceptions(table, "locks", found), found[1:]...)
+	checkLines(t, applyExceptions(table, "flags", found), found...)
+	checkLines(t, applyExceptions(table, "locks", nil), "this exception no longer occurs: a.b: 1 -> *")
 }
 
 // An exception for a comparison that never runs could not be reported as unused.
 func TestExceptionsBelongToComparisons(t *testing.T) {
-	compared := map[string][]release{"api": releases, "flags": releases, "settings": releases, "openapi": releases}
-	compared["java"] = releases
+	subjects := []string{"api", "java", "flags", "settings", "openapi"}
 	for _, s := range readScripts(t) {
-		compared[s.name] = releasesSince(t, s.since)
+		subjects = append(subjects, s.name)
 	}
 	for _, e := range exceptions {
-		if e.reason == "" || len(e.releases) == 0 || len(e.differences) == 0 {
+		if e.reason == "" || len(e.differences) == 0 {
 			t.Errorf("%+v is incomplete", e)
 		}
-		for _, name := range e.releases {
-			if !slices.ContainsFunc(compared[e.subject], func(r release) bool { return r.name == name }) {
-				t.Errorf("%s is not compared with %s", e.subject, name)
-			}
+		if !slices.Contains(subjects, e.subject) {
+			t.Errorf("%s is not compared", e.subject)
 		}
 	}
 }

@@ -29,10 +29,9 @@ func differences(released, current facts) []string {
 	return all
 }
 
-// exception accepts differences between some releases and the current tree.
+// exception accepts differences between the release and the current tree.
 type exception struct {
-	subject  string   // "api", "java", "flags", "settings", "openapi" or the name of a script
-	releases []string // each must show each difference
+	subject string // "api", "java", "flags", "settings", "openapi" or the name of a script
 	// differences are written as the test reports them. A * stands for any text.
 	differences []string
 	reason      string
@@ -40,10 +39,10 @@ type exception struct {
 
 // applyExceptions returns the failures of one comparison: differences that no exception accepts, and exceptions
 // that accept nothing. The latter would hide a later break.
-func applyExceptions(table []exception, subject, releaseName string, found []string) (failures []string) {
+func applyExceptions(table []exception, subject string, found []string) (failures []string) {
 	unexplained := slices.Clone(found)
 	for _, e := range table {
-		if e.subject != subject || !slices.Contains(e.releases, releaseName) {
+		if e.subject != subject {
 			continue
 		}
 		for _, accepted := range e.differences {
@@ -57,11 +56,11 @@ func applyExceptions(table []exception, subject, releaseName string, found []str
 	return append(failures, unexplained...)
 }
 
-// report fails the test for each failure of the comparison with a release.
-func report(t *testing.T, subject string, r release, found []string) {
+// report fails the test for each failure of the comparison with the release.
+func report(t *testing.T, subject string, found []string) {
 	t.Helper()
-	if failures := applyExceptions(exceptions, subject, r.name, found); len(failures) > 0 {
-		t.Errorf("programs for %s may break:\n%s", r.name, strings.Join(failures, "\n"))
+	if failures := applyExceptions(exceptions, subject, found); len(failures) > 0 {
+		t.Errorf("programs for %s may break:\n%s", releaseName, strings.Join(failures, "\n"))
 	}
 }
 

@@ -92,44 +92,38 @@ func (f facts) addOption(name string, o option) {
 func testFlags(t *testing.T, b binaries) {
 	t.Parallel()
 	currentHelp := readHelp(t, b.current)
-	for _, r := range releases {
-		releasedHelp := readHelp(t, b.released[r])
-		if releasedHelp["serve"]["--listen"].defaultValue == "" || releasedHelp["cluster drain"] == nil {
-			t.Fatalf("the help of %s was not understood: %v", r.name, releasedHelp)
-		}
-		released, current := facts{}, facts{}
-		for command, options := range releasedHelp {
-			name := strings.TrimSpace("lockd " + command)
-			released[name] = "a command"
-			if currentHelp[command] != nil || hasHiddenCommand(t, b.current, command) {
-				current[name] = "a command"
-			}
-			for flag, old := range options {
-				now, listed := currentHelp[command][flag]
-				if !listed {
-					// The shared help of v0.1.0 also lists flags that this verb never had.
-					if probeFlag(t, b.released[r], command, flag) == "" {
-						continue
-					}
-					// The default of a hidden flag cannot be seen.
-					old.defaultValue = ""
-					now.kind = probeFlag(t, b.current, command, flag)
-				}
-				released.addOption(name+" "+flag, old)
-				if now.kind != "" {
-					current.addOption(name+" "+flag, now)
-				}
-				if old.shorthand == "" {
-					continue
-				}
-				released[name+" "+old.shorthand] = flag
-				if now.shorthand == old.shorthand || !listed && probeFlag(t, b.current, command, old.shorthand) != "" {
-					current[name+" "+old.shorthand] = flag
-				}
-			}
-		}
-		report(t, "flags", r, differences(released, current))
+	releasedHelp := readHelp(t, b.released)
+	if releasedHelp["serve"]["--listen"].defaultValue == "" || releasedHelp["cluster drain"] == nil {
+		t.Fatalf("the help of %s was not understood: %v", releaseName, releasedHelp)
 	}
+	released, current := facts{}, facts{}
+	for command, options := range releasedHelp {
+		name := strings.TrimSpace("lockd " + command)
+		released[name] = "a command"
+		if currentHelp[command] != nil || hasHiddenCommand(t, b.current, command) {
+			current[name] = "a command"
+		}
+		for flag, old := range options {
+			now, listed := currentHelp[command][flag]
+			if !listed {
+				// The default of a hidden flag cannot be seen.
+				old.defaultValue = ""
+				now.kind = probeFlag(t, b.current, command, flag)
+			}
+			released.addOption(name+" "+flag, old)
+			if now.kind != "" {
+				current.addOption(name+" "+flag, now)
+			}
+			if old.shorthand == "" {
+				continue
+			}
+			released[name+" "+old.shorthand] = flag
+			if now.shorthand == old.shorthand || !listed && probeFlag(t, b.current, command, old.shorthand) != "" {
+				current[name+" "+old.shorthand] = flag
+			}
+		}
+	}
+	report(t, "flags", differences(released, current))
 }
 
 // hasHiddenCommand reports whether a command has a help of its own. An unknown one gets its parent's.

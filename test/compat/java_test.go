@@ -15,13 +15,11 @@ import (
 func TestJavaAPI(t *testing.T) {
 	t.Parallel()
 	current := javaFacts(listJavaClasses(t, "../.."))
-	for _, r := range releases {
-		released := javaFacts(listJavaClasses(t, proc.CommitSource(t, r.commit)))
-		if released["lockd.LockdClient"] == "" {
-			t.Fatalf("the classes of %s were not understood: %v", r.name, released)
-		}
-		report(t, "java", r, differences(released, current))
+	released := javaFacts(listJavaClasses(t, proc.CommitSource(t, releaseCommit)))
+	if released["lockd.LockdClient"] == "" {
+		t.Fatalf("the classes of %s were not understood: %v", releaseName, released)
 	}
+	report(t, "java", differences(released, current))
 }
 
 // listJavaClasses returns what javap prints for the client of a source tree.

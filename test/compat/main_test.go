@@ -5,28 +5,17 @@ package compat
 import (
 	"fmt"
 	"os"
-	"slices"
 	"testing"
 
 	"lockd/internal/testing/proc"
 	"lockd/internal/testing/testenv"
 )
 
-// release is a version whose programs must keep working.
-type release struct{ name, commit string }
-
-// releases lists the releases whose manuals are promised, the oldest first.
-var releases = []release{{"v0.11.0", "b1bda376"}}
-
-// releasesSince returns the release with a name and all later ones.
-func releasesSince(t *testing.T, name string) []release {
-	t.Helper()
-	i := slices.IndexFunc(releases, func(r release) bool { return r.name == name })
-	if i < 0 {
-		t.Fatalf("there is no release %q", name)
-	}
-	return releases[i:]
-}
+// The last release, whose programs must keep working.
+const (
+	releaseName   = "v0.11.0"
+	releaseCommit = "b1bda376"
+)
 
 func TestMain(m *testing.M) {
 	testenv.UnsetLockdVariables()
@@ -39,18 +28,12 @@ func TestMain(m *testing.M) {
 }
 
 // binaries has the paths of the programs that are compared.
-type binaries struct {
-	current  string
-	released map[release]string
-}
+type binaries struct{ current, released string }
 
 // TestPrograms compares what the binaries offer. Its subtests share the builds.
 func TestPrograms(t *testing.T) {
 	t.Parallel()
-	b := binaries{current: proc.BuildBinary(t), released: make(map[release]string)}
-	for _, r := range releases {
-		b.released[r] = proc.BuildCommit(t, r.commit)
-	}
+	b := binaries{current: proc.BuildBinary(t), released: proc.BuildCommit(t, releaseCommit)}
 	t.Run("flags", func(t *testing.T) { testFlags(t, b) })
 	t.Run("settings", func(t *testing.T) { testSettings(t, b) })
 	for _, s := range readScripts(t) {

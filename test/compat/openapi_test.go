@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -23,38 +22,32 @@ type object = map[string]any
 func TestOpenAPI(t *testing.T) {
 	t.Parallel()
 	current := openAPIFacts(t, readFile(t, "../../api/openapi.yaml"))
-	for _, r := range releases {
-		report(t, "openapi", r, differences(releasedOpenAPIFacts(t, r), current))
-	}
+	report(t, "openapi", differences(releasedOpenAPIFacts(t), current))
 }
 
-func releasedOpenAPIFacts(t *testing.T, r release) facts {
-	return openAPIFacts(t, readFile(t, filepath.Join(proc.CommitSource(t, r.commit), "api/openapi.yaml")))
+func releasedOpenAPIFacts(t *testing.T) facts {
+	return openAPIFacts(t, readFile(t, filepath.Join(proc.CommitSource(t, releaseCommit), "api/openapi.yaml")))
 }
 
-// Each route of a release is requested by a script that runs with this release.
+// Each route of the release is requested by a script.
 func TestScriptsCoverAllRoutes(t *testing.T) {
 	t.Parallel()
 	scripts := readScripts(t)
 	parameter := regexp.MustCompile(`\{\w+\}`)
-	for _, r := range releases {
-		var actions strings.Builder
-		for _, s := range scripts {
-			if slices.Contains(releasesSince(t, s.since), r) {
-				for _, step := range s.steps {
-					fmt.Fprintln(&actions, strings.Join(step.action, " "))
-				}
-			}
+	var actions strings.Builder
+	for _, s := range scripts {
+		for _, step := range s.steps {
+			fmt.Fprintln(&actions, strings.Join(step.action, " "))
 		}
-		for name, value := range releasedOpenAPIFacts(t, r) {
-			if value != "a route" {
-				continue
-			}
-			method, path, _ := strings.Cut(name, " ")
-			pattern := method + ` (https?://[^/]+)?` + parameter.ReplaceAllString(path, `[^/\s]*`) + `[?\s]`
-			if !regexp.MustCompile(pattern).MatchString(actions.String()) {
-				t.Errorf("no script requests %s from %s", name, r.name)
-			}
+	}
+	for name, value := range releasedOpenAPIFacts(t) {
+		if value != "a route" {
+			continue
+		}
+		method, path, _ := strings.Cut(name, " ")
+		pattern := method + ` (https?://[^/]+)?` + parameter.ReplaceAllString(path, `[^/\s]*`) + `[?\s]`
+		if !regexp.MustCompile(pattern).MatchString(actions.String()) {
+			t.Errorf("no script requests %s from %s", name, releaseName)
 		}
 	}
 }

@@ -37,9 +37,8 @@ type scriptRun struct {
 type role int
 
 const (
-	firstRelease role = iota // the script is wrong: a mistyped step would fail alike everywhere, and compare nothing
-	laterRelease             // this release broke the step, and the current tree must not copy that
-	currentTree              // the comparison reports it
+	lastRelease role = iota // the script is wrong: a mistyped step would fail alike everywhere, and compare nothing
+	currentTree             // the comparison reports it
 )
 
 // runScript returns the facts that a script observes.
@@ -57,8 +56,8 @@ func runScript(t *testing.T, binary string, s script, role role) facts {
 		for _, word := range step.action {
 			action = append(action, r.expand(step.label, word))
 		}
-		// A release shows some fields only if its run is slow enough, and older ones never. The current tree waits for
-		// them, or they would count as removed.
+		// The release shows some fields only if its run is slow enough. The current tree waits for them, or they would
+		// count as removed.
 		if action[0] == "settle" {
 			if role == currentTree {
 				r.await(step.label, expectation, action[1:])
@@ -73,14 +72,9 @@ func runScript(t *testing.T, binary string, s script, role role) facts {
 		if expectation == "-" {
 			continue
 		}
-		if !res.meets(expectation) {
-			switch role {
-			case firstRelease:
-				t.Errorf("%s: got %d, want %s\n%.2000s%s", step.label, res.status, expectation, res.text, res.stderr)
-				continue
-			case laterRelease:
-				continue
-			}
+		if role == lastRelease && !res.meets(expectation) {
+			t.Errorf("%s: got %d, want %s\n%.2000s%s", step.label, res.status, expectation, res.text, res.stderr)
+			continue
 		}
 		// An expectation can relate volatile values, such as the tokens of two grants.
 		observed[step.label+" meets "+step.expectation] = fmt.Sprint(res.meets(expectation))

@@ -13,7 +13,6 @@ import (
 // script is a file in testdata, whose README describes the format.
 type script struct {
 	name  string
-	since string // the first release that can run it
 	steps []step
 }
 
@@ -41,8 +40,6 @@ func readScripts(t *testing.T) []script {
 			}
 			switch {
 			case len(words) == 0 || words[0] == "#":
-			case len(words) == 2 && words[0] == "since":
-				s.since = words[1]
 			case len(words) < 3 || labels[words[0]]:
 				t.Fatalf("%s: a step needs a new label, an expectation and an action: %s", path, line)
 			default:
@@ -55,32 +52,16 @@ func readScripts(t *testing.T) []script {
 	return scripts
 }
 
-// testScript runs a script with the current tree and with each release that can run it. The runs are concurrent,
-// because they mostly wait.
+// testScript runs a script with the current tree and with the release. The runs are concurrent, because they mostly
+// wait.
 func testScript(t *testing.T, b binaries, s script) {
 	t.Parallel()
 	var runs sync.WaitGroup
-	run := func(name, binary string, role role, observed *facts) {
-		runs.Go(func() {
-			t.Run(name, func(t *testing.T) { *observed = runScript(t, binary, s, role) })
-		})
-	}
-	compared := releasesSince(t, s.since)
-	var current facts
-	released := make([]facts, len(compared))
-	run("current", b.current, currentTree, &current)
-	for i, r := range compared {
-		role := laterRelease
-		if i == 0 {
-			role = firstRelease
-		}
-		run(r.name, b.released[r], role, &released[i])
-	}
+	var current, released facts
+	runs.Go(func() { t.Run("current", func(t *testing.T) { current = runScript(t, b.current, s, currentTree) }) })
+	runs.Go(func() { t.Run(releaseName, func(t *testing.T) { released = runScript(t, b.released, s, lastRelease) }) })
 	runs.Wait()
-	if t.Failed() {
-		return
-	}
-	for i, r := range compared {
-		report(t, s.name, r, differences(released[i], current))
+	if !t.Failed() {
+		report(t, s.name, differences(released, current))
 	}
 }

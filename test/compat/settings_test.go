@@ -14,22 +14,20 @@ import (
 // each to its default. The script startup.txt checks that variables and keys have an effect.
 func testSettings(t *testing.T, b binaries) {
 	t.Parallel()
-	for _, r := range releases {
-		_, options := parseHelp(runLockd(t, b.released[r], t.TempDir(), nil, "serve", "--help").text)
-		settings := make(map[string]string)
-		for flag, o := range options {
-			settings[strings.TrimPrefix(flag, "--")] = exampleValue(flag, o)
-		}
-		delete(settings, "help")
-		delete(settings, "config")
-		released := observeSettings(t, b.released[r], settings)
-		for name, value := range released {
-			if value != accepted {
-				t.Fatalf("%s refuses its own setting %s: %s", r.name, name, value)
-			}
-		}
-		report(t, "settings", r, differences(released, observeSettings(t, b.current, settings)))
+	_, options := parseHelp(runLockd(t, b.released, t.TempDir(), nil, "serve", "--help").text)
+	settings := make(map[string]string)
+	for flag, o := range options {
+		settings[strings.TrimPrefix(flag, "--")] = exampleValue(flag, o)
 	}
+	delete(settings, "help")
+	delete(settings, "config")
+	released := observeSettings(t, b.released, settings)
+	for name, value := range released {
+		if value != accepted {
+			t.Fatalf("%s refuses its own setting %s: %s", releaseName, name, value)
+		}
+	}
+	report(t, "settings", differences(released, observeSettings(t, b.current, settings)))
 }
 
 const accepted = "accepted"

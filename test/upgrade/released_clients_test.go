@@ -14,8 +14,7 @@ import (
 	"lockd/lease"
 )
 
-// Programs that were written for v0.3.0 work against today's server, with the clients of each release since. So does
-// one for the Java client, which came with v0.8.0.
+// The same programs work against today's server with the clients of the last release, and with today's.
 func TestReleasedClients(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, "--groups", "2")
@@ -28,11 +27,9 @@ func TestReleasedClients(t *testing.T) {
 		cmd.Env = slices.DeleteFunc(cmd.Environ(), func(v string) bool { return strings.HasPrefix(v, "LOCKD_") })
 		runCommand(t, cmd)
 	}
-	for _, source := range sourcesSince(t, v030) {
+	for _, source := range sourcesSince(t, previous) {
 		run("python3", "-B", "testdata/program.py", source+"/client/python", c.Nodes[0].URL)
 		run("node", "testdata/program.mjs", source+"/client/js/src/index.js", c.Nodes[0].URL)
-	}
-	for _, source := range sourcesSince(t, v080) {
 		java := javaclient.CommandLineWith(t, source, "testdata/Program.java")
 		run(java[0], append(java[1:], c.Nodes[0].URL)...)
 	}
