@@ -892,9 +892,6 @@ paths:
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
-        "409":
-          description: "`not_batchable`: only from a cluster of an earlier release. Use the routes for a single lock."
-          content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
         "413": {$ref: "#/components/responses/TooLarge"}
         "421": {$ref: "#/components/responses/WrongCluster"}
         "429": {$ref: "#/components/responses/CallerQuotaExceeded"}

@@ -369,7 +369,6 @@ func (s *Server) refusePath(x *requestContext, r *http.Request) error {
 		return &methodNotAllowedError{allowed}
 	}
 	if extra := s.extraPathPrefix(r); extra != "" {
-		// Clients take not_found for a sign of an older node, and would advise an upgrade.
 		return invalidFieldf("path", "has an extra %q before the route; remove that from the end of the node's "+
 			"address, as in LOCKD_ADDR, or let your proxy strip it", guard.ShortenForError(extra))
 	}

@@ -30,9 +30,6 @@ func (x *requestContext) countRequest(r *http.Request, err error) {
 	if rt == nil || rt.countedAs == notCounted || x.uncounted == 0 || isWithdrawal(r) {
 		return
 	}
-	if errors.Is(err, lease.ErrNotBatchable) {
-		return // its client sends ordinary acquires instead
-	}
 	switch hasLeftDuringResponse := err != nil && x.statusCode != 0; {
 	case hasLeftDuringResponse && rt.countedAs == asRenewal:
 		err = nil // another node may have been faster

@@ -83,9 +83,6 @@ func (c *benchClient) prepareWorkload(ctx context.Context) error {
 func (c *benchClient) revokeLeases(ctx context.Context) error {
 	for _, lease := range c.leases {
 		err := c.postRequest(ctx, "/v1/leases/revoke", api.RevokeRequest{Lease: lease}, 0, nil)
-		if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == "method_not_allowed" {
-			err = c.sendRequest(ctx, http.MethodDelete, "/v1/leases/"+lease, nil, 0, nil) // an older node
-		}
 		if err != nil {
 			return err
 		}

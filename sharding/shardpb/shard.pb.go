@@ -532,7 +532,6 @@ type Request struct {
 	//	*Request_CheckAdmission
 	//	*Request_Waits
 	//	*Request_Deadlocks
-	//	*Request_Acquire
 	//	*Request_FullNotice
 	//	*Request_ConfirmLease
 	//	*Request_IdleLeases
@@ -809,15 +808,6 @@ func (x *Request) GetDeadlocks() *DeadlocksQuery {
 	return nil
 }
 
-func (x *Request) GetAcquire() *AcquireQuery {
-	if x != nil {
-		if x, ok := x.Ask.(*Request_Acquire); ok {
-			return x.Acquire
-		}
-	}
-	return nil
-}
-
 func (x *Request) GetFullNotice() *FullNotice {
 	if x != nil {
 		if x, ok := x.Ask.(*Request_FullNotice); ok {
@@ -1009,10 +999,6 @@ type Request_Deadlocks struct {
 	Deadlocks *DeadlocksQuery `protobuf:"bytes,25,opt,name=deadlocks,proto3,oneof"`
 }
 
-type Request_Acquire struct {
-	Acquire *AcquireQuery `protobuf:"bytes,26,opt,name=acquire,proto3,oneof"` // since format 4
-}
-
 type Request_FullNotice struct {
 	FullNotice *FullNotice `protobuf:"bytes,27,opt,name=full_notice,json=fullNotice,proto3,oneof"`
 }
@@ -1095,8 +1081,6 @@ func (*Request_Waits) isRequest_Ask() {}
 
 func (*Request_Deadlocks) isRequest_Ask() {}
 
-func (*Request_Acquire) isRequest_Ask() {}
-
 func (*Request_FullNotice) isRequest_Ask() {}
 
 func (*Request_ConfirmLease) isRequest_Ask() {}
@@ -1169,53 +1153,6 @@ func (x *NewWorkQuery) GetCommand() *leasepb.Command {
 	return nil
 }
 
-// AcquireQuery is not sent or served.
-//
-// Deprecated: Send the acquire to the group of its locks (R29).
-type AcquireQuery struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Command       *leasepb.Command       `protobuf:"bytes,1,opt,name=command,proto3" json:"command,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *AcquireQuery) Reset() {
-	*x = AcquireQuery{}
-	mi := &file_shard_proto_msgTypes[2]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *AcquireQuery) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*AcquireQuery) ProtoMessage() {}
-
-func (x *AcquireQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[2]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use AcquireQuery.ProtoReflect.Descriptor instead.
-func (*AcquireQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{2}
-}
-
-func (x *AcquireQuery) GetCommand() *leasepb.Command {
-	if x != nil {
-		return x.Command
-	}
-	return nil
-}
-
 // ConfirmLeaseQuery asks the home group whether a lease is alive, for an acquire in another group (R29).
 // The answer is a Result: LEASE_NOT_FOUND, also for a fenced lease, or OK with the attributes of the lease
 // and its remaining time. If the lease has lost one of the granted locks under a smaller token, the leader
@@ -1231,7 +1168,7 @@ type ConfirmLeaseQuery struct {
 
 func (x *ConfirmLeaseQuery) Reset() {
 	*x = ConfirmLeaseQuery{}
-	mi := &file_shard_proto_msgTypes[3]
+	mi := &file_shard_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1243,7 +1180,7 @@ func (x *ConfirmLeaseQuery) String() string {
 func (*ConfirmLeaseQuery) ProtoMessage() {}
 
 func (x *ConfirmLeaseQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[3]
+	mi := &file_shard_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1256,7 +1193,7 @@ func (x *ConfirmLeaseQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmLeaseQuery.ProtoReflect.Descriptor instead.
 func (*ConfirmLeaseQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{3}
+	return file_shard_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ConfirmLeaseQuery) GetLease() []byte {
@@ -1284,7 +1221,7 @@ type IdleLeasesQuery struct {
 
 func (x *IdleLeasesQuery) Reset() {
 	*x = IdleLeasesQuery{}
-	mi := &file_shard_proto_msgTypes[4]
+	mi := &file_shard_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1296,7 +1233,7 @@ func (x *IdleLeasesQuery) String() string {
 func (*IdleLeasesQuery) ProtoMessage() {}
 
 func (x *IdleLeasesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[4]
+	mi := &file_shard_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1309,7 +1246,7 @@ func (x *IdleLeasesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdleLeasesQuery.ProtoReflect.Descriptor instead.
 func (*IdleLeasesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{4}
+	return file_shard_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *IdleLeasesQuery) GetLeases() []*leasepb.EmptyRemoteLease {
@@ -1335,7 +1272,7 @@ type FullNotice struct {
 
 func (x *FullNotice) Reset() {
 	*x = FullNotice{}
-	mi := &file_shard_proto_msgTypes[5]
+	mi := &file_shard_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1347,7 +1284,7 @@ func (x *FullNotice) String() string {
 func (*FullNotice) ProtoMessage() {}
 
 func (x *FullNotice) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[5]
+	mi := &file_shard_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1360,7 +1297,7 @@ func (x *FullNotice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FullNotice.ProtoReflect.Descriptor instead.
 func (*FullNotice) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{5}
+	return file_shard_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *FullNotice) GetGroupBytes() int64 {
@@ -1396,7 +1333,7 @@ type AdoptedQuery struct {
 
 func (x *AdoptedQuery) Reset() {
 	*x = AdoptedQuery{}
-	mi := &file_shard_proto_msgTypes[6]
+	mi := &file_shard_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1408,7 +1345,7 @@ func (x *AdoptedQuery) String() string {
 func (*AdoptedQuery) ProtoMessage() {}
 
 func (x *AdoptedQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[6]
+	mi := &file_shard_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1421,7 +1358,7 @@ func (x *AdoptedQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdoptedQuery.ProtoReflect.Descriptor instead.
 func (*AdoptedQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{6}
+	return file_shard_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *AdoptedQuery) GetTokenUses() bool {
@@ -1450,7 +1387,7 @@ type Adopted struct {
 
 func (x *Adopted) Reset() {
 	*x = Adopted{}
-	mi := &file_shard_proto_msgTypes[7]
+	mi := &file_shard_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1462,7 +1399,7 @@ func (x *Adopted) String() string {
 func (*Adopted) ProtoMessage() {}
 
 func (x *Adopted) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[7]
+	mi := &file_shard_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1475,7 +1412,7 @@ func (x *Adopted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Adopted.ProtoReflect.Descriptor instead.
 func (*Adopted) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{7}
+	return file_shard_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Adopted) GetIndex() uint64 {
@@ -1523,7 +1460,7 @@ type NodeReport struct {
 
 func (x *NodeReport) Reset() {
 	*x = NodeReport{}
-	mi := &file_shard_proto_msgTypes[8]
+	mi := &file_shard_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1535,7 +1472,7 @@ func (x *NodeReport) String() string {
 func (*NodeReport) ProtoMessage() {}
 
 func (x *NodeReport) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[8]
+	mi := &file_shard_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1548,7 +1485,7 @@ func (x *NodeReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeReport.ProtoReflect.Descriptor instead.
 func (*NodeReport) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{8}
+	return file_shard_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *NodeReport) GetStartedUnixMs() int64 {
@@ -1619,7 +1556,7 @@ type TableUsage struct {
 
 func (x *TableUsage) Reset() {
 	*x = TableUsage{}
-	mi := &file_shard_proto_msgTypes[9]
+	mi := &file_shard_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1631,7 +1568,7 @@ func (x *TableUsage) String() string {
 func (*TableUsage) ProtoMessage() {}
 
 func (x *TableUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[9]
+	mi := &file_shard_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1644,7 +1581,7 @@ func (x *TableUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TableUsage.ProtoReflect.Descriptor instead.
 func (*TableUsage) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{9}
+	return file_shard_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *TableUsage) GetName() string {
@@ -1685,7 +1622,7 @@ type GroupTotals struct {
 
 func (x *GroupTotals) Reset() {
 	*x = GroupTotals{}
-	mi := &file_shard_proto_msgTypes[10]
+	mi := &file_shard_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1697,7 +1634,7 @@ func (x *GroupTotals) String() string {
 func (*GroupTotals) ProtoMessage() {}
 
 func (x *GroupTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[10]
+	mi := &file_shard_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1710,7 +1647,7 @@ func (x *GroupTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupTotals.ProtoReflect.Descriptor instead.
 func (*GroupTotals) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{10}
+	return file_shard_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GroupTotals) GetGroup() uint64 {
@@ -1777,7 +1714,7 @@ type NamespaceSummary struct {
 
 func (x *NamespaceSummary) Reset() {
 	*x = NamespaceSummary{}
-	mi := &file_shard_proto_msgTypes[11]
+	mi := &file_shard_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1789,7 +1726,7 @@ func (x *NamespaceSummary) String() string {
 func (*NamespaceSummary) ProtoMessage() {}
 
 func (x *NamespaceSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[11]
+	mi := &file_shard_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1802,7 +1739,7 @@ func (x *NamespaceSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceSummary.ProtoReflect.Descriptor instead.
 func (*NamespaceSummary) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{11}
+	return file_shard_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *NamespaceSummary) GetName() string {
@@ -1858,7 +1795,7 @@ type TokenUses struct {
 
 func (x *TokenUses) Reset() {
 	*x = TokenUses{}
-	mi := &file_shard_proto_msgTypes[12]
+	mi := &file_shard_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1870,7 +1807,7 @@ func (x *TokenUses) String() string {
 func (*TokenUses) ProtoMessage() {}
 
 func (x *TokenUses) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[12]
+	mi := &file_shard_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1883,7 +1820,7 @@ func (x *TokenUses) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenUses.ProtoReflect.Descriptor instead.
 func (*TokenUses) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{12}
+	return file_shard_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TokenUses) GetSinceUnixMs() int64 {
@@ -1918,7 +1855,7 @@ type LockQuery struct {
 
 func (x *LockQuery) Reset() {
 	*x = LockQuery{}
-	mi := &file_shard_proto_msgTypes[13]
+	mi := &file_shard_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1930,7 +1867,7 @@ func (x *LockQuery) String() string {
 func (*LockQuery) ProtoMessage() {}
 
 func (x *LockQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[13]
+	mi := &file_shard_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1943,7 +1880,7 @@ func (x *LockQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockQuery.ProtoReflect.Descriptor instead.
 func (*LockQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{13}
+	return file_shard_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LockQuery) GetNamespace() string {
@@ -2008,7 +1945,7 @@ type EventsQuery struct {
 
 func (x *EventsQuery) Reset() {
 	*x = EventsQuery{}
-	mi := &file_shard_proto_msgTypes[14]
+	mi := &file_shard_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2020,7 +1957,7 @@ func (x *EventsQuery) String() string {
 func (*EventsQuery) ProtoMessage() {}
 
 func (x *EventsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[14]
+	mi := &file_shard_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2033,7 +1970,7 @@ func (x *EventsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventsQuery.ProtoReflect.Descriptor instead.
 func (*EventsQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{14}
+	return file_shard_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *EventsQuery) GetNamespace() string {
@@ -2068,7 +2005,7 @@ type HistoryQuery struct {
 
 func (x *HistoryQuery) Reset() {
 	*x = HistoryQuery{}
-	mi := &file_shard_proto_msgTypes[15]
+	mi := &file_shard_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2080,7 +2017,7 @@ func (x *HistoryQuery) String() string {
 func (*HistoryQuery) ProtoMessage() {}
 
 func (x *HistoryQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[15]
+	mi := &file_shard_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2093,7 +2030,7 @@ func (x *HistoryQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryQuery.ProtoReflect.Descriptor instead.
 func (*HistoryQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{15}
+	return file_shard_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *HistoryQuery) GetNamespace() string {
@@ -2121,7 +2058,7 @@ type LeaseQuery struct {
 
 func (x *LeaseQuery) Reset() {
 	*x = LeaseQuery{}
-	mi := &file_shard_proto_msgTypes[16]
+	mi := &file_shard_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2133,7 +2070,7 @@ func (x *LeaseQuery) String() string {
 func (*LeaseQuery) ProtoMessage() {}
 
 func (x *LeaseQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[16]
+	mi := &file_shard_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2146,7 +2083,7 @@ func (x *LeaseQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseQuery.ProtoReflect.Descriptor instead.
 func (*LeaseQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{16}
+	return file_shard_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LeaseQuery) GetLease() []byte {
@@ -2174,7 +2111,7 @@ type ChangeTTL struct {
 
 func (x *ChangeTTL) Reset() {
 	*x = ChangeTTL{}
-	mi := &file_shard_proto_msgTypes[17]
+	mi := &file_shard_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2186,7 +2123,7 @@ func (x *ChangeTTL) String() string {
 func (*ChangeTTL) ProtoMessage() {}
 
 func (x *ChangeTTL) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[17]
+	mi := &file_shard_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2199,7 +2136,7 @@ func (x *ChangeTTL) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeTTL.ProtoReflect.Descriptor instead.
 func (*ChangeTTL) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{17}
+	return file_shard_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ChangeTTL) GetLease() []byte {
@@ -2231,7 +2168,7 @@ type LocksQuery struct {
 
 func (x *LocksQuery) Reset() {
 	*x = LocksQuery{}
-	mi := &file_shard_proto_msgTypes[18]
+	mi := &file_shard_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2243,7 +2180,7 @@ func (x *LocksQuery) String() string {
 func (*LocksQuery) ProtoMessage() {}
 
 func (x *LocksQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[18]
+	mi := &file_shard_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2256,7 +2193,7 @@ func (x *LocksQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocksQuery.ProtoReflect.Descriptor instead.
 func (*LocksQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{18}
+	return file_shard_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *LocksQuery) GetNamespace() string {
@@ -2328,7 +2265,7 @@ type LeasesQuery struct {
 
 func (x *LeasesQuery) Reset() {
 	*x = LeasesQuery{}
-	mi := &file_shard_proto_msgTypes[19]
+	mi := &file_shard_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2340,7 +2277,7 @@ func (x *LeasesQuery) String() string {
 func (*LeasesQuery) ProtoMessage() {}
 
 func (x *LeasesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[19]
+	mi := &file_shard_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2353,7 +2290,7 @@ func (x *LeasesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasesQuery.ProtoReflect.Descriptor instead.
 func (*LeasesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{19}
+	return file_shard_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *LeasesQuery) GetNamespace() string {
@@ -2435,7 +2372,7 @@ type JobsQuery struct {
 
 func (x *JobsQuery) Reset() {
 	*x = JobsQuery{}
-	mi := &file_shard_proto_msgTypes[20]
+	mi := &file_shard_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2447,7 +2384,7 @@ func (x *JobsQuery) String() string {
 func (*JobsQuery) ProtoMessage() {}
 
 func (x *JobsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[20]
+	mi := &file_shard_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2460,7 +2397,7 @@ func (x *JobsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobsQuery.ProtoReflect.Descriptor instead.
 func (*JobsQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{20}
+	return file_shard_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *JobsQuery) GetNamespace() string {
@@ -2523,7 +2460,7 @@ type LockPattern struct {
 
 func (x *LockPattern) Reset() {
 	*x = LockPattern{}
-	mi := &file_shard_proto_msgTypes[21]
+	mi := &file_shard_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2535,7 +2472,7 @@ func (x *LockPattern) String() string {
 func (*LockPattern) ProtoMessage() {}
 
 func (x *LockPattern) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[21]
+	mi := &file_shard_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2548,7 +2485,7 @@ func (x *LockPattern) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockPattern.ProtoReflect.Descriptor instead.
 func (*LockPattern) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{21}
+	return file_shard_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *LockPattern) GetNamespace() string {
@@ -2578,7 +2515,7 @@ type TransactionQuery struct {
 
 func (x *TransactionQuery) Reset() {
 	*x = TransactionQuery{}
-	mi := &file_shard_proto_msgTypes[22]
+	mi := &file_shard_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2590,7 +2527,7 @@ func (x *TransactionQuery) String() string {
 func (*TransactionQuery) ProtoMessage() {}
 
 func (x *TransactionQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[22]
+	mi := &file_shard_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2603,7 +2540,7 @@ func (x *TransactionQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionQuery.ProtoReflect.Descriptor instead.
 func (*TransactionQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{22}
+	return file_shard_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *TransactionQuery) GetHome() uint64 {
@@ -2638,7 +2575,7 @@ type RemoteLeaseQuery struct {
 
 func (x *RemoteLeaseQuery) Reset() {
 	*x = RemoteLeaseQuery{}
-	mi := &file_shard_proto_msgTypes[23]
+	mi := &file_shard_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2650,7 +2587,7 @@ func (x *RemoteLeaseQuery) String() string {
 func (*RemoteLeaseQuery) ProtoMessage() {}
 
 func (x *RemoteLeaseQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[23]
+	mi := &file_shard_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2663,7 +2600,7 @@ func (x *RemoteLeaseQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeaseQuery.ProtoReflect.Descriptor instead.
 func (*RemoteLeaseQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{23}
+	return file_shard_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RemoteLeaseQuery) GetLease() []byte {
@@ -2689,7 +2626,7 @@ type TransactionsQuery struct {
 
 func (x *TransactionsQuery) Reset() {
 	*x = TransactionsQuery{}
-	mi := &file_shard_proto_msgTypes[24]
+	mi := &file_shard_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2701,7 +2638,7 @@ func (x *TransactionsQuery) String() string {
 func (*TransactionsQuery) ProtoMessage() {}
 
 func (x *TransactionsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[24]
+	mi := &file_shard_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2714,7 +2651,7 @@ func (x *TransactionsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionsQuery.ProtoReflect.Descriptor instead.
 func (*TransactionsQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{24}
+	return file_shard_proto_rawDescGZIP(), []int{23}
 }
 
 // WaitsQuery requests the longest waits of a group, each as a lock with one waiter.
@@ -2729,7 +2666,7 @@ type WaitsQuery struct {
 
 func (x *WaitsQuery) Reset() {
 	*x = WaitsQuery{}
-	mi := &file_shard_proto_msgTypes[25]
+	mi := &file_shard_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2741,7 +2678,7 @@ func (x *WaitsQuery) String() string {
 func (*WaitsQuery) ProtoMessage() {}
 
 func (x *WaitsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[25]
+	mi := &file_shard_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2754,7 +2691,7 @@ func (x *WaitsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitsQuery.ProtoReflect.Descriptor instead.
 func (*WaitsQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{25}
+	return file_shard_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *WaitsQuery) GetLimit() int64 {
@@ -2780,7 +2717,7 @@ type DeadlocksQuery struct {
 
 func (x *DeadlocksQuery) Reset() {
 	*x = DeadlocksQuery{}
-	mi := &file_shard_proto_msgTypes[26]
+	mi := &file_shard_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2792,7 +2729,7 @@ func (x *DeadlocksQuery) String() string {
 func (*DeadlocksQuery) ProtoMessage() {}
 
 func (x *DeadlocksQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[26]
+	mi := &file_shard_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2805,7 +2742,7 @@ func (x *DeadlocksQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadlocksQuery.ProtoReflect.Descriptor instead.
 func (*DeadlocksQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{26}
+	return file_shard_proto_rawDescGZIP(), []int{25}
 }
 
 type NamespacesQuery struct {
@@ -2818,7 +2755,7 @@ type NamespacesQuery struct {
 
 func (x *NamespacesQuery) Reset() {
 	*x = NamespacesQuery{}
-	mi := &file_shard_proto_msgTypes[27]
+	mi := &file_shard_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2830,7 +2767,7 @@ func (x *NamespacesQuery) String() string {
 func (*NamespacesQuery) ProtoMessage() {}
 
 func (x *NamespacesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[27]
+	mi := &file_shard_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2843,7 +2780,7 @@ func (x *NamespacesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespacesQuery.ProtoReflect.Descriptor instead.
 func (*NamespacesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{27}
+	return file_shard_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *NamespacesQuery) GetAfter() string {
@@ -2891,7 +2828,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_shard_proto_msgTypes[28]
+	mi := &file_shard_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2903,7 +2840,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[28]
+	mi := &file_shard_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2916,7 +2853,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{28}
+	return file_shard_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Answer) GetIs() isAnswer_Is {
@@ -3242,7 +3179,7 @@ type Events struct {
 
 func (x *Events) Reset() {
 	*x = Events{}
-	mi := &file_shard_proto_msgTypes[29]
+	mi := &file_shard_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3254,7 +3191,7 @@ func (x *Events) String() string {
 func (*Events) ProtoMessage() {}
 
 func (x *Events) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[29]
+	mi := &file_shard_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3267,7 +3204,7 @@ func (x *Events) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Events.ProtoReflect.Descriptor instead.
 func (*Events) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{29}
+	return file_shard_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Events) GetEvents() []*leasepb.Event {
@@ -3303,7 +3240,7 @@ type TransactionOutcome struct {
 
 func (x *TransactionOutcome) Reset() {
 	*x = TransactionOutcome{}
-	mi := &file_shard_proto_msgTypes[30]
+	mi := &file_shard_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3315,7 +3252,7 @@ func (x *TransactionOutcome) String() string {
 func (*TransactionOutcome) ProtoMessage() {}
 
 func (x *TransactionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[30]
+	mi := &file_shard_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3328,7 +3265,7 @@ func (x *TransactionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionOutcome.ProtoReflect.Descriptor instead.
 func (*TransactionOutcome) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{30}
+	return file_shard_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TransactionOutcome) GetOutcome() Outcome {
@@ -3372,7 +3309,7 @@ type InFlight struct {
 
 func (x *InFlight) Reset() {
 	*x = InFlight{}
-	mi := &file_shard_proto_msgTypes[31]
+	mi := &file_shard_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3384,7 +3321,7 @@ func (x *InFlight) String() string {
 func (*InFlight) ProtoMessage() {}
 
 func (x *InFlight) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[31]
+	mi := &file_shard_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3397,7 +3334,7 @@ func (x *InFlight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InFlight.ProtoReflect.Descriptor instead.
 func (*InFlight) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{31}
+	return file_shard_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *InFlight) GetTransactions() []*InFlightTransaction {
@@ -3437,7 +3374,7 @@ type InFlightTransaction struct {
 
 func (x *InFlightTransaction) Reset() {
 	*x = InFlightTransaction{}
-	mi := &file_shard_proto_msgTypes[32]
+	mi := &file_shard_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3449,7 +3386,7 @@ func (x *InFlightTransaction) String() string {
 func (*InFlightTransaction) ProtoMessage() {}
 
 func (x *InFlightTransaction) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[32]
+	mi := &file_shard_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3462,7 +3399,7 @@ func (x *InFlightTransaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InFlightTransaction.ProtoReflect.Descriptor instead.
 func (*InFlightTransaction) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{32}
+	return file_shard_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *InFlightTransaction) GetHome() uint64 {
@@ -3535,7 +3472,7 @@ type InDoubt struct {
 
 func (x *InDoubt) Reset() {
 	*x = InDoubt{}
-	mi := &file_shard_proto_msgTypes[33]
+	mi := &file_shard_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3547,7 +3484,7 @@ func (x *InDoubt) String() string {
 func (*InDoubt) ProtoMessage() {}
 
 func (x *InDoubt) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[33]
+	mi := &file_shard_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3560,7 +3497,7 @@ func (x *InDoubt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InDoubt.ProtoReflect.Descriptor instead.
 func (*InDoubt) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{33}
+	return file_shard_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *InDoubt) GetHome() uint64 {
@@ -3617,7 +3554,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_shard_proto_msgTypes[34]
+	mi := &file_shard_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3629,7 +3566,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[34]
+	mi := &file_shard_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3642,7 +3579,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{34}
+	return file_shard_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Refusal) GetReason() RefusalReason {
@@ -3676,7 +3613,7 @@ type Renewals struct {
 
 func (x *Renewals) Reset() {
 	*x = Renewals{}
-	mi := &file_shard_proto_msgTypes[35]
+	mi := &file_shard_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3688,7 +3625,7 @@ func (x *Renewals) String() string {
 func (*Renewals) ProtoMessage() {}
 
 func (x *Renewals) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[35]
+	mi := &file_shard_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3701,7 +3638,7 @@ func (x *Renewals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewals.ProtoReflect.Descriptor instead.
 func (*Renewals) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{35}
+	return file_shard_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Renewals) GetRenewals() []*Renewal {
@@ -3727,7 +3664,7 @@ type Renewal struct {
 
 func (x *Renewal) Reset() {
 	*x = Renewal{}
-	mi := &file_shard_proto_msgTypes[36]
+	mi := &file_shard_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3739,7 +3676,7 @@ func (x *Renewal) String() string {
 func (*Renewal) ProtoMessage() {}
 
 func (x *Renewal) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[36]
+	mi := &file_shard_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3752,7 +3689,7 @@ func (x *Renewal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewal.ProtoReflect.Descriptor instead.
 func (*Renewal) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{36}
+	return file_shard_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Renewal) GetOutcome() Renewed {
@@ -3818,7 +3755,7 @@ type Page struct {
 
 func (x *Page) Reset() {
 	*x = Page{}
-	mi := &file_shard_proto_msgTypes[37]
+	mi := &file_shard_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3830,7 +3767,7 @@ func (x *Page) String() string {
 func (*Page) ProtoMessage() {}
 
 func (x *Page) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[37]
+	mi := &file_shard_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3843,7 +3780,7 @@ func (x *Page) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Page.ProtoReflect.Descriptor instead.
 func (*Page) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{37}
+	return file_shard_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Page) GetLocks() []*leasepb.LockView {
@@ -3918,7 +3855,7 @@ type Deadlocks struct {
 
 func (x *Deadlocks) Reset() {
 	*x = Deadlocks{}
-	mi := &file_shard_proto_msgTypes[38]
+	mi := &file_shard_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3930,7 +3867,7 @@ func (x *Deadlocks) String() string {
 func (*Deadlocks) ProtoMessage() {}
 
 func (x *Deadlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[38]
+	mi := &file_shard_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3943,7 +3880,7 @@ func (x *Deadlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deadlocks.ProtoReflect.Descriptor instead.
 func (*Deadlocks) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{38}
+	return file_shard_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Deadlocks) GetDeadlocks() []*Deadlock {
@@ -3963,7 +3900,7 @@ type Deadlock struct {
 
 func (x *Deadlock) Reset() {
 	*x = Deadlock{}
-	mi := &file_shard_proto_msgTypes[39]
+	mi := &file_shard_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3975,7 +3912,7 @@ func (x *Deadlock) String() string {
 func (*Deadlock) ProtoMessage() {}
 
 func (x *Deadlock) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[39]
+	mi := &file_shard_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3988,7 +3925,7 @@ func (x *Deadlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deadlock.ProtoReflect.Descriptor instead.
 func (*Deadlock) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{39}
+	return file_shard_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Deadlock) GetLeases() []*DeadlockedLease {
@@ -4015,7 +3952,7 @@ type DeadlockedLease struct {
 
 func (x *DeadlockedLease) Reset() {
 	*x = DeadlockedLease{}
-	mi := &file_shard_proto_msgTypes[40]
+	mi := &file_shard_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4027,7 +3964,7 @@ func (x *DeadlockedLease) String() string {
 func (*DeadlockedLease) ProtoMessage() {}
 
 func (x *DeadlockedLease) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[40]
+	mi := &file_shard_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4040,7 +3977,7 @@ func (x *DeadlockedLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadlockedLease.ProtoReflect.Descriptor instead.
 func (*DeadlockedLease) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{40}
+	return file_shard_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DeadlockedLease) GetLease() []byte {
@@ -4119,7 +4056,7 @@ type SystemCommand struct {
 
 func (x *SystemCommand) Reset() {
 	*x = SystemCommand{}
-	mi := &file_shard_proto_msgTypes[41]
+	mi := &file_shard_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4131,7 +4068,7 @@ func (x *SystemCommand) String() string {
 func (*SystemCommand) ProtoMessage() {}
 
 func (x *SystemCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[41]
+	mi := &file_shard_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4144,7 +4081,7 @@ func (x *SystemCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemCommand.ProtoReflect.Descriptor instead.
 func (*SystemCommand) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{41}
+	return file_shard_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SystemCommand) GetOp() isSystemCommand_Op {
@@ -4477,7 +4414,7 @@ type SystemKey struct {
 
 func (x *SystemKey) Reset() {
 	*x = SystemKey{}
-	mi := &file_shard_proto_msgTypes[42]
+	mi := &file_shard_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4489,7 +4426,7 @@ func (x *SystemKey) String() string {
 func (*SystemKey) ProtoMessage() {}
 
 func (x *SystemKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[42]
+	mi := &file_shard_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4502,7 +4439,7 @@ func (x *SystemKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemKey.ProtoReflect.Descriptor instead.
 func (*SystemKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{42}
+	return file_shard_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SystemKey) GetHash() []byte {
@@ -4549,7 +4486,7 @@ type IdempotencyRecord struct {
 
 func (x *IdempotencyRecord) Reset() {
 	*x = IdempotencyRecord{}
-	mi := &file_shard_proto_msgTypes[43]
+	mi := &file_shard_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4561,7 +4498,7 @@ func (x *IdempotencyRecord) String() string {
 func (*IdempotencyRecord) ProtoMessage() {}
 
 func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[43]
+	mi := &file_shard_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4574,7 +4511,7 @@ func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdempotencyRecord.ProtoReflect.Descriptor instead.
 func (*IdempotencyRecord) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{43}
+	return file_shard_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *IdempotencyRecord) GetHash() []byte {
@@ -4638,7 +4575,7 @@ type FirstAttempt struct {
 
 func (x *FirstAttempt) Reset() {
 	*x = FirstAttempt{}
-	mi := &file_shard_proto_msgTypes[44]
+	mi := &file_shard_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4650,7 +4587,7 @@ func (x *FirstAttempt) String() string {
 func (*FirstAttempt) ProtoMessage() {}
 
 func (x *FirstAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[44]
+	mi := &file_shard_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4663,7 +4600,7 @@ func (x *FirstAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FirstAttempt.ProtoReflect.Descriptor instead.
 func (*FirstAttempt) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{44}
+	return file_shard_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *FirstAttempt) GetSeed() []byte {
@@ -4711,7 +4648,7 @@ type Bootstrap struct {
 
 func (x *Bootstrap) Reset() {
 	*x = Bootstrap{}
-	mi := &file_shard_proto_msgTypes[45]
+	mi := &file_shard_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4723,7 +4660,7 @@ func (x *Bootstrap) String() string {
 func (*Bootstrap) ProtoMessage() {}
 
 func (x *Bootstrap) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[45]
+	mi := &file_shard_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4736,7 +4673,7 @@ func (x *Bootstrap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bootstrap.ProtoReflect.Descriptor instead.
 func (*Bootstrap) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{45}
+	return file_shard_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Bootstrap) GetCluster() string {
@@ -4847,7 +4784,7 @@ type GrantPause struct {
 
 func (x *GrantPause) Reset() {
 	*x = GrantPause{}
-	mi := &file_shard_proto_msgTypes[46]
+	mi := &file_shard_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4859,7 +4796,7 @@ func (x *GrantPause) String() string {
 func (*GrantPause) ProtoMessage() {}
 
 func (x *GrantPause) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[46]
+	mi := &file_shard_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4872,7 +4809,7 @@ func (x *GrantPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantPause.ProtoReflect.Descriptor instead.
 func (*GrantPause) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{46}
+	return file_shard_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *GrantPause) GetNumber() uint64 {
@@ -4930,7 +4867,7 @@ type ShortenGrantPause struct {
 
 func (x *ShortenGrantPause) Reset() {
 	*x = ShortenGrantPause{}
-	mi := &file_shard_proto_msgTypes[47]
+	mi := &file_shard_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4942,7 +4879,7 @@ func (x *ShortenGrantPause) String() string {
 func (*ShortenGrantPause) ProtoMessage() {}
 
 func (x *ShortenGrantPause) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[47]
+	mi := &file_shard_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4955,7 +4892,7 @@ func (x *ShortenGrantPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenGrantPause.ProtoReflect.Descriptor instead.
 func (*ShortenGrantPause) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{47}
+	return file_shard_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ShortenGrantPause) GetNumber() uint64 {
@@ -4991,7 +4928,7 @@ type RaiseLongestTTL struct {
 
 func (x *RaiseLongestTTL) Reset() {
 	*x = RaiseLongestTTL{}
-	mi := &file_shard_proto_msgTypes[48]
+	mi := &file_shard_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5003,7 +4940,7 @@ func (x *RaiseLongestTTL) String() string {
 func (*RaiseLongestTTL) ProtoMessage() {}
 
 func (x *RaiseLongestTTL) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[48]
+	mi := &file_shard_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5016,7 +4953,7 @@ func (x *RaiseLongestTTL) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseLongestTTL.ProtoReflect.Descriptor instead.
 func (*RaiseLongestTTL) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{48}
+	return file_shard_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RaiseLongestTTL) GetTtlMs() int64 {
@@ -5049,7 +4986,7 @@ type LeaseKey struct {
 
 func (x *LeaseKey) Reset() {
 	*x = LeaseKey{}
-	mi := &file_shard_proto_msgTypes[49]
+	mi := &file_shard_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5061,7 +4998,7 @@ func (x *LeaseKey) String() string {
 func (*LeaseKey) ProtoMessage() {}
 
 func (x *LeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[49]
+	mi := &file_shard_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5074,7 +5011,7 @@ func (x *LeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseKey.ProtoReflect.Descriptor instead.
 func (*LeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{49}
+	return file_shard_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *LeaseKey) GetNumber() uint64 {
@@ -5124,7 +5061,7 @@ type CheckpointCountdowns struct {
 
 func (x *CheckpointCountdowns) Reset() {
 	*x = CheckpointCountdowns{}
-	mi := &file_shard_proto_msgTypes[50]
+	mi := &file_shard_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5136,7 +5073,7 @@ func (x *CheckpointCountdowns) String() string {
 func (*CheckpointCountdowns) ProtoMessage() {}
 
 func (x *CheckpointCountdowns) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[50]
+	mi := &file_shard_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5149,7 +5086,7 @@ func (x *CheckpointCountdowns) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointCountdowns.ProtoReflect.Descriptor instead.
 func (*CheckpointCountdowns) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{50}
+	return file_shard_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *CheckpointCountdowns) GetLeaseKeys() []*LeaseKey {
@@ -5181,7 +5118,7 @@ type RotateLeaseKey struct {
 
 func (x *RotateLeaseKey) Reset() {
 	*x = RotateLeaseKey{}
-	mi := &file_shard_proto_msgTypes[51]
+	mi := &file_shard_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5193,7 +5130,7 @@ func (x *RotateLeaseKey) String() string {
 func (*RotateLeaseKey) ProtoMessage() {}
 
 func (x *RotateLeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[51]
+	mi := &file_shard_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5206,7 +5143,7 @@ func (x *RotateLeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateLeaseKey.ProtoReflect.Descriptor instead.
 func (*RotateLeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{51}
+	return file_shard_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RotateLeaseKey) GetNumber() uint64 {
@@ -5247,7 +5184,7 @@ type ForgetLeaseKey struct {
 
 func (x *ForgetLeaseKey) Reset() {
 	*x = ForgetLeaseKey{}
-	mi := &file_shard_proto_msgTypes[52]
+	mi := &file_shard_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5259,7 +5196,7 @@ func (x *ForgetLeaseKey) String() string {
 func (*ForgetLeaseKey) ProtoMessage() {}
 
 func (x *ForgetLeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[52]
+	mi := &file_shard_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5272,7 +5209,7 @@ func (x *ForgetLeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetLeaseKey.ProtoReflect.Descriptor instead.
 func (*ForgetLeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{52}
+	return file_shard_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ForgetLeaseKey) GetNumber() uint64 {
@@ -5295,7 +5232,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_shard_proto_msgTypes[53]
+	mi := &file_shard_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5307,7 +5244,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[53]
+	mi := &file_shard_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5320,7 +5257,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{53}
+	return file_shard_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Access) GetSecured() bool {
@@ -5365,7 +5302,7 @@ type AccessToken struct {
 
 func (x *AccessToken) Reset() {
 	*x = AccessToken{}
-	mi := &file_shard_proto_msgTypes[54]
+	mi := &file_shard_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5377,7 +5314,7 @@ func (x *AccessToken) String() string {
 func (*AccessToken) ProtoMessage() {}
 
 func (x *AccessToken) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[54]
+	mi := &file_shard_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5390,7 +5327,7 @@ func (x *AccessToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessToken.ProtoReflect.Descriptor instead.
 func (*AccessToken) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{54}
+	return file_shard_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *AccessToken) GetId() string {
@@ -5451,7 +5388,7 @@ type AccessIssuer struct {
 
 func (x *AccessIssuer) Reset() {
 	*x = AccessIssuer{}
-	mi := &file_shard_proto_msgTypes[55]
+	mi := &file_shard_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5463,7 +5400,7 @@ func (x *AccessIssuer) String() string {
 func (*AccessIssuer) ProtoMessage() {}
 
 func (x *AccessIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[55]
+	mi := &file_shard_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5476,7 +5413,7 @@ func (x *AccessIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessIssuer.ProtoReflect.Descriptor instead.
 func (*AccessIssuer) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{55}
+	return file_shard_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *AccessIssuer) GetName() string {
@@ -5539,7 +5476,7 @@ type AccessGrant struct {
 
 func (x *AccessGrant) Reset() {
 	*x = AccessGrant{}
-	mi := &file_shard_proto_msgTypes[56]
+	mi := &file_shard_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5551,7 +5488,7 @@ func (x *AccessGrant) String() string {
 func (*AccessGrant) ProtoMessage() {}
 
 func (x *AccessGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[56]
+	mi := &file_shard_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5564,7 +5501,7 @@ func (x *AccessGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessGrant.ProtoReflect.Descriptor instead.
 func (*AccessGrant) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{56}
+	return file_shard_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *AccessGrant) GetName() string {
@@ -5601,7 +5538,7 @@ type ChangeAccess struct {
 
 func (x *ChangeAccess) Reset() {
 	*x = ChangeAccess{}
-	mi := &file_shard_proto_msgTypes[57]
+	mi := &file_shard_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5613,7 +5550,7 @@ func (x *ChangeAccess) String() string {
 func (*ChangeAccess) ProtoMessage() {}
 
 func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[57]
+	mi := &file_shard_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5626,7 +5563,7 @@ func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeAccess.ProtoReflect.Descriptor instead.
 func (*ChangeAccess) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{57}
+	return file_shard_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ChangeAccess) GetToken() *AccessToken {
@@ -5710,7 +5647,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_shard_proto_msgTypes[58]
+	mi := &file_shard_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5722,7 +5659,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[58]
+	mi := &file_shard_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5735,7 +5672,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{58}
+	return file_shard_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Authority) GetKeyHash() []byte {
@@ -5766,7 +5703,7 @@ type Invitation struct {
 
 func (x *Invitation) Reset() {
 	*x = Invitation{}
-	mi := &file_shard_proto_msgTypes[59]
+	mi := &file_shard_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5778,7 +5715,7 @@ func (x *Invitation) String() string {
 func (*Invitation) ProtoMessage() {}
 
 func (x *Invitation) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[59]
+	mi := &file_shard_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5791,7 +5728,7 @@ func (x *Invitation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invitation.ProtoReflect.Descriptor instead.
 func (*Invitation) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{59}
+	return file_shard_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Invitation) GetHash() []byte {
@@ -5842,7 +5779,7 @@ type InvitationMaker struct {
 
 func (x *InvitationMaker) Reset() {
 	*x = InvitationMaker{}
-	mi := &file_shard_proto_msgTypes[60]
+	mi := &file_shard_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5854,7 +5791,7 @@ func (x *InvitationMaker) String() string {
 func (*InvitationMaker) ProtoMessage() {}
 
 func (x *InvitationMaker) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[60]
+	mi := &file_shard_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5867,7 +5804,7 @@ func (x *InvitationMaker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InvitationMaker.ProtoReflect.Descriptor instead.
 func (*InvitationMaker) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{60}
+	return file_shard_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *InvitationMaker) GetName() string {
@@ -5922,7 +5859,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_shard_proto_msgTypes[61]
+	mi := &file_shard_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5934,7 +5871,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[61]
+	mi := &file_shard_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5947,7 +5884,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{61}
+	return file_shard_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Group) GetGroup() uint64 {
@@ -6041,7 +5978,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_shard_proto_msgTypes[62]
+	mi := &file_shard_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6053,7 +5990,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[62]
+	mi := &file_shard_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6066,7 +6003,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{62}
+	return file_shard_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Node) GetId() uint64 {
@@ -6198,7 +6135,7 @@ type AddNode struct {
 
 func (x *AddNode) Reset() {
 	*x = AddNode{}
-	mi := &file_shard_proto_msgTypes[63]
+	mi := &file_shard_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6210,7 +6147,7 @@ func (x *AddNode) String() string {
 func (*AddNode) ProtoMessage() {}
 
 func (x *AddNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[63]
+	mi := &file_shard_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6223,7 +6160,7 @@ func (x *AddNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNode.ProtoReflect.Descriptor instead.
 func (*AddNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{63}
+	return file_shard_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *AddNode) GetNode() *Node {
@@ -6274,7 +6211,7 @@ type PlaceReplica struct {
 
 func (x *PlaceReplica) Reset() {
 	*x = PlaceReplica{}
-	mi := &file_shard_proto_msgTypes[64]
+	mi := &file_shard_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6286,7 +6223,7 @@ func (x *PlaceReplica) String() string {
 func (*PlaceReplica) ProtoMessage() {}
 
 func (x *PlaceReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[64]
+	mi := &file_shard_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6299,7 +6236,7 @@ func (x *PlaceReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceReplica.ProtoReflect.Descriptor instead.
 func (*PlaceReplica) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{64}
+	return file_shard_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *PlaceReplica) GetGroup() uint64 {
@@ -6335,7 +6272,7 @@ type PinLeader struct {
 
 func (x *PinLeader) Reset() {
 	*x = PinLeader{}
-	mi := &file_shard_proto_msgTypes[65]
+	mi := &file_shard_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6347,7 +6284,7 @@ func (x *PinLeader) String() string {
 func (*PinLeader) ProtoMessage() {}
 
 func (x *PinLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[65]
+	mi := &file_shard_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6360,7 +6297,7 @@ func (x *PinLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PinLeader.ProtoReflect.Descriptor instead.
 func (*PinLeader) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{65}
+	return file_shard_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *PinLeader) GetGroup() uint64 {
@@ -6388,7 +6325,7 @@ type LeaderPin struct {
 
 func (x *LeaderPin) Reset() {
 	*x = LeaderPin{}
-	mi := &file_shard_proto_msgTypes[66]
+	mi := &file_shard_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6400,7 +6337,7 @@ func (x *LeaderPin) String() string {
 func (*LeaderPin) ProtoMessage() {}
 
 func (x *LeaderPin) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[66]
+	mi := &file_shard_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6413,7 +6350,7 @@ func (x *LeaderPin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderPin.ProtoReflect.Descriptor instead.
 func (*LeaderPin) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{66}
+	return file_shard_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *LeaderPin) GetGroup() uint64 {
@@ -6448,7 +6385,7 @@ type RetireNode struct {
 
 func (x *RetireNode) Reset() {
 	*x = RetireNode{}
-	mi := &file_shard_proto_msgTypes[67]
+	mi := &file_shard_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6460,7 +6397,7 @@ func (x *RetireNode) String() string {
 func (*RetireNode) ProtoMessage() {}
 
 func (x *RetireNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[67]
+	mi := &file_shard_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6473,7 +6410,7 @@ func (x *RetireNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireNode.ProtoReflect.Descriptor instead.
 func (*RetireNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{67}
+	return file_shard_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RetireNode) GetNode() uint64 {
@@ -6500,7 +6437,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_shard_proto_msgTypes[68]
+	mi := &file_shard_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6512,7 +6449,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[68]
+	mi := &file_shard_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6525,7 +6462,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{68}
+	return file_shard_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *RegisterNode) GetNode() *Node {
@@ -6573,7 +6510,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_shard_proto_msgTypes[69]
+	mi := &file_shard_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6585,7 +6522,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[69]
+	mi := &file_shard_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6598,7 +6535,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{69}
+	return file_shard_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Change) GetId() uint64 {
@@ -6786,7 +6723,7 @@ type QueueChange struct {
 
 func (x *QueueChange) Reset() {
 	*x = QueueChange{}
-	mi := &file_shard_proto_msgTypes[70]
+	mi := &file_shard_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6798,7 +6735,7 @@ func (x *QueueChange) String() string {
 func (*QueueChange) ProtoMessage() {}
 
 func (x *QueueChange) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[70]
+	mi := &file_shard_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6811,7 +6748,7 @@ func (x *QueueChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueChange.ProtoReflect.Descriptor instead.
 func (*QueueChange) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{70}
+	return file_shard_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *QueueChange) GetChange() *Change {
@@ -6834,7 +6771,7 @@ type SetChangeState struct {
 
 func (x *SetChangeState) Reset() {
 	*x = SetChangeState{}
-	mi := &file_shard_proto_msgTypes[71]
+	mi := &file_shard_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6846,7 +6783,7 @@ func (x *SetChangeState) String() string {
 func (*SetChangeState) ProtoMessage() {}
 
 func (x *SetChangeState) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[71]
+	mi := &file_shard_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6859,7 +6796,7 @@ func (x *SetChangeState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChangeState.ProtoReflect.Descriptor instead.
 func (*SetChangeState) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{71}
+	return file_shard_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *SetChangeState) GetChange() uint64 {
@@ -6900,7 +6837,7 @@ type CancelChange struct {
 
 func (x *CancelChange) Reset() {
 	*x = CancelChange{}
-	mi := &file_shard_proto_msgTypes[72]
+	mi := &file_shard_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6912,7 +6849,7 @@ func (x *CancelChange) String() string {
 func (*CancelChange) ProtoMessage() {}
 
 func (x *CancelChange) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[72]
+	mi := &file_shard_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6925,7 +6862,7 @@ func (x *CancelChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelChange.ProtoReflect.Descriptor instead.
 func (*CancelChange) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{72}
+	return file_shard_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *CancelChange) GetChange() uint64 {
@@ -6946,7 +6883,7 @@ type AddGroups struct {
 
 func (x *AddGroups) Reset() {
 	*x = AddGroups{}
-	mi := &file_shard_proto_msgTypes[73]
+	mi := &file_shard_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6958,7 +6895,7 @@ func (x *AddGroups) String() string {
 func (*AddGroups) ProtoMessage() {}
 
 func (x *AddGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[73]
+	mi := &file_shard_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6971,7 +6908,7 @@ func (x *AddGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddGroups.ProtoReflect.Descriptor instead.
 func (*AddGroups) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{73}
+	return file_shard_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *AddGroups) GetChange() uint64 {
@@ -6998,7 +6935,7 @@ type DropGroup struct {
 
 func (x *DropGroup) Reset() {
 	*x = DropGroup{}
-	mi := &file_shard_proto_msgTypes[74]
+	mi := &file_shard_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7010,7 +6947,7 @@ func (x *DropGroup) String() string {
 func (*DropGroup) ProtoMessage() {}
 
 func (x *DropGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[74]
+	mi := &file_shard_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7023,7 +6960,7 @@ func (x *DropGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropGroup.ProtoReflect.Descriptor instead.
 func (*DropGroup) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{74}
+	return file_shard_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *DropGroup) GetGroup() uint64 {
@@ -7052,7 +6989,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_shard_proto_msgTypes[75]
+	mi := &file_shard_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7064,7 +7001,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[75]
+	mi := &file_shard_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7077,7 +7014,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{75}
+	return file_shard_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Move) GetNumber() uint64 {
@@ -7159,7 +7096,7 @@ type OpenMove struct {
 
 func (x *OpenMove) Reset() {
 	*x = OpenMove{}
-	mi := &file_shard_proto_msgTypes[76]
+	mi := &file_shard_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7171,7 +7108,7 @@ func (x *OpenMove) String() string {
 func (*OpenMove) ProtoMessage() {}
 
 func (x *OpenMove) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[76]
+	mi := &file_shard_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7184,7 +7121,7 @@ func (x *OpenMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenMove.ProtoReflect.Descriptor instead.
 func (*OpenMove) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{76}
+	return file_shard_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *OpenMove) GetMove() *Move {
@@ -7209,7 +7146,7 @@ type EndMove struct {
 
 func (x *EndMove) Reset() {
 	*x = EndMove{}
-	mi := &file_shard_proto_msgTypes[77]
+	mi := &file_shard_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7221,7 +7158,7 @@ func (x *EndMove) String() string {
 func (*EndMove) ProtoMessage() {}
 
 func (x *EndMove) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[77]
+	mi := &file_shard_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7234,7 +7171,7 @@ func (x *EndMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndMove.ProtoReflect.Descriptor instead.
 func (*EndMove) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{77}
+	return file_shard_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *EndMove) GetNumber() uint64 {
@@ -7283,7 +7220,7 @@ type RingSegment struct {
 
 func (x *RingSegment) Reset() {
 	*x = RingSegment{}
-	mi := &file_shard_proto_msgTypes[78]
+	mi := &file_shard_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7295,7 +7232,7 @@ func (x *RingSegment) String() string {
 func (*RingSegment) ProtoMessage() {}
 
 func (x *RingSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[78]
+	mi := &file_shard_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7308,7 +7245,7 @@ func (x *RingSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingSegment.ProtoReflect.Descriptor instead.
 func (*RingSegment) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{78}
+	return file_shard_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *RingSegment) GetLastHash() uint64 {
@@ -7360,7 +7297,7 @@ type SystemState struct {
 
 func (x *SystemState) Reset() {
 	*x = SystemState{}
-	mi := &file_shard_proto_msgTypes[79]
+	mi := &file_shard_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7372,7 +7309,7 @@ func (x *SystemState) String() string {
 func (*SystemState) ProtoMessage() {}
 
 func (x *SystemState) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[79]
+	mi := &file_shard_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7385,7 +7322,7 @@ func (x *SystemState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemState.ProtoReflect.Descriptor instead.
 func (*SystemState) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{79}
+	return file_shard_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *SystemState) GetCluster() string {
@@ -7585,7 +7522,7 @@ type SystemApplied struct {
 
 func (x *SystemApplied) Reset() {
 	*x = SystemApplied{}
-	mi := &file_shard_proto_msgTypes[80]
+	mi := &file_shard_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7597,7 +7534,7 @@ func (x *SystemApplied) String() string {
 func (*SystemApplied) ProtoMessage() {}
 
 func (x *SystemApplied) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[80]
+	mi := &file_shard_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7610,7 +7547,7 @@ func (x *SystemApplied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemApplied.ProtoReflect.Descriptor instead.
 func (*SystemApplied) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{80}
+	return file_shard_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *SystemApplied) GetChange() uint64 {
@@ -7665,7 +7602,7 @@ type ChangesQuery struct {
 
 func (x *ChangesQuery) Reset() {
 	*x = ChangesQuery{}
-	mi := &file_shard_proto_msgTypes[81]
+	mi := &file_shard_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7677,7 +7614,7 @@ func (x *ChangesQuery) String() string {
 func (*ChangesQuery) ProtoMessage() {}
 
 func (x *ChangesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[81]
+	mi := &file_shard_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7690,7 +7627,7 @@ func (x *ChangesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesQuery.ProtoReflect.Descriptor instead.
 func (*ChangesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{81}
+	return file_shard_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ChangesQuery) GetWithSilences() bool {
@@ -7714,7 +7651,7 @@ type Changes struct {
 
 func (x *Changes) Reset() {
 	*x = Changes{}
-	mi := &file_shard_proto_msgTypes[82]
+	mi := &file_shard_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7726,7 +7663,7 @@ func (x *Changes) String() string {
 func (*Changes) ProtoMessage() {}
 
 func (x *Changes) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[82]
+	mi := &file_shard_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7739,7 +7676,7 @@ func (x *Changes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Changes.ProtoReflect.Descriptor instead.
 func (*Changes) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{82}
+	return file_shard_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Changes) GetChanges() []*Change {
@@ -7796,7 +7733,7 @@ type Silence struct {
 
 func (x *Silence) Reset() {
 	*x = Silence{}
-	mi := &file_shard_proto_msgTypes[83]
+	mi := &file_shard_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7808,7 +7745,7 @@ func (x *Silence) String() string {
 func (*Silence) ProtoMessage() {}
 
 func (x *Silence) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[83]
+	mi := &file_shard_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7821,7 +7758,7 @@ func (x *Silence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Silence.ProtoReflect.Descriptor instead.
 func (*Silence) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{83}
+	return file_shard_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Silence) GetNode() uint64 {
@@ -7858,7 +7795,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_shard_proto_msgTypes[84]
+	mi := &file_shard_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7870,7 +7807,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[84]
+	mi := &file_shard_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7883,7 +7820,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{84}
+	return file_shard_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *JoinRequest) GetNode() *Node {
@@ -7924,7 +7861,7 @@ type Rejoin struct {
 
 func (x *Rejoin) Reset() {
 	*x = Rejoin{}
-	mi := &file_shard_proto_msgTypes[85]
+	mi := &file_shard_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7936,7 +7873,7 @@ func (x *Rejoin) String() string {
 func (*Rejoin) ProtoMessage() {}
 
 func (x *Rejoin) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[85]
+	mi := &file_shard_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7949,7 +7886,7 @@ func (x *Rejoin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoin.ProtoReflect.Descriptor instead.
 func (*Rejoin) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{85}
+	return file_shard_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Rejoin) GetWaitedMs() int64 {
@@ -7973,7 +7910,7 @@ type VacateQuery struct {
 
 func (x *VacateQuery) Reset() {
 	*x = VacateQuery{}
-	mi := &file_shard_proto_msgTypes[86]
+	mi := &file_shard_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7985,7 +7922,7 @@ func (x *VacateQuery) String() string {
 func (*VacateQuery) ProtoMessage() {}
 
 func (x *VacateQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[86]
+	mi := &file_shard_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7998,7 +7935,7 @@ func (x *VacateQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VacateQuery.ProtoReflect.Descriptor instead.
 func (*VacateQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{86}
+	return file_shard_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *VacateQuery) GetAdd() *AddNode {
@@ -8034,7 +7971,7 @@ type Vacancy struct {
 
 func (x *Vacancy) Reset() {
 	*x = Vacancy{}
-	mi := &file_shard_proto_msgTypes[87]
+	mi := &file_shard_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8046,7 +7983,7 @@ func (x *Vacancy) String() string {
 func (*Vacancy) ProtoMessage() {}
 
 func (x *Vacancy) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[87]
+	mi := &file_shard_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8059,7 +7996,7 @@ func (x *Vacancy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Vacancy.ProtoReflect.Descriptor instead.
 func (*Vacancy) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{87}
+	return file_shard_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Vacancy) GetMember() uint64 {
@@ -8096,7 +8033,7 @@ type JoinReply struct {
 
 func (x *JoinReply) Reset() {
 	*x = JoinReply{}
-	mi := &file_shard_proto_msgTypes[88]
+	mi := &file_shard_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8108,7 +8045,7 @@ func (x *JoinReply) String() string {
 func (*JoinReply) ProtoMessage() {}
 
 func (x *JoinReply) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[88]
+	mi := &file_shard_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8121,7 +8058,7 @@ func (x *JoinReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinReply.ProtoReflect.Descriptor instead.
 func (*JoinReply) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{88}
+	return file_shard_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *JoinReply) GetCluster() string {
@@ -8173,7 +8110,7 @@ type NodeCertificate struct {
 
 func (x *NodeCertificate) Reset() {
 	*x = NodeCertificate{}
-	mi := &file_shard_proto_msgTypes[89]
+	mi := &file_shard_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8185,7 +8122,7 @@ func (x *NodeCertificate) String() string {
 func (*NodeCertificate) ProtoMessage() {}
 
 func (x *NodeCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[89]
+	mi := &file_shard_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8198,7 +8135,7 @@ func (x *NodeCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCertificate.ProtoReflect.Descriptor instead.
 func (*NodeCertificate) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{89}
+	return file_shard_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *NodeCertificate) GetKey() []byte {
@@ -8246,7 +8183,7 @@ type MembersQuery struct {
 
 func (x *MembersQuery) Reset() {
 	*x = MembersQuery{}
-	mi := &file_shard_proto_msgTypes[90]
+	mi := &file_shard_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8258,7 +8195,7 @@ func (x *MembersQuery) String() string {
 func (*MembersQuery) ProtoMessage() {}
 
 func (x *MembersQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[90]
+	mi := &file_shard_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8271,26 +8208,22 @@ func (x *MembersQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersQuery.ProtoReflect.Descriptor instead.
 func (*MembersQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{90}
+	return file_shard_proto_rawDescGZIP(), []int{89}
 }
 
 type ChangeMember struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Deprecated: Ignored. Use the lists.
-	Kind uint32 `protobuf:"varint,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	// Deprecated: Ignored. Use the lists.
-	Node          uint64   `protobuf:"varint,2,opt,name=node,proto3" json:"node,omitempty"`
-	BasedOn       uint64   `protobuf:"varint,3,opt,name=based_on,json=basedOn,proto3" json:"based_on,omitempty"`                    // Members.applied; the change is dropped if the members have changed since
-	AddLearners   []uint64 `protobuf:"varint,4,rep,packed,name=add_learners,json=addLearners,proto3" json:"add_learners,omitempty"` // each a consensus.ReplicaID; the other lists have nodes
-	Promote       []uint64 `protobuf:"varint,5,rep,packed,name=promote,proto3" json:"promote,omitempty"`
-	Remove        []uint64 `protobuf:"varint,6,rep,packed,name=remove,proto3" json:"remove,omitempty"`
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	BasedOn       uint64                 `protobuf:"varint,3,opt,name=based_on,json=basedOn,proto3" json:"based_on,omitempty"`                    // Members.applied; the change is dropped if the members have changed since
+	AddLearners   []uint64               `protobuf:"varint,4,rep,packed,name=add_learners,json=addLearners,proto3" json:"add_learners,omitempty"` // each a consensus.ReplicaID; the other lists have nodes
+	Promote       []uint64               `protobuf:"varint,5,rep,packed,name=promote,proto3" json:"promote,omitempty"`
+	Remove        []uint64               `protobuf:"varint,6,rep,packed,name=remove,proto3" json:"remove,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ChangeMember) Reset() {
 	*x = ChangeMember{}
-	mi := &file_shard_proto_msgTypes[91]
+	mi := &file_shard_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8302,7 +8235,7 @@ func (x *ChangeMember) String() string {
 func (*ChangeMember) ProtoMessage() {}
 
 func (x *ChangeMember) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[91]
+	mi := &file_shard_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8315,21 +8248,7 @@ func (x *ChangeMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMember.ProtoReflect.Descriptor instead.
 func (*ChangeMember) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{91}
-}
-
-func (x *ChangeMember) GetKind() uint32 {
-	if x != nil {
-		return x.Kind
-	}
-	return 0
-}
-
-func (x *ChangeMember) GetNode() uint64 {
-	if x != nil {
-		return x.Node
-	}
-	return 0
+	return file_shard_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ChangeMember) GetBasedOn() uint64 {
@@ -8382,7 +8301,7 @@ type Members struct {
 
 func (x *Members) Reset() {
 	*x = Members{}
-	mi := &file_shard_proto_msgTypes[92]
+	mi := &file_shard_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8394,7 +8313,7 @@ func (x *Members) String() string {
 func (*Members) ProtoMessage() {}
 
 func (x *Members) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[92]
+	mi := &file_shard_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8407,7 +8326,7 @@ func (x *Members) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Members.ProtoReflect.Descriptor instead.
 func (*Members) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{92}
+	return file_shard_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Members) GetLeader() uint64 {
@@ -8492,7 +8411,7 @@ type CheckpointQuery struct {
 
 func (x *CheckpointQuery) Reset() {
 	*x = CheckpointQuery{}
-	mi := &file_shard_proto_msgTypes[93]
+	mi := &file_shard_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8504,7 +8423,7 @@ func (x *CheckpointQuery) String() string {
 func (*CheckpointQuery) ProtoMessage() {}
 
 func (x *CheckpointQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[93]
+	mi := &file_shard_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8517,7 +8436,7 @@ func (x *CheckpointQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointQuery.ProtoReflect.Descriptor instead.
 func (*CheckpointQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{93}
+	return file_shard_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *CheckpointQuery) GetRanges() []*leasepb.HashRange {
@@ -8537,7 +8456,7 @@ type TransferLeaderQuery struct {
 
 func (x *TransferLeaderQuery) Reset() {
 	*x = TransferLeaderQuery{}
-	mi := &file_shard_proto_msgTypes[94]
+	mi := &file_shard_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8549,7 +8468,7 @@ func (x *TransferLeaderQuery) String() string {
 func (*TransferLeaderQuery) ProtoMessage() {}
 
 func (x *TransferLeaderQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[94]
+	mi := &file_shard_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8562,7 +8481,7 @@ func (x *TransferLeaderQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderQuery.ProtoReflect.Descriptor instead.
 func (*TransferLeaderQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{94}
+	return file_shard_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *TransferLeaderQuery) GetNode() uint64 {
@@ -8584,7 +8503,7 @@ type CountQuery struct {
 
 func (x *CountQuery) Reset() {
 	*x = CountQuery{}
-	mi := &file_shard_proto_msgTypes[95]
+	mi := &file_shard_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8596,7 +8515,7 @@ func (x *CountQuery) String() string {
 func (*CountQuery) ProtoMessage() {}
 
 func (x *CountQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[95]
+	mi := &file_shard_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8609,7 +8528,7 @@ func (x *CountQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountQuery.ProtoReflect.Descriptor instead.
 func (*CountQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{95}
+	return file_shard_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *CountQuery) GetRanges() []*leasepb.HashRange {
@@ -8639,7 +8558,7 @@ type Count struct {
 
 func (x *Count) Reset() {
 	*x = Count{}
-	mi := &file_shard_proto_msgTypes[96]
+	mi := &file_shard_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8651,7 +8570,7 @@ func (x *Count) String() string {
 func (*Count) ProtoMessage() {}
 
 func (x *Count) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[96]
+	mi := &file_shard_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8664,7 +8583,7 @@ func (x *Count) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Count.ProtoReflect.Descriptor instead.
 func (*Count) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{96}
+	return file_shard_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Count) GetNamespaces() uint64 {
@@ -8715,7 +8634,7 @@ type ExportedChunkQuery struct {
 
 func (x *ExportedChunkQuery) Reset() {
 	*x = ExportedChunkQuery{}
-	mi := &file_shard_proto_msgTypes[97]
+	mi := &file_shard_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8727,7 +8646,7 @@ func (x *ExportedChunkQuery) String() string {
 func (*ExportedChunkQuery) ProtoMessage() {}
 
 func (x *ExportedChunkQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[97]
+	mi := &file_shard_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8740,7 +8659,7 @@ func (x *ExportedChunkQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedChunkQuery.ProtoReflect.Descriptor instead.
 func (*ExportedChunkQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{97}
+	return file_shard_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ExportedChunkQuery) GetMove() uint64 {
@@ -8777,7 +8696,7 @@ type ExportedChunk struct {
 
 func (x *ExportedChunk) Reset() {
 	*x = ExportedChunk{}
-	mi := &file_shard_proto_msgTypes[98]
+	mi := &file_shard_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8789,7 +8708,7 @@ func (x *ExportedChunk) String() string {
 func (*ExportedChunk) ProtoMessage() {}
 
 func (x *ExportedChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[98]
+	mi := &file_shard_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8802,7 +8721,7 @@ func (x *ExportedChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedChunk.ProtoReflect.Descriptor instead.
 func (*ExportedChunk) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{98}
+	return file_shard_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ExportedChunk) GetChunk() []byte {
@@ -8855,7 +8774,7 @@ type BackupQuery struct {
 
 func (x *BackupQuery) Reset() {
 	*x = BackupQuery{}
-	mi := &file_shard_proto_msgTypes[99]
+	mi := &file_shard_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8867,7 +8786,7 @@ func (x *BackupQuery) String() string {
 func (*BackupQuery) ProtoMessage() {}
 
 func (x *BackupQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[99]
+	mi := &file_shard_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8880,7 +8799,7 @@ func (x *BackupQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupQuery.ProtoReflect.Descriptor instead.
 func (*BackupQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{99}
+	return file_shard_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *BackupQuery) GetBackup() uint64 {
@@ -8921,7 +8840,7 @@ type BackupChunk struct {
 
 func (x *BackupChunk) Reset() {
 	*x = BackupChunk{}
-	mi := &file_shard_proto_msgTypes[100]
+	mi := &file_shard_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8933,7 +8852,7 @@ func (x *BackupChunk) String() string {
 func (*BackupChunk) ProtoMessage() {}
 
 func (x *BackupChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[100]
+	mi := &file_shard_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8946,7 +8865,7 @@ func (x *BackupChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupChunk.ProtoReflect.Descriptor instead.
 func (*BackupChunk) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{100}
+	return file_shard_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *BackupChunk) GetNoCommitPending() bool {
@@ -8978,7 +8897,7 @@ type KeepaliveQuery struct {
 
 func (x *KeepaliveQuery) Reset() {
 	*x = KeepaliveQuery{}
-	mi := &file_shard_proto_msgTypes[101]
+	mi := &file_shard_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8990,7 +8909,7 @@ func (x *KeepaliveQuery) String() string {
 func (*KeepaliveQuery) ProtoMessage() {}
 
 func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[101]
+	mi := &file_shard_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9003,7 +8922,7 @@ func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepaliveQuery.ProtoReflect.Descriptor instead.
 func (*KeepaliveQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{101}
+	return file_shard_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *KeepaliveQuery) GetLeases() []byte {
@@ -9038,7 +8957,7 @@ type HeldLocksQuery struct {
 
 func (x *HeldLocksQuery) Reset() {
 	*x = HeldLocksQuery{}
-	mi := &file_shard_proto_msgTypes[102]
+	mi := &file_shard_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9050,7 +8969,7 @@ func (x *HeldLocksQuery) String() string {
 func (*HeldLocksQuery) ProtoMessage() {}
 
 func (x *HeldLocksQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[102]
+	mi := &file_shard_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9063,7 +8982,7 @@ func (x *HeldLocksQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLocksQuery.ProtoReflect.Descriptor instead.
 func (*HeldLocksQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{102}
+	return file_shard_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *HeldLocksQuery) GetLease() []byte {
@@ -9089,7 +9008,7 @@ type HeldLocks struct {
 
 func (x *HeldLocks) Reset() {
 	*x = HeldLocks{}
-	mi := &file_shard_proto_msgTypes[103]
+	mi := &file_shard_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9101,7 +9020,7 @@ func (x *HeldLocks) String() string {
 func (*HeldLocks) ProtoMessage() {}
 
 func (x *HeldLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[103]
+	mi := &file_shard_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9114,7 +9033,7 @@ func (x *HeldLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLocks.ProtoReflect.Descriptor instead.
 func (*HeldLocks) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{103}
+	return file_shard_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *HeldLocks) GetHoldings() []Holding {
@@ -9128,7 +9047,7 @@ var File_shard_proto protoreflect.FileDescriptor
 
 const file_shard_proto_rawDesc = "" +
 	"\n" +
-	"\vshard.proto\x12\x11lockd.sharding.v1\x1a\vlease.proto\"\xb5\x11\n" +
+	"\vshard.proto\x12\x11lockd.sharding.v1\x1a\vlease.proto\"\xfe\x10\n" +
 	"\aRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1a\n" +
@@ -9158,8 +9077,7 @@ const file_shard_proto_rawDesc = "" +
 	"\aadopted\x18\x16 \x01(\v2\x1f.lockd.sharding.v1.AdoptedQueryH\x00R\aadopted\x12E\n" +
 	"\x0fcheck_admission\x18\x17 \x01(\v2\x1a.lockd.sharding.v1.AddNodeH\x00R\x0echeckAdmission\x125\n" +
 	"\x05waits\x18\x18 \x01(\v2\x1d.lockd.sharding.v1.WaitsQueryH\x00R\x05waits\x12A\n" +
-	"\tdeadlocks\x18\x19 \x01(\v2!.lockd.sharding.v1.DeadlocksQueryH\x00R\tdeadlocks\x12;\n" +
-	"\aacquire\x18\x1a \x01(\v2\x1f.lockd.sharding.v1.AcquireQueryH\x00R\aacquire\x12@\n" +
+	"\tdeadlocks\x18\x19 \x01(\v2!.lockd.sharding.v1.DeadlocksQueryH\x00R\tdeadlocks\x12@\n" +
 	"\vfull_notice\x18\x1b \x01(\v2\x1d.lockd.sharding.v1.FullNoticeH\x00R\n" +
 	"fullNotice\x12K\n" +
 	"\rconfirm_lease\x18\x1c \x01(\v2$.lockd.sharding.v1.ConfirmLeaseQueryH\x00R\fconfirmLease\x12E\n" +
@@ -9176,12 +9094,10 @@ const file_shard_proto_rawDesc = "" +
 	"\x06vacate\x18) \x01(\v2\x1e.lockd.sharding.v1.VacateQueryH\x00R\x06vacate\x12?\n" +
 	"\rrenewed_locks\x18& \x03(\v2\x1a.lockd.lease.v1.ReleaseRefR\frenewedLocks\x120\n" +
 	"\x14renews_in_background\x18* \x01(\bR\x12renewsInBackgroundB\x05\n" +
-	"\x03ask\"U\n" +
+	"\x03askJ\x04\b\x1a\x10\x1b\"U\n" +
 	"\fNewWorkQuery\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\x04R\x04hash\x121\n" +
-	"\acommand\x18\x02 \x01(\v2\x17.lockd.lease.v1.CommandR\acommand\"A\n" +
-	"\fAcquireQuery\x121\n" +
-	"\acommand\x18\x01 \x01(\v2\x17.lockd.lease.v1.CommandR\acommand\"X\n" +
+	"\acommand\x18\x02 \x01(\v2\x17.lockd.lease.v1.CommandR\acommand\"X\n" +
 	"\x11ConfirmLeaseQuery\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12-\n" +
 	"\x06grants\x18\x02 \x03(\v2\x15.lockd.lease.v1.GrantR\x06grants\"K\n" +
@@ -9771,14 +9687,12 @@ const file_shard_proto_rawDesc = "" +
 	"\vauthorities\x18\x03 \x01(\fR\vauthorities\x12\x1c\n" +
 	"\tencrypted\x18\x04 \x01(\bR\tencrypted\x12\x14\n" +
 	"\x05index\x18\x05 \x01(\x04R\x05index\"\x0e\n" +
-	"\fMembersQuery\"\xa6\x01\n" +
-	"\fChangeMember\x12\x12\n" +
-	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\x04R\x04node\x12\x19\n" +
+	"\fMembersQuery\"\x8a\x01\n" +
+	"\fChangeMember\x12\x19\n" +
 	"\bbased_on\x18\x03 \x01(\x04R\abasedOn\x12!\n" +
 	"\fadd_learners\x18\x04 \x03(\x04R\vaddLearners\x12\x18\n" +
 	"\apromote\x18\x05 \x03(\x04R\apromote\x12\x16\n" +
-	"\x06remove\x18\x06 \x03(\x04R\x06remove\"\xaf\x02\n" +
+	"\x06remove\x18\x06 \x03(\x04R\x06removeJ\x04\b\x01\x10\x02J\x04\b\x02\x10\x03\"\xaf\x02\n" +
 	"\aMembers\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\x04R\x06leader\x12\x16\n" +
 	"\x06voters\x18\x02 \x03(\x04R\x06voters\x12\x1a\n" +
@@ -9919,7 +9833,7 @@ func file_shard_proto_rawDescGZIP() []byte {
 }
 
 var file_shard_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 105)
+var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 104)
 var file_shard_proto_goTypes = []any{
 	(Outcome)(0),                     // 0: lockd.sharding.v1.Outcome
 	(RefusalReason)(0),               // 1: lockd.sharding.v1.RefusalReason
@@ -9931,303 +9845,300 @@ var file_shard_proto_goTypes = []any{
 	(Holding)(0),                     // 7: lockd.sharding.v1.Holding
 	(*Request)(nil),                  // 8: lockd.sharding.v1.Request
 	(*NewWorkQuery)(nil),             // 9: lockd.sharding.v1.NewWorkQuery
-	(*AcquireQuery)(nil),             // 10: lockd.sharding.v1.AcquireQuery
-	(*ConfirmLeaseQuery)(nil),        // 11: lockd.sharding.v1.ConfirmLeaseQuery
-	(*IdleLeasesQuery)(nil),          // 12: lockd.sharding.v1.IdleLeasesQuery
-	(*FullNotice)(nil),               // 13: lockd.sharding.v1.FullNotice
-	(*AdoptedQuery)(nil),             // 14: lockd.sharding.v1.AdoptedQuery
-	(*Adopted)(nil),                  // 15: lockd.sharding.v1.Adopted
-	(*NodeReport)(nil),               // 16: lockd.sharding.v1.NodeReport
-	(*TableUsage)(nil),               // 17: lockd.sharding.v1.TableUsage
-	(*GroupTotals)(nil),              // 18: lockd.sharding.v1.GroupTotals
-	(*NamespaceSummary)(nil),         // 19: lockd.sharding.v1.NamespaceSummary
-	(*TokenUses)(nil),                // 20: lockd.sharding.v1.TokenUses
-	(*LockQuery)(nil),                // 21: lockd.sharding.v1.LockQuery
-	(*EventsQuery)(nil),              // 22: lockd.sharding.v1.EventsQuery
-	(*HistoryQuery)(nil),             // 23: lockd.sharding.v1.HistoryQuery
-	(*LeaseQuery)(nil),               // 24: lockd.sharding.v1.LeaseQuery
-	(*ChangeTTL)(nil),                // 25: lockd.sharding.v1.ChangeTTL
-	(*LocksQuery)(nil),               // 26: lockd.sharding.v1.LocksQuery
-	(*LeasesQuery)(nil),              // 27: lockd.sharding.v1.LeasesQuery
-	(*JobsQuery)(nil),                // 28: lockd.sharding.v1.JobsQuery
-	(*LockPattern)(nil),              // 29: lockd.sharding.v1.LockPattern
-	(*TransactionQuery)(nil),         // 30: lockd.sharding.v1.TransactionQuery
-	(*RemoteLeaseQuery)(nil),         // 31: lockd.sharding.v1.RemoteLeaseQuery
-	(*TransactionsQuery)(nil),        // 32: lockd.sharding.v1.TransactionsQuery
-	(*WaitsQuery)(nil),               // 33: lockd.sharding.v1.WaitsQuery
-	(*DeadlocksQuery)(nil),           // 34: lockd.sharding.v1.DeadlocksQuery
-	(*NamespacesQuery)(nil),          // 35: lockd.sharding.v1.NamespacesQuery
-	(*Answer)(nil),                   // 36: lockd.sharding.v1.Answer
-	(*Events)(nil),                   // 37: lockd.sharding.v1.Events
-	(*TransactionOutcome)(nil),       // 38: lockd.sharding.v1.TransactionOutcome
-	(*InFlight)(nil),                 // 39: lockd.sharding.v1.InFlight
-	(*InFlightTransaction)(nil),      // 40: lockd.sharding.v1.InFlightTransaction
-	(*InDoubt)(nil),                  // 41: lockd.sharding.v1.InDoubt
-	(*Refusal)(nil),                  // 42: lockd.sharding.v1.Refusal
-	(*Renewals)(nil),                 // 43: lockd.sharding.v1.Renewals
-	(*Renewal)(nil),                  // 44: lockd.sharding.v1.Renewal
-	(*Page)(nil),                     // 45: lockd.sharding.v1.Page
-	(*Deadlocks)(nil),                // 46: lockd.sharding.v1.Deadlocks
-	(*Deadlock)(nil),                 // 47: lockd.sharding.v1.Deadlock
-	(*DeadlockedLease)(nil),          // 48: lockd.sharding.v1.DeadlockedLease
-	(*SystemCommand)(nil),            // 49: lockd.sharding.v1.SystemCommand
-	(*SystemKey)(nil),                // 50: lockd.sharding.v1.SystemKey
-	(*IdempotencyRecord)(nil),        // 51: lockd.sharding.v1.IdempotencyRecord
-	(*FirstAttempt)(nil),             // 52: lockd.sharding.v1.FirstAttempt
-	(*Bootstrap)(nil),                // 53: lockd.sharding.v1.Bootstrap
-	(*GrantPause)(nil),               // 54: lockd.sharding.v1.GrantPause
-	(*ShortenGrantPause)(nil),        // 55: lockd.sharding.v1.ShortenGrantPause
-	(*RaiseLongestTTL)(nil),          // 56: lockd.sharding.v1.RaiseLongestTTL
-	(*LeaseKey)(nil),                 // 57: lockd.sharding.v1.LeaseKey
-	(*CheckpointCountdowns)(nil),     // 58: lockd.sharding.v1.CheckpointCountdowns
-	(*RotateLeaseKey)(nil),           // 59: lockd.sharding.v1.RotateLeaseKey
-	(*ForgetLeaseKey)(nil),           // 60: lockd.sharding.v1.ForgetLeaseKey
-	(*Access)(nil),                   // 61: lockd.sharding.v1.Access
-	(*AccessToken)(nil),              // 62: lockd.sharding.v1.AccessToken
-	(*AccessIssuer)(nil),             // 63: lockd.sharding.v1.AccessIssuer
-	(*AccessGrant)(nil),              // 64: lockd.sharding.v1.AccessGrant
-	(*ChangeAccess)(nil),             // 65: lockd.sharding.v1.ChangeAccess
-	(*Authority)(nil),                // 66: lockd.sharding.v1.Authority
-	(*Invitation)(nil),               // 67: lockd.sharding.v1.Invitation
-	(*InvitationMaker)(nil),          // 68: lockd.sharding.v1.InvitationMaker
-	(*Group)(nil),                    // 69: lockd.sharding.v1.Group
-	(*Node)(nil),                     // 70: lockd.sharding.v1.Node
-	(*AddNode)(nil),                  // 71: lockd.sharding.v1.AddNode
-	(*PlaceReplica)(nil),             // 72: lockd.sharding.v1.PlaceReplica
-	(*PinLeader)(nil),                // 73: lockd.sharding.v1.PinLeader
-	(*LeaderPin)(nil),                // 74: lockd.sharding.v1.LeaderPin
-	(*RetireNode)(nil),               // 75: lockd.sharding.v1.RetireNode
-	(*RegisterNode)(nil),             // 76: lockd.sharding.v1.RegisterNode
-	(*Change)(nil),                   // 77: lockd.sharding.v1.Change
-	(*QueueChange)(nil),              // 78: lockd.sharding.v1.QueueChange
-	(*SetChangeState)(nil),           // 79: lockd.sharding.v1.SetChangeState
-	(*CancelChange)(nil),             // 80: lockd.sharding.v1.CancelChange
-	(*AddGroups)(nil),                // 81: lockd.sharding.v1.AddGroups
-	(*DropGroup)(nil),                // 82: lockd.sharding.v1.DropGroup
-	(*Move)(nil),                     // 83: lockd.sharding.v1.Move
-	(*OpenMove)(nil),                 // 84: lockd.sharding.v1.OpenMove
-	(*EndMove)(nil),                  // 85: lockd.sharding.v1.EndMove
-	(*RingSegment)(nil),              // 86: lockd.sharding.v1.RingSegment
-	(*SystemState)(nil),              // 87: lockd.sharding.v1.SystemState
-	(*SystemApplied)(nil),            // 88: lockd.sharding.v1.SystemApplied
-	(*ChangesQuery)(nil),             // 89: lockd.sharding.v1.ChangesQuery
-	(*Changes)(nil),                  // 90: lockd.sharding.v1.Changes
-	(*Silence)(nil),                  // 91: lockd.sharding.v1.Silence
-	(*JoinRequest)(nil),              // 92: lockd.sharding.v1.JoinRequest
-	(*Rejoin)(nil),                   // 93: lockd.sharding.v1.Rejoin
-	(*VacateQuery)(nil),              // 94: lockd.sharding.v1.VacateQuery
-	(*Vacancy)(nil),                  // 95: lockd.sharding.v1.Vacancy
-	(*JoinReply)(nil),                // 96: lockd.sharding.v1.JoinReply
-	(*NodeCertificate)(nil),          // 97: lockd.sharding.v1.NodeCertificate
-	(*MembersQuery)(nil),             // 98: lockd.sharding.v1.MembersQuery
-	(*ChangeMember)(nil),             // 99: lockd.sharding.v1.ChangeMember
-	(*Members)(nil),                  // 100: lockd.sharding.v1.Members
-	(*CheckpointQuery)(nil),          // 101: lockd.sharding.v1.CheckpointQuery
-	(*TransferLeaderQuery)(nil),      // 102: lockd.sharding.v1.TransferLeaderQuery
-	(*CountQuery)(nil),               // 103: lockd.sharding.v1.CountQuery
-	(*Count)(nil),                    // 104: lockd.sharding.v1.Count
-	(*ExportedChunkQuery)(nil),       // 105: lockd.sharding.v1.ExportedChunkQuery
-	(*ExportedChunk)(nil),            // 106: lockd.sharding.v1.ExportedChunk
-	(*BackupQuery)(nil),              // 107: lockd.sharding.v1.BackupQuery
-	(*BackupChunk)(nil),              // 108: lockd.sharding.v1.BackupChunk
-	(*KeepaliveQuery)(nil),           // 109: lockd.sharding.v1.KeepaliveQuery
-	(*HeldLocksQuery)(nil),           // 110: lockd.sharding.v1.HeldLocksQuery
-	(*HeldLocks)(nil),                // 111: lockd.sharding.v1.HeldLocks
-	nil,                              // 112: lockd.sharding.v1.TokenUses.LastUnixMsEntry
-	(*leasepb.ReleaseRef)(nil),       // 113: lockd.lease.v1.ReleaseRef
-	(*leasepb.Command)(nil),          // 114: lockd.lease.v1.Command
-	(*leasepb.Grant)(nil),            // 115: lockd.lease.v1.Grant
-	(*leasepb.EmptyRemoteLease)(nil), // 116: lockd.lease.v1.EmptyRemoteLease
-	(*leasepb.Result)(nil),           // 117: lockd.lease.v1.Result
-	(*leasepb.LockView)(nil),         // 118: lockd.lease.v1.LockView
-	(*leasepb.LeaseView)(nil),        // 119: lockd.lease.v1.LeaseView
-	(*leasepb.LockHistory)(nil),      // 120: lockd.lease.v1.LockHistory
-	(*leasepb.Event)(nil),            // 121: lockd.lease.v1.Event
-	(*leasepb.PreparedLock)(nil),     // 122: lockd.lease.v1.PreparedLock
-	(*leasepb.Attempt)(nil),          // 123: lockd.lease.v1.Attempt
-	(*leasepb.HashRange)(nil),        // 124: lockd.lease.v1.HashRange
-	(*leasepb.LockRef)(nil),          // 125: lockd.lease.v1.LockRef
-	(*leasepb.LostLock)(nil),         // 126: lockd.lease.v1.LostLock
-	(*leasepb.Waiter)(nil),           // 127: lockd.lease.v1.Waiter
-	(*leasepb.JobView)(nil),          // 128: lockd.lease.v1.JobView
-	(*leasepb.CopyRecords)(nil),      // 129: lockd.lease.v1.CopyRecords
+	(*ConfirmLeaseQuery)(nil),        // 10: lockd.sharding.v1.ConfirmLeaseQuery
+	(*IdleLeasesQuery)(nil),          // 11: lockd.sharding.v1.IdleLeasesQuery
+	(*FullNotice)(nil),               // 12: lockd.sharding.v1.FullNotice
+	(*AdoptedQuery)(nil),             // 13: lockd.sharding.v1.AdoptedQuery
+	(*Adopted)(nil),                  // 14: lockd.sharding.v1.Adopted
+	(*NodeReport)(nil),               // 15: lockd.sharding.v1.NodeReport
+	(*TableUsage)(nil),               // 16: lockd.sharding.v1.TableUsage
+	(*GroupTotals)(nil),              // 17: lockd.sharding.v1.GroupTotals
+	(*NamespaceSummary)(nil),         // 18: lockd.sharding.v1.NamespaceSummary
+	(*TokenUses)(nil),                // 19: lockd.sharding.v1.TokenUses
+	(*LockQuery)(nil),                // 20: lockd.sharding.v1.LockQuery
+	(*EventsQuery)(nil),              // 21: lockd.sharding.v1.EventsQuery
+	(*HistoryQuery)(nil),             // 22: lockd.sharding.v1.HistoryQuery
+	(*LeaseQuery)(nil),               // 23: lockd.sharding.v1.LeaseQuery
+	(*ChangeTTL)(nil),                // 24: lockd.sharding.v1.ChangeTTL
+	(*LocksQuery)(nil),               // 25: lockd.sharding.v1.LocksQuery
+	(*LeasesQuery)(nil),              // 26: lockd.sharding.v1.LeasesQuery
+	(*JobsQuery)(nil),                // 27: lockd.sharding.v1.JobsQuery
+	(*LockPattern)(nil),              // 28: lockd.sharding.v1.LockPattern
+	(*TransactionQuery)(nil),         // 29: lockd.sharding.v1.TransactionQuery
+	(*RemoteLeaseQuery)(nil),         // 30: lockd.sharding.v1.RemoteLeaseQuery
+	(*TransactionsQuery)(nil),        // 31: lockd.sharding.v1.TransactionsQuery
+	(*WaitsQuery)(nil),               // 32: lockd.sharding.v1.WaitsQuery
+	(*DeadlocksQuery)(nil),           // 33: lockd.sharding.v1.DeadlocksQuery
+	(*NamespacesQuery)(nil),          // 34: lockd.sharding.v1.NamespacesQuery
+	(*Answer)(nil),                   // 35: lockd.sharding.v1.Answer
+	(*Events)(nil),                   // 36: lockd.sharding.v1.Events
+	(*TransactionOutcome)(nil),       // 37: lockd.sharding.v1.TransactionOutcome
+	(*InFlight)(nil),                 // 38: lockd.sharding.v1.InFlight
+	(*InFlightTransaction)(nil),      // 39: lockd.sharding.v1.InFlightTransaction
+	(*InDoubt)(nil),                  // 40: lockd.sharding.v1.InDoubt
+	(*Refusal)(nil),                  // 41: lockd.sharding.v1.Refusal
+	(*Renewals)(nil),                 // 42: lockd.sharding.v1.Renewals
+	(*Renewal)(nil),                  // 43: lockd.sharding.v1.Renewal
+	(*Page)(nil),                     // 44: lockd.sharding.v1.Page
+	(*Deadlocks)(nil),                // 45: lockd.sharding.v1.Deadlocks
+	(*Deadlock)(nil),                 // 46: lockd.sharding.v1.Deadlock
+	(*DeadlockedLease)(nil),          // 47: lockd.sharding.v1.DeadlockedLease
+	(*SystemCommand)(nil),            // 48: lockd.sharding.v1.SystemCommand
+	(*SystemKey)(nil),                // 49: lockd.sharding.v1.SystemKey
+	(*IdempotencyRecord)(nil),        // 50: lockd.sharding.v1.IdempotencyRecord
+	(*FirstAttempt)(nil),             // 51: lockd.sharding.v1.FirstAttempt
+	(*Bootstrap)(nil),                // 52: lockd.sharding.v1.Bootstrap
+	(*GrantPause)(nil),               // 53: lockd.sharding.v1.GrantPause
+	(*ShortenGrantPause)(nil),        // 54: lockd.sharding.v1.ShortenGrantPause
+	(*RaiseLongestTTL)(nil),          // 55: lockd.sharding.v1.RaiseLongestTTL
+	(*LeaseKey)(nil),                 // 56: lockd.sharding.v1.LeaseKey
+	(*CheckpointCountdowns)(nil),     // 57: lockd.sharding.v1.CheckpointCountdowns
+	(*RotateLeaseKey)(nil),           // 58: lockd.sharding.v1.RotateLeaseKey
+	(*ForgetLeaseKey)(nil),           // 59: lockd.sharding.v1.ForgetLeaseKey
+	(*Access)(nil),                   // 60: lockd.sharding.v1.Access
+	(*AccessToken)(nil),              // 61: lockd.sharding.v1.AccessToken
+	(*AccessIssuer)(nil),             // 62: lockd.sharding.v1.AccessIssuer
+	(*AccessGrant)(nil),              // 63: lockd.sharding.v1.AccessGrant
+	(*ChangeAccess)(nil),             // 64: lockd.sharding.v1.ChangeAccess
+	(*Authority)(nil),                // 65: lockd.sharding.v1.Authority
+	(*Invitation)(nil),               // 66: lockd.sharding.v1.Invitation
+	(*InvitationMaker)(nil),          // 67: lockd.sharding.v1.InvitationMaker
+	(*Group)(nil),                    // 68: lockd.sharding.v1.Group
+	(*Node)(nil),                     // 69: lockd.sharding.v1.Node
+	(*AddNode)(nil),                  // 70: lockd.sharding.v1.AddNode
+	(*PlaceReplica)(nil),             // 71: lockd.sharding.v1.PlaceReplica
+	(*PinLeader)(nil),                // 72: lockd.sharding.v1.PinLeader
+	(*LeaderPin)(nil),                // 73: lockd.sharding.v1.LeaderPin
+	(*RetireNode)(nil),               // 74: lockd.sharding.v1.RetireNode
+	(*RegisterNode)(nil),             // 75: lockd.sharding.v1.RegisterNode
+	(*Change)(nil),                   // 76: lockd.sharding.v1.Change
+	(*QueueChange)(nil),              // 77: lockd.sharding.v1.QueueChange
+	(*SetChangeState)(nil),           // 78: lockd.sharding.v1.SetChangeState
+	(*CancelChange)(nil),             // 79: lockd.sharding.v1.CancelChange
+	(*AddGroups)(nil),                // 80: lockd.sharding.v1.AddGroups
+	(*DropGroup)(nil),                // 81: lockd.sharding.v1.DropGroup
+	(*Move)(nil),                     // 82: lockd.sharding.v1.Move
+	(*OpenMove)(nil),                 // 83: lockd.sharding.v1.OpenMove
+	(*EndMove)(nil),                  // 84: lockd.sharding.v1.EndMove
+	(*RingSegment)(nil),              // 85: lockd.sharding.v1.RingSegment
+	(*SystemState)(nil),              // 86: lockd.sharding.v1.SystemState
+	(*SystemApplied)(nil),            // 87: lockd.sharding.v1.SystemApplied
+	(*ChangesQuery)(nil),             // 88: lockd.sharding.v1.ChangesQuery
+	(*Changes)(nil),                  // 89: lockd.sharding.v1.Changes
+	(*Silence)(nil),                  // 90: lockd.sharding.v1.Silence
+	(*JoinRequest)(nil),              // 91: lockd.sharding.v1.JoinRequest
+	(*Rejoin)(nil),                   // 92: lockd.sharding.v1.Rejoin
+	(*VacateQuery)(nil),              // 93: lockd.sharding.v1.VacateQuery
+	(*Vacancy)(nil),                  // 94: lockd.sharding.v1.Vacancy
+	(*JoinReply)(nil),                // 95: lockd.sharding.v1.JoinReply
+	(*NodeCertificate)(nil),          // 96: lockd.sharding.v1.NodeCertificate
+	(*MembersQuery)(nil),             // 97: lockd.sharding.v1.MembersQuery
+	(*ChangeMember)(nil),             // 98: lockd.sharding.v1.ChangeMember
+	(*Members)(nil),                  // 99: lockd.sharding.v1.Members
+	(*CheckpointQuery)(nil),          // 100: lockd.sharding.v1.CheckpointQuery
+	(*TransferLeaderQuery)(nil),      // 101: lockd.sharding.v1.TransferLeaderQuery
+	(*CountQuery)(nil),               // 102: lockd.sharding.v1.CountQuery
+	(*Count)(nil),                    // 103: lockd.sharding.v1.Count
+	(*ExportedChunkQuery)(nil),       // 104: lockd.sharding.v1.ExportedChunkQuery
+	(*ExportedChunk)(nil),            // 105: lockd.sharding.v1.ExportedChunk
+	(*BackupQuery)(nil),              // 106: lockd.sharding.v1.BackupQuery
+	(*BackupChunk)(nil),              // 107: lockd.sharding.v1.BackupChunk
+	(*KeepaliveQuery)(nil),           // 108: lockd.sharding.v1.KeepaliveQuery
+	(*HeldLocksQuery)(nil),           // 109: lockd.sharding.v1.HeldLocksQuery
+	(*HeldLocks)(nil),                // 110: lockd.sharding.v1.HeldLocks
+	nil,                              // 111: lockd.sharding.v1.TokenUses.LastUnixMsEntry
+	(*leasepb.ReleaseRef)(nil),       // 112: lockd.lease.v1.ReleaseRef
+	(*leasepb.Command)(nil),          // 113: lockd.lease.v1.Command
+	(*leasepb.Grant)(nil),            // 114: lockd.lease.v1.Grant
+	(*leasepb.EmptyRemoteLease)(nil), // 115: lockd.lease.v1.EmptyRemoteLease
+	(*leasepb.Result)(nil),           // 116: lockd.lease.v1.Result
+	(*leasepb.LockView)(nil),         // 117: lockd.lease.v1.LockView
+	(*leasepb.LeaseView)(nil),        // 118: lockd.lease.v1.LeaseView
+	(*leasepb.LockHistory)(nil),      // 119: lockd.lease.v1.LockHistory
+	(*leasepb.Event)(nil),            // 120: lockd.lease.v1.Event
+	(*leasepb.PreparedLock)(nil),     // 121: lockd.lease.v1.PreparedLock
+	(*leasepb.Attempt)(nil),          // 122: lockd.lease.v1.Attempt
+	(*leasepb.HashRange)(nil),        // 123: lockd.lease.v1.HashRange
+	(*leasepb.LockRef)(nil),          // 124: lockd.lease.v1.LockRef
+	(*leasepb.LostLock)(nil),         // 125: lockd.lease.v1.LostLock
+	(*leasepb.Waiter)(nil),           // 126: lockd.lease.v1.Waiter
+	(*leasepb.JobView)(nil),          // 127: lockd.lease.v1.JobView
+	(*leasepb.CopyRecords)(nil),      // 128: lockd.lease.v1.CopyRecords
 }
 var file_shard_proto_depIdxs = []int32{
-	21,  // 0: lockd.sharding.v1.Request.lock:type_name -> lockd.sharding.v1.LockQuery
-	24,  // 1: lockd.sharding.v1.Request.lease:type_name -> lockd.sharding.v1.LeaseQuery
-	26,  // 2: lockd.sharding.v1.Request.locks:type_name -> lockd.sharding.v1.LocksQuery
-	27,  // 3: lockd.sharding.v1.Request.leases:type_name -> lockd.sharding.v1.LeasesQuery
-	35,  // 4: lockd.sharding.v1.Request.namespaces:type_name -> lockd.sharding.v1.NamespacesQuery
-	30,  // 5: lockd.sharding.v1.Request.transaction:type_name -> lockd.sharding.v1.TransactionQuery
-	31,  // 6: lockd.sharding.v1.Request.remote_lease:type_name -> lockd.sharding.v1.RemoteLeaseQuery
-	32,  // 7: lockd.sharding.v1.Request.transactions:type_name -> lockd.sharding.v1.TransactionsQuery
-	89,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
-	105, // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
-	103, // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
-	102, // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
-	98,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
-	99,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
-	107, // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
-	22,  // 15: lockd.sharding.v1.Request.events:type_name -> lockd.sharding.v1.EventsQuery
-	25,  // 16: lockd.sharding.v1.Request.change_ttl:type_name -> lockd.sharding.v1.ChangeTTL
-	14,  // 17: lockd.sharding.v1.Request.adopted:type_name -> lockd.sharding.v1.AdoptedQuery
-	71,  // 18: lockd.sharding.v1.Request.check_admission:type_name -> lockd.sharding.v1.AddNode
-	33,  // 19: lockd.sharding.v1.Request.waits:type_name -> lockd.sharding.v1.WaitsQuery
-	34,  // 20: lockd.sharding.v1.Request.deadlocks:type_name -> lockd.sharding.v1.DeadlocksQuery
-	10,  // 21: lockd.sharding.v1.Request.acquire:type_name -> lockd.sharding.v1.AcquireQuery
-	13,  // 22: lockd.sharding.v1.Request.full_notice:type_name -> lockd.sharding.v1.FullNotice
-	11,  // 23: lockd.sharding.v1.Request.confirm_lease:type_name -> lockd.sharding.v1.ConfirmLeaseQuery
-	12,  // 24: lockd.sharding.v1.Request.idle_leases:type_name -> lockd.sharding.v1.IdleLeasesQuery
-	101, // 25: lockd.sharding.v1.Request.checkpoint:type_name -> lockd.sharding.v1.CheckpointQuery
-	9,   // 26: lockd.sharding.v1.Request.new_work:type_name -> lockd.sharding.v1.NewWorkQuery
-	110, // 27: lockd.sharding.v1.Request.held_locks:type_name -> lockd.sharding.v1.HeldLocksQuery
-	23,  // 28: lockd.sharding.v1.Request.history:type_name -> lockd.sharding.v1.HistoryQuery
-	28,  // 29: lockd.sharding.v1.Request.jobs:type_name -> lockd.sharding.v1.JobsQuery
-	94,  // 30: lockd.sharding.v1.Request.vacate:type_name -> lockd.sharding.v1.VacateQuery
-	113, // 31: lockd.sharding.v1.Request.renewed_locks:type_name -> lockd.lease.v1.ReleaseRef
-	114, // 32: lockd.sharding.v1.NewWorkQuery.command:type_name -> lockd.lease.v1.Command
-	114, // 33: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
-	115, // 34: lockd.sharding.v1.ConfirmLeaseQuery.grants:type_name -> lockd.lease.v1.Grant
-	116, // 35: lockd.sharding.v1.IdleLeasesQuery.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	20,  // 36: lockd.sharding.v1.Adopted.token_uses:type_name -> lockd.sharding.v1.TokenUses
-	16,  // 37: lockd.sharding.v1.Adopted.report:type_name -> lockd.sharding.v1.NodeReport
-	18,  // 38: lockd.sharding.v1.NodeReport.led_groups:type_name -> lockd.sharding.v1.GroupTotals
-	17,  // 39: lockd.sharding.v1.NodeReport.tables:type_name -> lockd.sharding.v1.TableUsage
-	19,  // 40: lockd.sharding.v1.GroupTotals.largest_namespaces:type_name -> lockd.sharding.v1.NamespaceSummary
-	19,  // 41: lockd.sharding.v1.GroupTotals.oldest_holds:type_name -> lockd.sharding.v1.NamespaceSummary
-	112, // 42: lockd.sharding.v1.TokenUses.last_unix_ms:type_name -> lockd.sharding.v1.TokenUses.LastUnixMsEntry
-	29,  // 43: lockd.sharding.v1.LeasesQuery.patterns:type_name -> lockd.sharding.v1.LockPattern
-	29,  // 44: lockd.sharding.v1.JobsQuery.patterns:type_name -> lockd.sharding.v1.LockPattern
-	42,  // 45: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
-	117, // 46: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
-	43,  // 47: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
-	118, // 48: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
-	119, // 49: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
-	45,  // 50: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
-	88,  // 51: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
-	38,  // 52: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
-	39,  // 53: lockd.sharding.v1.Answer.in_flight:type_name -> lockd.sharding.v1.InFlight
-	90,  // 54: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
-	106, // 55: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
-	104, // 56: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
-	100, // 57: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
-	108, // 58: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
-	37,  // 59: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
-	15,  // 60: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
-	46,  // 61: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
-	111, // 62: lockd.sharding.v1.Answer.held_locks:type_name -> lockd.sharding.v1.HeldLocks
-	120, // 63: lockd.sharding.v1.Answer.history:type_name -> lockd.lease.v1.LockHistory
-	95,  // 64: lockd.sharding.v1.Answer.vacancy:type_name -> lockd.sharding.v1.Vacancy
-	121, // 65: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
-	0,   // 66: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
-	122, // 67: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
-	123, // 68: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
-	40,  // 69: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
-	41,  // 70: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
-	124, // 71: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
-	125, // 72: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
-	1,   // 73: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
-	44,  // 74: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
-	2,   // 75: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
-	126, // 76: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
-	7,   // 77: lockd.sharding.v1.Renewal.holdings:type_name -> lockd.sharding.v1.Holding
-	118, // 78: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
-	119, // 79: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
-	124, // 80: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
-	127, // 81: lockd.sharding.v1.Page.holding_waiters:type_name -> lockd.lease.v1.Waiter
-	128, // 82: lockd.sharding.v1.Page.jobs:type_name -> lockd.lease.v1.JobView
-	47,  // 83: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
-	48,  // 84: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
-	53,  // 85: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
-	76,  // 86: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
-	78,  // 87: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
-	79,  // 88: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
-	81,  // 89: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
-	82,  // 90: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
-	84,  // 91: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
-	85,  // 92: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
-	80,  // 93: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
-	71,  // 94: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
-	72,  // 95: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
-	75,  // 96: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
-	65,  // 97: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
-	59,  // 98: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
-	60,  // 99: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
-	55,  // 100: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
-	56,  // 101: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
-	73,  // 102: lockd.sharding.v1.SystemCommand.pin_leader:type_name -> lockd.sharding.v1.PinLeader
-	58,  // 103: lockd.sharding.v1.SystemCommand.checkpoint_countdowns:type_name -> lockd.sharding.v1.CheckpointCountdowns
-	50,  // 104: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
-	62,  // 105: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
-	67,  // 106: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
-	69,  // 107: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
-	70,  // 108: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
-	83,  // 109: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
-	61,  // 110: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
-	57,  // 111: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	66,  // 112: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
-	124, // 113: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
-	57,  // 114: lockd.sharding.v1.CheckpointCountdowns.lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	74,  // 115: lockd.sharding.v1.CheckpointCountdowns.pins:type_name -> lockd.sharding.v1.LeaderPin
-	62,  // 116: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
-	64,  // 117: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
-	63,  // 118: lockd.sharding.v1.Access.issuers:type_name -> lockd.sharding.v1.AccessIssuer
-	62,  // 119: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
-	64,  // 120: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
-	66,  // 121: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
-	67,  // 122: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
-	63,  // 123: lockd.sharding.v1.ChangeAccess.issuer:type_name -> lockd.sharding.v1.AccessIssuer
-	68,  // 124: lockd.sharding.v1.Invitation.maker:type_name -> lockd.sharding.v1.InvitationMaker
-	124, // 125: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
-	70,  // 126: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
-	70,  // 127: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
-	3,   // 128: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
-	4,   // 129: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
-	77,  // 130: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
-	4,   // 131: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
-	69,  // 132: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
-	124, // 133: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	5,   // 134: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
-	83,  // 135: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
-	5,   // 136: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
-	69,  // 137: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
-	70,  // 138: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
-	86,  // 139: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
-	77,  // 140: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
-	83,  // 141: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
-	69,  // 142: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
-	70,  // 143: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
-	61,  // 144: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
-	57,  // 145: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	66,  // 146: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
-	67,  // 147: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
-	54,  // 148: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
-	51,  // 149: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
-	74,  // 150: lockd.sharding.v1.SystemState.leader_pins:type_name -> lockd.sharding.v1.LeaderPin
-	52,  // 151: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
-	77,  // 152: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
-	83,  // 153: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
-	69,  // 154: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
-	91,  // 155: lockd.sharding.v1.Changes.silences:type_name -> lockd.sharding.v1.Silence
-	70,  // 156: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
-	93,  // 157: lockd.sharding.v1.JoinRequest.rejoin:type_name -> lockd.sharding.v1.Rejoin
-	71,  // 158: lockd.sharding.v1.VacateQuery.add:type_name -> lockd.sharding.v1.AddNode
-	93,  // 159: lockd.sharding.v1.VacateQuery.rejoin:type_name -> lockd.sharding.v1.Rejoin
-	70,  // 160: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
-	124, // 161: lockd.sharding.v1.CheckpointQuery.ranges:type_name -> lockd.lease.v1.HashRange
-	124, // 162: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
-	124, // 163: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
-	124, // 164: lockd.sharding.v1.ExportedChunkQuery.records_of:type_name -> lockd.lease.v1.HashRange
-	129, // 165: lockd.sharding.v1.ExportedChunk.records:type_name -> lockd.lease.v1.CopyRecords
-	6,   // 166: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
-	113, // 167: lockd.sharding.v1.KeepaliveQuery.locks:type_name -> lockd.lease.v1.ReleaseRef
-	113, // 168: lockd.sharding.v1.HeldLocksQuery.locks:type_name -> lockd.lease.v1.ReleaseRef
-	7,   // 169: lockd.sharding.v1.HeldLocks.holdings:type_name -> lockd.sharding.v1.Holding
-	170, // [170:170] is the sub-list for method output_type
-	170, // [170:170] is the sub-list for method input_type
-	170, // [170:170] is the sub-list for extension type_name
-	170, // [170:170] is the sub-list for extension extendee
-	0,   // [0:170] is the sub-list for field type_name
+	20,  // 0: lockd.sharding.v1.Request.lock:type_name -> lockd.sharding.v1.LockQuery
+	23,  // 1: lockd.sharding.v1.Request.lease:type_name -> lockd.sharding.v1.LeaseQuery
+	25,  // 2: lockd.sharding.v1.Request.locks:type_name -> lockd.sharding.v1.LocksQuery
+	26,  // 3: lockd.sharding.v1.Request.leases:type_name -> lockd.sharding.v1.LeasesQuery
+	34,  // 4: lockd.sharding.v1.Request.namespaces:type_name -> lockd.sharding.v1.NamespacesQuery
+	29,  // 5: lockd.sharding.v1.Request.transaction:type_name -> lockd.sharding.v1.TransactionQuery
+	30,  // 6: lockd.sharding.v1.Request.remote_lease:type_name -> lockd.sharding.v1.RemoteLeaseQuery
+	31,  // 7: lockd.sharding.v1.Request.transactions:type_name -> lockd.sharding.v1.TransactionsQuery
+	88,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
+	104, // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
+	102, // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
+	101, // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
+	97,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
+	98,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
+	106, // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
+	21,  // 15: lockd.sharding.v1.Request.events:type_name -> lockd.sharding.v1.EventsQuery
+	24,  // 16: lockd.sharding.v1.Request.change_ttl:type_name -> lockd.sharding.v1.ChangeTTL
+	13,  // 17: lockd.sharding.v1.Request.adopted:type_name -> lockd.sharding.v1.AdoptedQuery
+	70,  // 18: lockd.sharding.v1.Request.check_admission:type_name -> lockd.sharding.v1.AddNode
+	32,  // 19: lockd.sharding.v1.Request.waits:type_name -> lockd.sharding.v1.WaitsQuery
+	33,  // 20: lockd.sharding.v1.Request.deadlocks:type_name -> lockd.sharding.v1.DeadlocksQuery
+	12,  // 21: lockd.sharding.v1.Request.full_notice:type_name -> lockd.sharding.v1.FullNotice
+	10,  // 22: lockd.sharding.v1.Request.confirm_lease:type_name -> lockd.sharding.v1.ConfirmLeaseQuery
+	11,  // 23: lockd.sharding.v1.Request.idle_leases:type_name -> lockd.sharding.v1.IdleLeasesQuery
+	100, // 24: lockd.sharding.v1.Request.checkpoint:type_name -> lockd.sharding.v1.CheckpointQuery
+	9,   // 25: lockd.sharding.v1.Request.new_work:type_name -> lockd.sharding.v1.NewWorkQuery
+	109, // 26: lockd.sharding.v1.Request.held_locks:type_name -> lockd.sharding.v1.HeldLocksQuery
+	22,  // 27: lockd.sharding.v1.Request.history:type_name -> lockd.sharding.v1.HistoryQuery
+	27,  // 28: lockd.sharding.v1.Request.jobs:type_name -> lockd.sharding.v1.JobsQuery
+	93,  // 29: lockd.sharding.v1.Request.vacate:type_name -> lockd.sharding.v1.VacateQuery
+	112, // 30: lockd.sharding.v1.Request.renewed_locks:type_name -> lockd.lease.v1.ReleaseRef
+	113, // 31: lockd.sharding.v1.NewWorkQuery.command:type_name -> lockd.lease.v1.Command
+	114, // 32: lockd.sharding.v1.ConfirmLeaseQuery.grants:type_name -> lockd.lease.v1.Grant
+	115, // 33: lockd.sharding.v1.IdleLeasesQuery.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	19,  // 34: lockd.sharding.v1.Adopted.token_uses:type_name -> lockd.sharding.v1.TokenUses
+	15,  // 35: lockd.sharding.v1.Adopted.report:type_name -> lockd.sharding.v1.NodeReport
+	17,  // 36: lockd.sharding.v1.NodeReport.led_groups:type_name -> lockd.sharding.v1.GroupTotals
+	16,  // 37: lockd.sharding.v1.NodeReport.tables:type_name -> lockd.sharding.v1.TableUsage
+	18,  // 38: lockd.sharding.v1.GroupTotals.largest_namespaces:type_name -> lockd.sharding.v1.NamespaceSummary
+	18,  // 39: lockd.sharding.v1.GroupTotals.oldest_holds:type_name -> lockd.sharding.v1.NamespaceSummary
+	111, // 40: lockd.sharding.v1.TokenUses.last_unix_ms:type_name -> lockd.sharding.v1.TokenUses.LastUnixMsEntry
+	28,  // 41: lockd.sharding.v1.LeasesQuery.patterns:type_name -> lockd.sharding.v1.LockPattern
+	28,  // 42: lockd.sharding.v1.JobsQuery.patterns:type_name -> lockd.sharding.v1.LockPattern
+	41,  // 43: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
+	116, // 44: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
+	42,  // 45: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
+	117, // 46: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
+	118, // 47: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
+	44,  // 48: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
+	87,  // 49: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
+	37,  // 50: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
+	38,  // 51: lockd.sharding.v1.Answer.in_flight:type_name -> lockd.sharding.v1.InFlight
+	89,  // 52: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
+	105, // 53: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
+	103, // 54: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
+	99,  // 55: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
+	107, // 56: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
+	36,  // 57: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
+	14,  // 58: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
+	45,  // 59: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
+	110, // 60: lockd.sharding.v1.Answer.held_locks:type_name -> lockd.sharding.v1.HeldLocks
+	119, // 61: lockd.sharding.v1.Answer.history:type_name -> lockd.lease.v1.LockHistory
+	94,  // 62: lockd.sharding.v1.Answer.vacancy:type_name -> lockd.sharding.v1.Vacancy
+	120, // 63: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
+	0,   // 64: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
+	121, // 65: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
+	122, // 66: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
+	39,  // 67: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
+	40,  // 68: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
+	123, // 69: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
+	124, // 70: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
+	1,   // 71: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
+	43,  // 72: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
+	2,   // 73: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
+	125, // 74: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
+	7,   // 75: lockd.sharding.v1.Renewal.holdings:type_name -> lockd.sharding.v1.Holding
+	117, // 76: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
+	118, // 77: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
+	123, // 78: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
+	126, // 79: lockd.sharding.v1.Page.holding_waiters:type_name -> lockd.lease.v1.Waiter
+	127, // 80: lockd.sharding.v1.Page.jobs:type_name -> lockd.lease.v1.JobView
+	46,  // 81: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
+	47,  // 82: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
+	52,  // 83: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
+	75,  // 84: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
+	77,  // 85: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
+	78,  // 86: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
+	80,  // 87: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
+	81,  // 88: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
+	83,  // 89: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
+	84,  // 90: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
+	79,  // 91: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
+	70,  // 92: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
+	71,  // 93: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
+	74,  // 94: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
+	64,  // 95: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
+	58,  // 96: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
+	59,  // 97: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
+	54,  // 98: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
+	55,  // 99: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
+	72,  // 100: lockd.sharding.v1.SystemCommand.pin_leader:type_name -> lockd.sharding.v1.PinLeader
+	57,  // 101: lockd.sharding.v1.SystemCommand.checkpoint_countdowns:type_name -> lockd.sharding.v1.CheckpointCountdowns
+	49,  // 102: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
+	61,  // 103: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
+	66,  // 104: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
+	68,  // 105: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
+	69,  // 106: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
+	82,  // 107: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
+	60,  // 108: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
+	56,  // 109: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	65,  // 110: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
+	123, // 111: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
+	56,  // 112: lockd.sharding.v1.CheckpointCountdowns.lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	73,  // 113: lockd.sharding.v1.CheckpointCountdowns.pins:type_name -> lockd.sharding.v1.LeaderPin
+	61,  // 114: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
+	63,  // 115: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
+	62,  // 116: lockd.sharding.v1.Access.issuers:type_name -> lockd.sharding.v1.AccessIssuer
+	61,  // 117: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
+	63,  // 118: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
+	65,  // 119: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
+	66,  // 120: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
+	62,  // 121: lockd.sharding.v1.ChangeAccess.issuer:type_name -> lockd.sharding.v1.AccessIssuer
+	67,  // 122: lockd.sharding.v1.Invitation.maker:type_name -> lockd.sharding.v1.InvitationMaker
+	123, // 123: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
+	69,  // 124: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
+	69,  // 125: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
+	3,   // 126: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
+	4,   // 127: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
+	76,  // 128: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
+	4,   // 129: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
+	68,  // 130: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
+	123, // 131: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	5,   // 132: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
+	82,  // 133: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
+	5,   // 134: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
+	68,  // 135: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
+	69,  // 136: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
+	85,  // 137: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
+	76,  // 138: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
+	82,  // 139: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
+	68,  // 140: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
+	69,  // 141: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
+	60,  // 142: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
+	56,  // 143: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	65,  // 144: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
+	66,  // 145: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
+	53,  // 146: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
+	50,  // 147: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
+	73,  // 148: lockd.sharding.v1.SystemState.leader_pins:type_name -> lockd.sharding.v1.LeaderPin
+	51,  // 149: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
+	76,  // 150: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
+	82,  // 151: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
+	68,  // 152: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
+	90,  // 153: lockd.sharding.v1.Changes.silences:type_name -> lockd.sharding.v1.Silence
+	69,  // 154: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
+	92,  // 155: lockd.sharding.v1.JoinRequest.rejoin:type_name -> lockd.sharding.v1.Rejoin
+	70,  // 156: lockd.sharding.v1.VacateQuery.add:type_name -> lockd.sharding.v1.AddNode
+	92,  // 157: lockd.sharding.v1.VacateQuery.rejoin:type_name -> lockd.sharding.v1.Rejoin
+	69,  // 158: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
+	123, // 159: lockd.sharding.v1.CheckpointQuery.ranges:type_name -> lockd.lease.v1.HashRange
+	123, // 160: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
+	123, // 161: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
+	123, // 162: lockd.sharding.v1.ExportedChunkQuery.records_of:type_name -> lockd.lease.v1.HashRange
+	128, // 163: lockd.sharding.v1.ExportedChunk.records:type_name -> lockd.lease.v1.CopyRecords
+	6,   // 164: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
+	112, // 165: lockd.sharding.v1.KeepaliveQuery.locks:type_name -> lockd.lease.v1.ReleaseRef
+	112, // 166: lockd.sharding.v1.HeldLocksQuery.locks:type_name -> lockd.lease.v1.ReleaseRef
+	7,   // 167: lockd.sharding.v1.HeldLocks.holdings:type_name -> lockd.sharding.v1.Holding
+	168, // [168:168] is the sub-list for method output_type
+	168, // [168:168] is the sub-list for method input_type
+	168, // [168:168] is the sub-list for extension type_name
+	168, // [168:168] is the sub-list for extension extendee
+	0,   // [0:168] is the sub-list for field type_name
 }
 
 func init() { file_shard_proto_init() }
@@ -10259,7 +10170,6 @@ func file_shard_proto_init() {
 		(*Request_CheckAdmission)(nil),
 		(*Request_Waits)(nil),
 		(*Request_Deadlocks)(nil),
-		(*Request_Acquire)(nil),
 		(*Request_FullNotice)(nil),
 		(*Request_ConfirmLease)(nil),
 		(*Request_IdleLeases)(nil),
@@ -10270,7 +10180,7 @@ func file_shard_proto_init() {
 		(*Request_Jobs)(nil),
 		(*Request_Vacate)(nil),
 	}
-	file_shard_proto_msgTypes[28].OneofWrappers = []any{
+	file_shard_proto_msgTypes[27].OneofWrappers = []any{
 		(*Answer_Refusal)(nil),
 		(*Answer_Result)(nil),
 		(*Answer_Renewals)(nil),
@@ -10292,7 +10202,7 @@ func file_shard_proto_init() {
 		(*Answer_History)(nil),
 		(*Answer_Vacancy)(nil),
 	}
-	file_shard_proto_msgTypes[41].OneofWrappers = []any{
+	file_shard_proto_msgTypes[40].OneofWrappers = []any{
 		(*SystemCommand_Bootstrap)(nil),
 		(*SystemCommand_RegisterNode)(nil),
 		(*SystemCommand_QueueChange)(nil),
@@ -10319,7 +10229,7 @@ func file_shard_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_shard_proto_rawDesc), len(file_shard_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   105,
+			NumMessages:   104,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
