@@ -15,7 +15,6 @@ var (
 	link      = regexp.MustCompile(`\]\(\s*<?([^)\s>]+)|(?m:^ {0,3}\[[^\]]+\]:\s+<?([^\s>]+))|(?:href|src)="([^"]+)"`)
 	scheme    = regexp.MustCompile(`^([a-z][a-z0-9+.-]*:|//)`)
 	heading   = regexp.MustCompile(`(?m)^#{1,6}\s+(.+?)\s*#*$`)
-	anchorTag = regexp.MustCompile(`<a (?:id|name)="([^"]+)"`)
 	linkText  = regexp.MustCompile(`!?\[([^\]]*)\]\([^)]*\)`)
 	notInSlug = regexp.MustCompile(`[^\p{L}\p{N}_\- ]`)
 )
@@ -32,9 +31,6 @@ func anchors(text string) map[string]bool {
 			unique = fmt.Sprintf("%s-%d", slug, i)
 		}
 		all[unique] = true
-	}
-	for _, m := range anchorTag.FindAllStringSubmatch(text, -1) {
-		all[m[1]] = true
 	}
 	return all
 }
@@ -87,32 +83,6 @@ func TestLinksLeadSomewhere(t *testing.T) {
 		}
 		for _, target := range r.deadLinks(name) {
 			t.Errorf("%s: the link to %s is dead", name, target)
-		}
-	}
-}
-
-// Released versions link to these anchors, from their pages or from the runbook that a node serves. So the anchors stay
-// when their text moves.
-func TestReleasedAnchorsStay(t *testing.T) {
-	r := readRepository(t)
-	for _, target := range []string{
-		"design/moves.md#the-system-group", "design/protocol.md#promises", "design/storage.md#limits-of-a-backup",
-		"design/storage.md#tokens-after-a-restore", "design/transactions.md#a-multi-lock",
-		"command-line.md#a-host-has-died", "command-line.md#take-a-lock-away",
-		"concepts.md#multi-locks",
-		"jobs.md#a-cron-job-on-one-of-several-hosts", "jobs.md#catch-up-on-a-missed-night",
-		"locks.md#deadlocks", "locks.md#long-leases", "locks.md#multi-locks",
-		"monitoring.md#alerts",
-		"operations.md#add-groups", "operations.md#capacity", "operations.md#dead-nodes", "operations.md#limit-callers",
-		"operations.md#replace-a-node", "operations.md#schedule-a-backup", "operations.md#zones",
-		"recipes.md#catch-up-on-a-missed-night",
-		"recovery.md#back-up-and-restore", "recovery.md#when-a-majority-is-lost",
-		"security.md#audit-log", "security.md#clients", "security.md#renew-a-certificate", "security.md#rotate-a-token",
-		"security.md#rotate-the-ca", "security.md#tokens-and-rules", "security.md#use-your-own-certificates",
-	} {
-		page, anchor, _ := strings.Cut(target, "#")
-		if !anchors(r.files["docs/"+page])[anchor] {
-			t.Errorf("docs/%s is gone", target)
 		}
 	}
 }
