@@ -220,9 +220,9 @@ func isValidLockRef(lock *leasepb.LockRef) bool {
 }
 
 // Format is the newest format that this version supports. One format covers the messages
-// between nodes, the commands in the logs, the snapshots and the data directories. A
-// release that adds data which the previous release cannot read increases Format by one,
-// and uses the addition only when the whole cluster has the new format.
+// between nodes, the commands in the logs, the snapshots and the data directories. Only a
+// release that changes a rule, a record or a message increases Format, by one. It uses the
+// change only when the whole cluster has the new format.
 const Format = 14
 
 // OldestFormat is the first format in which nodes name a format in every command that they propose. A replay rule

@@ -161,17 +161,25 @@ func TestReleasedFormatsHaveChecksums(t *testing.T) {
 
 // The first change after a release raises the window of releases that may share a cluster, and opens a format.
 func TestWindowBeginsAtThePreviousRelease(t *testing.T) {
-	releases := regexp.MustCompile(`(?m)^## (v\S+)\n\n.*Data format (\d+)\.`).
+	// The first section is "Unreleased", or the release that this commit makes.
+	sections := regexp.MustCompile(`(?m)^## (\S+)\n\n.*Data format (\d+)\.`).
 		FindAllStringSubmatch(manual.Read(t, "CHANGELOG.md"), 2)
-	if len(releases) < 2 {
+	if len(sections) < 2 {
 		t.Fatal("the changelog does not name the data formats of its releases")
 	}
-	name, format := releases[0][1], releases[0][2]
-	if strings.Contains(manual.Read(t, "cmd/lockd/version.go"), fmt.Sprintf("version = %q", name)) {
-		name, format = releases[1][1], releases[1][2] // this is the commit of the newest release
+	current, previous := sections[0], sections[1]
+	isRelease := strings.Contains(manual.Read(t, "cmd/lockd/version.go"), fmt.Sprintf("version = %q", current[1]))
+	if !isRelease && current[1] != "Unreleased" {
+		t.Fatal(`the changelog has no section "Unreleased" that names its data format: see CONTRIBUTING.md`)
 	}
-	if formats.PreviousRelease != name || fmt.Sprint(formats.Oldest) != format || lease.Format != formats.Oldest+1 {
-		t.Errorf("the previous release is %s with format %s, but nodes mix with %s, in formats %d to %d: "+
-			"see CONTRIBUTING.md", name, format, formats.PreviousRelease, formats.Oldest, lease.Format)
+	if formats.PreviousRelease != previous[1] || fmt.Sprint(formats.Oldest) != previous[2] {
+		t.Errorf("the previous release is %s with format %s, but nodes mix with %s in format %d: see CONTRIBUTING.md",
+			previous[1], previous[2], formats.PreviousRelease, formats.Oldest)
+	}
+	if fmt.Sprint(lease.Format) != current[2] {
+		t.Errorf("the changelog names format %s, but lease.Format is %d", current[2], lease.Format)
+	}
+	if steps := lease.Format - formats.Oldest; steps != 0 && steps != 1 {
+		t.Errorf("format %d follows %d: a release keeps its format, or opens the next", lease.Format, formats.Oldest)
 	}
 }

@@ -41,9 +41,12 @@ var (
 	v080    = version{"v0.8.0", "950f2cb9", 11}
 	v090    = version{"v0.9.0", "8258a386", 12}
 	v0100   = version{"v0.10.0", "ec389ac5", 13}
+	v0110   = version{"v0.11.0", "b1bda376", 14}
 
-	// versions has one version for each released format. A new release adds one; none is ever removed.
-	versions = []version{v010, format2, format3, v020, format5, v030, v040, v050, v060, v070, v080, v090, v0100}
+	// versions has every release, and every format that was released. None is ever removed.
+	versions = []version{
+		v010, format2, format3, v020, format5, v030, v040, v050, v060, v070, v080, v090, v0100, v0110,
+	}
 	// previous is the only version that can be upgraded node by node.
 	previous = versions[len(versions)-1]
 	// beforePrevious is the newest version that is too old for that.
