@@ -236,7 +236,7 @@ var examples = map[string]example{
 	"POST /v1/leases/keepalive":                  {"/v1/leases/keepalive", `{"leases":["` + fakeLeaseSecret + `","x"]}`, nil},
 	"POST /v1/multilock/acquire":                 {multiAcquire, `{"locks":[{"namespace":"jobs","lock":"a"}]}`, changes},
 	"POST /v1/multilock/release":                 {multiRelease, `{"lease":"` + fakeLeaseSecret + `","locks":[{"namespace":"jobs","lock":"a"}]}`, changes},
-	"POST " + batchPath:                          {batchPath, batchBody("", releaseOp), []int{409, 500, 503}},
+	"POST " + batchPath:                          {batchPath, batchBody("", releaseOp), []int{500, 503}},
 	"GET /v1/cluster":                            {"/v1/cluster", "", reads},
 	"GET /v1/cluster/ring":                       {"/v1/cluster/ring?namespace=jobs", "", reads},
 	"GET /v1/cluster/transactions":               {"/v1/cluster/transactions", "", reads},
