@@ -2,8 +2,6 @@ package api
 
 // JobHeader asks a node whether another run stands for a scheduled job that is refused. The value for an acquire is
 // such as "hold=1h", with the job's minimum hold. The value for a read of the lock is JobVerdict.Recheck.
-//
-// It is no member of the body, which older nodes would refuse. They ignore the header, and send no verdict.
 const JobHeader = "Lockd-Job"
 
 // JobVerdict is a node's response to JobHeader. Programs act on Recheck and Harmless.
