@@ -30,9 +30,10 @@ type lending struct {
 	borrowers map[*Lock]struct{} // of a holder: those that use its grant, and have not ended
 	release   *deferredRelease   // is set for a holder that has ended, until its last borrower takes it
 
-	endedAs   uint64 // counts the calls of Unlock in the client; 0 before its own
+	endedAs   uint64 // the number of its Unlock among all those of the client; 0 before it
 	isClosing bool   // Close, and not the user, ends the Lock
-	warnedOf  []api.LockName
+
+	warnedOf []api.LockName // the names for which a nested call has warned that it may wait for itself
 }
 
 // loan is a borrower's use of one name.
@@ -59,13 +60,17 @@ func (l *Lock) modeOf(name api.LockName) Mode {
 	return l.otherModes[i-1]
 }
 
-// isHeld reports whether the Lock has neither ended nor been lost. It notices a loss that the renewer has missed, as
-// after a pause of the process. leaseRenewer.mu is held.
-func (l *Lock) isHeld() bool {
+// loseIfExpired notices a loss that the renewer has missed, as after a pause of the process. leaseRenewer.mu is held.
+func (l *Lock) loseIfExpired() {
 	now := l.client.clock()
 	for i := range l.names {
 		l.client.renewer.loseIfExpired(l.holderOf(i), now)
 	}
+}
+
+// isHeld reports whether the Lock has neither ended nor been lost. leaseRenewer.mu is held.
+func (l *Lock) isHeld() bool {
+	l.loseIfExpired()
 	return !l.hasEnded() && l.lostErr == nil && !l.lending.isClosing
 }
 
@@ -74,7 +79,8 @@ func (l *Lock) pause(name api.LockName) (pause time.Duration) {
 	generation := 0
 	for l.isBorrower {
 		lender := l.lending.loans[slices.Index(l.names, name)].lender
-		if lender.hasEnded() && (!l.hasEnded() || lender.lending.endedAs < l.lending.endedAs) {
+		hasOutlivedLender := lender.hasEnded() && (!l.hasEnded() || lender.lending.endedAs < l.lending.endedAs)
+		if hasOutlivedLender {
 			generation++
 		}
 		l = lender
@@ -113,7 +119,7 @@ func (l *Lock) loseBorrowers() {
 // endLoans ends a Lock that borrows or lends, and returns the releases that are due because it was the last user.
 // leaseRenewer.mu is held.
 func (l *Lock) endLoans(patience context.Context, o UnlockOptions) (due []*deferredRelease) {
-	l.isHeld()
+	l.loseIfExpired()
 	l.cancel(nil)
 	if !l.isBorrower {
 		if o.ExitStatus != nil {
@@ -123,7 +129,8 @@ func (l *Lock) endLoans(patience context.Context, o UnlockOptions) (due []*defer
 	}
 	for _, loan := range l.lending.loans {
 		lent := &loan.holder.lending
-		if delete(lent.borrowers, l); lent.release != nil && len(lent.borrowers) == 0 {
+		delete(lent.borrowers, l)
+		if lent.release != nil && len(lent.borrowers) == 0 {
 			due, lent.release = append(due, lent.release), nil
 		}
 	}

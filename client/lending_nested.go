@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -17,35 +18,60 @@ func (a *acquisition) acquireNested() (*Lock, error) {
 	var refusedAt time.Duration
 	for {
 		lenders, pause := a.findLenders()
-		now := a.client.clock()
-		switch {
-		case lenders == nil:
+		if lenders == nil {
 			return a.acquireOwn(a.wants, a.names)
+		}
+		var l *Lock
+		var err error
+		switch now := a.client.clock(); {
 		case refusal == nil:
-			l, isRefused, err := a.tryOwn()
-			if !isRefused {
-				return l, err
+			var isRefused bool
+			if l, isRefused, err = a.tryOwn(); isRefused {
+				refusal, refusedAt, err = err, a.client.clock(), nil
 			}
-			refusal, refusedAt = err, a.client.clock()
 		case now >= refusedAt+pause:
-			if l, err := a.borrow(lenders); l != nil || err != nil {
-				return l, err
-			}
+			l, err = a.borrow(lenders)
 		case now >= a.plan.end:
-			return nil, refusal
+			err = refusal
 		default:
 			ctx, cancel := a.contextUntil(min(now+firstPause, a.plan.end))
 			<-ctx.Done()
 			cancel()
 		}
-		if err := a.generation.err(a.callerCtx); err != nil {
+		if l != nil {
+			return l, nil
+		}
+		if err := cmp.Or(a.lossOf(lenders), err, a.generation.err(a.callerCtx)); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// findLenders returns, for each name, the nearest enclosing Lock of the same client that holds it, or nil, and the
-// pause that they require. The result is nil if there is none, or if the call or a lender does not share that name.
+// lossOf returns an error if a lender has been lost while the call was waiting. The call must not start again then,
+// because a new grant would give the stale work a token that passes the fence.
+func (a *acquisition) lossOf(lenders []*Lock) error {
+	a.client.renewer.mu.Lock()
+	defer a.client.renewer.mu.Unlock()
+	for _, lender := range lenders {
+		if lender == nil {
+			continue
+		}
+		lender.loseIfExpired()
+		if lender.lostErr == nil {
+			continue
+		}
+		loss := fmt.Errorf("the enclosing call no longer holds its lock: %w", lender.lostErr)
+		if reason := a.generation.err(a.callerCtx); reason != nil {
+			return fmt.Errorf("%w: %w", reason, loss)
+		}
+		return loss
+	}
+	return nil
+}
+
+// findLenders returns, for each name, the nearest enclosing Lock of the same client that holds it, or nil. It also
+// returns the longest pause that those lenders require. It returns no lenders if the call cannot borrow: no enclosing
+// Lock has any of its names, or the call or that Lock has such a name in another mode than shared.
 func (a *acquisition) findLenders() (lenders []*Lock, pause time.Duration) {
 	if a.wantsAny() || a.supersedes() || a.options.Hold > 0 || a.work != nil {
 		return nil, 0 // the cluster has to see the terms of these calls
@@ -107,21 +133,18 @@ func (a *acquisition) borrow(lenders []*Lock) (_ *Lock, err error) {
 	return nil, nil
 }
 
-// takeLoans gives a borrower all its names or none, and reports which.
+// takeLoans gives a borrower all its names or none, and reports which. A name without a lender comes from l.rest.
 func (a *acquisition) takeLoans(l *Lock, lenders []*Lock) bool {
 	a.client.renewer.mu.Lock()
 	defer a.client.renewer.mu.Unlock()
-	for i := range lenders {
-		if lenders[i] == nil {
-			lenders[i] = l.rest
-		}
-		if !lenders[i].isHeld() {
+	for _, lender := range lenders {
+		if !cmp.Or(lender, l.rest).isHeld() {
 			return false
 		}
 	}
 	l.setContext(a.callerCtx)
 	for i, lender := range lenders {
-		lender.lendTo(l, a.names[i])
+		cmp.Or(lender, l.rest).lendTo(l, a.names[i])
 	}
 	return true
 }

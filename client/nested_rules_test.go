@@ -1,7 +1,12 @@
 package client
 
 import (
+	"context"
 	"errors"
+	"fmt"
+	"runtime"
+	"slices"
+	"sync"
 	"testing"
 	"time"
 )
@@ -51,6 +56,83 @@ func TestNestedPauseKeepsTheLimitsOfTheCall(t *testing.T) {
 			}
 			mustUnlock(t, l)
 			l = next.lock
+		}
+	})
+}
+
+// The call has counted on its lender. A grant of its own would let work that has lost the lock pass the fence.
+func TestNestedCallFailsIfItsLenderIsLostDuringTheWait(t *testing.T) {
+	for name, tt := range map[string]struct{ isRestFreed, isDetached bool }{
+		"the other lock is granted": {isRestFreed: true, isDetached: true},
+		"the other lock is refused": {isDetached: true},
+		"the loss cancels the call": {},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withLockTable(t, func(t *testing.T, c *Client, _ *fakeCluster, table *lockTable) {
+				blocker := mustLock(t, c, t.Context(), Options{}, Exclusive("b"))
+				outer := mustLock(t, c, t.Context(), Options{}, Shared("a"))
+				ctx := outer.Context()
+				if tt.isDetached {
+					ctx = detached(outer)
+				}
+				call := startCall(c, ctx, Options{MaxWait: time.Minute}, Shared("a"), Shared("b"))
+				table.expire(outer)
+				<-outer.Context().Done()
+				if err := outer.Unlock(); !errors.Is(err, ErrLost) {
+					t.Errorf("the lender's Unlock returns %v", err)
+				}
+				if tt.isRestFreed {
+					mustUnlock(t, blocker)
+				}
+				if <-call.done; !errors.Is(call.err, ErrLost) || errors.Is(call.err, ErrHeld) {
+					t.Errorf("got %v, want the loss", call.err)
+				}
+				if isCancelled := errors.Is(call.err, context.Canceled); isCancelled == tt.isDetached {
+					t.Errorf("%v is a cancellation: %v", call.err, isCancelled)
+				}
+				mustUnlock(t, blocker)
+				time.Sleep(overlapGrace)
+				if held := table.held(); held != "" {
+					t.Errorf("%q is held after the call has failed", held)
+				}
+			})
+		})
+	}
+}
+
+// A lender that ends while a call looks at its names lends all of them or none.
+func TestLenderEndsDuringTheLookup(t *testing.T) {
+	withLockTable(t, func(t *testing.T, c *Client, _ *fakeCluster, table *lockTable) {
+		var wants []Want
+		for i := range 16 {
+			wants = append(wants, Shared(fmt.Sprint(i)))
+		}
+		for range 300 {
+			table.change(func() { clear(table.hasWriter) })
+			lender := mustLock(t, c, t.Context(), Options{}, wants...)
+			table.queueWriter("0") // so a call that has borrowed only this name would be granted the others
+			var end sync.WaitGroup
+			for isFirst := true; ; isFirst = false {
+				l, err := c.TryLock(detached(lender), wants...)
+				if err != nil {
+					if isFirst || !errors.Is(err, ErrHeld) {
+						t.Errorf("got %v; the lender is about to end: %v", err, !isFirst)
+					}
+					break
+				}
+				if !slices.Equal(l.Tokens(), lender.Tokens()) {
+					t.Errorf("the call has the tokens %v, and its lender %v", l.Tokens(), lender.Tokens())
+				}
+				if isFirst {
+					end.Go(func() { mustUnlock(t, lender) })
+				}
+				mustUnlock(t, l)
+				runtime.Gosched()
+			}
+			if end.Wait(); table.held() != "" {
+				t.Errorf("%q is held after the last user", table.held())
+				return
+			}
 		}
 	})
 }

@@ -38,7 +38,7 @@ func TestNestedCallOutcomes(t *testing.T) {
 		"inside a permit":            {wants{permit}, wants{s("a")}, Options{}, false, "waits"},
 		"permit inside":              {wants{x("a")}, wants{permit}, Options{}, false, "waits"},
 		"any":                        {wants{x("a")}, wants{AnyOf("a")}, Options{}, false, "refused"},
-		"hold":                       {wants{x("a")}, wants{x("a")}, withHold, false, "waits"},
+		"hold":                       {wants{s("a")}, wants{s("a")}, withHold, true, "waits"},
 		"superseding":                {wants{x("a")}, wants{{Name: "a", Supersede: true}}, Options{}, false, "waits"},
 		"rank":                       {wants{x("a")}, wants{ranked}, Options{}, false, "waits"},
 	} {
@@ -100,10 +100,11 @@ func TestNestedCallsThatNeverBorrow(t *testing.T) {
 		other := New("a")
 		other.HTTPClient, other.clock, other.ObserveWarning = c.HTTPClient, c.clock, c.ObserveWarning
 		defer other.Close()
-		outer := mustLock(t, c, t.Context(), Options{}, Exclusive("a"), Exclusive("b"))
+		outer := mustLock(t, c, t.Context(), Options{}, Shared("a"), Exclusive("b"))
+		table.queueWriter("a")
 		ctx, cancel := context.WithTimeout(outer.Context(), time.Minute)
 		defer cancel()
-		_, err := other.LockWith(ctx, Options{MaxWait: time.Second}, Exclusive("a"))
+		_, err := other.LockWith(ctx, Options{MaxWait: time.Second}, Shared("a"))
 		if !errors.Is(err, ErrHeld) || table.warningCount() != 1 {
 			t.Errorf("another client got %v, and %d warnings", err, table.warningCount())
 		}

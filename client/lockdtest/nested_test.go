@@ -1,6 +1,7 @@
 package lockdtest_test
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"time"
@@ -10,9 +11,9 @@ import (
 	"lockd/client/lockdtest"
 )
 
-func TestNestedReaderPassesWaitingWriter(t *testing.T) {
-	t.Parallel()
-	node := lockdtest.Start(t)
+// readAheadOfWriter returns a shared lock on data/a, for which a writer waits. The channel gets the writer's result.
+func readAheadOfWriter(t *testing.T, node *lockdtest.Node) (*client.Client, *client.Lock, <-chan error) {
+	t.Helper()
 	reader, writer := node.Client(), node.Client()
 	reader.TTL, reader.MaxWait = time.Minute, time.Minute
 	outer, err := reader.Lock(t.Context(), client.Shared("data/a"))
@@ -21,7 +22,10 @@ func TestNestedReaderPassesWaitingWriter(t *testing.T) {
 	}
 	written := make(chan error, 1)
 	go func() {
-		_, err := writer.Lock(t.Context(), client.Exclusive("data/a"))
+		l, err := writer.Lock(t.Context(), client.Exclusive("data/a"))
+		if err == nil {
+			err = l.Unlock()
+		}
 		written <- err
 	}()
 	for state, err := range reader.Watch(t.Context(), "data/a") {
@@ -32,6 +36,12 @@ func TestNestedReaderPassesWaitingWriter(t *testing.T) {
 			break
 		}
 	}
+	return reader, outer, written
+}
+
+func TestNestedReaderPassesWaitingWriter(t *testing.T) {
+	t.Parallel()
+	reader, outer, written := readAheadOfWriter(t, lockdtest.Start(t))
 	inner, err := reader.Lock(outer.Context(), client.Shared("data/a"), client.Pool("data/pool", "disk"))
 	if err != nil {
 		t.Fatal(err)
@@ -48,6 +58,29 @@ func TestNestedReaderPassesWaitingWriter(t *testing.T) {
 		t.Errorf("before the last user has ended, the holders are %v: %v", state.Holders, err)
 	}
 	if err := errors.Join(inner.Unlock(), <-written); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestBorrowerSeesLockTakenAway(t *testing.T) {
+	t.Parallel()
+	node := lockdtest.Start(t)
+	reader, outer, written := readAheadOfWriter(t, node)
+	inner, err := reader.Lock(outer.Context(), client.Shared("data/a"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if inner.Token() != outer.Token() {
+		t.Fatalf("the inner lock has the token %d, want the borrowed %d", inner.Token(), outer.Token())
+	}
+	if err := outer.Unlock(); err != nil || !errors.Is(inner.Context().Err(), context.Canceled) {
+		t.Errorf("Unlock returns %v, and the borrower's context has the error %v", err, inner.Context().Err())
+	}
+	node.Take("data/a")
+	if err := inner.Unlock(); !errors.Is(err, client.ErrLost) {
+		t.Errorf("the last Unlock returns %v", err)
+	}
+	if err := <-written; err != nil {
 		t.Error(err)
 	}
 }
