@@ -29,7 +29,7 @@ func supersedeWith(
 	f.takesBatches = true
 	f.answer = func(r *fakeRequest) any {
 		if r.isWithdrawal() {
-			return olderNode
+			return noContent{}
 		}
 		if r.isFor("release") {
 			return struct{}{}

@@ -303,7 +303,7 @@ func (c *Client) upgrade(node string, req *http.Request, body []byte) (*http.Res
 			cutLeader(first)
 		}
 		return first, err
-	case resp.StatusCode == http.StatusOK: // the node is older, or a proxy has dropped the headers
+	case resp.StatusCode == http.StatusOK: // a proxy has dropped the headers
 		c.streamPolicy.pauseUntil(c.clock() + streamPause)
 	case resp.Header.Get(clusterHeader) == "":
 		resp.Body.Close()

@@ -268,7 +268,7 @@ func TestRefusedUpgradeIsRarelyRepeated(t *testing.T) {
 		onUpgrade func(http.ResponseWriter) bool
 		ways      string
 	}{
-		"older node": {func(http.ResponseWriter) bool { return false }, "upgrade request"},
+		"dropped headers": {func(http.ResponseWriter) bool { return false }, "upgrade request"},
 		"proxy refuses": {func(w http.ResponseWriter) bool {
 			http.Error(w, "upgrade_failed", http.StatusForbidden)
 			return true

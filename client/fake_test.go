@@ -29,17 +29,15 @@ func (r *fakeRequest) isFor(action string) bool { return strings.HasSuffix(r.URL
 
 func (r *fakeRequest) isWithdrawal() bool { return r.URL.Query().Get("cancel") == "true" }
 
-// noContent is the answer to a withdrawal, and olderNode that of a node without withdrawals.
+// noContent is the answer to a withdrawal.
 type noContent struct{}
-
-var olderNode = &api.Problem{Status: http.StatusBadRequest, Code: "invalid_request", Field: "cancel"}
 
 // fakeCluster answers requests by a function, on the clock of a synctest bubble. The
 // function may sleep. It returns the answer to encode as JSON: an *api.Problem is a
 // refusal, and an error is a broken connection.
 type fakeCluster struct {
 	answer func(r *fakeRequest) any
-	// takesBatches passes batches to answer. Otherwise the nodes are older ones, and batches are not recorded.
+	// takesBatches passes batches to answer. Otherwise a proxy refuses them, and they are not recorded.
 	takesBatches bool
 	leader       string // is named in each answer
 	// clusterOf returns the cluster that the responses of a node name. Nil names none.

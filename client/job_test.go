@@ -134,15 +134,35 @@ func TestConcurrentJobsAreNotBatched(t *testing.T) {
 	})
 }
 
-func TestRunJobStopsWaitingAtClose(t *testing.T) {
+// Without a verdict, nothing shows that the other run is alive.
+func TestRunJobFailsIfAProxyDropsTheHeader(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
-		f.answer = func(*fakeRequest) any { return hang() }
-		c.Hold = time.Hour
-		time.AfterFunc(time.Second, func() { c.Close() })
-		if ran, err := c.RunJob(t.Context(), JobOptions{}, "jobs/a", mustNotRun(t)); ran || !errors.Is(err, ErrClosed) {
-			t.Errorf("got %v, %v; want ErrClosed", ran, err)
+		f.answer = func(*fakeRequest) any { return refusedHeld }
+		ran, err := c.RunJob(t.Context(), JobOptions{Hold: time.Hour}, "jobs/a", mustNotRun(t))
+		if ran || !errors.Is(err, ErrJobBlocked) || !strings.Contains(err.Error(), "Lockd-Job") {
+			t.Errorf("got %v, %v; want ErrJobBlocked with the name of the header", ran, err)
 		}
 	})
+}
+
+func TestRunJobStopsWaitingAtClose(t *testing.T) {
+	for _, hangingMethod := range []string{http.MethodPost, http.MethodGet} { // the acquire, or the recheck
+		inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
+			pending := &api.JobVerdict{LockName: api.LockName{Namespace: "jobs", Lock: "a"}, Recheck: "hold=1h"}
+			f.answer = func(r *fakeRequest) any {
+				if r.Method == hangingMethod {
+					return hang()
+				}
+				return &api.Problem{Status: http.StatusConflict, Code: api.LockHeld, Job: pending}
+			}
+			c.Hold = time.Hour
+			time.AfterFunc(time.Second, func() { c.Close() })
+			ran, err := c.RunJob(t.Context(), JobOptions{}, "jobs/a", mustNotRun(t))
+			if ran || !errors.Is(err, ErrClosed) {
+				t.Errorf("%s: got %v, %v; want ErrClosed", hangingMethod, ran, err)
+			}
+		})
+	}
 }
 
 func TestOverdueAfterLeavesTheClientsMetadataAlone(t *testing.T) {

@@ -43,8 +43,8 @@ type foreignError struct {
 
 func (e foreignError) Error() string {
 	if e.actual == "" {
-		return fmt.Sprintf("LOCKD_CLUSTER_ID is %s, but the response names no cluster: the node is too old, "+
-			"or a proxy drops the header %s", e.wanted, clusterHeader)
+		return fmt.Sprintf("LOCKD_CLUSTER_ID is %s, but the response names no cluster: a proxy may drop the header %s",
+			e.wanted, clusterHeader)
 	}
 	return fmt.Sprintf("LOCKD_CLUSTER_ID is %s, but the node belongs to cluster %.64q", e.wanted, e.actual)
 }

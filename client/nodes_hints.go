@@ -18,7 +18,7 @@ import (
 // client in the cluster of its configured addresses:
 //
 //  1. A probe without the access token confirms the cluster at the hint before any request goes
-//     there. A node of an older release would ignore check 2, and grant the lock.
+//     there. Otherwise a stranger at that address would get the token.
 //  2. Each request to a hint names the cluster, and any other cluster refuses it.
 //  3. A response from a hint counts only if it names the cluster.
 //
@@ -146,7 +146,7 @@ func (n *nodeList) isConfirmed(now time.Duration, node string) bool {
 }
 
 // beginProbe returns the context for a probe of a leader, or nil if none is due. The caller must
-// call endProbe. A cluster of an older release has no name, so its hints cannot be confirmed.
+// call endProbe. If a proxy drops the cluster's name from responses, no hint can be confirmed.
 func (n *nodeList) beginProbe(now time.Duration, node, cluster string) context.Context {
 	n.mu.Lock()
 	defer n.mu.Unlock()

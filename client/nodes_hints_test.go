@@ -91,7 +91,7 @@ var badHints = map[string]struct {
 	answer  func(*fakeRequest) any
 }{
 	"another cluster grants":         {"theirs", always(&api.Grant{Token: 1, Validity: grantFor(time.Hour).Validity})},
-	"an older release grants":        {"", always(&api.Grant{Token: 1, Validity: grantFor(time.Hour).Validity})},
+	"a nameless server grants":       {"", always(&api.Grant{Token: 1, Validity: grantFor(time.Hour).Validity})},
 	"another cluster refuses":        {"theirs", always(problem(http.StatusMisdirectedRequest, api.WrongCluster))},
 	"a stranger knows no such lease": {"", always(problem(http.StatusNotFound, api.LeaseNotFound))},
 	"a stranger's lock is held":      {"", always(refusedHeld)},
@@ -223,7 +223,7 @@ func TestHintsThatAreNotFollowed(t *testing.T) {
 		h.wantNodes("healthz")
 	}
 	withHint(t, func(h *hintRig) {
-		h.cluster, h.hintCluster = "", "" // an older release
+		h.cluster, h.hintCluster = "", "" // a proxy drops the header
 		check(h)
 	})
 	t.Setenv("LOCKD_IGNORE_LEADER_HINTS", "1")

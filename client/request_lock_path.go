@@ -32,6 +32,6 @@ func checkLockName(want api.LockName, status int, response []byte) error {
 		return nil
 	}
 	detail := fmt.Sprintf("the response is about the lock %q, not %q: a proxy has changed the name; "+
-		"have the proxy pass paths unchanged", got.Lock, want.Lock)
+		"have the proxy pass paths and queries unchanged", got.Lock, want.Lock)
 	return &Error{api.Problem{Status: status, Detail: detail}}
 }

@@ -84,8 +84,8 @@ func (c *Client) releaseByBody(
 }
 
 // sendRelease sends a release with its options until a node succeeds or refuses, or until ctx ends. It leaves out the
-// report if that may be why it was refused. The key stays the same, because a newer node may have carried out the first
-// request before an older one refused its retry.
+// report if that may be why it was refused. The key stays the same, because one node may have carried out the first
+// request before the proxy of another refused its retry.
 func (c *Client) sendRelease(ctx context.Context, r Request, body releaseBody, o releaseOptions, answer any) error {
 	send := func() error {
 		body.LockDelay, body.report = o.lockDelayAt(c.clock()), o.report

@@ -121,8 +121,8 @@ func TestReportIsInEveryPartAndRetry(t *testing.T) {
 
 func TestRefusedReportDoesNotCostTheRelease(t *testing.T) {
 	for name, refusal := range map[string]*api.Problem{
-		"older node": {Status: http.StatusBadRequest, Code: "invalid_request", Field: "exit_status"},
-		"proxy":      {Status: http.StatusForbidden},
+		"gateway with codes": {Status: http.StatusBadRequest, Code: "filtered"},
+		"proxy":              {Status: http.StatusForbidden},
 	} {
 		refuse := func(r *fakeRequest) any {
 			if strings.Contains(r.body, "exit_status") {

@@ -70,11 +70,11 @@ func TestJobsClaimNothingUnconfirmed(t *testing.T) {
 		t.Cleanup(node.Close)
 		return node.URL
 	}
-	old := start(func(w http.ResponseWriter, _ *http.Request) {
-		http.Error(w, `{"status":404,"code":"not_found"}`, http.StatusNotFound)
+	withoutRoute := start(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "a proxy lacks the route", http.StatusNotFound)
 	})
 	for _, command := range []string{"jobs", "jobs --output json", "jobs retire held"} {
-		wantOutput(t, old, command, cli.ExitFailed, "^lockd.*the cluster is too old")
+		wantOutput(t, withoutRoute, command, cli.ExitFailed, "^lockd.*a proxy lacks the route")
 	}
 	unchanging := start(func(w http.ResponseWriter, r *http.Request) {
 		if r.FormValue("after") == "" {

@@ -36,12 +36,11 @@ func TestCommandsKeepTheSecretOutOfURLs(t *testing.T) {
 	cutOff := func() proxyFault { return respondOnce(batch, 200, `{"results":[{"code":"unavailable"}]}`) }
 	node := &url.URL{Scheme: "http", Host: strings.TrimPrefix(lockdtest.Start(t).Addr(), "http://")}
 	for name, tt := range map[string]struct {
-		command   string
-		faults    []proxyFault
-		hasLoss   bool
-		status    int
-		output    string // a part of it
-		isExposed bool
+		command string
+		faults  []proxyFault
+		hasLoss bool
+		status  int
+		output  string // a part of it
 	}{
 		"keepalive":    {command: "keepalive", output: "renewed for"},
 		"release":      {command: "release --output json", output: `"lock": "b"`},
@@ -95,8 +94,8 @@ func TestCommandsKeepTheSecretOutOfURLs(t *testing.T) {
 			if status != tt.status || !strings.Contains(stdout+stderr, tt.output) {
 				t.Errorf("status %d, want %d and %q: %s%s", status, tt.status, tt.output, stdout, stderr)
 			}
-			if isExposed.Load() != tt.isExposed {
-				t.Errorf("a URL has the secret: %v, want %v", isExposed.Load(), tt.isExposed)
+			if isExposed.Load() {
+				t.Error("a URL has the secret")
 			}
 		})
 	}

@@ -67,6 +67,27 @@ func TestScheduledRunIsRefused(t *testing.T) {
 	})
 }
 
+// Without a verdict, nothing shows that another run does the job.
+func TestScheduledRunBehindAProxyThatDropsTheHeader(t *testing.T) {
+	t.Parallel()
+	node := lockdtest.Start(t)
+	node.Take("default/held")
+	toNode := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: node.Addr()})
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.Header.Del("Lockd-Job")
+		toNode.ServeHTTP(w, r)
+	}))
+	defer proxy.Close()
+	for flags, want := range map[string]int{"--every 1d": 1, "--hold 1h -q": 1, "--hold 1h -qE0": 1, "--hold 1h": 75} {
+		cmd := lockdProcess(node, strings.Fields("run --ignore-leader-hints "+flags+" held -- true")...)
+		cmd.Env = append(cmd.Env, "LOCKD_ADDR="+proxy.URL)
+		output, err := cmd.CombinedOutput()
+		if cmd.ProcessState.ExitCode() != want || !bytes.Contains(output, []byte("Lockd-Job")) {
+			t.Errorf("%s: got %q and %v, want the status %d and the name of the header", flags, output, err, want)
+		}
+	}
+}
+
 // outage fails the requests of one route for a time, which begins with the first of them.
 type outage struct {
 	route   string

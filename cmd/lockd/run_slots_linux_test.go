@@ -2,19 +2,7 @@
 
 package main
 
-import (
-	"bytes"
-	"fmt"
-	"io"
-	"net/http"
-	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
-	"strings"
-	"testing"
-
-	"lockd/client/lockdtest"
-)
+import "testing"
 
 func TestRunWithSlots(t *testing.T) {
 	t.Parallel()
@@ -81,41 +69,4 @@ func TestRunRefusesWrongPoolsAndLatest(t *testing.T) {
 		cases[flags] = scriptCase{"lockd run " + flags + " $a -- echo ran; echo $?", "125", message}
 	}
 	runScripts(t, cases)
-}
-
-// --limit is older than slots, and has to work with the clusters that it has always worked with.
-func TestRunLimitInAClusterWithoutSlots(t *testing.T) {
-	t.Parallel()
-	node := lockdtest.Start(t)
-	toNode := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: node.Addr()})
-	older := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		body, err := io.ReadAll(r.Body)
-		if err != nil {
-			return // the client has left
-		}
-		for _, field := range []string{"slots", "pool", "supersede"} {
-			if bytes.Contains(body, []byte(`"`+field+`":`)) {
-				w.WriteHeader(http.StatusBadRequest)
-				fmt.Fprintf(w, `{"code":"invalid_request","field":%q,"detail":"%[1]s is not known"}`, field)
-				return
-			}
-		}
-		r.Body = io.NopCloser(bytes.NewReader(body))
-		toNode.ServeHTTP(w, r)
-	}))
-	t.Cleanup(older.Close)
-	for flags, want := range map[string]string{
-		"--limit 2 a":   "slot none\n",
-		"--limit 2 a b": "slot none\n",
-		"--pool x,y a":  "pool is not known\n",
-		"--latest a":    "supersede is not known\n",
-	} {
-		args := append(strings.Fields("run "+flags), "--", "sh", "-c", "echo slot ${LOCKD_SLOT-none}")
-		cmd := lockdProcess(node, args...)
-		cmd.Env = append(cmd.Env, "LOCKD_ADDR="+older.URL, "LOCKD_SLOT=7")
-		output, err := cmd.CombinedOutput()
-		if !strings.HasSuffix(string(output), want) || (err == nil) != strings.HasPrefix(flags, "--limit") {
-			t.Errorf("%s: got %q and %v, want %q", flags, output, err, want)
-		}
-	}
 }

@@ -25,7 +25,7 @@ const (
 )
 
 // RetireActivity ends the owner of the hold that retires a job, which tells it from a real run with
-// overdue_after=never. The Python and JavaScript clients have the same text.
+// overdue_after=never.
 const RetireActivity = ": lockd jobs retire"
 
 const (

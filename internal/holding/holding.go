@@ -6,8 +6,8 @@ package holding
 
 import "context"
 
-// Header has the ids of the leases, separated by commas. It is no member of the body, which older nodes would refuse,
-// and which must be the same in all retries.
+// Header has the ids of the leases, separated by commas. It is no member of the body, which must be the same in all
+// retries.
 const Header = "Lockd-Holding"
 
 // MaxLeases is the most that one request may name.

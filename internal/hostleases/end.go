@@ -126,10 +126,9 @@ func End(cluster Cluster, request *Request) (*Report, error) {
 	return report, nil
 }
 
-// wasHeardWithin allows for the rounding of both times. It ignores a silence of 0, which a leader before v0.4.0
-// reports for as long as a minimum hold lasts if it has never heard from the holder.
+// wasHeardWithin allows for the rounding of both times.
 func wasHeardWithin(l *api.Lease, d time.Duration) bool {
-	return l.HeardMillis != nil && *l.HeardMillis > 0 && *l.HeardMillis < d.Milliseconds()-1
+	return l.HeardMillis != nil && *l.HeardMillis < d.Milliseconds()-1
 }
 
 // target is a lease to be ended.

@@ -1,8 +1,7 @@
 // Package hostleases finds the leases of one host and ends them, for "lockd leases end --host" and its web form.
 //
 // Both first show a Selection, and later end the leases in it one by one, by id. So a lease that appears in between is
-// never ended, and each lease has its own access check and its own lines in the audit log. The package uses only
-// routes that nodes of earlier releases serve too.
+// never ended, and each lease has its own access check and its own lines in the audit log.
 package hostleases
 
 import (

@@ -128,7 +128,7 @@ func TestEndWithoutLockDelayNeedsASilentHost(t *testing.T) {
 		{"a listed lease was renewed", "b", time.Second, true, ErrAlive},
 		{"with the lock-delay", "b", time.Second, false, nil},
 		{"the host has rebooted", "new", time.Second, true, nil},
-		{"an older leader has inherited a hold", "b", 0, true, nil},
+		{"a listed lease was renewed this instant", "b", 0, true, ErrAlive},
 	} {
 		f := newFakeCluster("a", "b")
 		f.add(tt.renewed, "ci@host-3", tt.silence)

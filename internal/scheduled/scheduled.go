@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strings"
 	"time"
 
 	"lockd/api"
@@ -32,9 +31,6 @@ const MaxImpliedHold = 2 * time.Hour
 
 // RetireActivity ends the owner of the brief hold that retires a job.
 const RetireActivity = holderkind.RetireActivity
-
-// IsRetirement reports whether the holder is lockd jobs retire.
-func IsRetirement(h api.Holder) bool { return strings.HasSuffix(h.Owner, RetireActivity) }
 
 // MaxOutage returns for how long a job waits for the cluster. Half the hold leaves the other half for hosts that start
 // late, so that even a grant at the end of the wait falls into the hold of a run on another host.

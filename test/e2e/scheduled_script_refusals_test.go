@@ -26,18 +26,9 @@ func (s *exampleSite) post(route string, body any) proc.Response {
 	return s.cluster.ask(s.t, request).RequireStatus(s.t, 200)
 }
 
-// newOlderNode returns a proxy that gives no verdicts, like a node before v0.8.0.
-func (s *exampleSite) newOlderNode() http.HandlerFunc {
-	proxy := s.newProxy()
-	return func(w http.ResponseWriter, r *http.Request) {
-		r.Header.Del("Lockd-Job")
-		proxy.ServeHTTP(w, r)
-	}
-}
-
-// serveExcept returns the URL of an older node that has a fixed response on one route.
+// serveExcept returns the URL of a proxy that has a fixed response on one route.
 func (s *exampleSite) serveExcept(route string, status int, body string) string {
-	proxy := s.newOlderNode()
+	proxy := s.newProxy()
 	return s.serve(func(w http.ResponseWriter, r *http.Request) {
 		if path.Base(r.URL.Path) != route {
 			proxy.ServeHTTP(w, r)

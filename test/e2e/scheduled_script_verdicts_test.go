@@ -136,7 +136,15 @@ func testJobVerdicts(job example, run siteRunner) {
 		s.startJudged("dash").wantVerdict("queued")
 		s.wantRuns(0)
 	})
-	// The script's own rules would decide each of these the other way.
+	run("verdict-dropped-by-a-proxy", func(s *exampleSite) {
+		s.post("acquire", m{"ttl": "1h"})
+		proxy := s.newProxy()
+		s.startJobAt(s.serve(func(w http.ResponseWriter, r *http.Request) {
+			r.Header.Del("Lockd-Job")
+			proxy.ServeHTTP(w, r)
+		})).wantKeptOut("the header Lockd-Job")
+	})
+	// Only the verdict decides, whatever the rest of the refusal suggests.
 	run("verdict-unknown-or-new", func(s *exampleSite) {
 		for members, message := range map[string]string{
 			`"reserved":true,"job":{"verdict":"unknown","harmless":false,"detail":"no history"}`: "no history",

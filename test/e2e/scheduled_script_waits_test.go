@@ -54,7 +54,7 @@ func testJobRechecks(run siteRunner) {
 		isRetried   bool
 	}{
 		"outage":     {503, "no leader", "no leader", true},
-		"older-node": {200, `{"held":true}`, "has no verdict", true},
+		"no-verdict": {200, `{"held":true}`, "the header Lockd-Job", true},
 		"refused":    {403, `{"code":"forbidden"}`, "forbidden", false},
 	} {
 		run("recheck-"+name, func(s *exampleSite) {

@@ -23,7 +23,7 @@ func grantRequest(name string, rules ...string) client.Request {
 func (c *accessCall) setGrant(ctx context.Context) error {
 	return show(ctx, &c.call, grantRequest(c.Args[0], c.Args[1:]...), func(out io.Writer, g *api.AccessGrantResult) {
 		who, rules := g.Name, "no rules"
-		if g.Name != access.Anyone && g.Proof != "" { // nodes of earlier releases send no proof
+		if g.Name != access.Anyone {
 			who += " with " + describeProof(g.Proof, "")
 		}
 		if len(g.Rules) > 0 {

@@ -24,8 +24,8 @@ func (c *accessCall) inviteNode(ctx context.Context) error {
 			name, hint = "NAME", fmt.Sprintf("NAME is that of the new node, like %s. ", i.Node)
 		}
 		fmt.Fprintf(out, "lockd serve --secure --name %s --listen :8080 --peer-listen ADDRESS:7080 --join %s --invitation %s\n", name, strings.Join(i.Join, ","), i.Invitation)
-		fmt.Fprintf(c.Stderr, "%sADDRESS is that of the new machine, as the other nodes see it. %s ends at %s.\n",
-			hint, strings.TrimSpace("The invitation "+i.ID), i.ExpiresAt.Format(expiryFormat)) // older nodes send no id
+		fmt.Fprintf(c.Stderr, "%sADDRESS is that of the new machine, as the other nodes see it. "+
+			"The invitation %s ends at %s.\n", hint, i.ID, i.ExpiresAt.Format(expiryFormat))
 		fmt.Fprintf(c.Stderr, "With the Debian package, run this as root on the new machine instead:\n%s\n",
 			joinCommand(i))
 	})

@@ -23,7 +23,7 @@ func writeTroubles(out io.Writer, tables []api.TableUsage) {
 	}
 }
 
-// writeCapacity writes the sections that the cluster has reported. An older node reports none.
+// writeCapacity writes the sections that the cluster has reported.
 func writeCapacity(out io.Writer, v *api.Cluster) {
 	var rows [][]string
 	for _, u := range v.Tables {

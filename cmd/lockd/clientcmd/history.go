@@ -90,7 +90,7 @@ func (c *call) readFatalSilences(ctx context.Context, holders []api.Holder) map[
 		if h.HasLongLease() || h.TTLMillis > 0 && h.HeardMillis != nil {
 			continue
 		}
-		// The lease has its home in another group, or the node is too old to return a holder's TTL.
+		// The lease has its home in another group, so the holder comes without its TTL or its silence.
 		var lease api.LeaseState
 		var ttl time.Duration
 		err := c.read(ctx, "/v1/leases/"+url.PathEscape(h.LeaseID), &lease)

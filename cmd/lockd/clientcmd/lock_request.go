@@ -206,8 +206,8 @@ func (o *lockOptions) want(name string) client.Want {
 	return want
 }
 
-// lockWithOptionalSlots calls lock. If the cluster cannot give the slots of --limit, because it is older or the permits
-// are too many, it removes them from wants and calls lock again. A request with another fault is refused again.
+// lockWithOptionalSlots calls lock. If the cluster cannot give the slots of --limit, because the permits are too
+// many, it removes them from wants and calls lock again. A request with another fault is refused again.
 func lockWithOptionalSlots(ctx context.Context, lock lockFunc, wants []client.Want) (*client.Lock, error) {
 	l, err := lock(ctx, wants...)
 	refusal, isRefused := errors.AsType[*client.Error](err)

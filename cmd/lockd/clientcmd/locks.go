@@ -378,7 +378,7 @@ func writeWaits(out io.Writer, v *api.Waits) {
 			}
 		case w.ClosedForMillis > 0:
 			row[3] = "a lock-delay of " + formatMillis(w.ClosedForMillis)
-		case w.Reserved && w.Multilock == nil: // an older node does not name it
+		case w.Reserved && w.Multilock == nil:
 			row[3] = "a multi-lock"
 		}
 		if m := w.Multilock; m != nil {

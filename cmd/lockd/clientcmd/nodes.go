@@ -277,7 +277,6 @@ func (o *nodeOptions) environment() []string {
 		"LOCKD_CLIENT_KEY=" + o.credentials.ClientKeyFile,
 		"LOCKD_TOKEN_FILE=" + o.credentials.AccessTokenFile,
 	}
-	// Only if needed: the program may be a node of an older release, which refuses unknown variables.
 	if name := "LOCKD_IGNORE_LEADER_HINTS"; o.ignoreLeaderHints || os.Getenv(name) != "" {
 		variables = append(variables, name+"="+strconv.FormatBool(o.ignoreLeaderHints))
 	}

@@ -35,8 +35,8 @@ func afterLoss(o outcome) outcome {
 	return outcome{Status: supervisor.StatusExpired, Reason: "a lock was lost"}
 }
 
-// sendRelease sends a release with an outcome, unless that is nil. If that may be why it is refused, as by an older
-// node, it is sent again without the outcome. send must use the same key for both.
+// sendRelease sends a release with an outcome, unless that is nil. If that may be why it is refused, as by a proxy's
+// filter, it is sent again without the outcome. send must use the same key for both.
 func sendRelease(body api.ReleaseRequest, o *outcome, send func(api.ReleaseRequest) error) error {
 	if o == nil {
 		return send(body)

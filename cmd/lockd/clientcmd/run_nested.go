@@ -31,7 +31,7 @@ import (
 // Only a shared run can have borrowed locks beside its own: see acquireOrShare.
 
 // outerRunsVariable has the outerRuns above a process as JSON, outermost first. Its name lacks the prefix LOCKD_,
-// because nodes of older releases refuse to start with such a variable that they do not know.
+// because a node refuses to start with such a variable that it does not know.
 const outerRunsVariable = "_LOCKD_OUTER_RUNS"
 
 // outerRun is a lockd run whose command has started this process. A lease that came from elsewhere, such as lockd
