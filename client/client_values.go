@@ -2,7 +2,6 @@ package client
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net/url"
@@ -11,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"unicode"
-	"unicode/utf16"
 
 	"lockd/internal/redact"
 )
@@ -21,31 +19,18 @@ import (
 
 const byteOrderMark = '\ufeff'
 
-// readTextFile returns a file as UTF-8 without a byte order mark. PowerShell writes UTF-16.
+// readTextFile returns a file of UTF-8 without the white space and the byte order mark around its text.
 func readTextFile(path string) ([]byte, error) {
 	raw, err := os.ReadFile(path)
 	if failed, ok := errors.AsType[*os.PathError](err); ok {
 		failed.Path = redact.Secrets(path) // it may be the secret itself
 	}
-	var order binary.ByteOrder
-	switch {
-	case bytes.HasPrefix(raw, []byte{0xff, 0xfe}):
-		order = binary.LittleEndian
-	case bytes.HasPrefix(raw, []byte{0xfe, 0xff}):
-		order = binary.BigEndian
-	default:
-		return bytes.TrimPrefix(raw, []byte(string(byteOrderMark))), err
-	}
-	var units []uint16
-	for rest := raw[2:]; len(rest) >= 2; rest = rest[2:] {
-		units = append(units, order.Uint16(rest))
-	}
-	return []byte(string(utf16.Decode(units))), err
+	return bytes.TrimFunc(raw, isSpace), err
 }
 
-func trimSpace(text string) string {
-	return strings.TrimFunc(text, func(r rune) bool { return r == byteOrderMark || unicode.IsSpace(r) })
-}
+func isSpace(r rune) bool { return r == byteOrderMark || unicode.IsSpace(r) }
+
+func trimSpace(text string) string { return strings.TrimFunc(text, isSpace) }
 
 // unquote removes white space and one pair of quotes around a text. It leaves a list of quoted items as it is.
 func unquote(text string) string {

@@ -2,13 +2,11 @@ package client
 
 import (
 	"context"
-	"encoding/binary"
 	"net/http"
 	"slices"
 	"strings"
 	"testing"
 	"time"
-	"unicode/utf16"
 )
 
 // pasted returns a value in the forms that editors, shells and env files give it.
@@ -20,14 +18,6 @@ func pasted(value string) []string {
 
 func pastedSecret(secret string) []string {
 	return slices.Concat(pasted(secret), pasted("Bearer "+secret), []string{`bEARER  "` + secret + `"`})
-}
-
-func encodeUTF16(order binary.AppendByteOrder, text string) string {
-	var raw []byte
-	for _, unit := range utf16.Encode([]rune("\ufeff" + text)) {
-		raw = order.AppendUint16(raw, unit)
-	}
-	return string(raw)
 }
 
 // sendWithEnvironment sends a request, and returns the tokens that were sent.
@@ -54,11 +44,9 @@ func TestPastedTokens(t *testing.T) {
 		}
 	}
 	for _, text := range pastedSecret(token) {
-		for _, raw := range []string{text, encodeUTF16(binary.LittleEndian, text), encodeUTF16(binary.BigEndian, text)} {
-			sent, err := sendWithEnvironment(t, "LOCKD_TOKEN_FILE", writeTestFile(t, "token", raw))
-			if sent != token || err != nil {
-				t.Errorf("file %q: sent %q, %v", raw, sent, err)
-			}
+		sent, err := sendWithEnvironment(t, "LOCKD_TOKEN_FILE", writeTestFile(t, "token", text))
+		if sent != token || err != nil {
+			t.Errorf("file %q: sent %q, %v", text, sent, err)
 		}
 	}
 }

@@ -86,7 +86,8 @@ func (c Credentials) TLSConfig() (*tls.Config, error) {
 	if c.CACertFile != "" {
 		var err error
 		if config.RootCAs, err = c.readCAs(); err != nil {
-			return nil, fmt.Errorf("the authorities of the nodes (LOCKD_CACERT): %w", err)
+			variable := variableOf(c.CACertFile, "ca.pem", "LOCKD_CACERT")
+			return nil, fmt.Errorf("the authorities of the nodes (%s): %w", variable, err)
 		}
 	}
 	if c.ClientCertFile == "" && c.ClientKeyFile == "" {
@@ -110,7 +111,7 @@ func (c Credentials) readCAs() (*x509.CertPool, error) {
 func (c Credentials) parseCAs(text []byte) (*x509.CertPool, error) {
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("%s has no certificate in PEM", c.CACertFile)
+		return nil, fmt.Errorf("%s has no certificate in PEM (read as UTF-8)", c.CACertFile)
 	}
 	return pool, nil
 }
@@ -121,9 +122,13 @@ func (c Credentials) clientCertificate(*tls.CertificateRequestInfo) (*tls.Certif
 	}
 	certificate, certificateErr := readTextFile(c.ClientCertFile)
 	key, keyErr := readTextFile(c.ClientKeyFile)
+	const subject = "the client certificate (LOCKD_CLIENT_CERT, LOCKD_CLIENT_KEY)"
+	if err := cmp.Or(certificateErr, keyErr); err != nil {
+		return nil, fmt.Errorf("%s: %w", subject, err)
+	}
 	pair, err := tls.X509KeyPair(certificate, key)
-	if err := cmp.Or(certificateErr, keyErr, err); err != nil {
-		return nil, fmt.Errorf("the client certificate (LOCKD_CLIENT_CERT, LOCKD_CLIENT_KEY): %w", err)
+	if err != nil {
+		return nil, fmt.Errorf("%s in %s and %s (read as UTF-8): %w", subject, c.ClientCertFile, c.ClientKeyFile, err)
 	}
 	return &pair, nil
 }
@@ -166,7 +171,7 @@ func (c *Client) accessToken() (string, error) {
 func (c *Client) readTokenFile() (string, error) {
 	file, last := c.Credentials.AccessTokenFile, c.lastToken.Load()
 	text, err := readTextFile(file)
-	if trimSpace(string(text)) != "" {
+	if len(text) > 0 {
 		token, err := parseToken(string(text))
 		if err != nil && last != nil {
 			outdated := &fileToken{text: last.text, readAt: time.Now(), isOutdated: true}
@@ -176,7 +181,7 @@ func (c *Client) readTokenFile() (string, error) {
 			return last.text, nil
 		}
 		if err != nil {
-			return "", fmt.Errorf("the access token (LOCKD_TOKEN_FILE) in %s: %w", file, err)
+			return "", newTokenFileError(file, fmt.Errorf("%s (read as UTF-8): %w", file, err))
 		}
 		c.lastToken.Store(&fileToken{text: token, readAt: time.Now()})
 		return token, nil
@@ -187,7 +192,11 @@ func (c *Client) readTokenFile() (string, error) {
 	if err == nil {
 		err = fmt.Errorf("%s is empty", file)
 	}
-	return "", fmt.Errorf("the access token (LOCKD_TOKEN_FILE): %w", err)
+	return "", newTokenFileError(file, err)
+}
+
+func newTokenFileError(file string, err error) error {
+	return fmt.Errorf("the access token (%s): %w", variableOf(file, "token", "LOCKD_TOKEN_FILE"), err)
 }
 
 // Authorize adds the access token and ClusterID to a request, if the Client has them. Do and SendTo do

@@ -4,7 +4,6 @@ import (
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/x509"
-	"encoding/binary"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -35,7 +34,7 @@ func TestCAFileIsReadAgain(t *testing.T) {
 		isTrusted bool
 	}{
 		{"", false}, {wrong, false}, {right, true}, {"", true}, {wrong, false},
-		{encodeUTF16(binary.LittleEndian, right), true},
+		{"\ufeff" + right, true},
 	} {
 		if err := os.WriteFile(c.Credentials.CACertFile, []byte(step.file), 0o600); err != nil {
 			t.Fatal(err)

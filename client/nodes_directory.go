@@ -42,7 +42,7 @@ func readAddrs(path string) ([]string, error) {
 	}
 	addrs, err := ParseAddrs(commentPattern.ReplaceAllString(string(text), ""))
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
+		return nil, fmt.Errorf("%s (read as UTF-8): %w", path, err)
 	}
 	if len(addrs) == 0 {
 		return nil, fmt.Errorf("%s has no address", path)
@@ -69,6 +69,15 @@ func directoryFile(name string) string {
 		return absolute
 	}
 	return path
+}
+
+// variableOf returns the variable to blame for a file: LOCKD_CLIENT_DIR if the path is the directory's file with
+// this name, and the file's own variable does not name it too.
+func variableOf(path, name, ownVariable string) string {
+	if path == directoryFile(name) && path != os.Getenv(ownVariable) {
+		return directoryVariable
+	}
+	return ownVariable
 }
 
 // tokenFile returns the file that has the access token, or "". The directory's file is only a default, so it gives way

@@ -1,7 +1,7 @@
 package client
 
 import (
-	"encoding/binary"
+	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -27,7 +27,6 @@ func TestDirectoryAddresses(t *testing.T) {
 	want := []string{"http://a:1", "https://b:2"}
 	for _, text := range []string{
 		"a:1,https://b:2", "a:1\nhttps://b:2\n", "\ufeff# ours\r\n a:1 # first, c:3\r\n\r\nhttps://b:2\r\n#d:4",
-		encodeUTF16(binary.LittleEndian, "a:1\r\nhttps://b:2\r\n"),
 	} {
 		dir := useDirectory(t, map[string]string{"addresses": text})
 		for _, value := range pasted(dir) {
@@ -66,6 +65,36 @@ func TestBrokenDirectoryIsAnErrorWithItsPath(t *testing.T) {
 	if err := New().Check(); err == nil || strings.Contains(err.Error(), "hunter") {
 		t.Errorf("with a token in the variable: %v", err)
 	}
+}
+
+func TestFileInUTF16IsAnErrorWithItsPathAndVariable(t *testing.T) {
+	const inUTF16 = "\xff\xfea\x00\r\x00\n\x00"
+	wantError := func(path, variable, innocent string) {
+		t.Helper()
+		text := fmt.Sprint(New().Check())
+		isNamed := strings.Contains(text, path) && strings.Contains(text, variable)
+		if !isNamed || !strings.Contains(text, "UTF-8") || strings.Contains(text, innocent) {
+			t.Errorf("got %q, want an error with %s, %s and UTF-8, and without %s", text, path, variable, innocent)
+		}
+	}
+	for name, variable := range map[string]string{
+		"addresses": "LOCKD_ADDR", "token": "LOCKD_TOKEN_FILE", "ca.pem": "LOCKD_CACERT",
+	} {
+		files := map[string]string{"addresses": "https://localhost:1"}
+		files[name] = inUTF16
+		path := filepath.Join(useDirectory(t, files), name)
+		wantError(path, directoryVariable, variable)
+		if name != "addresses" {
+			t.Setenv(variable, path)
+			wantError(path, variable, directoryVariable)
+			t.Setenv(variable, "")
+		}
+	}
+	useDirectory(t, map[string]string{"addresses": "https://localhost:1"})
+	path := writeTestFile(t, "client.pem", inUTF16)
+	t.Setenv("LOCKD_CLIENT_CERT", path)
+	t.Setenv("LOCKD_CLIENT_KEY", path)
+	wantError(path, "LOCKD_CLIENT_CERT", directoryVariable)
 }
 
 func TestDirectoryCredentials(t *testing.T) {

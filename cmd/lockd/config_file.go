@@ -73,7 +73,7 @@ func parseFile(flags *pflag.FlagSet, path string, raw []byte) (configSettings, e
 
 // parseMapping returns the one mapping of a file, or nil if the file has no settings.
 func parseMapping(raw []byte) (*yaml.Node, error) {
-	text, err := decodeConfigText(raw)
+	text, err := prepareConfigText(raw)
 	if err != nil {
 		return nil, err
 	}

@@ -1,21 +1,11 @@
 package main
 
 import (
-	"encoding/binary"
 	"os"
 	"reflect"
 	"strings"
 	"testing"
-	"unicode/utf16"
 )
-
-func encodeUTF16(order binary.AppendByteOrder, text string) string {
-	var raw []byte
-	for _, unit := range utf16.Encode([]rune(text)) {
-		raw = order.AppendUint16(raw, unit)
-	}
-	return string(raw)
-}
 
 func TestSettingsAsPeopleWriteThem(t *testing.T) {
 	t.Setenv("HOME", "/nonexistent/me")
@@ -34,13 +24,10 @@ func TestSettingsAsPeopleWriteThem(t *testing.T) {
 		"concatenated BOMs":    "\ufeff" + with("secure", "\ufeffsecure"),
 		"CRLF":                 with("\n", "\r\n"),
 		"CR":                   with("\n", "\r"),
-		"UTF-16LE":             encodeUTF16(binary.LittleEndian, "\ufeff"+with("\n", "\r\n")),
-		"UTF-16BE":             encodeUTF16(binary.BigEndian, "\ufeff"+plain),
-		"UTF-16 without a BOM": encodeUTF16(binary.LittleEndian, plain),
 		"a comment in Latin-1": "# gr\xf6\xdfe\n" + plain,
 		"tabs between words":   with(": ", ":\t"),
 		"tabs in empty lines":  with("\n", "\t\n\t\n\t# comment\n"),
-		"no-break spaces":      with(": ", ":\u00a0"),
+		"odd comments":         "\u00a0\n\u00a0#\u00a0a\n" + with("true", "true # a\u00a0b"),
 		"document markers":     "---\n" + plain + "---\n# nothing\n",
 		"null for no value":    plain + "audit-log: null\ntls-cert: ~\ntls-key: Null\ninvitation: NULL\n",
 		"home":                 with("/nonexistent/me", "~"),
@@ -80,8 +67,13 @@ func TestFileErrorsNameTheLine(t *testing.T) {
 		"name: n1\n  secure: true\ngroups: 1\n":      "line 2: mapping values are not allowed",
 		"name: n1\npeer-names: *x\ngroups: 1\n":      "line 2: unknown anchor",
 		"groups: 1\nname: \"n1\nsecure: true\n":      "line 2: found unexpected end of stream",
-		"```yaml\nname: n1\n```\n":                   "line 1: is a Markdown code fence",
-		"   name: n1\n   ```\n":                      "line 2: is a Markdown code fence",
+		"```yaml\nname: n1\n```\n":                   "line 1: found character that cannot start",
+		"\xff\xfe#\x00\n\x00":                        "line 1: has bytes that are not text",
+		"#\x00\n\x00a\x00":                           "line 2: has bytes that are not text",
+		"name: n1\ndata-dir:\u00a0/srv\n":            "line 2: has a no-break space",
+		"name: n1\ndata-dir: \u00a0/srv\n":           "line 2: has a no-break space",
+		"allowed-hosts:\n  -\u00a0a\n":               "line 2: has a no-break space",
+		"cluster:\n\u00a0 n1: a:7080\n":              "line 2: has a no-break space",
 		"secure=true\n":                              `line 1: is not of the form "key: value"`,
 		"name: n1\ndata-dir: /gr\xf6\xdfe\n":         "line 2: has bytes that are not text",
 		"name: n1\nallowed-host:\n  - a\n":           "line 2: unknown key allowed-host",
@@ -89,9 +81,10 @@ func TestFileErrorsNameTheLine(t *testing.T) {
 		"name: n1\nlisten: 8080\n":                   `line 2: listen: "8080" is not of the form host:port`,
 		strings.Repeat("# long\n", maxConfigBytes/4): "is larger than 1MiB",
 	} {
-		_, err := loadConfig([]string{"--config", writeFile(t, text)}, nil)
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%.50q: got %v, want %q", text, err, want)
+		path := writeFile(t, text)
+		_, err := loadConfig([]string{"--config", path}, nil)
+		if err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), path) {
+			t.Errorf("%.50q: got %v, want the path and %q", text, err, want)
 		}
 	}
 }

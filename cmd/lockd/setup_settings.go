@@ -98,7 +98,7 @@ func planSetup(r setupRequest, path, hostName string, chooseAddr func() (netip.A
 		plan.addition = "\n" + plan.addition // the last line may lack its end
 	}
 
-	// The service will read the whole file. Lines do not count at the end of one that is in UTF-16, or in braces.
+	// The service will read the whole file. Lines do not count at the end of one that is in braces.
 	plan.config, written, err = parseSettings(path, append(raw, plan.addition...))
 	isLost := func(key string) bool { return written[key].value != added[key] }
 	if err != nil || slices.ContainsFunc(slices.Collect(maps.Keys(added)), isLost) {

@@ -65,7 +65,7 @@ func TestPlanSetup(t *testing.T) {
 		"init, invited":  {file: "invitation: lockdj_x", wantErr: `use "lockd join"`},
 		"empty join":     {request: join, file: "join: []", wantErr: "join is empty"},
 		"JSON":           {file: `{"name": "a"}`, wantErr: "add these settings yourself"},
-		"UTF-16":         {file: "\xff\xfe#\x00", wantErr: "add these settings yourself"},
+		"UTF-16":         {file: "\xff\xfe#\x00", wantErr: "save the file as UTF-8"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "lockd.yaml")

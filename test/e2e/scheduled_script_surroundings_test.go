@@ -101,7 +101,6 @@ func testScriptSurroundings(job example, run func(string, func(*exampleSite))) {
 	})
 	for name, encode := range map[string]func(string) string{
 		"utf8":   func(token string) string { return "\ufeff" + token + "\r\n" },
-		"utf16":  func(token string) string { return "\xfe\xff\x00" + strings.Join(strings.Split(token, ""), "\x00") },
 		"quoted": func(token string) string { return `"Bearer ` + token + "\" \r\n" },
 	} {
 		run("host-saves-token-"+name, func(s *exampleSite) {
