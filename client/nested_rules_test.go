@@ -100,38 +100,31 @@ func TestNestedCallFailsIfItsLenderIsLostDuringTheWait(t *testing.T) {
 	}
 }
 
-// A lender that ends while a call looks at its names lends all of them or none.
+// A lender that ends while a call looks at its names is found for all of them or none, and lends nothing afterwards.
 func TestLenderEndsDuringTheLookup(t *testing.T) {
-	withLockTable(t, func(t *testing.T, c *Client, _ *fakeCluster, table *lockTable) {
+	withLockTable(t, func(t *testing.T, c *Client, _ *fakeCluster, _ *lockTable) {
 		var wants []Want
 		for i := range 16 {
 			wants = append(wants, Shared(fmt.Sprint(i)))
 		}
-		for range 300 {
-			table.change(func() { clear(table.hasWriter) })
+		for round := 0; round < 300 && !t.Failed(); round++ {
 			lender := mustLock(t, c, t.Context(), Options{}, wants...)
-			table.queueWriter("0") // so a call that has borrowed only this name would be granted the others
-			var end sync.WaitGroup
-			for isFirst := true; ; isFirst = false {
-				l, err := c.TryLock(detached(lender), wants...)
-				if err != nil {
-					if isFirst || !errors.Is(err, ErrHeld) {
-						t.Errorf("got %v; the lender is about to end: %v", err, !isFirst)
-					}
-					break
-				}
-				if !slices.Equal(l.Tokens(), lender.Tokens()) {
-					t.Errorf("the call has the tokens %v, and its lender %v", l.Tokens(), lender.Tokens())
-				}
-				if isFirst {
-					end.Go(func() { mustUnlock(t, lender) })
-				}
-				mustUnlock(t, l)
-				runtime.Gosched()
-			}
-			if end.Wait(); table.held() != "" {
-				t.Errorf("%q is held after the last user", table.held())
+			a := &acquisition{client: c, callerCtx: detached(lender), wants: wants, names: lender.names}
+			first, _ := a.findLenders()
+			if first == nil {
+				t.Error("a held lock is not found")
 				return
+			}
+			var end sync.WaitGroup
+			end.Go(func() { mustUnlock(t, lender) })
+			for lenders := first; lenders != nil; runtime.Gosched() {
+				if lenders, _ = a.findLenders(); slices.Contains(lenders, nil) {
+					t.Error("the lender is found for only some of its names")
+				}
+			}
+			end.Wait()
+			if l, err := a.borrow(first); l != nil || err != nil {
+				t.Errorf("a lender that has ended lends: %v, with the error %v", l != nil, err)
 			}
 		}
 	})
