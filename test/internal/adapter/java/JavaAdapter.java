@@ -53,11 +53,10 @@ public final class JavaAdapter {
     private List<Long> holderTokens;
 
     private record Command(
-            int id, String op, List<String> locks, int client, boolean encloses, int inside, boolean shared,
-            boolean reentrant, boolean any, Long waitMs, int limit, List<String> pool, int permits, boolean supersede,
-            long rank, String owner, long ttlMs, Map<String, String> metadata, long holdMs, Integer exitStatus,
-            String reason, boolean bare, boolean brief, boolean retryable, long maxOutageMs, String ending,
-            String errorText, boolean lingers, String trouble, long overdueAfterMs) {
+            int id, String op, List<String> locks, int client, boolean shared, boolean any, Long waitMs, int limit,
+            List<String> pool, int permits, boolean supersede, long rank, String owner, long ttlMs,
+            Map<String, String> metadata, long holdMs, Integer exitStatus, String reason, boolean bare, boolean brief,
+            boolean retryable, long maxOutageMs, String ending, String errorText, String trouble, long overdueAfterMs) {
     }
 
     /** The error of a job's function, or of a block. */
@@ -313,7 +312,6 @@ public final class JavaAdapter {
         o = command.ttlMs() > 0 ? o.ttl(Duration.ofMillis(command.ttlMs())) : o;
         o = command.holdMs() > 0 ? o.hold(Duration.ofMillis(command.holdMs())) : o;
         o = command.maxOutageMs() > 0 ? o.maxOutage(Duration.ofMillis(command.maxOutageMs())) : o;
-        o = command.reentrant() ? o.reentrant() : o;
         return o;
     }
 
@@ -347,26 +345,16 @@ public final class JavaAdapter {
         }
     }
 
-    /** Works until the release, or until the client says to stop, unless it lingers. It leaves an interrupt set. */
+    /** Works until the release, or until the client says to stop. It leaves an interrupt set. */
     private void work(HeldLock lock) {
         reportGrant(lock);
         if ("lost".equals(respondToChecks(lock))) {
             emit("lost", Map.of());
             trouble.awaitMemory(); // or the call could end with OutOfMemoryError in place of its loss
-            if (command.lingers()) {
-                linger(lock);
-            }
         }
         if (command.exitStatus() != null) {
             lock.report(command.exitStatus(), command.reason() == null ? "" : command.reason());
         }
-    }
-
-    /** With the field twice, each of the two locks reports the loss. */
-    private void linger(HeldLock lock) {
-        do {
-            Thread.interrupted();
-        } while (!"release".equals(respondToChecks(lock)));
     }
 
     /** Returns the first other operation. An interrupt counts as "lost", and stays set. */
@@ -401,9 +389,6 @@ public final class JavaAdapter {
     }
 
     private void lead(HeldLock lock) throws InterruptedException {
-        if (command.encloses()) {
-            reportGrant(lock);
-        }
         if (!command.brief()) {
             Thread.sleep(Long.MAX_VALUE);
         }

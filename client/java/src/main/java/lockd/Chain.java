@@ -23,12 +23,12 @@ final class Chain {
 
     /** Returns the chain of the current thread, from its innermost open lock. */
     static Chain ofThread() {
-        return fromOwnLock(OF_THREAD.get());
+        return skipClosed(OF_THREAD.get());
     }
 
     /** Makes a chain that of the current thread. */
     static void enter(Chain chain) {
-        Chain open = fromOwnLock(chain);
+        Chain open = skipClosed(chain);
         if (open == null) {
             OF_THREAD.remove(); // a pool's thread must not keep the client's classes
         } else {
@@ -51,6 +51,15 @@ final class Chain {
         return null;
     }
 
+    /** Returns the scopes that are open now, the innermost first. */
+    static List<Scope> openScopes(Chain from) {
+        List<Scope> scopes = new ArrayList<>();
+        for (Chain link = skipClosed(from); link != null; link = link.next()) {
+            scopes.add(link.scope);
+        }
+        return scopes;
+    }
+
     /** Returns the value of the header Lockd-Holding, by which the cluster finds deadlocks. */
     static String heldLeases(Chain from) {
         List<String> ids = new ArrayList<>();
@@ -71,7 +80,7 @@ final class Chain {
         return link;
     }
 
-    private static Chain fromOwnLock(Chain from) {
+    private static Chain skipClosed(Chain from) {
         Chain link = from;
         while (link != null && !link.scope.isOpen()) {
             link = link.next;

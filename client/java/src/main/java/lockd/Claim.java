@@ -1,8 +1,12 @@
 package lockd;
 
 /**
- * The right of one call to one name. It changes only under the monitor of {@link Lending}. Its parent is the claim from
- * which the call has borrowed the name, or null if it got the grant from the cluster.
+ * The right of one call to one name. It changes only under the monitor of {@link Lending}.
+ *
+ * <p>The claims on one name of one grant form a tree. Its root belongs to the call that got the grant from the cluster,
+ * and the children of a claim belong to the calls that have borrowed it. An exclusive claim has one child at a time. A
+ * child stays in the tree until it has ended and has no children itself, so a detached borrower keeps others out even
+ * after its own lender has ended.
  */
 final class Claim {
     final Grant grant;
@@ -11,7 +15,7 @@ final class Claim {
     /** Of the call, which for a borrower may be weaker than that of the grant. */
     final Mode mode;
 
-    private Claim parent;
+    private final Claim parent;
     private volatile int children;
     private volatile boolean hasEnded;
 
@@ -40,13 +44,13 @@ final class Claim {
 
     /** Ends the claim unless it has ended, and needs no memory. */
     void end() {
-        if (!hasEnded) {
-            hasEnded = true;
-            grant.claimedNames--;
-            if (parent != null) {
-                parent.children--;
-                parent = null; // or locks that are taken hand over hand would form an endless chain
-            }
+        if (hasEnded) {
+            return;
+        }
+        hasEnded = true;
+        grant.claimedNames--;
+        for (Claim claim = this; claim.hasEnded && !claim.isLent() && claim.parent != null; claim = claim.parent) {
+            claim.parent.children--;
         }
     }
 }

@@ -121,7 +121,7 @@ final class Exchange<T> {
             return new Response<>(node, sentAt, value, null);
         }
         return failed(Failure.of(Failure.Kind.TRANSIENT,
-                "the response does not fit the request: check the proxy, and that the node has v0.8.0 or later"));
+                "the response does not fit the request: check the address and the proxy"));
     }
 
     /** Returns null for anything else. The exception could quote a secret. */

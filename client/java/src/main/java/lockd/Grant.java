@@ -55,7 +55,7 @@ final class Grant {
         Wire.Acquired body = response.body();
         locks = asked.grantedLocks(body);
         wasAny = asked.isAny();
-        want = (wasAny ? asked.withNames(List.of(locks.get(0).name())) : asked);
+        want = wasAny ? asked.withNames(List.of(locks.get(0).name())) : asked;
         lease = body.lease();
         long now = clock.now();
         holdUntil = now + want.terms().holdMs;
@@ -69,10 +69,6 @@ final class Grant {
 
     long ttlMs() {
         return want.terms().ttlMs;
-    }
-
-    boolean isShared() {
-        return want.terms().mode == Mode.SHARED;
     }
 
     /** Returns whether a lock still has one of its names. Otherwise its release is due, or over. */

@@ -97,8 +97,7 @@ final class Job {
         Wire.Verdict verdict = refusal.verdict();
         if (verdict == null) {
             throw new LockdException("no_verdict", refusal.getMessage() + "; the refusal does not say whether another "
-                    + "run stands for this one: a job needs nodes of v0.8.0 or later, and a proxy that passes "
-                    + "Lockd-Job");
+                    + "run stands for this one: check that your proxy passes the header Lockd-Job");
         }
         while (verdict.recheck() != null) {
             session.lifecycle.sleep(Math.max(verdict.retryAfterMs(), MIN_RECHECK_PAUSE_MS));

@@ -40,40 +40,34 @@ final class Lending {
                 return hold(want, acquire(want, end, around), List.of(), around);
             }
             checkBorrowing(want, lenders, areAllShared);
-            try {
-                lock = mustTry ? tryOwn(want, around) : borrow(want, lenders, end, around);
-            } finally {
-                if (lock == null && terms.isReentrant) { // a loss during the wait fails the call, however that ends
-                    lenders.forEach(Lending::failIfLost);
-                }
-            }
+            lock = mustTry ? tryOwn(want, around) : borrowUnlessLost(want, lenders, end, around);
         }
         return lock;
     }
 
-    private static void failIfLost(Claim lender) {
-        if (lender.grant.loss() != null) {
-            throw new LockLostException(lender.grant.loss());
-        }
-    }
-
     /** Inside a lost lock, a reentrant call fails. With a new grant, its stale work would pass the fence. */
     private synchronized List<Claim> findLenders(Want want, Chain around) {
+        // All names see the same scopes, or one that another thread closes meanwhile could lend only some of them.
+        List<Scope> scopes = Chain.openScopes(around);
         List<Claim> lenders = new ArrayList<>();
-        boolean isReentrant = want.terms().isReentrant;
         for (LockName name : want.names()) {
-            Scope nearest = Chain.findOpen(around, scope -> {
-                Claim claim = scope.claimOn(name);
-                return scope.session == session && claim != null && claim.mode != Mode.PERMIT
-                        && (isReentrant || claim.canLend());
-            });
-            if (nearest != null && isReentrant && nearest.loss() != null) {
-                throw new LockLostException(nearest.loss());
-            } else if (nearest != null) {
-                lenders.add(nearest.claimOn(name));
+            Scope nearest = scopes.stream().filter(scope -> isLender(scope, name, want)).findFirst().orElse(null);
+            if (nearest == null) {
+                continue;
             }
+            if (want.terms().isReentrant && nearest.loss() != null) {
+                throw new LockLostException(nearest.loss());
+            }
+            lenders.add(nearest.claimOn(name));
         }
         return lenders;
+    }
+
+    /** For a reentrant call, a lost lock counts too. */
+    private boolean isLender(Scope scope, LockName name, Want want) {
+        Claim claim = scope.claimOn(name);
+        return scope.session == session && claim != null && claim.mode != Mode.PERMIT
+                && (want.terms().isReentrant || claim.canLend());
     }
 
     /** Returns no claims if a lender has stopped lending. */
@@ -152,6 +146,34 @@ final class Lending {
             return hold(want, session.acquirer.acquire(want, session.clock.now(), ""), List.of(), around);
         } catch (LockHeldException e) {
             return null;
+        }
+    }
+
+    /** Is {@link #borrow}, but a lender's loss fails the call, however its wait for further names ends. */
+    private HeldLock borrowUnlessLost(Want want, List<Claim> lenders, long end, Chain around)
+            throws InterruptedException {
+        try {
+            HeldLock lock = borrow(want, lenders, end, around);
+            if (lock == null) {
+                failIfLost(lenders);
+            }
+            return lock;
+        } catch (LockHeldException e) {
+            failIfLost(lenders);
+            throw e;
+        } catch (InterruptedException e) { // the loss interrupts the lender's task, which must stay interrupted
+            Thread.currentThread().interrupt();
+            failIfLost(lenders);
+            Thread.interrupted();
+            throw e;
+        }
+    }
+
+    private static void failIfLost(List<Claim> lenders) {
+        for (Claim lender : lenders) {
+            if (!lender.canLend() && lender.grant.loss() != null) {
+                throw new LockLostException(lender.grant.loss());
+            }
         }
     }
 

@@ -136,12 +136,15 @@ public final class Options {
     /**
      * Lets the thread that holds a lock acquire it again, where you cannot pass the {@link HeldLock} to a helper. The
      * call borrows the lock: it sends no request, and uses the grant of an enclosing call of the same client, which is
-     * its lender. A call is enclosed by the locks that its thread has acquired and not yet closed. Without a
-     * lender, it is an ordinary call.
+     * its lender. A call is enclosed by the locks that its thread has acquired and not yet closed. Without a lender, it
+     * is an ordinary call.
      *
      * <p>A borrower has the lender's fencing token and is lost with it, and the lock is released after its last user.
      * The call fails if it wants a shared lock exclusively, or an exclusively held lock together with further locks.
      * Permits, pools, minimum holds, superseding calls, leaders, jobs and {@link LockdClient#lockAny} never borrow.
+     *
+     * <p>An exclusive lock has one borrower at a time. While a {@link #detached} borrower or another thread has it, a
+     * further call throws {@link IllegalStateException}.
      *
      * <p>If the enclosing lock is lost, the call throws {@link LockLostException}, because a new token would let
      * stale work pass the fence. Once that lock is closed, the call acquires as usual.
@@ -157,8 +160,8 @@ public final class Options {
     /**
      * Keeps the lock apart from the calling thread, for work that continues in another thread or in a coroutine.
      * Otherwise the thread's next {@link #reentrant} call would borrow it. During {@link HeldLock#run}, even a
-     * detached lock encloses the calls of its thread, including those of the tasks that a ForkJoinPool runs there. Closing the
-     * client releases a detached lock without waiting for its user.
+     * detached lock encloses the calls of its thread, including those of the tasks that a ForkJoinPool runs there.
+     * Closing the client releases a detached lock without waiting for its user.
      */
     public Options detached() {
         return with(t -> t.isDetached = true);

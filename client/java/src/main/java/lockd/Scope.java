@@ -4,7 +4,7 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
 
-/** What the calls inside a lock need to know of it: its claims, and whether it is open, has ended or was lost. */
+/** What the calls inside a lock need to know of it: its claims, and whether it is open or was lost. */
 final class Scope {
     final Session session;
     final List<Claim> claims;

@@ -4,11 +4,14 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.lang.management.ManagementFactory;
+import java.lang.management.ThreadMXBean;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Future;
 import java.util.concurrent.Semaphore;
@@ -69,6 +72,39 @@ class CloseTest extends Fixture {
         mayEnd.release();
         assertEquals(List.of("detached", "busy"), releasedAtClose.get());
         assertFailsWith(LockLostException.class, task);
+    }
+
+    /** The monitor of Lending stops a call that has its grant from the cluster, but no HeldLock yet. */
+    @Test
+    void waitsForACallThatHasJustGotItsGrant() throws Exception {
+        Options shared = Options.defaults().shared().reentrant();
+        CompletableFuture<Void> mayGrant = new CompletableFuture<>();
+        node.on("acquire", call -> {
+            if ("b".equals(call.lock())) {
+                mayGrant.join();
+            }
+            return node.grant(call);
+        });
+        CompletableFuture<HeldLock> opened = new CompletableFuture<>();
+        inThread(() -> {
+            opened.complete(client.lock("a", shared));
+            return client.lockAll(List.of("a", "b"), shared);
+        });
+        HeldLock outer = opened.get();
+        long callerId = outer.scope.user.getId();
+        await(() -> node.locks("acquire").contains("b"));
+
+        ThreadMXBean threads = ManagementFactory.getThreadMXBean();
+        Thread closer = new Thread(client::close, THREAD_NAME);
+        synchronized (outer.scope.session.lending) {
+            mayGrant.complete(null);
+            await(() -> threads.getThreadInfo(callerId).getLockOwnerId() == Thread.currentThread().getId());
+            outer.close();
+            closer.start();
+            await(() -> closer.getState() == Thread.State.TIMED_WAITING || !closer.isAlive());
+        }
+        closer.join();
+        assertEquals(List.of("a", "b"), node.locks("release"));
     }
 
     @Test

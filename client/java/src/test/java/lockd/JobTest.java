@@ -19,11 +19,11 @@ class JobTest extends Fixture {
     private static final JobOptions OPTIONS = JobOptions.ofHold(Duration.ofMinutes(1));
 
     @Test
-    void refusalWithoutAVerdictAsksForNewerNodes() {
+    void refusalWithoutAVerdictNamesTheHeader() {
         node.on("acquire", call -> FakeNode.problem(409, "lock_held"));
         LockdException error = assertThrows(LockdException.class, () -> client.runJob("a", OPTIONS, lock -> fail()));
         assertEquals("no_verdict", error.code());
-        assertTrue(error.getMessage().contains("v0.8.0"), error::getMessage);
+        assertTrue(error.getMessage().contains("Lockd-Job"), error::getMessage);
     }
 
     @Test

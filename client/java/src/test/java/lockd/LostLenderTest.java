@@ -3,6 +3,7 @@ package lockd;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
 import java.util.List;
@@ -28,21 +29,64 @@ class LostLenderTest extends NestedFixture {
     }
 
     @Test
+    void callsThatDoNotAskForTheLostLockAcquire() throws Exception {
+        HeldLock outer = client.lock("a");
+        lose(outer);
+        for (Options options : List.of(Options.defaults(), SHARED, REENTRANT.hold(Duration.ofSeconds(1)))) {
+            assertNotEquals(outer.token(), tokenOf(options));
+        }
+        client.lock("b", REENTRANT).close();
+    }
+
+    @Test
+    void newGrantInsideALostLockLends() throws Exception {
+        lose(client.lock("a"));
+        HeldLock again = client.lock("a");
+        assertEquals(again.token(), tokenOf(REENTRANT));
+    }
+
+    @Test
+    void callThatWaitsInTheLendersTaskFailsWithTheLossAndStaysInterrupted() throws Exception {
+        HeldLock outer = client.lock("a", SHARED);
+        node.on("acquire", call -> {
+            lose(outer);
+            return FakeNode.HANG;
+        });
+        assertThrows(LockLostException.class, () -> outer.run(lock -> {
+            assertThrows(LockLostException.class, () -> client.lockAll(List.of("a", "b"), SHARED.reentrant()));
+            assertTrue(Thread.currentThread().isInterrupted());
+        }));
+    }
+
+    @Test
+    void readerBehindAWriterFailsWhileItWaitsForItsOtherName() throws Exception {
+        HeldLock outer = client.lock("a", SHARED);
+        node.on("acquire", call -> {
+            if (!"b".equals(call.lock())) {
+                return FakeNode.problem(409, "lock_held");
+            }
+            lose(outer);
+            return node.grant(call);
+        });
+        assertThrows(LockLostException.class, () -> client.lockAll(List.of("a", "b"), SHARED));
+        assertEquals(List.of("b"), node.locks("release"));
+    }
+
+    @Test
     void callThatWaitsForItsOtherNameFailsAndReleasesThat() throws Exception {
-        Options shared = Options.defaults().shared();
-        HeldLock outer = client.lock("a", shared);
+        HeldLock outer = client.lock("a", SHARED);
         node.on("acquire", call -> {
             lose(outer);
             outer.closeInBackground();
             return node.grant(call);
         });
-        assertThrows(LockLostException.class, () -> client.lockAll(List.of("a", "b"), shared.reentrant()));
+        assertThrows(LockLostException.class, () -> client.lockAll(List.of("a", "b"), SHARED.reentrant()));
         assertEquals(List.of("b"), node.locks("release"));
     }
 
     @Test
     void lossOutranksTheRefusalOfTheOtherName() throws Exception {
-        HeldLock outer = client.lock("a", Options.defaults().shared());
+        HeldLock outer = client.lock("a", SHARED);
         node.on("acquire", call -> {
             lose(outer);
             return FakeNode.problem(409, "lock_held");

@@ -46,6 +46,36 @@ class ReentrancyTest extends NestedFixture {
     }
 
     @Test
+    void detachedBorrowerExcludesOthersAfterItsOwnLenderHasEnded() throws Exception {
+        HeldLock outer = client.lock("a");
+        HeldLock task = client.lock("a", REENTRANT).call(helper -> client.lock("a", REENTRANT.detached()));
+        assertThrows(IllegalStateException.class, () -> client.lock("a", REENTRANT.detached()));
+        assertThrows(IllegalStateException.class, () -> tokenOf(REENTRANT));
+        task.close();
+        assertEquals(outer.token(), tokenOf(REENTRANT));
+    }
+
+    @Test
+    void detachedLockIsLentOnlyInItsTask() throws Exception {
+        HeldLock lock = client.lock("a", DETACHED);
+        assertNotEquals(lock.token(), tokenOf(REENTRANT));
+        assertEquals(lock.token(), inThread(() -> lock.call(held -> tokenOf(REENTRANT))).get());
+    }
+
+    @Test
+    void exclusiveLockIsNotLentTogetherWithAFurtherOne() throws Exception {
+        client.lock("a");
+        assertThrows(IllegalStateException.class, () -> client.lockAll(List.of("a", "b"), REENTRANT));
+    }
+
+    @Test
+    void callWithoutTheOptionWarnsThatItMayWaitForItself() throws Exception {
+        HeldLock outer = client.lock("a");
+        assertNotEquals(outer.token(), tokenOf(Options.defaults()));
+        await(() -> log.toString().contains("may wait for itself; pass the lock"));
+    }
+
+    @Test
     void borrowerSharesTheLoss() throws Exception {
         HeldLock outer = client.lock("a");
         HeldLock inner = client.lock("a", REENTRANT);
