@@ -352,7 +352,7 @@ export class LockdError extends Error {
 /** Others held the lock until `waitMs` was over. */
 export class LockHeldError extends LockdError {
   constructor(message: string, holders?: Holder[], closedForMs?: number, reserved?: boolean);
-  /** Empty during a lock-delay, and if a nested call did not get its turn. */
+  /** Empty if nobody holds the lock, as during a lock-delay. */
   readonly holders: Holder[];
   /** The rest of a lock-delay, or 0. */
   readonly closedForMs: number;
@@ -362,8 +362,8 @@ export class LockHeldError extends LockdError {
 
 /**
  * `runJob` did not run the job, and no other run is known to do the work. The message says why. For example, the last
- * run has failed, the holder is no run of the job or is silent and may still be working, the lock has only waiters, or
- * the cluster cannot tell.
+ * run has failed, the holder is no run of the job or is silent and may still be working, the lock has only waiters, a
+ * proxy drops the header Lockd-Job, or the cluster cannot tell.
  */
 export class JobBlockedError extends LockdError {
   constructor(message: string, cause?: unknown);

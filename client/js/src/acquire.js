@@ -143,7 +143,7 @@ class Acquisition {
       return { ...common, path, body: { ...terms, ...options, supersede, rank: this.want.rank } };
     }
     const { anyOrder } = this.want;
-    const any = anyOrder && true; // older nodes refuse the member even if it is false
+    const any = Boolean(anyOrder);
     const body = { locks: (anyOrder || locks).map((name) => ({ ...name, ...terms })), any, ...options };
     return { ...common, path: "/v1/multilock/acquire", body };
   }

@@ -100,7 +100,7 @@ class Failure {
 
 /**
  * @param {LockHeldError} refusal of a job
- * @returns {Verdict | undefined} undefined if an older node has refused it
+ * @returns {Verdict | undefined} undefined if a proxy has dropped the header Lockd-Job
  */
 function verdictOf(refusal) {
   return verdicts.get(refusal);

@@ -3,7 +3,7 @@
 // Calls inside a lock. scope.js and lending.js have the rules, and this file carries them out.
 
 const { now } = require("./clock");
-const { LockdError, LockHeldError } = require("./errors");
+const { LockdError, LockHeldError, LockLostError } = require("./errors");
 const { FIRST_PAUSE_MS } = require("./lending");
 const { Loan } = require("./loan");
 const { fullName } = require("./options");
@@ -26,6 +26,19 @@ const SELF_WAIT = "an enclosing call holds it, so this call may wait for itself;
  */
 function mayBorrow({ mode, anyOrder, holdMs, supersede }) {
   return mode === "shared" && !anyOrder && holdMs === 0 && !supersede;
+}
+
+/**
+ * Fails a call whose lender was lost while the call waited. With a new token, its stale work would pass the fence.
+ * @param {Claim[]} lenders
+ */
+function throwIfLost(lenders) {
+  for (const { name, grant } of lenders) {
+    grant.check(now());
+    if (grant.lost) {
+      throw new LockLostError(`the enclosing lock ${name} was lost: ${grant.lost.message}`, grant.lost);
+    }
+  }
 }
 
 /** One call that has enclosing locks, until it has its own. */
@@ -94,16 +107,25 @@ class NestedCall {
    * lender's grant for ever, while it waits behind a writer that needs that grant too.
    * @private
    * @param {Claim[]} lenders
-   * @returns {Promise<Loan | null>} null if a lender has stopped lending
+   * @returns {Promise<Loan | null>} null if a lender has ended
    */
   async borrow(lenders) {
     const { names, locks } = this.want;
     const lent = new Set(lenders.map((lender) => lender.name));
     const isRest = (/** @type {unknown} */ _, /** @type {number} */ i) => !lent.has(fullName(locks[i]));
     const rest = { ...this.want, names: names.filter(isRest), locks: locks.filter(isRest) };
-    const own = rest.locks.length > 0 ? await this.acquire(rest) : null;
-    if (own && !lenders.every((lender) => lender.grant.check(now()) && lender.canLend)) {
+    let own;
+    try {
+      own = rest.locks.length > 0 ? await this.acquire(rest) : null;
+    } catch (error) {
+      if (error instanceof LockHeldError) {
+        throwIfLost(lenders);
+      }
+      throw error;
+    }
+    if (own && !lenders.every((lender) => lender.canLend && lender.grant.check(now()))) {
       await this.session.finish(own, this.signal);
+      throwIfLost(lenders);
       return null;
     }
     const loan = new Loan(this.want, lenders.map((lender) => lender.lend()));

@@ -118,8 +118,8 @@ class Release {
       return null; // only a success stores its key (R8), so a copy with a longer delay has released the lock
     }
     if (failure && !failure.isEnded) {
-      // An older node refuses any report, and a proxy may refuse its text. The key stays, because another node may have
-      // carried out an earlier copy.
+      // A proxy may refuse the text of a report. The key stays, because another node may have carried out an earlier
+      // copy.
       return report ? this.send(request, null) : failure.toError(this.action);
     }
     const wasEnded = failure !== null || (Array.isArray(body.not_held) && body.not_held.length > 0);

@@ -191,7 +191,7 @@ class Session {
       holdMs: Math.round(holdMs),
       isJob: options.isJob,
       maxOutageMs,
-      slots: slots || undefined, // older nodes refuse the member even if it is false
+      slots,
       // Copies, because retries must have the same body.
       pool: pool && [...pool],
       metadata: metadata && { ...metadata },

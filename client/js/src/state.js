@@ -131,12 +131,10 @@ async function read(name, parameters, signal, send) {
   const { namespace, lock } = parseName(name);
   const action = `read ${name}`;
   const escaped = encodeURIComponent(lock);
-  const sendFor = (/** @type {string} */ segment, /** @type {string[]} */ query) => {
-    const path = `/v1/namespaces/${encodeURIComponent(namespace)}/locks/${segment}`;
-    return send({ path: query.length > 0 ? `${path}?${query.join("&")}` : path, namespace });
-  };
   // A proxy may decode the path, but leaves the query alone.
-  const outcome = await (escaped === lock ? sendFor(lock, parameters) : sendFor("-", [`lock=${escaped}`, ...parameters]));
+  const [segment, query] = escaped === lock ? [lock, parameters] : ["-", [`lock=${escaped}`, ...parameters]];
+  const path = `/v1/namespaces/${encodeURIComponent(namespace)}/locks/${segment}`;
+  const outcome = await send({ path: query.length > 0 ? `${path}?${query.join("&")}` : path, namespace });
   signal.throwIfAborted();
   if (outcome instanceof FailureLog) {
     throw outcome.toError(action);

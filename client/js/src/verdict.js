@@ -15,6 +15,7 @@ const { sleep } = require("./signals");
 /** @typedef {{harmless?: boolean, detail?: string, recheck?: string, retry_after_ms?: number}} Verdict */
 
 const DEFINITE_REFUSALS = [400, 401, 403, 404];
+const PROXY_ADVICE = "check that your proxy passes the header Lockd-Job";
 
 /**
  * Throws a JobBlockedError unless the refusal means that another run has the lock or has succeeded.
@@ -30,7 +31,7 @@ const DEFINITE_REFUSALS = [400, 401, 403, 404];
 async function checkRefusal(transport, name, refusal, maxOutageMs, signal) {
   let verdict = verdictOf(refusal);
   if (!verdict) {
-    throw new JobBlockedError(`${name}: the refusal has no verdict; check that your proxy passes the header Lockd-Job`);
+    throw new JobBlockedError(`${name}: the refusal has no verdict: ${PROXY_ADVICE}`);
   }
   while (verdict.recheck) {
     await sleep(Math.max(Number(verdict.retry_after_ms) || 0, MIN_PAUSE_MS), signal);
@@ -57,7 +58,7 @@ function buildRecheck(name, job) {
 }
 
 /**
- * During an upgrade, only some nodes give a verdict.
+ * If the proxy at one address drops the header, another address may still give a verdict.
  * @param {Record<string, unknown> | Failure} result
  * @returns {string} "" for a verdict, a definite refusal, or a failure that is retried in any case
  */
@@ -65,8 +66,7 @@ function reasonToRetryRecheck(result) {
   if (result instanceof Failure) {
     return result.isRetryable || DEFINITE_REFUSALS.includes(result.status) ? "" : result.detail;
   }
-  const advice = "the node is older, or a proxy drops the header Lockd-Job";
-  return isObject(result.job) ? "" : `the response has no verdict: ${advice}`;
+  return isObject(result.job) ? "" : `the response has no verdict: ${PROXY_ADVICE}`;
 }
 
 /**

@@ -135,7 +135,8 @@ test("a holder with the job's owner may be the job itself once its key can be fo
         skippedMs += outageMs;
         response.writeHead(502).end();
       } else {
-        response.writeHead(409).end(JSON.stringify({ code: "lock_held", holders: [{ owner }], job: { harmless: true } }));
+        const refusal = { code: "lock_held", holders: [{ owner }], job: { harmless: true } };
+        response.writeHead(409).end(JSON.stringify(refusal));
       }
     });
     const client = newClient(t, { addrs, owner: "me", onWarning: () => {} });

@@ -21,29 +21,25 @@ test("a shared borrower lends after the outermost block, although a writer waits
   assert.deepEqual(warnings, []);
 });
 
-for (const [style, optionsFor] of Object.entries({
-  "without an option": () => ({ mode: "shared" }),
-})) {
-  test(`a loop that restarts itself ${style} lets a writer in`, async (t) => {
-    const [[client], writer, name] = [newWarnedClient(t), newClient(t), newName()];
-    const rounds = [];
-    let writing;
-    let hasWritten = false;
-    const round = (outer) => rounds.push(client.request(name, optionsFor(outer), async (lock) => {
-      if (!outer) {
-        writing = writer.request(name, () => (hasWritten = true));
-        await untilQueued(writer, name, 1);
-      }
-      await client.request(name, optionsFor(lock), Boolean);
-      if (!hasWritten) {
-        round(lock);
-        await delay(20);
-      }
-    }));
-    round();
-    while (rounds.length > 0) {
-      await rounds.shift();
+test("a loop that restarts itself lets a writer in", async (t) => {
+  const [[client], writer, name] = [newWarnedClient(t), newClient(t), newName()];
+  const rounds = [];
+  let writing;
+  let hasWritten = false;
+  const round = (isFirst) => rounds.push(client.request(name, { mode: "shared" }, async () => {
+    if (isFirst) {
+      writing = writer.request(name, () => (hasWritten = true));
+      await untilQueued(writer, name, 1);
     }
-    assert.ok(await writing);
-  });
-}
+    await client.request(name, { mode: "shared" }, Boolean);
+    if (!hasWritten) {
+      round(false);
+      await delay(20);
+    }
+  }));
+  round(true);
+  while (rounds.length > 0) {
+    await rounds.shift();
+  }
+  assert.ok(await writing);
+});

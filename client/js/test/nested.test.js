@@ -3,6 +3,7 @@
 const assert = require("node:assert/strict");
 const { test } = require("node:test");
 const { ClientClosedError, LockLostError } = require("..");
+const { holders } = require("../src/lock");
 const {
   aborted, enter, forceRelease, isFree, newClient, newName, newWarnedClient, reportsOf, startProxy, until,
   untilQueued,
@@ -52,6 +53,24 @@ test("a call that waits for further names keeps no writer from the enclosing loc
   assert.ok(await writing < await reading);
   await until(async () => await isFree(writer, name) && isFree(writer, other));
 });
+
+for (const isGranted of [true, false]) {
+  test(`a lost lender fails a call whose further name is ${isGranted ? "granted" : "refused"}`, async (t) => {
+    const [name, other] = [newName(), newName()];
+    const addrs = await startProxy(t, ({ url }, body, response) => {
+      if (!url.endsWith("/acquire") || !body.includes(other.split("/")[1]) || JSON.parse(body).locks.length > 1) {
+        return false;
+      }
+      holders.get(outer.lock).lose("a test", false);
+      return !isGranted && Boolean(response.writeHead(409).end('{"code":"lock_held"}'));
+    });
+    const client = newClient(t, { addrs });
+    const outer = await enterBeforeWriter(t, client, name);
+    const options = { ...SHARED, ifAvailable: !isGranted };
+    await assert.rejects(outer.inside(() => client.request([name, other], options, tokenOf)), LockLostError);
+    assert.ok(await isFree(client, other));
+  });
+}
 
 test("some calls never borrow, and some locks never lend", async (t) => {
   const [client, other, name] = [newClient(t), newClient(t), newName()];

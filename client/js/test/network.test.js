@@ -69,6 +69,13 @@ test("an address may have a sub-path and a password", async (t) => {
   assert.deepEqual([...seen], ["/lockd/v1/ me:p@ss"]);
 });
 
+test("state notices a response about another lock", async (t) => {
+  const addrs = await startProxy(t, (request) => void (request.url = request.url.replace("?lock=%2F", "?lock=")));
+  const client = newClient(t, { addrs });
+  assert.equal((await client.state("names/a/b")).lock, "a/b");
+  await assert.rejects(client.state("names//b"), /about another lock/);
+});
+
 test("responses that are not from lockd grant nothing, and redirects are not followed", async (t) => {
   for (const [status, body, message] of [
     [200, "<html>", /200 OK, not from a lockd node/],

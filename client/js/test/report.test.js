@@ -1,6 +1,6 @@
 "use strict";
 
-// test/conformance has releases in parts, retries and older nodes.
+// test/conformance has releases in parts, retries and refused reports.
 
 const assert = require("node:assert/strict");
 const { test } = require("node:test");

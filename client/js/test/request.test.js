@@ -168,6 +168,19 @@ test("names are text", async (t) => {
   assert.equal((await client.state("plain")).namespace, "default");
 });
 
+test("an option that would lend a lock is refused, so that the call cannot wait for itself", async (t) => {
+  const [client, name] = [newClient(t), newName()];
+  await client.request(name, async (lock) => {
+    for (const [option, value] of [["inside", lock], ["inside", undefined], ["reentrant", true]]) {
+      const refusal = { name: "TypeError", message: new RegExp(`no option ${option};`) };
+      await assert.rejects(client.request(name, { [option]: value }, assert.fail), refusal);
+      await assert.rejects(client.acquire(name, { [option]: value }), refusal);
+      await assert.rejects(client.lead(name, { [option]: value }, assert.fail), refusal);
+      await assert.rejects(client.runJob(name, { holdMs: 1000, [option]: value }, assert.fail), refusal);
+    }
+  });
+});
+
 test("bad arguments reject with a TypeError", async (t) => {
   const client = newClient(t);
   const run = assert.fail;

@@ -1,6 +1,6 @@
 "use strict";
 
-// The nodes are fakes, so that they can also give verdicts that no current node gives.
+// Most nodes are fakes, so that they can also give verdicts that no current node gives.
 
 const assert = require("node:assert/strict");
 const { test } = require("node:test");
@@ -9,7 +9,7 @@ const { Failure } = require("../src/failure");
 const { parseName } = require("../src/options");
 const { Session } = require("../src/session");
 const { checkRefusal } = require("../src/verdict");
-const { listen, newClient } = require("./helpers");
+const { listen, newClient, newName, startProxy } = require("./helpers");
 
 const holdMs = 3600000;
 const pending = (recheck, pauseMs = 1) => ({ harmless: true, recheck, retry_after_ms: pauseMs });
@@ -33,11 +33,16 @@ function runJob(t, addrs, name = "a/b") {
 
 test("only harmless decides", async (t) => {
   assert.equal(await runJob(t, (await startFake(t, refusal({ verdict: "new", harmless: true }))).addr), false);
-  await assert.rejects(runJob(t, (await startFake(t, refusal())).addr), /no verdict/);
   for (const harmless of [false, undefined, "true", 1]) {
     const { addr } = await startFake(t, refusal({ verdict: "busy", harmless, detail: "a/b is frozen" }));
     await assert.rejects(runJob(t, addr), { name: "JobBlockedError", message: "a/b is frozen" });
   }
+});
+
+test("behind a proxy that drops Lockd-Job, a refused job fails and names the header", async (t) => {
+  const [addrs, name] = [await startProxy(t, () => false), newName()]; // it passes only Idempotency-Key
+  assert.equal(await newClient(t, { addrs }).runJob(name, { holdMs }, () => {}), true);
+  await assert.rejects(runJob(t, addrs, name), { name: "JobBlockedError", message: /header Lockd-Job/ });
 });
 
 test("only a job requests a verdict", async (t) => {
@@ -58,10 +63,10 @@ test("rechecks read the lock, and outlast failures", async (t) => {
   assert.deepEqual(requests, ["POST /v1/multilock/acquire hold=3600000ms", ...rechecks]);
 });
 
-test("a recheck leaves an older node", async (t) => {
-  const older = await startFake(t, refusal(pending("one")), state(undefined));
-  const newer = await startFake(t, state({ harmless: true }));
-  assert.equal(await runJob(t, [older.addr, newer.addr]), false);
+test("a recheck leaves an address that gives no verdict", async (t) => {
+  const dropping = await startFake(t, refusal(pending("one")), state(undefined));
+  const passing = await startFake(t, state({ harmless: true }));
+  assert.equal(await runJob(t, [dropping.addr, passing.addr]), false);
 });
 
 test("a definite refusal or another lock's state blocks the job", async (t) => {

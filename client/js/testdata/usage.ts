@@ -34,7 +34,7 @@ export async function use(signal: AbortSignal, ifAvailable: boolean): Promise<vo
   // @ts-expect-error: there is no such mode
   await client.request("a/b", { mode: "read" }, () => {});
   // @ts-expect-error: there is no such option
-  await client.request("a/b", { inside: "a/b" }, () => {});
+  await client.request("a/b", { steal: true }, () => {});
   // @ts-expect-error: a pool is an array
   await client.request("a/b", { pool: "x,y" }, () => {});
   // @ts-expect-error: the status comes first

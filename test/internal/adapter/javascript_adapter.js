@@ -19,9 +19,8 @@ const { Client, JobBlockedError, LockHeldError, LockLostError, SupersededError }
 /** @typedef {JobTimes & {retryable?: boolean, ending?: string, error_text?: string}} Job */
 /** @typedef {{shared?: boolean, rank?: number}} Mode */
 /** @typedef {{client?: number, encloses?: boolean, inside?: number}} Nesting */
-/** @typedef {{lingers?: boolean}} Borrowing */
 /** @typedef {{trouble?: string, busy_ms?: number}} Trouble */
-/** @typedef {Call & Terms & Mode & LeaseTerms & Report & Job & Nesting & Borrowing & Trouble} Command */
+/** @typedef {Call & Terms & Mode & LeaseTerms & Report & Job & Nesting & Trouble} Command */
 
 /** The error of a job's function, or of a block. */
 class JobError extends Error {}
@@ -33,8 +32,8 @@ class JobError extends Error {}
 const attempts = new Map();
 
 /**
- * The asynchronous context and the lock of each call that encloses others.
- * @type {Map<number | undefined, {context: AsyncResource, lock: import("../../../client/js").Lock}>}
+ * The asynchronous context of each call that encloses others.
+ * @type {Map<number | undefined, AsyncResource>}
  */
 const blocks = new Map();
 
@@ -71,7 +70,7 @@ function emit(id, event, fields) {
 function reportGrant({ id, encloses }, lock) {
   const { tokens, slots, resources } = lock;
   if (encloses) {
-    blocks.set(id, { context: new AsyncResource("block"), lock });
+    blocks.set(id, new AsyncResource("block"));
   }
   emit(id, "granted", { tokens, slots, resources });
 }
@@ -100,14 +99,12 @@ async function hold(command) {
     const lock = await clientOf(command).acquire(locks, options);
     return block(lock).finally(() => lock[Symbol.asyncDispose]());
   };
-  /** @type {(lock: import("../../../client/js").Lock) => Promise<void>} */
-  const innermost = async (lock) => {
+  await withLock(async (lock) => {
     await work(command, ops, lock);
     if (command.ending === "error") {
       throw new JobError(command.error_text);
     }
-  };
-  await withLock(innermost);
+  });
 }
 
 /**
@@ -123,16 +120,12 @@ async function work(command, ops, lock) {
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, command.busy_ms);
   }
   ops.check = () => emit(id, "checked", { held: !lock.signal.aborted });
-  const released = new Promise((resolve) => (ops.release = () => resolve(false)));
   const isLost = await new Promise((resolve) => {
-    released.then(resolve);
+    ops.release = () => resolve(false);
     lock.signal.addEventListener("abort", () => resolve(true));
   });
   if (isLost) {
     emit(id, "lost");
-  }
-  if (isLost && command.lingers) {
-    await released;
   }
   if (command.exit_status !== undefined) {
     lock.report(command.exit_status, command.reason);
@@ -273,7 +266,7 @@ function dispatch(command) {
   if (["acquire", "job", "state", "lead", "watch", "trouble", "close"].includes(command.op)) {
     const block = blocks.get(command.inside);
     if (block) {
-      block.context.runInAsyncScope(call, undefined, command);
+      block.runInAsyncScope(call, undefined, command);
     } else {
       call(command);
     }
