@@ -32,8 +32,9 @@ function parseAddresses(addrs) {
   }
   const file = directoryFile("addresses");
   if (file) {
-    const text = readText(file).replace(/(^|\s)#.*/gm, "");
-    return parseList(splitList(text.trim().replaceAll("\n", ",")), file.source);
+    const { value, source } = readText(file);
+    const text = value.replace(/(^|\s)#.*/gm, "");
+    return parseList(splitList(text.trim().replaceAll("\n", ",")), source);
   }
   return parseList([DEFAULT_ADDRESS], "the default");
 }

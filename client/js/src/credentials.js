@@ -64,12 +64,11 @@ function reloading(value, load, warn) {
 }
 
 /**
- * @param {string} text
- * @param {string} source
+ * @param {Setting} setting
  * @returns {string}
  */
-function parseToken(text, source) {
-  const token = clean(clean(text).replace(/^bearer\s+/i, ""));
+function parseToken({ value, source }) {
+  const token = clean(clean(value).replace(/^bearer\s+/i, ""));
   // Only the variable must have a known form, because `lockd run` uses it for something else. A proxy may have tokens
   // of its own.
   const isKnownForm = token.startsWith("lockd_") || isJWT(token);
@@ -100,7 +99,7 @@ function tokenSource(options, addresses, warn) {
       `the access token of ${setting.source} would reach ${exposed.label} unencrypted: use an https:// address`,
     );
   }
-  return tokenSourceOf({ file, token: file ? readToken(file) : parseToken(setting.value, setting.source) }, warn);
+  return tokenSourceOf({ file, token: parseToken(file ? readText(file) : setting) }, warn);
 }
 
 /**
@@ -118,14 +117,6 @@ function tokenFile(options, hasToken) {
 }
 
 /**
- * @param {Setting} file
- * @returns {string}
- */
-function readToken(file) {
-  return parseToken(readText(file), `the file of ${file.source}`);
-}
-
-/**
  * @param {TokenState} state
  * @param {(problem: string) => void} warn
  * @returns {TokenSource}
@@ -134,7 +125,7 @@ function tokenSourceOf({ file, token }, warn) {
   if (!file) {
     return { current: () => token, isStale: () => false, state: () => ({ file, token }) };
   }
-  const read = reloading(token, () => readToken(file), warn);
+  const read = reloading(token, () => parseToken(readText(file)), warn);
   const isStale = (/** @type {string} */ sent) => read(true) !== sent || hasJustExpired(sent);
   return { current: read, isStale, state: () => ({ file, token: read() }) };
 }
@@ -144,7 +135,7 @@ function tokenSourceOf({ file, token }, warn) {
  * @returns {TLSParts} with PEM text as their values
  */
 function readPEMs({ files, pems }) {
-  return files.map((file, i) => (file ? { value: readText(file), source: file.source } : pems[i]));
+  return files.map((file, i) => (file ? readText(file) : pems[i]));
 }
 
 /**

@@ -4,12 +4,9 @@
 
 const fs = require("node:fs");
 const path = require("node:path");
-const { clean } = require("./settings");
+const { DIRECTORY_VARIABLE, clean } = require("./settings");
 
 /** @typedef {import("./settings").Setting} Setting */
-
-// An access token, an invitation or a JWT, which somebody may have pasted in place of the directory.
-const SECRET = /lockdj?_[0-9a-v]*_[0-9a-v]+|e[wy][\w-]{8,}\.e[wy][\w.-]+/g;
 
 /**
  * Returns a file in the directory, or null if there is no directory.
@@ -17,13 +14,12 @@ const SECRET = /lockdj?_[0-9a-v]*_[0-9a-v]+|e[wy][\w-]{8,}\.e[wy][\w.-]+/g;
  * @returns {Setting | null}
  */
 function directoryFile(name) {
-  const directory = clean(process.env.LOCKD_CLIENT_DIR || "");
+  const directory = clean(process.env[DIRECTORY_VARIABLE] || "");
   if (directory === "") {
     return null;
   }
   // The file is read again after a chdir. Links stay unresolved, because Kubernetes updates a Secret by replacing one.
-  const value = path.resolve(directory, name);
-  return { value, source: `${value.replace(SECRET, "(secret)")} (LOCKD_CLIENT_DIR)` };
+  return { value: path.resolve(directory, name), source: DIRECTORY_VARIABLE };
 }
 
 /**

@@ -3,12 +3,17 @@
 // Values from options, variables and files, as people really type and save them.
 
 const fs = require("node:fs");
+const { TextDecoder } = require("node:util");
 
 /**
  * @typedef {object} Setting
  * @property {string} value
  * @property {string} source the option or variable, for error messages
  */
+
+const DIRECTORY_VARIABLE = "LOCKD_CLIENT_DIR";
+// An access token, an invitation or a JWT, which somebody may have pasted in place of a path.
+const SECRET = /lockdj?_[0-9a-v]*_[0-9a-v]+|e[wy][\w-]{8,}\.e[wy][\w.-]+/g;
 
 /**
  * Removes white space, which includes a BOM, and one pair of quotes.
@@ -42,23 +47,22 @@ function isSwitchedOn(variable) {
 }
 
 /**
- * Reads a file in UTF-8, or in UTF-16 with a BOM. The error does not show the path, which may be a misplaced secret.
+ * Returns the text of a file, with a source that names the file. If a setting does not name a readable file, the error
+ * leaves out its value, which may be a misplaced secret.
  * @param {Setting} file
- * @returns {string}
+ * @returns {Setting}
  */
-function readText(file) {
-  let bytes;
+function readText({ value, source }) {
+  const path = clean(value);
+  const shownPath = path.replace(SECRET, "(secret)");
   try {
-    bytes = fs.readFileSync(clean(file.value));
+    const text = new TextDecoder().decode(fs.readFileSync(path));
+    return { value: text, source: `${shownPath} (${source}, read as UTF-8)` };
   } catch (error) {
     const { code } = /** @type {NodeJS.ErrnoException} */ (error);
-    throw new TypeError(`${file.source} does not name a readable file: ${code}`);
+    const culprit = source === DIRECTORY_VARIABLE ? `${shownPath} (${source})` : source;
+    throw new TypeError(`${culprit} does not name a readable file: ${code}`);
   }
-  if (bytes[0] === 0xfe && bytes[1] === 0xff && bytes.length % 2 === 0) {
-    bytes.swap16();
-  }
-  const isUTF16 = bytes[0] === 0xff && bytes[1] === 0xfe;
-  return bytes.toString(isUTF16 ? "utf16le" : "utf8").replace(/^\ufeff/, "");
 }
 
 /**
@@ -69,4 +73,4 @@ function isObject(value) {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
-module.exports = { clean, isSwitchedOn, optionOrVariable, readText, isObject };
+module.exports = { DIRECTORY_VARIABLE, clean, isSwitchedOn, optionOrVariable, readText, isObject };

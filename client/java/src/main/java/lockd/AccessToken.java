@@ -27,9 +27,8 @@ final class AccessToken {
 
     /** The file comes first. Either setting may be null. */
     AccessToken(Setting file, Setting token, Clock clock, Threads threads) {
-        fromFile = file == null ? null
-                : new Reloading<>(() -> parse(Settings.read(file), "the file of " + file), clock, threads);
-        fixed = file != null || isAbsent(token) ? "" : parse(token.value(), token.source());
+        fromFile = file == null ? null : new Reloading<>(() -> parse(Settings.read(file)), clock, threads);
+        fixed = file != null || isAbsent(token) ? "" : parse(token);
     }
 
     /** Returns whether a setting is null, or has the fencing tokens that "lockd run" passes in the variable. */
@@ -38,11 +37,11 @@ final class AccessToken {
     }
 
     /** Only the variable must have a known form. A proxy may have tokens of its own. */
-    private static String parse(String text, String source) {
-        String token = Settings.clean(Settings.clean(text).replaceFirst("(?i)^bearer\\s+", ""));
+    private static String parse(Setting text) {
+        String token = Settings.clean(Settings.clean(text.value()).replaceFirst("(?i)^bearer\\s+", ""));
         boolean hasKnownForm = token.startsWith("lockd_") || JWT.matcher(token).matches();
-        Checks.require(WORD.matcher(token).matches() && (hasKnownForm || !VARIABLE.equals(source)),
-                source + " does not have an access token: one word that begins with lockd_, or a JWT");
+        Checks.require(WORD.matcher(token).matches() && (hasKnownForm || !VARIABLE.equals(text.source())),
+                text + " does not have an access token: one word that begins with lockd_, or a JWT");
         return token;
     }
 

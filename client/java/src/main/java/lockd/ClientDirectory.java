@@ -7,8 +7,7 @@ import lockd.Settings.Setting;
 
 /** The directory in LOCKD_CLIENT_DIR, whose files stand for LOCKD_ADDR, LOCKD_CACERT and LOCKD_TOKEN_FILE. */
 final class ClientDirectory {
-    /** An access token, an invitation or a JWT, which somebody may have pasted in place of the directory. */
-    private static final String SECRET = "lockdj?_[0-9a-v]*_[0-9a-v]+|e[wy][\\w-]{8,}\\.e[wy][\\w.-]+";
+    static final String VARIABLE = "LOCKD_CLIENT_DIR";
 
     /** Null if the variable is not set. Links stay unresolved, because Kubernetes updates a Secret by replacing one. */
     private final File directory;
@@ -23,8 +22,8 @@ final class ClientDirectory {
         if (directory == null) {
             return null;
         }
-        Setting file = setting(new File(directory, "addresses"));
-        String text = Settings.read(file).replaceAll("(?m)(^|\\s)#.*", "");
+        Setting file = Settings.read(setting(new File(directory, "addresses")));
+        String text = file.value().replaceAll("(?m)(^|\\s)#.*", "");
         return new Setting(text.strip().replace('\n', ','), file.source());
     }
 
@@ -42,6 +41,6 @@ final class ClientDirectory {
     }
 
     private static Setting setting(File file) {
-        return new Setting(file.getPath(), file.getPath().replaceAll(SECRET, "(secret)") + " (LOCKD_CLIENT_DIR)");
+        return new Setting(file.getPath(), VARIABLE);
     }
 }

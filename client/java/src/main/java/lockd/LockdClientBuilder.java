@@ -36,7 +36,7 @@ public final class LockdClientBuilder {
                 settings.put(name, new Setting(value, name));
             }
         });
-        directory = new ClientDirectory(settings.get("LOCKD_CLIENT_DIR"));
+        directory = new ClientDirectory(settings.get(ClientDirectory.VARIABLE));
     }
 
     /**

@@ -26,9 +26,9 @@ final class PemKey {
     }
 
     /** The error has no cause, whose message could show a part of the key. */
-    static PrivateKey parse(Setting file, String text, PublicKey certified) {
-        Matcher pem = KEY.matcher(text);
-        Checks.require(pem.find(), file + " has no private key in PEM without a password");
+    static PrivateKey parse(Setting text, PublicKey certified) {
+        Matcher pem = KEY.matcher(text.value());
+        Checks.require(pem.find(), text + " has no private key in PEM without a password");
         try {
             byte[] der = Base64.getMimeDecoder().decode(pem.group(2));
             var spec = new PKCS8EncodedKeySpec(pem.group(1) == null ? der : toPkcs8(der, certified));
@@ -36,7 +36,7 @@ final class PemKey {
             Checks.require(isPair(key, certified), "another key"); // one of the two files is replaced first
             return key;
         } catch (GeneralSecurityException | IllegalArgumentException e) {
-            throw new IllegalArgumentException(file + " does not have the key of the client certificate");
+            throw new IllegalArgumentException(text + " does not have the key of the client certificate");
         }
     }
 

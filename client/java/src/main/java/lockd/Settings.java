@@ -12,6 +12,8 @@ import java.util.regex.Pattern;
 final class Settings {
     private static final int MAX_FILE_BYTES = 4 << 20;
     private static final Pattern QUOTED = Pattern.compile("([\"'])(.*)\\1", Pattern.DOTALL);
+    /** An access token, an invitation or a JWT, which somebody may have pasted in place of a path. */
+    private static final String SECRET = "lockdj?_[0-9a-v]*_[0-9a-v]+|e[wy][\\w-]{8,}\\.e[wy][\\w.-]+";
 
     private Settings() {
     }
@@ -28,25 +30,33 @@ final class Settings {
         }
     }
 
-    /** Removes a byte order mark, white space, and one pair of quotes. */
+    /** Removes white space, a byte order mark, and one pair of quotes. */
     static String clean(String text) {
-        String stripped = text.replace("\ufeff", "").strip();
+        String stripped = trim(text);
         var quoted = QUOTED.matcher(stripped);
         return quoted.matches() ? quoted.group(2).strip() : stripped;
     }
 
-    /** Reads UTF-8, or UTF-16 with a byte order mark. The error does not show the path, which may be a secret. */
-    static String read(Setting file) {
-        byte[] bytes;
+    private static String trim(String text) {
+        return text.replace('\ufeff', ' ').strip();
+    }
+
+    /**
+     * Returns the text of a file, with a source that names the file. If a setting does not name a readable file, the
+     * error leaves out its value, which may be a misplaced secret.
+     */
+    static Setting read(Setting file) {
+        String path = clean(file.value());
+        String shownPath = path.replaceAll(SECRET, "(secret)");
         // An interrupted thread can read from a stream, but not from a channel.
-        try (InputStream in = new FileInputStream(clean(file.value()))) {
-            bytes = in.readNBytes(MAX_FILE_BYTES);
+        try (InputStream in = new FileInputStream(path)) {
+            String text = new String(in.readNBytes(MAX_FILE_BYTES), StandardCharsets.UTF_8);
+            return new Setting(trim(text), shownPath + " (" + file + ", read as UTF-8)");
         } catch (IOException e) {
-            throw new IllegalArgumentException(file + " does not name a readable file");
+            boolean isInDirectory = ClientDirectory.VARIABLE.equals(file.source());
+            String source = isInDirectory ? shownPath + " (" + file + ")" : file.source();
+            throw new IllegalArgumentException(source + " does not name a readable file");
         }
-        int mark = bytes.length < 2 ? 0 : (bytes[0] & 0xff) << 8 | bytes[1] & 0xff;
-        boolean isUtf16 = mark == 0xfeff || mark == 0xfffe;
-        return new String(bytes, isUtf16 ? StandardCharsets.UTF_16 : StandardCharsets.UTF_8).replace("\ufeff", "");
     }
 
     /** Returns a text such as "billing.jar 4711 on web-1", in which lockd recognizes the host. It has no arguments. */

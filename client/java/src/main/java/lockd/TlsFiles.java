@@ -30,7 +30,7 @@ final class TlsFiles implements Supplier<SSLContext> {
     private final Setting certificate;
     private final Setting key;
 
-    private List<String> texts;
+    private List<Setting> texts;
     private SSLContext context;
 
     /** Each setting may be null. */
@@ -44,7 +44,7 @@ final class TlsFiles implements Supplier<SSLContext> {
 
     @Override
     public SSLContext get() {
-        List<String> current = Arrays.asList(read(ca), read(certificate), read(key));
+        List<Setting> current = Arrays.asList(read(ca), read(certificate), read(key));
         if (!current.equals(texts)) {
             context = newContext(current.get(0), current.get(1), current.get(2));
             texts = current;
@@ -52,11 +52,11 @@ final class TlsFiles implements Supplier<SSLContext> {
         return context;
     }
 
-    private static String read(Setting file) {
+    private static Setting read(Setting file) {
         return file == null ? null : Settings.read(file);
     }
 
-    private SSLContext newContext(String caText, String certificateText, String keyText) {
+    private SSLContext newContext(Setting caText, Setting certificateText, Setting keyText) {
         try {
             if (ca == null && key == null) {
                 return SSLContext.getDefault();
@@ -70,9 +70,9 @@ final class TlsFiles implements Supplier<SSLContext> {
         }
     }
 
-    private TrustManager[] trustManagers(String text) throws GeneralSecurityException, IOException {
+    private static TrustManager[] trustManagers(Setting text) throws GeneralSecurityException, IOException {
         KeyStore store = emptyStore();
-        for (Certificate trusted : parseCertificates(ca, text)) {
+        for (Certificate trusted : parseCertificates(text)) {
             store.setCertificateEntry("ca-" + store.size(), trusted);
         }
         TrustManagerFactory factory = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
@@ -80,10 +80,10 @@ final class TlsFiles implements Supplier<SSLContext> {
         return factory.getTrustManagers();
     }
 
-    private KeyManager[] keyManagers(String certificateText, String keyText)
+    private static KeyManager[] keyManagers(Setting certificateText, Setting keyText)
             throws GeneralSecurityException, IOException {
-        Certificate[] chain = parseCertificates(certificate, certificateText);
-        PrivateKey privateKey = PemKey.parse(key, keyText, chain[0].getPublicKey());
+        Certificate[] chain = parseCertificates(certificateText);
+        PrivateKey privateKey = PemKey.parse(keyText, chain[0].getPublicKey());
         KeyStore store = emptyStore();
         store.setKeyEntry("client", privateKey, NO_PASSWORD, chain);
         KeyManagerFactory factory = KeyManagerFactory.getInstance(KeyManagerFactory.getDefaultAlgorithm());
@@ -98,15 +98,15 @@ final class TlsFiles implements Supplier<SSLContext> {
     }
 
     /** It skips anything else in the file, such as comments or the key. */
-    private static Certificate[] parseCertificates(Setting file, String text) throws CertificateException {
+    private static Certificate[] parseCertificates(Setting text) throws CertificateException {
         CertificateFactory factory = CertificateFactory.getInstance("X.509");
-        List<String> blocks = CERTIFICATE.matcher(text).results().map(match -> match.group()).toList();
-        Checks.require(!blocks.isEmpty(), file + " has no certificate in PEM");
+        List<String> blocks = CERTIFICATE.matcher(text.value()).results().map(match -> match.group()).toList();
+        Checks.require(!blocks.isEmpty(), text + " has no certificate in PEM");
         byte[] bytes = String.join("\n", blocks).getBytes(StandardCharsets.US_ASCII);
         try {
             return factory.generateCertificates(new ByteArrayInputStream(bytes)).toArray(new Certificate[0]);
         } catch (CertificateException e) {
-            throw new IllegalArgumentException(file + " has a damaged certificate", e);
+            throw new IllegalArgumentException(text + " has a damaged certificate", e);
         }
     }
 }

@@ -5,7 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import java.nio.charset.Charset;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -27,6 +27,10 @@ class SettingsTest extends Fixture {
     private void connect(Map<String, String> environment) {
         client.close();
         client = builder(environment).addresses(node.address()).build();
+    }
+
+    private String refusalOf(Map<String, String> environment) {
+        return assertThrows(IllegalArgumentException.class, builder(environment)::build).getMessage();
     }
 
     private String sentAuthorization() throws InterruptedException {
@@ -74,12 +78,36 @@ class SettingsTest extends Fixture {
         assertTrue(assertThrows(IllegalArgumentException.class, builder::build).getMessage().contains("https://"));
     }
 
-    @ParameterizedTest
-    @ValueSource(strings = {"UTF-8", "UTF-16LE", "UTF-16BE"})
-    void tokenFilesAsWindowsSavesThem(String charset) throws Exception {
-        Path file = Files.writeString(directory.resolve("token"), "\ufefflockd_abc\r\n", Charset.forName(charset));
+    @Test
+    void filesMayHaveAByteOrderMark() throws Exception {
+        Path file = Files.writeString(directory.resolve("token"), "\ufefflockd_abc\r\n");
         connect(Map.of("LOCKD_TOKEN_FILE", file.toString(), "LOCKD_TOKEN", "lockd_other"));
         assertEquals("Bearer lockd_abc", sentAuthorization());
+
+        Files.writeString(directory.resolve("addresses"), "\ufeff# The nodes\r\n" + node.address() + "\r\n");
+        client.close();
+        client = builder(Map.of("LOCKD_CLIENT_DIR", directory.toString())).build();
+        assertEquals("Bearer lockd_abc", sentAuthorization());
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"addresses", "token", "ca.pem"})
+    void fileOfADirectoryInUtf16IsRefusedByName(String name) throws Exception {
+        Map<String, String> texts = Map.of("addresses", "https://" + node.address(), "token", "lockd_abc",
+                "ca.pem", new Identity("ca", Identity.Kind.EC).certificate);
+        for (var text : texts.entrySet()) {
+            var charset = name.equals(text.getKey()) ? StandardCharsets.UTF_16 : StandardCharsets.UTF_8;
+            Files.writeString(directory.resolve(text.getKey()), text.getValue(), charset);
+        }
+        String message = refusalOf(Map.of("LOCKD_CLIENT_DIR", directory.toString()));
+        assertTrue(message.contains(directory.resolve(name) + " (LOCKD_CLIENT_DIR, read as UTF-8) "), message);
+    }
+
+    @Test
+    void tokenFileInUtf16IsRefusedByName() throws Exception {
+        Path file = Files.writeString(directory.resolve("token"), "\ufefflockd_abc\r\n", StandardCharsets.UTF_16LE);
+        String message = refusalOf(Map.of("LOCKD_TOKEN_FILE", file.toString()));
+        assertTrue(message.startsWith(file + " (LOCKD_TOKEN_FILE, read as UTF-8) does not have"), message);
     }
 
     @Test

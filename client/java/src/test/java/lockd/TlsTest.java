@@ -6,7 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
-import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.GeneralSecurityException;
@@ -14,6 +13,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Future;
+import java.util.regex.Pattern;
 import javax.net.ssl.SSLContext;
 import lockd.Identity.Kind;
 import lockd.Settings.Setting;
@@ -105,8 +105,8 @@ class TlsTest extends Fixture {
     @Test
     void oneFileWithCommentsAsWindowsSavesIt() throws Exception {
         String text = "\ufeffBag Attributes\n" + ec.pkcs8() + "subject=CN = ec\n" + ec.certificate;
-        Path both = Files.writeString(directory.resolve("both"), text.replace("\n", "\r\n"), StandardCharsets.UTF_16LE);
-        write("ca", "# The old CA\n" + rsa.certificate + "# The new CA\n" + server.certificate.strip());
+        Path both = write("both", text.replace("\n", "\r\n"));
+        write("ca", "\ufeff# The old CA\n" + rsa.certificate + "# The new CA\n" + server.certificate.strip());
         connect(both, both);
         assertEquals("CN=ec", caller());
     }
@@ -117,7 +117,8 @@ class TlsTest extends Fixture {
         String damaged = ec.pkcs8().replaceFirst("\n.{8}", "\n");
         for (String key : List.of("", ec.certificate, encrypted, damaged, server.pkcs8(), rsa.pkcs1())) {
             Exception error = assertThrows(IllegalArgumentException.class, () -> callerWith(ec, key));
-            assertTrue(error.getMessage().matches("the key of clientCertificate\\(\\) [a-zPEM ]+"), error::getMessage);
+            String file = directory.resolve("key") + " (the key of clientCertificate(), read as UTF-8)";
+            assertTrue(error.getMessage().matches(Pattern.quote(file) + "[a-zPEM ]+"), error::getMessage);
             assertNull(error.getCause());
         }
     }
