@@ -445,7 +445,8 @@ class Client:
         enclosing lock: it uses that lock's grant, has the same fencing token, and is lost with it. The block that
         lends the lock is called the lender. A block lends until it ends, and the lock is released after its last user.
         If blocks keep outliving their lenders, as in a loop that restarts itself, each call pauses longer before it
-        borrows, so that other clients get their turn.
+        borrows, so that other clients get their turn. A call that adds further locks waits for those, and raises
+        LockLost if its lender is lost meanwhile. Calls with hold, supersede or rank never borrow.
 
         Any other wait for the lock of an enclosing block logs a warning, except in a thread that has not inherited the
         block's context, as in a pool. The call still waits, which is right for a background task that the holder does
@@ -472,6 +473,10 @@ class Client:
         reentrant lets a caller that holds the Mutex enter it again, with the same fencing token. It also borrows a lock
         of the same name from an enclosing block, but only if this thread and task have entered that block. The other
         arguments are those of lock. Give other threads the Lock, and do not let them acquire it again.
+
+        Borrowing raises LockLost if the enclosing lock was lost. It raises LockdError if the Mutex wants a shared lock
+        exclusively, or an exclusively held lock together with further locks. A Mutex with limit, pool, any, hold,
+        supersede or rank never borrows.
         """
         if not names:
             raise ValueError("a mutex needs the name of a lock")
@@ -2802,7 +2807,7 @@ def _metadata_terms(metadata: "Mapping[str, str] | None") -> "dict[str, Any]":
 
 
 def _slot_terms(shared: bool, limit: "int | None", slots: bool, pool: "Sequence[str] | None") -> "dict[str, Any]":
-    """Return the members of a request that ask for slots. Other requests have none: older nodes refuse them."""
+    """Return the members of a request that ask for slots."""
     if pool is None and not slots:
         return {}
     if shared:
@@ -3498,8 +3503,7 @@ class _Release(_Job):
             answer = {}  # only a success stores its key, so an attempt with a longer delay has released the lock
         is_refused = isinstance(answer, LockdError) and _is_served(answer) and not isinstance(answer, LockLost)
         if is_refused and report:
-            # An older node refuses any report, and a proxy may refuse its text. The key stays, because another node
-            # may have carried out an earlier copy.
+            # A proxy may refuse the report's text. The key stays, because a node may have carried out an earlier copy.
             self.send(message, {})
             return
         # The release of several locks succeeds if any of them was still held.
@@ -4237,7 +4241,7 @@ class _Grant(_Holding):
 
     def _needs_keepalive(self, now: float) -> bool:
         # A keepalive would extend a hold. So a lease with a long TTL gets one only if it could not get a shorter TTL
-        # for so long that it would soon expire, as during an upgrade of the cluster.
+        # for so long that it would soon expire.
         is_short = not self._has_long_ttl or self._valid_until - now <= self._want.ttl * 2 / 3
         return is_short and not self._end_reason and self._is_needed(now)
 
@@ -4398,6 +4402,10 @@ class _Loan(_Holding):
 
 # ---- lending.py: The rules by which a call borrows the locks of the blocks around it. All of them need client._changed.
 
+def _loss_of(name: "tuple[str, str]", lender: _Holding) -> LockLost:
+    return LockLost("the enclosing lock %s was lost: %s" % ("/".join(name), lender._loss_in_block))
+
+
 class _Surroundings:
     """The blocks around a call when it was made. It must be created in the caller's context, and needs no mutex then.
 
@@ -4425,7 +4433,7 @@ class _Surroundings:
                 if holding._is_open() and not holding.lost:
                     blocks[name] = holding
                 elif holding._loss_in_block and self.want.is_reentrant and holding in self.own:
-                    raise LockLost("the enclosing lock %s was lost: %s" % ("/".join(name), holding._loss_in_block))
+                    raise _loss_of(name, holding)
         return blocks
 
     def enters_again(self, blocks: "dict[tuple[str, str], _Holding]") -> bool:
@@ -4484,6 +4492,7 @@ class _NestedWait(_Wait):
         super().__init__(client, want, wait, user, on_done)
         self.surroundings = _Surroundings(client, want)
         self.whole_want = self.want  # want is limited to the rest while the call acquires that
+        self.lenders = {}  # by name: the blocks from which it will borrow once it has the rest
         self.refusal = None  # of the try for a grant of its own
         self.refused_at = 0.0
 
@@ -4506,7 +4515,8 @@ class _NestedWait(_Wait):
             self.finish(self.grant)
         elif may_borrow and not must_pause:
             # A loan would keep the lender's grant while the call waits, perhaps behind a writer that needs it too.
-            self.want = self.want.limited_to(rest)
+            self.want, self.lenders = self.want.limited_to(rest), lenders
+            self.watch_lenders()
             self.acquire()
         elif self.refusal and _clock() >= self.end:
             self.finish(self.refusal)
@@ -4516,6 +4526,17 @@ class _NestedWait(_Wait):
             self.attempt(_WaitPlan(_clock(), self.end, self.want.ttl, longest_request=0), self.handle_own_try)
         else:
             self.acquire()
+
+    def watch_lenders(self) -> None:
+        """End the wait for the rest if a lender is lost."""
+        self.check_lenders()
+        self.set_timer("lenders", _clock() + _TICK, self.watch_lenders)
+
+    def check_lenders(self) -> None:
+        """Raise LockLost if a lender was lost in its block. A new grant would let its stale work pass the fence."""
+        for name, lender in self.lenders.items():
+            if lender.lost and lender._loss_in_block:  # without the latter, its block has merely ended
+                raise _loss_of(name, lender)
 
     def pause(self, lenders: "dict[tuple[str, str], _Holding]") -> float:
         """Return for how many seconds the call lets its lenders end, if they may be rounds of a loop."""
@@ -4550,6 +4571,7 @@ class _NestedWait(_Wait):
                 self.loop.submit(self.guarded(self.start_again))
 
         with self.client._changed:
+            self.check_lenders()
             lenders = {name: h for name, h in self.surroundings.nearest().items() if name not in self.want.names}
             is_complete = len(lenders) + len(self.want.names) == len(self.whole_want.names)
             if is_complete and self.surroundings.lend_to_reader(lenders) and not self.is_interrupted:
@@ -4564,15 +4586,20 @@ class _NestedWait(_Wait):
 
     def start_again(self) -> None:
         self.set_part("seat", None)
+        self.set_part("lenders", None)
         self.engine.waits -= self.is_counted
-        self.want, self.refusal, self.is_counted = self.whole_want, None, False
+        self.want, self.lenders, self.refusal, self.is_counted = self.whole_want, {}, None, False
         self.start()
 
     def finish(self, outcome: object) -> None:
-        if not self.is_done and isinstance(outcome, _Grant) and self.want is not self.whole_want:
+        if self.is_done:
+            return
+        if isinstance(outcome, _Grant) and self.lenders:
             self.borrow_beside(outcome)
-        else:
-            super().finish(outcome)
+            return
+        if isinstance(outcome, LockHeld):
+            self.check_lenders()  # a caller that retries after a refusal would get a new grant
+        super().finish(outcome)
 
 
 # ---- scheduled.py: The rules of Client.run_job: what it asks for, and what it reports.
@@ -4687,10 +4714,8 @@ class _RefusalCheck(_CallerJob):
         else:
             self.block("the refusal has no verdict; check that your proxy passes the header Lockd-Job")
 
-    def follow(self, verdict: "dict | Exception") -> None:
-        if isinstance(verdict, Exception):
-            self.finish(verdict)
-        elif verdict.get("recheck"):
+    def follow(self, verdict: dict) -> None:
+        if verdict.get("recheck"):
             pause = max(verdict.get("retry_after_ms", 0) / 1000, _MIN_PAUSE)
             self.set_timer("recheck", _clock() + pause, lambda: self.recheck(verdict["recheck"]))
         elif verdict.get("harmless") is True:
@@ -4717,7 +4742,7 @@ class _RefusalCheck(_CallerJob):
 
 
 class _Recheck(_Call):
-    """Reads a lock until a node gives a verdict or a definite refusal. During an upgrade, only some nodes give one."""
+    """Reads a lock until a node gives a verdict or a definite refusal. Another address may have a better proxy."""
 
     def handle_answer(self, request: "_Request", answer: "dict | LockdError") -> None:
         if isinstance(answer, dict) and not isinstance(answer.get("job"), dict):

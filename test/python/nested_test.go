@@ -160,6 +160,22 @@ with client.lock("warn"), client.lock("permits", limit=1):
 	})
 }
 
+// A call that ignored such an option would wait for its own caller.
+func TestOnlyMutexIsReentrant(t *testing.T) {
+	t.Parallel()
+	p := startAsyncioNode(t).start(t, nestedPrelude+`
+tasks_client = lockd_asyncio.Client()
+for option in "inside", "reentrant":
+    for acquire in client.lock, tasks_client.lock, tasks_client.acquire:
+        try:
+            acquire("a", **{option: None})
+        except TypeError as e:
+            say(repr(option) in str(e))
+`)
+	p.want(slices.Repeat([]string{"True"}, 6)...)
+	p.wantEnd()
+}
+
 func TestGeneratorLendsOnlyToItsOwnCalls(t *testing.T) {
 	t.Parallel()
 	startAsyncioNode(t).runScripts(t, nestedPrelude+`

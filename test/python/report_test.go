@@ -4,7 +4,7 @@ package python_test
 
 import "testing"
 
-// test/conformance has releases in parts, retries and older nodes.
+// test/conformance has releases in parts, retries, and proxies that refuse a report.
 func TestReport(t *testing.T) {
 	t.Parallel()
 	startAsyncioNode(t).runScripts(t, `

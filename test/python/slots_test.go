@@ -13,8 +13,7 @@ show = lambda l: say(l.slot, l.slots, l.resource, l.resources)
 		{"a holder that does not ask has none", `
 l = client.lock("plain", limit=2)
 show(l)
-say({"slots", "pool", "supersede"} & set(l._want.body))  # which older nodes refuse
-`, []string{"None [] None []", "set()"}},
+`, []string{"None [] None []"}},
 		{"several locks, in the order of their names", `
 client.lock("several/b", pool=("x", "y", "z"))
 show(client.lock("several/b", "several/a", pool=["x", "y", "z"], permits=2))

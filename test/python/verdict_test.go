@@ -56,7 +56,7 @@ for request in dict.fromkeys(requests):
 			"GET /v1/namespaces/a/locks/-?lock=b%2Fc one",
 			"GET /v1/namespaces/a/locks/-?lock=b%2Fc two",
 		}},
-		{"a recheck leaves an older node", `
+		{"a recheck leaves an address that gives no verdict", `
 say(job_at([fake(refusal(pending("one")), state(None)), fake(state({"harmless": True}))]))
 `, []string{"False"}},
 		{"a definite refusal or another lock's state blocks the job", `

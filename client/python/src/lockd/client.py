@@ -248,7 +248,8 @@ class Client:
         enclosing lock: it uses that lock's grant, has the same fencing token, and is lost with it. The block that
         lends the lock is called the lender. A block lends until it ends, and the lock is released after its last user.
         If blocks keep outliving their lenders, as in a loop that restarts itself, each call pauses longer before it
-        borrows, so that other clients get their turn.
+        borrows, so that other clients get their turn. A call that adds further locks waits for those, and raises
+        LockLost if its lender is lost meanwhile. Calls with hold, supersede or rank never borrow.
 
         Any other wait for the lock of an enclosing block logs a warning, except in a thread that has not inherited the
         block's context, as in a pool. The call still waits, which is right for a background task that the holder does
@@ -275,6 +276,10 @@ class Client:
         reentrant lets a caller that holds the Mutex enter it again, with the same fencing token. It also borrows a lock
         of the same name from an enclosing block, but only if this thread and task have entered that block. The other
         arguments are those of lock. Give other threads the Lock, and do not let them acquire it again.
+
+        Borrowing raises LockLost if the enclosing lock was lost. It raises LockdError if the Mutex wants a shared lock
+        exclusively, or an exclusively held lock together with further locks. A Mutex with limit, pool, any, hold,
+        supersede or rank never borrows.
         """
         if not names:
             raise ValueError("a mutex needs the name of a lock")

@@ -177,7 +177,7 @@ class _Grant(_Holding):
 
     def _needs_keepalive(self, now: float) -> bool:
         # A keepalive would extend a hold. So a lease with a long TTL gets one only if it could not get a shorter TTL
-        # for so long that it would soon expire, as during an upgrade of the cluster.
+        # for so long that it would soon expire.
         is_short = not self._has_long_ttl or self._valid_until - now <= self._want.ttl * 2 / 3
         return is_short and not self._end_reason and self._is_needed(now)
 

@@ -13,6 +13,10 @@ if TYPE_CHECKING:
     from .client import Client
 
 
+def _loss_of(name: "tuple[str, str]", lender: _Holding) -> LockLost:
+    return LockLost("the enclosing lock %s was lost: %s" % ("/".join(name), lender._loss_in_block))
+
+
 class _Surroundings:
     """The blocks around a call when it was made. It must be created in the caller's context, and needs no mutex then.
 
@@ -40,7 +44,7 @@ class _Surroundings:
                 if holding._is_open() and not holding.lost:
                     blocks[name] = holding
                 elif holding._loss_in_block and self.want.is_reentrant and holding in self.own:
-                    raise LockLost("the enclosing lock %s was lost: %s" % ("/".join(name), holding._loss_in_block))
+                    raise _loss_of(name, holding)
         return blocks
 
     def enters_again(self, blocks: "dict[tuple[str, str], _Holding]") -> bool:

@@ -10,9 +10,9 @@ from .clock import _clock
 from .errors import LockHeld
 from .grant import _Grant
 from .holding import _Holding
-from .lending import _Surroundings
+from .lending import _Surroundings, _loss_of
 from .loan import _Loan
-from .settings import _FIRST_LENDING_PAUSE, _MAX_LENDING_PAUSE
+from .settings import _FIRST_LENDING_PAUSE, _MAX_LENDING_PAUSE, _TICK
 from .threads import _warn_in_background
 from .wait import _Wait
 from .wait_plan import _WaitPlan
@@ -44,6 +44,7 @@ class _NestedWait(_Wait):
         super().__init__(client, want, wait, user, on_done)
         self.surroundings = _Surroundings(client, want)
         self.whole_want = self.want  # want is limited to the rest while the call acquires that
+        self.lenders = {}  # by name: the blocks from which it will borrow once it has the rest
         self.refusal = None  # of the try for a grant of its own
         self.refused_at = 0.0
 
@@ -66,7 +67,8 @@ class _NestedWait(_Wait):
             self.finish(self.grant)
         elif may_borrow and not must_pause:
             # A loan would keep the lender's grant while the call waits, perhaps behind a writer that needs it too.
-            self.want = self.want.limited_to(rest)
+            self.want, self.lenders = self.want.limited_to(rest), lenders
+            self.watch_lenders()
             self.acquire()
         elif self.refusal and _clock() >= self.end:
             self.finish(self.refusal)
@@ -76,6 +78,17 @@ class _NestedWait(_Wait):
             self.attempt(_WaitPlan(_clock(), self.end, self.want.ttl, longest_request=0), self.handle_own_try)
         else:
             self.acquire()
+
+    def watch_lenders(self) -> None:
+        """End the wait for the rest if a lender is lost."""
+        self.check_lenders()
+        self.set_timer("lenders", _clock() + _TICK, self.watch_lenders)
+
+    def check_lenders(self) -> None:
+        """Raise LockLost if a lender was lost in its block. A new grant would let its stale work pass the fence."""
+        for name, lender in self.lenders.items():
+            if lender.lost and lender._loss_in_block:  # without the latter, its block has merely ended
+                raise _loss_of(name, lender)
 
     def pause(self, lenders: "dict[tuple[str, str], _Holding]") -> float:
         """Return for how many seconds the call lets its lenders end, if they may be rounds of a loop."""
@@ -110,6 +123,7 @@ class _NestedWait(_Wait):
                 self.loop.submit(self.guarded(self.start_again))
 
         with self.client._changed:
+            self.check_lenders()
             lenders = {name: h for name, h in self.surroundings.nearest().items() if name not in self.want.names}
             is_complete = len(lenders) + len(self.want.names) == len(self.whole_want.names)
             if is_complete and self.surroundings.lend_to_reader(lenders) and not self.is_interrupted:
@@ -124,12 +138,17 @@ class _NestedWait(_Wait):
 
     def start_again(self) -> None:
         self.set_part("seat", None)
+        self.set_part("lenders", None)
         self.engine.waits -= self.is_counted
-        self.want, self.refusal, self.is_counted = self.whole_want, None, False
+        self.want, self.lenders, self.refusal, self.is_counted = self.whole_want, {}, None, False
         self.start()
 
     def finish(self, outcome: object) -> None:
-        if not self.is_done and isinstance(outcome, _Grant) and self.want is not self.whole_want:
+        if self.is_done:
+            return
+        if isinstance(outcome, _Grant) and self.lenders:
             self.borrow_beside(outcome)
-        else:
-            super().finish(outcome)
+            return
+        if isinstance(outcome, LockHeld):
+            self.check_lenders()  # a caller that retries after a refusal would get a new grant
+        super().finish(outcome)

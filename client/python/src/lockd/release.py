@@ -67,8 +67,7 @@ class _Release(_Job):
             answer = {}  # only a success stores its key, so an attempt with a longer delay has released the lock
         is_refused = isinstance(answer, LockdError) and _is_served(answer) and not isinstance(answer, LockLost)
         if is_refused and report:
-            # An older node refuses any report, and a proxy may refuse its text. The key stays, because another node
-            # may have carried out an earlier copy.
+            # A proxy may refuse the report's text. The key stays, because a node may have carried out an earlier copy.
             self.send(message, {})
             return
         # The release of several locks succeeds if any of them was still held.

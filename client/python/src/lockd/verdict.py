@@ -38,10 +38,8 @@ class _RefusalCheck(_CallerJob):
         else:
             self.block("the refusal has no verdict; check that your proxy passes the header Lockd-Job")
 
-    def follow(self, verdict: "dict | Exception") -> None:
-        if isinstance(verdict, Exception):
-            self.finish(verdict)
-        elif verdict.get("recheck"):
+    def follow(self, verdict: dict) -> None:
+        if verdict.get("recheck"):
             pause = max(verdict.get("retry_after_ms", 0) / 1000, _MIN_PAUSE)
             self.set_timer("recheck", _clock() + pause, lambda: self.recheck(verdict["recheck"]))
         elif verdict.get("harmless") is True:
@@ -68,7 +66,7 @@ class _RefusalCheck(_CallerJob):
 
 
 class _Recheck(_Call):
-    """Reads a lock until a node gives a verdict or a definite refusal. During an upgrade, only some nodes give one."""
+    """Reads a lock until a node gives a verdict or a definite refusal. Another address may have a better proxy."""
 
     def handle_answer(self, request: "_Request", answer: "dict | LockdError") -> None:
         if isinstance(answer, dict) and not isinstance(answer.get("job"), dict):

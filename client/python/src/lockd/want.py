@@ -164,7 +164,7 @@ def _metadata_terms(metadata: "Mapping[str, str] | None") -> "dict[str, Any]":
 
 
 def _slot_terms(shared: bool, limit: "int | None", slots: bool, pool: "Sequence[str] | None") -> "dict[str, Any]":
-    """Return the members of a request that ask for slots. Other requests have none: older nodes refuse them."""
+    """Return the members of a request that ask for slots."""
     if pool is None and not slots:
         return {}
     if shared:
