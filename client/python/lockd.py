@@ -27,7 +27,6 @@ after their TTL.
 
 import atexit
 import base64
-import codecs
 import collections
 import collections.abc
 import concurrent.futures
@@ -289,10 +288,13 @@ class Client:
         self._cluster = _ClusterCheck(cluster_id)
         self._tls = _TLSFiles(ssl_context, ca_file, cert_file, key_file)
         self._token_file, self._token_source = _path_setting(token_file, "token_file", "LOCKD_TOKEN_FILE")
+        # Only for a file that has been read: a value that names no file may be the token itself.
+        self._token_file_name = "%s (%s)" % (self._token_file, self._token_source)
         if token is None:
             self._token = "" if self._token_file else _token_from_environment()
             if token_file is None and not self._token_file and not self._token:
                 self._token_file, self._token_source = _directory_file("token")
+                self._token_file_name = self._token_source
         elif not isinstance(token, str):
             raise TypeError("token must be a str, not %s" % type(token).__name__)
         elif token_file is None:
@@ -375,8 +377,8 @@ class Client:
         """Return the access token. While its file is being replaced, the last one counts."""
         if self._token_file:
             try:
-                with open(self._token_file, "rb") as f:
-                    self._token = _parse_token(_decode(f.read()), "the file " + self._token_source) or self._token
+                text = _read_text(self._token_file)
+                self._token = _parse_token(text, "the file " + self._token_file_name) or self._token
             except OSError:
                 pass
             if not self._token:
@@ -1385,15 +1387,15 @@ def _lazy_error(fn: Callable) -> TypeError:
 
 # ---- environment.py: Reads values from environment variables and files.
 
-def _decode(data: bytes) -> str:
-    """Decode a file. Windows PowerShell writes UTF-16."""
-    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    return data.decode("utf-16" if is_utf16 else "utf-8", errors="replace")
+def _read_text(path: str) -> str:
+    """Return the text of a file. Bytes that are not UTF-8 become U+FFFD, because a comment may have any."""
+    with open(path, encoding="utf-8-sig", errors="replace") as file:
+        return file.read()
 
 
 def _clean(text: str) -> str:
     """Remove what editors and env files leave around a value: a BOM, white space and one pair of quotes."""
-    text = text.strip().lstrip("\ufeff").strip()
+    text = text.strip().lstrip("\ufeff").strip()  # "$(cat file)" copies the file's BOM into a variable
     if text[:1] in ("'", '"') and text[1:].find(text[0]) == len(text) - 2 >= 0:
         text = text[1:-1].strip()
     return text
@@ -1557,11 +1559,12 @@ def _addresses_from_directory() -> "list[_Address]":
     if not path:
         return []
     try:
-        with open(path, "rb") as file:
-            text = _clean(_decode(file.read()))
+        text = _clean(_read_text(path))
     except OSError as e:  # its own text would show a secret in the path
         raise LockdError("cannot read %s: %s" % (source, e.strerror), status=400) from None
     text = _clean(re.sub(r"(?m)(^|\s)#.*", "", text))
+    if "\ufffd" in text:
+        raise LockdError("%s is malformed: save it as UTF-8" % source, status=400)
     addresses = _parse_addresses(re.split("[,\n]", text), source)
     if not addresses:
         raise LockdError("%s has no address" % source, status=400)
@@ -1722,7 +1725,8 @@ def _parse_token(text: str, source: str) -> str:
     """Return the token in a variable or a file, or "" if it is blank."""
     token = _clean(re.sub(r"(?i)^bearer\s+", "", _clean(text)))
     if not re.fullmatch(r"[!-~]*", token) or re.search("[\"']", token) or token.lower() == "bearer":
-        raise LockdError("%s is malformed: it must contain one access token and nothing else" % source, status=401)
+        problem = "%s is malformed: it must contain one access token and nothing else, in UTF-8"
+        raise LockdError(problem % source, status=401)
     return token
 
 
@@ -4556,7 +4560,7 @@ class _NestedWait(_Wait):
             self.handle_outcome(outcome)
 
     def acquire(self) -> None:
-        """A warning is no error, because a task in the background may rightly queue behind the block that started it."""
+        """A warning is no error, because a background task may rightly queue behind the block that started it."""
         with self.client._changed:
             for name, holding in self.surroundings.obstacles(self.want) if self.wait > 0 else ():
                 if name not in holding._warned_names:

@@ -1,23 +1,29 @@
 """The build backend (PEP 517 and PEP 660) that pip uses to install the Python clients.
 
 Nodes serve each client as a single file, but type checkers only trust packages (PEP 561). So the wheel has lockd.py as
-lockd/__init__.py. The backend needs only the standard library, so pip also works without a package index.
+lockd/__init__.py. With Python 3.11 or later, the backend needs only the standard library, so pip also works without a
+package index.
 
 The hooks run in the root of the repository or of the source distribution.
 """
 
 from __future__ import annotations
 
-import ast
 import base64
 import hashlib
 import io
 import re
+import sys
 import tarfile
 import zipfile
 from email.utils import formataddr
 from pathlib import Path
 from typing import Any, Iterator
+
+if sys.version_info >= (3, 11):
+    import tomllib
+else:
+    import tomli as tomllib
 
 _SOURCE = Path("client/python")
 _MODULES = {  # the files in _SOURCE, by their paths in the wheel
@@ -35,9 +41,6 @@ _PLAIN_FIELDS = {  # of the metadata, by their keys in pyproject.toml; a list gi
 }
 _ENTRY_POINT_GROUPS = {"scripts": "console_scripts", "gui-scripts": "gui_scripts"}
 _CONTENT_TYPES = {".md": "text/markdown", ".rst": "text/x-rst"}
-_TOML_TOKEN = re.compile(
-    r"""\s+|\#.*|(?P<token>\"{3}(?:\\[\s\S]|[^\\])*?\"{3}|'{3}[\s\S]*?'{3}|"(?:\\.|[^"\\\n])*"|'[^'\n]*'|[\w+-]+|\S)"""
-)
 
 
 def build_wheel(wheel_directory: str, config_settings: object = None, metadata_directory: object = None) -> str:
@@ -166,85 +169,5 @@ def _read_project() -> dict[str, Any]:
     """Return the table [project] of pyproject.toml, with the version of lockd.py."""
     source = (_SOURCE / "lockd.py").read_text(encoding="utf-8")
     (version,) = re.findall(r'^__version__ = "([^"]+)"', source, re.MULTILINE)
-    document = _TOMLParser(Path("pyproject.toml").read_text(encoding="utf-8-sig")).parse()
+    document = tomllib.loads(Path("pyproject.toml").read_text(encoding="utf-8-sig"))
     return {"version": version, **document["project"]}
-
-
-class _TOMLParser:
-    """Parses the tables, arrays and strings of TOML, for which Python before 3.11 has no module.
-
-    Numbers and booleans stay text, because [project] has none.
-    """
-
-    def __init__(self, text: str) -> None:
-        self._tokens = [match["token"] for match in _TOML_TOKEN.finditer(text) if match["token"]][::-1]
-
-    def parse(self) -> dict[str, Any]:
-        root: dict[str, Any] = {}
-        table = root
-        while self._tokens:
-            if not self._accept("["):
-                self._pair(table)
-            elif self._accept("["):  # an array of tables
-                parent, key = self._key(root)
-                table = {}
-                parent.setdefault(key, []).append(table)
-                self._expect("]", "]")
-            else:
-                parent, key = self._key(root)
-                table = parent.setdefault(key, {})
-                self._expect("]")
-        return root
-
-    def _pair(self, table: dict[str, Any]) -> None:
-        parent, key = self._key(table)
-        self._expect("=")
-        parent[key] = self._value()
-
-    def _key(self, table: dict[str, Any]) -> tuple[dict[str, Any], str]:
-        """Read a dotted key, and return the table that has its last part."""
-        key = self._text()
-        while self._accept("."):
-            child = table.setdefault(key, {})
-            table, key = child[-1] if isinstance(child, list) else child, self._text()
-        return table, key
-
-    def _value(self) -> Any:
-        if self._accept("["):
-            items = []
-            while not self._accept("]"):
-                items.append(self._value())
-                self._accept(",")
-            return items
-        if self._accept("{"):
-            table: dict[str, Any] = {}
-            while not self._accept("}"):
-                self._pair(table)
-                self._accept(",")
-            return table
-        text = self._text()
-        while self._accept("."):  # a number with a fraction
-            text += "." + self._text()
-        return text
-
-    def _text(self) -> str:
-        token = self._tokens.pop() if self._tokens else "the end"
-        if re.fullmatch(r"[\w+-]+", token):
-            return token
-        if len(token) < 2 or token[0] not in "'\"":
-            raise ValueError(f"pyproject.toml: expected a name or a value, but found {token}")
-        quotes = 3 if token[:3] == token[0] * 3 else 1
-        if quotes == 3 and token[3] == "\n":
-            token = token[:3] + token[4:]
-        return token[quotes:-quotes] if token[0] == "'" else str(ast.literal_eval(re.sub(r"\\\n\s*", "", token)))
-
-    def _accept(self, token: str) -> bool:
-        is_next = self._tokens[-1:] == [token]
-        if is_next:
-            self._tokens.pop()
-        return is_next
-
-    def _expect(self, *tokens: str) -> None:
-        for token in tokens:
-            if not self._accept(token):
-                raise ValueError(f"pyproject.toml: expected {token} before {self._tokens[-1:] or 'the end'}")

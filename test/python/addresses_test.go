@@ -252,9 +252,17 @@ say({token(value) for value in ["", "17", "17,18\n"]})
 `, []string{"{'lockd_secret'}", "{'refused'}", "{''}"}},
 		{"token file", `
 os.environ["LOCKD_TOKEN"] = "lockd_other"
-say({token_in_file((form % "secret").encode(encoding)) for form in forms for encoding in ("utf-8", "utf-16")})
+say({token_in_file((form % "secret").encode()) for form in forms})
 say({token_in_file(form.replace("%s", "secret").encode()) for form in malformed + [""]}, token_in_file(b"\xff"))
 `, []string{"{'secret'}", "{'refused'} refused"}},
+		{"the error names a file that is not UTF-8", `
+with open("utf16", "w", encoding="utf-16") as f:
+    f.write("secret")
+try:
+    lockd.Client(token_file="utf16").state("a")
+except lockd.LockdError as e:
+    say("the file utf16 (token_file) is malformed" in str(e), "UTF-8" in str(e))
+`, []string{"True True"}},
 		{"addresses", `
 say({nodes(value) for value in ['"a:1, b:2"\n', "\ufeffa:1,b:2,", "'a:1','http://u:secret@b:2/'", "a:1,b:2,a:1"]})
 say(nodes("HTTPS://[::1]:3/sub/"))

@@ -17,7 +17,7 @@ from .cluster import _ClusterCheck
 from .credentials import _has_just_expired, _parse_token, _token_from_environment
 from .directory import _addresses_from_directory, _directory_file
 from .engine import _Engine
-from .environment import _decode, _is_switched_on, _path_setting
+from .environment import _is_switched_on, _path_setting, _read_text
 from .errors import ClientClosed, LockdError, LockHeld, LockLost
 from .grant import _Grant
 from .hints import _Hints
@@ -92,10 +92,13 @@ class Client:
         self._cluster = _ClusterCheck(cluster_id)
         self._tls = _TLSFiles(ssl_context, ca_file, cert_file, key_file)
         self._token_file, self._token_source = _path_setting(token_file, "token_file", "LOCKD_TOKEN_FILE")
+        # Only for a file that has been read: a value that names no file may be the token itself.
+        self._token_file_name = "%s (%s)" % (self._token_file, self._token_source)
         if token is None:
             self._token = "" if self._token_file else _token_from_environment()
             if token_file is None and not self._token_file and not self._token:
                 self._token_file, self._token_source = _directory_file("token")
+                self._token_file_name = self._token_source
         elif not isinstance(token, str):
             raise TypeError("token must be a str, not %s" % type(token).__name__)
         elif token_file is None:
@@ -178,8 +181,8 @@ class Client:
         """Return the access token. While its file is being replaced, the last one counts."""
         if self._token_file:
             try:
-                with open(self._token_file, "rb") as f:
-                    self._token = _parse_token(_decode(f.read()), "the file " + self._token_source) or self._token
+                text = _read_text(self._token_file)
+                self._token = _parse_token(text, "the file " + self._token_file_name) or self._token
             except OSError:
                 pass
             if not self._token:

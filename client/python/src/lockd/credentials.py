@@ -17,7 +17,8 @@ def _parse_token(text: str, source: str) -> str:
     """Return the token in a variable or a file, or "" if it is blank."""
     token = _clean(re.sub(r"(?i)^bearer\s+", "", _clean(text)))
     if not re.fullmatch(r"[!-~]*", token) or re.search("[\"']", token) or token.lower() == "bearer":
-        raise LockdError("%s is malformed: it must contain one access token and nothing else" % source, status=401)
+        problem = "%s is malformed: it must contain one access token and nothing else, in UTF-8"
+        raise LockdError(problem % source, status=401)
     return token
 
 

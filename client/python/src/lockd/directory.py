@@ -4,7 +4,7 @@ import os
 import re
 
 from .addresses import _Address, _parse_addresses
-from .environment import _clean, _decode, _path_from_environment
+from .environment import _clean, _path_from_environment, _read_text
 from .errors import LockdError
 
 # An access token, an invitation or a JWT, which somebody may have pasted in place of the directory.
@@ -41,11 +41,12 @@ def _addresses_from_directory() -> "list[_Address]":
     if not path:
         return []
     try:
-        with open(path, "rb") as file:
-            text = _clean(_decode(file.read()))
+        text = _clean(_read_text(path))
     except OSError as e:  # its own text would show a secret in the path
         raise LockdError("cannot read %s: %s" % (source, e.strerror), status=400) from None
     text = _clean(re.sub(r"(?m)(^|\s)#.*", "", text))
+    if "\ufffd" in text:
+        raise LockdError("%s is malformed: save it as UTF-8" % source, status=400)
     addresses = _parse_addresses(re.split("[,\n]", text), source)
     if not addresses:
         raise LockdError("%s has no address" % source, status=400)

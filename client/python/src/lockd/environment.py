@@ -1,18 +1,17 @@
 """Reads values from environment variables and files."""
 
-import codecs
 import os
 
 
-def _decode(data: bytes) -> str:
-    """Decode a file. Windows PowerShell writes UTF-16."""
-    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    return data.decode("utf-16" if is_utf16 else "utf-8", errors="replace")
+def _read_text(path: str) -> str:
+    """Return the text of a file. Bytes that are not UTF-8 become U+FFFD, because a comment may have any."""
+    with open(path, encoding="utf-8-sig", errors="replace") as file:
+        return file.read()
 
 
 def _clean(text: str) -> str:
     """Remove what editors and env files leave around a value: a BOM, white space and one pair of quotes."""
-    text = text.strip().lstrip("\ufeff").strip()
+    text = text.strip().lstrip("\ufeff").strip()  # "$(cat file)" copies the file's BOM into a variable
     if text[:1] in ("'", '"') and text[1:].find(text[0]) == len(text) - 2 >= 0:
         text = text[1:-1].strip()
     return text

@@ -108,7 +108,7 @@ class _NestedWait(_Wait):
             self.handle_outcome(outcome)
 
     def acquire(self) -> None:
-        """A warning is no error, because a task in the background may rightly queue behind the block that started it."""
+        """A warning is no error, because a background task may rightly queue behind the block that started it."""
         with self.client._changed:
             for name, holding in self.surroundings.obstacles(self.want) if self.wait > 0 else ():
                 if name not in holding._warned_names:
