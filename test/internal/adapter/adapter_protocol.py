@@ -82,12 +82,6 @@ def job_options_of(command: dict[str, Any]) -> dict[str, Any]:
     return dict(options, **times)
 
 
-def end_block(command: dict[str, Any]) -> None:
-    """Raise the error with which the work of an acquire ends, if there is one."""
-    if command.get("ending") == "error":
-        raise JobError(command.get("error_text"))
-
-
 def end_job(command: dict[str, Any]) -> object:
     """Raise the error of a job's function, or return its result."""
     def generator() -> Iterator[None]:

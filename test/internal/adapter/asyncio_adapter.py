@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import threading
 from typing import Any
 
 import lockd_asyncio
 from adapter_protocol import (
-    CALLS, OWNER, TOKEN, TTL, context_of, emit, emit_failure, end_block, end_job, ends_watch, holders_of,
+    CALLS, OWNER, TOKEN, TTL, context_of, emit, emit_failure, end_job, ends_watch, holders_of,
     job_options_of, options_of, read_commands, report_grant, report_loss,
 )
 from adapter_troubles import despite_memory
@@ -102,23 +101,16 @@ class Adapter:
         client = self._client(command)
         lock = await client.acquire(*command["locks"], on_lost=lambda _: ops.put_nowait("lost"), **options)
         report_grant(command, lock, slots=lock.slots, resources=lock.resources)
-        while (op := await ops.get()) != "release":
-            if op == "check":
-                emit(call, "checked", held=not lock.lost)
-                continue
+        while (op := await ops.get()) == "check":
+            emit(call, "checked", held=not lock.lost)
+        if op != "release":
             report_loss(call)
-            if not command.get("lingers"):
-                break
         if "exit_status" in command:
             lock.report(command["exit_status"], command.get("reason"))
         await lock.release()
-        end_block(command)
 
     async def _hold(self, command: dict[str, Any], ops: asyncio.Queue[str]) -> None:
-        client = self._client(command)
-        async with contextlib.AsyncExitStack() as blocks:
-            for _ in range(2 if command.get("twice") else 1):
-                lock = await blocks.enter_async_context(client.lock(*command["locks"], **options_of(command)))
+        async with self._client(command).lock(*command["locks"], **options_of(command)) as lock:
             report_grant(command, lock, slots=lock.slots, resources=lock.resources)
             try:
                 await self._work(command, ops, lock)
@@ -127,20 +119,12 @@ class Adapter:
                     lock.report(command["exit_status"], command.get("reason"))
 
     async def _work(self, command: dict[str, Any], ops: asyncio.Queue[str], lock: lockd_asyncio.Lock) -> None:
-        call, is_told = command["id"], False
-        while True:
-            try:
-                if await ops.get() != "check":
-                    break
-                emit(call, "checked", held=not lock.lost)
-            except asyncio.CancelledError:  # the client repeats it for as long as the block lingers
-                if not is_told:
-                    report_loss(call)
-                is_told = True
-                if not (command.get("lingers") and lock.lost):
-                    raise
-        if not is_told:
-            end_block(command)
+        try:
+            while await ops.get() == "check":
+                emit(command["id"], "checked", held=not lock.lost)
+        except asyncio.CancelledError:
+            report_loss(command["id"])
+            raise
 
     async def _run_job(self, command: dict[str, Any], ops: asyncio.Queue[str]) -> bool:
         call = command["id"]

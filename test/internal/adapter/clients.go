@@ -31,9 +31,6 @@ var Clients = []Client{Run, Hold, Go, Python, Asyncio, JavaScript, Java}
 // They and Run have OpJob.
 var Libraries = []Client{Go, Python, Asyncio, JavaScript, Java}
 
-// SupportsOlderNodes reports whether the client has fallbacks for the nodes of earlier releases.
-func (c Client) SupportsOlderNodes() bool { return c != Java }
-
 // CommandLine returns the command that starts the client's adapter. Arguments that are appended to the one of Run or
 // Hold become flags of that command. TestMain must call proc.RemoveBinary.
 func (c Client) CommandLine(t proc.T) []string {

@@ -44,10 +44,9 @@ type Command struct {
 	Encloses bool `json:"encloses,omitempty"`
 	// Inside is the ID of a granted call with Encloses. The new call runs in a task that this block has started, and
 	// that can outlive it.
-	Inside int `json:"inside,omitempty"`
-	// Lingers keeps the block of an acquire open after a loss, until OpRelease.
-	Lingers     bool `json:"lingers,omitempty"`
-	IsShared    bool `json:"shared,omitempty"`
+	Inside   int  `json:"inside,omitempty"`
+	IsShared bool `json:"shared,omitempty"`
+	// IsReentrant is the option of the Mutexes.
 	IsReentrant bool `json:"reentrant,omitempty"`
 	// Mutexes makes the Python adapter enter this many mutex objects for the Locks, one inside the other.
 	Mutexes int `json:"mutexes,omitempty"`
@@ -83,8 +82,7 @@ type Command struct {
 	MaxOutageMillis int64 `json:"max_outage_ms,omitempty"`
 	// OverdueAfterMillis is an option of a job. Only a test of bad arguments makes it negative.
 	OverdueAfterMillis int64 `json:"overdue_after_ms,omitempty"`
-	// Ending is what the function of a job does after OpRelease, or when its client tells it to stop. The block
-	// of an acquire knows only Raises.
+	// Ending is what the function of a job does after OpRelease, or when its client tells it to stop.
 	Ending Ending `json:"ending,omitempty"`
 	// ErrorText is the text of the function's error or panic.
 	ErrorText string `json:"error_text,omitempty"`

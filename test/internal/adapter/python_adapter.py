@@ -15,7 +15,7 @@ from typing import Any
 
 import lockd
 from adapter_protocol import (
-    CALLS, OWNER, TOKEN, TTL, context_of, emit, emit_failure, end_block, end_job, ends_watch, holders_of,
+    CALLS, OWNER, TOKEN, TTL, context_of, emit, emit_failure, end_job, ends_watch, holders_of,
     job_options_of, options_of, read_commands, report_grant, report_loss,
 )
 
@@ -103,15 +103,11 @@ class Adapter:
                 lock = self._lock_for(command)
                 self._work(command, lock)
                 lock.release()
-                end_block(command)
             elif "mutexes" in command:
                 self._hold_mutexes(command)
             else:
-                with contextlib.ExitStack() as outer:
-                    if command.get("twice"):
-                        outer.enter_context(self._lock_for(command, is_outer=True))
-                    with self._lock_for(command) as lock:
-                        self._work_in_block(command, lock)
+                with self._lock_for(command) as lock:
+                    self._work(command, lock)
         finally:
             self._forget(call)
 
@@ -119,11 +115,7 @@ class Adapter:
         with contextlib.ExitStack() as blocks:
             for _ in range(command["mutexes"]):
                 lock = blocks.enter_context(self._client(command).mutex(*command["locks"], **options_of(command)))
-            self._work_in_block(command, lock)
-
-    def _work_in_block(self, command: dict[str, Any], lock: lockd.Lock) -> None:
-        if self._work(command, lock):
-            end_block(command)
+            self._work(command, lock)
 
     def _run_job(self, command: dict[str, Any]) -> bool:
         call, options = command["id"], job_options_of(command)
@@ -148,24 +140,19 @@ class Adapter:
             self._is_main_waiting = False
             self._main_call = None
 
-    def _work(self, command: dict[str, Any], lock: lockd.Lock) -> bool:
-        """Serve the commands for a lock until the work ends. Return False if it was told of a loss."""
-        call, is_told = command["id"], False
+    def _work(self, command: dict[str, Any], lock: lockd.Lock) -> None:
+        """Serve the commands for a lock until the release or a loss."""
+        call = command["id"]
         self._last_lock = lock
         report_grant(command, lock, slots=lock.slots, resources=lock.resources)
-        while (op := self._ops[call].get()) != "release":
-            if op == "check":
-                emit(call, "checked", held=not lock.lost)
-                continue
-            is_told = True
+        while (op := self._ops[call].get()) == "check":
+            emit(call, "checked", held=not lock.lost)
+        if op != "release":
             report_loss(call)
-            if not command.get("lingers"):
-                break
         if "exit_status" in command:
             lock.report(command["exit_status"], command.get("reason"))
-        return not is_told
 
-    def _lock_for(self, command: dict[str, Any], is_outer: bool = False) -> lockd.Lock:
+    def _lock_for(self, command: dict[str, Any]) -> lockd.Lock:
         if command.get("reuse") and self._last_lock:
             return self._last_lock
         call = command["id"]
@@ -173,8 +160,7 @@ class Adapter:
         if call == self._main_call:
             self._is_main_waiting = True
         try:
-            on_lost = None if is_outer else lambda _: ops.put("lost")
-            return client.lock(*command["locks"], on_lost=on_lost, **options_of(command))
+            return client.lock(*command["locks"], on_lost=lambda _: ops.put("lost"), **options_of(command))
         finally:
             if call == self._main_call:
                 self._is_main_waiting = False

@@ -57,13 +57,12 @@ func (b *clientBackend) enterBlock(ctx context.Context, command adapter.Command)
 // contextOf returns the context for a call, which ends with ctx. It has the values of an enclosing lock's context, but
 // not its cancellation: the call may outlive that lock, and only the client is to notify it of a loss.
 func (b *clientBackend) contextOf(ctx context.Context, command adapter.Command) context.Context {
-	enclosing := command.Inside
-	if enclosing == 0 {
+	if command.Inside == 0 {
 		return ctx
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	inner, cancel := context.WithCancel(context.WithoutCancel(b.blocks[enclosing]))
+	inner, cancel := context.WithCancel(context.WithoutCancel(b.blocks[command.Inside]))
 	context.AfterFunc(ctx, cancel)
 	return inner
 }
@@ -77,15 +76,11 @@ func (b *clientBackend) acquire(ctx context.Context, command adapter.Command, op
 	emit(adapter.Event{
 		ID: command.ID, Type: adapter.EventGranted, Tokens: l.Tokens(), Slots: l.Slots(), Resources: l.Resources(),
 	})
-	ended := l.Context().Done()
 	for {
 		select {
-		case <-ended:
+		case <-l.Context().Done():
 			emit(adapter.Event{ID: command.ID, Type: adapter.EventLost})
-			if !command.Lingers {
-				return endBlock(l, command)
-			}
-			ended = nil
+			return endBlock(l, command)
 		case op := <-ops:
 			if op == adapter.OpRelease {
 				return endBlock(l, command)
@@ -100,9 +95,6 @@ func (b *clientBackend) acquire(ctx context.Context, command adapter.Command, op
 // endBlock unlocks as a deferred call would, which does not depend on how the work has ended.
 func endBlock(l *client.Lock, command adapter.Command) adapter.Event {
 	err := l.UnlockWith(context.Background(), client.UnlockOptions{ExitStatus: command.ExitStatus, Reason: command.Reason})
-	if err == nil && command.Ending == adapter.Raises {
-		return adapter.Event{Outcome: adapter.Raised, Error: command.ErrorText}
-	}
 	return resultOf(err)
 }
 
