@@ -106,8 +106,8 @@ func onlyOtherClusters(s *scene) {
 	}
 }
 
-// An older node ignores the header, and grants the lock whatever its cluster. The client trusts no grant without the id
-// of its cluster.
+// Behind a proxy that drops the header, a node grants the lock whatever its cluster. The client trusts no grant without
+// the id of its cluster.
 func unnamedCluster(s *scene) {
 	s.proxy.inject(func(r request, forward handler) (response, error) {
 		r.header.Del(clusterHeader)

@@ -101,12 +101,23 @@ func directory(s *scene) {
 	})
 	s.requireConnects("after an editor on Windows", inDirectory(` "`+dir+"/\"\r"))
 
-	dir = s.newDirectory(files{"addresses": inUTF16(edited), "token": inUTF16("\ufeff" + s.cluster.token + "\r\n")})
 	workDir, err := os.Getwd()
 	s.require(err)
 	relative, err := filepath.Rel(workDir, dir)
 	s.require(err)
-	s.requireConnects("from PowerShell, with a relative path", inDirectory(relative))
+	s.requireConnects("with a relative path", inDirectory(relative))
+}
+
+// A file in UTF-16, as Windows PowerShell writes it, is refused. The error names that file, and no variable that the
+// user has not set.
+func directoryInUTF16(s *scene) {
+	for name, content := range (files{"addresses": s.proxy.addrs[0], "token": s.cluster.token}) {
+		dir := s.newDirectory(files{name: inUTF16("\ufeff" + content + "\r\n")})
+		text, path := s.requireRefusal(name+" in UTF-16", inDirectory(dir)), filepath.Join(dir, name)
+		if !strings.Contains(text, path) || strings.Contains(text, "LOCKD_TOKEN_FILE") {
+			s.t.Fatalf("the error must show %s, and not blame LOCKD_TOKEN_FILE: %s", path, text)
+		}
+	}
 }
 
 func inUTF16(text string) string {

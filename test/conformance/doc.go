@@ -6,14 +6,12 @@
 // the suite, which needs the build tag conformance.
 //
 // scenarios_test.go lists the scenarios. The subtests under wrong give the Go client a flaw, such as ignoring lost, and
-// require that a scenario fails. Java has no fallbacks for older nodes, so it leaves out the scenarios marked
-// isForOlderNodes.
+// require that a scenario fails.
 //
 // With -short, each client runs once, without the scenarios marked isLong or needsCalm. The wrong clients do not run.
 //
-// The scenarios named job-* hold each library's call for a scheduled job, and lockd run, to the same rules. Those with
-// older-node in their name test the fallback for nodes that send no verdict. job-forgotten-key needs an outage of 95 s,
-// so -skip Conformance//job-forgotten-key shortens a run.
+// The scenarios named job-* hold each library's call for a scheduled job, and lockd run, to the same rules.
+// job-forgotten-key needs an outage of 95 s, so -skip Conformance//job-forgotten-key shortens a run.
 //
 // Those named directory* test LOCKD_CLIENT_DIR. They also run against the shell scripts with-lock and run-job.
 //

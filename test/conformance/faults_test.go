@@ -138,17 +138,7 @@ func (p *proxy) keepOpen(r request, forward handler) (response, error) {
 	return forward(r)
 }
 
-// refuseWithdrawals responds like a node from before withdrawals.
-func refuseWithdrawals(r request, forward handler) (response, error) {
-	if !r.isWithdrawal() {
-		return forward(r)
-	}
-	const problem = `{"status":400,"code":"invalid_request","field":"cancel",` +
-		`"detail":"cancel is not a query parameter of this route"}`
-	return response{http.StatusBadRequest, http.Header{"Content-Type": {"application/problem+json"}}, []byte(problem)}, nil
-}
-
-// withoutBatches responds to batches like a node from before them, and leaves the other requests to next.
+// withoutBatches responds to batches like a proxy that lacks their route, and leaves the other requests to next.
 func withoutBatches(next fault) fault {
 	return func(r request, forward handler) (response, error) {
 		if r.isBatch() {

@@ -140,6 +140,20 @@ func jobWithNewVerdict(s *scene) {
 	s.requireBlocked(c, s.lock, "a new reason")
 }
 
+// Behind a proxy that drops the header, a refusal has no verdict. The other run may have died, so the job is never
+// skipped, and its error names the header.
+func jobWithoutVerdict(s *scene) {
+	c := s.startClient(longTTL)
+	s.proxy.inject(func(r request, forward handler) (response, error) {
+		r.header.Del(api.JobHeader)
+		return forward(r)
+	})
+	s.rivalRuns(s.lock, new(0))
+	s.requireBlocked(c, s.lock, api.JobHeader)
+	s.rivalAbandons(s.other, "exclusive")
+	s.requireBlocked(c, s.other, api.JobHeader)
+}
+
 // rivalRuns leaves a lock closed for jobHold, after a release with this status or none.
 func (s *scene) rivalRuns(lock string, status *int) {
 	s.t.Helper()

@@ -20,8 +20,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"lockd/api"
 )
 
 // A request is what a client has sent to the proxy.
@@ -69,12 +67,8 @@ type proxy struct {
 	addrs       []string
 	requests    atomic.Int64 // received so far
 	connections atomic.Int64 // accepted so far
-	// exposure is a request with a lease's secret in its URL, which real proxies log. A client may send one only after
-	// a response that the node lacks the route with the secret in the body.
-	exposure     atomic.Pointer[request]
-	hasOlderNode atomic.Bool
-	// dropsJobHeader hides api.JobHeader from the nodes, which then refuse a job as those before v0.8.0 do.
-	dropsJobHeader atomic.Bool
+	// exposure is a request with a lease's secret in its URL, which real proxies log.
+	exposure atomic.Pointer[request]
 	// isFull leaves new connections unanswered, as a proxy at its limit does.
 	isFull atomic.Bool
 
@@ -158,7 +152,7 @@ func (p *proxy) serve(node int, w http.ResponseWriter, in *http.Request) {
 		p.log.Printf("request %d to node %d: %s %s %s", id, node+1, in.Method, in.URL, body)
 		r := request{in.Context(), node, in.Method, *in.URL, in.Header.Clone(), body}
 		out, err = p.flaw(r, func(r request) (response, error) {
-			if leaseSecret.MatchString(r.url.Path+" "+r.url.RawQuery) && !p.hasOlderNode.Load() {
+			if leaseSecret.MatchString(r.url.Path + " " + r.url.RawQuery) {
 				p.exposure.Store(&r)
 			}
 			return fault(r, p.forward)
@@ -188,10 +182,7 @@ func (p *proxy) forward(r request) (response, error) {
 	out.Header = r.header.Clone()
 	out.Header.Del("Accept-Encoding")
 	out.Header.Del("Upgrade") // a stream would hide its batches from the scenario
-	if p.dropsJobHeader.Load() {
-		out.Header.Del(api.JobHeader)
-	}
-	out.GetBody = nil // or else the transport could retry for the client
+	out.GetBody = nil         // or else the transport could retry for the client
 	in, err := p.transport.RoundTrip(out)
 	if err != nil {
 		return response{}, err

@@ -64,14 +64,14 @@ func reportOfLibrary(s *scene) {
 	s.requireReport(command.Locks[0], s.acquireAndRelease(c, command)[0], nil)
 }
 
-// A node that refuses a report gets the release without it, under the same key and with the same lock-delay.
-func reportAtOlderNode(s *scene) {
+// If a proxy refuses a report, the client sends the release without it, with the same key and lock-delay.
+func reportRefused(s *scene) {
 	c := s.startClient(longTTL)
 	for _, command := range s.reportingAcquires() {
 		var refusedKeys sync.Map // true until the key has come without a report
 		s.proxy.inject(func(r request, forward handler) (response, error) {
 			key := r.header.Get("Idempotency-Key")
-			if reportFieldOf(r) == "" {
+			if !hasReport(r) {
 				refusedKeys.Store(key, false)
 			} else {
 				refusedKeys.LoadOrStore(key, true)
@@ -87,8 +87,8 @@ func reportAtOlderNode(s *scene) {
 	}
 }
 
-// During an upgrade, a new node can carry out a release whose retry reaches an older one. That is no lost lock.
-func reportDuringUpgrade(s *scene) {
+// A node can carry out a release whose retry a proxy refuses. That is no lost lock.
+func reportRefusedInRetry(s *scene) {
 	c := s.startClient(longTTL)
 	for _, command := range s.reportingAcquires() {
 		var sentKeys sync.Map
@@ -126,34 +126,17 @@ func (s *scene) reportSuccessAfterLoss(command adapter.Command) {
 	s.requireFailureRecorded(s.lock)
 }
 
-// reportFieldOf returns a member or parameter of a release that v0.5.0 does not know, or "".
-func reportFieldOf(r request) string {
-	if !r.is("release") {
-		return ""
-	}
-	for _, name := range []string{"exit_status", "reason"} {
-		if r.url.Query().Has(name) || bytes.Contains(r.body, []byte(`"`+name+`":`)) {
-			return name
-		}
-	}
-	if r.url.Query().Has("lock_delay") {
-		return "lock_delay"
-	}
-	return ""
+// hasReport reports whether a request is a release with a report.
+func hasReport(r request) bool {
+	return r.is("release") && (r.url.Query().Has("exit_status") || bytes.Contains(r.body, []byte(`"exit_status":`)))
 }
 
-// refuseReports responds like a node of v0.5.0.
+// refuseReports responds like a proxy whose filter objects to a report.
 func refuseReports(r request, forward handler) (response, error) {
-	field, detail := reportFieldOf(r), "is not a member of this request"
-	if field == "" {
-		return forward(r)
+	if hasReport(r) {
+		return errorPage(http.StatusForbidden), nil
 	}
-	if r.url.Query().Has(field) {
-		detail = "is not a query parameter of this route"
-	}
-	const format = `{"status":400,"code":"invalid_request","field":%q,"detail":%q}`
-	problem := fmt.Appendf(nil, format, field, field+" "+detail)
-	return response{http.StatusBadRequest, http.Header{"Content-Type": {"application/problem+json"}}, problem}, nil
+	return forward(r)
 }
 
 // acquireAndRelease returns the tokens of a grant that the client has released, with the rest of any minimum hold.

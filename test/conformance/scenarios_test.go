@@ -18,16 +18,15 @@ import (
 
 // A scenario is one rule for a client, such as those of docs/any-language.md, as its users would notice it.
 type scenario struct {
-	name            string
-	run             func(*scene)
-	isSecured       bool // it needs the secured cluster
-	rotatesKey      bool // it needs the cluster whose lease key can be rotated
-	isForLibraries  bool // it does not apply to lockd run and lockd hold
-	isForScripts    bool // it also applies to with-lock and run-job
-	isForOlderNodes bool // it needs the fallbacks for nodes of earlier releases
-	isLong          bool // it waits for longer than all others take, so it starts first
-	isEncrypted     bool // it needs three secured nodes, with TLS
-	needsCalm       bool // it leaves a correct client little time, so it starts when the others have ended
+	name           string
+	run            func(*scene)
+	isSecured      bool // it needs the secured cluster
+	rotatesKey     bool // it needs the cluster whose lease key can be rotated
+	isForLibraries bool // it does not apply to lockd run and lockd hold
+	isForScripts   bool // it also applies to with-lock and run-job
+	isLong         bool // it waits for longer than all others take, so it starts first
+	isEncrypted    bool // it needs three secured nodes, with TLS
+	needsCalm      bool // it leaves a correct client little time, so it starts when the others have ended
 
 	exempt map[adapter.Client]string // why it does not apply to some clients
 
@@ -41,13 +40,13 @@ var (
 	inheritingContexts = []adapter.Client{adapter.Go, adapter.Python, adapter.Asyncio, adapter.JavaScript}
 	// librariesExceptGo are those in which a job can report by itself, and an acquire has a limit for outages.
 	librariesExceptGo = []adapter.Client{adapter.Python, adapter.Asyncio, adapter.JavaScript, adapter.Java}
+
+	withoutSecondRelease = map[adapter.Client]string{adapter.Java: "it does not retry a release without its report"}
 )
 
 // appliesTo reports whether a client has what the scenario needs. A custom client counts as a library.
 func (sc scenario) appliesTo(c adapter.Client) bool {
 	switch {
-	case sc.isForOlderNodes && !c.SupportsOlderNodes():
-		return false
 	case sc.only != nil:
 		return slices.Contains(sc.only, c)
 	case sc.isForLibraries:
@@ -122,8 +121,8 @@ var scenarios = append(troubleScenarios(), []scenario{
 	{name: "release-names-tokens", run: releaseNamesTokens},
 	{name: "report", run: report},
 	{name: "report-of-library", run: reportOfLibrary, isForLibraries: true},
-	{name: "report-at-older-node", run: reportAtOlderNode, isForOlderNodes: true},
-	{name: "report-during-upgrade", run: reportDuringUpgrade, isForOlderNodes: true},
+	{name: "report-refused", run: reportRefused, exempt: withoutSecondRelease},
+	{name: "report-refused-in-retry", run: reportRefusedInRetry, exempt: withoutSecondRelease},
 	{name: "report-after-loss", run: reportAfterLoss},
 	{name: "bare-report-after-loss", run: bareReportAfterLoss, isForLibraries: true},
 	{name: "job-runs-once", run: jobRunsOnce},
@@ -149,6 +148,7 @@ var scenarios = append(troubleScenarios(), []scenario{
 	{name: "job-behind-pause", run: jobBehindPause},
 	{name: "job-after-earlier-period", run: jobAfterEarlierPeriod},
 	{name: "job-with-new-verdict", run: jobWithNewVerdict},
+	{name: "job-without-verdict", run: jobWithoutVerdict},
 	{name: "job-awaits-renewal", run: jobAwaitsRenewal},
 	{name: "job-awaits-result", run: jobAwaitsResult},
 	{name: "job-after-crash", run: jobAfterCrash},
@@ -190,6 +190,7 @@ var scenarios = append(troubleScenarios(), []scenario{
 	{name: "directory-precedence", run: directoryPrecedence, isEncrypted: true, isForScripts: true},
 	{name: "directory-token-argument", run: directoryTokenArgument, isEncrypted: true, isForLibraries: true},
 	{name: "directory-errors", run: directoryErrors, isEncrypted: true, isForScripts: true},
+	{name: "directory-in-utf16", run: directoryInUTF16, isEncrypted: true, isForScripts: true},
 	{name: "directory-without-tls", run: directoryWithoutTLS, isSecured: true, isForScripts: true},
 	{name: "directory-in-secret", run: directoryInSecret, isEncrypted: true, isForScripts: true},
 	{name: "jwt", run: jwt, isSecured: true},
