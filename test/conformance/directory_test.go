@@ -109,7 +109,7 @@ func directory(s *scene) {
 }
 
 // A file in UTF-16, as Windows PowerShell writes it, is refused. The error names that file, and no variable that the
-// user has not set.
+// user has not set. The scripts refuse no such file, because they drop all bytes but printable ASCII.
 func directoryInUTF16(s *scene) {
 	for name, content := range (files{"addresses": s.proxy.addrs[0], "token": s.cluster.token}) {
 		dir := s.newDirectory(files{name: inUTF16("\ufeff" + content + "\r\n")})

@@ -149,9 +149,15 @@ func jobWithoutVerdict(s *scene) {
 		return forward(r)
 	})
 	s.rivalRuns(s.lock, new(0))
-	s.requireBlocked(c, s.lock, api.JobHeader)
 	s.rivalAbandons(s.other, "exclusive")
-	s.requireBlocked(c, s.other, api.JobHeader)
+	for _, lock := range []string{s.lock, s.other} {
+		err := s.requireNoGrant(c.Begin(adapter.Job(jobHold, lock)))
+		outcome := adapter.OutcomeOf(err)
+		hasFailed := outcome == adapter.Blocked || outcome == adapter.Failed // Java has the code no_verdict for it
+		if !hasFailed || !strings.Contains(err.Error(), api.JobHeader) {
+			s.t.Fatalf("the job of %s ends with %v, want a failure that names %s", lock, err, api.JobHeader)
+		}
+	}
 }
 
 // rivalRuns leaves a lock closed for jobHold, after a release with this status or none.

@@ -190,7 +190,7 @@ var scenarios = append(troubleScenarios(), []scenario{
 	{name: "directory-precedence", run: directoryPrecedence, isEncrypted: true, isForScripts: true},
 	{name: "directory-token-argument", run: directoryTokenArgument, isEncrypted: true, isForLibraries: true},
 	{name: "directory-errors", run: directoryErrors, isEncrypted: true, isForScripts: true},
-	{name: "directory-in-utf16", run: directoryInUTF16, isEncrypted: true, isForScripts: true},
+	{name: "directory-in-utf16", run: directoryInUTF16, isEncrypted: true},
 	{name: "directory-without-tls", run: directoryWithoutTLS, isSecured: true, isForScripts: true},
 	{name: "directory-in-secret", run: directoryInSecret, isEncrypted: true, isForScripts: true},
 	{name: "jwt", run: jwt, isSecured: true},
