@@ -272,9 +272,6 @@ func (b *batcher) handleResponse(sent *batch, node string, response *batchRespon
 		}
 	} else if !isRetryable(failure) {
 		b.pausedUntil = now + refusedBatchPause
-		if codeOf(failure) == api.NotBatchable {
-			b.pausedUntil = now + notBatchablePause
-		}
 		sent.refusals++
 	}
 	if e, ok := errors.AsType[*Error](failure); ok {
@@ -403,11 +400,11 @@ func (sent *batch) finish(isInDoubt bool) {
 	sent.queue.inFlight = slices.DeleteFunc(sent.queue.inFlight, func(other *batch) bool { return other == sent })
 }
 
-// lacksBatches reports whether the error of a request means that the node, or its cluster, takes no batches.
+// lacksBatches reports whether the error of a request means that a proxy does not pass batches on.
 func lacksBatches(r *Request, err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	if !ok || r.Path != batchPath {
 		return false
 	}
-	return (e.Code == api.NotBatchable || e.Status == http.StatusNotFound || e.Status == http.StatusMethodNotAllowed)
+	return e.Status == http.StatusNotFound || e.Status == http.StatusMethodNotAllowed
 }

@@ -40,8 +40,6 @@ const (
 	failedBatchPause = time.Second
 	// refusedBatchPause is how long a client sends no batch after a node or proxy has refused the route.
 	refusedBatchPause = time.Minute
-	// notBatchablePause is how long a client sends no batch after a node has refused a whole one as not_batchable.
-	notBatchablePause = 5 * time.Second
 	// overdueAfter is the age from which a batch may be at a node that hangs.
 	overdueAfter = 100 * time.Millisecond
 )

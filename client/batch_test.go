@@ -144,18 +144,6 @@ func TestBatchesGoToTheLeaderOfTheirGroup(t *testing.T) {
 	})
 }
 
-func TestHintSurvivesAClusterWithoutBatches(t *testing.T) {
-	withBatches(t, func(t *testing.T, c *Client, f *batchCluster) {
-		f.leader, f.clusterOf = "hint", func(string) string { return "one" }
-		f.onBatch = func(*fakeRequest, *api.BatchRequest) any { return problem(http.StatusConflict, api.NotBatchable) }
-		cycle(t, c, "a/x")
-		time.Sleep(notBatchablePause)
-		f.forgetRequests()
-		cycle(t, c, "a/x")
-		f.wantRequests("batch@hint acquire@hint release@hint")
-	})
-}
-
 func TestTimeInABatchCountsAgainstMaxWait(t *testing.T) {
 	withBatches(t, func(t *testing.T, c *Client, f *batchCluster) {
 		c.MaxWait = 5 * time.Second
@@ -198,7 +186,6 @@ func TestRefusedBatchFallsBack(t *testing.T) {
 	}{
 		{problem(http.StatusNotFound, "not_found"), refusedBatchPause, false},
 		{problem(http.StatusMethodNotAllowed, ""), refusedBatchPause, false},
-		{problem(http.StatusConflict, api.NotBatchable), notBatchablePause, false},
 		{problem(http.StatusForbidden, ""), refusedBatchPause, true},
 		{problem(http.StatusRequestEntityTooLarge, ""), refusedBatchPause, true},
 		{problem(http.StatusNotImplemented, ""), refusedBatchPause, true},
