@@ -223,7 +223,7 @@ func isValidLockRef(lock *leasepb.LockRef) bool {
 // between nodes, the commands in the logs, the snapshots and the data directories. Only a
 // release that changes a rule, a record or a message increases Format, by one. It uses the
 // change only when the whole cluster has the new format.
-const Format = 14
+const Format = 15
 
 // OldestFormat is the first format in which nodes name a format in every command that they propose. A replay rule
 // depends on it, so it never changes. It does not say which releases may share a cluster.
