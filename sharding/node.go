@@ -50,7 +50,7 @@ type Config struct {
 
 	// Cluster describes a new cluster. Its InitialMembers need no ids, and include this node. A node
 	// that has data uses its stored members, with the addresses given here. Restore sets Restored, and
-	// Open sets OwnCertificates, ListenTime, MayCreate, BalanceAfter and Logger.
+	// Open sets OwnCertificates, ListenTime, MayCreate, FirstCounter, BalanceAfter and Logger.
 	Cluster systemgroup.Config
 	// Join, if it has addresses, makes the node join a cluster instead of creating one.
 	Join JoinConfig
@@ -166,6 +166,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	systemGroup.InitialMembers, systemGroup.OwnCertificates = members, certificates.ProveNames()
 	systemGroup.BalanceAfter, systemGroup.Logger = systemgroup.DefaultBalanceAfter, cfg.Logger
 	systemGroup.MayCreate, systemGroup.ListenTime = calls.mayCreateCluster, calls.listenTime(&cfg)
+	systemGroup.FirstCounter = foundingCounter(&cfg)
 	dataGroups.ElectionTimeout = cfg.ElectionTimeout
 	hello.ClusterID, hello.NewestFormat, hello.OldestFormat = cluster, lease.Format, formats.Oldest
 	boot, began := newRandomNumber(rand.Reader), time.Now()

@@ -2,6 +2,7 @@ package sharding
 
 import (
 	"fmt"
+	"sync"
 	"time"
 
 	"lockd/lease"
@@ -31,8 +32,8 @@ const (
 
 var counterEpoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// clockCounter returns the counter with which a restore or a reset starts at a time of day. It fails for a time that
-// cannot be right.
+// clockCounter returns the counter with which a restore, a reset or a secured cluster starts at a time of day. It
+// fails for a time that cannot be right.
 func clockCounter(now time.Time) (uint64, error) {
 	since := now.Sub(counterEpoch)
 	if since >= 0 {
@@ -104,6 +105,32 @@ func resetCounter(now time.Time, known uint64) (uint64, error) {
 	// The cluster is ahead of this clock. Its groups started from one counter, or from one that the topology records,
 	// and none has counted as far as CounterJump since.
 	return known + lease.CounterJump, nil
+}
+
+// foundingCounter returns the FirstCounter of the system group. A secured cluster starts from the clock, because it may
+// replace one that was lost without a backup, and whose tokens are still in its users' databases. An open cluster is
+// for trying lockd out, and keeps small tokens.
+//
+// The clock is read only when this node creates the cluster, so a wrong one never stops a restart or a join.
+func foundingCounter(cfg *Config) func() (uint64, bool) {
+	if cfg.Cluster.FirstToken == nil {
+		return nil
+	}
+	var refusal sync.Once
+	return func() (uint64, bool) {
+		now := time.Now()
+		counter, err := clockCounter(now)
+		if err != nil {
+			refusal.Do(func() {
+				cfg.Fatal(fmt.Errorf("cannot create a secured cluster, whose fencing tokens start from the time of "+
+					"day: %w; correct the clock, and start the node again", err))
+			})
+			return 0, false
+		}
+		cfg.Logger.Info().Str("clock", formatClock(now)).Uint64("above", counter).
+			Msg("the fencing tokens of the new cluster start from the time of day")
+		return counter, true
+	}
 }
 
 func greatestCounter(groups []*lease.State) (greatest uint64) {

@@ -295,6 +295,9 @@ func (s *StateMachine) CollectProposals(now, _ time.Duration) (proposals []conse
 		return nil, now + systemRetryPause
 	}
 	b := proto.CloneOf(s.bootstrapTemplate)
+	if !s.config.setFirstCounters(b) {
+		return nil, now + systemRetryPause
+	}
 	id := make([]byte, clusterIDBytes)
 	routing.MustReadRandom(s.requests.RandomSource, id)
 	b.Cluster = base32.StdEncoding.EncodeToString(id)

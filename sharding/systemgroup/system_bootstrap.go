@@ -33,6 +33,9 @@ type Config struct {
 	// FirstToken, if set, is the token with which a new cluster begins; callers then need
 	// rules.
 	FirstToken *access.Token
+	// FirstCounter, if set, returns where the fencing tokens of a new cluster begin (R16). Only the node that is about
+	// to create the cluster calls it, and creates none unless ok is true. It must not block.
+	FirstCounter func() (counter uint64, ok bool)
 	// OwnCertificates: the nodes have certificates of the operator's own authority, so a new
 	// cluster gets none.
 	OwnCertificates bool
@@ -105,6 +108,18 @@ func (s *StateMachine) mayCreateCluster(now time.Duration) bool {
 	return now >= s.listensUntil && (s.config.MayCreate == nil || s.config.MayCreate())
 }
 
+// setFirstCounters gives the groups of a new cluster their FirstCounter, and reports whether it may be created.
+func (c *Config) setFirstCounters(b *shardpb.Bootstrap) bool {
+	if c.FirstCounter == nil {
+		return true
+	}
+	counter, ok := c.FirstCounter()
+	for _, g := range b.Groups {
+		g.FirstCounter = counter
+	}
+	return ok
+}
+
 // FirstVoters returns the first voters of the system group of a new cluster.
 func (c *Config) FirstVoters() (voters []consensus.NodeID) {
 	for _, m := range c.InitialMembers {
@@ -126,4 +141,15 @@ type RestoredCluster struct {
 	// Counter is where the tokens of all groups begin. It may be ahead of the clock, so a later reset
 	// must know it even if no replica of the group is left (R16).
 	Counter uint64
+}
+
+// ReplaceTokens deletes the dropped tokens from the access of a RestoredCluster, and adds a new one.
+func ReplaceTokens(a *shardpb.Access, dropped []access.Token, added *access.Token) {
+	isDropped := make(map[string]bool)
+	for _, t := range dropped {
+		isDropped[string(t.ID)] = true
+	}
+	a.Tokens = slices.DeleteFunc(a.Tokens, func(t *shardpb.AccessToken) bool { return isDropped[t.Id] })
+	i, _ := findAccessToken(a.Tokens, string(added.ID))
+	a.Tokens = slices.Insert(a.Tokens, i, encodeToken(added))
 }
