@@ -164,13 +164,15 @@ func testNewClusterIsSecuredFromItsFirstEntry(t *testing.T) {
 		t.Errorf("the policy is %+v", p)
 	}
 
-	// A cluster that is restored from its backup has the same tokens.
+	// A cluster that is restored from its backup is secured too, with another admin token.
 	var archive bytes.Buffer
 	if err := mustBackUp(t, n)(&archive); err != nil {
 		t.Fatal(err)
 	}
 	disk := vfs.NewMem()
-	if _, err := restoreInto(restoredConfig(t, disk, "data"), bytes.NewReader(archive.Bytes()), int64(archive.Len()), RestoreOptions{}); err != nil {
+	from := bytes.NewReader(archive.Bytes())
+	got, err := restoreInto(restoredConfig(t, disk, "data"), from, from.Size(), RestoreOptions{})
+	if err != nil {
 		t.Fatal(err)
 	}
 	m, err := Open(t.Context(), restoredConfig(t, disk, "data"))
@@ -181,7 +183,7 @@ func testNewClusterIsSecuredFromItsFirstEntry(t *testing.T) {
 	if p, err = m.AccessPolicy(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if _, ok := p.CallerWithToken(text, time.Now()); p.Open || !ok {
+	if _, ok := p.CallerWithToken(got.AdminToken, time.Now()); p.Open || !ok || len(p.Tokens) != 1 {
 		t.Errorf("the restored policy is %+v", p)
 	}
 }

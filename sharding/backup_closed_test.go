@@ -30,7 +30,7 @@ func testBackupWhileAGroupIsClosed(t *testing.T) {
 		t.Fatal(err)
 	}
 	groups := len(n.core.Topology().DataGroups)
-	reset := api.GroupReset{Group: 1, Lost: []string{nodes[lost-1].cfg.Name}, ClosedFor: time.Hour}
+	reset := api.GroupReset{Group: 1, Lost: []string{nodes[lost-1].cfg.Name}, ClosedFor: 3 * time.Hour}
 	within(t, time.Minute, "the reset", func() bool {
 		_, err := n.ResetGroup(t.Context(), reset, nil)
 		return err == nil
@@ -41,11 +41,11 @@ func testBackupWhileAGroupIsClosed(t *testing.T) {
 		write, err := n.StartBackup(t.Context())
 		return err == nil && write(&archive) == nil
 	})
-	for chosen, want := range map[time.Duration]time.Duration{0: time.Hour, time.Minute: time.Minute} {
+	for chosen, want := range map[*time.Duration]time.Duration{nil: 3 * time.Hour, new(time.Minute): time.Minute} {
 		got, err := restoreInto(restoredConfig(t, vfs.NewMem(), "data"), bytes.NewReader(archive.Bytes()),
 			int64(archive.Len()), RestoreOptions{GrantPause: chosen})
-		if err != nil || got.GrantPause != want || got.SourceGrantPause != time.Hour {
-			t.Fatalf("closed for %v: %+v, %v", chosen, got, err)
+		if err != nil || got.GrantPause != want || got.SourceGrantPause != 3*time.Hour {
+			t.Fatalf("closed for %v: %+v, %v", want, got, err)
 		}
 		if got.SourceGroups != groups || got.SourceReplicas != 1 {
 			t.Errorf("%d groups with %d replicas, want %d with 1", got.SourceGroups, got.SourceReplicas, groups)
@@ -54,7 +54,7 @@ func testBackupWhileAGroupIsClosed(t *testing.T) {
 			t.Errorf("%d leases with %d locks, want only those that have lost none", got.Leases, got.Locks)
 		}
 		if got.FencedLeases != got.Leases {
-			t.Errorf("closed for %v: %d of %d leases are fenced", chosen, got.FencedLeases, got.Leases)
+			t.Errorf("closed for %v: %d of %d leases are fenced", want, got.FencedLeases, got.Leases)
 		}
 		if first := greatestFirstCounter(n.core.Topology()); got.Counter <= first {
 			t.Errorf("S2: the counter %d is not above the closed group's, %d", got.Counter, first)

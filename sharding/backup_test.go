@@ -155,7 +155,8 @@ func testRestoredBackupWithAGrantPause(t *testing.T) {
 		t.Fatal(err)
 	}
 	disk := vfs.NewMem()
-	got, err := restoreInto(restoredConfig(t, disk, "data"), bytes.NewReader(archive.Bytes()), int64(archive.Len()), RestoreOptions{GrantPause: time.Hour})
+	got, err := restoreInto(restoredConfig(t, disk, "data"), bytes.NewReader(archive.Bytes()), int64(archive.Len()),
+		RestoreOptions{GrantPause: new(time.Hour)})
 	if err != nil || got.GrantPause != time.Hour {
 		t.Fatalf("restored %+v, %v", got, err)
 	}
@@ -194,7 +195,8 @@ func restoreAndLook(t *testing.T, archive []byte, kept map[lease.ID][]*leasepb.L
 	}
 	half.Store.Close()
 	least := mustClockCounter(t, time.Now())
-	got, err := restoreInto(cfg(), bytes.NewReader(archive), int64(len(archive)), RestoreOptions{GrantPause: time.Second, LeaseKeyGrace: time.Second})
+	got, err := restoreInto(cfg(), bytes.NewReader(archive), int64(len(archive)),
+		RestoreOptions{GrantPause: new(time.Second), LeaseKeyGrace: time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}

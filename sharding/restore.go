@@ -18,6 +18,7 @@ import (
 	"lockd/consensus/storage"
 	"lockd/internal/access"
 	"lockd/internal/pki"
+	"lockd/internal/scheduled"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/datagroup"
@@ -31,7 +32,11 @@ type RestoreSummary struct {
 	TakenAt time.Time // by the clock of the node that took the backup; zero without one
 	Leases  int
 	Locks   int            // held
-	Tokens  []access.Token // that the restored cluster accepts, also if they were revoked since
+	Tokens  []access.Token // of the source that the restored cluster accepts, also if they were revoked since
+	// DroppedTokens are the admin tokens of the source, which the restored cluster refuses.
+	DroppedTokens []access.Token
+	// AdminToken is the secret of the token that replaces them. It is empty for an open cluster that had none.
+	AdminToken string
 	// Issuers are those whose JWTs the restored cluster accepts, also if they were removed since.
 	Issuers []access.Issuer
 	// Grants are the rules of certificates, JWTs and access.Anyone, also if they were removed or changed since.
@@ -41,6 +46,8 @@ type RestoreSummary struct {
 	LeaseKeyGrace time.Duration
 	// GrantPause is for how long the cluster will grant no lock.
 	GrantPause time.Duration
+	// DefaultGrantPause is the GrantPause if the operator chooses none.
+	DefaultGrantPause time.Duration
 	// SourceGrantPause is for how much longer the earlier cluster, or one of its groups, was closed.
 	SourceGrantPause time.Duration
 	// LongLeases are those of the Leases whose TTL is above a day.
@@ -53,11 +60,8 @@ type RestoreSummary struct {
 	// AheadOfClockUntil is set if the new tokens are ahead of the clock. Until then, a restore without a LastToken
 	// may grant smaller ones.
 	AheadOfClockUntil time.Time
-	// LongestTTL is that of the leases in the backup or the logs, also of those that were not restored.
-	// A long lease counts as an hour.
-	LongestTTL time.Duration
 	// TTLBound is the earlier cluster's bound for every TTL that it had used, with lock-delays and minimum holds, and
-	// also of leases that have expired. It is rounded up, and 0 if the backup does not record it.
+	// also of leases that have expired. It is rounded up, and a long lease counts as an hour.
 	TTLBound time.Duration
 	// MayLackLongestTTL reports whether a client may have had a TTL above TTLBound. Only the current logs of a
 	// majority of the system group rule that out, because the bound commits there before a lease gets the TTL (R26).
@@ -75,16 +79,16 @@ type RestoreSummary struct {
 
 // RestoreOptions are the choices of an operator who restores a cluster.
 type RestoreOptions struct {
-	// GrantPause is for how long the new cluster grants no lock. For data directories, 0 means the
-	// bound for the longest TTL ever used. For a backup, it means the rest of the pause during which it was taken.
-	GrantPause time.Duration
+	// GrantPause, if set, is for how long the new cluster grants no lock. The default is the bound for the longest TTL
+	// ever used, or the rest of an earlier pause if that is longer. For a backup, it is at least minBackupPause.
+	GrantPause *time.Duration
 	// LeaseKeyGrace is for how long the earlier lease keys are accepted when the node is served, or
 	// the longest TTL if that is longer. With 0, the secret of a restored lease works while that lease lives, or
 	// until the grace of the next RotateLeaseKey is over. The earlier keys never prove other leases.
 	LeaseKeyGrace time.Duration
-	// KeepBackupLeases lets the leases of a backup be renewed and acquire despite a GrantPause. The holder of a
-	// lease that took a lock after the backup then never learns that the lock is gone.
-	KeepBackupLeases bool
+	// KeepLeases restores all leases, and lets them be renewed and acquire. The holder of a lease that took a lock
+	// after the end of the data then never learns that the lock is gone.
+	KeepLeases bool
 	// LastToken, if set, is the greatest token that any client has seen. New tokens are then far above it, whatever
 	// the clock shows. Without it, a restore fails if the clock is evidently wrong.
 	LastToken *uint64
@@ -143,11 +147,14 @@ var (
 	errHalfRestored = errors.New("a restore into this data directory was interrupted: empty the directory and restore again")
 )
 
+// minBackupPause is the least default pause after a backup, which cannot know of jobs that were scheduled later.
+const minBackupPause = scheduled.MaxImpliedHold
+
 // PlanRestore reads a backup of size bytes, from which Write then creates a cluster of one node.
 // New fencing tokens are greater than all that can have been granted
 // since the backup (R16). Leases start with their full TTL when the node is served, and queued
-// requests are dropped. The backup lacks the locks that were granted later: with a GrantPause,
-// others get them only after it, and the leases of the backup are fenced: they keep their locks until they
+// requests are dropped. The backup lacks the locks that were granted later, so
+// others get them only after a pause, and the leases of the backup are fenced: they keep their locks until they
 // expire, but can neither be renewed nor acquire (R26).
 func PlanRestore(ctx context.Context, from io.ReaderAt, size int64, o RestoreOptions) (*RestorePlan, error) {
 	source := counterSource{now: time.Now(), lastToken: o.LastToken}
@@ -155,16 +162,17 @@ func PlanRestore(ctx context.Context, from io.ReaderAt, size int64, o RestoreOpt
 	if err != nil {
 		return nil, err
 	}
-	sourcePause := time.Duration(m.ClosedForMillis) * time.Millisecond
-	o.GrantPause = cmp.Or(o.GrantPause, sourcePause)
-	if o.GrantPause > 0 && !o.KeepBackupLeases {
+	if !o.KeepLeases {
 		all.FenceLeases()
 	}
-	plan := &RestorePlan{manifest: m, state: all, options: o, source: source}
-	plan.summary.SourceGrantPause = sourcePause
-	plan.summary.LongestTTL = longestTTL(all)
-	plan.summary.TTLBound, plan.summary.MayLackLongestTTL = time.Duration(m.LongestTTLMillis)*time.Millisecond, true
-	plan.summary.SourceGroups, plan.summary.SourceReplicas = len(m.Groups), m.Replicas
+	// A backup that does not record the bound may have had any TTL.
+	recordedBound := cmp.Or(time.Duration(m.LongestTTLMillis)*time.Millisecond, systemgroup.MaxTTLBound)
+	var got SurvivorsSummary
+	got.TTLBound, got.MayLackLongestTTL = systemgroup.TTLBound(max(longestTTL(all), recordedBound)), true
+	got.SourceGrantPause = time.Duration(m.ClosedForMillis) * time.Millisecond
+	got.DefaultGrantPause = max(got.TTLBound, got.SourceGrantPause, minBackupPause)
+	got.SourceGroups, got.SourceReplicas = len(m.Groups), m.Replicas
+	plan := &RestorePlan{manifest: m, state: all, options: o, source: source, summary: got}
 	return plan, plan.decodeAccess()
 }
 
@@ -204,19 +212,19 @@ func (p *RestorePlan) Write(
 	p.state = nil
 	o.progress().Report(writingStep, 0, 0)
 	stats, ttl := all.Stats(), longestTTL(all)
-	// The bound of the backup includes the lock-delays.
-	c.Restored = &systemgroup.RestoredCluster{
-		GrantPause: o.GrantPause, LongestTTL: max(ttl, time.Duration(m.LongestTTLMillis)*time.Millisecond), Counter: all.Counter(),
-	}
 	got = p.summary
-	got.RestoreSummary = RestoreSummary{
-		TakenAt: m.TakenAt, Leases: stats.Leases, Locks: stats.HeldLocks, GrantPause: o.GrantPause,
-		FencedLeases: countFencedLeases(all), Counter: all.Counter(), LongestTTL: p.summary.LongestTTL,
-		AheadOfClockUntil: p.source.aheadUntil(all.Counter()),
-		SourceGrantPause:  p.summary.SourceGrantPause, LongLeases: all.LongLeases(),
+	got.TakenAt, got.Leases, got.Locks = m.TakenAt, stats.Leases, stats.HeldLocks
+	got.FencedLeases, got.LongLeases = countFencedLeases(all), all.LongLeases()
+	got.Counter, got.AheadOfClockUntil = all.Counter(), p.source.aheadUntil(all.Counter())
+	got.GrantPause = got.DefaultGrantPause
+	if o.GrantPause != nil {
+		got.GrantPause = *o.GrantPause
 	}
-	got.TTLBound, got.MayLackLongestTTL = p.summary.TTLBound, p.summary.MayLackLongestTTL
-	got.SourceGroups, got.SourceReplicas = p.SourceLayout()
+	c.Restored = &systemgroup.RestoredCluster{
+		GrantPause: got.GrantPause, Counter: got.Counter,
+		// The bound of the backup includes the lock-delays.
+		LongestTTL: max(ttl, time.Duration(m.LongestTTLMillis)*time.Millisecond),
+	}
 	if o.LeaseKeyGrace != 0 {
 		got.LeaseKeyGrace = max(o.LeaseKeyGrace, ttl)
 	}
@@ -238,10 +246,10 @@ func (p *RestorePlan) Write(
 // The old CA is never reused: the old nodes have certificates of it for the same raft ids that the new nodes get, and
 // their disks have its key. It only signs the new CA, so that clients need no new ca.pem.
 func (p *RestorePlan) restoreAccess(c systemgroup.Config, got *RestoreSummary) (err error) {
-	c.Restored.Access = p.access
 	policy := systemgroup.AccessPolicy(p.access)
-	got.Tokens, got.Issuers, got.Grants = policy.Tokens, policy.Issuers, policy.Grants
-	got.IsSecured = p.IsSecured()
+	got.Issuers, got.Grants, got.IsSecured = policy.Issuers, policy.Grants, p.IsSecured()
+	c.Restored.Access = p.access
+	p.replaceAdminTokens(policy.Tokens, got)
 	if !got.IsSecured || c.OwnCertificates {
 		return nil
 	}
@@ -257,6 +265,29 @@ func (p *RestorePlan) restoreAccess(c systemgroup.Config, got *RestoreSummary) (
 	got.CACertificate, got.KeepsClientTrust = pki.EncodeCertificates(authority.Certificate), p.authority != nil
 	c.Restored.Authority, err = systemgroup.EncodeAuthority(authority)
 	return err
+}
+
+// replaceAdminTokens replaces the admin tokens among the source's tokens by a new one. The source cannot show that one
+// has leaked and was revoked since, and its thief could take over the cluster before the operator revokes it again.
+func (p *RestorePlan) replaceAdminTokens(tokens []access.Token, got *RestoreSummary) {
+	for _, t := range tokens {
+		if _, isAdmin := t.Rules.Allow(access.Need{Verb: access.Admin}); isAdmin {
+			got.DroppedTokens = append(got.DroppedTokens, t)
+		} else {
+			got.Tokens = append(got.Tokens, t)
+		}
+	}
+	if !p.IsSecured() && len(got.DroppedTokens) == 0 {
+		return
+	}
+	var random [access.TokenRandomBytes]byte
+	routing.MustReadRandom(rand.Reader, random[:])
+	admin := &access.Token{
+		Name: "admin", Rules: access.Rules{{Verb: access.Admin}}, MadeBy: "lockd restore",
+		ExpiresAt: p.source.now.Add(access.DefaultTokenTTL),
+	}
+	got.AdminToken, admin.ID, admin.Hash = access.NewToken(random)
+	systemgroup.ReplaceTokens(p.access, got.DroppedTokens, admin)
 }
 
 const writingStep = "writing the data directory"
@@ -347,19 +378,9 @@ type SurvivorsSummary struct {
 // DecidedMove is a move that was under way. Its namespaces are restored from the log of Group.
 type DecidedMove struct{ Number, Group uint64 }
 
-// SurvivorsOptions are the choices of an operator who restores a cluster from data directories.
-type SurvivorsOptions struct {
-	RestoreOptions
-	// KeepLeases: the leases are restored even if the logs may lack their last entries. The holder
-	// of a lease that lacks its last locks does not notice.
-	KeepLeases bool
-	// FenceLeases treats the leases like those of a backup with a GrantPause. It is for directories that may be
-	// copies: if they are all equally old, nothing in them shows that they lack entries (R26).
-	FenceLeases bool
-}
-
-// PlanRestoreFromDataDirs is PlanRestore from the data directories of a cluster's surviving nodes.
-func PlanRestoreFromDataDirs(from []DataDir, o SurvivorsOptions) (*RestorePlan, error) {
+// PlanRestoreFromDataDirs is PlanRestore from the data directories of a cluster's surviving nodes. It fences the
+// leases of a majority too, because nothing in copies that are equally old shows that they lack entries (R26).
+func PlanRestoreFromDataDirs(from []DataDir, o RestoreOptions) (*RestorePlan, error) {
 	source := counterSource{now: time.Now(), lastToken: o.LastToken}
 	o.progress().Report("reading the data directories", 0, 0)
 	cluster, err := readSurvivors(from, source)
@@ -367,20 +388,16 @@ func PlanRestoreFromDataDirs(from []DataDir, o SurvivorsOptions) (*RestorePlan, 
 		return nil, err
 	}
 	got := cluster.summary
-	got.LongestTTL, got.MayLackEntries = longestTTL(cluster.state), cluster.mayLackEntries
-	if o.GrantPause == 0 {
-		o.GrantPause = got.GrantPause
-	}
+	got.MayLackEntries = cluster.mayLackEntries
 	if cluster.mayLackEntries && !o.KeepLeases {
 		cluster.state, got.AreLeasesEnded = cluster.state.WithOnlyLongLeases(), true
 	}
-	if o.FenceLeases {
+	if !o.KeepLeases {
 		cluster.state.FenceLeases()
-		got.MayLackLongestTTL = true // the directories may be copies
 	}
 	plan := &RestorePlan{
 		manifest: cluster.manifest, state: cluster.state, authority: cluster.authority,
-		options: o.RestoreOptions, source: source, summary: got,
+		options: o, source: source, summary: got,
 	}
 	return plan, plan.decodeAccess()
 }
@@ -518,7 +535,7 @@ func (c *survivingCluster) combineGroups(
 		c.summary.SourceGrantPause = max(c.summary.SourceGrantPause, time.Duration(p.LeftMs)*time.Millisecond)
 		c.mayLackEntries = c.mayLackEntries || p.Waits // leases with locks in the lost group may still be there
 	}
-	c.summary.GrantPause = max(c.summary.TTLBound, c.summary.SourceGrantPause)
+	c.summary.DefaultGrantPause = max(c.summary.TTLBound, c.summary.SourceGrantPause)
 	for _, m := range all.Moves {
 		c.summary.Moves = append(c.summary.Moves, DecidedMove{Number: m.Number, Group: groups[m.Group]})
 	}

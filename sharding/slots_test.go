@@ -203,7 +203,7 @@ func TestR32RestoredHoldersKeepTheirSlots(t *testing.T) {
 			t.Fatal(err)
 		}
 		disk, from := vfs.NewMem(), bytes.NewReader(archive.Bytes())
-		options := RestoreOptions{GrantPause: time.Second}
+		options := RestoreOptions{GrantPause: new(time.Second)}
 		if _, err := restoreInto(restoredConfig(t, disk, "data"), from, from.Size(), options); err != nil {
 			t.Fatal(err)
 		}

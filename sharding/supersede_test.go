@@ -288,7 +288,8 @@ func TestR33OrderOutlastsARestore(t *testing.T) {
 			t.Fatal(err)
 		}
 		disk, backup := vfs.NewMem(), bytes.NewReader(archive.Bytes())
-		if _, err := restoreInto(restoredConfig(t, disk, "data"), backup, backup.Size(), RestoreOptions{}); err != nil {
+		options := RestoreOptions{GrantPause: new(time.Duration(0)), KeepLeases: true}
+		if _, err := restoreInto(restoredConfig(t, disk, "data"), backup, backup.Size(), options); err != nil {
 			t.Fatal(err)
 		}
 		restored, err := Open(t.Context(), restoredConfig(t, disk, "data"))

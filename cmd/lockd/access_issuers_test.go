@@ -137,9 +137,10 @@ func TestIssuersAreManagedAuditedAndRestored(t *testing.T) {
 	c.node = start(t, io.Discard, "--data-dir", path("new"), "--secure")
 	defer c.node.stop()
 	c.node.authorities = filepath.Join(path("new"), datadir.Authorities)
+	c = accessClient{t, c.node, readAdminToken(t, path("new"))}
 	// The command retries until the node has issued its certificate.
 	connect = []string{"--addr", c.node.url, "--cacert", c.node.authorities,
-		"--token-file", filepath.Join(path("old"), datadir.AdminToken)}
+		"--token-file", filepath.Join(path("new"), datadir.AdminToken)}
 	requireTexts(t, run(cli.ExitOK, "issuer", "list"), rows...)
 	fetch := regexp.MustCompile(`,"keys?_(fetch|count|fetched_at)":("[^"]*"|\d+)`) // is a matter of the node
 	after := c.send(200, "", "GET", "/issuers", "")

@@ -31,7 +31,9 @@ type restoreOptions struct {
 	config     Config
 	backupPath string
 	dataDirs   []string
-	sharding.SurvivorsOptions
+	sharding.RestoreOptions
+	closedFor   time.Duration // becomes GrantPause if the flag is given
+	fenceLeases bool
 	// hasGroups and hasReplicas report whether a flag, a variable or the file has set them.
 	hasGroups, hasReplicas bool
 	wantsSecured           bool // the command line has --secure
@@ -52,23 +54,18 @@ func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 	f.StringSliceVar(&r.dataDirs, fromDataDirFlag, nil,
 		"instead of a backup, the data `directory` of a node that survived the loss of a majority; repeat for "+
 			"each survivor")
-	f.DurationVar(&r.GrantPause, "closed-for", 0,
-		"grant no lock for this `time`, because old clients may still use locks that the restored data "+
-			"lacks. With --from-data-dir, the default is the longest TTL or --hold that any client has ever "+
-			"used. With --from, locks are granted immediately by default. If the backup was made during such a "+
-			"pause, only the rest of that pause applies, which may be too short for locks that were granted "+
-			"later. Give at least 2h if jobs use lockd run --every")
+	f.DurationVar(&r.closedFor, "closed-for", 0,
+		"grant no lock for this `time`, because old clients may still use locks that the restored data lacks "+
+			"(default: the longest TTL or minimum hold that the data knows of, and with --from at least 2h)")
 	f.BoolVar(&r.KeepLeases, "keep-leases", false,
-		"let old clients keep renewing their leases where a restore would stop them: after --from with "+
-			"--closed-for, or if a --from-data-dir may lack the latest changes. The risk is that holders do not "+
-			"notice that their latest locks are gone")
-	f.BoolVar(&r.FenceLeases, "fence-leases", false,
-		"use this if the --from-data-dir directories are copies or volume snapshots. The restored leases "+
-			"can then neither renew nor acquire, so that their clients stop, as after --from with --closed-for")
+		"let old clients keep renewing their leases. If the data lacks their latest locks, they do not notice, "+
+			"and those locks can get a second holder")
+	f.BoolVar(&r.fenceLeases, "fence-leases", true,
+		"the restored leases can neither renew nor acquire, so that their clients stop; false means --keep-leases")
 	bindGraceFlag(f, &r.LeaseKeyGrace)
 	f.Func(lastTokenFlag,
-		"highest fencing `token` that any client has seen; needed only if the clock is wrong, or was wrong during "+
-			"an earlier restore or reset", r.setLastToken)
+		"highest fencing `token` that any client has seen; needed only if the clock is wrong, or was wrong when "+
+			"the old cluster was created, restored or reset", r.setLastToken)
 	r.config.bindFlags(f) // so that restore and serve can use the same configuration file
 	r.adaptLayoutFlags(f)
 	f.Lookup("join").Hidden = true
@@ -79,17 +76,33 @@ func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 		if err := r.config.load(line.Flags, os.Environ()); err != nil {
 			return err
 		}
-		if line.Flags.Changed("closed-for") && r.GrantPause == 0 && len(r.dataDirs) > 0 {
-			return cli.Usagef("--closed-for cannot be 0 with --%s: give at least 1s, or leave the flag out for the "+
-				"longest TTL ever used", fromDataDirFlag)
-		}
-		if err := r.checkSource(); err != nil {
+		if err := cmp.Or(r.checkSource(), r.chooseProtection(line.Flags)); err != nil {
 			return cli.UsageError{Err: err}
 		}
 		warnOfOtherSettings(line, restoreSettings)
 		r.wantsSecured = r.config.Secure && line.Flags.Changed("secure")
 		return r.restoreCluster(ctx, line.Stdout, line.Stderr)
 	}
+}
+
+// chooseProtection sets the pause and the treatment of the leases from their flags.
+func (r *restoreOptions) chooseProtection(flags *pflag.FlagSet) error {
+	if r.KeepLeases && r.fenceLeases && flags.Changed("fence-leases") {
+		return errors.New("--fence-leases and --keep-leases exclude each other")
+	}
+	r.KeepLeases = r.KeepLeases || !r.fenceLeases
+	if !flags.Changed("closed-for") {
+		return nil
+	}
+	switch {
+	case r.closedFor == 0 && len(r.dataDirs) > 0:
+		return fmt.Errorf("--closed-for cannot be 0 with --%s: give at least 1s, or leave the flag out for the "+
+			"longest TTL ever used", fromDataDirFlag)
+	case r.closedFor != 0 && r.closedFor < time.Second:
+		return errors.New("--closed-for: must be at least a second")
+	}
+	r.GrantPause = &r.closedFor
+	return nil
 }
 
 func (r *restoreOptions) setLastToken(text string) error {
@@ -123,7 +136,7 @@ func (r *restoreOptions) restoreCluster(ctx context.Context, stdout, stderr io.W
 		fmt.Fprintf(stdout, "%s has the cluster as it was at %s: %d leases with %d locks.\n",
 			r.config.DataDir, restored.TakenAt.Format(time.RFC3339), restored.Leases, restored.Locks)
 	}
-	err = r.reportCA(stdout, restored.RestoreSummary)
+	err = errors.Join(r.reportCA(stdout, restored.RestoreSummary), r.reportAdminToken(stdout, restored.RestoreSummary))
 	fmt.Fprintln(stdout, "The cluster has a new id. Change LOCKD_CLUSTER_ID wherever it is set, or those clients "+
 		"refuse the cluster. Once it is served, this shows the id: LOCKD_CLUSTER_ID= lockd cluster status")
 	r.printGrantPause(stdout, restored.RestoreSummary)
@@ -150,12 +163,12 @@ func (r *restoreOptions) printLeaseRules(stdout io.Writer, restored sharding.Res
 	}
 	if len(r.dataDirs) > 0 {
 		fmt.Fprintf(stdout, "%d leases can be renewed and released. If the directories are copies or volume "+
-			"snapshots, that can give a lock a second holder: restore again with --fence-leases.\n", renewable)
+			"snapshots, that can give a lock a second holder: restore again without --keep-leases.\n", renewable)
 		return
 	}
 	fmt.Fprintf(stdout, "Warning: %d leases stay renewable. A client that acquired a lock after the backup is not told "+
-		"that it has lost it, so the lock can have two holders. To prevent that, restore again with --closed-for and "+
-		"without --keep-leases.\n", renewable)
+		"that it has lost it, so the lock can have two holders. To prevent that, restore again without "+
+		"--keep-leases.\n", renewable)
 }
 
 // printJobRules warns even if the source has no jobs, because the first run of one may be among what it lacks.
@@ -187,13 +200,6 @@ func (r *restoreOptions) checkSource() error {
 	switch {
 	case (r.backupPath == "") == (len(r.dataDirs) == 0):
 		return fmt.Errorf("name either a backup with --%s, or data directories with --%s", fromFlag, fromDataDirFlag)
-	case r.GrantPause != 0 && r.GrantPause < time.Second:
-		return errors.New("--closed-for: must be at least a second")
-	case r.FenceLeases && r.KeepLeases:
-		return errors.New("--fence-leases and --keep-leases exclude each other")
-	case r.FenceLeases && r.backupPath != "" && r.GrantPause == 0:
-		return errors.New("--fence-leases with --from needs --closed-for, the longest TTL or minimum hold " +
-			"that clients use; that of lockd run --every is up to 2h")
 	case len(r.config.Cluster.JoinAddrs) > 0:
 		return errors.New("a restore makes a cluster of this node alone: leave out join, here and when it is served; " +
 			"the other nodes join it, with empty directories")
@@ -210,7 +216,7 @@ func (r *restoreOptions) checkSource() error {
 func (r *restoreOptions) restore(
 	ctx context.Context, progress *cli.Progress, logger zerolog.Logger,
 ) (sharding.SurvivorsSummary, error) {
-	r.Progress, r.MaxBackupBytes, r.KeepBackupLeases = progress, maxBackupBytes(), r.KeepLeases
+	r.Progress, r.MaxBackupBytes = progress, maxBackupBytes()
 	var restored sharding.SurvivorsSummary // after a failure of the store, Write may still set it
 	var plan *sharding.RestorePlan
 	var err error
@@ -274,7 +280,7 @@ func (r *restoreOptions) planFromDataDirs(logger zerolog.Logger) (*sharding.Rest
 		defer store.Close() // it was only read
 		from = append(from, sharding.DataDir{Path: path, Store: store})
 	}
-	return sharding.PlanRestoreFromDataDirs(from, r.SurvivorsOptions)
+	return sharding.PlanRestoreFromDataDirs(from, r.RestoreOptions)
 }
 
 func printDecisions(stdout io.Writer, s *sharding.SurvivorsSummary) {

@@ -9,6 +9,7 @@ import (
 
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
+	"lockd/internal/access"
 	"lockd/sharding"
 )
 
@@ -34,16 +35,46 @@ func (r *restoreOptions) reportCA(stdout io.Writer, restored sharding.RestoreSum
 	return nil
 }
 
-// printRestoredAccess lists everything that lets a caller in. The source cannot show what was revoked after it was
-// written, so only the operator can tell which entries must go again.
-func (r *restoreOptions) printRestoredAccess(stdout io.Writer, restored sharding.RestoreSummary) {
-	var entries []string
-	for _, t := range restored.Tokens {
+// reportAdminToken writes the new admin token, and lists those that it replaces. It runs only after the restore has
+// succeeded, because a directory that was refused may have the token of a working cluster.
+func (r *restoreOptions) reportAdminToken(stdout io.Writer, restored sharding.RestoreSummary) error {
+	if restored.AdminToken == "" {
+		return nil
+	}
+	if dropped := describeUnexpiredTokens(restored.DroppedTokens); len(dropped) > 0 {
+		printEntries(stdout, "These admin tokens are dropped, because the data cannot show whether they were revoked "+
+			"since. Give new ones to those who still need them:", dropped)
+	}
+	if err := datadir.WriteAdminToken(r.config.DataDir, restored.AdminToken); err != nil {
+		return fmt.Errorf("the cluster is restored, but its admin token is not written; restore again into an empty "+
+			`directory, or run "lockd access recover" when the node runs: %w`, err)
+	}
+	fmt.Fprintf(stdout, "The only admin token is the new one in %s.\n",
+		filepath.Join(r.config.DataDir, datadir.AdminToken))
+	return nil
+}
+
+func describeUnexpiredTokens(tokens []access.Token) (entries []string) {
+	for _, t := range tokens {
 		if time.Now().Before(t.ExpiresAt) {
 			rules := strings.Join(t.Rules.Strings(), " ")
 			entries = append(entries, fmt.Sprintf("token %s of %s: %s", t.ID, t.Name, rules))
 		}
 	}
+	return entries
+}
+
+func printEntries(stdout io.Writer, heading string, entries []string) {
+	fmt.Fprintln(stdout, heading)
+	for _, entry := range entries {
+		fmt.Fprintf(stdout, "  %s\n", cli.SanitizeText(entry))
+	}
+}
+
+// printRestoredAccess lists everything that lets a caller in. The source cannot show what was revoked after it was
+// written, so only the operator can tell which entries must go again.
+func (r *restoreOptions) printRestoredAccess(stdout io.Writer, restored sharding.RestoreSummary) {
+	entries := describeUnexpiredTokens(restored.Tokens)
 	for _, i := range restored.Issuers {
 		entries = append(entries, fmt.Sprintf("issuer %s: %s", i.Name, i.URL))
 	}
@@ -53,14 +84,10 @@ func (r *restoreOptions) printRestoredAccess(stdout io.Writer, restored sharding
 	if len(entries) == 0 {
 		return
 	}
-	fmt.Fprintln(stdout, "The restored data allows this access:")
-	for _, entry := range entries {
-		fmt.Fprintf(stdout, "  %s\n", cli.SanitizeText(entry))
-	}
+	printEntries(stdout, "The restored data allows this access:", entries)
 	fmt.Fprintf(stdout, "If you have since revoked, removed or changed any of it, do so again when the node runs, with "+
 		`"lockd access revoke ID", "lockd access issuer remove NAME" or "lockd access allow NAME" with the rules `+
-		"that it should have, or none. As root on this machine, you need no admin token. "+
-		"Check the result with: lockd access list --data-dir %s\n",
+		"that it should have, or none. Check the result with: lockd access list --data-dir %s\n",
 		cli.QuoteWord(r.config.DataDir))
 }
 

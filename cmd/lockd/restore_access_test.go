@@ -58,10 +58,11 @@ func TestRestoreOfASecuredCluster(t *testing.T) {
 		{"twice", "--from-data-dir=" + path("survivor"), "Clients can keep their ca.pem", true},
 	} {
 		newCA := path(c.name, datadir.Authorities)
+		token = path(c.name, datadir.AdminToken)
 		out := mustRun(t, "restore", c.from, "--data-dir", path(c.name), "--groups=1")
 		forClients, rest, _ := strings.Cut(out, "allows this access")
-		requireTexts(t, forClients, c.says, newCA, "LOCKD_CLUSTER_ID")
-		requireTexts(t, rest, "of admin: admin", "rules of spiffe://ci: lock:jobs",
+		requireTexts(t, forClients, c.says, newCA, "LOCKD_CLUSTER_ID", "of admin: admin", token)
+		requireTexts(t, rest, "rules of spiffe://ci: lock:jobs",
 			"lockd access list --data-dir "+path(c.name), "lockd serve --secure")
 		copied := path(c.name + ".pem") // before the node can rewrite it
 		if err := os.Rename(newCA, copied); err != nil {
@@ -92,4 +93,60 @@ func TestRestoreOfASecuredCluster(t *testing.T) {
 		text, err := os.ReadFile(logs.Name())
 		return err == nil && strings.Contains(string(text), "restart it with --secure")
 	})
+}
+
+// A restore cannot know that an admin token was revoked after its data ends. The directories have paths that are too
+// long for a socket, so the new token is the operator's only way in.
+func TestRestoreReplacesAllAdminTokens(t *testing.T) {
+	t.Parallel()
+	old, backup := filepath.Join(testenv.ShortTempDir(t), "old"), filepath.Join(t.TempDir(), "old.zip")
+	node := start(t, io.Discard, "--data-dir", old, "--secure")
+	newToken := func(args ...string) string {
+		return strings.TrimSpace(mustRun(t, append([]string{"access", "token", "--data-dir", old}, args...)...))
+	}
+	first, leaked, reader := readAdminToken(t, old), newToken("ann", "read", "admin"), newToken("bob", "read")
+	mustRun(t, "cluster", "backup", backup, "--addr", node.url, "--cacert", filepath.Join(old, datadir.Authorities),
+		"--token-file", filepath.Join(old, datadir.AdminToken))
+	node.stop()
+	if status, _, _ := lockd(t, "restore", "--from", backup, "--data-dir", old); status != cli.ExitFailed {
+		t.Errorf("a restore over a cluster exits with %d", status)
+	}
+	if readAdminToken(t, old) != first {
+		t.Error("a refused restore has replaced the admin token")
+	}
+
+	for _, from := range []string{"--from=" + backup, "--from-data-dir=" + old} {
+		dir := filepath.Join(t.TempDir(), strings.Repeat("d", 110))
+		if err := datadir.WriteAdminToken(dir, leaked); err != nil { // as in a directory that was not quite emptied
+			t.Fatal(err)
+		}
+		out := mustRun(t, "restore", from, "--data-dir", dir, "--groups=1")
+		admin := readAdminToken(t, dir)
+		dropped, kept, _ := strings.Cut(out, "allows this access")
+		requireTexts(t, dropped, "admin tokens are dropped", "of admin: admin", "of ann: read admin")
+		requireTexts(t, kept, "of bob: read")
+		if strings.Contains(kept, "of ann") || strings.Contains(out, admin) {
+			t.Errorf("%s lists a dropped token as valid, or shows the new one:\n%s", from, out)
+		}
+		node = start(t, io.Discard, "--data-dir", dir, "--secure")
+		node.authorities = filepath.Join(dir, datadir.Authorities)
+		if _, err := os.Stat(filepath.Join(dir, datadir.AdminSocket)); err == nil {
+			t.Error("the node has a socket")
+		}
+		for _, c := range []struct {
+			name, token string
+			want        int
+		}{
+			{"new", admin, http.StatusOK}, {"reader's", reader, http.StatusForbidden},
+			{"first", first, http.StatusUnauthorized}, {"leaked", leaked, http.StatusUnauthorized},
+		} {
+			if got := node.statusAs(t, c.token, "GET", "/v1/access"); got != c.want {
+				t.Errorf("%s: the %s token gets %d, want %d", from, c.name, got, c.want)
+			}
+		}
+		node.stop()
+		if readAdminToken(t, dir) != admin {
+			t.Errorf("%s: the node has not kept the new token", from)
+		}
+	}
 }

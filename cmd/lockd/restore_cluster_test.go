@@ -39,7 +39,7 @@ func TestRestoreKeepsTheClusterFlag(t *testing.T) {
 		}
 	}
 	restore := func(name string) (int, string) {
-		return command(append([]string{"restore", "--from", backup}, flags(name)...)...)
+		return command(append([]string{"restore", "--from", backup, "--closed-for=0"}, flags(name)...)...)
 	}
 	if status, output := restore("n2"); status == cli.ExitOK || !strings.Contains(output, "restore only n1") {
 		t.Fatalf("a second node was restored: %d, %s", status, output)
@@ -74,8 +74,8 @@ func TestStatusSaysUntilWhenARestoredClusterIsClosed(t *testing.T) {
 	}
 	command("cluster", "backup", backup, "--addr", old.url)
 	old.stop()
-	command("restore", "--from", backup, "--data-dir", data, "--closed-for", "1h")
-	earliest := time.Now().Add(time.Hour).Truncate(time.Second)
+	command("restore", "--from", backup, "--data-dir", data)
+	earliest := time.Now().Add(2 * time.Hour).Truncate(time.Second)
 	node := start(t, io.Discard, "--data-dir", data)
 	defer node.stop()
 
@@ -88,8 +88,8 @@ func TestStatusSaysUntilWhenARestoredClusterIsClosed(t *testing.T) {
 	if err := json.Unmarshal([]byte(output), &view); err != nil {
 		t.Fatal(err)
 	}
-	latest := time.Now().Add(time.Hour)
+	latest := time.Now().Add(2 * time.Hour)
 	if c := view.Closures; len(c) != 1 || c[0].Group != 0 || c[0].Until.Before(earliest) || c[0].Until.After(latest) {
-		t.Errorf("got %+v, want all groups closed for an hour", c)
+		t.Errorf("got %+v, want all groups closed for two hours", c)
 	}
 }

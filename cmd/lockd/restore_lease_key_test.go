@@ -100,7 +100,8 @@ func TestSecretsAfterRestores(t *testing.T) {
 		{"1", "--from=" + path("0.zip")}, {"2", "--from=" + path("1.zip")}, {"3", "--from-data-dir=" + path("2")},
 	} {
 		node.stop()
-		if said := run("restore", step.from, "--data-dir", path(step.name)); !strings.Contains(said, "while that lease lives") {
+		said := run("restore", step.from, "--data-dir", path(step.name), "--keep-leases", "--closed-for=1s")
+		if !strings.Contains(said, "while that lease lives") {
 			t.Errorf("restore %s says:\n%s", step.name, said)
 		}
 		node = start(t, io.Discard, "--data-dir", path(step.name), "--consul-listen", consul)

@@ -33,7 +33,7 @@ func useTwoTTLs(t *testing.T, node *served) {
 	}
 }
 
-// makeRestoreSources returns the flags of each kind of source. All know of the TTLs of useTwoTTLs.
+// makeRestoreSources returns the flags of each kind of source. Those of three nodes know the TTLs of useTwoTTLs.
 func makeRestoreSources(t *testing.T) map[string][]string {
 	dir := t.TempDir()
 	path := func(name string) string { return filepath.Join(dir, name) }
@@ -74,67 +74,73 @@ func makeRestoreSources(t *testing.T) map[string][]string {
 		mustRun(t, "cluster", "backup", path(name+".zip"), "--addr", node.url)
 		node.stop()
 	}
+	for _, ttl := range []string{"7h", "14d"} {
+		node := start(t, io.Discard, "--data-dir", path(ttl))
+		mustRun(t, "acquire", "--ttl", ttl, "--addr", node.url, "jobs/nightly")
+		mustRun(t, "cluster", "backup", path(ttl+".zip"), "--addr", node.url)
+		node.stop()
+	}
 	return map[string][]string{
-		"backup":               {"--from=" + path("open.zip")},
-		"backup closed for 3m": {"--from=" + path("short.zip")},
-		"backup closed for 3h": {"--from=" + path("long.zip")},
-		"majority":             dirs,
-		"system majority":      dirs[:2],
-		"minority":             dirs[:1],
-		"closed majority":      {"--from-data-dir=" + path("long")},
+		"backup after 7h":          {"--from=" + path("7h.zip")},
+		"backup with a long lease": {"--from=" + path("14d.zip")},
+		"backup":                   {"--from=" + path("open.zip")},
+		"backup closed for 3m":     {"--from=" + path("short.zip")},
+		"backup closed for 3h":     {"--from=" + path("long.zip")},
+		"majority":                 dirs,
+		"system majority":          dirs[:2],
+		"minority":                 dirs[:1],
+		"closed majority":          {"--from-data-dir=" + path("long")},
 	}
 }
 
-// R26: a restore gives every reason why its pause may be too short, and no other.
-func TestRestoreWarnsWheneverThePauseMayBeTooShort(t *testing.T) {
+// R26: a restore closes for the longest time that its source knows of. A given time wins, with a warning if it is
+// shorter.
+func TestRestoreChoosesThePauseAndWarnsIfItMayBeTooShort(t *testing.T) {
 	t.Parallel()
 	const (
-		later   = "Locks that were granted after the backup are free"
-		closed  = "the old cluster was closed for another"
-		live    = "shorter than the longest TTL in the data, 5m0s"
-		bound   = "with their lock-delays, of up to 20m0s"
+		shorter = "Warning: --closed-for is shorter than the default"
+		closed  = "The old cluster was still closed for that long"
+		bound   = "the old cluster's longest TTL or minimum hold"
+		every   = "minimum hold of lockd run --every"
+		later   = "The backup cannot know of later TTLs"
 		unknown = "may also lack the longest TTL"
+		copies  = "they may lack the longest TTL"
 	)
 	type texts = []string
 	sources := makeRestoreSources(t)
 	for _, c := range []struct {
-		source, closedFor string
-		want              texts
-		wantOfCopies      texts // in addition, with --fence-leases
+		source, closedFor, pause string
+		want                     texts
 	}{
-		{"backup", "", texts{later}, nil},
-		{"backup", "1m", texts{live, bound, unknown}, nil},
-		{"backup", "5m", texts{bound, unknown}, nil},
-		{"backup", "20m", texts{unknown}, nil},
-		{"backup", "24h", nil, nil},
+		{"backup", "", "first 2h0m0s", texts{every, later}},
+		{"backup", "0", "granted immediately", texts{shorter, every, later}},
+		{"backup", "20m", "first 20m0s", texts{shorter, every, later}},
+		{"backup", "2h", "first 2h0m0s", texts{later}},
+		{"backup", "24h", "first 24h0m0s", nil},
 
-		{"backup closed for 3m", "", texts{later, live, bound}, nil},
-		{"backup closed for 3m", "1m", texts{closed, live, bound, unknown}, nil},
-		{"backup closed for 3m", "20m", texts{unknown}, nil},
-		{"backup closed for 3h", "", texts{later}, nil},
-		{"backup closed for 3h", "20m", texts{closed, unknown}, nil},
-		{"backup closed for 3h", "24h", nil, nil},
+		{"backup after 7h", "", "first 8h0m0s", texts{bound, later}},
+		{"backup after 7h", "2h", "first 2h0m0s", texts{shorter, bound, later}},
+		{"backup with a long lease", "", "first 2h0m0s", texts{every, later}},
+		{"backup closed for 3m", "", "first 2h0m0s", texts{every, later}},
+		{"backup closed for 3h", "", "first (3h0m0s|2h5)", texts{closed, later}},
+		{"backup closed for 3h", "2h", "first 2h0m0s", texts{shorter, closed, later}},
 
 		// A time below the default is questioned even here, because copies of a majority look complete.
-		{"majority", "", nil, texts{unknown}},
-		{"majority", "1m", texts{live, bound}, texts{unknown}},
-		{"majority", "5m", texts{bound}, texts{unknown}},
-		{"majority", "20m", nil, texts{unknown}},
-		{"majority", "24h", nil, nil},
+		{"majority", "", "first 20m0s", texts{bound, copies}},
+		{"majority", "5m", "first 5m0s", texts{shorter, bound, copies}},
+		{"majority", "20m", "first 20m0s", texts{copies}},
+		{"majority", "24h", "first 24h0m0s", nil},
 
-		{"closed majority", "", nil, texts{unknown}},
-		{"closed majority", "20m", texts{closed}, texts{unknown}},
-		{"closed majority", "4h", nil, texts{unknown}},
+		{"closed majority", "", "first (3h0m0s|2h5)", texts{closed, copies}},
+		{"closed majority", "20m", "first 20m0s", texts{shorter, closed, copies}},
 
 		// A data group is lost, but the system group knows its longest TTL.
-		{"system majority", "", nil, texts{unknown}},
-		{"system majority", "1m", texts{live, bound}, texts{unknown}},
-		{"system majority", "4h", nil, texts{unknown}},
+		{"system majority", "", "first 20m0s", texts{bound, copies}},
 
-		{"minority", "", texts{unknown}, nil},
-		{"minority", "1m", texts{live, bound, unknown}, nil},
-		{"minority", "4h", texts{unknown}, nil},
-		{"minority", "24h", nil, nil},
+		{"minority", "", "first 20m0s", texts{bound, unknown}},
+		{"minority", "1m", "first 1m0s", texts{shorter, bound, unknown}},
+		{"minority", "4h", "first 4h0m0s", texts{unknown}},
+		{"minority", "24h", "first 24h0m0s", nil},
 	} {
 		for _, leases := range []string{"", "--keep-leases", "--fence-leases"} {
 			t.Run(c.source+","+c.closedFor+","+leases, func(t *testing.T) {
@@ -143,27 +149,14 @@ func TestRestoreWarnsWheneverThePauseMayBeTooShort(t *testing.T) {
 				if c.closedFor != "" {
 					args = append(args, "--closed-for", c.closedFor)
 				}
-				want := c.want
-				if leases == "--fence-leases" {
-					want = slices.Concat(want, c.wantOfCopies)
-				}
-				if leases == "--fence-leases" && c.closedFor == "" && strings.HasPrefix(c.source, "backup") {
-					status, _, stderr := lockd(t, args...)
-					if status != cli.ExitUsage || !strings.Contains(stderr, "needs --closed-for") {
-						t.Errorf("status %d: %s", status, stderr)
-					}
-					return
-				}
 				out := mustRun(t, args...)
-				for _, text := range []string{later, closed, live, bound, unknown} {
-					if isWanted := slices.Contains(want, text); strings.Contains(out, text) != isWanted {
+				if !regexp.MustCompile(c.pause).MatchString(out) {
+					t.Errorf("want the pause %q in\n%s", c.pause, out)
+				}
+				for _, text := range []string{shorter, closed, bound, every, later, unknown, copies} {
+					if isWanted := slices.Contains(c.want, text); strings.Contains(out, text) != isWanted {
 						t.Errorf("%q is wanted: %v, in\n%s", text, isWanted, out)
 					}
-				}
-				hasPauseOfHours := regexp.MustCompile(`granted for the first \d+h`).MatchString(out)
-				mayLackHolds := slices.Contains(want, later) || slices.Contains(want, unknown)
-				if isWanted := mayLackHolds && !hasPauseOfHours; strings.Contains(out, "--every") != isWanted {
-					t.Errorf("the hold of --every is wanted: %v, in\n%s", isWanted, out)
 				}
 				lacksMajority := c.source == "minority" || c.source == "system majority"
 				if strings.Contains(out, "directories of a majority are missing") != lacksMajority {

@@ -94,8 +94,8 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 }
 
-// R26: a lease may have taken locks after the backup. With --closed-for its holder is told that the lease is gone,
-// also after a restart and after the restore of a later backup. Otherwise the operator is warned.
+// R26: a lease may have taken locks after the backup. Its holder is told that the lease is gone, also after a
+// restart and after the restore of a later backup. With --keep-leases, the operator is warned.
 func TestRestoreFencesLeases(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -118,10 +118,11 @@ func TestRestoreFencesLeases(t *testing.T) {
 		flags      []string
 		isFenced   bool
 	}{
-		{"open", "old", nil, false},
+		{"open", "old", []string{"--closed-for=0"}, true},
+		{"unfenced", "old", []string{"--closed-for=0", "--fence-leases=false"}, false},
 		{"kept", "old", []string{"--closed-for=1s", "--keep-leases"}, false},
 		{"closed", "old", []string{"--closed-for=1s"}, true},
-		{"again", "closed", []string{"--keep-leases"}, true},
+		{"again", "closed", []string{"--closed-for=0", "--keep-leases"}, true},
 	} {
 		data := filepath.Join(dir, c.name)
 		out := command(append([]string{"restore", "--from", filepath.Join(dir, c.from+".zip"), "--data-dir", data,
@@ -149,26 +150,19 @@ func TestRestoreFencesTheLeasesOfCopies(t *testing.T) {
 	node.stop()
 	fromCopy, fromBackup := "--from-data-dir="+path("old"), "--from="+path("old.zip")
 
-	requireTexts(t, mustRun(t, "restore", fromCopy, "--data-dir", path("kept")), "restore again with --fence-leases")
-	out := mustRun(t, "restore", fromCopy, "--data-dir", path("fenced"), "--fence-leases", "--closed-for=1s")
+	requireTexts(t, mustRun(t, "restore", fromCopy, "--data-dir", path("kept"), "--keep-leases"),
+		"restore again without --keep-leases")
+	out := mustRun(t, "restore", fromCopy, "--data-dir", path("fenced"), "--closed-for=1s")
 	requireTexts(t, out, "1 restored leases can neither be renewed nor acquire")
 	node = start(t, io.Discard, "--data-dir", path("fenced"))
 	checkRestoredLease(t, node, grant["lease"].(string), true)
 	node.stop()
 
-	for _, flags := range [][]string{{fromCopy, "--keep-leases"}, {fromBackup}} {
+	for _, flags := range [][]string{{fromCopy, "--keep-leases"}, {fromBackup, "--keep-leases"}} {
 		args := []string{"restore", "--fence-leases", "--data-dir", path("refused")}
 		status, _, stderr := lockd(t, append(args, flags...)...)
 		if status != cli.ExitUsage || !strings.Contains(stderr, "--fence-leases") {
 			t.Errorf("%v: %d, %s", flags, status, stderr)
-		}
-	}
-	for _, from := range []string{fromCopy, fromBackup} {
-		for closedFor, wantsWarning := range map[string]bool{"3s": true, "5m": false} {
-			out := mustRun(t, "restore", from, "--data-dir", t.TempDir(), "--closed-for", closedFor)
-			if strings.Contains(out, "shorter than the longest TTL in the data, 5m0s") != wantsWarning {
-				t.Errorf("%s, closed for %s: %s", from, closedFor, out)
-			}
 		}
 	}
 }
@@ -218,7 +212,7 @@ func TestTokensGrowOverRestores(t *testing.T) {
 		return cli.Run(t.Context(), program(), withCommand(args), &out, &out), out.String()
 	}
 	restore := func(name string, flags ...string) (int, string) {
-		args := []string{"restore", "--data-dir", path(name), "--groups=2", "--heartbeat=20ms", "--election=100ms"}
+		args := []string{"restore", "--data-dir", path(name), "--groups=2", "--closed-for=1s"}
 		return command(append(args, flags...)...)
 	}
 	var last float64
@@ -247,7 +241,7 @@ func TestTokensGrowOverRestores(t *testing.T) {
 		{"a", "--from", path("first.zip")},
 		{"b", "--from", path("a.zip")},
 		{"c", "--from", path("a.zip")},
-		{"d", "--from-data-dir", path("b"), "--closed-for=1s"},
+		{"d", "--from-data-dir", path("b")},
 		{"e", "--from", path("first.zip")},
 	} {
 		if status, out := restore(step[0], step[1:]...); status != cli.ExitOK || strings.Contains(out, "ahead") {

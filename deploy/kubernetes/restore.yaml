@@ -26,7 +26,7 @@ spec:
     - name: lockd
       image: lockd # set the image of the StatefulSet
       imagePullPolicy: IfNotPresent
-      args: [restore, --from=-, --closed-for=2h] # at least the longest TTL or minimum hold that clients use
+      args: [restore, --from=-]
       stdin: true
       stdinOnce: true
       env:

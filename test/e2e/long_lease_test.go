@@ -163,10 +163,10 @@ func checkRestoredFreezes(t *testing.T, c *proc.Cluster, backup string, tended, 
 		args     []string
 		isFenced bool
 	}{
-		{"a backup", []string{"--from", backup}, false},
-		{"a backup with a pause", []string{"--from", backup, "--closed-for=1s"}, true},
-		{"a majority of directories", []string{one, other, "--closed-for=1s"}, false},
-		{"old copies of directories", []string{one, other, "--closed-for=1s", "--fence-leases"}, true},
+		{"a backup with its leases", []string{"--from", backup, "--closed-for=0", "--keep-leases"}, false},
+		{"a backup", []string{"--from", backup, "--closed-for=1s"}, true},
+		{"a majority of directories with its leases", []string{one, other, "--closed-for=1s", "--keep-leases"}, false},
+		{"a majority of directories", []string{one, other, "--closed-for=1s"}, true},
 		{"one directory", []string{one, "--closed-for=1s"}, true},
 	} {
 		t.Run(restore.name, func(t *testing.T) {

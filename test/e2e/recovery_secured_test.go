@@ -72,7 +72,7 @@ func (s *securedNodes) settledGroups(count int, names ...string) []api.Group {
 }
 
 // TestRecoveriesOfASecuredCluster takes a cluster with its own CA through every loss of docs/recovery.md. Only after
-// the restore of a backup does a client need another ca.pem, and it never needs another token.
+// the restore of a backup does a client need another ca.pem, and only an admin needs another token.
 func TestRecoveriesOfASecuredCluster(t *testing.T) {
 	t.Parallel()
 	const groups = 1 + 2
@@ -114,6 +114,7 @@ func TestRecoveriesOfASecuredCluster(t *testing.T) {
 	t.Log("the cluster is restored from a survivor, at the addresses of a lost node")
 	s.kill(members...)
 	s.Script("lockd restore --name new1 --data-dir new1 --groups 2 --closed-for 1s --from-data-dir " + members[0])
+	s.Script("cp new1/admin.token .")
 	s.rest["new1"], s.peer["new1"] = s.rest[members[0]], s.peer[members[0]]
 	s.start("new1", "ca.pem", "")
 	s.await("job run --no-wait jobs/after-restore -- true")
@@ -124,13 +125,14 @@ func TestRecoveriesOfASecuredCluster(t *testing.T) {
 	s.kill(members[1], "new1", "new2")
 
 	t.Log("a backup is restored")
-	s.Script("gunzip <backup.zip.gz | lockd restore --from - --name last --data-dir last --groups 2")
+	s.Script("gunzip <backup.zip.gz | lockd restore --from - --name last --data-dir last --groups 2 " +
+		"--keep-leases")
 	s.start("last", "last/ca.pem", "")
 	s.use("last")
 	if s.succeeds("job keepalive") {
 		t.Error("the old CA is accepted, although a backup does not have its key")
 	}
 	s.Script("cp last/ca.pem .; job keepalive")
-	s.Script("lockd access recover --data-dir last; export LOCKD_TOKEN_FILE=last/admin.token")
+	s.Script("export LOCKD_TOKEN_FILE=last/admin.token")
 	s.join("last2", "last")
 }

@@ -71,8 +71,8 @@ func TestRestoreFromAMajorityOfDirectories(t *testing.T) {
 	l := startLoad(t, c, 8)
 	l.awaitProgress(soak.Size(150, 500))
 	killTogether(c.Nodes)
-	url, output := restoreSurvivors(t, c.Nodes[1:], "--closed-for", "2s")
-	if strings.Contains(output, "No lease is restored") {
+	url, output := restoreSurvivors(t, c.Nodes[1:], "--closed-for", "2s", "--keep-leases")
+	if strings.Contains(output, "directories of a majority are missing") {
 		t.Errorf("the output is\n%s", output)
 	}
 	l.stop(url)

@@ -38,8 +38,8 @@ func TestRestoreWritesWhatTheFirstPodReads(t *testing.T) {
 			t.Errorf("%s: %v, but the StatefulSet has %v", what, pair[0], pair[1])
 		}
 	}
-	if !slices.Contains(restore.Args, "--closed-for=2h") {
-		t.Errorf("%q must close the cluster for two hours, the longest hold of lockd run --every", restore.Args)
+	if !slices.Equal(restore.Args, []string{"restore", "--from=-"}) {
+		t.Errorf("%q must leave the pause to lockd restore, which knows the longest hold in the backup", restore.Args)
 	}
 	want := make(map[string]string)
 	for _, v := range node.Env {

@@ -208,8 +208,8 @@ func (c *cluster) restore(t *testing.T, source ...string) *cluster {
 		args = append(args, "--secure")
 	}
 	restored := newCluster(t, 1, args...)
-	restored.adminToken = c.adminToken
-	cmd := exec.Command(proc.BuildBinary(t), slices.Concat([]string{"restore"}, source, restored.Nodes[0].Args[1:])...)
+	restore := []string{"restore", "--keep-leases"} // the tests use them to show that the data is whole
+	cmd := exec.Command(proc.BuildBinary(t), slices.Concat(restore, source, restored.Nodes[0].Args[1:])...)
 	if output, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v\n%s", cmd, err, output)
 	}

@@ -82,7 +82,7 @@ func testStoredData(t *testing.T, v version, s storedCase) {
 
 	// By default, the two cases of a version share the two ways to restore.
 	if *runsAll || s.signal == syscall.SIGTERM {
-		t.Run("backup", func(t *testing.T) { h.requireWhole(c.restore(t, "--from", backup), want) })
+		t.Run("backup", func(t *testing.T) { h.requireWhole(c.restore(t, "--from", backup, "--closed-for=0"), want) })
 	}
 	if *runsAll || s.signal == syscall.SIGKILL {
 		t.Run("from-data-dir", func(t *testing.T) {
@@ -150,5 +150,5 @@ func TestFormatWasNeverRaised(t *testing.T) {
 	c.start(proc.BuildBinary(t), c.Nodes...)
 	c.awaitFormat(lease.Format)
 	h.requireWhole(c, want)
-	h.requireWhole(c.restore(t, "--from", backup), want)
+	h.requireWhole(c.restore(t, "--from", backup, "--closed-for=0"), want)
 }
