@@ -42,7 +42,7 @@ export LOCKD_LEASE
 trap 'lockd release --exit-status $?' EXIT
 trap 'exit 1' HUP INT TERM
 # Print the fencing token as well.
-lockd acquire --no-wait --output json reindex`,
+lockd acquire --no-wait --ttl 15m --output json reindex`,
 	"lockd keepalive": `
 # Stop the script if the lease has expired or a lock was taken away.
 lockd keepalive || exit
@@ -201,15 +201,17 @@ lockd restore --from lockd.zip --name new1 --data-dir data/new1
 lockd restore --from-data-dir data/n1 --name new1 --data-dir data/new1`,
 
 	"lockd init": `
-# Create a cluster. The output has the line for the other machines.
+# Create a cluster. The output has the command for the other machines.
 lockd init
 # On a machine with several private addresses, or only a public one, choose the address for the other nodes.
 lockd init --address 10.0.0.1`,
 	"lockd join": `
-# Run the line that lockd init or lockd access invite has printed.
-lockd join 10.0.0.1:7080 "$INVITATION"
+# At a terminal, paste the invitation when the command asks for it.
+lockd join 10.0.0.1:7080
+# In a script, pass it through a pipe.
+printf '%s\n' "$INVITATION" | lockd join 10.0.0.1:7080
 # If several machines have the same host name, give each node its own name.
-lockd join 10.0.0.1:7080 "$INVITATION" --name n2`,
+lockd join 10.0.0.1:7080 --name n2`,
 
 	"lockd version":               "lockd version",
 	"lockd man":                   "lockd man .",

@@ -30,14 +30,15 @@ are in the file stay, so write any others that you need there first. It never ch
 and you can repeat it.`
 
 const initHelp = `Create a cluster with TLS and access tokens, with this machine as its first node. The command prints
-the line with which two more machines join.
+the command with which two more machines join.
 
 To add or replace a node, always use lockd join, also for the first node. lockd init would create a
 second cluster, and notices the mistake only if the other nodes call this machine's address.` + setupHelpEnd
 
-const joinHelp = `Make this machine a node of a secured cluster. lockd init and lockd access invite print the whole line.
-ADDRESS is the peer address of a node, or several with commas. If the cluster does not admit this
-machine within a minute, nothing is set up.` + setupHelpEnd
+const joinHelp = `Make this machine a node of a secured cluster. lockd init and lockd access invite print the whole
+command. ADDRESS is the peer address of a node, or several with commas. The invitation is read from
+standard input; at a terminal, the command asks for it. If the cluster does not admit this machine
+within a minute, nothing is set up.` + setupHelpEnd
 
 // readyTimeout limits the wait for a started node. The node continues afterwards.
 const readyTimeout = time.Minute
@@ -61,8 +62,8 @@ func setupCommands() []*cobra.Command {
 	first := cli.NewCommand("init [flags]", "make this machine the first node of a new cluster", cli.NoArgs,
 		setupCommand("the machine's only private address"))
 	first.Long = initHelp
-	join := cli.NewCommand("join [flags] ADDRESS INVITATION", "make this machine a node of a cluster",
-		cobra.ExactArgs(2), setupCommand("the private address from which it reaches ADDRESS"))
+	join := cli.NewCommand("join [flags] ADDRESS", "make this machine a node of a cluster",
+		joinArgs, setupCommand("the private address from which it reaches ADDRESS"))
 	join.Long = joinHelp
 	return []*cobra.Command{first, join}
 }
@@ -83,11 +84,18 @@ func setupCommand(defaultAddress string) func(*pflag.FlagSet) cli.RunFunc {
 }
 
 func (s *setup) run(ctx context.Context) (err error) {
-	if err := s.parseArgs(); err != nil {
-		return err
+	if len(s.Args) > 0 {
+		if s.peers, err = parsePeers(s.Args[0]); err != nil {
+			return err
+		}
 	}
 	if s.service, err = findService(); err != nil {
 		return err
+	}
+	if s.joins() {
+		if s.invitation, err = readInvitation(ctx, os.Stdin, cli.IsTerminal(os.Stdin), s.Stderr); err != nil {
+			return err
+		}
 	}
 	hostName, err := os.Hostname()
 	if err != nil {
@@ -119,18 +127,6 @@ func (s *setup) run(ctx context.Context) (err error) {
 		return err
 	}
 	return clientcmd.ReportNewNode(ctx, s.Call, s.config.DataDir, !s.joins())
-}
-
-func (s *setup) parseArgs() (err error) {
-	if len(s.Args) == 0 {
-		return nil
-	}
-	s.invitation = strings.TrimSpace(s.Args[1])
-	if _, err := access.ParseInvitation(s.invitation); err != nil {
-		return cli.Usagef("INVITATION: %w", err)
-	}
-	s.peers, err = parsePeers(s.Args[0])
-	return err
 }
 
 // chooseAddr returns the address at which the node listens for its peers.
@@ -168,7 +164,7 @@ func (s *setup) checkRepetition() error {
 	}
 	return fmt.Errorf("this machine has a node already, with other settings or from another invitation; "+
 		"nothing was changed\n"+
-		"if that is the node that you want, repeat the line that set it up; \"lockd cluster status\" shows its cluster\n"+
+		"if that is the node that you want, repeat the command that set it up; \"lockd cluster status\" shows its cluster\n"+
 		"only if that cluster has removed it, was replaced by a restore, or has no other node and no users, "+
 		"start again: run \"dpkg --purge lockd\", check that %s is empty or gone, and install the package",
 		s.config.DataDir)

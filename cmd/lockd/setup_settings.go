@@ -29,7 +29,7 @@ const (
 // setupRequest is the command line of lockd init or lockd join.
 type setupRequest struct {
 	name, address, zone string
-	// peers and invitation are the arguments of lockd join. peers is nil for lockd init.
+	// peers and invitation are the argument and the input of lockd join. peers is nil for lockd init.
 	peers      []string
 	invitation string
 }
@@ -178,7 +178,7 @@ func quoteYAML(value string) string {
 	return fmt.Sprintf("%q", value)
 }
 
-// parsePeers parses the first argument of lockd join. An address without a port gets the usual one.
+// parsePeers parses the argument of lockd join. An address without a port gets the usual one.
 func parsePeers(list string) ([]string, error) {
 	var peers []string
 	for peer := range strings.SplitSeq(list, ",") {

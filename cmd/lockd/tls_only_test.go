@@ -29,9 +29,9 @@ func TestWrongPortsNameTheirCure(t *testing.T) {
 	if status != cli.ExitOK {
 		t.Fatal(stderr)
 	}
-	words := strings.Fields(command)
+	invitation := strings.TrimPrefix(strings.Fields(command)[0], "LOCKD_INVITATION=")
 	for _, join := range [][]string{
-		{open}, {secured}, {open + "," + secured}, {secured, "--secure", "--invitation", words[len(words)-1]},
+		{open}, {secured}, {open + "," + secured}, {secured, "--secure", "--invitation", invitation},
 	} {
 		status, _, stderr := lockd(t, append([]string{
 			"serve", "--name", "n2", "--data-dir", t.TempDir(), "--listen", "127.0.0.1:0",

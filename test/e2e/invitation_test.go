@@ -54,13 +54,14 @@ func (c *invitedCluster) args(node string) []string {
 
 func (c *invitedCluster) auditLog(node string) string { return filepath.Join(c.auditDir, node) }
 
-// invite returns the arguments of the command line that "lockd access invite" prints.
+// invite returns the arguments of the command line that "lockd access invite" prints, with its variable as a flag.
 func (c *invitedCluster) invite(node string, options ...string) (args []string, invitation string) {
 	c.t.Helper()
 	output := lockd(c.t, append([]string{"access", "invite", node, "--data-dir", c.Nodes[0].DataDir}, options...)...)
 	line, _, _ := strings.Cut(output, "\n")
-	args = strings.Fields(line)[2:] // without "lockd serve"
-	return args, args[len(args)-1]
+	variable, command, _ := strings.Cut(line, " lockd serve ")
+	invitation = strings.TrimPrefix(variable, "LOCKD_INVITATION=")
+	return append(strings.Fields(command), "--invitation", invitation), invitation
 }
 
 // prepare returns a node that was not started yet, for the arguments of an invitation.

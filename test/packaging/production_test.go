@@ -19,7 +19,7 @@ import (
 
 var (
 	invitationText = regexp.MustCompile(`lockdj_\S+`)
-	joinLine       = regexp.MustCompile(`(?m)^lockd join .*`)
+	printedJoin    = regexp.MustCompile(`(?m)^lockd join .*\n.*\nEND$`)
 )
 
 // enter runs a block in root's home directory, and returns its output. replacements are pairs of the page's text and
@@ -311,7 +311,7 @@ func (s *site) growAndShrink(t *testing.T) {
 	n4 := s.host1
 	output := s.n2.enter(invite)
 	requireExcerpt(t, shownJoin, output)
-	n4.run("sh", "-c", joinLine.FindString(output))
+	n4.run("sh", "-c", printedJoin.FindString(output))
 	n4.awaitMembers("n1", "n2", "n3", "n4")
 	s.n2.enter(manual.Blocks(t, "docs/operations.md", "Add groups")[0])
 	s.n2.enter(remove)
@@ -348,7 +348,7 @@ func (s *site) replaceNodes(t *testing.T) {
 	})
 	requireExcerpt(t, status[1], s.n2.enter(status[0]))
 	s.n1.requireFailedSetUp("lockd init", "this would be a second cluster")
-	s.host1.run("sh", "-c", joinLine.FindString(s.n2.enter(invite)))
+	s.host1.run("sh", "-c", printedJoin.FindString(s.n2.enter(invite)))
 	s.n2.awaitMembers("n1", "n2", "n3", "n4")
 	if output := s.n2.enter(b[0]); !strings.Contains(output, "tolerates the failure of 1 node") {
 		t.Errorf("after the replacement:\n%s", output)
@@ -359,7 +359,7 @@ func (s *site) replaceNodes(t *testing.T) {
 	// n3 loses its disk, and returns with the same name and address.
 	s.n3.crash()
 	s.n2.enter(b[1])
-	s.n3.run("sh", "-c", joinLine.FindString(s.n2.enter(invite, "n4", "n3")))
+	s.n3.run("sh", "-c", printedJoin.FindString(s.n2.enter(invite, "n4", "n3")))
 	s.n2.awaitMembers("n2", "n3", "n4")
 	s.requireJobIsSkipped(t)
 }

@@ -35,20 +35,26 @@ func (c *container) requireFailedSetUp(line, want string) {
 	}
 }
 
+const joinN1 = "lockd join 10.0.0.1:7080"
+
+// hereDocument returns the end of a command that gets an invitation on standard input.
+func hereDocument(invitation string) string { return " <<END\n" + invitation + "\nEND" }
+
 func withOtherSecret(invitation string) string {
 	return invitation[:strings.LastIndex(invitation, "_")+1] + strings.Repeat("a", 32)
 }
 
 // checkFailedJoins makes n2 fail in the usual ways, while n1 is alone. None of them needs cleaning up.
 func (s *site) checkFailedJoins(t *testing.T, invitation string) {
-	join := "lockd join 10.0.0.1:7080 " + invitation
-	unknown := withOtherSecret(invitation)
-	s.n2.requireFailedSetUp("setpriv --reuid nobody "+join, "sudo")
-	s.n2.requireFailedSetUp(join+" --name n1", "another name with --name")
-	s.n2.requireFailedSetUp(join+" --address 10.0.0.9", "10.0.0.2 (eth0)")
-	s.n2.requireFailedSetUp("lockd join 10.0.0.1:7080 "+unknown, "was revoked, was used or has expired")
-	s.n2.requireFailedSetUp("lockd join 10.0.0.1:8080 "+invitation, "is an HTTP port")
-	s.n2.requireFailedSetUp("timeout --signal=INT 2 lockd join 10.0.0.1:7081 "+invitation, "you can repeat this command")
+	input := hereDocument(invitation)
+	s.n2.requireFailedSetUp("setpriv --reuid nobody "+joinN1+input, "sudo")
+	s.n2.requireFailedSetUp(joinN1+" "+invitation, "lockd access revoke inv-")
+	s.n2.requireFailedSetUp(joinN1+" </dev/null", "standard input has no invitation")
+	s.n2.requireFailedSetUp(joinN1+" --name n1"+input, "another name with --name")
+	s.n2.requireFailedSetUp(joinN1+" --address 10.0.0.9"+input, "10.0.0.2 (eth0)")
+	s.n2.requireFailedSetUp(joinN1+hereDocument(withOtherSecret(invitation)), "was revoked, was used or has expired")
+	s.n2.requireFailedSetUp("lockd join 10.0.0.1:8080"+input, "is an HTTP port")
+	s.n2.requireFailedSetUp("timeout --signal=INT 2 lockd join 10.0.0.1:7081"+input, "you can repeat this command")
 
 	if output := s.n1.run("lockd", "init"); invitationText.MatchString(output) {
 		t.Errorf("a repeated init makes an invitation, although the first one is valid:\n%s", output)
@@ -57,7 +63,7 @@ func (s *site) checkFailedJoins(t *testing.T, invitation string) {
 
 // checkRepeatedSetUp runs both commands on the nodes of a complete cluster.
 func (s *site) checkRepeatedSetUp(t *testing.T, usedInvitation string) {
-	join := "lockd join 10.0.0.1:7080 " + usedInvitation
+	join := joinN1 + hereDocument(usedInvitation)
 	for node, line := range map[*container]string{s.n1: "lockd init", s.n2: join} {
 		output := node.run("sh", "-c", "LOCKD_CLIENT_DIR=/nonexistent LOCKD_ADDR=127.0.0.1:1 "+line)
 		if !strings.Contains(output, "tolerates the failure of 1 node") || invitationText.MatchString(output) {
@@ -72,9 +78,9 @@ func (s *site) checkRepeatedSetUp(t *testing.T, usedInvitation string) {
 	}
 	s.n1.requireFailedSetUp(join, "has a node already")
 	s.n2.requireFailedSetUp("lockd init", `use "lockd join"`)
-	s.n2.requireFailedSetUp(join+" --name other", "overwrites no setting")
+	s.n2.requireFailedSetUp(joinN1+" --name other"+hereDocument(usedInvitation), "overwrites no setting")
 	// A cluster that was restored from data directories invites with the same CA, and must not start an old node.
-	s.n2.requireFailedSetUp("lockd join 10.0.0.1:7080 "+withOtherSecret(usedInvitation), "from another invitation")
+	s.n2.requireFailedSetUp(joinN1+hereDocument(withOtherSecret(usedInvitation)), "from another invitation")
 }
 
 // The way for Ansible: the files of the manual make a cluster without lockd init and lockd join.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -82,9 +83,8 @@ func (c *cluster) newJoiner(name, binary string) *proc.Node {
 	if err != nil {
 		c.t.Fatalf("invite %s: %v", name, err)
 	}
-	command, _, _ := strings.Cut(string(output), "\n")
-	words := strings.Fields(command)
-	n.Args = append(n.Args, "--secure", "--invitation", words[len(words)-1])
+	invitation := regexp.MustCompile(`lockdj_\w+`).FindString(string(output))
+	n.Args = append(n.Args, "--secure", "--invitation", invitation)
 	n.URL = strings.Replace(n.URL, "http:", "https:", 1)
 	return n
 }

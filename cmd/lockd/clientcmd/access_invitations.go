@@ -15,7 +15,8 @@ import (
 	"lockd/internal/access"
 )
 
-// inviteNode prints the command that starts a new node of a secured cluster.
+// inviteNode prints the commands that start a new node of a secured cluster. Neither has the invitation as an argument,
+// which every user of the new machine could see.
 func (c *accessCall) inviteNode(ctx context.Context) error {
 	body := &api.InvitationRequest{Node: c.Args[0], Uses: c.uses, TTL: cmp.Or(c.ttl, time.Hour).String()}
 	return show(ctx, &c.call, changeAccess(http.MethodPost, "invitations", body), func(out io.Writer, i *api.Invitation) {
@@ -23,7 +24,8 @@ func (c *accessCall) inviteNode(ctx context.Context) error {
 		if strings.HasSuffix(name, "*") { // the shell would expand it
 			name, hint = "NAME", fmt.Sprintf("NAME is that of the new node, like %s. ", i.Node)
 		}
-		fmt.Fprintf(out, "lockd serve --secure --name %s --listen :8080 --peer-listen ADDRESS:7080 --join %s --invitation %s\n", name, strings.Join(i.Join, ","), i.Invitation)
+		fmt.Fprintf(out, "LOCKD_INVITATION=%s lockd serve --secure --name %s --listen :8080 "+
+			"--peer-listen ADDRESS:7080 --join %s\n", i.Invitation, name, strings.Join(i.Join, ","))
 		fmt.Fprintf(c.Stderr, "%sADDRESS is that of the new machine, as the other nodes see it. "+
 			"The invitation %s ends at %s.\n", hint, i.ID, i.ExpiresAt.Format(expiryFormat))
 		fmt.Fprintf(c.Stderr, "With the Debian package, run this as root on the new machine instead:\n%s\n",
@@ -31,13 +33,13 @@ func (c *accessCall) inviteNode(ctx context.Context) error {
 	})
 }
 
-// joinCommand returns the line of lockd join that uses an invitation.
+// joinCommand returns the call of lockd join that uses an invitation. Unlike a variable, a here-document passes sudo.
 func joinCommand(i *api.Invitation) string {
-	line := fmt.Sprintf("lockd join %s %s", cli.QuoteWord(strings.Join(i.Join, ",")), i.Invitation)
-	if strings.HasSuffix(i.Node, "*") {
-		return line
+	line := "lockd join " + cli.QuoteWord(strings.Join(i.Join, ","))
+	if !strings.HasSuffix(i.Node, "*") {
+		line += " --name " + cli.QuoteWord(i.Node)
 	}
-	return line + " --name " + cli.QuoteWord(i.Node)
+	return line + " <<END\n" + i.Invitation + "\nEND"
 }
 
 // revoke is lockd access revoke, for a token or an invitation.

@@ -76,7 +76,7 @@ func (c *call) readSettledCluster(ctx context.Context) (*api.Cluster, error) {
 	}
 }
 
-// inviteMissingNodes prints the line with which machines join. If an invitation is still valid, it makes no other,
+// inviteMissingNodes prints the command with which machines join. If an invitation is still valid, it makes no other,
 // because each one is a way into the cluster.
 func (c *call) inviteMissingNodes(ctx context.Context, missing int) error {
 	machines := countedNoun(uint64(missing), "more machine", "more machines")
@@ -86,7 +86,7 @@ func (c *call) inviteMissingNodes(ctx context.Context, missing int) error {
 	}
 	if len(policy.Invitations) > 0 {
 		fmt.Fprintf(c.Stderr, "the cluster is ready; to tolerate a failure, it needs %s\n"+
-			"the invitation %s is still valid; if you have lost its line, this prints another one:\n"+
+			"the invitation %s is still valid; if you have lost it, this prints another one:\n"+
 			"lockd access invite --uses %d '*'\n", machines, policy.Invitations[0].ID, missing)
 		return nil
 	}
