@@ -13,6 +13,10 @@ type AccessCaller struct {
 	Secured bool `json:"secured"`
 }
 
+// ListenHeader is in the response of GET /v1/whoami on a node's admin socket. It has the IP address and the port at
+// which that node listens for clients, which may differ from the address that it advertises.
+const ListenHeader = "Lockd-Listen"
+
 // AccessVerdict is the part of AccessCheckDetails that concerns one way to prove a name.
 type AccessVerdict struct {
 	Proof   string `json:"proof"` // as in AccessCaller

@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"lockd/api"
+	"lockd/internal/access"
 )
 
 // getCaller describes the caller of the request to itself.
@@ -15,6 +16,9 @@ func (s *Server) getCaller(x *requestContext, _ *http.Request) error {
 	}
 	if c.Issuer != nil {
 		view.Issuer = c.Issuer.Name
+	}
+	if c.Proof() == access.SocketProof {
+		x.Header().Set(api.ListenHeader, s.cfg.ListenAddr)
 	}
 	return x.replyJSON(http.StatusOK, &view)
 }

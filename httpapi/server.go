@@ -64,6 +64,8 @@ type Config struct {
 	// ClusterID returns the id of the node's cluster for the header Lockd-Cluster, or "" until the node
 	// knows it. Without an id, responses name no cluster, and requests that name one are refused.
 	ClusterID func() string
+	// ListenAddr is the address of the node's listener for clients: see api.ListenHeader.
+	ListenAddr string
 	// Links is sharding.Node.Links. A node that is cut off closes the connections of failed requests.
 	Links *links.Monitor
 	// AuditLog records the requests that need force, operate, backup or admin.

@@ -1,13 +1,17 @@
 package main
 
 import (
+	"context"
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
+	"time"
 
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
+	"lockd/internal/testing/proc"
 	"lockd/internal/testing/testca"
 	"lockd/internal/testing/testenv"
 )
@@ -101,6 +105,32 @@ func TestAdminSocketWithOwnCertificates(t *testing.T) {
 	removeAdminToken(t, dir)
 	wantExit(t, cli.ExitOK, socketProof, "access", "whoami", "--cacert", caFile)
 	wantExit(t, cli.ExitOK, socketProof, "access", "whoami", "--addr", plain)
+}
+
+// The other port stands for a tunnel to another cluster.
+func TestCommandForAnotherPortNeverUsesTheAdminSocket(t *testing.T) {
+	other, _, otherCA := startNodeWithOwnCertificate(t)
+	_, dir := startLocalSecuredNode(t)
+	wantFailures := func() {
+		t.Helper()
+		for _, flags := range [][]string{
+			{"--addr", proc.RefusingAddress(t)}, {"--addr", other.url}, {"--addr", other.url, "--cacert", otherCA},
+		} {
+			// The command would retry for a long time, while the admin socket would respond immediately.
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			args := append([]string{"access", "token", "for-staging", "admin"}, flags...)
+			if cli.Run(ctx, program(), args, io.Discard, io.Discard) == cli.ExitOK {
+				t.Errorf("%q: the command has succeeded", flags)
+			}
+			cancel()
+		}
+		if list, _ := mustRunAccess(t, "list"); strings.Contains(list, "for-staging") {
+			t.Fatalf("the local cluster has the token:\n%s", list)
+		}
+	}
+	wantFailures()
+	removeAdminToken(t, dir)
+	wantFailures()
 }
 
 func TestOpenClusterIsNotAskedThroughTheAdminSocket(t *testing.T) {

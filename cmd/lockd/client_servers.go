@@ -73,11 +73,12 @@ func newClientServers(
 	isInsecure := e.insecurityOf(node)
 	service := meteredService{exposedService{node, isInsecure}, m, c.lastBackup(), logger}
 	rest := httpapi.New(httpapi.Config{
-		ClusterID: node.ClusterID,
-		Links:     node.Links(),
-		AuditLog:  auditLog,
-		TokenUses: node.TokenUses,
-		Activity:  activity.Read,
+		ClusterID:  node.ClusterID,
+		ListenAddr: l[0].Addr().String(),
+		Links:      node.Links(),
+		AuditLog:   auditLog,
+		TokenUses:  node.TokenUses,
+		Activity:   activity.Read,
 		RouteObserver: func(method, route string) httpapi.Observer {
 			return m.Route(method, route).ObserveRequest
 		},

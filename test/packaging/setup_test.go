@@ -119,4 +119,6 @@ func TestInitWithOwnDirectoryAndPort(t *testing.T) {
 	// Nothing listens on loopback now, so the admin token is of no use.
 	n1.run("sh", "-ec", "sed -i s/:9090/10.0.0.1:8080/ "+packageConfig+"; systemctl restart lockd")
 	n1.run("sh", "-ec", "LOCKD_DATA_DIR=/data/lockd lockd access list")
+	// A user who names that address means something else, such as a tunnel.
+	n1.refuse("LOCKD_DATA_DIR=/data/lockd lockd access list --addr 127.0.0.1:8080")
 }

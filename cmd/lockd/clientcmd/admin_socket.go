@@ -5,6 +5,10 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"net/netip"
+	"net/url"
+	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -39,7 +43,10 @@ func (c *call) fallBackToAdminSocket(ctx context.Context) {
 	socket.IgnoreLeaderHints, socket.ClusterID = true, c.nodes.clusterID
 	// An error means that the node is down, or that this user may not open the socket. The command then reports what
 	// the node's address responds.
-	if caller, err := whoami(ctx, socket, adminSocketURL); err != nil || !caller.Secured {
+	caller, listenAddr, err := whoami(ctx, socket, adminSocketURL)
+	// Any other address that the user has named may be a tunnel to another cluster, whether or not it responds now.
+	meansLocalNode := !c.nodes.namesAddrs() || reachesListener(c.nodes.addrs[0], listenAddr)
+	if err != nil || !caller.Secured || !meansLocalNode {
 		socket.Close()
 		return
 	}
@@ -48,10 +55,29 @@ func (c *call) fallBackToAdminSocket(ctx context.Context) {
 	c.client, c.dataDir, c.nodes.addrs = socket, dir, []string{adminSocketURL}
 }
 
+// reachesListener reports whether a loopback address or URL leads to the listener at listenAddr.
+func reachesListener(addr, listenAddr string) bool {
+	if !strings.Contains(addr, "://") {
+		addr = "http://" + addr
+	}
+	target, targetErr := url.Parse(addr)
+	listener, listenerErr := netip.ParseAddrPort(listenAddr)
+	if targetErr != nil || listenerErr != nil {
+		return false
+	}
+	port := target.Port()
+	if port == "" {
+		port = map[string]string{"http": "80", "https": "443"}[target.Scheme]
+	}
+	host, ip := target.Hostname(), listener.Addr()
+	isSameHost := ip.IsUnspecified() || host == ip.String() || host == "localhost" && ip.IsLoopback()
+	return isSameHost && port == strconv.Itoa(int(listener.Port()))
+}
+
 // isAdminTokenUseless reports whether the local node refuses its admin token, or cannot be sent it. It asks for the
 // caller, because other routes may be open to anyone.
 func (c *call) isAdminTokenUseless(ctx context.Context) bool {
-	_, err := whoami(ctx, c.client, c.nodes.addrs[0])
+	_, _, err := whoami(ctx, c.client, c.nodes.addrs[0])
 	if err == nil || errors.Is(err, context.DeadlineExceeded) {
 		return false
 	}
@@ -67,15 +93,15 @@ func (c *call) isAdminTokenUseless(ctx context.Context) bool {
 	return c.nodes.credentials.CACertFile == "" && (!isProblem || problem.Status == http.StatusBadRequest)
 }
 
-// whoami sends one request, without retries.
-func whoami(ctx context.Context, c *client.Client, addr string) (caller api.AccessCaller, err error) {
+// whoami sends one request, without retries. Only an admin socket reports listen: see api.ListenHeader.
+func whoami(ctx context.Context, c *client.Client, addr string) (caller api.AccessCaller, listen string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, whoamiTimeout)
 	defer cancel()
 	resp, err := c.SendTo(ctx, addr, client.Request{Path: "/v1/whoami"})
 	if err != nil {
-		return caller, err
+		return caller, "", err
 	}
 	defer resp.Body.Close()
 	err = json.NewDecoder(resp.Body).Decode(&caller)
-	return caller, err
+	return caller, resp.Header.Get(api.ListenHeader), err
 }

@@ -141,6 +141,9 @@ func (o *nodeOptions) namesCredentials() bool {
 	return o.hasToken() || o.credentials.ClientCertFile != "" || o.clientDir != ""
 }
 
+// namesAddrs reports whether the addresses are from --addr or LOCKD_ADDR, even if they equal the default.
+func (o *nodeOptions) namesAddrs() bool { return o.hasAddrFlag || namesAddr(os.Getenv("LOCKD_ADDR")) }
+
 func (o *nodeOptions) parseAddrs() error {
 	var all []string
 	for _, list := range o.addrs {
