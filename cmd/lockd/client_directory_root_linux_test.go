@@ -44,3 +44,53 @@ func TestSaveOnAFullDiskStartsNoRotation(t *testing.T) {
 		t.Error("the disk has space again, but the directory has the old token")
 	}
 }
+
+const otherUser = 12345
+
+// giveAway gives files, and not the targets of links, to another user than root.
+func giveAway(t *testing.T, paths ...string) {
+	t.Helper()
+	for _, path := range paths {
+		if err := os.Lchown(path, otherUser, otherUser); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestRootSavesNoTokenForAnotherUser(t *testing.T) {
+	startLocalSecuredNode(t)
+	own := filepath.Join(t.TempDir(), "own")
+	mustRunAccess(t, "token", "nightly", "lock", "--save", own)
+	token := readSaved(t, own, "token")
+	link := func(target, path string) string {
+		if err := os.Symlink(target, path); err != nil {
+			t.Fatal(err)
+		}
+		return path
+	}
+	foreign, withLinkedToken := t.TempDir(), t.TempDir()
+	foreignLink := link(t.TempDir(), filepath.Join(t.TempDir(), "link"))
+	giveAway(t, foreign, foreignLink, withLinkedToken)
+	link(filepath.Join(own, "token"), filepath.Join(withLinkedToken, "token"))
+
+	const refusal = "belongs to another user"
+	for _, dir := range []string{
+		foreign, foreignLink, foreignLink + "/", link(foreign, filepath.Join(t.TempDir(), "link")),
+	} {
+		wantExit(t, cli.ExitFailed, refusal, "access", "token", "second", "lock", "--save", dir)
+		wantExit(t, cli.ExitFailed, refusal, "access", "rotate", token, "--save", dir)
+	}
+	wantExit(t, cli.ExitFailed, refusal, "access", "rotate", token, "--save", withLinkedToken)
+	if list, _ := mustRunAccess(t, "list"); strings.Contains(list, "second") || strings.Count(list, "nightly") != 1 {
+		t.Errorf("a refused command has made a token:\n%s", list)
+	}
+
+	// With sudo, the new directory is usually in the user's home directory.
+	mustRunAccess(t, "token", "second", "lock", "--save", filepath.Join(foreign, "new"))
+
+	giveAway(t, own, filepath.Join(own, "token"))
+	mustRunAccess(t, "rotate", token, "--save", own)
+	if readSaved(t, own, "token") == token {
+		t.Error("the client's directory has the old token")
+	}
+}

@@ -28,15 +28,16 @@ With --save DIR, the token is not printed. It goes into a directory with all tha
     ca.pem     the CA file that this command uses; it is left out if the system's CAs suffice
 
 Copy the directory to the client's host, and name it in LOCKD_CLIENT_DIR. A directory that has
-another token is refused. If the token cannot be saved, it is printed after all.`
+another token is refused. Root also cannot save into another user's directory. If the token cannot
+be saved, it is printed after all.`
 
 const rotateSaveHelp = `
 
 With --save DIR, the new token is not printed. It replaces the old one in a directory that
 "lockd access token --save" has written, and ca.pem is refreshed from the CA file that this command
 uses. The addresses stay, and so do the owner and the permissions of the files. A directory that has
-another token is refused, and a missing one is created. If the token cannot be saved, it is printed
-after all.`
+another token is refused, and a missing one is created. Root can save into another user's directory
+only if that has the old token. If the token cannot be saved, it is printed after all.`
 
 // prepareClientDir makes the checks of --save, so that most failures come before a token exists. It changes no file,
 // because the cluster may still refuse, and the directory may be one that works with another cluster. replaced is the
@@ -51,6 +52,13 @@ func (c *accessCall) prepareClientDir(ctx context.Context, replaced access.Token
 	if c.route, err = c.findClientRoute(ctx); err != nil {
 		return err
 	}
+	// The directory is created before its owner is checked, so that nobody else can create it in between.
+	if err := os.MkdirAll(c.saveDir, 0o700); err != nil {
+		return fmt.Errorf("--save: %w", err)
+	}
+	if err := checkDirOwner(c.saveDir, replaced); err != nil {
+		return fmt.Errorf("--save: %w", err)
+	}
 	if err := checkWritable(filepath.Join(c.saveDir, tokenFileName)); err != nil {
 		return fmt.Errorf("--save: %w", err)
 	}
@@ -58,12 +66,34 @@ func (c *accessCall) prepareClientDir(ctx context.Context, replaced access.Token
 	return nil
 }
 
-// checkWritable takes all steps of replacing a file but the last, so it notices a full disk or a foreign owner too. It
-// creates the directory if necessary.
-func checkWritable(path string) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return err
+// checkDirOwner returns an error if root would give a token to a user who has merely created dir, as anybody can in
+// /tmp. The owner of a directory with the replaced token is the client, and gets its successor.
+func checkDirOwner(dir string, replaced access.TokenID) error {
+	if os.Geteuid() != 0 { // only root gives files away
+		return nil
 	}
+	token := filepath.Join(dir, tokenFileName)
+	info, err := os.Lstat(token)
+	isOwnCopy := err == nil && info.Mode().IsRegular() // a link could lead to a token that its owner cannot read
+	if replaced != "" && isOwnCopy && fileHasToken(token, replaced) {
+		return nil
+	}
+	// If dir is a link, its owner can redirect it at any time.
+	for _, stat := range []func(string) (fs.FileInfo, error){os.Lstat, os.Stat} {
+		info, err := stat(filepath.Clean(dir))
+		if err != nil {
+			return err
+		}
+		if owner, _ := platform.FileOwner(info); owner != 0 {
+			return fmt.Errorf("%s belongs to another user (uid %d), who would get the token: name a new directory, "+
+				"and give it to the client's user afterwards", dir, owner)
+		}
+	}
+	return nil
+}
+
+// checkWritable takes all steps of replacing a file but the last, so it notices a full disk or a foreign owner too.
+func checkWritable(path string) error {
 	part, err := writeReplacement(path, []byte("\n"))
 	if err != nil {
 		return err
