@@ -162,7 +162,7 @@ func TestReleaseNeedsNoTokenFile(t *testing.T) {
 	t.Setenv("LOCKD_ADDR", node.url)
 	t.Setenv("LOCKD_CACERT", filepath.Join(dir, datadir.Authorities))
 	t.Setenv("LOCKD_TOKEN", issuer.Sign(nil))
-	status, secret, stderr := lockd(t, "acquire", "deploy/web")
+	status, secret, stderr := lockd(t, "acquire", "--ttl=30s", "deploy/web")
 	if status != cli.ExitOK {
 		t.Fatal(stderr)
 	}
@@ -173,7 +173,7 @@ func TestReleaseNeedsNoTokenFile(t *testing.T) {
 			t.Errorf("%s: status %d, %s", command, status, stderr)
 		}
 	}
-	mustRun(t, "acquire", "--wait", "10s", "deploy/web")
+	mustRun(t, "acquire", "--ttl=30s", "--wait", "10s", "deploy/web")
 }
 
 func archiveFormat(t *testing.T, path string) int {

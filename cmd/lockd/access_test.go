@@ -211,7 +211,7 @@ func TestCommandsTellThatTheirTokenEnds(t *testing.T) {
 		args  []string
 	}{
 		{ending, 1, []string{"run", "jobs/a", "--", "true"}},
-		{ending, 1, []string{"acquire", "jobs/b"}},
+		{ending, 1, []string{"acquire", "--ttl=30s", "jobs/b"}},
 		{ending, 1, []string{"status", "jobs/b"}},
 		{ending, 1, []string{"take", "jobs/b", "--reason", "test"}},
 		{ending, 1, []string{"cluster", "status"}},

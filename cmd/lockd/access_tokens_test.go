@@ -88,7 +88,9 @@ func TestRefusedOperatorLearnsOfRecover(t *testing.T) {
 	_, dir := startLocalSecuredNode(t)
 	wantRefusal := func(text string, wantsHint bool) {
 		t.Helper()
-		for _, command := range [][]string{{"release"}, {"keepalive"}, {"acquire", "b"}, {"acquire", "-n", "b"}} {
+		for _, command := range [][]string{
+			{"release"}, {"keepalive"}, {"acquire", "--ttl=30s", "b"}, {"acquire", "--ttl=30s", "-n", "b"},
+		} {
 			status, _, stderr := lockd(t, command...)
 			hasHint := strings.Contains(stderr, `"lockd access recover"`)
 			if status != cli.ExitFailed || !strings.Contains(stderr, text) || hasHint != wantsHint {
@@ -96,7 +98,7 @@ func TestRefusedOperatorLearnsOfRecover(t *testing.T) {
 			}
 		}
 	}
-	t.Setenv("LOCKD_LEASE", wantExit(t, cli.ExitOK, "", "acquire", "a"))
+	t.Setenv("LOCKD_LEASE", wantExit(t, cli.ExitOK, "", "acquire", "--ttl=30s", "a"))
 	revoked := readAdminToken(t, dir)
 	mustRunAccess(t, "revoke", revoked)
 	wantRefusal("the token is not valid", true)

@@ -206,7 +206,7 @@ func TestMissingClientDirectory(t *testing.T) {
 	missing := filepath.Join(t.TempDir(), "missing")
 	t.Setenv("LOCKD_ADDR", "")
 	t.Setenv("LOCKD_CLIENT_DIR", missing)
-	for _, line := range []string{"locks", "bench", "acquire a", "acquire a --addr=", "access list"} {
+	for _, line := range []string{"locks", "bench", "acquire --ttl=1m a", "acquire --ttl=1m a --addr=", "access list"} {
 		wantExit(t, cli.ExitFailed, filepath.Join(missing, "addresses"), strings.Fields(line)...)
 	}
 

@@ -125,7 +125,7 @@ func TestNoCommandPrintsControlCharacters(t *testing.T) {
 
 	// These succeed or wait, and must show the text. The walk adds all other commands, and most errors.
 	showing := [][]string{
-		{"locks"}, {"leases"}, {"status", lock}, {"watch", "jobs/", "--past"}, {"acquire", lock},
+		{"locks"}, {"leases"}, {"status", lock}, {"watch", "jobs/", "--past"}, {"acquire", "--ttl=30s", lock},
 		{"take", lock, "--reason", "test", "--now"}, {"history", lock}, {"cluster", "status"}, {"cluster", "groups"},
 		{"access", "token", "ci", "read"}, {"access", "allow", "ci", "read"}, {"access", "can", "ci", "read", lock},
 		{"access", "list"},
@@ -136,7 +136,7 @@ func TestNoCommandPrintsControlCharacters(t *testing.T) {
 			line = append(line, "--duration=100ms")
 		case slices.Equal(line, []string{"watch", "2"}):
 			continue // that namespace has no events
-		case slices.Equal(line, []string{"acquire", "jobs/a"}):
+		case slices.Equal(line, []string{"acquire", "--ttl=30s", "jobs/a"}):
 			line = append(line, "--no-wait")
 		}
 		for _, format := range []string{"table", "json"} {

@@ -26,7 +26,8 @@ import (
 
 // walkOperands complete the command lines. Other commands get a 1 for each argument that they require.
 var walkOperands = map[string]string{
-	"run": "held --owner=o", "acquire": "held --owner=o", "take": "a --reason=r", "clear-rank": "a --reason=r",
+	"run": "held --owner=o", "take": "a --reason=r", "clear-rank": "a --reason=r",
+	"acquire":              "held --owner=o --ttl=30s",
 	"hold":                 "held --owner=o",
 	"leases end":           "990kv61npojr00h39ijom2f9iuq4bfrm --reason=r",
 	"cluster groups reset": "1 --lost=n2 --accept-data-loss", "cluster backup": "backup.zip",

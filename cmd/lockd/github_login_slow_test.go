@@ -96,7 +96,7 @@ func TestGitHubLogin(t *testing.T) {
 			"0", ""},
 		"no permission": {working, `ACTIONS_ID_TOKEN_REQUEST_URL= lockd run $a -- echo ran; echo $?`,
 			"125", `needs "id-token: write"`},
-		"a refusal": {status(403), `lockd acquire $a; echo $?`, "1", "status 403; check that the job"},
+		"a refusal": {status(403), `lockd acquire --ttl 30s $a; echo $?`, "1", "status 403; check that the job"},
 		"no JWT":    {status(200), `lockd locks; echo $?`, "1", "has no JWT"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -43,7 +43,7 @@ func TestCommandsWarnOfOverdueAfter(t *testing.T) {
 	h := newRecipeHost(t)
 	for script, want := range map[string]string{
 		"lockd run -q --meta overdue_after=26 a -- true":             "will count as overdue",
-		"lockd acquire --any --meta overdue_after=1h b c":            "whichever lock is granted (b, c)",
+		"lockd acquire --ttl 30s --any --meta overdue_after=1h b c":  "whichever lock is granted (b, c)",
 		"true | lockd hold --meta overdue_after=1h d e >out || true": "all locks (d, e)",
 		"lockd run f -- lockd run --meta overdue_after=1h f -- true": "no effect: this run borrows default/f",
 	} {

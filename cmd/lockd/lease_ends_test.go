@@ -57,7 +57,7 @@ func TestReleaseWithAWrongSecretSaysThatTheLeaseLives(t *testing.T) {
 	addr := lockdtest.Start(t).Addr()
 	secret := strings.TrimSpace(mustRun(t, "acquire", "--ttl=14d", "--addr", addr, "a"))
 	id, _, _ := strings.Cut(secret, ".")
-	_, otherProof, _ := strings.Cut(strings.TrimSpace(mustRun(t, "acquire", "--addr", addr, "b")), ".")
+	_, otherProof, _ := strings.Cut(strings.TrimSpace(mustRun(t, "acquire", "--ttl=30s", "--addr", addr, "b")), ".")
 	t.Setenv("LOCKD_LEASE", id+"."+otherProof)
 	for _, command := range []string{"release", "release --exit-status=0", "release --lock-delay=1s"} {
 		wantOutput(t, addr, command, cli.ExitFailed, `still exists .*\(in 14d\), and holds default/a.*leases end `+id)
@@ -103,7 +103,8 @@ func TestTakeMentionsNowIfTheLeaseWouldHaveEndedSooner(t *testing.T) {
 
 func TestKeepaliveWarnsIfItEndsANightsPause(t *testing.T) {
 	addr := lockdtest.Start(t).Addr()
-	t.Setenv("LOCKD_LEASE", strings.TrimSpace(mustRun(t, "acquire", "--meta=overdue_after=26h", "--addr", addr, "a")))
+	acquired := mustRun(t, "acquire", "--ttl=30s", "--meta=overdue_after=26h", "--addr", addr, "a")
+	t.Setenv("LOCKD_LEASE", strings.TrimSpace(acquired))
 	mustRun(t, "release", "--exit-status=0", "--addr", addr)
 	t.Setenv("LOCKD_LEASE", strings.TrimSpace(mustRun(t, "acquire", "--ttl=12h", "--addr", addr, "a")))
 	wantOutput(t, addr, "keepalive --ttl=2h", cli.ExitOK, `ends it sooner\n$`)
@@ -124,7 +125,8 @@ func TestKeepaliveExplainsAShorterTTL(t *testing.T) {
 
 func TestFreezeOfADayIsExplainedFromStartToEnd(t *testing.T) {
 	addr := lockdtest.Start(t).Addr()
-	t.Setenv("LOCKD_LEASE", strings.TrimSpace(mustRun(t, "acquire", "--meta=overdue_after=26h", "--addr", addr, "a")))
+	acquired := mustRun(t, "acquire", "--ttl=30s", "--meta=overdue_after=26h", "--addr", addr, "a")
+	t.Setenv("LOCKD_LEASE", strings.TrimSpace(acquired))
 	mustRun(t, "release", "--exit-status=0", "--addr", addr)
 	mustRun(t, "acquire", "--ttl=1d", "--owner=ann: pause", "--addr", addr, "a")
 	wantOutput(t, addr, "jobs", cli.ExitOK, `now held \(ann: pause\) for \S+, until .* \(in 2[34]h\S+\) unless`)

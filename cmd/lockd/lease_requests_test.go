@@ -70,7 +70,7 @@ func TestCommandsKeepTheSecretOutOfURLs(t *testing.T) {
 				return strings.TrimSpace(stdout)
 			}
 			namespace := strings.ToLower(rand.Text())
-			secret := must("acquire", namespace+"/a", namespace+"/b")
+			secret := must("acquire", "--ttl=30s", namespace+"/a", namespace+"/b")
 			t.Setenv("LOCKD_LEASE", secret)
 			if tt.hasLoss {
 				must("take", namespace+"/a", "--reason", "test", "--now")

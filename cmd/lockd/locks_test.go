@@ -33,13 +33,14 @@ func TestCommandsForLeases(t *testing.T) {
 		{"release", cli.ExitUsage, "", "LOCKD_LEASE is not set"},
 		{"keepalive", cli.ExitUsage, "", "LOCKD_LEASE is not set"},
 		{"acquire", cli.ExitUsage, "", "usage: lockd acquire"},
+		{"acquire a", cli.ExitUsage, "", "--ttl is required"},
 		{"acquire -n --wait 3s a", cli.ExitUsage, "", "exclude each other"},
 		{"acquire jobs/", cli.ExitUsage, "", "lockd acquire: \"jobs/\" does not name a lock"},
-		{"acquire -n held", 75, "", "lockd acquire: lock "},
-		{"acquire -n -E 3 held", 3, "", "held by"},
+		{"acquire --ttl 30s -n held", 75, "", "lockd acquire: lock "},
+		{"acquire --ttl 30s -n -E 3 held", 3, "", "held by"},
 		{"acquire --ttl 10m a b", cli.ExitOK, ".", ""},
 		{"keepalive", cli.ExitOK, "renewed for ", ""},
-		{"acquire -n b", 75, "", "held by"},
+		{"acquire --ttl 30s -n b", 75, "", "held by"},
 		{"release", cli.ExitOK, "", ""},
 		{"release", cli.ExitFailed, "", "lease not found"},
 		{"keepalive", cli.ExitFailed, "", "lease not found"},
@@ -65,7 +66,7 @@ func TestCommandsForLocksPrintJSON(t *testing.T) {
 		}
 	}
 	var grant api.Grant
-	decode(&grant, "acquire", "a", "jobs/b")
+	decode(&grant, "acquire", "--ttl=30s", "a", "jobs/b")
 	id, _, _ := strings.Cut(grant.Lease, ".")
 	if len(grant.Grants) != 2 || grant.Grants[1].LockName != (api.LockName{Namespace: "jobs", Lock: "b"}) || grant.Token == 0 || grant.Token != grant.Grants[0].Token || grant.LeaseID != id || grant.ExpiresInMillis <= 0 {
 		t.Errorf("acquire prints %+v", grant)
@@ -99,7 +100,7 @@ func TestKeepaliveAfterALostLock(t *testing.T) {
 		}
 		return strings.TrimSpace(stdout)
 	}
-	t.Setenv("LOCKD_LEASE", run(cli.ExitOK, "", "acquire jobs/a jobs/b"))
+	t.Setenv("LOCKD_LEASE", run(cli.ExitOK, "", "acquire --ttl 30s jobs/a jobs/b"))
 	run(cli.ExitOK, "", "take jobs/b --reason test --now")
 	const lost = "lockd keepalive: jobs/b was taken away: test"
 	run(cli.ExitFailed, lost, "keepalive")

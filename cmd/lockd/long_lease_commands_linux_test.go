@@ -32,7 +32,7 @@ func TestCommandsWithLongLeases(t *testing.T) {
 		"run":          {`lockd run --ttl 25h $a -- echo ran; echo $?`, "125", `use "lockd acquire"`},
 		"hold":         {`lockd hold --ttl 2d $a >&2 || echo refused`, "refused", "lockd acquire"},
 		"no terminal":  {`lockd acquire --ttl 14d $a 2>&1 | wc -l`, "1", ""},
-		"refusal":      {freeze + `lockd acquire -n $a` + hasEnd, "1", ""},
+		"refusal":      {freeze + `lockd acquire --ttl 30s -n $a` + hasEnd, "1", ""},
 		"--any":        {freeze + `lockd run -n --any $a held -- true` + hasEnd, "1", ""},
 		"job":          {freeze + `lockd run -q --hold 1h $b $a -- echo ran; echo $?`, "1", "does not run the job"},
 		"part of pool": {repair + `l=$(lockd acquire --ttl 1h --pool x,y $a); ` + useOne, "75", ""},
@@ -66,7 +66,7 @@ func TestCommandsWithLongLeases(t *testing.T) {
 func TestAcquireTellsATerminalWhenItsLeaseEnds(t *testing.T) {
 	t.Parallel()
 	node := lockdtest.Start(t)
-	for line, want := range map[string]string{"acquire a": "(in 30s)", "acquire --ttl 14d b": "(in 14d)"} {
+	for line, want := range map[string]string{"acquire --ttl 30s a": "(in 30s)", "acquire --ttl 14d b": "(in 14d)"} {
 		keyboard, terminal := openTerminal(t)
 		defer terminal.Close()
 		cmd := lockdProcess(node, strings.Fields(line)...)
@@ -103,7 +103,7 @@ func TestCommandsWithFencedLongLeases(t *testing.T) {
 		}
 		requireTexts(t, stderr, "cannot be renewed", "(in 14d)", `only then end it with "lockd release"`)
 		mustRun(t, append([]string{"release"}, flags...)...)
-		mustRun(t, "acquire", "--wait=1m", lock)
+		mustRun(t, "acquire", "--ttl=30s", "--wait=1m", lock)
 		if _, _, stderr := lockd(t, "keepalive"); strings.Contains(stderr, "lockd release") {
 			t.Errorf("after the release: %s", stderr)
 		}

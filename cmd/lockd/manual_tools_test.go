@@ -39,7 +39,7 @@ func TestCommandLinePage(t *testing.T) {
 	}
 	longScript := strings.Replace(script, "lockd keepalive\n", renewal, 1)
 
-	const step = "#!/bin/sh\nlockd acquire -n production && exit 1\necho $0 >> done\n"
+	const step = "#!/bin/sh\nlockd acquire --ttl 30s -n production && exit 1\necho $0 >> done\n"
 	h.writeFile("deploy", step)
 	for _, script := range []string{script, longScript} {
 		h.writeFile("script", script)

@@ -74,7 +74,7 @@ func (h *recipeHost) runSteps(text string) (failed bool) {
 func TestDeploymentRecipe(t *testing.T) {
 	h := newRecipeHost(t)
 	recipes := blockTexts(t, 2, manual.Blocks(t, "docs/deployments.md", "One deployment at a time"))
-	const checkLock = "#!/bin/sh\nlockd acquire -n production && exit 1\necho ./${0##*/} >> done\n"
+	const checkLock = "#!/bin/sh\nlockd acquire --ttl 30s -n production && exit 1\necho ./${0##*/} >> done\n"
 	for i, recipe := range recipes {
 		for _, migrate := range []string{checkLock, "#!/bin/sh\nexit 1\n"} {
 			h.writeFile("done", "")

@@ -22,11 +22,13 @@ func TestRunAny(t *testing.T) {
 		"commas":                           {`lockd run --any $a/x,y -- true; echo $?`, "125", "give each lock by itself"},
 		"a quoted list":                    {`lockd run --any "$a/x $a/y" -- true; echo $?`, "125", "give each lock by itself"},
 		"a quoted list without namespaces": {`lockd run --any "$a-x $a-y" -- echo ran`, "ran", "without quotes"},
-		"acquire names it": {takeX + `lockd acquire --any $a/x $a/y 2>&1 >/dev/null | grep -c "acquired $a/y$"`,
+		"acquire names it": {takeX + `lockd acquire --ttl 30s --any $a/x $a/y 2>&1 >/dev/null |
+			grep -c "acquired $a/y$"`,
 			"1", ""},
 		"the first that becomes free": {takeX + takeY + `lockd run --owner job --any $a/x $a/y` + show + ` & ` + queued +
 			`LOCKD_LEASE=$x lockd release; wait`, "x ns/x", "waiting: no lock is free in"},
-		"as JSON": {takeX + `lockd acquire --any --output json $a/x $a/y | tr -d ' \n' | grep -o '"lock":"[^"]*"'`,
+		"as JSON": {takeX + `lockd acquire --ttl 30s --any --output json $a/x $a/y |
+			tr -d ' \n' | grep -o '"lock":"[^"]*"'`,
 			`"lock":"y"`, ""},
 		"a hold closes only that one": {`lockd run --hold 1h --any $a/x $a/y -- true
 			for i in 1 2; do lockd run --hold 1h --any $a/x $a/y -- true; echo $?; done`,

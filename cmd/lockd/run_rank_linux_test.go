@@ -20,7 +20,7 @@ func TestRunRank(t *testing.T) {
 			lockd run --rank 1 $a -- echo one; echo $?
 			LOCKD_LEASE=$lease lockd release; wait`, "0 0 three", "rank 1 does not run"},
 		"a free lock remembers it": {`lockd run --rank 9007199254740991 $a -- echo new
-			lockd run --rank 3 $a -- echo old; lockd acquire --rank 3 $a; echo $?
+			lockd run --rank 3 $a -- echo old; lockd acquire --ttl 30s --rank 3 $a; echo $?
 			lockd run --rank 9007199254740991 $a -- echo again; lockd status $a | grep '^rank'`,
 			"new 75 again rank: 9007199254740991", "superseded by rank 9007199254740991"},
 		"a successor without a number": {held + `lockd run --rank 2 $a -- echo two & two=$!; queued 2

@@ -50,7 +50,7 @@ func TestAcquireWarnsOfHeldExitZeroInATerminal(t *testing.T) {
 	t.Parallel()
 	keyboard, terminal := openTerminal(t)
 	defer terminal.Close()
-	cmd := lockdProcess(lockdtest.Start(t), "acquire", "-E", "0", "a")
+	cmd := lockdProcess(lockdtest.Start(t), "acquire", "--ttl=30s", "-E", "0", "a")
 	cmd.Stderr = terminal
 	if err := errors.Join(cmd.Run(), keyboard.SetDeadline(time.Now().Add(hangTimeout))); err != nil {
 		t.Fatal(err)

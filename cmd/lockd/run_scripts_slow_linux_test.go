@@ -19,7 +19,7 @@ func TestRunInScripts(t *testing.T) {
 		"a time limit": {`lockd run --max-time 50ms $a -- sleep 600; echo $?; lockd run -n $a -- echo free`,
 			"123 free", "time limit of 50ms"},
 		"within the time limit": {`lockd run --max-time 1h $a -- sh -c 'exit 3'; echo $?`, "3", ""},
-		"no wait": {`lockd run -w 0 held -- true; echo $?; lockd acquire -w 0s held; echo $?
+		"no wait": {`lockd run -w 0 held -- true; echo $?; lockd acquire --ttl 30s -w 0s held; echo $?
 			lockd run --hold 0 held -- true; echo $?; lockd run -n -w 0 $a -- true; echo $?`, "75 75 75 0", ""},
 		"flock's flags": {`lockd run -xn $a -c 'echo 1 | cat'
 			lockd run --timeout 0.05 --conflict-exit-code 9 held -- true
@@ -39,7 +39,7 @@ func TestRunInScripts(t *testing.T) {
 		"a script without #!": {`echo 'echo "$1"' >old; printf '\177ELF\0\n' >binary; chmod +x old binary
 			lockd run $a -- ./old 1; PATH=.:$PATH lockd run $a -- old 2; lockd run $a -- ./binary; echo $?`,
 			"1 2 126", "exec format error"},
-		"a refusal that -E 0 has hidden": {`LOCKD_LEASE=$(lockd acquire -n -E 0 held 2>&1); echo $?
+		"a refusal that -E 0 has hidden": {`LOCKD_LEASE=$(lockd acquire --ttl 30s -n -E 0 held 2>&1); echo $?
 			export LOCKD_LEASE; lockd keepalive; echo $?`, "0 2", "got no lock"},
 	})
 }

@@ -117,7 +117,7 @@ func TestWaitBehindAnInheritedLeaseWarns(t *testing.T) {
 	}
 	// isSilent queues a lockd acquire, which prints its messages before it does.
 	isSilent := func(flags, lock string) string {
-		return `lockd acquire ` + flags + ` ` + lock + ` 2>log & queued ` + lock + ` 1
+		return `lockd acquire --ttl 30s ` + flags + ` ` + lock + ` 2>log & queued ` + lock + ` 1
 			kill $!; grep -q itself log; echo $?`
 	}
 	inside := func(flags, script string) string { return "inside " + flags + " $a <<'END'\n" + script + "\nEND" }
@@ -129,7 +129,7 @@ func TestWaitBehindAnInheritedLeaseWarns(t *testing.T) {
 		"a rank":         {inside("-s", warns("run -s -q --rank 1 $a -- true")), "1", ""},
 		"another holder": {inside("", isSilent("", "held")), "1", ""},
 		"a permit":       {inside("--limit 1", isSilent("--limit 1", "$a")), "1", ""},
-		"a try":          {inside("", "lockd acquire -n $a 2>&1 | grep -q itself; echo $?"), "1", ""},
+		"a try":          {inside("", "lockd acquire --ttl 30s -n $a 2>&1 | grep -q itself; echo $?"), "1", ""},
 		"a lease from a script": {"LOCKD_LEASE=$(lockd acquire -s --ttl 1h $a); export LOCKD_LEASE; " +
 			warns("run -s -q $a $b -- true") + "; lockd release", "1", ""},
 	}))

@@ -16,7 +16,7 @@ func TestRunWithSlots(t *testing.T) {
 		"several locks": {`lockd acquire --ttl 1h --pool x,y $a >/dev/null; lockd run --pool x,y $a $b` + show,
 			"1,0 y,x", ""},
 		"as JSON": {`lockd acquire --ttl 1h --pool x,y $a >/dev/null
-			lockd acquire --pool x,y --output json $a $b | tr -d ' \n' | grep -o '"resources":[^]]*]' | sort`,
+			lockd acquire --ttl 30s --pool x,y --output json $a $b | tr -d ' \n' | grep -o '"resources":[^]]*]' | sort`,
 			`"resources":["x"] "resources":["y"] "resources":["y"]`, ""},
 		"another list": {`lockd acquire --ttl 1h --pool x,y $a >/dev/null; lockd run --pool x,y,z $a -- true; echo $?
 			lockd run --limit 3 $a -- true; echo $?`, "125 125", "pool"},
@@ -39,7 +39,7 @@ func TestRunLatest(t *testing.T) {
 		"only the newest runs, in the place of the first": {functions + `
 			lockd run --latest --owner one $a -- echo one & one=$!; queued one
 			lockd run --owner plain $a -- echo plain & queued plain
-			lockd acquire --latest -E 9 --owner two $a & two=$!; wait $one; echo $?
+			lockd acquire --ttl 30s --latest -E 9 --owner two $a & two=$!; wait $one; echo $?
 			lockd run --latest --owner three $a -- echo three & wait $two; echo $?
 			LOCKD_LEASE=$lease lockd release; wait`, "75 9 three plain", `superseded by "two"`},
 		"superseded with -E 0": {functions + `

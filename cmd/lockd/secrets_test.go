@@ -36,7 +36,7 @@ func clientCommandLines(t *testing.T) (lines [][]string) {
 	arguments := map[string][]string{
 		"lockd take":           {"jobs/a", "--reason", "test"},
 		"lockd leases end":     {markedLease, "--reason", "test"},
-		"lockd acquire":        {"jobs/a"},
+		"lockd acquire":        {"jobs/a", "--ttl=30s"},
 		"lockd cluster backup": {filepath.Join(t.TempDir(), "backup.zip")},
 	}
 	var walk func(prefix []string, commands []*cobra.Command)

@@ -49,11 +49,11 @@ func TestLinesThatWorkWarnOnlyAtATerminal(t *testing.T) {
 		"run --meta team=pay day=monday -- true":                  "day=... is the name of a lock",
 		"run --meta team=pay jobs/day=monday f -- true":           "is the name of a lock",
 		"run orders 42 -- true":                                   "write orders/42 for one lock",
-		"acquire offers 43":                                       "write offers/43 for one lock",
+		"acquire --ttl 30s offers 43":                             "write offers/43 for one lock",
 		"run default/i 42 -- true":                                "",
 		"run i j k -- true":                                       "",
 		"run --any i j -- true":                                   "",
-		"acquire g jobs/h":                                        "the lease holds default/g, jobs/h, and ends at",
+		"acquire --ttl 30s g jobs/h":                              "the lease holds default/g, jobs/h, and ends at",
 	} {
 		if got := stderrAtTerminal(t, terminalNode, line); !strings.Contains(got, want) || want == "" && got != "" {
 			t.Errorf("lockd %s at a terminal: got %q, want %q", line, got, want)

@@ -89,7 +89,8 @@ func TestJWTPageGitHubActions(t *testing.T) {
 		output, _ := shell.Script("(GITHUB_RUN_NUMBER=1 GITHUB_SHA=abc; " + step[1] + ")")
 		wantInOutput(t, output, "github:repo:acme/shop:ref:refs/heads/main")
 	}
-	shell.Script(`(LOCKD_LEASE=$(lockd acquire production) && export LOCKD_LEASE && lockd keepalive && lockd release)`)
+	shell.Script(`(LOCKD_LEASE=$(lockd acquire --ttl 30s production) && export LOCKD_LEASE &&
+		lockd keepalive && lockd release)`)
 	wantRefused(t, shell, "lockd run staging -- true", "lock:default/staging")
 
 	pullRequest := issuer.JWT("repo:acme/shop:pull_request", time.Hour)

@@ -17,7 +17,7 @@ func TestClientCommands(t *testing.T) {
 	url := startCluster(t)
 	wantText(t, lockd(t, url, 0, "version"), "lockd v")
 	lease := strings.TrimSpace(lockd(t, url, 0, "acquire", "--ttl=5m", "--owner=tester", "w/a"))
-	lockd(t, url, 75, "acquire", "-n", "w/a")
+	lockd(t, url, 75, "acquire", "--ttl=30s", "-n", "w/a")
 	for _, command := range [][]string{{"status", "w/a"}, {"locks"}, {"leases"}} {
 		wantText(t, lockd(t, url, 0, command...), "tester")
 	}
@@ -103,7 +103,7 @@ func TestServeSecure(t *testing.T) {
 	n.Kill()
 	n.Start()
 	awaitStart(2)
-	lockd(t, url, 75, "acquire", "-n", "w/a")
+	lockd(t, url, 75, "acquire", "--ttl=30s", "-n", "w/a")
 }
 
 func TestLockdtest(t *testing.T) {

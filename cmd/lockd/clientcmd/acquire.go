@@ -26,11 +26,19 @@ import (
 func acquireCommand(f *pflag.FlagSet) cli.RunFunc {
 	o := lockOptions{allowsLongLease: true, isUnattended: true}
 	o.bindFlags(f)
+	ttl := f.Lookup("ttl")
+	ttl.DefValue = "0" // the help then shows no default
+	ttl.Usage = "`time` to live (TTL), required: the lock is released unless lockd keepalive renews it within this " +
+		"time; at most " + o.maxTTLText()
 	out := new(call)
 	bindOutputFlag(f, &out.output)
 	return func(ctx context.Context, line *cli.Call) error {
 		if err := cmp.Or(checkLimits(line, line.Args), o.check(line.Args), checkOutput(line)); err != nil {
 			return err
+		}
+		if !line.Flags.Changed("ttl") {
+			return cli.Usagef("--ttl is required, because nothing renews this lock: give more time than your longest " +
+				`step takes, such as --ttl 15m, or use "lockd run", which renews its lock`)
 		}
 		o.isAtTerminal = cli.IsTerminal(line.Stderr)
 		o.warnOfSlips(line, line.Args)

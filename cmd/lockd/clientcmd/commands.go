@@ -21,8 +21,8 @@ func Commands() []*cobra.Command {
 	run.SetFlagErrorFunc(explainRunFlagError)
 	run.Annotations = map[string]string{cli.UsageStatus: strconv.Itoa(exitRunFailed), cli.OwnWarnings: "true"}
 	run.Long = runHelp()
-	acquire := cli.NewCommand("acquire [flags] NAME [NAME...]", "acquire a lock and print its lease, for scripts",
-		cobra.MinimumNArgs(1), acquireCommand)
+	acquire := cli.NewCommand("acquire --ttl TIME [flags] NAME [NAME...]",
+		"acquire a lock and print its lease, for scripts", cobra.MinimumNArgs(1), acquireCommand)
 	acquire.Annotations = map[string]string{cli.OwnWarnings: "true"}
 	acquire.Long = acquireHelp
 	take := cli.NewCommand("take NAME --reason TEXT [--now]", "take a lock away from its holders",

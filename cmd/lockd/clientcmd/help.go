@@ -6,7 +6,8 @@ import (
 
 const acquireHelp = `Acquire a lock for a script that cannot be wrapped in lockd run, and print the lease: the secret
 that renews and releases the lock. Put it into LOCKD_LEASE. Nothing renews it in the background, so
-call lockd keepalive before --ttl runs out, and lockd release when the work is done.
+--ttl is required. Choose more time than your longest step takes, call lockd keepalive between the
+steps, and lockd release when the work is done.
 
 Assign the variable first, and export it in a separate command. export always succeeds, so it would
 hide from set -e that the lock was refused. If you pass --held-exit 0, a refusal prints nothing and
