@@ -287,7 +287,7 @@ func (j *joiner) noteFailure(ctx context.Context, addr string, err error) {
 	if misconfig.Is(err) {
 		text = "cannot join through this address"
 	} else if j.certificates == nil && !isResponse && !errors.As(err, new(*net.DNSError)) {
-		text += "; if the cluster is secured, start this node with --secure and --invitation"
+		text += "; if the cluster is secured, start this node with --secure and LOCKD_INVITATION"
 	}
 	j.cfg.Logger.Warn().Err(err).Str("addr", addr).Msg(text)
 }
@@ -321,7 +321,7 @@ func certificatesToJoin(cfg *Config) (*transport.Certificates, error) {
 }
 
 var errNoInvitation = misconfig.Errorf("join: a secured cluster needs an invitation: run \"lockd access invite\" " +
-	"with the name of this node on the machine of a member, and start this node with --invitation")
+	"with the name of this node on the machine of a member, and start this node with the command that it prints")
 
 // LoadMembership reads the members of the cluster from a store, and the id of the cluster
 // if the node has joined it. For a node of a new cluster, given has the first members,

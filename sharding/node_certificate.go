@@ -234,7 +234,7 @@ func staysValidFor(c *x509.Certificate, d time.Duration) bool {
 	return !time.Now().Before(c.NotBefore) && time.Until(c.NotAfter) > d
 }
 
-var errNoNodeKey = errors.New("the request to join has no key for a certificate: lockd needs --invitation")
+var errNoNodeKey = errors.New("the request to join has no key for a certificate: lockd needs an invitation")
 
 func parseNodeKey(public []byte) (*ecdsa.PublicKey, error) {
 	parsed, err := x509.ParsePKIXPublicKey(public)

@@ -67,7 +67,7 @@ func Decide(name string, addrs []string, standings []Standing) (joinAddrs []stri
 		case Secured:
 			return nil, fmt.Errorf("the cluster at %s is secured, and node %q has no data and no certificate. Start it "+
 				"with its old data, or its --peer-cert. Otherwise remove it from the cluster, and replace --cluster "+
-				"with --join and --invitation (lockd access invite)", addrs[i], name)
+				"with --join and LOCKD_INVITATION (lockd access invite)", addrs[i], name)
 		}
 	}
 	if len(joinAddrs) > 0 || takenAt == "" {
