@@ -148,9 +148,10 @@ type ReleaseRequest struct {
 
 // ForceReleaseRequest is the body of POST /v1/namespaces/{ns}/locks/{lock}/force-release.
 type ForceReleaseRequest struct {
-	Reason    string `json:"reason"`
-	Token     uint64 `json:"token,omitzero"`      // only this holder
-	LockDelay string `json:"lock_delay,omitzero"` // as in ReleaseRequest; "0s" opens a closed lock
+	Reason string `json:"reason"`
+	Token  uint64 `json:"token,omitzero"` // only this holder
+	// LockDelay is by default as long as the holder may still work. "0s" does not wait for it, and opens a closed lock.
+	LockDelay string `json:"lock_delay,omitzero"`
 }
 
 // LockKeepaliveRequest is the body of POST /v1/namespaces/{ns}/locks/{lock}/keepalive, which renews a lease and

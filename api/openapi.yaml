@@ -237,8 +237,8 @@ paths:
       x-lockd-needs: force
       summary: Take a lock away from its holders.
       description: |
-        With `token`, only that grant ends. Every call is in the audit log. Only resources that check fencing tokens
-        reject later writes of the former holder.
+        With `token`, only that grant ends. The lock stays closed until the holder must have stopped, unless
+        `lock_delay` is given. Every call is in the audit log.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ForceReleaseRequest"}}}}
       responses:
@@ -2364,7 +2364,7 @@ components:
       properties:
         reason: {type: string, maxLength: 1024, description: For the audit log and the watchers.}
         token: {$ref: "#/components/schemas/Token"}
-        lock_delay: {$ref: "#/components/schemas/ReleaseDelay", description: "At most 24h; `0s` also opens a closed lock. With the TTL of the holder's lease or more, the next one begins when the former holder has stopped: the delay is extended if the holder may rely on a longer TTL that it had before, or has set since. So only a delay below every TTL that the lease has had stays as it is. Without `token`, the longest delay can apply to all holders. For a long lease, 1h suffices."}
+        lock_delay: {$ref: "#/components/schemas/ReleaseDelay", description: "At most 24h; by default as long as the holder may rely on the lock, which is 1h for a long lease. `0s` does not wait for the holder, and also opens a closed lock. A delay of the holder's TTL or more is extended if the holder may rely on a longer TTL that it had before, or has set since. Without `token`, the longest delay can apply to all holders."}
     Rank: {type: integer, format: int64, minimum: 1, maximum: 9007199254740991, description: "Orders superseding acquires, like the number of a CI run."}
     ClearRankRequest:
       type: object

@@ -72,7 +72,7 @@ func TestKeepaliveOfALockSucceedsOnlyWhileItsGrantStands(t *testing.T) {
 			f.wantNotHolder(keepalive, released)
 			f.wantNotHolder(lock+"/release", released)
 			f.post(multiKeepalive, withLease)
-			f.post(lock+"/force-release", `{"reason":"it hangs"}`)
+			f.post(lock+"/force-release", `{"reason":"it hangs","lock_delay":"0s"}`)
 			f.wantNotHolder(keepalive, withLease)
 			for _, r := range [][2]string{{keepalive, forced}, {multiKeepalive, forced}, {multiKeepalive, withLease}} {
 				if detail := f.wantNotHolder(r[0], r[1]); !strings.Contains(detail, `/nightly" was taken away (it hangs)`) {

@@ -160,7 +160,7 @@ func TestR33OnlyYoungerRequestsSupersede(t *testing.T) {
 						s.names[w.Lease], w.Attempt.Boot, w.Attempt.Number, w.SendCount, reason))
 				}
 			},
-			"release":  func(*rapid.T) { execute("force jobs/x") },
+			"release":  func(*rapid.T) { execute("force jobs/x delay=0s") },
 			"snapshot": func(*rapid.T) { s.snapshot() },
 		})
 	})

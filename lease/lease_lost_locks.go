@@ -118,7 +118,11 @@ func (cmd noteLostLocks) ownership(s *State) ownership {
 func (cmd noteLostLocks) apply(s *State) *leasepb.Result {
 	result := &leasepb.Result{}
 	for _, n := range cmd.GetLocks() {
-		if l := s.liveLease(IDFromBytes(n.Lease)); l != nil && !l.isRemote {
+		id := IDFromBytes(n.Lease)
+		if cmd.UntilStopped && !s.followsOldRule(oldOpenAfterForce) {
+			result.LockDelayMs = max(result.LockDelayMs, s.defaultForcedDelay(id))
+		}
+		if l := s.liveLease(id); l != nil && !l.isRemote {
 			s.noteLostLock(s.mutableLease(l), lostLock{lock: lockNameOf(n.Lock), token: n.Token, reason: n.Reason})
 			result.LockDelayMs = max(result.LockDelayMs, s.forcedDelay(l, cmd.LockDelayMs))
 		}

@@ -28,7 +28,7 @@ func (s formatScript) regainRemotely() {
 func TestR24RegainedLockStaysExceptInOldFormats(t *testing.T) {
 	atHome := func(lines ...string) func(formatScript) bool {
 		return func(s formatScript) bool {
-			s.do("acquire jobs/x a", "force jobs/x")
+			s.do("acquire jobs/x a", "force jobs/x delay=0s")
 			s.do(lines...)
 			if s.holds("jobs", "y") {
 				s.t.Error("a lock that was never lost stays too")

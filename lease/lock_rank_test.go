@@ -124,7 +124,7 @@ func TestR41AgreesWithANaiveModel(t *testing.T) {
 				}
 			},
 			"release": func(*rapid.T) {
-				s.execute("force jobs/x")
+				s.execute("force jobs/x delay=0s")
 				holder, waiter = waiter, ""
 			},
 			"give up": func(*rapid.T) {

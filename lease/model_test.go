@@ -172,7 +172,7 @@ func (m *model) decide(cmd *leasepb.Command) leasepb.Code {
 			if c.held && c.want.lock == name {
 				m.leases[c.lease].lost = append(m.leases[c.lease].lost, name)
 				m.end1(c)
-				if op.ForceRelease.GetLockDelayMs() > 0 {
+				if d := op.ForceRelease.LockDelayMs; d == nil || *d > 0 {
 					m.delayed = append(m.delayed, c)
 				}
 			}

@@ -214,6 +214,12 @@ const (
 	oldNoKeyReserve oldRule = 12
 )
 
+// The rules that ended with format 14.
+const (
+	// oldOpenAfterForce: a forced release without a lock-delay opens the lock while its holder may still be working.
+	oldOpenAfterForce oldRule = 14
+)
+
 // followsOldRule reports whether the group's format is old enough for the rule to apply.
 func (s *replicatedState) followsOldRule(r oldRule) bool { return s.format <= uint64(r) }
 

@@ -127,6 +127,10 @@ var oldRuleCases = []struct {
 		s.do("create a ttl=1s", "acquire jobs/x a", "ttl a ttl=10m", "force jobs/x reason=stuck delay=1s")
 		return s.state.lockRecord(lockName{"jobs", "x"}).lockDelays[0].delayMillis == 1000
 	}},
+	{"oldOpenAfterForce", 14, func(s formatScript) bool {
+		s.do("create a", "acquire jobs/x a", "force jobs/x reason=stuck")
+		return s.result("acquire jobs/x b oneshot").Code == leasepb.Code_OK
+	}},
 	{"oldMissedCancel", 5, func(s formatScript) bool {
 		s.do("create a", "acquire jobs/x a numbered attempt=1/1 try=1")
 		holder := s.state.mustLockEntry(s.leases["a"], lockName{"jobs", "x"})

@@ -10,6 +10,9 @@ import (
 // renewed, so a holder could continue to work beside the next one. Each loss is therefore noted in the lease's record,
 // from which keepalives report it (R24). If that record is in another group, the entry releases nothing yet: it returns
 // the losses, and the command is sent again when they are noted.
+//
+// A holder learns of its loss only at its next renewal, if at all. So the lock stays closed until the holder must have
+// stopped, unless the operator has chosen a lock-delay (R14).
 
 // forceRelease releases a lock for all its holders, or only for that with the given
 // token. The leases live on, except one-shot leases without other locks. If a holder is a
@@ -32,6 +35,9 @@ func (cmd forceRelease) newKeyRecord() keyRecord {
 }
 
 func (cmd forceRelease) apply(s *State) *leasepb.Result {
+	if s.WaitsForHolders(cmd.ForceRelease) && !isValidDelay(cmd.NotedDelayMs) {
+		return refuseWith(leasepb.Code_INVALID, "malformed lock-delay of remote holders")
+	}
 	result := cmd.releaseHolders(s)
 	if !s.followsOldRule(oldNoBarrier) {
 		s.updateBarrier(cmd.ForceRelease, result)
@@ -95,10 +101,9 @@ func (cmd forceRelease) releaseHolders(s *State) *leasepb.Result {
 	}
 	for _, p := range s.scratch.releasedEntries {
 		l := s.mustMutableLease(p.lease)
-		how := endCause{eventType: leasepb.EventType_EVENT_FORCED, reason: cmd.Reason, lockDelayMillis: cmd.GetLockDelayMs()}
+		how := endCause{eventType: leasepb.EventType_EVENT_FORCED, reason: cmd.Reason, lockDelayMillis: cmd.delayAfter(s, l)}
 		how.report.forcedBy = s.commandReport().forcedBy
-		if !l.isRemote { // otherwise its home group has extended the delay of the command
-			how.lockDelayMillis = s.forcedDelay(l, how.lockDelayMillis)
+		if !l.isRemote {
 			s.noteLostLock(l, lostLock{lock: p.lock, token: p.token, reason: cmd.Reason})
 		}
 		s.removeHolder(l, p, how)
@@ -111,6 +116,42 @@ func (cmd forceRelease) releaseHolders(s *State) *leasepb.Result {
 		s.endLockDelays(lockNameOf(cmd.Lock))
 	}
 	return result
+}
+
+// WaitsForHolders reports whether a forced release keeps the lock closed until its holders must have stopped.
+func (s *State) WaitsForHolders(cmd *leasepb.ForceRelease) bool {
+	return cmd.LockDelayMs == nil && !s.followsOldRule(oldOpenAfterForce)
+}
+
+// delayAfter returns for how long the share of a holder stays taken. Only the home group of a remote lease knows its
+// TTL, so the command brings that group's result.
+func (cmd forceRelease) delayAfter(s *State, holder *lease) int64 {
+	switch waits := s.WaitsForHolders(cmd.ForceRelease); {
+	case waits && holder.isRemote:
+		return cmd.NotedDelayMs
+	case waits:
+		return s.defaultForcedDelay(holder.id)
+	case holder.isRemote:
+		return cmd.GetLockDelayMs()
+	default:
+		return s.forcedDelay(holder, cmd.GetLockDelayMs())
+	}
+}
+
+// defaultForcedDelay returns the lock-delay of a forced release that names none, for a lease with its home here. The
+// release can overtake the end of the lease, whose holder may still work. It then brings the lock-delay of that end.
+func (s *State) defaultForcedDelay(id ID) int64 {
+	end := s.endedLease(id)
+	if l := s.leaseRecord(id); l != nil {
+		if l.endRecord == nil {
+			return l.timeToStopMillis()
+		}
+		end = l.endRecord
+	}
+	if end == nil {
+		return 0
+	}
+	return end.lockDelayMillis
 }
 
 // unnotedLosses returns the locks that a forced release is about to take, if the home groups of some

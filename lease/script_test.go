@@ -776,6 +776,7 @@ func (s *script) build(c call) *leasepb.Command {
 		cmd.Op = &leasepb.Command_ForceRelease{ForceRelease: &leasepb.ForceRelease{
 			Lock: parseLock(s.t, c.arg(0)).lock.lockRefMessage(), Token: c.number("token", 0), Reason: c.option("reason", ""),
 			LastToken: c.number("last", 0), NotedToken: c.number("noted", 0), LockDelayMs: c.delay(),
+			NotedDelayMs: c.milliseconds("noteddelay", 0),
 		}}
 	case "clear":
 		lock := parseLock(s.t, c.arg(0)).lock.lockRefMessage()

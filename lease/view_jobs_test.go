@@ -96,7 +96,7 @@ func TestJobShowsALockDelayOnlyDuringIt(t *testing.T) {
 		want    bool
 	}{
 		{"acquire jobs/x a oneshot", false},
-		{"force jobs/x", false},
+		{"force jobs/x delay=0s", false},
 		{"acquire jobs/x b oneshot", false},
 		{"force jobs/x delay=1m", true},
 	} {

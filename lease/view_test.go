@@ -144,7 +144,7 @@ func TestNamespacesPages(t *testing.T) {
 		t.Errorf("last page %v, next %q", names, next)
 	}
 	s.Apply(1, 1, &leasepb.Command{Op: &leasepb.Command_ForceRelease{ForceRelease: &leasepb.ForceRelease{
-		Lock: lockName{"b", "x"}.lockRefMessage(),
+		Lock: lockName{"b", "x"}.lockRefMessage(), LockDelayMs: new(int64(0)),
 	}}})
 	if names, _ := s.Namespaces("", 9); !slices.Equal(names, []string{"a", "c"}) {
 		t.Errorf("a namespace in which nothing is left stays: %v", names)

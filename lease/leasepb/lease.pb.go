@@ -4848,9 +4848,12 @@ func (x *ChangeLease) GetPromisedMs() int64 {
 // NoteLostLocks tells the home groups of leases that locks in another group are about to be
 // taken from them by force.
 type NoteLostLocks struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Locks         []*LostLock            `protobuf:"bytes,1,rep,name=locks,proto3" json:"locks,omitempty"`
-	LockDelayMs   int64                  `protobuf:"varint,2,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"` // of the forced release; it changes only the result
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Locks       []*LostLock            `protobuf:"bytes,1,rep,name=locks,proto3" json:"locks,omitempty"`
+	LockDelayMs int64                  `protobuf:"varint,2,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"` // of the forced release; it changes only the result
+	// The forced release has no lock-delay, so the result has the longest time for which one of the holders may still
+	// work. Since format 15.
+	UntilStopped  bool `protobuf:"varint,3,opt,name=until_stopped,json=untilStopped,proto3" json:"until_stopped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4897,6 +4900,13 @@ func (x *NoteLostLocks) GetLockDelayMs() int64 {
 		return x.LockDelayMs
 	}
 	return 0
+}
+
+func (x *NoteLostLocks) GetUntilStopped() bool {
+	if x != nil {
+		return x.UntilStopped
+	}
+	return false
 }
 
 type LostLock struct {
@@ -4973,12 +4983,15 @@ type ForceRelease struct {
 	Token     uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"` // 0: all holders
 	Reason    string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
 	LastToken uint64                 `protobuf:"varint,4,opt,name=last_token,json=lastToken,proto3" json:"last_token,omitempty"` // for a release in several entries: the greatest token that it releases, else 0
-	// The released locks stay taken for this time. Absent: not at all, and a running
-	// lock-delay continues. 0: a running lock-delay ends too. Since format 3.
+	// The released locks stay taken for this time. Absent: until their holders must have stopped (before format 15:
+	// not at all), and a running lock-delay continues. 0: a running lock-delay ends too. Since format 3.
 	LockDelayMs *int64 `protobuf:"varint,5,opt,name=lock_delay_ms,json=lockDelayMs,proto3,oneof" json:"lock_delay_ms,omitempty"`
 	// The home groups of all remote leases that hold the lock under a token up to this one
 	// know that they lose it. Since format 3.
-	NotedToken    uint64 `protobuf:"varint,6,opt,name=noted_token,json=notedToken,proto3" json:"noted_token,omitempty"`
+	NotedToken uint64 `protobuf:"varint,6,opt,name=noted_token,json=notedToken,proto3" json:"noted_token,omitempty"`
+	// Without lock_delay_ms: for how long these remote holders may still work, as their home groups have said.
+	// Since format 15.
+	NotedDelayMs  int64 `protobuf:"varint,7,opt,name=noted_delay_ms,json=notedDelayMs,proto3" json:"noted_delay_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5051,6 +5064,13 @@ func (x *ForceRelease) GetLockDelayMs() int64 {
 func (x *ForceRelease) GetNotedToken() uint64 {
 	if x != nil {
 		return x.NotedToken
+	}
+	return 0
+}
+
+func (x *ForceRelease) GetNotedDelayMs() int64 {
+	if x != nil {
+		return x.NotedDelayMs
 	}
 	return 0
 }
@@ -8147,15 +8167,16 @@ const file_lease_proto_rawDesc = "" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x15\n" +
 	"\x06ttl_ms\x18\x02 \x01(\x03R\x05ttlMs\x12\x1f\n" +
 	"\vpromised_ms\x18\x03 \x01(\x03R\n" +
-	"promisedMs\"c\n" +
+	"promisedMs\"\x88\x01\n" +
 	"\rNoteLostLocks\x12.\n" +
 	"\x05locks\x18\x01 \x03(\v2\x18.lockd.lease.v1.LostLockR\x05locks\x12\"\n" +
-	"\rlock_delay_ms\x18\x02 \x01(\x03R\vlockDelayMs\"{\n" +
+	"\rlock_delay_ms\x18\x02 \x01(\x03R\vlockDelayMs\x12#\n" +
+	"\runtil_stopped\x18\x03 \x01(\bR\funtilStopped\"{\n" +
 	"\bLostLock\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12+\n" +
 	"\x04lock\x18\x02 \x01(\v2\x17.lockd.lease.v1.LockRefR\x04lock\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\x04R\x05token\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xe4\x01\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\x8a\x02\n" +
 	"\fForceRelease\x12+\n" +
 	"\x04lock\x18\x01 \x01(\v2\x17.lockd.lease.v1.LockRefR\x04lock\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x16\n" +
@@ -8164,7 +8185,8 @@ const file_lease_proto_rawDesc = "" +
 	"last_token\x18\x04 \x01(\x04R\tlastToken\x12'\n" +
 	"\rlock_delay_ms\x18\x05 \x01(\x03H\x00R\vlockDelayMs\x88\x01\x01\x12\x1f\n" +
 	"\vnoted_token\x18\x06 \x01(\x04R\n" +
-	"notedTokenB\x10\n" +
+	"notedToken\x12$\n" +
+	"\x0enoted_delay_ms\x18\a \x01(\x03R\fnotedDelayMsB\x10\n" +
 	"\x0e_lock_delay_ms\" \n" +
 	"\x06Expire\x12\x16\n" +
 	"\x06leases\x18\x01 \x03(\fR\x06leases\"B\n" +

@@ -205,12 +205,16 @@ func (l *shardLeader) continueCommand(cmd *leasepb.Command, part *leasepb.Result
 		}
 	}
 	force := again.GetForceRelease()
-	l.noteLosses(part.UnnotedLosses, force.GetLockDelayMs(), func(delayMillis int64, err error) {
+	request := lossRequest{delayMillis: force.GetLockDelayMs()}
+	request.untilStopped = force != nil && l.shard.State.WaitsForHolders(force)
+	l.noteLosses(part.UnnotedLosses, request, func(delayMillis int64, err error) {
 		if err != nil || d.IsSettled {
 			d.Settle(nil, err)
 			return
 		}
-		if delayMillis > force.GetLockDelayMs() {
+		if request.untilStopped {
+			force.NotedDelayMs = max(force.NotedDelayMs, delayMillis)
+		} else if delayMillis > force.GetLockDelayMs() {
 			force.LockDelayMs = &delayMillis
 		}
 		l.proposals = append(l.proposals, consensus.Proposal{Data: shardpb.MustMarshal(again), RequiredTerm: l.term, Done: rest.Applied})
@@ -222,17 +226,25 @@ func (l *shardLeader) continueCommand(cmd *leasepb.Command, part *leasepb.Result
 // reasons.
 const maxNotedLosses = 400
 
+// lossRequest is the lock-delay that a forced release wants.
+type lossRequest struct {
+	delayMillis  int64
+	untilStopped bool // for as long as the holders may still work
+}
+
 // noteLosses tells the home groups of leases which locks are about to be taken from them,
 // and calls done when all of them know it (R24), or with an error. done gets the requested lock-delay,
 // extended to cover what the leases were promised (R14).
-func (l *shardLeader) noteLosses(losses []*leasepb.LostLock, requestedMillis int64, done func(delayMillis int64, err error)) {
+func (l *shardLeader) noteLosses(
+	losses []*leasepb.LostLock, request lossRequest, done func(delayMillis int64, err error),
+) {
 	byHome := make(map[uint64][]*leasepb.LostLock)
 	for _, lost := range losses {
 		home := lease.IDFromBytes(lost.Lease).HomeHash()
 		byHome[home] = append(byHome[home], lost)
 	}
 	if len(byHome) == 0 {
-		done(requestedMillis, nil)
+		done(request.delayMillis, nil)
 		return
 	}
 	var parts [][]*leasepb.LostLock
@@ -240,11 +252,13 @@ func (l *shardLeader) noteLosses(losses []*leasepb.LostLock, requestedMillis int
 		parts = slices.AppendSeq(parts, slices.Chunk(byHome[home], maxNotedLosses))
 	}
 	var failed error
-	open, delayMillis := len(parts), requestedMillis
+	open, delayMillis := len(parts), request.delayMillis
 	for _, locks := range parts {
+		op := &leasepb.NoteLostLocks{Locks: locks, LockDelayMs: request.delayMillis, UntilStopped: request.untilStopped}
 		note := &leasepb.Command{
+			Format:   l.shard.State.Format(), // a home group of an older format would ignore UntilStopped
 			AtUnixMs: l.shard.requests.WallClock().UnixMilli(),
-			Op:       &leasepb.Command_NoteLostLocks{NoteLostLocks: &leasepb.NoteLostLocks{Locks: locks, LockDelayMs: requestedMillis}},
+			Op:       &leasepb.Command_NoteLostLocks{NoteLostLocks: op},
 		}
 		home := lease.IDFromBytes(locks[0].Lease).HomeHash()
 		sendMessage(l, home, routing.Message{Command: note}, participantTimeout, func(_ time.Duration, r *leasepb.Result, err error) {

@@ -169,3 +169,23 @@ func TestR14ForcedDelayCoversThePromiseOfAnotherGroup(t *testing.T) {
 		t.Errorf("the lock is closed for %v, want 1h", got)
 	}
 }
+
+func TestR14ForcedReleaseWaitsForAHolderOfAnotherGroup(t *testing.T) {
+	h := newHomeRig(t)
+	h.finish(1, 5, "x", h.reserves(1, 5, "x"))
+	force := forceRelease("x", 0)
+	force.GetForceRelease().LockDelayMs = nil
+	h.do(force)
+	h.pass(0)
+	sent := h.expect("lost locks")[0]
+	if sent.command.Format != lease.Format {
+		t.Errorf("the note has format %d, so a home group that lags would report no delay", sent.command.Format)
+	}
+
+	id := leaseID(1)
+	sent.command.GetNoteLostLocks().Locks[0].Lease = id[:]
+	h.answer(sent, newShortenedRig(t).do(sent.command).result)
+	if got := h.closedFor("x"); got != time.Hour {
+		t.Errorf("the lock is closed for %v, want 1h", got)
+	}
+}

@@ -79,7 +79,7 @@ func TestNamedLockIsReportedOnceAcrossMovesAndElections(t *testing.T) {
 	group := proc.GetJSON(url, "/v1/cluster/ring?namespace=jobs").NumberField("group")
 	lockd(t, "cluster", "groups", "remove", fmt.Sprint(group), "--addr", url, "--wait")
 	awaitSums("after a move", owner, 1, c.Nodes...)
-	reason := map[string]string{"reason": "test"}
+	reason := map[string]string{"reason": "test", "lock_delay": "0s"}
 	proc.PostJSON(url, "/v1/namespaces/jobs/locks/a/force-release", reason).RequireStatus(t, 200)
 	isForced = true
 	awaitSums("after a release", "", 1, c.Nodes...)

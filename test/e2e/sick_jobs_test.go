@@ -111,7 +111,7 @@ func (f *jobFleet) addJob(i int) {
 	case 9: // was frozen
 		f.run(name, "26h", success)
 		f.post(name.Path()+"/acquire", m{"ttl": "24h"})
-		f.post(name.Path()+"/force-release", m{"reason": "the freeze is over"})
+		f.post(name.Path()+"/force-release", m{"reason": "the freeze is over", "lock_delay": "0s"})
 	case 10: // was run by hand, which crashed
 		f.run(name, "26h", success)
 		f.post(name.Path()+"/acquire", m{"ttl": "1s"})

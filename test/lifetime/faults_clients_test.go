@@ -175,7 +175,8 @@ func withdrawAfterLoss(w *world) {
 	name := lockName(pick(w.rng, w.locks[1:]) + rand.Text())
 	secret, acquire := w.createFloodLease(name.Namespace), name.Path()+"/acquire"
 	mustSend[api.Grant](w, post(acquire, rand.Text(), api.AcquireOptions{Lease: secret}))
-	mustSend[struct{}](w, post(name.Path()+"/force-release", rand.Text(), api.ForceReleaseRequest{Reason: "it hangs"}))
+	take := api.ForceReleaseRequest{Reason: "it hangs", LockDelay: "0s"}
+	mustSend[struct{}](w, post(name.Path()+"/force-release", rand.Text(), take))
 	key, update := rand.Text(), api.AcquireOptions{Lease: secret, Metadata: map[string]string{"address": "new"}}
 	mustSend[api.Grant](w, post(acquire, key, update))
 	mustSend[struct{}](w, post(acquire+"?cancel=true", key, update))

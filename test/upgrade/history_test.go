@@ -134,7 +134,11 @@ func (w writer) writeWideLease() {
 		}
 		// From format 3 on, the lease records the loss.
 		w.acquire(namespace, "forced", object{"lease": lease})
-		w.must(post(w.path(namespace, "forced")+"/force-release", object{"reason": "test"}))
+		force := object{"reason": "test"}
+		if w.must(get("/v1/cluster")).NumberField("format") > v0110.format {
+			force["lock_delay"] = "0s" // or the lock would wait for its holder
+		}
+		w.must(post(w.path(namespace, "forced")+"/force-release", force))
 		w.acquire(namespace, "forced", object{"owner": "heir"})
 	}
 	ended := w.newLease("ns4", object{})

@@ -81,7 +81,8 @@ async function isFree(client, name) {
 async function forceRelease(name) {
   const [namespace, lock] = name.split("/");
   const url = `http://${ADDR}/v1/namespaces/${namespace}/locks/${lock}/force-release`;
-  const [response] = await once(http.request(url, { method: "POST" }).end('{"reason":"a test"}'), "response");
+  const body = JSON.stringify({ reason: "a test", lock_delay: "0s" });
+  const [response] = await once(http.request(url, { method: "POST" }).end(body), "response");
   assert.equal(response.resume().statusCode, 200);
 }
 

@@ -217,10 +217,21 @@ func (w *referenceModel) lockDelayAfter(e *lease.Event) time.Duration {
 	case of.endedByForce && e.Type == leasepb.EventType_EVENT_FORCED && w.appliedCommand.GetForceRelease() == nil:
 		// Until its Drop arrives, another group can still release the locks of the lease in other ways.
 		return of.forcedDelay
+	case e.Type == leasepb.EventType_EVENT_FORCED && w.isForcedWithoutDelay():
+		mayWork := max(of.promisedUntil-w.sim.now, 0) // as the client was told
+		if of.endedAt != 0 {
+			return min(mayWork, of.forcedDelay)
+		}
+		return mayWork
 	case w.appliedCommand.GetBatch() != nil:
 		return w.releaseDelays[grantKey{lockName{e.Namespace, e.Lock}, e.Lease, e.Token}]
 	}
 	return time.Duration(w.appliedCommand.GetRelease().GetLockDelayMs()+w.appliedCommand.GetForceRelease().GetLockDelayMs()) * time.Millisecond
+}
+
+func (w *referenceModel) isForcedWithoutDelay() bool {
+	force := w.appliedCommand.GetForceRelease()
+	return force != nil && force.LockDelayMs == nil
 }
 
 // checkAnsweredGrant reports a grant that was taken back before its client is told of it.
