@@ -103,6 +103,15 @@ with client.lock("a", shared=True), client.lock("b", "c") as outer, client.lock(
         say(inner.token == outer.tokens[1] == token_of("c", shared=True), inner.lease_id == outer.lease_id)
         say(attempt(lambda: entered("c")))
 `, []string{"LockdError", "LockdError", "LockdError", "LockHeld False", "True True", "LockdError"}},
+		{"two contexts of one thread do not borrow together", `
+import contextlib
+with client.lock("contexts") as outer:
+    first, second = contextvars.copy_context(), contextvars.copy_context()
+    with contextlib.ExitStack() as stack:
+        first.run(stack.enter_context, client.mutex("contexts", reentrant=True))
+        say(attempt(lambda: second.run(entered, "contexts")), first.run(entered, "contexts") == outer.token)
+    say(second.run(entered, "contexts") == outer.token)
+`, []string{"LockdError True", "True"}},
 		{"the last user releases with the holder's report", `
 with client.lock("late", ttl=6, shared=True) as outer:
     writer = queue_writer("late")

@@ -17,6 +17,17 @@ def _loss_of(name: "tuple[str, str]", lender: _Holding) -> LockLost:
     return LockLost("the enclosing lock %s was lost: %s" % ("/".join(name), lender._loss_in_block))
 
 
+def _is_lent(name: "tuple[str, str]", block: _Holding) -> bool:
+    """Report whether an open loan has the name from this block, directly or through other borrowers."""
+    grant = block._grant_of(name)
+    for holding in grant._loans:
+        while holding is not grant and name in holding._lenders:
+            holding = holding._lenders[name]
+            if holding is block:
+                return True
+    return False
+
+
 class _Surroundings:
     """The blocks around a call when it was made. It must be created in the caller's context, and needs no mutex then.
 
@@ -60,6 +71,9 @@ class _Surroundings:
                     "an enclosing call holds %s/%s exclusively, but not all of the other locks: "
                     "take them there too, or in a separate call" % name, status=400,
                 )
+            if block._want.mode == "exclusive" and _is_lent(name, block):
+                problem = "another caller has entered %s/%s again: pass the lock to your helpers"
+                raise LockdError(problem % name, status=400)
         return True
 
     def lend_to_reader(self, blocks: "dict[tuple[str, str], _Holding]") -> bool:
