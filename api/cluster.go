@@ -147,7 +147,7 @@ type Group struct {
 	Applied    uint64   `json:"applied"`
 	Namespaces int      `json:"namespaces"` // that have locks or leases
 	Weight     uint64   `json:"weight"`     // the group's share of the ring; 0 for the system group
-	// Behind has the Replicas that do not keep up with the leader. It is empty if the leader is too old to report them.
+	// Behind has the Replicas that do not keep up with the leader.
 	Behind []string `json:"behind,omitempty"`
 	// ProgressUnknown: the leader has not responded in time, so any replica may be behind.
 	ProgressUnknown bool `json:"progress_unknown,omitzero"`

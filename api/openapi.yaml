@@ -402,7 +402,7 @@ paths:
         is overdue, or is exclusive and has been silent for its TTL.
 
         A caller sees the jobs that it may read, and gets 403 if it names any other namespace or lock. The response is
-        503 if a group that may have some of the jobs does not respond, and 404 if a node is too old to monitor jobs.
+        503 if a group that may have some of the jobs does not respond.
       parameters:
         - name: namespace
           in: query

@@ -9,8 +9,8 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// cancelParam turns an acquire into its withdrawal (R30). It is a query parameter because every release refuses an
-// unknown one, whereas an older node would ignore a header and acquire the lock.
+// cancelParam turns an acquire into its withdrawal (R30). It is a query parameter because a node refuses an
+// unknown one, whereas it would ignore a misspelt header and acquire the lock.
 const cancelParam = "cancel"
 
 var errWithdrawalWithoutKey = invalidField(idempotencyHeader, "is needed with cancel=true: send the key of the acquire")

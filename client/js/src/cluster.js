@@ -50,7 +50,7 @@ class ClusterCheck {
       return null;
     }
     const why = id === ""
-      ? "the response names no cluster: the node is too old, or a proxy drops the header Lockd-Cluster"
+      ? "the response names no cluster: a proxy may drop the header Lockd-Cluster"
       : `the node belongs to cluster ${JSON.stringify(id)}`;
     const isRefusal = failure !== null && failure.code === "wrong_cluster";
     const foreign = new Failure(node, 0, { detail: `LOCKD_CLUSTER_ID is ${this.wanted}, but ${why}` }, !isRefusal);

@@ -14,7 +14,7 @@ import (
 // This file has the reports that clients send with releases. past_holds.go looks for them in the histories.
 
 // drawReport returns the report for one send of a release, or nil. Each send has its own, so that the history shows
-// which one has counted. A retry without one is that of a client that has met an older node.
+// which one has counted. A retry without one is that of a client whose report a proxy has refused.
 //
 // It uses no random numbers of the run, so that reports change nothing else in it.
 func (s *Sim) drawReport() *leasepb.Ending {
