@@ -72,6 +72,7 @@ func TestFileErrorsNameTheLine(t *testing.T) {
 		"#\x00\n\x00a\x00":                           "line 2: has bytes that are not text",
 		"name: n1\ndata-dir:\u00a0/srv\n":            "line 2: has a no-break space",
 		"name: n1\ndata-dir: \u00a0/srv\n":           "line 2: has a no-break space",
+		"name: n1\ndata-dir: /srv\u00a0# data\n":     "line 2: has a no-break space",
 		"allowed-hosts:\n  -\u00a0a\n":               "line 2: has a no-break space",
 		"cluster:\n\u00a0 n1: a:7080\n":              "line 2: has a no-break space",
 		"secure=true\n":                              `line 1: is not of the form "key: value"`,

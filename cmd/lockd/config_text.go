@@ -13,9 +13,9 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// misplacedNoBreakSpace matches a line with a no-break space before its value, as in text from a web page. YAML would
-// take it for a part of the key or the value, so a path could silently name another directory.
-var misplacedNoBreakSpace = regexp.MustCompile(`^[ \t]*([\w.-]+[ \t]*:?[ \t]*)?\x{a0}`)
+// misplacedNoBreakSpace matches a line with a no-break space before its value or its comment, as in text from a web
+// page. YAML would take it for a part of the key or the value, so a path could silently name another directory.
+var misplacedNoBreakSpace = regexp.MustCompile(`^[ \t]*([\w.-]+[ \t]*:?[ \t]*)?\x{a0}|^[^#]*\x{a0}#`)
 
 // prepareConfigText returns a file of UTF-8 with "\n" at the end of each line, and with nothing in its empty lines and
 // comment lines.
