@@ -86,8 +86,8 @@ func (s *setup) prepareNode(ctx context.Context) error {
 
 // refuseIfCalled returns an error if anybody connects to the peer port within a time. It closes the listener.
 //
-// The machine may replace a dead first node, whose cluster still runs. A founder looks for such calls too (R34), but a
-// secured one cannot recognize them, because its new CA makes their handshakes fail.
+// The machine may replace a dead first node, whose cluster still runs. A founder would stop at their call (R34), but
+// only after this command has changed the machine, and only if it has the dead node's name.
 func refuseIfCalled(ctx context.Context, peers net.Listener, listenTime time.Duration) error {
 	listening, cancel := context.WithTimeout(ctx, listenTime)
 	defer cancel()

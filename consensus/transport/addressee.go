@@ -84,7 +84,7 @@ func (t *Transport) checkAddressee(stream grpc.ServerStream, to addressee) error
 // identifyCallerOfNamesake learns from a stream that is meant for a node with this name and another raft id. One of
 // the two has lost its data or its place, and the caller may be the only member that this node ever hears from.
 func (t *Transport) identifyCallerOfNamesake(stream grpc.ServerStream, to addressee) {
-	if to.name != t.currentHello().Name || t.sourceError(stream, false) != nil {
+	if to.name != t.currentHello().Name || t.sourceError(addressOf(stream), false) != nil {
 		return
 	}
 	caller, err := t.receiveClientHello(stream) // which logs its error
@@ -110,7 +110,7 @@ func (t *Transport) noteCall(caller Hello, to addressee) {
 // must pass the same checks as a peer.
 func (t *Transport) identifyForeignCaller(stream grpc.ServerStream, to addressee) error {
 	own := t.currentHello()
-	if to.name != own.Name || t.sourceError(stream, false) != nil {
+	if to.name != own.Name || t.sourceError(addressOf(stream), false) != nil {
 		return errOtherCluster
 	}
 	caller, err := t.receiveClientHello(stream) // which logs its error

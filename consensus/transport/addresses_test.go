@@ -49,7 +49,7 @@ func TestClientThatNamesNoAddressee(t *testing.T) {
 	}
 	cfg := configs(t, loopback{}, 1)[0]
 	node := startNode(t, cfg, server)
-	cc, err := newClientConn(nil, cfg.Listener.Addr().String(), clientCredentials(nil, "", 0))
+	cc, err := newClientConn(nil, cfg.Listener.Addr().String(), clientCredentials(nil, addressee{}))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -156,7 +156,10 @@ var (
 
 // serverConfig returns the TLS configuration for connections that other nodes open.
 func (c *Certificates) serverConfig() *tls.Config {
-	return &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+	forClient := func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		if conn, ok := hello.Conn.(*inboundConnection); ok {
+			conn.addressee = addresseeAmong(hello.SupportedProtos)
+		}
 		s := c.current.Load()
 		if s == nil {
 			return nil, errNoOwnCertificate
@@ -180,7 +183,8 @@ func (c *Certificates) serverConfig() *tls.Config {
 			config.ClientAuth = tls.VerifyClientCertIfGiven
 		}
 		return config, nil
-	}}
+	}
+	return &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: forClient}
 }
 
 // clientConfig returns the TLS configuration for a connection to a node. If its name is "", or

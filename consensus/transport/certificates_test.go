@@ -236,7 +236,7 @@ func intrude(t *testing.T, addr, name string, c *Certificates) {
 		t.Error("the join request was answered")
 	}
 	for _, method := range []string{methodMessages, methodRequests, methodSnapshots} {
-		cc, err := newClientConn(dialTCP, addr, clientCredentials(c, "", 0))
+		cc, err := newClientConn(dialTCP, addr, clientCredentials(c, addressee{}))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -295,7 +295,7 @@ func TestIdleConnectionsEnd(t *testing.T) {
 		methods := []string{methodMessages, methodRequests, methodSnapshots, methodJoin}
 		ended := make(chan error, len(methods))
 		for _, method := range methods {
-			cc, err := newClientConn(n.dial, addr, clientCredentials(n.certificates(t, "n2"), "", 0))
+			cc, err := newClientConn(n.dial, addr, clientCredentials(n.certificates(t, "n2"), addressee{}))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -3,6 +3,7 @@ package transport
 import (
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -12,16 +13,21 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"lockd/internal/founding"
 	"lockd/internal/pki"
 )
 
 // clientCredentials returns the credentials for a connection to a node, whose name and raft id
-// may be unknown (Certificates.clientConfig). Certificates may be nil.
-func clientCredentials(c *Certificates, name string, raftID uint64) credentials.TransportCredentials {
+// may be unknown (Certificates.clientConfig). Certificates may be nil. With a cluster, the handshake names the node.
+func clientCredentials(c *Certificates, to addressee) credentials.TransportCredentials {
 	if c == nil || !c.requiresTLS.Load() && c.current.Load() == nil {
 		return insecure.NewCredentials()
 	}
-	return credentials.NewTLS(c.clientConfig(name, raftID))
+	config := c.clientConfig(to.name, to.node)
+	if c.isIssued {
+		config.NextProtos = to.offeredProtocols()
+	}
+	return credentials.NewTLS(config)
 }
 
 // inboundCredentials accepts connections with TLS and, as long as the certificates do not
@@ -30,6 +36,8 @@ type inboundCredentials struct {
 	credentials.TransportCredentials
 	certificates *Certificates
 	refusals     *refusalLog
+	// identifyCall returns nil unless a failed handshake was a call of another cluster's member.
+	identifyCall func(from net.Addr, to addressee) *founding.Call
 }
 
 // ServerHandshake implements credentials.TransportCredentials.
@@ -37,6 +45,9 @@ func (c *inboundCredentials) ServerHandshake(conn net.Conn) (net.Conn, credentia
 	inbound := &inboundConnection{Conn: conn, all: &c.certificates.inbound, refusals: c.refusals, openedAt: time.Now(), isLimited: true}
 	secured, info, err := c.secure(inbound)
 	if err != nil {
+		if call := c.identifyCall(conn.RemoteAddr(), inbound.addressee); call != nil {
+			err = fmt.Errorf("%w: %w", call, err)
+		}
 		c.refusals.recordRefusal(conn.RemoteAddr(), err)
 		return nil, nil, err
 	}
@@ -113,6 +124,7 @@ type inboundConnection struct {
 	all          *inboundConnections
 	refusals     *refusalLog
 	certificates []*x509.Certificate // that the process has shown
+	addressee    addressee           // that its handshake has named, without proof
 	isEncrypted  bool
 	node         atomic.Uint64 // raft id; 0 before the first Hello
 	openedAt     time.Time

@@ -143,7 +143,7 @@ func TestStrangerCannotSendMuch(t *testing.T) {
 	}
 	for _, method := range []string{methodMessages, methodRequests, methodSnapshots, methodJoin} {
 		reportedBefore := reported.Load()
-		cc, err := newClientConn(dialTCP, l.Addr().String(), clientCredentials(stranger, "", 0))
+		cc, err := newClientConn(dialTCP, l.Addr().String(), clientCredentials(stranger, addressee{}))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -172,7 +172,7 @@ func TestStrangerCannotSendMuch(t *testing.T) {
 func TestSilentProcessesDoNotPreventJoins(t *testing.T) {
 	_, addr := joinable(t, loopback{}, func(context.Context, PeerIdentity, []byte) ([]byte, error) { return []byte("welcome"), nil })
 	for range maxConcurrentJoins {
-		cc, err := newClientConn(dialTCP, addr, clientCredentials(nil, "", 0))
+		cc, err := newClientConn(dialTCP, addr, clientCredentials(nil, addressee{}))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -54,7 +54,7 @@ func SendJoinRequest(ctx context.Context, dialer func(ctx context.Context, addr 
 	if len(payload) > maxJoinBytes {
 		return nil, ErrTooLarge
 	}
-	cc, err := newClientConn(dialer, addr, clientCredentials(certificates, "", 0))
+	cc, err := newClientConn(dialer, addr, clientCredentials(certificates, addressee{}))
 	if err != nil {
 		return nil, fmt.Errorf("join through %s: %w: %w", addr, ErrUnreachable, err)
 	}
@@ -100,8 +100,8 @@ func askToJoin(ctx context.Context, cc *clientConn, payload []byte) ([]byte, err
 // receiveJoinRequest returns the payload if its source may send it. An inquiry changes nothing and precedes each first
 // start of a member, so it may come from wherever a member may connect.
 func (t *Transport) receiveJoinRequest(stream grpc.ServerStream) ([]byte, error) {
-	joinRefusal := t.sourceError(stream, true)
-	if joinRefusal != nil && t.sourceError(stream, false) != nil {
+	joinRefusal := t.sourceError(addressOf(stream), true)
+	if joinRefusal != nil && t.sourceError(addressOf(stream), false) != nil {
 		return nil, t.refuse(stream, codes.FailedPrecondition, joinRefusal)
 	}
 	payload, err := t.receiveFirstFrame(stream)

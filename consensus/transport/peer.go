@@ -60,7 +60,11 @@ func newPeer(t *Transport, node uint64, addr string) *peer {
 // addr is the peer's address or its last IP address. TLS always gets the former, by which a proxy may route.
 func (p *peer) newClientConn(addr string) (*clientConn, error) {
 	t := p.transport
-	creds := clientCredentials(t.cfg.Certificates, t.handler.PeerName(p.node), p.node)
+	to := addressee{node: p.node, name: t.handler.PeerName(p.node)}
+	if addr == p.addr { // a new cluster that has inherited the last IP address must not be stopped: see confirmIdentity
+		to.cluster = t.currentHello().ClusterID
+	}
+	creds := clientCredentials(t.cfg.Certificates, to)
 	if t.cfg.Certificates.isOptional() && p.triesPlainText.Load() {
 		creds = insecure.NewCredentials()
 	}

@@ -118,7 +118,7 @@ func Identify(ctx context.Context, cfg Config, addr string) (Hello, error) {
 
 // locate exchanges hellos with whichever node is at an address.
 func (t *Transport) locate(ctx context.Context, addr string, triesPlainText bool) (Hello, error) {
-	creds := clientCredentials(t.cfg.Certificates, "", 0)
+	creds := clientCredentials(t.cfg.Certificates, addressee{})
 	if triesPlainText && t.cfg.Certificates.isOptional() {
 		creds = insecure.NewCredentials()
 	}

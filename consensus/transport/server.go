@@ -42,7 +42,10 @@ func newGRPCServer(t *Transport) *grpc.Server {
 		grpc.StaticConnWindowSize(connWindowBytes),
 		grpc.ReadBufferSize(socketBufferBytes),
 		grpc.WriteBufferSize(socketBufferBytes),
-		grpc.Creds(&inboundCredentials{credentials.NewTLS(t.cfg.Certificates.serverConfig()), t.cfg.Certificates, t.refusals}),
+		grpc.Creds(&inboundCredentials{
+			TransportCredentials: credentials.NewTLS(t.cfg.Certificates.serverConfig()),
+			certificates:         t.cfg.Certificates, refusals: t.refusals, identifyCall: t.callBehindFailedHandshake,
+		}),
 		grpc.ConnectionTimeout(t.timeouts.handshake),
 		grpc.MaxConcurrentStreams(maxStreamsPerConn),
 		grpc.MaxHeaderListSize(maxHeaderBytes),

@@ -16,16 +16,16 @@ type SourceChecker interface {
 
 // checkSource returns the error that ends a stream if the listener does not serve its client.
 func (t *Transport) checkSource(stream grpc.ServerStream, isJoin bool) error {
-	if err := t.sourceError(stream, isJoin); err != nil {
+	if err := t.sourceError(addressOf(stream), isJoin); err != nil {
 		return t.refuse(stream, codes.FailedPrecondition, err)
 	}
 	return nil
 }
 
-// sourceError returns why the listener does not serve the client of a stream, or nil.
-func (t *Transport) sourceError(stream grpc.ServerStream, isJoin bool) error {
+// sourceError returns why the listener does not serve a client, or nil.
+func (t *Transport) sourceError(client net.Addr, isJoin bool) error {
 	if checker, ok := t.cfg.Listener.(SourceChecker); ok {
-		return checker.CheckSource(addressOf(stream), isJoin)
+		return checker.CheckSource(client, isJoin)
 	}
 	return nil
 }

@@ -129,3 +129,17 @@ func TestStopLastsUntilItsClusterIsConfirmed(t *testing.T) {
 		}
 	})
 }
+
+func TestAdviceFitsTheCall(t *testing.T) {
+	secured := &Call{Name: "n1", Cluster: "NEW", CallerCluster: "OLD", Source: "10.0.0.2:50000"}
+	for call, wanted := range map[*Call][]string{
+		peerCall: {`node "n2" of cluster "OLD"`, `--join "n2:7080"`},
+		secured:  {`a node at 10.0.0.2:50000 of cluster "OLD"`, "lockd access invite"},
+	} {
+		for _, want := range append(wanted, "lockd cluster remove n1 --force", "--confirm-new-cluster NEW") {
+			if got := call.advice(); !strings.Contains(got, want) {
+				t.Errorf("%q lacks %q", got, want)
+			}
+		}
+	}
+}

@@ -25,12 +25,15 @@ type record struct {
 	StoppedBy *Call
 }
 
-// Call is an attempt by a member of another cluster to reach this node under this node's name. The caller has passed
-// the checks of source and TLS. The transport reports a Call as the reason of a refusal.
+// Call is an attempt by a member of another cluster to reach this node under this node's name. The transport reports a
+// Call as the reason of a refusal.
 type Call struct {
 	Name, Cluster             string // of this node
 	CallerName, CallerCluster string
 	CallerAddr                string // the caller's peer address
+	// Source is where the call came from. It is set in place of CallerName and CallerAddr if the two nodes have
+	// different CAs. The caller has then proven nothing.
+	Source string `json:",omitzero"`
 }
 
 // Error returns the text that both nodes log.
@@ -71,11 +74,17 @@ func Confirm(store storage.Store, cluster string) error {
 // advice says why the node has stopped, and how to recover. The caller has chosen its own name, id and address, so they
 // are quoted and shortened.
 func (c *Call) advice() string {
+	caller := fmt.Sprintf("node %.63q", c.CallerName)
+	join := fmt.Sprintf("start this one with a new, empty --data-dir and --join %.260q", c.CallerAddr)
+	if c.Source != "" {
+		caller = "a node at " + c.Source
+		join = `empty this node's data directory, and let it join with an invitation from "lockd access invite"`
+	}
 	return fmt.Sprintf("this node serves no requests: it created a new cluster from an empty data directory, "+
-		"but node %.63[3]q of cluster %.63[4]q has called it as member %[1]s, and both clusters could grant one lock. "+
+		"but %[3]s of cluster %.63[4]q has called it as member %[1]s, and both clusters could grant one lock. "+
 		"If its data directory is elsewhere, restart it with that --data-dir. "+
-		"If the data is lost, run \"lockd cluster remove %[1]s --force\" while all other nodes are up, "+
-		"and start this one with a new, empty --data-dir and --join %.260[5]q. "+
+		"If the data is lost, run \"lockd cluster remove %[1]s --force\" on another node while all others are up, "+
+		"and %[5]s. "+
 		"If you want a new cluster, shut the old nodes down and restart this one with --confirm-new-cluster %[2]s",
-		c.Name, c.Cluster, c.CallerName, c.CallerCluster, c.CallerAddr)
+		c.Name, c.Cluster, caller, c.CallerCluster, join)
 }

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/http"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -54,6 +55,29 @@ func TestR34FounderWithAnEmptyDirectory(t *testing.T) {
 	founder.AwaitReady(proc.Patience)
 	proc.PostJSON(founder.URL, keepalive, nil).RequireStatus(t, 200)
 	requireClosedConnection(t, founder.URL+lockPath("jobs", "two"), http.Header{"Lockd-Cluster": {"another"}})
+}
+
+// The emptied founder has a new CA, so no handshake with its former peer succeeds.
+func TestR34SecuredFounderWithAnEmptyDirectory(t *testing.T) {
+	t.Parallel()
+	c := startInvitedCluster(t)
+	founder := c.Nodes[0]
+	c.join("n2")
+	founder.Kill()
+	if err := os.RemoveAll(founder.DataDir); err != nil {
+		t.Fatal(err)
+	}
+	founder.Start()
+	proc.Eventually(t, proc.Patience, "the founder stops", func() bool {
+		return len(founder.OutputLines("--confirm-new-cluster")) > 0
+	})
+	token, err := os.ReadFile(filepath.Join(founder.DataDir, "admin.token"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.adminToken = strings.TrimSpace(string(token))
+	c.ask("POST", acquirePath("jobs", "one"), m{}).RequireStatus(t, 503)
+	c.ask("GET", "/readyz", nil).RequireStatus(t, 503)
 }
 
 // requireClosedConnection checks that a retry of a request would let a load balancer choose another node.
