@@ -15,7 +15,6 @@ x-node: &node
     LOCKD_LISTEN: 0.0.0.0:8080
     LOCKD_PEER_LISTEN: 0.0.0.0:7080
     LOCKD_CLUSTER: n1=n1:7080,n2=n2:7080,n3=n3:7080
-    LOCKD_AWAIT_ALL_NODES: "true" # or two empty volumes could create a second cluster
     LOCKD_REJOIN_IF_EMPTY: "true" # a node with an empty volume takes its name back
     LOCKD_INSECURE: "true" # only these containers, and programs on this machine, can connect
 

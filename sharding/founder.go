@@ -74,7 +74,7 @@ func (r *Router) noClusterError() *api.UnavailableError {
 }
 
 func describeAwaited(awaited []routing.Member) string {
-	return "this node has no cluster yet, and --await-all-nodes creates one only with all nodes: waiting for " +
+	return "this node has no cluster yet, and creates one only with all nodes of --cluster: waiting for " +
 		memberNames(awaited)
 }
 

@@ -127,7 +127,7 @@ func TestR34RestartNeedsOnlyAMajority(t *testing.T) {
 			stopNode(t, n)
 		}
 		first := openAgain(t, configs[0])
-		if reasons := fmt.Sprint(first.NotReadyGroups()); strings.Contains(reasons, "await-all-nodes") {
+		if reasons := fmt.Sprint(first.NotReadyGroups()); strings.Contains(reasons, "only with all nodes") {
 			t.Errorf("a node with a cluster is not ready because of %s", reasons)
 		}
 		awaitReady(t, first, openAgain(t, configs[1]))

@@ -157,7 +157,7 @@ func defaultConfig() Config {
 		Addrs:            AddrConfig{Listen: "127.0.0.1:8080", PeerListen: "127.0.0.1:7080"},
 		ConsulNamespace:  "consul",
 		ConsulDatacenter: consulapi.DefaultDatacenter,
-		Cluster:          ClusterConfig{GroupCount: 4, ReplicationFactor: 3},
+		Cluster:          ClusterConfig{GroupCount: 4, ReplicationFactor: 3, AwaitAllNodes: true},
 		ReplaceAfter:     10 * time.Minute, HeartbeatInterval: 100 * time.Millisecond, ElectionTimeout: 500 * time.Millisecond,
 		SnapshotBytes: 4 << 20, TimerSlack: true, LogLevel: "info", LogFormat: "auto",
 		DiskTimeout: 5 * time.Minute,
@@ -192,13 +192,14 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 		"the `nodes` that form a new cluster, with their peer addresses, as n1=host:port,n2=…; if they have "+
 			"formed it already, a node without data joins it; default: this node alone")
 	f.BoolVar(&c.Cluster.AwaitAllNodes, "await-all-nodes", c.Cluster.AwaitAllNodes,
-		"always use this with --cluster: the very first start then waits for all listed nodes")
+		"create a cluster only when all nodes of --cluster are connected; with false a majority is enough, so "+
+			"nodes that have lost their disks can create a second one")
 	f.StringSliceVar(&c.Cluster.JoinAddrs, "join", c.Cluster.JoinAddrs,
 		"join the running cluster that has nodes at these peer `addresses`, as host:port,…; one reachable "+
 			"node is enough, and every address of a DNS name is tried")
 	f.BoolVar(&c.Cluster.RejoinIfEmpty, "rejoin-if-empty", c.Cluster.RejoinIfEmpty,
 		"if this node has lost its disk, let it join again under its old name; its old data is then "+
-			"useless, even if the disk was only not mounted; needs --join, or --cluster and --await-all-nodes")
+			"useless, even if the disk was only not mounted; needs --join or --cluster")
 	f.StringVar(&c.confirmedCluster, "confirm-new-cluster", c.confirmedCluster,
 		"if this node refuses to serve because members of an earlier cluster still call it, and you do want "+
 			"a new cluster, give the `id` from its log")

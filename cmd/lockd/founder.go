@@ -52,12 +52,14 @@ func (c Config) checkUninvited(store storage.Store) error {
 
 var errRejoinMayFound = misconfig.Errorf("rejoin-if-empty: the data directory is empty, and this node could create a " +
 	"second cluster beside the one that it has belonged to: give it --join, or --cluster with its peers and " +
-	"--await-all-nodes. To create a cluster with this node alone, leave --rejoin-if-empty out")
+	"without --await-all-nodes=false. To create a cluster with this node alone, leave --rejoin-if-empty out")
+
+// awaitsPeers reports whether this node has peers without which it creates no cluster (R34).
+func (c ClusterConfig) awaitsPeers() bool { return c.AwaitAllNodes && len(c.Nodes) > 1 }
 
 // checkRejoin refuses an empty node that expects to lose its data, and could not find its cluster afterwards (R46).
 func (c Config) checkRejoin(store storage.Store) error {
-	awaitsPeers := len(c.Cluster.Nodes) > 1 && c.Cluster.AwaitAllNodes
-	if !c.Cluster.RejoinIfEmpty || len(c.Cluster.JoinAddrs) > 0 || awaitsPeers {
+	if !c.Cluster.RejoinIfEmpty || len(c.Cluster.JoinAddrs) > 0 || c.Cluster.awaitsPeers() {
 		return nil
 	}
 	if isEmpty, err := sharding.IsEmpty(store); err != nil || !isEmpty {
@@ -69,8 +71,8 @@ func (c Config) checkRejoin(store storage.Store) error {
 // warnOfSecondCluster warns of settings with which nodes that have lost their disks would create another cluster (R34).
 func (c Config) warnOfSecondCluster(logger zerolog.Logger) {
 	if len(c.Cluster.Nodes) > 1 && !c.Cluster.AwaitAllNodes {
-		logger.Warn().Msg("--cluster is set without --await-all-nodes: if most of these nodes start with empty " +
-			"data directories, they create a second cluster that grants the same locks; set it on all of them")
+		logger.Warn().Msg("--await-all-nodes is false: if most nodes of --cluster start with empty data " +
+			"directories, they create a second cluster that grants the same locks")
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -20,7 +19,6 @@ import (
 	"lockd/cmd/lockd/datadir"
 	"lockd/consensus/storage/memstore"
 	"lockd/internal/access"
-	"lockd/internal/testing/manual"
 	"lockd/internal/testing/proc"
 	"lockd/sharding"
 	"lockd/sharding/routing"
@@ -92,7 +90,7 @@ func TestR34HealthNamesTheAwaitedNode(t *testing.T) {
 	c.Addrs.Listen = proc.FreeAddress(t)
 	args := []string{
 		"serve", "--data-dir", t.TempDir(), "--listen", c.Addrs.Listen, "--peer-listen", own,
-		"--cluster", "n1=" + own + ",n2=" + proc.FreeAddress(t), "--await-all-nodes",
+		"--cluster", "n1=" + own + ",n2=" + proc.FreeAddress(t),
 	}
 	var node sync.WaitGroup
 	node.Go(func() { cli.Run(t.Context(), program(), args, io.Discard, io.Discard) })
@@ -103,30 +101,32 @@ func TestR34HealthNamesTheAwaitedNode(t *testing.T) {
 	})
 }
 
-// People copy these, and a list of first nodes without the setting can create a second cluster.
-func TestR34ExamplesAwaitAllNodes(t *testing.T) {
-	list := regexp.MustCompile(`--cluster \w+=|LOCKD_CLUSTER: `)
-	setting := regexp.MustCompile(`(?m)^  +--cluster .* --await-all-nodes|LOCKD_AWAIT_ALL_NODES(, value)?: "true"`)
-	for _, file := range []string{
-		"docker-compose.yml", "deploy/kubernetes/lockd.yaml", "bench/README.md", "docs/certificates.md",
+func TestR34ListedNodesAwaitEachOtherByDefault(t *testing.T) {
+	const pair = "--cluster n1=127.0.0.1:7080,n2=127.0.0.1:7082"
+	for args, want := range map[string]bool{
+		pair: true, pair + " --await-all-nodes=false": false, "": false, "--cluster n1=127.0.0.1:7080": false,
 	} {
-		text := manual.Read(t, file)
-		lists, settings := len(list.FindAllString(text, -1)), len(setting.FindAllString(text, -1))
-		if lists == 0 || lists != settings {
-			t.Errorf("%s has %d lists of nodes, of which %d await all", file, lists, settings)
+		c, flags := defaultConfig(), pflag.NewFlagSet("", pflag.ContinueOnError)
+		c.bindFlags(flags)
+		if err := flags.Parse(strings.Fields(args)); err != nil {
+			t.Fatal(err)
+		}
+		if got := c.Cluster.awaitsPeers(); got != want {
+			t.Errorf("with %q, the node awaits its peers: %v", args, got)
 		}
 	}
 }
 
 func TestR46OnlyAnEmptyNodeNeedsAWayBack(t *testing.T) {
 	const pair = "--cluster n1=127.0.0.1:7080,n2=127.0.0.1:7082"
+	const impatient = pair + " --await-all-nodes=false"
 	withData := memstore.New()
 	if err := sharding.PersistMembers(withData, []routing.Member{{ID: 1, Name: "n1"}}); err != nil {
 		t.Fatal(err)
 	}
 	for args, mayStartEmpty := range map[string]bool{
-		"": false, pair: false, "--cluster n1=127.0.0.1:7080 --await-all-nodes": false,
-		pair + " --await-all-nodes": true, "--join 127.0.0.1:7082": true,
+		"": false, impatient: false, "--cluster n1=127.0.0.1:7080": false,
+		pair: true, "--join 127.0.0.1:7082": true,
 	} {
 		c, flags := defaultConfig(), pflag.NewFlagSet("", pflag.ContinueOnError)
 		c.bindFlags(flags)
@@ -141,7 +141,7 @@ func TestR46OnlyAnEmptyNodeNeedsAWayBack(t *testing.T) {
 		}
 		var log strings.Builder
 		c.warnOfSecondCluster(zerolog.New(&log))
-		if hasWarned := strings.Contains(log.String(), "second cluster"); hasWarned != (args == pair) {
+		if hasWarned := strings.Contains(log.String(), "second cluster"); hasWarned != (args == impatient) {
 			t.Errorf("with %q, the log has %q", args, log.String())
 		}
 	}

@@ -79,7 +79,7 @@ func (r *nodeRun) shardingConfig(store *storage.PebbleStore) sharding.Config {
 			InitialMembers:    c.initialMembers(peerListen),
 			GroupCount:        c.Cluster.GroupCount,
 			ReplicationFactor: c.Cluster.ReplicationFactor,
-			AwaitAllMembers:   c.Cluster.AwaitAllNodes,
+			AwaitAllMembers:   c.Cluster.awaitsPeers(),
 			ReplaceAfter:      c.ReplaceAfter,
 			RemoveAfter:       c.RemoveAfter,
 			FirstToken:        r.security.firstToken,

@@ -55,7 +55,6 @@ spec:
             - {name: LOCKD_PEER_LISTEN, value: ":7080"}
             - name: LOCKD_CLUSTER
               valueFrom: {configMapKeyRef: {name: lockd, key: LOCKD_CLUSTER}}
-            - {name: LOCKD_AWAIT_ALL_NODES, value: "true"} # or two empty volumes could create a second cluster
             - {name: LOCKD_REJOIN_IF_EMPTY, value: "true"} # a pod with an empty volume takes its name back
             - {name: LOCKD_ADVERTISE_LISTEN, value: "$(LOCKD_NAME).lockd-nodes.$(NAMESPACE).svc:8080"}
             - name: LOCKD_ALLOWED_HOSTS

@@ -16,7 +16,7 @@ import (
 )
 
 // rejoiningNodes have the settings of the pods in deploy/kubernetes.
-var rejoiningNodes = proc.Options{NodeArgs: []string{"--rejoin-if-empty", "--await-all-nodes"}}
+var rejoiningNodes = proc.Options{NodeArgs: []string{"--rejoin-if-empty"}}
 
 // takeDisk kills a node and leaves it an empty data directory. It returns the directory with the former content.
 func takeDisk(t *testing.T, n *proc.Node) (disk string) {
@@ -196,7 +196,7 @@ func TestR46EmptiedNodeStartsBeforeItsPeers(t *testing.T) {
 		t.Fatal(err)
 	}
 	emptied.Start()
-	awaitReadyzReason(t, emptied, "--await-all-nodes creates one only with all nodes")
+	awaitReadyzReason(t, emptied, "creates one only with all nodes")
 	startTogether(c.OtherNodes(emptied))
 	emptied.AwaitReady(proc.Patience)
 

@@ -32,24 +32,35 @@ func rejoinEmptied(t *testing.T, n *proc.Node) (disk string) {
 
 func TestR34NewNodeThatStartsBeforeTheMembersJoinsThem(t *testing.T) {
 	t.Parallel()
-	c := proc.StartCluster(t, proc.Options{NodeArgs: []string{"--await-all-nodes"}})
+	c := proc.StartCluster(t, proc.Options{})
 	members := slices.Clone(c.Nodes)
 	requireHeld := holdInEachGroup(t, "", members[0])
 	killTogether(members)
 	early := c.PrepareNewNode()
-	early.Args = slices.Insert(early.Args, 1, "--await-all-nodes")
 	setClusterList(early, c.Nodes)
 	early.Start()
-	awaitReadyzReason(t, early, "--await-all-nodes creates one only with all nodes")
+	awaitReadyzReason(t, early, "creates one only with all nodes")
 	startTogether(members)
 	early.AwaitReady(proc.Patience)
 	requireHeld(early)
 }
 
+func TestR34MajorityCreatesAClusterOnlyIfItIsToldTo(t *testing.T) {
+	t.Parallel()
+	patient := proc.NewCluster(t, proc.Options{}).Nodes[:2]
+	for _, n := range patient {
+		n.Start()
+	}
+	startTogether(proc.NewCluster(t, proc.Options{NodeArgs: []string{"--await-all-nodes=false"}}).Nodes[:2])
+	for _, n := range patient {
+		awaitReadyzReason(t, n, "waiting for n3")
+	}
+}
+
 // The two members that are left keep calling the three founders, whose list lacks them.
 func TestR34EmptiedFoundersGiveWayToMembersOutsideTheirList(t *testing.T) {
 	t.Parallel()
-	c := proc.StartCluster(t, proc.Options{NodeCount: 5, NodeArgs: []string{"--await-all-nodes"}})
+	c := proc.StartCluster(t, proc.Options{NodeCount: 5})
 	founders := c.Nodes[:3]
 	for _, n := range founders {
 		takeDisk(t, n)

@@ -113,9 +113,6 @@ func TestManifest(t *testing.T) {
 	}
 
 	pod := set.Spec.Template.Spec
-	if !slices.Contains(pod.Containers[0].Env, core.EnvVar{Name: "LOCKD_AWAIT_ALL_NODES", Value: "true"}) {
-		t.Error("two pods with empty volumes can create a second cluster (R34)")
-	}
 	if !slices.Contains(pod.Containers[0].Env, core.EnvVar{Name: "LOCKD_REJOIN_IF_EMPTY", Value: "true"}) {
 		t.Error("a pod with an empty volume never returns")
 	}
