@@ -45,6 +45,7 @@ package() { # binary, architecture
   install -Dm644 -t "$root/usr/share/lockd/docs" docs/runbook.html docs/*.md
   install -Dm644 -t "$root/usr/share/lockd/docs/examples" docs/examples/*
   install -Dm644 -t "$root/lib/systemd/system" deploy/lockd.service
+  install -Dm644 deploy/debian/lockd.preset "$root/lib/systemd/system-preset/80-lockd.preset"
   install -Dm644 deploy/debian/sysusers.conf "$root/usr/lib/sysusers.d/lockd.conf"
   install -Dm640 -t "$root/etc/lockd" deploy/debian/lockd.yaml
   install -D -t "$root/DEBIAN" deploy/debian/{postinst,prerm,postrm}

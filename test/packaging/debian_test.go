@@ -219,6 +219,15 @@ func (c *container) exists(path string) bool {
 	return c.command("test", "-e", path).Run() == nil
 }
 
+// checkPreset does to the service what systemd does at the first boot of a machine image.
+func checkPreset(c *container) {
+	c.t.Helper()
+	c.run("systemctl", "preset", "--preset-mode=enable-only", "lockd")
+	if state := c.run("systemctl", "show", "--value", "--property=UnitFileState", "lockd"); state != "disabled" {
+		c.t.Errorf("the service is %s, so each copy of an image would run its own cluster", state)
+	}
+}
+
 // checkRestartPolicy begins and ends with a running node.
 func checkRestartPolicy(c *container) {
 	property := func(name string) string { return c.run("systemctl", "show", "--value", "--property="+name, "lockd") }
@@ -259,6 +268,7 @@ func TestDebianPackage(t *testing.T) {
 	if c.exists("/var/lib/lockd") {
 		t.Error("a node has begun a cluster before it was configured")
 	}
+	checkPreset(c)
 	for _, file := range []string{
 		"deploy/lockd.rules.yml", "deploy/lockd.locks.rules.yml", "deploy/grafana/lockd.json", "docs/runbook.html",
 		"deploy/with-lock", "deploy/run-job",
@@ -331,6 +341,7 @@ func TestDebianPackage(t *testing.T) {
 	if mode := c.run("stat", "--format", "%U %G %a", "/etc/lockd/lockd.yaml"); mode != "root lockd 640" {
 		t.Error("the configuration file, which can contain an invitation:", mode)
 	}
+	checkPreset(c)
 	c.follow(start)
 	c.awaitReady("http://127.0.0.1:8080")
 }
