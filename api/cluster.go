@@ -67,15 +67,15 @@ func (c Closure) Summary() string {
 // ToleratedFailures returns how many more nodes may fail, whichever they are, before a group loses
 // its majority. It is negative if a group has none now.
 //
-// A voter that is behind or has lost its data cannot stand in for another. But it is not gone either, so such voters
-// alone never make the result negative.
+// A voter that is behind, has lost its data or lacks a link cannot stand in for another. But it is not gone either, so
+// such voters alone never make the result negative.
 func (c *Cluster) ToleratedFailures() int {
 	working, dependable := c.margins()
 	return min(working, max(dependable, 0))
 }
 
 // margins returns how many voters the weakest group has beyond a majority. working counts those that are up with a
-// responding disk, and dependable those of them that have their data and keep up.
+// responding disk, and dependable those of them that have their data and their links, and keep up.
 func (c *Cluster) margins() (working, dependable int) {
 	nodes := make(map[string]Node, len(c.Nodes))
 	for _, n := range c.Nodes {
@@ -90,7 +90,8 @@ func (c *Cluster) margins() (working, dependable int) {
 				continue
 			}
 			workingVoters++
-			if !n.DataLost && !g.ProgressUnknown && !slices.Contains(g.Behind, voter) {
+			keepsUp := !g.ProgressUnknown && !slices.Contains(g.Behind, voter)
+			if keepsUp && !n.DataLost && !n.LinkBroken {
 				dependableVoters++
 			}
 		}
@@ -113,6 +114,8 @@ type Node struct {
 	DiskStalled bool `json:"disk_stalled,omitzero"`
 	// DataLost: the node runs, but files of its data directory were deleted or replaced. It counts as no spare.
 	DataLost bool `json:"data_lost,omitzero"`
+	// LinkBroken: the node is up, but reaches fewer nodes than another one does. It counts as no spare.
+	LinkBroken bool `json:"link_broken,omitzero"`
 	// ClockOffsetMillis is how far the node's time of day is ahead of that of a majority whose clocks agree, or behind
 	// if negative. It is 0 if that is less than a minute, or unknown.
 	ClockOffsetMillis int64 `json:"clock_offset_ms,omitzero"`

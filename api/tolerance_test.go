@@ -17,6 +17,7 @@ func TestOnlyDependableVotersAreSpares(t *testing.T) {
 		"two are behind": {func(c *Cluster) { c.Groups[1].Behind = []string{"n1", "n2"} }, 0, all},
 		"no report":      {func(c *Cluster) { c.Groups[1].ProgressUnknown = true }, 0, all},
 		"lost data":      {func(c *Cluster) { c.Nodes[0].DataLost = true }, 0, all[1:]},
+		"broken link":    {func(c *Cluster) { c.Nodes[1].LinkBroken, c.Nodes[2].LinkBroken = true, true }, 0, all},
 		"no member":      {func(c *Cluster) { c.Groups[1].Replicas[0] = "n1 (displaced)" }, 0, all[1:]},
 		"two are down":   {func(c *Cluster) { c.Nodes[0].Up, c.Nodes[1].Up = false, false }, -1, all},
 	} {

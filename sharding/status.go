@@ -23,6 +23,7 @@ func (n *Node) DescribeCluster(ctx context.Context) (api.Cluster, error) {
 	if err != nil {
 		return api.Cluster{}, err
 	}
+	n.awaitLinkReports(ctx)
 	c := api.Cluster{ID: t.ClusterID, Version: n.cfg.Hello.Version, Node: n.cfg.Name, Format: t.ClusterFormat, Epoch: t.RingEpoch, Insecure: n.cfg.IsInsecure}
 	c.Nodes = n.nodeViews(t)
 	var silences sync.WaitGroup // beside the queries to other groups, which may also last until their timeout
@@ -77,12 +78,14 @@ func (n *Node) diskReports() map[uint64]transport.PeerStatus {
 // nodeViews describes the nodes of t, in their order, from what this node knows without a query.
 func (n *Node) nodeViews(t *routing.Topology) (views []api.Node) {
 	up, disks, offsets := n.connectedNodes(), n.diskReports(), n.clockOffsets(t)
+	lackingLinks := n.nodesLackingLinks()
 	for _, m := range t.Nodes {
 		id := consensus.NodeID(m.Id)
 		v := api.Node{
 			Name: m.Name, Listen: m.Listen, PeerListen: m.PeerListen, Version: m.Version, Zone: m.Zone,
 			Up: up[id], Role: n.systemGroupRole(id), State: nodeState(t, m),
 			DiskStalled: disks[m.Id].IsDiskStalled, DataLost: disks[m.Id].HasLostData,
+			LinkBroken: slices.Contains(lackingLinks, m.Id),
 		}
 		if clocks.IsWrong(offsets[m.Id]) {
 			v.ClockOffsetMillis = offsets[m.Id].Milliseconds()

@@ -18,6 +18,7 @@ func (n *Node) sampleTolerance(ctx context.Context) {
 	for pause(ctx, nil, toleranceInterval) {
 		if t := n.Topology(); t != nil {
 			view := api.Cluster{Groups: n.groupViews(ctx, t)}
+			n.awaitLinkReports(ctx)
 			view.Nodes = n.nodeViews(t)
 			n.tolerance.Store(new(view.ToleratedFailures()))
 		}

@@ -9,9 +9,10 @@ import (
 
 func TestTroubleOfARunningNodePutsTheClusterAtRisk(t *testing.T) {
 	for runbook, change := range map[string]func(*api.Cluster){
-		"lockddatalost":    func(c *api.Cluster) { c.Nodes[1].DataLost = true },
-		"lockdclockwrong":  func(c *api.Cluster) { c.Nodes[1].ClockOffsetMillis = 60000 },
-		"a-node-is-behind": func(c *api.Cluster) { c.Groups[0].Behind = []string{"n2"} },
+		"lockddatalost":        func(c *api.Cluster) { c.Nodes[1].DataLost = true },
+		"lockdpeerunreachable": func(c *api.Cluster) { c.Nodes[1].LinkBroken = true },
+		"lockdclockwrong":      func(c *api.Cluster) { c.Nodes[1].ClockOffsetMillis = 60000 },
+		"a-node-is-behind":     func(c *api.Cluster) { c.Groups[0].Behind = []string{"n2"} },
 	} {
 		content := clusterContent{Cluster: api.Cluster{
 			Nodes:  []api.Node{{Name: "n1", Up: true}, {Name: "n2", Up: true}, {Name: "n3", Up: true}},

@@ -1,6 +1,6 @@
 // Package links decides what a node does about broken links to its peers (R39): whether it sends its clients away,
 // and whether a better connected node should lead its groups. Safety depends on none of these decisions.
-// The founder of a cluster also reads the links, to wait for all its members (R34).
+// The founder of a cluster also reads the links, to wait for all its members (R34), and so does the status.
 //
 // The package has no clock. It counts observations, so that a process that was paused does not blame its links.
 package links
@@ -26,13 +26,6 @@ const (
 	// trustAfter is a minute. A link that fails more often than that moves the leaders only once.
 	trustAfter = 240
 )
-
-// View has the peers to which a node is linked, and the number of links that each of them has reported. Two nodes are
-// linked if each has a working connection to the other: raft messages and their responses use different ones.
-type View map[uint64]int
-
-// Unreported is the number of links of a peer that has not reported any yet.
-const Unreported = -1
 
 // Observation is what a node knows at one moment.
 type Observation struct {
@@ -86,25 +79,16 @@ func (m *Monitor) Observe(o Observation) {
 	}
 }
 
-// findLackingNodes compares nodes with each other, and not with the size of the cluster. A dead node costs all others
-// one link, and so changes nothing.
 func (m *Monitor) findLackingNodes() {
-	counts := map[uint64]int{m.last.Self: len(m.last.View)}
-	most := len(m.last.View)
-	for peer, count := range m.last.View {
-		if count != Unreported {
-			counts[peer] = count
-			most = max(most, count)
-		}
-	}
 	if m.trustedFrom == nil {
 		m.trustedFrom = make(map[uint64]int)
 	}
 	lackingFor := make(map[uint64]int)
-	for node, count := range counts {
-		if count < most {
-			lackingFor[node] = m.lackingFor[node] + 1
+	for _, node := range m.last.View.Lacking(m.last.Self) {
+		if m.last.View[node] == Unreported {
+			continue
 		}
+		lackingFor[node] = m.lackingFor[node] + 1
 		if lackingFor[node] >= moveAfter-1 { // a peer's report can be one observation late
 			m.trustedFrom[node] = m.observations + trustAfter
 		}

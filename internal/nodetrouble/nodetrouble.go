@@ -20,11 +20,15 @@ type Trouble struct {
 
 // List returns the troubles of a cluster, the most urgent kind first.
 func List(c *api.Cluster) []Trouble {
-	var lost, behind, wrongClocks []Trouble
+	var lost, unlinked, behind, wrongClocks []Trouble
 	for _, n := range c.Nodes {
 		if n.DataLost {
 			text := n.Name + " has lost files of its data directory, and counts as no spare: take a backup now"
 			lost = append(lost, Trouble{n.Name, "data lost", text, "lockddatalost"})
+		}
+		if n.LinkBroken {
+			text := n.Name + " does not reach every node that is running, and counts as no spare"
+			unlinked = append(unlinked, Trouble{n.Name, "broken link", text, "lockdpeerunreachable"})
 		}
 		lagging := countGroups(c, func(g api.Group) bool { return slices.Contains(g.Behind, n.Name) })
 		if lagging > 0 && n.Up && !n.DiskStalled {
@@ -42,7 +46,7 @@ func List(c *api.Cluster) []Trouble {
 		text := fmt.Sprintf("%d of %d groups have not reported whether their voters keep up", silent, len(c.Groups))
 		behind = append(behind, Trouble{"", "unknown", text, behindRunbook})
 	}
-	return slices.Concat(lost, behind, wrongClocks)
+	return slices.Concat(lost, unlinked, behind, wrongClocks)
 }
 
 const behindRunbook = "a-node-is-behind"
