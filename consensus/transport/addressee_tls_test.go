@@ -47,7 +47,9 @@ func TestR34FormerPeersStopAFounderWithAnotherCA(t *testing.T) {
 		"other name":         {func(_ *testing.T, c *Config) { c.LocalHello.Name = "other" }, false},
 		"member of the same": {func(_ *testing.T, c *Config) { c.LocalHello.ClusterID = "c" }, false},
 		"no cluster yet":     {func(_ *testing.T, c *Config) { c.LocalHello.ClusterID = "" }, false},
-		"refused source":     {func(_ *testing.T, c *Config) { c.Listener = checkedListener{Listener: c.Listener} }, false},
+		"refused source": {func(_ *testing.T, c *Config) {
+			c.Listener = checkedListener{Listener: c.Listener}
+		}, false},
 		"operator's certificates": {func(t *testing.T, c *Config) {
 			ca := testca.New(t)
 			files := testca.WriteFiles(t, t.TempDir(), ca.Issue(testca.Request{DNSNames: []string{"n2"}}), ca)

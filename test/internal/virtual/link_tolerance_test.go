@@ -32,7 +32,7 @@ func TestR39BrokenLinkTakesTheToleranceAway(t *testing.T) {
 		time.Sleep(10 * time.Second) // until n1 leads all groups, and nobody is behind
 		for i, want := range [][]string{{"n2", "n3"}, {"n2"}, {"n3"}} {
 			if failures, broken := c.nodes[i].tolerance(t); failures != 0 || !slices.Equal(broken, want) {
-				t.Errorf("%s tolerates %d failures, and %v lack links; want 0 and %v", c.nodes[i].name, failures, broken, want)
+				t.Errorf("n%d tolerates %d failures, and %v lack links; want 0 and %v", i+1, failures, broken, want)
 			}
 		}
 		if failures, ok := first.service().ToleratedFailures(); failures != 0 || !ok {
