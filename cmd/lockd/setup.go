@@ -164,7 +164,8 @@ func (s *setup) checkRepetition() error {
 	}
 	return fmt.Errorf("this machine has a node already, with other settings or from another invitation; "+
 		"nothing was changed\n"+
-		"if that is the node that you want, repeat the command that set it up; \"lockd cluster status\" shows its cluster\n"+
+		"if that is the node that you want, repeat the command that set it up; "+
+		"\"lockd cluster status\" shows its cluster\n"+
 		"only if that cluster has removed it, was replaced by a restore, or has no other node and no users, "+
 		"start again: run \"dpkg --purge lockd\", check that %s is empty or gone, and install the package",
 		s.config.DataDir)
