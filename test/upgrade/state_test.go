@@ -76,10 +76,35 @@ func (h *history) readState(c *cluster, n *proc.Node) state {
 	}
 	if c.isSecured {
 		policy := read("/v1/access")
-		s["/v1/access"] = describe(policy, "secured") + describeAll(policy["grants"], "name", "rules") +
-			describeAll(policy["tokens"], "id", "name", "rules", "expires_at", "made_by")
+		s["/v1/access"] = describe(policy, "secured") + describeAll(policy["grants"], "name", "rules")
+		for _, token := range objects(policy["tokens"]) {
+			path, text := "/v1/access", describe(token, "id", "name", "rules", "expires_at", "made_by")
+			if slices.Contains(token["rules"].([]any), "admin") {
+				path = adminTokens
+			}
+			if token["made_by"] == "lockd restore" {
+				text = tokenOfRestore
+			}
+			s[path] += text
+		}
 	}
 	return s
+}
+
+const (
+	// adminTokens is the entry of a state that has the admin tokens.
+	adminTokens = "/v1/access, admin tokens"
+	// tokenOfRestore stands for a token whose id and expiry no earlier state can know.
+	tokenOfRestore = "(made by the restore)"
+)
+
+// afterRestore returns the state that a restore must produce: the same, but with one new admin token.
+func (s state) afterRestore() state {
+	restored := maps.Clone(s)
+	if s[adminTokens] != "" {
+		restored[adminTokens] = tokenOfRestore
+	}
+	return restored
 }
 
 // differences returns a line for each path at which two states differ.

@@ -82,7 +82,9 @@ func testStoredData(t *testing.T, v version, s storedCase) {
 
 	// By default, the two cases of a version share the two ways to restore.
 	if *runsAll || s.signal == syscall.SIGTERM {
-		t.Run("backup", func(t *testing.T) { h.requireWhole(c.restore(t, "--from", backup, "--closed-for=0"), want) })
+		t.Run("backup", func(t *testing.T) {
+			h.requireWhole(c.restore(t, "--from", backup, "--closed-for=0"), want.afterRestore())
+		})
 	}
 	if *runsAll || s.signal == syscall.SIGKILL {
 		t.Run("from-data-dir", func(t *testing.T) {
@@ -90,7 +92,7 @@ func testStoredData(t *testing.T, v version, s storedCase) {
 			for _, n := range c.Nodes {
 				source = append(source, "--from-data-dir", n.DataDir)
 			}
-			h.requireWhole(c.restore(t, source...), want)
+			h.requireWhole(c.restore(t, source...), want.afterRestore())
 		})
 	}
 
