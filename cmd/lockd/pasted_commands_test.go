@@ -41,8 +41,16 @@ func TestPrintedCommandsCanBePasted(t *testing.T) {
 	options.printNextSteps(&restore, summary)
 
 	example := exampleCommand(c, "https://127.0.0.1:1")
+	joined := c
+	joined.Cluster.JoinAddrs = []string{"127.0.0.1:2"}
+	for _, line := range []string{example, "LOCKD_TOKEN=secret\n" + exampleCommand(joined, "https://127.0.0.1:1")} {
+		args, input, _ := pasteToRecorder(t, line, "curl")
+		readsToken := strings.TrimSpace(input) == "Authorization: Bearer secret" && strings.Contains(args, "-H\n@-\n")
+		if !readsToken || strings.Contains(args, "secret") {
+			t.Errorf("curl reads %q, and has the arguments %q; want the token only in its input", input, args)
+		}
+	}
 	for _, tt := range []struct{ text, program, word string }{
-		{example, "curl", "Authorization: Bearer secret"},
 		{example, "curl", filepath.Join(c.DataDir, datadir.Authorities)},
 		{restore.String(), "lockd access list", c.DataDir},
 		{restore.String(), "lockd serve", c.DataDir},

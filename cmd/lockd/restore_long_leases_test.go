@@ -28,7 +28,7 @@ func TestLongLeaseSurvivesEveryRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	node = start(t, io.Discard, "--data-dir", path("old"))
-	mustRun(t, "acquire", "jobs/later", "--addr", node.url)
+	mustRun(t, "acquire", "--ttl=30s", "jobs/later", "--addr", node.url)
 	mustRun(t, "cluster", "backup", path("old.zip"), "--addr", node.url)
 	node.stop()
 	const listed = `of "ann: freeze", TTL 14d, holds jobs/nightly`

@@ -458,13 +458,12 @@ func exampleCommand(c Config, url string) string {
 		return "lockd run --addr " + url + " demo/hello -- cmd /c echo hello"
 	}
 	dataFile := func(name string) string { return cli.QuoteWord(filepath.Join(c.DataDir, name)) }
-	header := ""
-	if c.Secure {
-		token := "$LOCKD_TOKEN"
+	pipe, header := "", ""
+	if c.Secure { // the token goes through a pipe, because every user of the machine can see curl's arguments
+		pipe, header = `echo "Authorization: Bearer $LOCKD_TOKEN" | `, "-H @- "
 		if len(c.Cluster.JoinAddrs) == 0 {
-			token = "$(cat " + dataFile(datadir.AdminToken) + ")"
+			pipe = "sed 's/^/Authorization: Bearer /' " + dataFile(datadir.AdminToken) + " | "
 		}
-		header = fmt.Sprintf("-H \"Authorization: Bearer %s\" ", token)
 	}
 	if c.TLS.ClientCA != "" && !c.Secure {
 		header = `--cert "$LOCKD_CLIENT_CERT" --key "$LOCKD_CLIENT_KEY" `
@@ -473,5 +472,5 @@ func exampleCommand(c Config, url string) string {
 		header = "--cacert " + dataFile(datadir.Authorities) + " " + header
 	}
 	const request = `{"ttl":"5m","owner":"me"}`
-	return fmt.Sprintf("curl %s-d '%s' %s/v1/namespaces/demo/locks/hello/acquire", header, request, url)
+	return fmt.Sprintf("%scurl %s-d '%s' %s/v1/namespaces/demo/locks/hello/acquire", pipe, header, request, url)
 }

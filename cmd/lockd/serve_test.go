@@ -54,7 +54,8 @@ func start(t *testing.T, stderr io.Writer, args ...string) *served {
 	}
 	_, s.url, _ = strings.Cut(strings.TrimSpace(line), " serves ")
 	line, err = in.ReadString('\n')
-	if want := `-d '{"ttl":"5m","owner":"me"}' ` + s.url + "/v1/namespaces/demo/locks/hello/acquire\n"; err != nil || !strings.HasPrefix(line, "try: curl ") || !strings.HasSuffix(line, want) {
+	want := `-d '{"ttl":"5m","owner":"me"}' ` + s.url + "/v1/namespaces/demo/locks/hello/acquire\n"
+	if err != nil || !strings.HasPrefix(line, "try: ") || !strings.HasSuffix(line, want) {
 		t.Fatalf("%q, %v, want %q", line, err, want)
 	}
 	return s
