@@ -2936,7 +2936,8 @@ components:
           format: int64
           description: >-
             How many more nodes may fail, whichever they are, before a group loses its majority; negative if one has
-            none. Only voters count that are up, have their data and a responding disk, and keep up with their leader.
+            none. Only voters count that are up, have their data and a responding disk, reach the other nodes, and keep
+            up with their leader.
         ttl_bound_ms:
           type: integer
           format: int64
@@ -3014,6 +3015,9 @@ components:
               data_lost:
                 type: boolean
                 description: The node runs, but files of its data directory were deleted or replaced. Omitted if false.
+              link_broken:
+                type: boolean
+                description: The node is up, but reaches fewer nodes than another one does. Omitted if false.
               clock_offset_ms:
                 type: integer
                 format: int64
