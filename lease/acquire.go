@@ -122,6 +122,9 @@ func (cmd acquire) apply(s *State) *leasepb.Result {
 	if cmd.Any && s.followsOldRule(oldNoAny) {
 		return refuseWith(leasepb.Code_INVALID, "the group's format has no acquires for any lock")
 	}
+	if refusal := s.refuseMalformedAgain(cmd.Acquire); refusal != nil {
+		return refusal
+	}
 	if result := s.applyOldAcquire(cmd); result != nil {
 		return result
 	}
@@ -205,11 +208,14 @@ func (s *State) grantOrWait(a *acquireContext) *leasepb.Result {
 	if a.cmd.Any {
 		return s.grantAnyOrWait(a)
 	}
+	if s.isAgain(a.cmd) {
+		return s.grantAgain(a)
+	}
 	needsOtherGroups := s.hasLockElsewhere(s.scratch.requestedLocks)
 	blocked := s.unavailableLocks(s.scratch.requestedLocks)
 	switch {
 	case len(blocked) == 0 && !needsOtherGroups:
-		return s.grantAcquire(a)
+		return s.grantUnlessDone(a)
 	case len(blocked) > 0 && a.cmd.WaitMs == 0:
 		return s.refuseBlocked(blocked)
 	case needsOtherGroups, spansNamespaces(s.scratch.requestedLocks):

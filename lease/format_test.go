@@ -281,6 +281,11 @@ func writeHistoryFormat(t *testing.T) {
 		"release jobs/x a",
 		"acquire jobs/x e oneshot",
 		"end e takenback",
+		// A failed run with a due time, and its repeat.
+		"acquire jobs/due a meta=mon metakey=lockd_due",
+		"release jobs/due a status=1 delay=1h",
+		"acquire jobs/due f oneshot again",
+		"release jobs/due f status=0",
 		// Monitored jobs: used once, recurring, retired, and with a value that is cut.
 		"acquire jobs/once,jobs/recurs,jobs/retired a meta=26h metakey=overdue_after",
 		"release-all a",

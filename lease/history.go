@@ -13,9 +13,10 @@ import (
 // When a holder has gone, people still want to know how its run ended. So this file records a hold where it ends, in
 // package lockhistory, and takes the records through snapshots, moves and restores.
 //
-// The history never chooses who gets a lock, but its size matters. The last runs of closed locks count towards a node's
-// memory budget (recordBytes in sharding/node_memory_budget.go), and a full node refuses acquires. Recorded holds also
-// count towards the work of an entry (limit_work.go) and the size of a move (move.go).
+// The history decides two kinds of acquires for jobs (acquire_due.go, acquire_again.go), and its size matters too. The
+// last runs of closed locks count towards a node's memory budget (recordBytes in sharding/node_memory_budget.go), and a
+// full node refuses acquires. Recorded holds also count towards the work of an entry (limit_work.go) and the size of a
+// move (move.go).
 
 // minPlainHoldMillis is how long a hold must last to be recorded if its release says nothing. The fastest paths then
 // pay nothing for the history.
@@ -82,7 +83,7 @@ func (s *State) recordEnd(l *lease, p *lockEntry, how endCause) {
 	h := &lockhistory.Hold{
 		Token: p.token, Owner: p.owner, AcquiredAtMs: p.grantedAtMillis, EndedAtMs: event.AtUnixMs,
 		HasStatus: report.hasStatus, ExitStatus: report.exitStatus, Reason: report.reason,
-		IsNoRun: !report.hasStatus && s.isNoRun(l, p, how.eventType),
+		IsNoRun: !report.hasStatus && s.isNoRun(l, p, how.eventType), Due: s.dueTimeOfHolder(p),
 	}
 	switch how.eventType {
 	case leasepb.EventType_EVENT_EXPIRED:
@@ -288,7 +289,11 @@ func codeHistory(l *lockhistory.Lock, c *snapshotCodec) {
 		codeSigned(c, &h.AcquiredAtMs)
 		codeSigned(c, &h.EndedAtMs)
 		codeNumber(c, &h.End)
-		c.codeFlags(&h.HasStatus, &h.IsNoRun) // the last one since format 11
+		hasDue := h.Due != ""
+		c.codeFlags(&h.HasStatus, &h.IsNoRun, &hasDue) // the second since format 11, the third since format 15
+		if hasDue {
+			c.codeText(&h.Due)
+		}
 		codeNumber(c, &h.ExitStatus)
 		c.codeText(&h.Reason)
 		c.codeText(&h.ForcedBy)
@@ -299,7 +304,9 @@ func codeHistory(l *lockhistory.Lock, c *snapshotCodec) {
 // checkHistories returns an error if a history cannot have come from recordEnd in this group.
 func (s *State) checkHistories() error {
 	for l := range s.historiesIn(wholeHashSpace) {
-		isMalformed := slices.ContainsFunc(l.Holds, func(h *lockhistory.Hold) bool { return h.End > lockhistory.Forced })
+		isMalformed := slices.ContainsFunc(l.Holds, func(h *lockhistory.Hold) bool {
+			return h.End > lockhistory.Forced || h.Due != s.dueTime(lockhistory.DueKey, h.Due)
+		})
 		if isMalformed || !isValidLockName(l.Namespace, l.Lock) || !s.OwnsHash(l.Hash) || s.followsOldRule(oldNoHistory) {
 			return fmt.Errorf("the history of %q is malformed, or does not belong here", l.Namespace+"/"+l.Lock)
 		}

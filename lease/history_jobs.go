@@ -1,6 +1,8 @@
 package lease
 
 import (
+	"time"
+
 	"lockd/internal/holderkind"
 	"lockd/internal/lockhistory"
 	"lockd/lease/leasepb"
@@ -44,6 +46,9 @@ func (s *State) isNoRun(l *lease, p *lockEntry, end leasepb.EventType) bool {
 	isMonitored, marks := s.isMonitored(historyName(p.lock)), p.marks()
 	if s.followsOldRule(oldManualRunsAreFreezes) {
 		return l.isLong() || isMonitored && !marks.HasOverdueAfter()
+	}
+	if ttl := milliseconds(l.ttlMillis); s.followsOldRule(oldShortPausesAreRuns) && ttl > 0 && ttl <= time.Hour {
+		marks = marks.WithoutHolderMark()
 	}
 	holder := holderkind.Holder{
 		Owner: p.owner, TTL: milliseconds(l.ttlMillis), IsLong: l.isLong(), Marks: marks,

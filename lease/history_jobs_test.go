@@ -125,6 +125,7 @@ func TestHistoryJudgesTheKindOfAHolder(t *testing.T) {
 		{"a scheduled run of a day crashes", overdue, " b oneshot ttl=24h" + overdue, expire, false, false},
 		{"a reader crashes", overdue, ":shared b oneshot", expire, true, true},
 		{"a night's pause", overdue, " b oneshot ttl=12h" + mark + "unattended", force, true, true},
+		{"a short pause", overdue, " b oneshot ttl=10m" + mark + "unattended", expire, true, true},
 		{"an unmarked day", overdue, " b oneshot ttl=24h", expire, true, true},
 		{"a script, not monitored", "", " b oneshot ttl=12h" + mark + "unattended", expire, false, false},
 		{"a day's pause, not monitored", "", " b oneshot ttl=24h" + mark + "unattended-day", expire, true, false},

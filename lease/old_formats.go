@@ -218,6 +218,12 @@ const (
 const (
 	// oldOpenAfterForce: a forced release without a lock-delay opens the lock while its holder may still be working.
 	oldOpenAfterForce oldRule = 14
+	// oldNoDueTimes: the metadata lockd_due has no meaning, and the history does not keep it.
+	oldNoDueTimes oldRule = 14
+	// oldNoAgain: an acquire that repeats a failed run is an ordinary one.
+	oldNoAgain oldRule = 14
+	// oldShortPausesAreRuns: an unattended lease with a TTL of up to an hour is a run, even of a monitored job.
+	oldShortPausesAreRuns oldRule = 14
 )
 
 // followsOldRule reports whether the group's format is old enough for the rule to apply.

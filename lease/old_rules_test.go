@@ -131,6 +131,19 @@ var oldRuleCases = []struct {
 		s.do("create a", "acquire jobs/x a", "force jobs/x reason=stuck")
 		return s.result("acquire jobs/x b oneshot").Code == leasepb.Code_OK
 	}},
+	{"oldNoDueTimes", 14, func(s formatScript) bool {
+		s.do("own all", "acquire jobs/x a oneshot"+dueMeta+"mon", "release jobs/x a status=0")
+		return s.result("acquire jobs/x b oneshot"+dueMeta+"mon").Code == leasepb.Code_OK
+	}},
+	{"oldNoAgain", 14, func(s formatScript) bool {
+		s.do("acquire jobs/x a oneshot", "release jobs/x a status=1 delay=1h")
+		return s.result("acquire jobs/x b oneshot again").Code == leasepb.Code_LOCK_HELD
+	}},
+	{"oldShortPausesAreRuns", 14, func(s formatScript) bool {
+		s.do("acquire jobs/x a oneshot meta=26h metakey=overdue_after", "release jobs/x a status=0",
+			"acquire jobs/x b oneshot ttl=1h meta=unattended metakey=lockd_holder", "expire b")
+		return !s.state.History("jobs", "x").Holds[0].NoRun
+	}},
 	{"oldMissedCancel", 5, func(s formatScript) bool {
 		s.do("create a", "acquire jobs/x a numbered attempt=1/1 try=1")
 		holder := s.state.mustLockEntry(s.leases["a"], lockName{"jobs", "x"})

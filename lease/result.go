@@ -241,18 +241,26 @@ type LockHeldError struct {
 	BlockingLocks []*leasepb.LockView
 	// Cancelled is set if the wait was cancelled before it was over. The lock may be free by now.
 	Cancelled bool
-	detail    string
+	// JobRefusal is set if the history of the lock is the reason. The lock may then be free.
+	JobRefusal leasepb.JobRefusal
+	detail     string
 }
 
 func (e *LockHeldError) Error() string {
 	if e.Cancelled {
 		return e.detail
 	}
-	if len(e.BlockingLocks) == 0 {
-		return "lock held: " + e.detail
+	subject := "lock"
+	if len(e.BlockingLocks) > 0 {
+		subject += " " + e.BlockingLocks[0].Namespace + "/" + e.BlockingLocks[0].Lock
 	}
-	v := e.BlockingLocks[0]
-	return fmt.Sprintf("lock %s/%s held: %s", v.Namespace, v.Lock, e.detail)
+	switch e.JobRefusal {
+	case leasepb.JobRefusal_JOB_REFUSAL_DONE:
+		return subject + ": the job is skipped, because " + e.detail
+	case leasepb.JobRefusal_JOB_REFUSAL_NOT_REPEATED:
+		return subject + ": the job is not repeated, because " + e.detail
+	}
+	return subject + " held: " + e.detail
 }
 
 var errorsByCode = map[leasepb.Code]error{
@@ -279,7 +287,9 @@ func ResultError(r *leasepb.Result) error {
 	case leasepb.Code_OK, leasepb.Code_QUEUED, leasepb.Code_RELEASE_PENDING:
 		return nil
 	case leasepb.Code_LOCK_HELD:
-		return &LockHeldError{BlockingLocks: r.BlockingLocks, Cancelled: r.WaitCancelled, detail: r.Detail}
+		return &LockHeldError{
+			BlockingLocks: r.BlockingLocks, Cancelled: r.WaitCancelled, JobRefusal: r.JobRefusal, detail: r.Detail,
+		}
 	case leasepb.Code_SUPERSEDED:
 		return supersededError(r.SupersededBy)
 	case leasepb.Code_WRONG_GROUP, leasepb.Code_RESERVED:

@@ -59,7 +59,7 @@ var update = flag.Bool("update", false, "rewrite the expected parts of testdata/
 // first names it. With the word numbered, the attempt of a command is its number in a session, and
 // heard=NUMBER reports an earlier one. acquire and prepare take meta=TEXT, and "values LOCK" prints the
 // owners and the metadata of a lock. With the word withdraw, an acquire is its own withdrawal,
-// with supersede it replaces others, and with any it asks for one of its locks.
+// with supersede it replaces others, with any it asks for one of its locks, and with again it repeats a failed run.
 // rank=N implies supersede, and "clear LOCK [rank=N]" clears the rank of a lock.
 // place=N [moved=N] is the arrival number to which an acquire returns, and the last move before it left.
 // batch_script_test.go has the commands for batches, slot_script_test.go the notation for slots,
@@ -692,7 +692,7 @@ func (s *script) build(c call) *leasepb.Command {
 		a.LockGroupDecision, a.Metadata = c.number("direct", 0), c.metadata()
 		s.addressToLockGroup(c, cmd, a)
 		a.Supersede, a.Rank = c.has("supersede") || c.has("rank"), c.number("rank", 0)
-		a.Any = c.has("any")
+		a.Any, a.Again = c.has("any"), c.has("again")
 		if c.has("place") {
 			cmd.Place = &leasepb.Place{ArrivalNumber: c.number("place", 0), LastMove: c.number("moved", 0)}
 		}
@@ -955,7 +955,7 @@ type call struct {
 // flagWords are the options that have no value.
 var flagWords = []string{
 	"here", "brief", "old", "oneshot", "expired", "forced", "resize", "withdraw", "withdrawn", "promise", "damaged",
-	"supersede", "any", "stays", "numbered",
+	"supersede", "any", "again", "stays", "numbered",
 }
 
 func parseCall(t *testing.T, line string) call {

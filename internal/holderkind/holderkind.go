@@ -28,11 +28,7 @@ const (
 // overdue_after=never.
 const RetireActivity = ": lockd jobs retire"
 
-const (
-	day = 24 * time.Hour
-	// MaxScriptTTL is the greatest TTL with which an unattended holder counts as a run of a monitored job.
-	MaxScriptTTL = time.Hour
-)
+const day = 24 * time.Hour
 
 // Holder has the facts about a holder.
 type Holder struct {
@@ -84,6 +80,6 @@ func isFreeze(h Holder, job Job) bool {
 	case h.TTL == 0: // only the home group knows the TTL, so the mark stands for it
 		return h.mark == unattendedDay || job.IsMonitored
 	}
-	// Scripts use lockd acquire too, and the other hosts of a job that works must not report them.
-	return h.TTL == day || (h.TTL > MaxScriptTTL && job.IsMonitored)
+	// Scripts use lockd acquire too. But the runs of a monitored job send overdue_after, or report their status.
+	return h.TTL == day || job.IsMonitored
 }

@@ -9,7 +9,7 @@ const MarkKey = "lockd_holder"
 // lock in another group cannot see.
 const (
 	process       = "process"        // a process renews the lease
-	unattended    = "unattended"     // no process does, and the TTL began above an hour
+	unattended    = "unattended"     // no process does, and the TTL began below a day
 	unattendedDay = "unattended-day" // no process does, and the TTL began as a day
 )
 
@@ -36,12 +36,15 @@ func (m *Marks) Add(key, value string) {
 // HasOverdueAfter reports whether the holder says that it is a run of a job.
 func (m Marks) HasOverdueAfter() bool { return m.hasOverdueAfter }
 
+// WithoutHolderMark returns the marks as if the metadata lacked MarkKey.
+func (m Marks) WithoutHolderMark() Marks { return Marks{hasOverdueAfter: m.hasOverdueAfter} }
+
 // MarkUnattended returns the value of MarkKey for a lease that no process renews, or "" if its TTL says enough.
 func MarkUnattended(ttl time.Duration) string {
 	if ttl == day {
 		return unattendedDay
 	}
-	if ttl > MaxScriptTTL && ttl < day {
+	if ttl < day {
 		return unattended
 	}
 	return ""

@@ -5,6 +5,13 @@ import "slices"
 // MaxHolds is how many holds a lock keeps.
 const MaxHolds = 32
 
+const (
+	// DueKey is the key of the metadata that names the start for which a job's run is due, as in "2027-01-05 03:00".
+	DueKey = "lockd_due"
+	// MaxDueBytes bounds its value.
+	MaxDueBytes = 32
+)
+
 // The memory of the records without their texts, in bytes. These sizes are part of the data format, because all
 // replicas must forget the same holds.
 const (
@@ -36,6 +43,7 @@ type Hold struct {
 	IsNoRun  bool
 	Reason   string // of the holder, or of whoever has forced the lock
 	ForcedBy string
+	Due      string // the holder's value of DueKey, or ""
 }
 
 // HasSucceeded reports whether the holder has reported the exit status 0.
@@ -44,7 +52,9 @@ func (h *Hold) HasSucceeded() bool { return h.HasStatus && h.ExitStatus == 0 }
 // IsRun reports whether the hold shows how some work went. A release without a status does not.
 func (h *Hold) IsRun() bool { return !h.IsNoRun && (h.HasStatus || h.End != Released) }
 
-func (h *Hold) size() int64 { return holdBytes + int64(len(h.Owner)+len(h.Reason)+len(h.ForcedBy)) }
+func (h *Hold) size() int64 {
+	return holdBytes + int64(len(h.Owner)+len(h.Reason)+len(h.ForcedBy)+len(h.Due))
+}
 
 // Name identifies a lock. Hash is that of the namespace.
 type Name struct {
@@ -126,6 +136,15 @@ func (l *Lock) withJobHold(h *Hold, m Monitoring, index uint64) *Lock {
 		next.IsMonitored, next.OverdueAfter = false, ""
 	}
 	return next
+}
+
+// IsDoneFor reports whether a run that was due at this time has succeeded, or any run after it. l may be nil.
+func (l *Lock) IsDoneFor(due string) bool {
+	if l == nil {
+		return false
+	}
+	first := slices.IndexFunc(l.Holds, func(h *Hold) bool { return h.Due == due })
+	return first >= 0 && slices.ContainsFunc(l.Holds[first:], (*Hold).HasSucceeded)
 }
 
 // LastRun returns the last hold that is a run, or nil if none is remembered.

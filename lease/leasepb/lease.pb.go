@@ -74,6 +74,56 @@ func (Mode) EnumDescriptor() ([]byte, []int) {
 	return file_lease_proto_rawDescGZIP(), []int{0}
 }
 
+// JobRefusal says that an acquire is refused for the history of its lock.
+type JobRefusal int32
+
+const (
+	JobRefusal_JOB_REFUSAL_NONE         JobRefusal = 0
+	JobRefusal_JOB_REFUSAL_DONE         JobRefusal = 1 // the run that the acquire names has been made (R49)
+	JobRefusal_JOB_REFUSAL_NOT_REPEATED JobRefusal = 2 // see Acquire.again
+)
+
+// Enum value maps for JobRefusal.
+var (
+	JobRefusal_name = map[int32]string{
+		0: "JOB_REFUSAL_NONE",
+		1: "JOB_REFUSAL_DONE",
+		2: "JOB_REFUSAL_NOT_REPEATED",
+	}
+	JobRefusal_value = map[string]int32{
+		"JOB_REFUSAL_NONE":         0,
+		"JOB_REFUSAL_DONE":         1,
+		"JOB_REFUSAL_NOT_REPEATED": 2,
+	}
+)
+
+func (x JobRefusal) Enum() *JobRefusal {
+	p := new(JobRefusal)
+	*p = x
+	return p
+}
+
+func (x JobRefusal) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (JobRefusal) Descriptor() protoreflect.EnumDescriptor {
+	return file_lease_proto_enumTypes[1].Descriptor()
+}
+
+func (JobRefusal) Type() protoreflect.EnumType {
+	return &file_lease_proto_enumTypes[1]
+}
+
+func (x JobRefusal) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use JobRefusal.Descriptor instead.
+func (JobRefusal) EnumDescriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{1}
+}
+
 // NodeRefusal is why the serving node has refused an operation. Another node may decide differently about a copy of
 // the batch, so the refusal counts only once the group has recorded it.
 type NodeRefusal int32
@@ -112,11 +162,11 @@ func (x NodeRefusal) String() string {
 }
 
 func (NodeRefusal) Descriptor() protoreflect.EnumDescriptor {
-	return file_lease_proto_enumTypes[1].Descriptor()
+	return file_lease_proto_enumTypes[2].Descriptor()
 }
 
 func (NodeRefusal) Type() protoreflect.EnumType {
-	return &file_lease_proto_enumTypes[1]
+	return &file_lease_proto_enumTypes[2]
 }
 
 func (x NodeRefusal) Number() protoreflect.EnumNumber {
@@ -125,7 +175,7 @@ func (x NodeRefusal) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NodeRefusal.Descriptor instead.
 func (NodeRefusal) EnumDescriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{1}
+	return file_lease_proto_rawDescGZIP(), []int{2}
 }
 
 type ReleaseStep int32
@@ -167,11 +217,11 @@ func (x ReleaseStep) String() string {
 }
 
 func (ReleaseStep) Descriptor() protoreflect.EnumDescriptor {
-	return file_lease_proto_enumTypes[2].Descriptor()
+	return file_lease_proto_enumTypes[3].Descriptor()
 }
 
 func (ReleaseStep) Type() protoreflect.EnumType {
-	return &file_lease_proto_enumTypes[2]
+	return &file_lease_proto_enumTypes[3]
 }
 
 func (x ReleaseStep) Number() protoreflect.EnumNumber {
@@ -180,7 +230,7 @@ func (x ReleaseStep) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReleaseStep.Descriptor instead.
 func (ReleaseStep) EnumDescriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{2}
+	return file_lease_proto_rawDescGZIP(), []int{3}
 }
 
 type Verdict int32
@@ -216,11 +266,11 @@ func (x Verdict) String() string {
 }
 
 func (Verdict) Descriptor() protoreflect.EnumDescriptor {
-	return file_lease_proto_enumTypes[3].Descriptor()
+	return file_lease_proto_enumTypes[4].Descriptor()
 }
 
 func (Verdict) Type() protoreflect.EnumType {
-	return &file_lease_proto_enumTypes[3]
+	return &file_lease_proto_enumTypes[4]
 }
 
 func (x Verdict) Number() protoreflect.EnumNumber {
@@ -229,7 +279,7 @@ func (x Verdict) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Verdict.Descriptor instead.
 func (Verdict) EnumDescriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{3}
+	return file_lease_proto_rawDescGZIP(), []int{4}
 }
 
 type RoundKind int32
@@ -265,11 +315,11 @@ func (x RoundKind) String() string {
 }
 
 func (RoundKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_lease_proto_enumTypes[4].Descriptor()
+	return file_lease_proto_enumTypes[5].Descriptor()
 }
 
 func (RoundKind) Type() protoreflect.EnumType {
-	return &file_lease_proto_enumTypes[4]
+	return &file_lease_proto_enumTypes[5]
 }
 
 func (x RoundKind) Number() protoreflect.EnumNumber {
@@ -278,7 +328,7 @@ func (x RoundKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RoundKind.Descriptor instead.
 func (RoundKind) EnumDescriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{4}
+	return file_lease_proto_rawDescGZIP(), []int{5}
 }
 
 type CancelReason int32
@@ -314,11 +364,11 @@ func (x CancelReason) String() string {
 }
 
 func (CancelReason) Descriptor() protoreflect.EnumDescriptor {
-	return file_lease_proto_enumTypes[5].Descriptor()
+	return file_lease_proto_enumTypes[6].Descriptor()
 }
 
 func (CancelReason) Type() protoreflect.EnumType {
-	return &file_lease_proto_enumTypes[5]
+	return &file_lease_proto_enumTypes[6]
 }
 
 func (x CancelReason) Number() protoreflect.EnumNumber {
@@ -327,7 +377,7 @@ func (x CancelReason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CancelReason.Descriptor instead.
 func (CancelReason) EnumDescriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{5}
+	return file_lease_proto_rawDescGZIP(), []int{6}
 }
 
 type Code int32
@@ -432,11 +482,11 @@ func (x Code) String() string {
 }
 
 func (Code) Descriptor() protoreflect.EnumDescriptor {
-	return file_lease_proto_enumTypes[6].Descriptor()
+	return file_lease_proto_enumTypes[7].Descriptor()
 }
 
 func (Code) Type() protoreflect.EnumType {
-	return &file_lease_proto_enumTypes[6]
+	return &file_lease_proto_enumTypes[7]
 }
 
 func (x Code) Number() protoreflect.EnumNumber {
@@ -445,7 +495,7 @@ func (x Code) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Code.Descriptor instead.
 func (Code) EnumDescriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{6}
+	return file_lease_proto_rawDescGZIP(), []int{7}
 }
 
 type EventType int32
@@ -493,11 +543,11 @@ func (x EventType) String() string {
 }
 
 func (EventType) Descriptor() protoreflect.EnumDescriptor {
-	return file_lease_proto_enumTypes[7].Descriptor()
+	return file_lease_proto_enumTypes[8].Descriptor()
 }
 
 func (EventType) Type() protoreflect.EnumType {
-	return &file_lease_proto_enumTypes[7]
+	return &file_lease_proto_enumTypes[8]
 }
 
 func (x EventType) Number() protoreflect.EnumNumber {
@@ -506,7 +556,7 @@ func (x EventType) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EventType.Descriptor instead.
 func (EventType) EnumDescriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{7}
+	return file_lease_proto_rawDescGZIP(), []int{8}
 }
 
 type RunOutcome int32
@@ -545,11 +595,11 @@ func (x RunOutcome) String() string {
 }
 
 func (RunOutcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_lease_proto_enumTypes[8].Descriptor()
+	return file_lease_proto_enumTypes[9].Descriptor()
 }
 
 func (RunOutcome) Type() protoreflect.EnumType {
-	return &file_lease_proto_enumTypes[8]
+	return &file_lease_proto_enumTypes[9]
 }
 
 func (x RunOutcome) Number() protoreflect.EnumNumber {
@@ -558,7 +608,7 @@ func (x RunOutcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RunOutcome.Descriptor instead.
 func (RunOutcome) EnumDescriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{8}
+	return file_lease_proto_rawDescGZIP(), []int{9}
 }
 
 type MetadataPair struct {
@@ -2183,7 +2233,10 @@ type Acquire struct {
 	// With supersede: the acquire is superseded if the lock remembers a greater rank (R41). 0: none. Since format 7.
 	Rank uint64 `protobuf:"varint,100,opt,name=rank,proto3" json:"rank,omitempty"`
 	// Set by the home leader if it has sent the Prepares before this entry. Since format 8.
-	EarlyRound    *EarlyRound `protobuf:"bytes,111,opt,name=early_round,json=earlyRound,proto3" json:"early_round,omitempty"`
+	EarlyRound *EarlyRound `protobuf:"bytes,111,opt,name=early_round,json=earlyRound,proto3" json:"early_round,omitempty"`
+	// The lock is granted only if its last run has failed, and then in spite of that run's lock-delay (R50). Only with
+	// one_shot, for one exclusive lock, and without a wait. Since format 15.
+	Again         bool `protobuf:"varint,122,opt,name=again,proto3" json:"again,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2342,6 +2395,13 @@ func (x *Acquire) GetEarlyRound() *EarlyRound {
 		return x.EarlyRound
 	}
 	return nil
+}
+
+func (x *Acquire) GetAgain() bool {
+	if x != nil {
+		return x.Again
+	}
+	return false
 }
 
 // EarlyRound is the first round of a transaction, whose Prepares precede its record (R44).
@@ -6237,9 +6297,10 @@ type Result struct {
 	Trimmed            []*EmptyRemoteLease `protobuf:"bytes,45,rep,name=trimmed,proto3" json:"trimmed,omitempty"`                                   // TrimRegistrations: the items of the command that were idle
 	// Acquire: the record that this grant has created for its Idempotency-Key; absent for a replay. Since format 6.
 	NewKey        *RememberedKeyRef `protobuf:"bytes,50,opt,name=new_key,json=newKey,proto3" json:"new_key,omitempty"`
-	WaitCancelled bool              `protobuf:"varint,51,opt,name=wait_cancelled,json=waitCancelled,proto3" json:"wait_cancelled,omitempty"` // LOCK_HELD: the wait was cancelled before it was over
-	Ticket        uint64            `protobuf:"varint,34,opt,name=ticket,proto3" json:"ticket,omitempty"`                                    // NEEDS_REGISTRATION
-	Registration  *Registration     `protobuf:"bytes,35,opt,name=registration,proto3" json:"registration,omitempty"`                         // Register
+	WaitCancelled bool              `protobuf:"varint,51,opt,name=wait_cancelled,json=waitCancelled,proto3" json:"wait_cancelled,omitempty"`                        // LOCK_HELD: the wait was cancelled before it was over
+	JobRefusal    JobRefusal        `protobuf:"varint,123,opt,name=job_refusal,json=jobRefusal,proto3,enum=lockd.lease.v1.JobRefusal" json:"job_refusal,omitempty"` // LOCK_HELD. Since format 15.
+	Ticket        uint64            `protobuf:"varint,34,opt,name=ticket,proto3" json:"ticket,omitempty"`                                                           // NEEDS_REGISTRATION
+	Registration  *Registration     `protobuf:"bytes,35,opt,name=registration,proto3" json:"registration,omitempty"`                                                // Register
 	// Acquire with for_lock_group: the lease has its home in another group. The result lacks the attributes
 	// of the lease, and counts only if a ConfirmLeaseQuery finds the lease alive.
 	IsLeaseRemote bool `protobuf:"varint,36,opt,name=is_lease_remote,json=isLeaseRemote,proto3" json:"is_lease_remote,omitempty"`
@@ -6531,6 +6592,13 @@ func (x *Result) GetWaitCancelled() bool {
 		return x.WaitCancelled
 	}
 	return false
+}
+
+func (x *Result) GetJobRefusal() JobRefusal {
+	if x != nil {
+		return x.JobRefusal
+	}
+	return JobRefusal_JOB_REFUSAL_NONE
 }
 
 func (x *Result) GetTicket() uint64 {
@@ -7939,7 +8007,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x04boot\x18\x01 \x01(\x04R\x04boot\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
-	"send_count\x18\x03 \x01(\x04R\tsendCount\"\xda\x05\n" +
+	"send_count\x18\x03 \x01(\x04R\tsendCount\"\xf0\x05\n" +
 	"\aAcquire\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x123\n" +
 	"\bone_shot\x18\x02 \x01(\v2\x18.lockd.lease.v1.NewLeaseR\aoneShot\x121\n" +
@@ -7963,7 +8031,8 @@ const file_lease_proto_rawDesc = "" +
 	"\x03any\x18\x0e \x01(\bR\x03any\x12\x12\n" +
 	"\x04rank\x18d \x01(\x04R\x04rank\x12;\n" +
 	"\vearly_round\x18o \x01(\v2\x1a.lockd.lease.v1.EarlyRoundR\n" +
-	"earlyRound\"p\n" +
+	"earlyRound\x12\x14\n" +
+	"\x05again\x18z \x01(\bR\x05again\"p\n" +
 	"\n" +
 	"EarlyRound\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +
@@ -8263,7 +8332,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x04Thaw\x12(\n" +
 	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"3\n" +
 	"\aDiscard\x12(\n" +
-	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"\x87\x0e\n" +
+	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"\xc4\x0e\n" +
 	"\x06Result\x12(\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x14.lockd.lease.v1.CodeR\x04code\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x14\n" +
@@ -8305,7 +8374,9 @@ const file_lease_proto_rawDesc = "" +
 	"\x0eends_something\x18< \x01(\bR\rendsSomething\x12:\n" +
 	"\atrimmed\x18- \x03(\v2 .lockd.lease.v1.EmptyRemoteLeaseR\atrimmed\x129\n" +
 	"\anew_key\x182 \x01(\v2 .lockd.lease.v1.RememberedKeyRefR\x06newKey\x12%\n" +
-	"\x0ewait_cancelled\x183 \x01(\bR\rwaitCancelled\x12\x16\n" +
+	"\x0ewait_cancelled\x183 \x01(\bR\rwaitCancelled\x12;\n" +
+	"\vjob_refusal\x18{ \x01(\x0e2\x1a.lockd.lease.v1.JobRefusalR\n" +
+	"jobRefusal\x12\x16\n" +
 	"\x06ticket\x18\" \x01(\x04R\x06ticket\x12@\n" +
 	"\fregistration\x18# \x01(\v2\x1c.lockd.lease.v1.RegistrationR\fregistration\x12&\n" +
 	"\x0fis_lease_remote\x18$ \x01(\bR\risLeaseRemote\x12\"\n" +
@@ -8460,7 +8531,12 @@ const file_lease_proto_rawDesc = "" +
 	"\x04Mode\x12\x12\n" +
 	"\x0eMODE_EXCLUSIVE\x10\x00\x12\x0f\n" +
 	"\vMODE_SHARED\x10\x01\x12\x0f\n" +
-	"\vMODE_PERMIT\x10\x02*p\n" +
+	"\vMODE_PERMIT\x10\x02*V\n" +
+	"\n" +
+	"JobRefusal\x12\x14\n" +
+	"\x10JOB_REFUSAL_NONE\x10\x00\x12\x14\n" +
+	"\x10JOB_REFUSAL_DONE\x10\x01\x12\x1c\n" +
+	"\x18JOB_REFUSAL_NOT_REPEATED\x10\x02*p\n" +
 	"\vNodeRefusal\x12\x15\n" +
 	"\x11NODE_REFUSAL_NONE\x10\x00\x12\x1a\n" +
 	"\x16NODE_REFUSAL_FORBIDDEN\x10\x01\x12\x15\n" +
@@ -8546,256 +8622,258 @@ func file_lease_proto_rawDescGZIP() []byte {
 	return file_lease_proto_rawDescData
 }
 
-var file_lease_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
+var file_lease_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
 var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 82)
 var file_lease_proto_goTypes = []any{
 	(Mode)(0),                     // 0: lockd.lease.v1.Mode
-	(NodeRefusal)(0),              // 1: lockd.lease.v1.NodeRefusal
-	(ReleaseStep)(0),              // 2: lockd.lease.v1.ReleaseStep
-	(Verdict)(0),                  // 3: lockd.lease.v1.Verdict
-	(RoundKind)(0),                // 4: lockd.lease.v1.RoundKind
-	(CancelReason)(0),             // 5: lockd.lease.v1.CancelReason
-	(Code)(0),                     // 6: lockd.lease.v1.Code
-	(EventType)(0),                // 7: lockd.lease.v1.EventType
-	(RunOutcome)(0),               // 8: lockd.lease.v1.RunOutcome
-	(*MetadataPair)(nil),          // 9: lockd.lease.v1.MetadataPair
-	(*LockRef)(nil),               // 10: lockd.lease.v1.LockRef
-	(*Command)(nil),               // 11: lockd.lease.v1.Command
-	(*Ending)(nil),                // 12: lockd.lease.v1.Ending
-	(*IdempotencyKey)(nil),        // 13: lockd.lease.v1.IdempotencyKey
-	(*HeardRequest)(nil),          // 14: lockd.lease.v1.HeardRequest
-	(*HashRange)(nil),             // 15: lockd.lease.v1.HashRange
-	(*ClaimInitialRanges)(nil),    // 16: lockd.lease.v1.ClaimInitialRanges
-	(*EndLostLeases)(nil),         // 17: lockd.lease.v1.EndLostLeases
-	(*NewLease)(nil),              // 18: lockd.lease.v1.NewLease
-	(*CreateLease)(nil),           // 19: lockd.lease.v1.CreateLease
-	(*LockRequest)(nil),           // 20: lockd.lease.v1.LockRequest
-	(*Attempt)(nil),               // 21: lockd.lease.v1.Attempt
-	(*Acquire)(nil),               // 22: lockd.lease.v1.Acquire
-	(*EarlyRound)(nil),            // 23: lockd.lease.v1.EarlyRound
-	(*Place)(nil),                 // 24: lockd.lease.v1.Place
-	(*Successor)(nil),             // 25: lockd.lease.v1.Successor
-	(*ClearRank)(nil),             // 26: lockd.lease.v1.ClearRank
-	(*Withdrawal)(nil),            // 27: lockd.lease.v1.Withdrawal
-	(*Register)(nil),              // 28: lockd.lease.v1.Register
-	(*Registration)(nil),          // 29: lockd.lease.v1.Registration
-	(*ForgetLostLocks)(nil),       // 30: lockd.lease.v1.ForgetLostLocks
-	(*KeepGrants)(nil),            // 31: lockd.lease.v1.KeepGrants
-	(*Batch)(nil),                 // 32: lockd.lease.v1.Batch
-	(*BatchOperation)(nil),        // 33: lockd.lease.v1.BatchOperation
-	(*ForgetLanes)(nil),           // 34: lockd.lease.v1.ForgetLanes
-	(*LaneRef)(nil),               // 35: lockd.lease.v1.LaneRef
-	(*BatchOutcome)(nil),          // 36: lockd.lease.v1.BatchOutcome
-	(*ReleaseRef)(nil),            // 37: lockd.lease.v1.ReleaseRef
-	(*Release)(nil),               // 38: lockd.lease.v1.Release
-	(*TransactionID)(nil),         // 39: lockd.lease.v1.TransactionID
-	(*Prepare)(nil),               // 40: lockd.lease.v1.Prepare
-	(*PreparedLock)(nil),          // 41: lockd.lease.v1.PreparedLock
-	(*Decide)(nil),                // 42: lockd.lease.v1.Decide
-	(*Round)(nil),                 // 43: lockd.lease.v1.Round
-	(*RoundCheckpoint)(nil),       // 44: lockd.lease.v1.RoundCheckpoint
-	(*Finish)(nil),                // 45: lockd.lease.v1.Finish
-	(*Finished)(nil),              // 46: lockd.lease.v1.Finished
-	(*FinishedAck)(nil),           // 47: lockd.lease.v1.FinishedAck
-	(*DropRemoteLease)(nil),       // 48: lockd.lease.v1.DropRemoteLease
-	(*RemoteLeasesDropped)(nil),   // 49: lockd.lease.v1.RemoteLeasesDropped
-	(*RemoteLeaseDroppedAck)(nil), // 50: lockd.lease.v1.RemoteLeaseDroppedAck
-	(*RemoteLeasesEmpty)(nil),     // 51: lockd.lease.v1.RemoteLeasesEmpty
-	(*EmptyRemoteLease)(nil),      // 52: lockd.lease.v1.EmptyRemoteLease
-	(*RemoveIdleLeases)(nil),      // 53: lockd.lease.v1.RemoveIdleLeases
-	(*TrimRegistrations)(nil),     // 54: lockd.lease.v1.TrimRegistrations
-	(*Cancel)(nil),                // 55: lockd.lease.v1.Cancel
-	(*EndLease)(nil),              // 56: lockd.lease.v1.EndLease
-	(*ChangeLease)(nil),           // 57: lockd.lease.v1.ChangeLease
-	(*NoteLostLocks)(nil),         // 58: lockd.lease.v1.NoteLostLocks
-	(*LostLock)(nil),              // 59: lockd.lease.v1.LostLock
-	(*ForceRelease)(nil),          // 60: lockd.lease.v1.ForceRelease
-	(*Expire)(nil),                // 61: lockd.lease.v1.Expire
-	(*EndLockDelay)(nil),          // 62: lockd.lease.v1.EndLockDelay
-	(*LockDelayRef)(nil),          // 63: lockd.lease.v1.LockDelayRef
-	(*CheckpointTimers)(nil),      // 64: lockd.lease.v1.CheckpointTimers
-	(*KeyCheckpoint)(nil),         // 65: lockd.lease.v1.KeyCheckpoint
-	(*PromiseCheckpoint)(nil),     // 66: lockd.lease.v1.PromiseCheckpoint
-	(*LeaseCheckpoint)(nil),       // 67: lockd.lease.v1.LeaseCheckpoint
-	(*LockDelayCheckpoint)(nil),   // 68: lockd.lease.v1.LockDelayCheckpoint
-	(*ForgetKeys)(nil),            // 69: lockd.lease.v1.ForgetKeys
-	(*RememberedKeyRef)(nil),      // 70: lockd.lease.v1.RememberedKeyRef
-	(*ContinueUnfinished)(nil),    // 71: lockd.lease.v1.ContinueUnfinished
-	(*Move)(nil),                  // 72: lockd.lease.v1.Move
-	(*Freeze)(nil),                // 73: lockd.lease.v1.Freeze
-	(*AgeRecords)(nil),            // 74: lockd.lease.v1.AgeRecords
-	(*CopyRecords)(nil),           // 75: lockd.lease.v1.CopyRecords
-	(*Import)(nil),                // 76: lockd.lease.v1.Import
-	(*Activate)(nil),              // 77: lockd.lease.v1.Activate
-	(*Purge)(nil),                 // 78: lockd.lease.v1.Purge
-	(*Thaw)(nil),                  // 79: lockd.lease.v1.Thaw
-	(*Discard)(nil),               // 80: lockd.lease.v1.Discard
-	(*Result)(nil),                // 81: lockd.lease.v1.Result
-	(*Grant)(nil),                 // 82: lockd.lease.v1.Grant
-	(*Holder)(nil),                // 83: lockd.lease.v1.Holder
-	(*Waiter)(nil),                // 84: lockd.lease.v1.Waiter
-	(*LockView)(nil),              // 85: lockd.lease.v1.LockView
-	(*LeaseView)(nil),             // 86: lockd.lease.v1.LeaseView
-	(*Event)(nil),                 // 87: lockd.lease.v1.Event
-	(*LockHistory)(nil),           // 88: lockd.lease.v1.LockHistory
-	(*PastHold)(nil),              // 89: lockd.lease.v1.PastHold
-	(*JobView)(nil),               // 90: lockd.lease.v1.JobView
+	(JobRefusal)(0),               // 1: lockd.lease.v1.JobRefusal
+	(NodeRefusal)(0),              // 2: lockd.lease.v1.NodeRefusal
+	(ReleaseStep)(0),              // 3: lockd.lease.v1.ReleaseStep
+	(Verdict)(0),                  // 4: lockd.lease.v1.Verdict
+	(RoundKind)(0),                // 5: lockd.lease.v1.RoundKind
+	(CancelReason)(0),             // 6: lockd.lease.v1.CancelReason
+	(Code)(0),                     // 7: lockd.lease.v1.Code
+	(EventType)(0),                // 8: lockd.lease.v1.EventType
+	(RunOutcome)(0),               // 9: lockd.lease.v1.RunOutcome
+	(*MetadataPair)(nil),          // 10: lockd.lease.v1.MetadataPair
+	(*LockRef)(nil),               // 11: lockd.lease.v1.LockRef
+	(*Command)(nil),               // 12: lockd.lease.v1.Command
+	(*Ending)(nil),                // 13: lockd.lease.v1.Ending
+	(*IdempotencyKey)(nil),        // 14: lockd.lease.v1.IdempotencyKey
+	(*HeardRequest)(nil),          // 15: lockd.lease.v1.HeardRequest
+	(*HashRange)(nil),             // 16: lockd.lease.v1.HashRange
+	(*ClaimInitialRanges)(nil),    // 17: lockd.lease.v1.ClaimInitialRanges
+	(*EndLostLeases)(nil),         // 18: lockd.lease.v1.EndLostLeases
+	(*NewLease)(nil),              // 19: lockd.lease.v1.NewLease
+	(*CreateLease)(nil),           // 20: lockd.lease.v1.CreateLease
+	(*LockRequest)(nil),           // 21: lockd.lease.v1.LockRequest
+	(*Attempt)(nil),               // 22: lockd.lease.v1.Attempt
+	(*Acquire)(nil),               // 23: lockd.lease.v1.Acquire
+	(*EarlyRound)(nil),            // 24: lockd.lease.v1.EarlyRound
+	(*Place)(nil),                 // 25: lockd.lease.v1.Place
+	(*Successor)(nil),             // 26: lockd.lease.v1.Successor
+	(*ClearRank)(nil),             // 27: lockd.lease.v1.ClearRank
+	(*Withdrawal)(nil),            // 28: lockd.lease.v1.Withdrawal
+	(*Register)(nil),              // 29: lockd.lease.v1.Register
+	(*Registration)(nil),          // 30: lockd.lease.v1.Registration
+	(*ForgetLostLocks)(nil),       // 31: lockd.lease.v1.ForgetLostLocks
+	(*KeepGrants)(nil),            // 32: lockd.lease.v1.KeepGrants
+	(*Batch)(nil),                 // 33: lockd.lease.v1.Batch
+	(*BatchOperation)(nil),        // 34: lockd.lease.v1.BatchOperation
+	(*ForgetLanes)(nil),           // 35: lockd.lease.v1.ForgetLanes
+	(*LaneRef)(nil),               // 36: lockd.lease.v1.LaneRef
+	(*BatchOutcome)(nil),          // 37: lockd.lease.v1.BatchOutcome
+	(*ReleaseRef)(nil),            // 38: lockd.lease.v1.ReleaseRef
+	(*Release)(nil),               // 39: lockd.lease.v1.Release
+	(*TransactionID)(nil),         // 40: lockd.lease.v1.TransactionID
+	(*Prepare)(nil),               // 41: lockd.lease.v1.Prepare
+	(*PreparedLock)(nil),          // 42: lockd.lease.v1.PreparedLock
+	(*Decide)(nil),                // 43: lockd.lease.v1.Decide
+	(*Round)(nil),                 // 44: lockd.lease.v1.Round
+	(*RoundCheckpoint)(nil),       // 45: lockd.lease.v1.RoundCheckpoint
+	(*Finish)(nil),                // 46: lockd.lease.v1.Finish
+	(*Finished)(nil),              // 47: lockd.lease.v1.Finished
+	(*FinishedAck)(nil),           // 48: lockd.lease.v1.FinishedAck
+	(*DropRemoteLease)(nil),       // 49: lockd.lease.v1.DropRemoteLease
+	(*RemoteLeasesDropped)(nil),   // 50: lockd.lease.v1.RemoteLeasesDropped
+	(*RemoteLeaseDroppedAck)(nil), // 51: lockd.lease.v1.RemoteLeaseDroppedAck
+	(*RemoteLeasesEmpty)(nil),     // 52: lockd.lease.v1.RemoteLeasesEmpty
+	(*EmptyRemoteLease)(nil),      // 53: lockd.lease.v1.EmptyRemoteLease
+	(*RemoveIdleLeases)(nil),      // 54: lockd.lease.v1.RemoveIdleLeases
+	(*TrimRegistrations)(nil),     // 55: lockd.lease.v1.TrimRegistrations
+	(*Cancel)(nil),                // 56: lockd.lease.v1.Cancel
+	(*EndLease)(nil),              // 57: lockd.lease.v1.EndLease
+	(*ChangeLease)(nil),           // 58: lockd.lease.v1.ChangeLease
+	(*NoteLostLocks)(nil),         // 59: lockd.lease.v1.NoteLostLocks
+	(*LostLock)(nil),              // 60: lockd.lease.v1.LostLock
+	(*ForceRelease)(nil),          // 61: lockd.lease.v1.ForceRelease
+	(*Expire)(nil),                // 62: lockd.lease.v1.Expire
+	(*EndLockDelay)(nil),          // 63: lockd.lease.v1.EndLockDelay
+	(*LockDelayRef)(nil),          // 64: lockd.lease.v1.LockDelayRef
+	(*CheckpointTimers)(nil),      // 65: lockd.lease.v1.CheckpointTimers
+	(*KeyCheckpoint)(nil),         // 66: lockd.lease.v1.KeyCheckpoint
+	(*PromiseCheckpoint)(nil),     // 67: lockd.lease.v1.PromiseCheckpoint
+	(*LeaseCheckpoint)(nil),       // 68: lockd.lease.v1.LeaseCheckpoint
+	(*LockDelayCheckpoint)(nil),   // 69: lockd.lease.v1.LockDelayCheckpoint
+	(*ForgetKeys)(nil),            // 70: lockd.lease.v1.ForgetKeys
+	(*RememberedKeyRef)(nil),      // 71: lockd.lease.v1.RememberedKeyRef
+	(*ContinueUnfinished)(nil),    // 72: lockd.lease.v1.ContinueUnfinished
+	(*Move)(nil),                  // 73: lockd.lease.v1.Move
+	(*Freeze)(nil),                // 74: lockd.lease.v1.Freeze
+	(*AgeRecords)(nil),            // 75: lockd.lease.v1.AgeRecords
+	(*CopyRecords)(nil),           // 76: lockd.lease.v1.CopyRecords
+	(*Import)(nil),                // 77: lockd.lease.v1.Import
+	(*Activate)(nil),              // 78: lockd.lease.v1.Activate
+	(*Purge)(nil),                 // 79: lockd.lease.v1.Purge
+	(*Thaw)(nil),                  // 80: lockd.lease.v1.Thaw
+	(*Discard)(nil),               // 81: lockd.lease.v1.Discard
+	(*Result)(nil),                // 82: lockd.lease.v1.Result
+	(*Grant)(nil),                 // 83: lockd.lease.v1.Grant
+	(*Holder)(nil),                // 84: lockd.lease.v1.Holder
+	(*Waiter)(nil),                // 85: lockd.lease.v1.Waiter
+	(*LockView)(nil),              // 86: lockd.lease.v1.LockView
+	(*LeaseView)(nil),             // 87: lockd.lease.v1.LeaseView
+	(*Event)(nil),                 // 88: lockd.lease.v1.Event
+	(*LockHistory)(nil),           // 89: lockd.lease.v1.LockHistory
+	(*PastHold)(nil),              // 90: lockd.lease.v1.PastHold
+	(*JobView)(nil),               // 91: lockd.lease.v1.JobView
 }
 var file_lease_proto_depIdxs = []int32{
-	13,  // 0: lockd.lease.v1.Command.key:type_name -> lockd.lease.v1.IdempotencyKey
-	21,  // 1: lockd.lease.v1.Command.request:type_name -> lockd.lease.v1.Attempt
-	14,  // 2: lockd.lease.v1.Command.heard:type_name -> lockd.lease.v1.HeardRequest
-	24,  // 3: lockd.lease.v1.Command.place:type_name -> lockd.lease.v1.Place
-	12,  // 4: lockd.lease.v1.Command.ending:type_name -> lockd.lease.v1.Ending
-	16,  // 5: lockd.lease.v1.Command.claim_initial_ranges:type_name -> lockd.lease.v1.ClaimInitialRanges
-	19,  // 6: lockd.lease.v1.Command.create_lease:type_name -> lockd.lease.v1.CreateLease
-	22,  // 7: lockd.lease.v1.Command.acquire:type_name -> lockd.lease.v1.Acquire
-	38,  // 8: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
-	55,  // 9: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
-	56,  // 10: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
-	60,  // 11: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
-	61,  // 12: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
-	62,  // 13: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
-	69,  // 14: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
-	40,  // 15: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
-	42,  // 16: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
-	45,  // 17: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
-	46,  // 18: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
-	48,  // 19: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
-	49,  // 20: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
-	51,  // 21: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
-	73,  // 22: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
-	76,  // 23: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
-	77,  // 24: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
-	78,  // 25: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
-	79,  // 26: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
-	80,  // 27: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
-	71,  // 28: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
-	57,  // 29: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
-	58,  // 30: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
-	17,  // 31: lockd.lease.v1.Command.end_lost_leases:type_name -> lockd.lease.v1.EndLostLeases
-	64,  // 32: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
-	53,  // 33: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
-	28,  // 34: lockd.lease.v1.Command.register:type_name -> lockd.lease.v1.Register
-	30,  // 35: lockd.lease.v1.Command.forget_lost_locks:type_name -> lockd.lease.v1.ForgetLostLocks
-	54,  // 36: lockd.lease.v1.Command.trim_registrations:type_name -> lockd.lease.v1.TrimRegistrations
-	32,  // 37: lockd.lease.v1.Command.batch:type_name -> lockd.lease.v1.Batch
-	34,  // 38: lockd.lease.v1.Command.forget_lanes:type_name -> lockd.lease.v1.ForgetLanes
-	31,  // 39: lockd.lease.v1.Command.keep_grants:type_name -> lockd.lease.v1.KeepGrants
-	74,  // 40: lockd.lease.v1.Command.age_records:type_name -> lockd.lease.v1.AgeRecords
-	75,  // 41: lockd.lease.v1.Command.copy_records:type_name -> lockd.lease.v1.CopyRecords
-	26,  // 42: lockd.lease.v1.Command.clear_rank:type_name -> lockd.lease.v1.ClearRank
-	15,  // 43: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
-	15,  // 44: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
-	9,   // 45: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
-	18,  // 46: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
+	14,  // 0: lockd.lease.v1.Command.key:type_name -> lockd.lease.v1.IdempotencyKey
+	22,  // 1: lockd.lease.v1.Command.request:type_name -> lockd.lease.v1.Attempt
+	15,  // 2: lockd.lease.v1.Command.heard:type_name -> lockd.lease.v1.HeardRequest
+	25,  // 3: lockd.lease.v1.Command.place:type_name -> lockd.lease.v1.Place
+	13,  // 4: lockd.lease.v1.Command.ending:type_name -> lockd.lease.v1.Ending
+	17,  // 5: lockd.lease.v1.Command.claim_initial_ranges:type_name -> lockd.lease.v1.ClaimInitialRanges
+	20,  // 6: lockd.lease.v1.Command.create_lease:type_name -> lockd.lease.v1.CreateLease
+	23,  // 7: lockd.lease.v1.Command.acquire:type_name -> lockd.lease.v1.Acquire
+	39,  // 8: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
+	56,  // 9: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
+	57,  // 10: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
+	61,  // 11: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
+	62,  // 12: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
+	63,  // 13: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
+	70,  // 14: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
+	41,  // 15: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
+	43,  // 16: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
+	46,  // 17: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
+	47,  // 18: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
+	49,  // 19: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
+	50,  // 20: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
+	52,  // 21: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
+	74,  // 22: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
+	77,  // 23: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
+	78,  // 24: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
+	79,  // 25: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
+	80,  // 26: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
+	81,  // 27: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
+	72,  // 28: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
+	58,  // 29: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
+	59,  // 30: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
+	18,  // 31: lockd.lease.v1.Command.end_lost_leases:type_name -> lockd.lease.v1.EndLostLeases
+	65,  // 32: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
+	54,  // 33: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
+	29,  // 34: lockd.lease.v1.Command.register:type_name -> lockd.lease.v1.Register
+	31,  // 35: lockd.lease.v1.Command.forget_lost_locks:type_name -> lockd.lease.v1.ForgetLostLocks
+	55,  // 36: lockd.lease.v1.Command.trim_registrations:type_name -> lockd.lease.v1.TrimRegistrations
+	33,  // 37: lockd.lease.v1.Command.batch:type_name -> lockd.lease.v1.Batch
+	35,  // 38: lockd.lease.v1.Command.forget_lanes:type_name -> lockd.lease.v1.ForgetLanes
+	32,  // 39: lockd.lease.v1.Command.keep_grants:type_name -> lockd.lease.v1.KeepGrants
+	75,  // 40: lockd.lease.v1.Command.age_records:type_name -> lockd.lease.v1.AgeRecords
+	76,  // 41: lockd.lease.v1.Command.copy_records:type_name -> lockd.lease.v1.CopyRecords
+	27,  // 42: lockd.lease.v1.Command.clear_rank:type_name -> lockd.lease.v1.ClearRank
+	16,  // 43: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
+	16,  // 44: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
+	10,  // 45: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
+	19,  // 46: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
 	0,   // 47: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
-	18,  // 48: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
-	20,  // 49: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
-	21,  // 50: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
-	9,   // 51: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
-	29,  // 52: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
-	27,  // 53: lockd.lease.v1.Acquire.withdrawal:type_name -> lockd.lease.v1.Withdrawal
-	23,  // 54: lockd.lease.v1.Acquire.early_round:type_name -> lockd.lease.v1.EarlyRound
-	41,  // 55: lockd.lease.v1.EarlyRound.votes:type_name -> lockd.lease.v1.PreparedLock
-	10,  // 56: lockd.lease.v1.ClearRank.lock:type_name -> lockd.lease.v1.LockRef
-	13,  // 57: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
-	82,  // 58: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
-	82,  // 59: lockd.lease.v1.KeepGrants.grants:type_name -> lockd.lease.v1.Grant
-	18,  // 60: lockd.lease.v1.Batch.new_lease:type_name -> lockd.lease.v1.NewLease
-	33,  // 61: lockd.lease.v1.Batch.operations:type_name -> lockd.lease.v1.BatchOperation
+	19,  // 48: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
+	21,  // 49: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
+	22,  // 50: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
+	10,  // 51: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
+	30,  // 52: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
+	28,  // 53: lockd.lease.v1.Acquire.withdrawal:type_name -> lockd.lease.v1.Withdrawal
+	24,  // 54: lockd.lease.v1.Acquire.early_round:type_name -> lockd.lease.v1.EarlyRound
+	42,  // 55: lockd.lease.v1.EarlyRound.votes:type_name -> lockd.lease.v1.PreparedLock
+	11,  // 56: lockd.lease.v1.ClearRank.lock:type_name -> lockd.lease.v1.LockRef
+	14,  // 57: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
+	83,  // 58: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
+	83,  // 59: lockd.lease.v1.KeepGrants.grants:type_name -> lockd.lease.v1.Grant
+	19,  // 60: lockd.lease.v1.Batch.new_lease:type_name -> lockd.lease.v1.NewLease
+	34,  // 61: lockd.lease.v1.Batch.operations:type_name -> lockd.lease.v1.BatchOperation
 	0,   // 62: lockd.lease.v1.BatchOperation.mode:type_name -> lockd.lease.v1.Mode
-	1,   // 63: lockd.lease.v1.BatchOperation.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
-	35,  // 64: lockd.lease.v1.ForgetLanes.lanes:type_name -> lockd.lease.v1.LaneRef
-	6,   // 65: lockd.lease.v1.BatchOutcome.code:type_name -> lockd.lease.v1.Code
-	1,   // 66: lockd.lease.v1.BatchOutcome.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
-	37,  // 67: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
-	2,   // 68: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
-	39,  // 69: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
-	22,  // 70: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
-	39,  // 71: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
-	3,   // 72: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
-	41,  // 73: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
-	6,   // 74: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
-	10,  // 75: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
-	43,  // 76: lockd.lease.v1.Decide.next_round:type_name -> lockd.lease.v1.Round
-	4,   // 77: lockd.lease.v1.Round.kind:type_name -> lockd.lease.v1.RoundKind
-	39,  // 78: lockd.lease.v1.RoundCheckpoint.transaction:type_name -> lockd.lease.v1.TransactionID
-	39,  // 79: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
-	41,  // 80: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
-	21,  // 81: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
-	47,  // 82: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
-	12,  // 83: lockd.lease.v1.DropRemoteLease.ending:type_name -> lockd.lease.v1.Ending
-	50,  // 84: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
-	82,  // 85: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
-	52,  // 86: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	52,  // 87: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	52,  // 88: lockd.lease.v1.TrimRegistrations.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	10,  // 89: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
-	21,  // 90: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
-	5,   // 91: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
-	70,  // 92: lockd.lease.v1.Cancel.unclaimed_key:type_name -> lockd.lease.v1.RememberedKeyRef
-	59,  // 93: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
-	10,  // 94: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
-	10,  // 95: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
-	63,  // 96: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
-	10,  // 97: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
-	67,  // 98: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
-	68,  // 99: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
-	66,  // 100: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
-	44,  // 101: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
-	65,  // 102: lockd.lease.v1.CheckpointTimers.keys:type_name -> lockd.lease.v1.KeyCheckpoint
-	70,  // 103: lockd.lease.v1.KeyCheckpoint.key:type_name -> lockd.lease.v1.RememberedKeyRef
-	63,  // 104: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
-	70,  // 105: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
-	15,  // 106: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	72,  // 107: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
-	72,  // 108: lockd.lease.v1.CopyRecords.move:type_name -> lockd.lease.v1.Move
-	70,  // 109: lockd.lease.v1.CopyRecords.deleted_keys:type_name -> lockd.lease.v1.RememberedKeyRef
-	72,  // 110: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
-	72,  // 111: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
-	72,  // 112: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
-	72,  // 113: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
-	72,  // 114: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
-	6,   // 115: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
-	82,  // 116: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
-	82,  // 117: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
-	10,  // 118: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
-	10,  // 119: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
-	21,  // 120: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
-	39,  // 121: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
-	85,  // 122: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
-	59,  // 123: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
-	52,  // 124: lockd.lease.v1.Result.trimmed:type_name -> lockd.lease.v1.EmptyRemoteLease
-	70,  // 125: lockd.lease.v1.Result.new_key:type_name -> lockd.lease.v1.RememberedKeyRef
-	29,  // 126: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
-	36,  // 127: lockd.lease.v1.Result.outcomes:type_name -> lockd.lease.v1.BatchOutcome
-	25,  // 128: lockd.lease.v1.Result.superseded_by:type_name -> lockd.lease.v1.Successor
-	0,   // 129: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
-	0,   // 130: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
-	9,   // 131: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 132: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
-	9,   // 133: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 134: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
-	83,  // 135: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
-	84,  // 136: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
-	84,  // 137: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
-	83,  // 138: lockd.lease.v1.LockView.found_holder:type_name -> lockd.lease.v1.Holder
-	9,   // 139: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
-	82,  // 140: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
-	82,  // 141: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
-	7,   // 142: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
-	0,   // 143: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
-	89,  // 144: lockd.lease.v1.LockHistory.holds:type_name -> lockd.lease.v1.PastHold
-	7,   // 145: lockd.lease.v1.PastHold.end:type_name -> lockd.lease.v1.EventType
-	85,  // 146: lockd.lease.v1.JobView.lock:type_name -> lockd.lease.v1.LockView
-	89,  // 147: lockd.lease.v1.JobView.last_run:type_name -> lockd.lease.v1.PastHold
-	8,   // 148: lockd.lease.v1.JobView.recent_runs:type_name -> lockd.lease.v1.RunOutcome
-	149, // [149:149] is the sub-list for method output_type
-	149, // [149:149] is the sub-list for method input_type
-	149, // [149:149] is the sub-list for extension type_name
-	149, // [149:149] is the sub-list for extension extendee
-	0,   // [0:149] is the sub-list for field type_name
+	2,   // 63: lockd.lease.v1.BatchOperation.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
+	36,  // 64: lockd.lease.v1.ForgetLanes.lanes:type_name -> lockd.lease.v1.LaneRef
+	7,   // 65: lockd.lease.v1.BatchOutcome.code:type_name -> lockd.lease.v1.Code
+	2,   // 66: lockd.lease.v1.BatchOutcome.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
+	38,  // 67: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
+	3,   // 68: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
+	40,  // 69: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
+	23,  // 70: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
+	40,  // 71: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
+	4,   // 72: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
+	42,  // 73: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
+	7,   // 74: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
+	11,  // 75: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
+	44,  // 76: lockd.lease.v1.Decide.next_round:type_name -> lockd.lease.v1.Round
+	5,   // 77: lockd.lease.v1.Round.kind:type_name -> lockd.lease.v1.RoundKind
+	40,  // 78: lockd.lease.v1.RoundCheckpoint.transaction:type_name -> lockd.lease.v1.TransactionID
+	40,  // 79: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
+	42,  // 80: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
+	22,  // 81: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
+	48,  // 82: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
+	13,  // 83: lockd.lease.v1.DropRemoteLease.ending:type_name -> lockd.lease.v1.Ending
+	51,  // 84: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
+	83,  // 85: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
+	53,  // 86: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	53,  // 87: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	53,  // 88: lockd.lease.v1.TrimRegistrations.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	11,  // 89: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
+	22,  // 90: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
+	6,   // 91: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
+	71,  // 92: lockd.lease.v1.Cancel.unclaimed_key:type_name -> lockd.lease.v1.RememberedKeyRef
+	60,  // 93: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
+	11,  // 94: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
+	11,  // 95: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
+	64,  // 96: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
+	11,  // 97: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
+	68,  // 98: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
+	69,  // 99: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
+	67,  // 100: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
+	45,  // 101: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
+	66,  // 102: lockd.lease.v1.CheckpointTimers.keys:type_name -> lockd.lease.v1.KeyCheckpoint
+	71,  // 103: lockd.lease.v1.KeyCheckpoint.key:type_name -> lockd.lease.v1.RememberedKeyRef
+	64,  // 104: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
+	71,  // 105: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	16,  // 106: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	73,  // 107: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
+	73,  // 108: lockd.lease.v1.CopyRecords.move:type_name -> lockd.lease.v1.Move
+	71,  // 109: lockd.lease.v1.CopyRecords.deleted_keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	73,  // 110: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
+	73,  // 111: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
+	73,  // 112: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
+	73,  // 113: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
+	73,  // 114: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
+	7,   // 115: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
+	83,  // 116: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
+	83,  // 117: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
+	11,  // 118: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
+	11,  // 119: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
+	22,  // 120: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
+	40,  // 121: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
+	86,  // 122: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
+	60,  // 123: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
+	53,  // 124: lockd.lease.v1.Result.trimmed:type_name -> lockd.lease.v1.EmptyRemoteLease
+	71,  // 125: lockd.lease.v1.Result.new_key:type_name -> lockd.lease.v1.RememberedKeyRef
+	1,   // 126: lockd.lease.v1.Result.job_refusal:type_name -> lockd.lease.v1.JobRefusal
+	30,  // 127: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
+	37,  // 128: lockd.lease.v1.Result.outcomes:type_name -> lockd.lease.v1.BatchOutcome
+	26,  // 129: lockd.lease.v1.Result.superseded_by:type_name -> lockd.lease.v1.Successor
+	0,   // 130: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
+	0,   // 131: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
+	10,  // 132: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 133: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
+	10,  // 134: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 135: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
+	84,  // 136: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
+	85,  // 137: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
+	85,  // 138: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
+	84,  // 139: lockd.lease.v1.LockView.found_holder:type_name -> lockd.lease.v1.Holder
+	10,  // 140: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
+	83,  // 141: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
+	83,  // 142: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
+	8,   // 143: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
+	0,   // 144: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
+	90,  // 145: lockd.lease.v1.LockHistory.holds:type_name -> lockd.lease.v1.PastHold
+	8,   // 146: lockd.lease.v1.PastHold.end:type_name -> lockd.lease.v1.EventType
+	86,  // 147: lockd.lease.v1.JobView.lock:type_name -> lockd.lease.v1.LockView
+	90,  // 148: lockd.lease.v1.JobView.last_run:type_name -> lockd.lease.v1.PastHold
+	9,   // 149: lockd.lease.v1.JobView.recent_runs:type_name -> lockd.lease.v1.RunOutcome
+	150, // [150:150] is the sub-list for method output_type
+	150, // [150:150] is the sub-list for method input_type
+	150, // [150:150] is the sub-list for extension type_name
+	150, // [150:150] is the sub-list for extension extendee
+	0,   // [0:150] is the sub-list for field type_name
 }
 
 func init() { file_lease_proto_init() }
@@ -8857,7 +8935,7 @@ func file_lease_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_lease_proto_rawDesc), len(file_lease_proto_rawDesc)),
-			NumEnums:      9,
+			NumEnums:      10,
 			NumMessages:   82,
 			NumExtensions: 0,
 			NumServices:   0,

@@ -15,7 +15,6 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
-	"lockd/internal/holderkind"
 	"lockd/internal/longlease"
 )
 
@@ -67,7 +66,7 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 		if c.output == "json" {
 			c.WarnUnused(`the JSON has "lease" if the lease has changed`, "print-lease")
 		}
-		endsFreeze := *ttl != 0 && *ttl < api.MaxOrdinaryTTL && c.mayEndFreeze(ctx, secret, *ttl)
+		endsFreeze := *ttl != 0 && *ttl < api.MaxOrdinaryTTL && c.mayEndFreeze(ctx, secret)
 		renewed, text, err := c.renewLease(ctx, secret, *ttl)
 		if hasCode(err, api.LeaseNotFound) {
 			return c.explainUnrenewable(ctx, secret, err)
@@ -99,7 +98,7 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 			}
 			if endsFreeze {
 				fmt.Fprintln(out, "scheduled jobs can now take this holder for a run, and skip silently: "+
-					"a freeze needs a TTL of a day or more, or above an hour on a monitored job")
+					"a freeze needs a TTL of a day or more, unless lockd acquire has taken a monitored job's lock")
 			}
 		})
 		if err == nil && len(renewed.Lost) > 0 {
@@ -115,13 +114,13 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 
 // mayEndFreeze reports whether a new TTL below a day can make a freeze pass for a run. It is also true if the lease
 // cannot be read.
-func (c *call) mayEndFreeze(ctx context.Context, secret string, newTTL time.Duration) bool {
+func (c *call) mayEndFreeze(ctx context.Context, secret string) bool {
 	l, err := c.readOwnLease(ctx, secret)
 	if err != nil {
 		return true
 	}
 	ttl, err := time.ParseDuration(l.TTL)
-	return err != nil || ttl == api.MaxOrdinaryTTL || l.Freeze && newTTL <= holderkind.MaxScriptTTL
+	return err != nil || ttl >= api.MaxOrdinaryTTL
 }
 
 // writeKeptEnd explains why a lease outlasts its TTL.

@@ -1,0 +1,67 @@
+package lease
+
+import (
+	"lockd/internal/lockhistory"
+	"lockd/lease/leasepb"
+)
+
+// A failed run keeps its lock closed for the rest of its hold, so that late hosts skip the job. A person who has
+// removed the cause wants to repeat it now. One entry checks the failure, ends that run's lock-delay and grants the
+// lock, so nobody can come between these steps, and a second repeat finds the first (R50).
+
+// AgainFormat is the first format with Acquire.Again. An older replica would ignore the field, and diverge.
+const AgainFormat = uint64(oldNoAgain) + 1
+
+// isAgain reports whether an acquire repeats a failed run.
+func (s *State) isAgain(cmd *leasepb.Acquire) bool { return cmd.Again && !s.followsOldRule(oldNoAgain) }
+
+// refuseMalformedAgain returns a refusal if a repeat could wait or needs more than its one lock, else nil.
+func (s *State) refuseMalformedAgain(cmd *leasepb.Acquire) *leasepb.Result {
+	if s.isAgain(cmd) && (!isTryForOneExclusiveLock(cmd) || cmd.OneShot == nil || cmd.Supersede) {
+		return refuseWith(leasepb.Code_INVALID, "a repeat needs one exclusive lock and a new lease, and cannot wait")
+	}
+	return nil
+}
+
+// grantAgain decides a new request that repeats a failed run.
+func (s *State) grantAgain(a *acquireContext) *leasepb.Result {
+	name := a.onlyLock()
+	l := s.lockRecord(name)
+	if l != nil && l.isReserved() && l.holders.len() == 0 {
+		return refuseReservedLock(l) // the transaction may still abort (S6)
+	}
+	if obstacle := obstacleToRepeat(l, s.history.Find(historyName(name))); obstacle != "" {
+		return refuseJob(name, leasepb.JobRefusal_JOB_REFUSAL_NOT_REPEATED, obstacle)
+	}
+	s.endLockDelays(name)
+	return s.grantAcquire(a)
+}
+
+// obstacleToRepeat says why a job may not be repeated, or returns "". Both arguments may be nil.
+func obstacleToRepeat(l *lockRecord, past *lockhistory.Lock) string {
+	if l != nil && l.holders.len() > 0 {
+		return "it is running or paused"
+	}
+	if l != nil && l.queue.firstEntry() != nil {
+		return "somebody is waiting for its lock"
+	}
+	if past == nil || past.LastRun() == nil {
+		return "lockd knows no run of it"
+	}
+	run := past.LastRun()
+	if run.HasSucceeded() {
+		return "its last run has succeeded"
+	}
+	if run.End != lockhistory.Released {
+		return "its last run has lost the lock without reporting its end, and may still be working"
+	}
+	if l == nil || len(l.lockDelays) == 0 {
+		return ""
+	}
+	// A lock-delay has the index of the event that has ended its holder. That of another holder may protect its work.
+	isLastHold := run == past.Holds[len(past.Holds)-1]
+	if !isLastHold || len(l.lockDelays) > 1 || l.lockDelays[0].index != past.LastIndex {
+		return "its lock is closed after another holder than the failed run"
+	}
+	return ""
+}
