@@ -50,6 +50,8 @@ type AcquireRequest struct {
 	Supersede bool `json:"supersede,omitzero"`
 	// Rank implies Supersede. The request is superseded if the lock remembers a greater one.
 	Rank uint64 `json:"rank,omitzero"`
+	// Again grants the lock only if its last run has exited with a failure, and then even within that run's hold.
+	Again bool `json:"again,omitzero"`
 }
 
 // MaxRank is the greatest rank of an acquire. The smallest is 1.

@@ -2162,15 +2162,15 @@ components:
       description: The name in the pool of each of `slots`. Absent without a pool.
     Time: {type: string, format: date-time}
     Owner: {type: string, maxLength: 256, description: "Free text, shown to others."}
-    Metadata: {type: object, additionalProperties: {type: string}, description: At most 4 KiB of keys and values.}
+    Metadata: {type: object, additionalProperties: {type: string}, description: "At most 4 KiB of keys and values. In an acquire, `lockd_due` names the start for which a job's run is due, in 1 to 32 bytes. An acquire of one exclusive lock without a wait gets 409 `lock_held` if a run with the same value has succeeded, or any run after that one."}
     Freeze:
       type: boolean
       description: |
         Present and true for a holder that keeps its lock for a person, without a process that renews it. A long lease
         always does. Otherwise the holder has no `overdue_after`, and its metadata `lockd_holder` decides:
 
-        - `unattended` or `unattended-day`, as `lockd acquire` sends for a TTL above an hour or of a day: a freeze while
-          the TTL is a day, or above an hour on a monitored job.
+        - `unattended` or `unattended-day`, as `lockd acquire` sends for a TTL below a day or of a day: a freeze on a
+          monitored job, and otherwise while the TTL is a day.
         - `process`, as `lockd run` and `lockd hold` send for a TTL of a day: no freeze.
         - Unmarked: a freeze while the TTL is a day.
     LeaseID: {type: string, pattern: "^[0-9a-v]{32}$", description: A lease's name. Knowing it gives no power over the lease.}
@@ -2224,6 +2224,14 @@ components:
             newer one has come since, and else queues again. A lock forgets its newest request once it is free and has
             no queue and no rank.
         rank: {$ref: "#/components/schemas/Rank", description: "Implies `supersede`. The acquire gets 409 `superseded` if the lock has queued or granted a greater rank in the last 24 hours."}
+        again:
+          type: boolean
+          default: false
+          description: |
+            Repeats a job whose last run has released the lock with an `exit_status` other than 0, even during that run's
+            `lock_delay`. In all other cases, and if the lock has a holder, a waiter or another lock-delay, the acquire
+            gets 409 `lock_held`, whose `detail` says why. Only with mode `exclusive`, and not with `wait`, `lease`,
+            `supersede` or `rank`.
         wait: {$ref: "#/components/schemas/Duration", description: "How long to wait in the queue: at most 10m, by default not at all."}
         metadata: {$ref: "#/components/schemas/Metadata"}
     Grant:

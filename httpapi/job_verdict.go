@@ -67,6 +67,11 @@ func (x *requestContext) withVerdict(
 	if !isHeld {
 		return err
 	}
+	if held.JobRefusal == leasepb.JobRefusal_JOB_REFUSAL_DONE {
+		name := api.LockName{Namespace: locks[0].Namespace, Lock: locks[0].Lock}
+		done := api.JobVerdict{Verdict: api.VerdictDone, Harmless: true, Detail: held.Error(), LockName: name}
+		return &judgedRefusal{err, done}
+	}
 	return &judgedRefusal{err, jobverdict.OfRefusal(ctx, verdictReader{x}, q, locks, held.BlockingLocks)}
 }
 

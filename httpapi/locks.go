@@ -9,6 +9,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"lockd/httpapi/internal/pagequery"
+	"lockd/internal/lockhistory"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )
@@ -94,8 +95,9 @@ type acquireOptions struct {
 	Owner    ownerText  `json:"owner"`
 	Wait     waitTime   `json:"wait"`
 	Metadata metadata   `json:"metadata"`
-	// supersede and rank are set only by the acquire of a single lock.
+	// supersede, rank and again are set only by the acquire of a single lock.
 	supersede bool
+	again     bool
 	rank      uint64
 	// wantsAny is the field "any" of a multi-lock.
 	wantsAny bool
@@ -108,7 +110,10 @@ func (o *acquireOptions) acquireCommand(
 ) (*leasepb.Acquire, error) {
 	a := &leasepb.Acquire{
 		Locks: locks, WaitMs: roundUpToMillis(o.Wait), Metadata: o.Metadata,
-		Supersede: o.supersede, Rank: o.rank, Any: o.wantsAny,
+		Supersede: o.supersede, Rank: o.rank, Any: o.wantsAny, Again: o.again,
+	}
+	if slices.ContainsFunc(o.Metadata, isMalformedDueTime) {
+		return nil, invalidFieldf("metadata", "must have 1 to %d bytes in %s", lockhistory.MaxDueBytes, lockhistory.DueKey)
 	}
 	if o.Lease == nil {
 		a.OneShot = &leasepb.NewLease{
@@ -127,15 +132,21 @@ func (o *acquireOptions) acquireCommand(
 	return a, nil
 }
 
+// isMalformedDueTime reports whether the log would ignore a run's due time, so that the job could silently run again.
+func isMalformedDueTime(pair *leasepb.MetadataPair) bool {
+	return pair.Key == lockhistory.DueKey && (pair.Value == "" || len(pair.Value) > lockhistory.MaxDueBytes)
+}
+
 type acquireRequest struct {
 	acquireOptions
 	requestedMode
 	Resize    bool   `json:"resize"` // the request's limit replaces the lock's
 	Supersede *bool  `json:"supersede"`
 	Rank      number `json:"rank"`
+	Again     bool   `json:"again"`
 }
 
-// check validates the request and sets its defaults, including supersede and rank of its acquireOptions.
+// check validates the request and sets its defaults, including the unexported fields of its acquireOptions.
 func (req *acquireRequest) check() error {
 	if err := req.checkAndFillDefaults(""); err != nil {
 		return err
@@ -150,6 +161,11 @@ func (req *acquireRequest) check() error {
 	}
 	if req.rank != 0 && !req.supersede {
 		return invalidField("supersede", "cannot be false with a rank")
+	}
+	req.again = req.Again
+	isExclusiveTry := leasepb.Mode(req.Mode) == leasepb.Mode_MODE_EXCLUSIVE && req.Wait == 0
+	if req.again && (!isExclusiveTry || req.Lease != nil || req.supersede) {
+		return invalidField("again", `needs mode "exclusive", and excludes wait, lease, supersede and rank`)
 	}
 	return nil
 }
