@@ -122,6 +122,9 @@ func (c *Client) acquire(
 	if len(a.wants) == 0 {
 		return nil, errors.New("lockd: no lock is named")
 	}
+	if o.Again && (len(a.wants) > 1 || a.wantsAny() || o.MaxWait != noWait) {
+		return nil, errors.New("lockd: Options.Again needs TryLockWith and one lock")
+	}
 	for _, w := range a.wants {
 		name, err := ParseName(w.Name)
 		if err != nil {

@@ -26,10 +26,10 @@ func (a *acquisition) acquireRequest(wait time.Duration) *Request {
 			Pool: api.ListOf(w.Pool.Names()...),
 		}
 	}
-	needsOwnRoute := a.wants[0].Resize || a.supersedes() // a multi-lock can do neither
+	needsOwnRoute := a.wants[0].Resize || a.supersedes() || o.Again // a multi-lock can do none of these
 	if len(a.names) == 1 && !a.wantsAny() && (survivesProxies(a.names[0]) || needsOwnRoute) {
 		body := &api.AcquireRequest{AcquireOptions: options, RequestedMode: modes[0], Supersede: a.supersedes()}
-		body.Rank = a.rank
+		body.Rank, body.Again = a.rank, o.Again
 		return newLockRequest(a.names[0], "acquire", a.key, body)
 	}
 	body := &api.MultilockRequest{AcquireOptions: options}

@@ -21,7 +21,7 @@ const maxBatchedNameBytes = 128 + 512
 // a grant whose response is lost would stay for weeks. So does a job, to recover its grant after an outage; and a
 // refusal in a batch has no verdict.
 func (a *acquisition) isBatchable() bool {
-	if a.wantsAny() || a.reportsWait() || a.options.ForJob || api.IsLongTTL(a.options.TTL) {
+	if a.wantsAny() || a.reportsWait() || a.options.ForJob || a.options.Again || api.IsLongTTL(a.options.TTL) {
 		return false
 	}
 	want := &a.wants[0]

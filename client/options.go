@@ -26,6 +26,9 @@ type Options struct {
 	// the node's verdict in Error.Job, for AwaitVerdict. With a Hold, the call gives its lease the real TTL before it
 	// returns, so that others can notice a crash. If that takes more than a few seconds, it continues in the background.
 	ForJob bool
+	// Again, with TryLockWith for one exclusive lock, repeats a job whose last run has reported a failure, even within
+	// that run's hold. In all other cases the call fails with ErrHeld, and Error.Detail says why.
+	Again bool
 	// AllowLongLease permits a TTL above a day, for a lease that is handed to a person, as "lockd acquire" does. After
 	// a crash, it keeps others out for all that time. Do not work under such a Lock: a node promises an hour at a time,
 	// and the Client does not renew it that often.

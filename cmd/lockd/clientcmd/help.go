@@ -22,7 +22,7 @@ piece of work: lockd take and a restore wait only an hour for its holder to stop
 on it only for an hour after lockd acquire or lockd keepalive.
 
 To pause a scheduled job, acquire its lock with a --ttl of a day or more. If the job is monitored
-with --every or --overdue-after, more than an hour is enough. The job's hosts then report that they
+with --every or --overdue-after, any --ttl will do. The job's hosts then report that they
 are kept out. If your script does the job's work instead of pausing it, add
 --meta lockd_holder=process, so that they do not mistake it for a pause.`
 

@@ -37,6 +37,7 @@ type lockOptions struct {
 	holdFlag  string        // the flag of a minimum hold, if that has set noWait
 	isQuiet   bool          // only lockd run has the flag
 	isJob     bool          // see client.Options.ForJob
+	again     bool          // see client.Options.Again
 
 	allowsLongLease bool // only for lockd acquire
 
@@ -129,7 +130,7 @@ func (o *lockOptions) check(names []string) error {
 		return cli.Usagef("--permits %d is not from 1 to --limit, which is %d", o.permits, o.limit)
 	}
 	o.noWait = o.noWait || o.maxWait.isSet && o.maxWait.Duration == 0
-	if err := o.checkRank(names); err != nil {
+	if err := cmp.Or(o.checkRank(names), o.checkDue(names)); err != nil {
 		return err
 	}
 	switch {

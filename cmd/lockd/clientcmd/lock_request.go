@@ -175,7 +175,7 @@ type lockFunc func(context.Context, ...client.Want) (*client.Lock, error)
 // lockFunc returns the one call that acquires the locks. A second call may follow only a refusal: after an unknown
 // outcome, it could wait behind the grant of the first.
 func (o *lockOptions) lockFunc(c *client.Client, onWait func(*client.Error)) lockFunc {
-	options := client.Options{ForJob: o.isJob, AllowLongLease: o.allowsLongLease}
+	options := client.Options{ForJob: o.isJob, Again: o.again, AllowLongLease: o.allowsLongLease}
 	if o.noWait {
 		options.MaxOutage = o.maxOutage
 		return func(ctx context.Context, wants ...client.Want) (*client.Lock, error) {

@@ -55,7 +55,8 @@ func (o *runOptions) bindFlags(f *pflag.FlagSet) {
 	f.DurationVar(&o.every, "every", 0,
 		"for a job that several hosts start by the clock, at least this `time` apart: run it on one host, "+
 			"and monitor it. 1d is short for --hold 2h --overdue-after 26h --max-time 22h, and for -q unless "+
-			"standard error is a terminal. Flags that you give win")
+			"standard error is a terminal. Flags that you give win. From 1d on, a host also skips the job if a run "+
+			"for the same local date and minute has succeeded, as in another time zone")
 	f.DurationVar(&o.hold, "hold", 0,
 		"for a job that several hosts start: keep the lock for at least this `time` after the start, even "+
 			"if the command exits sooner, so that the other hosts skip the job. "+holdWaitHelp+
@@ -63,6 +64,9 @@ func (o *runOptions) bindFlags(f *pflag.FlagSet) {
 	f.BoolVar(&o.retryable, "retryable", false,
 		"if the command fails by itself, free the lock without waiting for the end of --hold, so that any "+
 			"host may run the job again")
+	f.BoolVar(&o.again, "again", false,
+		"repeat a job now, even within its hold, if its last run has exited with a failure; otherwise say why "+
+			"not, and exit with 1. Add it to the job's own line")
 	f.BoolVarP(&o.isQuiet, "quiet", "q", false,
 		"print nothing if another run has the lock or has succeeded; but if the job may stay undone, say "+
 			"why and exit with 1")
@@ -125,7 +129,7 @@ func (o *runOptions) run(_ context.Context, line *cli.Call) error {
 
 // check checks the options, and completes them.
 func (o *runOptions) check(names []string, flags *pflag.FlagSet) error {
-	if err := o.applyEvery(flags); err != nil {
+	if err := o.applyEvery(names, flags); err != nil {
 		return err
 	}
 	if !flags.Changed("grace") {
@@ -140,6 +144,8 @@ func (o *runOptions) check(names []string, flags *pflag.FlagSet) error {
 		return cli.Usagef("--exclusive excludes --shared, --limit and --pool")
 	case o.retryable && !flags.Changed("hold"):
 		return cli.Usagef("--retryable needs --hold or --every; without a hold, any host may repeat the command")
+	case o.again && (o.hold == 0 || !o.isOneExclusiveLock(names)):
+		return cli.Usagef("--again needs the job's own line, with --every or --hold, and one exclusive lock")
 	case o.retryable && o.close:
 		return cli.Usagef("--retryable excludes --close, which could leave a failed run working beside the next one")
 	}
@@ -191,6 +197,9 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 	} else {
 		o.hasReachedCommand = true
 		o.warnOfUnsentOverdueAfter(held, report)
+		if o.again && o.close {
+			report("with --close, processes that the failed run has left behind may still be working")
+		}
 		end = o.execute(s, command, held, outerRuns, o.limits(held, lastFailure, report))
 	}
 	if held != nil { // also if a signal came together with the locks

@@ -39,7 +39,7 @@ func timesForPeriod(period time.Duration) jobTimes {
 
 // applyEvery sets the flags that --every stands for, unless the user has given them. They are then checked like the
 // user's own.
-func (o *runOptions) applyEvery(flags *pflag.FlagSet) error {
+func (o *runOptions) applyEvery(names []string, flags *pflag.FlagSet) error {
 	if !flags.Changed("every") {
 		return nil
 	}
@@ -48,6 +48,10 @@ func (o *runOptions) applyEvery(flags *pflag.FlagSet) error {
 	}
 	if o.maxWait.Duration > 0 || o.supersedes() {
 		return cli.Usagef("--every excludes --wait, --latest and --rank: a host that waits would repeat the job")
+	}
+	if o.shared || o.anyOne {
+		return cli.Usagef("--every excludes --shared and --any, with which every host would run the job; give the job " +
+			"a lock of its own, as in: lockd run --every 1d jobs/nightly -- lockd run --shared db/shop -- COMMAND")
 	}
 	times := timesForPeriod(o.every)
 	implied := map[string]string{"hold": formatExactly(times.hold), "max-time": formatExactly(times.maxTime)}
@@ -68,7 +72,7 @@ func (o *runOptions) applyEvery(flags *pflag.FlagSet) error {
 			return err
 		}
 	}
-	return nil
+	return o.addDueTime(names, time.Now())
 }
 
 // formatExactly returns a time as people write it in a flag: 26h, not 26h0m0s.

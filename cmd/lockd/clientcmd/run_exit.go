@@ -25,7 +25,8 @@ const (
 // runExitStatuses are the rows of the table of exit statuses in the help of lockd run.
 var runExitStatuses = [][]string{
 	{"0", "with --rank: a run with an equal or greater rank replaced this one, which did not start"},
-	{strconv.Itoa(exitAfterFailure), "with --quiet: one of the cases above, or the command itself exited with 75"},
+	{strconv.Itoa(exitAfterFailure), "with --quiet: one of the cases above, or the command itself exited with 75; with --again: " +
+		"the job was not repeated"},
 	{strconv.Itoa(exitHeld), "the lock is held or closed, or a later --latest replaced this run; see --held-exit"},
 	{strconv.Itoa(supervisor.StatusTimedOut), "the command was stopped after --max-time"},
 	{strconv.Itoa(supervisor.StatusExpired),
@@ -91,6 +92,7 @@ func (o *runOptions) exitRules(end runEnd) []exitRule {
 		{errors.Is(err, errStepCancelled), exitRunFailed, err},
 		{errors.Is(err, client.ErrLost), supervisor.StatusExpired, err},
 		{o.isOutranked(err), cli.ExitOK, nil}, // see reportOutranked
+		{o.again && isRefusal(err), exitAfterFailure, err},
 		{o.isQuiet && explained.hidesFailure, exitAfterFailure, err},
 		{isMistake && o.isQuiet && o.hold > 0, exitAfterFailure, err}, // no other run does the job
 		{isMistake, o.heldExit, err},

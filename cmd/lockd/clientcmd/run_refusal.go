@@ -32,7 +32,13 @@ func (o *runOptions) awaitsVerdict() bool { return o.isQuiet && o.holdFlag != ""
 // other errors as they are.
 func (o *runOptions) explainRefusal(ctx context.Context, c *client.Client, err error) error {
 	refusal, isProblem := errors.AsType[*client.Error](err)
-	if !isProblem || !errors.Is(refusal, client.ErrHeld) || !o.explainsRefusals() {
+	if !isProblem || !errors.Is(refusal, client.ErrHeld) {
+		return err
+	}
+	if o.again {
+		return explainUnrepeated(refusal)
+	}
+	if !o.explainsRefusals() {
 		return err
 	}
 	if refusal.Job == nil {
@@ -50,4 +56,13 @@ func (o *runOptions) explainRefusal(ctx context.Context, c *client.Client, err e
 		return err
 	}
 	return explainedRefusal{refusal: refusal, text: verdict.Detail, hidesFailure: !verdict.Harmless}
+}
+
+// explainUnrepeated says why --again has not run the job, and who has its lock.
+func explainUnrepeated(refusal *client.Error) error {
+	text := refusal.Detail
+	if len(refusal.Holders) > 0 {
+		text += ": held by " + describeHolder(&refusal.Holders[0])
+	}
+	return explainedRefusal{refusal: refusal, text: text}
 }
