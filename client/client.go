@@ -132,6 +132,8 @@ type Client struct {
 	probes     backgroundCalls // of leader hints
 
 	directoryTokenFile string // Credentials.AccessTokenFile, if New has taken it from LOCKD_CLIENT_DIR
+	outerTokenFile     string // LOCKD_TOKEN_FILE, if using it would fail with outerTokenErr
+	outerTokenErr      error
 
 	lateKeepalives    lateKeepalives
 	streamPolicy      streamPolicy
@@ -188,6 +190,9 @@ func New(addrs ...string) *Client {
 	c.streamPolicy.isOff = isSwitchedOn("LOCKD_NO_STREAMS")
 	if os.Getenv("LOCKD_TOKEN_FILE") == "" {
 		c.directoryTokenFile = c.Credentials.AccessTokenFile
+	}
+	if c.outerTokenErr = checkOuterToken(); c.outerTokenErr != nil {
+		c.outerTokenFile = c.Credentials.AccessTokenFile // the program may still replace it
 	}
 	c.namesOnce = sync.OnceValue(func() []*hostName { return findHostNames(c.nodes.named, http.ProxyFromEnvironment) })
 	c.generation.Store(newGeneration())

@@ -160,6 +160,9 @@ func (c *Client) accessToken() (string, error) {
 		}
 		return token, nil
 	}
+	if file == c.outerTokenFile {
+		return "", c.outerTokenErr
+	}
 	if last := c.lastToken.Load(); last != nil && time.Since(last.readAt) < fileInterval {
 		return last.text, nil
 	}

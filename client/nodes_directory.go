@@ -19,11 +19,15 @@ var commentPattern = regexp.MustCompile(`(?m)(^|\s)#.*`)
 func DirectoryFromEnvironment() string { return unquote(os.Getenv(directoryVariable)) }
 
 // AddrsFromEnvironment returns the addresses in LOCKD_ADDR, or else those in the file "addresses" of LOCKD_CLIENT_DIR.
-// It returns none only if neither variable is set: a directory without addresses is an error.
+// It returns none only if neither variable is set: a directory without addresses is an error. So is a directory whose
+// addresses differ from those that an outer "lockd run" has put into LOCKD_ADDR.
 func AddrsFromEnvironment() ([]string, error) {
 	addrs, err := ParseAddrs(os.Getenv("LOCKD_ADDR"))
 	if err != nil {
 		return nil, fmt.Errorf("LOCKD_ADDR: %w", err)
+	}
+	if err := checkOuterAddrs(addrs); err != nil {
+		return nil, err
 	}
 	dir := DirectoryFromEnvironment()
 	if len(addrs) > 0 || dir == "" {

@@ -116,6 +116,26 @@ func TestDirectoryCredentials(t *testing.T) {
 	}
 }
 
+func TestOwnTokenFileSettlesTheConflictWithAnOuterRun(t *testing.T) {
+	dir := t.TempDir()
+	for _, name := range []string{"token", "outer", "own"} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte("lockd_"+name), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Setenv("LOCKD_CLIENT_DIR", dir)
+	t.Setenv("LOCKD_TOKEN_FILE", filepath.Join(dir, "outer"))
+	t.Setenv("_LOCKD_RUN_TOKEN_FILE", filepath.Join(dir, "outer"))
+	c := New("127.0.0.1:1")
+	if err := c.Check(); err == nil || !strings.Contains(err.Error(), "another access token") {
+		t.Errorf("with the run's file: %v, want the conflict", err)
+	}
+	c.Credentials.AccessTokenFile = filepath.Join(dir, "own")
+	if token, err := c.accessToken(); token != "lockd_own" || err != nil {
+		t.Errorf("with the program's file: %q, %v", token, err)
+	}
+}
+
 func TestOtherTokensBeatTheDirectory(t *testing.T) {
 	useDirectory(t, map[string]string{"token": "lockd_saved\n"})
 	for _, tt := range []struct{ variable, file, field, want string }{

@@ -74,11 +74,13 @@ func TestSavedDirectoryConnectsAClient(t *testing.T) {
 
 	// An inner run inherits the outer one's variables.
 	inner := func(dir string) string {
-		return runAsClient(t, withToken,
-			"run", "a", "--", "env", "LOCKD_CLIENT_DIR="+dir, os.Args[0], "run", "b", "--", "true")
+		const script = `LOCKD_CLIENT_DIR=$1 "$0" run b -- true 2>&1; echo "status $?"`
+		return runAsClient(t, withToken, "run", "a", "--", "sh", "-c", script, os.Args[0], dir)
 	}
-	if same, other := inner(withToken), inner(withSocket); same != "" || !strings.Contains(other, "override") {
-		t.Errorf("want a warning only for another directory: %q, %q", same, other)
+	same, other := inner(withToken), inner(withSocket)
+	isRefused := strings.Contains(other, "another access token") && strings.Contains(other, "status 125")
+	if same != "status 0\n" || !isRefused {
+		t.Errorf("want an error only for another directory: %q, %q", same, other)
 	}
 }
 

@@ -2,7 +2,9 @@
 
 const net = require("node:net");
 const querystring = require("node:querystring");
+const { isDeepStrictEqual } = require("node:util");
 const { directoryFile } = require("./directory");
+const { checkOverride } = require("./outer-run");
 const { clean, readText } = require("./settings");
 
 const DEFAULT_ADDRESS = "127.0.0.1:8080";
@@ -28,15 +30,33 @@ function parseAddresses(addrs) {
   }
   const variable = process.env.LOCKD_ADDR || "";
   if (clean(variable) !== "") {
-    return parseList(splitList(variable), "LOCKD_ADDR");
+    const addresses = parseList(splitList(variable), "LOCKD_ADDR");
+    checkOverride({ value: variable, source: "LOCKD_ADDR" }, (own) => areSameNodes(readAddresses(own), addresses));
+    return addresses;
   }
   const file = directoryFile("addresses");
-  if (file) {
-    const { value, source } = readText(file);
-    const text = value.replace(/(^|\s)#.*/gm, "");
-    return parseList(splitList(text.trim().replaceAll("\n", ",")), source);
-  }
-  return parseList([DEFAULT_ADDRESS], "the default");
+  return file ? readAddresses(file) : parseList([DEFAULT_ADDRESS], "the default");
+}
+
+/**
+ * @param {import("./settings").Setting} file
+ * @returns {Address[]}
+ */
+function readAddresses(file) {
+  const { value, source } = readText(file);
+  const text = value.replace(/(^|\s)#.*/gm, "");
+  return parseList(splitList(text.trim().replaceAll("\n", ",")), source);
+}
+
+/**
+ * Ignores what does not tell one cluster from another: the order, and the scheme, which `lockd run` may add.
+ * @param {Address[]} a
+ * @param {Address[]} b
+ * @returns {boolean}
+ */
+function areSameNodes(a, b) {
+  const nodesOf = (/** @type {Address[]} */ list) => new Set(list.map(({ host, basePath }) => host + basePath));
+  return isDeepStrictEqual(nodesOf(a), nodesOf(b));
 }
 
 /**

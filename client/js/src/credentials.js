@@ -8,6 +8,7 @@ const { now } = require("./clock");
 const { optionalDirectoryFile } = require("./directory");
 const { messageOf } = require("./errors");
 const { hasJustExpired, isJWT } = require("./jwt");
+const { checkOverride } = require("./outer-run");
 const { clean, optionOrVariable, readText } = require("./settings");
 
 /** @typedef {import("../lockd").ClientOptions} ClientOptions */
@@ -99,7 +100,9 @@ function tokenSource(options, addresses, warn) {
       `the access token of ${setting.source} would reach ${exposed.label} unencrypted: use an https:// address`,
     );
   }
-  return tokenSourceOf({ file, token: parseToken(file ? readText(file) : setting) }, warn);
+  const first = parseToken(file ? readText(file) : setting);
+  checkOverride(setting, (own) => parseToken(readText(own)) === first);
+  return tokenSourceOf({ file, token: first }, warn);
 }
 
 /**

@@ -48,24 +48,19 @@ func namesAddr(list string) bool {
 
 // useClientDir takes the addresses from the client's directory, unless the user has named some. The directory's other
 // files are already the defaults of their flags.
-func (o *nodeOptions) useClientDir(report func(string)) error {
+func (o *nodeOptions) useClientDir(func(string)) error {
 	if o.clientDir == "" || o.hasAddrFlag {
 		return nil
 	}
-	if namesAddr(os.Getenv("LOCKD_ADDR")) {
-		// An outer lockd run sets both variables, so an inner one would silently use the outer one's cluster.
-		file := os.Getenv("LOCKD_TOKEN_FILE")
-		if file != "" && !isSameFile(file, filepath.Join(o.clientDir, tokenFileName)) {
-			report("warning: LOCKD_ADDR and LOCKD_TOKEN_FILE override the addresses and the token in " +
-				directoryVariable + "; unset them to use the directory")
-		}
-		return nil
+	inVariable, err := client.ParseAddrs(os.Getenv("LOCKD_ADDR"))
+	if err != nil {
+		return nil // parseAddrs reports it
 	}
-	addrs, err := client.AddrsFromEnvironment()
+	addrs, err := client.AddrsFromEnvironment() // it also fails if an outer lockd run overrides the directory
 	if err != nil && strings.ContainsAny(o.clientDir[:1], "~$") {
 		return fmt.Errorf("%w; write the whole path, because cron and systemd expand neither ~ nor $HOME", err)
 	}
-	if err != nil {
+	if err != nil || len(inVariable) > 0 {
 		return err
 	}
 	o.addrs, o.addrsFile = addrs, filepath.Join(o.clientDir, addressesFileName)

@@ -61,9 +61,19 @@ func (o *runOptions) newCommand(s *supervisor.Supervisor, command, names []strin
 	if o.mode() == client.ModePermit { // if the cluster gives no slots, that of an outer run must not pass for one
 		env = slices.DeleteFunc(env, func(v string) bool { return strings.HasPrefix(v, slotVariable+"=") })
 	}
-	cmd.Env = append(append(env, nesting), o.environment(held, names)...)
+	cmd.Env = slices.Concat(env, []string{nesting}, o.environment(held, names), o.copiedVariables())
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	return cmd, nil
+}
+
+// copiedVariables returns copies of LOCKD_ADDR and LOCKD_TOKEN_FILE. By them, a client notices that this run's
+// variables override a directory that the command has named. Their names lack the prefix LOCKD_ for the same reason as
+// outerRunsVariable.
+func (o *runOptions) copiedVariables() []string {
+	return []string{
+		"_LOCKD_RUN_ADDR=" + strings.Join(o.nodes.addrs, ","),
+		"_LOCKD_RUN_TOKEN_FILE=" + o.nodes.credentials.AccessTokenFile,
+	}
 }
 
 // environment returns the variables with which the command can use the locks. Those of

@@ -27,13 +27,17 @@ final class AccessToken {
 
     /** The file comes first. Either setting may be null. */
     AccessToken(Setting file, Setting token, Clock clock, Threads threads) {
-        fromFile = file == null ? null : new Reloading<>(() -> parse(Settings.read(file)), clock, threads);
+        fromFile = file == null ? null : new Reloading<>(() -> read(file), clock, threads);
         fixed = file != null || isAbsent(token) ? "" : parse(token);
     }
 
     /** Returns whether a setting is null, or has the fencing tokens that "lockd run" passes in the variable. */
     static boolean isAbsent(Setting token) {
         return token == null || VARIABLE.equals(token.source()) && Settings.clean(token.value()).matches("[\\d,]*");
+    }
+
+    static String read(Setting file) {
+        return parse(Settings.read(file));
     }
 
     /** Only the variable must have a known form. A proxy may have tokens of its own. */

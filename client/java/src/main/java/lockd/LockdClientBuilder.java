@@ -25,6 +25,7 @@ public final class LockdClientBuilder {
     /** By variable. */
     private final Map<String, Setting> settings = new HashMap<>();
     private final ClientDirectory directory;
+    private final OuterRun outerRun;
     private final Clock clock;
     private String owner;
     private long ttlMs = DEFAULT_TTL_MS;
@@ -37,6 +38,7 @@ public final class LockdClientBuilder {
             }
         });
         directory = new ClientDirectory(settings.get(ClientDirectory.VARIABLE));
+        outerRun = new OuterRun(environment, directory);
     }
 
     /**
@@ -123,6 +125,7 @@ public final class LockdClientBuilder {
     /** LOCKD_TOKEN_FILE wins over LOCKD_TOKEN, but the directory's file does not. */
     private Setting findTokenFile() {
         Setting file = settings.get("LOCKD_TOKEN_FILE");
+        outerRun.checkTokenFile(file);
         boolean needsDirectory = file == null && AccessToken.isAbsent(settings.get(AccessToken.VARIABLE));
         return needsDirectory ? directory.optionalFile("token") : file;
     }
@@ -130,6 +133,7 @@ public final class LockdClientBuilder {
     private List<Address> parseAddresses() {
         Setting given = settings.containsKey("LOCKD_ADDR") ? settings.get("LOCKD_ADDR") : directory.addresses();
         Setting list = Objects.requireNonNullElse(given, new Setting("127.0.0.1:8080", "the default"));
+        outerRun.checkAddresses(list);
         List<Address> addresses = new ArrayList<>(Address.parseList(list));
         Setting shuffle = settings.get("LOCKD_SHUFFLE_ADDRS");
         String word = shuffle == null ? "" : Settings.clean(shuffle.value()).toLowerCase(Locale.ROOT);
