@@ -261,7 +261,12 @@ export interface LockState {
 /** "namespace/lock", or "lock" in the namespace "default". Several locks are granted all or none. */
 export type Names = string | readonly string[];
 
-/** A client of one cluster. Any number of requests can share it. */
+/**
+ * A client of one cluster. Any number of requests can share it.
+ *
+ * Work may block the event loop, as with execSync: a worker thread then renews the locks. If that cannot start, as in a
+ * bundle, a loop that is blocked for more than about half the TTL loses them.
+ */
 export class Client {
   /** Connects to no node yet. Throws a TypeError if an option, a variable or a file is unusable. */
   constructor(options?: ClientOptions);
@@ -306,10 +311,6 @@ export class Client {
    * The job must return a promise of all its work. If it throws, the history gets the status 1 and the error's class,
    * but not its message. A failure that the job has given to `lock.report` is recorded instead. If the job then
    * returns, the call rejects with a LockdError whose code is "job_failed", and the hold stays.
-   *
-   * During its hold, the job may block the event loop, as with execSync: a worker thread shows other hosts that it is
-   * alive. If that cannot start, as in a bundle, the client warns once a job has needed it. After the hold, the loop
-   * loses the lock if it is blocked for more than about half the TTL.
    */
   runJob(name: string, options: JobOptions, job: (lock: Lock) => unknown): Promise<boolean>;
 
@@ -326,6 +327,9 @@ export class Client {
    * Runs the callback whenever this client holds the lock, and queues again when the callback has returned or the lock
    * was lost. Resolves after `signal` or close() has stopped it. Rejects if the callback throws while it still leads.
    * If the callback keeps returning immediately, it warns, and pauses for a second between terms.
+   *
+   * If the lock cannot be renewed, `lock.signal` aborts five seconds before a successor can start, or a sixth of the
+   * TTL if that is less. Each step of the callback should be shorter.
    */
   lead(name: string, callback: (lock: Lock) => unknown): Promise<void>;
   lead(name: string, options: LeadOptions, callback: (lock: Lock) => unknown): Promise<void>;

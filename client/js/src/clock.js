@@ -39,11 +39,23 @@ const now = process.platform === "linux"
   : newClock(() => performance.now(), timeOfDay, true);
 
 /**
- * Returns how far `now` is ahead of a clock that all threads share. Each thread has its own origin.
+ * Returns how far `now` is ahead of a clock that all threads share. Each thread has its own origin. The offset grows
+ * when the machine sleeps, and a pause between the two readings makes it too small.
  * @returns {number}
  */
 function threadOffset() {
   return now() - process.uptime() * 1000; // fake timers replace process.hrtime
 }
 
-module.exports = { newClock, now, threadOffset };
+/**
+ * Returns how far `now` is ahead of another thread's. A pause or a sleep can only make the result too large, so a
+ * deadline that is converted to the other thread's clock is never too late.
+ * @param {number} offset the other thread's, from before this call
+ * @returns {number}
+ */
+function shiftFrom(offset) {
+  const shared = process.uptime() * 1000;
+  return now() - shared - offset;
+}
+
+module.exports = { newClock, now, shiftFrom, threadOffset };

@@ -30,6 +30,7 @@ const { fullName } = require("./options");
  * @property {Record<string, string>} [metadata]
  * @property {string} owner
  * @property {number} ttlMs
+ * @property {number} [stopMarginMs] how much earlier than usual the locks count as lost; only leaders have one
  * @property {number} holdMs
  * @property {number} waitMs
  * @property {boolean} [isJob]
@@ -38,6 +39,7 @@ const { fullName } = require("./options");
 
 // A holder that dies while its lease has the hold as its TTL looks alive for the whole hold.
 const MAX_SHORTEN_DELAY_MS = 10000;
+const UNKNOWN_CAUSE = ": the process was paused, a node hangs, or the event loop was blocked without a worker thread";
 
 /** The locks of one call, with their one-shot lease and their deadline. */
 class Grant {
@@ -54,7 +56,7 @@ class Grant {
     this.slots = [];
     /** @type {string[]} */
     this.resources = [];
-    /** When others may get the locks. */
+    /** When the work must be told to stop, because others may soon get the locks. */
     this.deadline = -Infinity;
     this.renewAt = 0;
     /** When the latest request was sent that has granted or renewed the locks. */
@@ -86,8 +88,8 @@ class Grant {
     this.loans = null;
     /** @type {Promise<void> | null} The release, once the last user has begun it. */
     this.releasing = null;
-    /** @type {(() => void) | null} Is called after each renewal. */
-    this.onRenewal = null;
+    /** @type {import("./heartbeat").Heartbeat | null} While the worker thread stands by. */
+    this.heartbeat = null;
   }
 
   /**
@@ -144,13 +146,13 @@ class Grant {
    * @param {Validity} validity
    */
   extend(sentAt, validity) {
-    const { ttlMs } = this.want;
+    const { ttlMs, stopMarginMs = 0 } = this.want;
     const promisedMs = (Number(validity.waited_ms) || 0) + (Number(validity.expires_in_ms) || 0);
-    this.deadline = Math.max(this.deadline, sentAt + promisedMs * 0.98 - 100);
+    this.deadline = Math.max(this.deadline, sentAt + promisedMs * 0.98 - 100 - stopMarginMs);
     this.renewedAt = Math.max(this.renewedAt, sentAt);
     // A third of the TTL after the lease was renewed, or soon if the response was late or promised little.
     this.renewAt = Math.max(sentAt + Math.min(promisedMs, ttlMs) - (ttlMs * 2) / 3, now() + ttlMs / 10);
-    this.onRenewal?.();
+    this.heartbeat?.publish();
   }
 
   /**
@@ -162,9 +164,11 @@ class Grant {
     if (this.lost || !this.isInUse) {
       return false;
     }
-    if (time >= this.deadline) {
-      const why = this.failures.explain() || ": the event loop was blocked, the process was paused, or a node hangs";
-      this.lose(`it was not renewed in time${why}`, true);
+    if (time >= Math.min(this.renewAt, this.deadline)) { // the worker acts only after that
+      this.heartbeat?.collect();
+    }
+    if (!this.lost && time >= this.deadline) {
+      this.lose(`it was not renewed in time${this.failures.explain() || UNKNOWN_CAUSE}`, true);
     }
     return !this.lost;
   }
@@ -192,6 +196,7 @@ class Grant {
       holder.lost = holder.lost || this.lost;
     }
     holders.forEach(abortLostWork);
+    this.heartbeat?.stop();
   }
 
   /** Records that the callback has settled, and stops any work that it has left behind, except for borrowers. */

@@ -1,20 +1,19 @@
 "use strict";
 
-// A job may block the event loop for longer than its TTL, as with execSync. Its minimum hold keeps the lock, but other
-// hosts would find it silent, and report it dead. So a worker thread stands by, and sends keepalives while this thread
-// does not. They are only signs of life:
+// Work may block the event loop for longer than its TTL, as with execSync. Nothing would stop that work when its lock
+// expires. So a worker thread stands by for each grant, and renews it while this thread cannot:
 //
-// - The worker tells this thread nothing, so the grant's deadline, and with it the loss of the lock, is as without it.
-// - It stops one TTL before that deadline, so the lease lasts no longer than the cluster has promised anyway.
-// - It dies with the process, so a crashed job falls silent.
+// - It gets its order before the callback runs, and needs no help from this thread afterwards.
+// - It acts only if a renewal is late and the event loop does not respond. So an outage doubles no requests.
+// - It publishes its deadline in shared memory, which each check of the grant reads, also in a blocked loop.
+// - It dies with the process, so a crashed holder loses its locks.
 
-const fs = require("node:fs");
-const path = require("node:path");
-const { Worker } = require("node:worker_threads");
 const { now, threadOffset } = require("./clock");
 const { LockdError, messageOf } = require("./errors");
-const { clearRealTimeout, setBackgroundTimeout } = require("./real-time");
-const { termsOf } = require("./ttl-keepalive");
+const { SharedTimes } = require("./shared-times");
+const { Standby } = require("./standby");
+
+/** @typedef {import("./grant").Grant} Grant */
 
 /**
  * What the worker needs to reach a client's cluster as the client does.
@@ -27,119 +26,128 @@ const { termsOf } = require("./ttl-keepalive");
  */
 
 /**
- * Its times are on the clock that threads share: see threadOffset.
+ * It replaces an earlier order with its id, and lasts until its times say that it has ended.
  * @typedef {object} Order
+ * @property {number} id
  * @property {number} clientId
- * @property {Access} access
- * @property {import("./ttl-keepalive").LeaseTerms} terms
- * @property {number} firstAt when the job's own renewal is late
- * @property {number} until no keepalive is sent later
+ * @property {string} lease
+ * @property {string} namespace of the lease
+ * @property {number} ttlMs
+ * @property {number} [stopMarginMs]
+ * @property {boolean} hasLongTTL
+ * @property {SharedArrayBuffer} times see SharedTimes
+ * @property {number} offset the threadOffset of the grant's thread when it sent the order
  */
-
-/** @typedef {{jobId: number, order: Order | null}} Message It replaces the job's earlier order. */
-
-// Beside a bundle, this must not be the name of one of the application's files.
-const WORKER_FILE = "lockd-heartbeat-worker.js";
-// Frequent jobs share a worker, because its start takes tens of milliseconds.
-const IDLE_MS = 10000;
-// V8 aborts the whole process if it cannot reserve address space for a worker, as under "ulimit -v". With this code
-// range, a worker takes about 350 MB, mostly for the arenas of malloc.
-const CODE_RANGE_MB = 16;
-const MIN_FREE_ADDRESS_SPACE = 512 << 20;
-
-let lastId = 0;
-/** @type {Standby | null} Serves all clients. */
-let standby = null;
-
-/** @returns {number} how many more bytes the process may map, or Infinity if no limit is known */
-function freeAddressSpace() {
-  if (!fs.existsSync("/proc/self/limits")) {
-    return Infinity;
-  }
-  const limit = /^Max address space +(\d+)/m.exec(fs.readFileSync("/proc/self/limits", "latin1"));
-  const usedKB = limit && /^VmSize:\s+(\d+)/m.exec(fs.readFileSync("/proc/self/status", "latin1"));
-  return limit && usedKB ? Number(limit[1]) - Number(usedKB[1]) * 1024 : Infinity;
-}
 
 /**
- * @param {import("./grant").Grant} grant
- * @returns {{first: number, last: number}} between which times the worker sends keepalives, unless the job renews
+ * What the worker has learned about the grant of an order.
+ * @typedef {object} News
+ * @property {number} id
+ * @property {{old: string, new: string}} [lease] after a rotation of the cluster's key
+ * @property {{reason: string, isLeaseGone: boolean}} [loss]
+ * @property {string} [warning]
  */
-function keepaliveTimes({ renewAt, deadline, want: { ttlMs } }) {
-  return { first: renewAt + ttlMs / 6, last: deadline - ttlMs }; // at first, half of the TTL is left for a failover
-}
 
-/** The worker thread. It never keeps the process alive. */
-class Standby {
-  /** Throws if the thread cannot start. */
-  constructor() {
-    if (freeAddressSpace() < MIN_FREE_ADDRESS_SPACE) {
-      throw new Error("the limit on virtual memory (ulimit -v) leaves too little room");
-    }
-    /** @type {Set<number>} */
-    this.jobs = new Set();
-    /** @type {unknown} Why the worker has failed, if it has. */
-    this.failure = undefined;
-    /** @type {((error: unknown) => void) | undefined} */
-    this.onFailure = undefined;
-    /** @type {import("./real-time").Timer | undefined} */
-    this.idleTimer = undefined;
-    // The modules that the application preloads must not run a second time.
-    const options = { execArgv: [], env: { ...process.env, NODE_OPTIONS: "" }, stdout: true, stderr: true };
-    const resourceLimits = { codeRangeSizeMb: CODE_RANGE_MB };
-    this.worker = new Worker(path.join(__dirname, WORKER_FILE), { ...options, resourceLimits });
-    this.worker.on("error", (error) => {
-      this.stop();
-      this.failure = error;
-      this.onFailure?.(error);
-    });
-    this.worker.unref();
+let lastId = 0;
+
+/** The worker's part in the renewal of one grant. */
+class Heartbeat {
+  /**
+   * @param {Heartbeats} client
+   * @param {Grant} grant
+   */
+  constructor(client, grant) {
+    this.id = ++lastId;
+    this.client = client;
+    this.grant = grant;
+    /** @type {{standby: Standby, times: SharedTimes, lease: string} | null} */
+    this.order = null;
+    /** @type {unknown} Why there is no order. */
+    this.startError = undefined;
+    /** @type {News[]} */
+    this.news = [];
+    /** From when on the grant would have needed a worker. */
+    this.neededAt = Infinity;
   }
 
-  /**
-   * @param {number} jobId
-   * @param {Order} order
-   */
-  set(jobId, order) {
-    clearRealTimeout(this.idleTimer);
-    this.jobs.add(jobId);
-    this.worker.postMessage({ jobId, order });
-  }
-
-  /**
-   * Reports a failure of the worker, now or later. A job that blocks from its start can end before this thread learns
-   * of the failure. Only the latest listener is kept, because one warning is enough.
-   * @param {(error: unknown) => void} onFailure
-   */
-  whenFailed(onFailure) {
-    this.onFailure = onFailure;
-    if (this.failure) {
-      onFailure(this.failure);
+  /** Passes the grant's latest renewal on. If the worker has failed, it tries another. */
+  publish() {
+    const { grant } = this;
+    this.warnIfMissed();
+    this.neededAt = grant.renewAt + grant.want.ttlMs / 6;
+    try {
+      const standby = Standby.get();
+      standby.serve(this.client);
+      if (this.order?.standby === standby && this.order.lease === grant.lease) {
+        this.order.times.publish(grant);
+      } else {
+        this.sendOrder(standby);
+      }
+      this.startError = undefined;
+    } catch (error) {
+      this.startError = error;
     }
   }
 
-  /** @param {number} jobId */
-  delete(jobId) {
-    if (!this.jobs.delete(jobId)) {
+  /** Applies what the worker has gained or learned. It needs no turn of the event loop. */
+  collect() {
+    const { grant, order } = this;
+    if (!order) {
       return;
     }
-    this.worker.postMessage({ jobId, order: null });
-    if (this.jobs.size === 0) {
-      this.idleTimer = setBackgroundTimeout(() => this.stop(), IDLE_MS, { ref: false });
+    grant.deadline = Math.max(grant.deadline, order.times.workerDeadline);
+    order.standby.deliverNews();
+    for (const { lease, loss, warning } of this.news.splice(0)) {
+      if (lease?.old === grant.lease) {
+        grant.lease = lease.new;
+      }
+      if (loss) {
+        grant.lose(loss.reason, loss.isLeaseGone);
+      }
+      if (warning) {
+        this.client.warn(new LockdError(warning));
+      }
     }
   }
 
-  /** @private */
   stop() {
-    clearRealTimeout(this.idleTimer);
-    if (standby === this) {
-      standby = null;
-      this.worker.terminate();
+    this.grant.heartbeat = null;
+    this.order?.times.end();
+    this.order?.standby.heartbeats.delete(this.id);
+    this.warnIfMissed();
+  }
+
+  /**
+   * @private
+   * @param {Standby} standby
+   */
+  sendOrder(standby) {
+    const { id, grant, grant: { lease, hasLongTTL, want: { locks: [{ namespace }], ttlMs, stopMarginMs } } } = this;
+    const times = this.order?.times || new SharedTimes();
+    times.publish(grant);
+    standby.send(this, {
+      id, clientId: this.client.id, lease, namespace, ttlMs, stopMarginMs, hasLongTTL,
+      times: times.buffer, offset: threadOffset(),
+    });
+    this.order = { standby, times, lease };
+  }
+
+  /**
+   * Most locks never need the worker, and under cron each warning is a mail.
+   * @private
+   */
+  warnIfMissed() {
+    const wasNeeded = this.neededAt < Infinity && now() >= this.neededAt;
+    this.neededAt = Infinity;
+    if (wasNeeded && this.startError) {
+      this.client.warnOnce(this.grant, this.startError);
+    } else if (wasNeeded) {
+      this.order?.standby.whenFailed((error) => this.client.warnOnce(this.grant, error));
     }
   }
 }
 
-/** The signs of life of one client's jobs. */
+/** What the heartbeats of one client share. */
 class Heartbeats {
   /**
    * @param {import("./transport").Transport} transport
@@ -147,7 +155,7 @@ class Heartbeats {
    * @param {(warning: LockdError) => void} warn
    */
   constructor(transport, hasCustomLookup, warn) {
-    this.clientId = ++lastId;
+    this.id = ++lastId;
     this.transport = transport;
     this.hasCustomLookup = hasCustomLookup;
     this.warn = warn;
@@ -155,86 +163,33 @@ class Heartbeats {
   }
 
   /**
-   * Has the worker stand by for a job. It starts without the help of this thread, so the job may block immediately.
-   * @param {import("./grant").Grant} grant
-   * @returns {() => void} ends that
+   * Has the worker stand by until `grant.heartbeat` is stopped. The work may block immediately.
+   * @param {Grant} grant
    */
   start(grant) {
-    const jobId = ++lastId;
-    /** @type {Standby} */
-    let own;
-    /** @type {unknown} */
-    let startError;
-    let neededAt = Infinity; // when the worker has to send its first keepalive
-    // Most jobs never need the worker, and under cron each warning is a mail.
-    const warnIfMissed = () => {
-      const wasNeeded = now() >= neededAt;
-      neededAt = Infinity;
-      if (wasNeeded && startError) {
-        this.warnOnce(grant, startError);
-      } else if (wasNeeded) {
-        own.whenFailed((error) => this.warnOnce(grant, error));
-      }
-    };
-    const stop = () => {
-      grant.onRenewal = null;
-      own?.delete(jobId);
-      warnIfMissed();
-    };
-    const update = () => {
-      warnIfMissed();
-      const { first, last } = keepaliveTimes(grant);
-      if (last <= now()) { // the hold is as good as over
-        stop();
-        return;
-      }
-      neededAt = first <= last ? first : Infinity;
-      try {
-        own = own || (standby = standby || new Standby());
-        own.set(jobId, this.orderFor(grant));
-        startError = undefined;
-      } catch (error) {
-        startError = error;
-      }
-    };
-    grant.onRenewal = update;
-    update();
-    return stop;
+    grant.heartbeat = new Heartbeat(this, grant);
+    grant.heartbeat.publish();
+  }
+
+  /** @returns {Access} */
+  access() {
+    const { hasCustomLookup, transport: { nodes, tokens, tls, cluster } } = this;
+    const order = nodes.order.map((node) => ({ ...node })); // a lookup changes a node in place
+    return { nodes: order, hasCustomLookup, token: tokens.state(), tls: tls.state(), clusterId: cluster.wanted };
   }
 
   /**
-   * @private
-   * @param {import("./grant").Grant} grant
-   * @returns {Order}
-   */
-  orderFor(grant) {
-    const { clientId, hasCustomLookup, transport: { nodes, tokens, tls, cluster } } = this;
-    const { first, last } = keepaliveTimes(grant);
-    const offset = threadOffset();
-    return {
-      clientId,
-      access: {
-        nodes: nodes.order, hasCustomLookup, token: tokens.state(), tls: tls.state(), clusterId: cluster.wanted,
-      },
-      terms: termsOf(grant),
-      firstAt: first - offset,
-      until: last - offset,
-    };
-  }
-
-  /**
-   * @private
-   * @param {import("./grant").Grant} grant
+   * @param {Grant} grant
    * @param {unknown} cause
    */
   warnOnce(grant, cause) {
     if (!this.hasWarned) {
       this.hasWarned = true;
-      const problem = "without a worker thread, other hosts report a job dead if it blocks the event loop for its TTL";
-      const advice = "raise ttlMs for such a job, and leave the package lockd out of bundles";
-      this.warn(new LockdError(`job ${grant.want.names[0]}: ${problem}; ${advice}: ${messageOf(cause)}`, { cause }));
+      const problem = "without a worker thread, nothing renews a lock while the event loop is blocked";
+      const advice = "leave the package lockd out of bundles, or raise ttlMs";
+      this.warn(new LockdError(`${grant.want.names[0]}: ${problem}; ${advice}: ${messageOf(cause)}`, { cause }));
     }
   }
 }
 
-module.exports = { Heartbeats };
+module.exports = { Heartbeat, Heartbeats };

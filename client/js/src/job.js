@@ -97,8 +97,7 @@ async function runJob(session, name, options, job, signal) {
       await session.renewerFor(want.ttlMs).shortenWithin(grant, Math.min(want.ttlMs / 6, MAX_START_DELAY_MS));
       checkMayStart(grant);
     }
-    const stopHeartbeat = session.heartbeats.start(grant);
-    await runAndReport(block, grant, job, retryable).finally(stopHeartbeat);
+    await runAndReport(block, grant, job, retryable);
   }, signal);
   return true;
 }

@@ -15,6 +15,10 @@ const BRIEF_TERM_MS = 100;
 const MAX_BRIEF_TERMS = 3;
 const BRIEF_TERM_PAUSE_MS = 1000;
 
+// A leader is always at work, so one that is cut off needs time to finish its step before its successor starts. It gets
+// as long as under `lockd run`, but at most a sixth of the TTL, which leaves nearly half of it for renewals.
+const MAX_STOP_MARGIN_MS = 5000;
+
 // The nodes' limit for all keys and values.
 const MAX_METADATA_BYTES = 4096;
 
@@ -46,8 +50,10 @@ async function lead(session, name, options, callback, signal) {
     const unlink = link(signal, term);
     let grant;
     try {
-      const { owner, ttlMs, metadata } = options;
-      grant = await session.acquire([name], { owner, ttlMs, metadata: candidateMetadata(metadata) }, term);
+      const { owner, ttlMs = session.ttlMs, metadata } = options;
+      const stopMarginMs = Math.min(MAX_STOP_MARGIN_MS, ttlMs / 6);
+      const terms = { owner, ttlMs, stopMarginMs, metadata: candidateMetadata(metadata) };
+      grant = await session.acquire([name], terms, term);
       link(term, grant.work);
       await session.hold(grant, async (block) => {
         const began = now();

@@ -345,6 +345,16 @@ class Renewer {
 }
 
 /**
+ * Returns the shortest TTL that shares a Renewer with this one. Those are within a factor of two. So a lock with a
+ * short TTL neither waits for a slow request of the others, nor has them renewed at its pace.
+ * @param {number} ttlMs
+ * @returns {number}
+ */
+function ttlClassOf(ttlMs) {
+  return 2 ** Math.floor(Math.log2(ttlMs));
+}
+
+/**
  * A keepalive would extend a hold. So a lease with a long TTL gets one only if it could not get a shorter TTL for so
  * long that it would soon expire, as during an upgrade of the cluster.
  * @param {Grant} grant
@@ -415,4 +425,4 @@ function resultOfFailure({ code, detail }) {
   return code === "not_holder" ? { lost: [{ reason: detail }] } : { code: code || "unknown" };
 }
 
-module.exports = { Renewer };
+module.exports = { Renewer, ttlClassOf };

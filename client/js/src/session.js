@@ -22,7 +22,7 @@ const { OutageWarnings } = require("./outage");
 const { acquireInTurn } = require("./queue");
 const { clearRealTimeout, queueRealMicrotask, setRealTimeout } = require("./real-time");
 const { release } = require("./release");
-const { Renewer } = require("./renewer");
+const { Renewer, ttlClassOf } = require("./renewer");
 const { Scope } = require("./scope");
 const { isSwitchedOn } = require("./settings");
 const { link } = require("./signals");
@@ -33,7 +33,8 @@ const { Transport } = require("./transport");
 /** @typedef {import("./grant").Grant} Grant */
 /** @typedef {import("./grant").Want} Want */
 /** @typedef {import("./lock").Holder} Holder */
-/** @typedef {import("../lockd").RequestOptions & {isJob?: boolean, maxOutageMs?: number}} Options */
+/** @typedef {{isJob?: boolean, maxOutageMs?: number, stopMarginMs?: number}} InternalOptions */
+/** @typedef {import("../lockd").RequestOptions & InternalOptions} Options */
 
 const DEFAULT_TTL_MS = 30000;
 const SLOW_CLOSE_MS = 10000;
@@ -184,13 +185,14 @@ class Session {
       throw new TypeError(`the option ${rank === undefined ? "supersede" : "rank"} needs a single lock`);
     }
     const { limit, permits, slots, pool, metadata, waitMs = options.ifAvailable ? 0 : Infinity } = options;
-    const { owner = this.owner, ttlMs = this.ttlMs, holdMs = 0, maxOutageMs = 0 } = options;
+    const { owner = this.owner, ttlMs = this.ttlMs, holdMs = 0, maxOutageMs = 0, stopMarginMs } = options;
     const want = {
       names, locks: names.map(parseName), mode: modeOf(options), limit, permits, owner, waitMs, supersede, rank,
       ttlMs: Math.round(ttlMs),
       holdMs: Math.round(holdMs),
       isJob: options.isJob,
       maxOutageMs,
+      stopMarginMs,
       slots,
       // Copies, because retries must have the same body.
       pool: pool && [...pool],
@@ -201,15 +203,13 @@ class Session {
   }
 
   /**
-   * Returns the renewer for the TTLs that are within a factor of two of this one. So a lock with a short TTL neither
-   * waits for a slow request of the others, nor has them renewed at its pace.
    * @param {number} ttlMs
    * @returns {Renewer}
    */
   renewerFor(ttlMs) {
-    const leastMs = 2 ** Math.floor(Math.log2(ttlMs));
-    const renewer = this.renewers.get(leastMs) || new Renewer(this.transport, leastMs, this.warn);
-    this.renewers.set(leastMs, renewer);
+    const ttlClass = ttlClassOf(ttlMs);
+    const renewer = this.renewers.get(ttlClass) || new Renewer(this.transport, ttlClass, this.warn);
+    this.renewers.set(ttlClass, renewer);
     return renewer;
   }
 
@@ -226,6 +226,7 @@ class Session {
     const own = holder instanceof Loan ? holder.own : holder;
     if (own) {
       this.renewerFor(own.want.ttlMs).add(own);
+      this.heartbeats.start(own);
     }
     this.controllers.add(holder.work);
     /** @type {PromiseSettledResult<Awaited<T>>} */
@@ -283,6 +284,7 @@ class Session {
    */
   async releaseGrant(grant, signal) {
     this.renewerFor(grant.want.ttlMs).remove(grant);
+    grant.heartbeat?.stop();
     const problem = await release(this.transport, grant, signal);
     if (problem) {
       this.warn(problem);

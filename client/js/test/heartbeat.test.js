@@ -1,6 +1,6 @@
 "use strict";
 
-// Jobs that block the event loop. They run in other processes, and block until this one ends their input.
+// Work that blocks the event loop. It runs in other processes, and blocks until this one ends their input.
 
 const assert = require("node:assert/strict");
 const { spawn } = require("node:child_process");
@@ -10,27 +10,54 @@ const http = require("node:http");
 const path = require("node:path");
 const { text } = require("node:stream/consumers");
 const { test } = require("node:test");
-const { ADDR, isFree, newClient, newName, runProgram, startProxy, until, writeFile } = require("./helpers");
+const { Transport } = require("../src/transport");
+const {
+  ADDR, aborted, forceRelease, newClient, newName, runProgram, startProxy, until, writeFile,
+} = require("./helpers");
 
 const holdMs = 3600000;
 const ttlMs = 3000;
 // With the shortest TTL, this blocks the event loop for so long that the job needs the worker.
 const BLOCK = "Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1000)";
+// Makes the worker fail at its start, by giving it a file that throws outside the tests.
+const CRASH = `
+  const path = require("node:path");
+  const { join } = path;
+  path.join = (...parts) => join(...parts).replace(/src.lockd-heartbeat-worker/, "test/helpers");
+  delete process.env.TEST_ADDR;
+  const failed = new Promise((resolve) => process.on("worker", (worker) => worker.on("error", resolve)));`;
 
-/** Resolves once the job has begun. `finish` lets it return, and resolves to the outcome. */
-async function startBlockedJob(t, name, { client = {}, job = {}, prelude = "", env = {} } = {}) {
+/**
+ * Runs a call of `client` for `name`, and resolves once its work has begun. `finish` lets `block` return, and resolves
+ * to the call's outcome.
+ */
+async function startBlocked(t, name, call, { client = {}, prelude = "", env = {} } = {}) {
   const program = `const { Client } = require(${JSON.stringify(path.join(__dirname, ".."))});
     const [fs, options] = [require("node:fs"), ${JSON.stringify({ addrs: ADDR, ttlMs, ...client })}];
     ${prelude}
-    new Client(options).runJob("${name}", ${JSON.stringify({ holdMs, ...job })}, () => {
+    const [client, name] = [new Client(options), "${name}"];
+    const block = (lock) => {
       fs.writeSync(2, "begun");
       fs.readFileSync(0);
-    }).then(console.log, (error) => console.log(error.name));`;
+      if (lock.signal.aborted) {
+        console.log("lost");
+      }
+    };
+    ${call}.then(console.log, (error) => console.log(error.name));`;
   const child = spawn(process.execPath, ["-e", program], { env: { ...process.env, ...env } });
   t.after(() => child.kill("SIGKILL"));
   const output = text(child.stdout);
   assert.equal(String((await once(child.stderr, "data"))[0]), "begun");
   return { child, finish: async () => (child.stdin.end(), (await output).trim()) };
+}
+
+function startBlockedJob(t, name, { job = {}, ...rest } = {}) {
+  return startBlocked(t, name, `client.runJob(name, ${JSON.stringify({ holdMs, ...job })}, block)`, rest);
+}
+
+/** Checks that a rival does not get a lock for longer than its TTL, and than the short holds of these tests. */
+function assertKept(rival, name) {
+  return assert.rejects(rival.request(name, { waitMs: 2 * ttlMs }, () => {}), { code: "lock_held" });
 }
 
 /** Waits until the holder of a lock has renewed it. */
@@ -52,19 +79,101 @@ test("a blocked job is alive for other hosts until its process dies", async (t) 
   await assert.rejects(client.runJob(name, { holdMs }, assert.fail), /has been silent/);
 });
 
-test("the keepalives of a blocked job promise nothing beyond its hold, after which it is lost", async (t) => {
-  const [client, name, shortHoldMs] = [newClient(t), newName(), 3 * ttlMs];
-  const seen = [];
-  const addrs = await startProxy(t, ({ url }, body) => void seen.push({ url, at: Date.now(), ...JSON.parse(body) }));
-  const job = await startBlockedJob(t, name, { client: { addrs }, job: { holdMs: shortHoldMs } });
-  const [acquire] = seen.splice(0);
-  await until(() => isFree(client, name));
-  assert.ok(seen.length > 0);
-  for (const { at, ttl } of seen) {
-    assert.equal(ttl, `${ttlMs}ms`);
-    assert.ok(at + ttlMs <= acquire.at + shortHoldMs, `a keepalive after ${at - acquire.at} ms`);
+test("a blocked job keeps its lock beyond its hold", async (t) => {
+  const [client, name] = [newClient(t), newName()];
+  const job = await startBlockedJob(t, name, { job: { holdMs: ttlMs + 1000 } });
+  await assertKept(client, name);
+  assert.equal(await job.finish(), "true");
+});
+
+for (const [kind, call] of Object.entries({
+  "a callback": "client.request(name, block)",
+  "work without a callback": "client.acquire(name).then((lock) => (block(lock), lock.release()))",
+  "a lock whose lease still has its hold as the TTL": `client.request(name, { holdMs: ${ttlMs + 1000} }, block)`,
+  "a borrower that outlives its lender": `client
+    .request(name, { mode: "shared" }, () => client.acquire(name, { mode: "shared" }))
+    .then((lock) => (block(lock), lock.release()))`,
+  "a leader": "client.lead(name, (lock) => void (block(lock), client.close()))",
+})) {
+  test(`the worker renews ${kind}`, async (t) => {
+    const [client, name] = [newClient(t), newName()];
+    const holder = await startBlocked(t, name, `${call}.then(() => "kept")`);
+    await assertKept(client, name);
+    assert.equal(await holder.finish(), "kept");
+  });
+}
+
+test("the worker renews many locks in one request", async (t) => {
+  const batches = [];
+  const addrs = await startProxy(t, (request, body) => void batches.push(JSON.parse(body).leases?.length));
+  const call = `Promise.all(Array.from({ length: 50 }, (_, i) => client.acquire(name + i)))
+    .then((locks) => (block(locks[0]), client.close()))`;
+  const holder = await startBlocked(t, newName(), call, { client: { addrs, ttlMs: 2 * ttlMs } });
+  await until(() => batches.includes(50));
+  await holder.finish();
+});
+
+const POLL = `client.request(name, ({ signal }) => {
+  fs.writeSync(2, "begun");
+  while (!signal.aborted) {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
   }
-  assert.equal(await job.finish(), "LockLostError");
+}).catch((error) => error.message)`;
+
+test("a blocked loop learns from the worker that its lock was taken away", async (t) => {
+  const name = newName();
+  const holder = await startBlocked(t, name, POLL);
+  await forceRelease(name);
+  assert.match(await holder.finish(), /^lost .* taken away/);
+});
+
+test("a blocked loop loses its lock if the worker cannot renew it", async (t) => {
+  const addrs = await startProxy(t, ({ url }, body, response) => {
+    return url.endsWith("/keepalive") && Boolean(response.writeHead(503).end());
+  });
+  const holder = await startBlocked(t, newName(), POLL, { client: { addrs } });
+  assert.match(await holder.finish(), /^lost .* not renewed in time/);
+});
+
+test("a sleep of the machine does not extend the deadline that the worker has gained", async () => {
+  const output = await runProgram(`
+    const os = require("node:os");
+    const { uptime } = os;
+    await new Client({ ttlMs: ${ttlMs} }).request("${newName()}", ({ signal }) => {
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ${ttlMs + 500});
+      console.log(signal.aborted);
+      os.uptime = () => uptime() + 600;
+      console.log(signal.aborted);
+    }).catch((error) => console.log(error.code));`);
+  assert.equal(output, "false\ntrue\nlock_lost");
+});
+
+test("a blocked loop takes over the secret that the worker has received", async (t) => {
+  const [name, leases] = [newName(), []];
+  const addrs = await startProxy(t, ({ url }, body, response) => {
+    if (url.endsWith("/acquire")) {
+      return false;
+    }
+    leases.push(JSON.parse(body).lease ?? JSON.parse(body).leases[0]);
+    return Boolean(response.end(JSON.stringify({ results: [{ lease: "rotated", expires_in_ms: ttlMs }] })));
+  });
+  const holder = await startBlocked(t, name, "client.request(name, block)", { client: { addrs } });
+  await until(() => leases.includes("rotated"));
+  await holder.finish();
+  assert.equal(leases.at(-1), "rotated"); // of the release
+});
+
+test("the worker adds no requests to an outage while the event loop runs", async (t) => {
+  const ownRequests = t.mock.method(Transport.prototype, "send").mock;
+  let allRequests = 0;
+  const addrs = await startProxy(t, ({ url }, body, response) => {
+    allRequests++;
+    return url.endsWith("/keepalive") && Boolean(response.writeHead(503).end());
+  });
+  // A loaded machine must not pass for a blocked loop, which takes a thirtieth of the TTL.
+  const lock = await newClient(t, { addrs, ttlMs: 24000 }).acquire(newName());
+  await aborted(lock.signal);
+  assert.ok(allRequests <= ownRequests.callCount(), `${allRequests} requests, of which ${ownRequests.callCount()} own`);
 });
 
 test("the worker fails over, sends the cluster's id, and follows the token file", async (t) => {
@@ -101,17 +210,27 @@ test("the worker has the client's certificates, and the addresses of its own loo
   assert.equal(await job.finish(), "true");
 });
 
-test("all clients share one worker, which a job without a hold to speak of does not start", async () => {
+test("all clients share one worker, which starts with the first lock", async () => {
   const output = await runProgram(`
     let workers = 0;
     process.on("worker", () => workers++);
-    const run = (name, holdMs) => new Client().runJob(name, { holdMs }, () => {});
-    await run("${newName()}", 1000);
+    await new Client().state("${newName()}");
     console.log(workers);
-    await Promise.all([1, 2, 3].map((i) => run("${newName()}" + i, ${holdMs})));
-    await run("${newName()}", ${holdMs});
+    await Promise.all([1, 2, 3].map((i) => new Client().request("${newName()}" + i, () => {})));
+    await new Client().runJob("${newName()}", { holdMs: ${holdMs} }, () => {});
     console.log(workers);`);
   assert.equal(output, "0\n1");
+});
+
+test("a worker that has failed is not started again for each lock", async () => {
+  const output = await runProgram(`${CRASH}
+    let workers = 0;
+    process.on("worker", () => workers++);
+    const client = new Client();
+    await client.request("${newName()}", () => failed);
+    await client.request("${newName()}", () => {});
+    console.log(workers);`);
+  assert.equal(output, "1");
 });
 
 for (const [trouble, source] of Object.entries({
@@ -119,7 +238,8 @@ for (const [trouble, source] of Object.entries({
     const path = require("node:path");
     const { join } = path;
     path.join = (...parts) => join(...parts).replace("lockd-heartbeat-worker", "missing");
-    const failed = new Promise((resolve) => process.on("worker", (worker) => worker.on("error", resolve)));`,
+    const failed = Promise.resolve(); // before the job begins`,
+  "it crashes": CRASH,
   "its start throws, as without a free thread": `
     require("node:worker_threads").Worker.prototype.on = () => { throw new Error("EAGAIN"); };
     process.on("worker", (worker) => worker.unref());
@@ -137,7 +257,7 @@ for (const [trouble, source] of Object.entries({
         console.log(ran);
       }
       clearInterval(alive);`);
-    assert.match(output, /^job [^]* without a worker thread, [^]*\ntrue\ntrue$/);
+    assert.match(output, /^tests[^]* without a worker thread, [^]*\ntrue\ntrue$/);
     assert.equal(output.match(/without a worker thread/g).length, 1);
   });
 

@@ -91,10 +91,11 @@ test("a held lock keeps the process alive, and an idle client does not", async (
   assert.equal(output, "done");
 });
 
-test("a signal reports the loss while the event loop is blocked", async () => {
+test("without a worker thread, a signal reports the loss while the event loop is blocked", async () => {
   const output = await runProgram(`
+    require("node:fs").accessSync = () => { throw new Error("a bundle lacks the worker's file"); };
     for (const isLost of [(s) => s.aborted, (s) => s.reason, (s) => { s.throwIfAborted(); }]) {
-      await new Client({ ttlMs: 1000 }).request("${newName()}", ({ signal }) => {
+      await new Client({ ttlMs: 1000, onWarning() {} }).request("${newName()}", ({ signal }) => {
         while (!isLost(signal)) {
           Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
         }
