@@ -280,6 +280,8 @@ class Client:
         if addrs is None:
             addrs = os.environ.get("LOCKD_ADDR", "")
         addresses = _parse_addresses(addrs, source) or _addresses_from_directory()
+        if source == "LOCKD_ADDR":
+            _check_outer_addresses(addresses)
         addresses = addresses or _parse_addresses("127.0.0.1:8080", "the default")
         self._nodes = [_Node(address) for address in addresses]  # the first is asked next
         program = os.path.basename(sys.argv[0]) or "python"
@@ -292,6 +294,8 @@ class Client:
         self._token_file_name = "%s (%s)" % (self._token_file, self._token_source)
         if token is None:
             self._token = "" if self._token_file else _token_from_environment()
+            if token_file is None and self._token_file:
+                _check_outer_token(self._token_file)
             if token_file is None and not self._token_file and not self._token:
                 self._token_file, self._token_source = _directory_file("token")
                 self._token_file_name = self._token_source
@@ -577,12 +581,14 @@ class Client:
         lost. lead returns when the client is closed. If fn keeps returning immediately, lead logs a warning,
         and pauses for a second between terms. Followers see metadata, such as the leader's address, with watch.
 
+        If the lock cannot be renewed, it counts as lost five seconds before a successor can start, or a sixth
+        of the TTL if that is less. Each step of fn should be shorter.
+
         To hand over at SIGTERM, call close in its handler. The lock is released when fn has returned.
         """
         _refuse_lazy_function(fn)
         self._check_open()
-        metadata = _candidate_metadata(metadata)
-        want, terms = _Want(self, [name], ttl=ttl, owner=owner, metadata=metadata), _Terms(name)
+        want, terms = _candidate_want(self, name, ttl, owner, metadata), _Terms(name)
         while True:
             try:
                 with self._changed:
@@ -1278,6 +1284,17 @@ def _block_owner(frame: Any) -> object:
 # ---- lead.py: Marks the requests of Client.lead, and paces its terms.
 
 _MAX_METADATA_BYTES = 4096  # the nodes' limit for all keys and values
+# A leader is always at work, so one that is cut off needs time to finish its step before its successor starts. It gets
+# as long as under "lockd run", but at most a sixth of the TTL, which leaves nearly half of the TTL for renewals.
+_MAX_STOP_MARGIN = 5.0
+
+
+def _candidate_want(
+    client: "Client", name: str, ttl: "float | None", owner: "str | None", metadata: "Mapping[str, str] | None",
+) -> "_Want":
+    want = _Want(client, [name], ttl=ttl, owner=owner, metadata=_candidate_metadata(metadata))
+    want.stop_margin = min(_MAX_STOP_MARGIN, want.ttl / 6)
+    return want
 
 
 def _candidate_metadata(own: "Mapping[str, str] | None") -> "Mapping[str, str] | None":
@@ -1558,17 +1575,53 @@ def _addresses_from_directory() -> "list[_Address]":
     path, source = _directory_file("addresses", is_optional=False)
     if not path:
         return []
-    try:
-        text = _clean(_read_text(path))
-    except OSError as e:  # its own text would show a secret in the path
-        raise LockdError("cannot read %s: %s" % (source, e.strerror), status=400) from None
-    text = _clean(re.sub(r"(?m)(^|\s)#.*", "", text))
+    text = _clean(re.sub(r"(?m)(^|\s)#.*", "", _clean(_read_setting(path, source))))
     if "\ufffd" in text:
         raise LockdError("%s is malformed: save it as UTF-8" % source, status=400)
     addresses = _parse_addresses(re.split("[,\n]", text), source)
     if not addresses:
         raise LockdError("%s has no address" % source, status=400)
     return addresses
+
+
+def _read_setting(path: str, source: str) -> str:
+    try:
+        return _read_text(path)
+    except OSError as e:  # its own text would show a secret in the path
+        raise LockdError("cannot read %s: %s" % (source, e.strerror), status=400) from None
+
+
+# "lockd run" gives its command LOCKD_ADDR and LOCKD_TOKEN_FILE, and empties LOCKD_CLIENT_DIR. If the command names a
+# directory of its own, those variables would silently override it, and the command would lock in the wrong cluster.
+# That is an error. Variables that the user has set still win over the directory.
+
+
+def _is_from_outer_run(variable: str, copy: str) -> bool:
+    """Report whether a variable has the value that "lockd run" has set, which keeps a copy under another name."""
+    return bool(os.environ.get(variable)) and os.environ[variable] == os.environ.get(copy)
+
+
+def _check_outer_addresses(addresses: "list[_Address]") -> None:
+    """Check the addresses of LOCKD_ADDR. Their order does not count, nor their scheme, which the run may add."""
+    if _is_from_outer_run("LOCKD_ADDR", "_LOCKD_RUN_ADDR") and _directory_file("addresses")[0]:
+        if {(a.netloc, a.path) for a in addresses} != {(a.netloc, a.path) for a in _addresses_from_directory()}:
+            raise _overridden_error("other addresses")
+
+
+def _check_outer_token(outer_file: str) -> None:
+    """Check the file that LOCKD_TOKEN_FILE names."""
+    path, source = _directory_file("token")
+    if path and _is_from_outer_run("LOCKD_TOKEN_FILE", "_LOCKD_RUN_TOKEN_FILE"):
+        own = _parse_token(_read_setting(path, source), "the file " + source)
+        if own != _parse_token(_read_setting(outer_file, "LOCKD_TOKEN_FILE"), "the file LOCKD_TOKEN_FILE"):
+            raise _overridden_error("another access token")
+
+
+def _overridden_error(difference: str) -> LockdError:
+    return LockdError(
+        "LOCKD_CLIENT_DIR has %s than the outer lockd run, whose variables override it: "
+        "unset LOCKD_ADDR, LOCKD_CACERT and LOCKD_TOKEN_FILE to use the directory" % difference, status=400,
+    )
 
 
 # ---- hints.py: Remembers which of the configured nodes leads the group of each namespace.
@@ -2492,9 +2545,9 @@ def _valid_until(sent_at, answer):
     return sent_at + promised * 0.98 - 0.1  # clocks may differ by 1 % each way
 
 
-def _is_too_late(sent_at: float, grant: dict, ttl: float, now: float) -> bool:
+def _is_too_late(sent_at: float, grant: dict, ttl: float, stop_margin: float, now: float) -> bool:
     """Report whether a grant has passed its deadline, or has no time for a keepalive while a retry would get more."""
-    left = _valid_until(sent_at, grant) - now
+    left = _valid_until(sent_at, grant) - stop_margin - now
     return left <= 0 or left < ttl / 6 and grant.get("expires_in_ms", 0) / 1000 > ttl / 2
 
 
@@ -2686,6 +2739,7 @@ class _Want:
         self.ttl = client._ttl if ttl is None else ttl
         self.owner = client._owner if owner is None else owner
         self.hold = hold
+        self.stop_margin = 0.0  # of Client.lead: how much earlier than usual the lock counts as lost
         self.is_job = False  # of Client.run_job
         self.max_outage = max_outage
         if max_outage is not None:
@@ -3233,7 +3287,8 @@ class _Acquisition(_Job):
                     self.client._hints.ignore(other.node)  # the call may end before that request fails
         if not self.open_requests:
             self.end_turn(answer)
-        is_too_late = isinstance(answer, dict) and _is_too_late(request.sent_at, answer, self.want.ttl, now)
+        ttl, stop_margin = self.want.ttl, self.want.stop_margin
+        is_too_late = isinstance(answer, dict) and _is_too_late(request.sent_at, answer, ttl, stop_margin, now)
         if is_too_late:
             answer = LockdError("the grant arrived too late to be relied on")
             answer._is_retryable = True  # a retry shows whether the grant still stands, and has a later deadline
@@ -4113,7 +4168,7 @@ class _Grant(_Holding):
         self._loss = None  # the reason, from the moment at which it is known
         self._visited_at = _clock()  # when the renewer has last looked at it
         self._standstill = 0.0  # the longest one that has made a job look dead
-        self._valid_until = 0  # when others may get the lock
+        self._valid_until = 0  # when others may get the lock, less a leader's stop_margin
         self._hold_until = _clock() + want.hold  # until when they cannot, even after the release
         self._has_long_ttl = want.hold > want.ttl  # the lease still has the hold as its TTL
         self._shorten_at = _clock() + min(want.ttl / 3, _MAX_SHORTEN_DELAY)
@@ -4252,8 +4307,9 @@ class _Grant(_Holding):
     def _extend(self, now, sent_at, answer):
         """Apply an answer that promises the lock for some time."""
         ttl, self._renewed_at = self._want.ttl, sent_at
-        self._valid_until = max(self._valid_until, _valid_until(sent_at, answer))
-        self._renew_at = max(min(self._valid_until, now + ttl) - ttl * 2 / 3, now + ttl / 10)
+        margin = self._want.stop_margin
+        self._valid_until = max(self._valid_until, _valid_until(sent_at, answer) - margin)
+        self._renew_at = max(min(self._valid_until + margin, now + ttl) - ttl * 2 / 3, now + ttl / 10)
 
     def _apply_renewal(self, now, sent_at, result):
         """Apply the answer to a keepalive. Return an error if it should be repeated soon."""

@@ -228,10 +228,12 @@ class Client:
         again. An exception from fn ends the call, unless the lock was lost. lead returns when the client is closed.
         If fn keeps returning immediately, lead logs a warning, and pauses for a second between terms. Followers see
         metadata, such as the leader's address, with watch.
+
+        If the lock cannot be renewed, fn is cancelled five seconds before a successor can start, or a sixth of the TTL
+        if that is less. It should need less time to stop.
         """
         self._check_open()
-        metadata = lockd._candidate_metadata(metadata)
-        want, terms = lockd._Want(self._blocking, [name], ttl=ttl, owner=owner, metadata=metadata), lockd._Terms(name)
+        want, terms = lockd._candidate_want(self._blocking, name, ttl, owner, metadata), lockd._Terms(name)
         while not self._is_closed:
             await asyncio.sleep(terms.pause)
             # In a task of its own, so that a loss never cancels this one. Before Python 3.11, the caller's cancellation

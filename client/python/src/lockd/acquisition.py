@@ -146,7 +146,8 @@ class _Acquisition(_Job):
                     self.client._hints.ignore(other.node)  # the call may end before that request fails
         if not self.open_requests:
             self.end_turn(answer)
-        is_too_late = isinstance(answer, dict) and _is_too_late(request.sent_at, answer, self.want.ttl, now)
+        ttl, stop_margin = self.want.ttl, self.want.stop_margin
+        is_too_late = isinstance(answer, dict) and _is_too_late(request.sent_at, answer, ttl, stop_margin, now)
         if is_too_late:
             answer = LockdError("the grant arrived too late to be relied on")
             answer._is_retryable = True  # a retry shows whether the grant still stands, and has a later deadline

@@ -15,7 +15,7 @@ from .addresses import _Address, _Lookup, _Node, _parse_addresses
 from .clock import _clock
 from .cluster import _ClusterCheck
 from .credentials import _has_just_expired, _parse_token, _token_from_environment
-from .directory import _addresses_from_directory, _directory_file
+from .directory import _addresses_from_directory, _check_outer_addresses, _check_outer_token, _directory_file
 from .engine import _Engine
 from .environment import _is_switched_on, _path_setting, _read_text
 from .errors import ClientClosed, LockdError, LockHeld, LockLost
@@ -23,7 +23,7 @@ from .grant import _Grant
 from .hints import _Hints
 from .holding import _Holding
 from .job import _CallerJob
-from .lead import _candidate_metadata, _Terms
+from .lead import _candidate_want, _Terms
 from .lock import Lock
 from .misuse import _ASYNC_ADVICE, _PickleGuard, _next_operation, _refuse_lazy_function, _refuse_lazy_result
 from .mutex import Mutex
@@ -84,6 +84,8 @@ class Client:
         if addrs is None:
             addrs = os.environ.get("LOCKD_ADDR", "")
         addresses = _parse_addresses(addrs, source) or _addresses_from_directory()
+        if source == "LOCKD_ADDR":
+            _check_outer_addresses(addresses)
         addresses = addresses or _parse_addresses("127.0.0.1:8080", "the default")
         self._nodes = [_Node(address) for address in addresses]  # the first is asked next
         program = os.path.basename(sys.argv[0]) or "python"
@@ -96,6 +98,8 @@ class Client:
         self._token_file_name = "%s (%s)" % (self._token_file, self._token_source)
         if token is None:
             self._token = "" if self._token_file else _token_from_environment()
+            if token_file is None and self._token_file:
+                _check_outer_token(self._token_file)
             if token_file is None and not self._token_file and not self._token:
                 self._token_file, self._token_source = _directory_file("token")
                 self._token_file_name = self._token_source
@@ -381,12 +385,14 @@ class Client:
         lost. lead returns when the client is closed. If fn keeps returning immediately, lead logs a warning,
         and pauses for a second between terms. Followers see metadata, such as the leader's address, with watch.
 
+        If the lock cannot be renewed, it counts as lost five seconds before a successor can start, or a sixth
+        of the TTL if that is less. Each step of fn should be shorter.
+
         To hand over at SIGTERM, call close in its handler. The lock is released when fn has returned.
         """
         _refuse_lazy_function(fn)
         self._check_open()
-        metadata = _candidate_metadata(metadata)
-        want, terms = _Want(self, [name], ttl=ttl, owner=owner, metadata=metadata), _Terms(name)
+        want, terms = _candidate_want(self, name, ttl, owner, metadata), _Terms(name)
         while True:
             try:
                 with self._changed:

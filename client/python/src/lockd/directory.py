@@ -4,6 +4,7 @@ import os
 import re
 
 from .addresses import _Address, _parse_addresses
+from .credentials import _parse_token
 from .environment import _clean, _path_from_environment, _read_text
 from .errors import LockdError
 
@@ -40,14 +41,50 @@ def _addresses_from_directory() -> "list[_Address]":
     path, source = _directory_file("addresses", is_optional=False)
     if not path:
         return []
-    try:
-        text = _clean(_read_text(path))
-    except OSError as e:  # its own text would show a secret in the path
-        raise LockdError("cannot read %s: %s" % (source, e.strerror), status=400) from None
-    text = _clean(re.sub(r"(?m)(^|\s)#.*", "", text))
+    text = _clean(re.sub(r"(?m)(^|\s)#.*", "", _clean(_read_setting(path, source))))
     if "\ufffd" in text:
         raise LockdError("%s is malformed: save it as UTF-8" % source, status=400)
     addresses = _parse_addresses(re.split("[,\n]", text), source)
     if not addresses:
         raise LockdError("%s has no address" % source, status=400)
     return addresses
+
+
+def _read_setting(path: str, source: str) -> str:
+    try:
+        return _read_text(path)
+    except OSError as e:  # its own text would show a secret in the path
+        raise LockdError("cannot read %s: %s" % (source, e.strerror), status=400) from None
+
+
+# "lockd run" gives its command LOCKD_ADDR and LOCKD_TOKEN_FILE, and empties LOCKD_CLIENT_DIR. If the command names a
+# directory of its own, those variables would silently override it, and the command would lock in the wrong cluster.
+# That is an error. Variables that the user has set still win over the directory.
+
+
+def _is_from_outer_run(variable: str, copy: str) -> bool:
+    """Report whether a variable has the value that "lockd run" has set, which keeps a copy under another name."""
+    return bool(os.environ.get(variable)) and os.environ[variable] == os.environ.get(copy)
+
+
+def _check_outer_addresses(addresses: "list[_Address]") -> None:
+    """Check the addresses of LOCKD_ADDR. Their order does not count, nor their scheme, which the run may add."""
+    if _is_from_outer_run("LOCKD_ADDR", "_LOCKD_RUN_ADDR") and _directory_file("addresses")[0]:
+        if {(a.netloc, a.path) for a in addresses} != {(a.netloc, a.path) for a in _addresses_from_directory()}:
+            raise _overridden_error("other addresses")
+
+
+def _check_outer_token(outer_file: str) -> None:
+    """Check the file that LOCKD_TOKEN_FILE names."""
+    path, source = _directory_file("token")
+    if path and _is_from_outer_run("LOCKD_TOKEN_FILE", "_LOCKD_RUN_TOKEN_FILE"):
+        own = _parse_token(_read_setting(path, source), "the file " + source)
+        if own != _parse_token(_read_setting(outer_file, "LOCKD_TOKEN_FILE"), "the file LOCKD_TOKEN_FILE"):
+            raise _overridden_error("another access token")
+
+
+def _overridden_error(difference: str) -> LockdError:
+    return LockdError(
+        "LOCKD_CLIENT_DIR has %s than the outer lockd run, whose variables override it: "
+        "unset LOCKD_ADDR, LOCKD_CACERT and LOCKD_TOKEN_FILE to use the directory" % difference, status=400,
+    )

@@ -45,7 +45,7 @@ class _Grant(_Holding):
         self._loss = None  # the reason, from the moment at which it is known
         self._visited_at = _clock()  # when the renewer has last looked at it
         self._standstill = 0.0  # the longest one that has made a job look dead
-        self._valid_until = 0  # when others may get the lock
+        self._valid_until = 0  # when others may get the lock, less a leader's stop_margin
         self._hold_until = _clock() + want.hold  # until when they cannot, even after the release
         self._has_long_ttl = want.hold > want.ttl  # the lease still has the hold as its TTL
         self._shorten_at = _clock() + min(want.ttl / 3, _MAX_SHORTEN_DELAY)
@@ -184,8 +184,9 @@ class _Grant(_Holding):
     def _extend(self, now, sent_at, answer):
         """Apply an answer that promises the lock for some time."""
         ttl, self._renewed_at = self._want.ttl, sent_at
-        self._valid_until = max(self._valid_until, _valid_until(sent_at, answer))
-        self._renew_at = max(min(self._valid_until, now + ttl) - ttl * 2 / 3, now + ttl / 10)
+        margin = self._want.stop_margin
+        self._valid_until = max(self._valid_until, _valid_until(sent_at, answer) - margin)
+        self._renew_at = max(min(self._valid_until + margin, now + ttl) - ttl * 2 / 3, now + ttl / 10)
 
     def _apply_renewal(self, now, sent_at, result):
         """Apply the answer to a keepalive. Return an error if it should be repeated soon."""

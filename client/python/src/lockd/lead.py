@@ -2,13 +2,27 @@
 
 import contextlib
 import logging
-from typing import Iterator, Mapping
+from typing import TYPE_CHECKING, Iterator, Mapping
 
 from .clock import _clock
 from .settings import _BRIEF_TERM, _BRIEF_TERM_PAUSE, _MAX_BRIEF_TERMS
-from .want import _metadata_terms
+from .want import _metadata_terms, _Want
+
+if TYPE_CHECKING:
+    from .client import Client
 
 _MAX_METADATA_BYTES = 4096  # the nodes' limit for all keys and values
+# A leader is always at work, so one that is cut off needs time to finish its step before its successor starts. It gets
+# as long as under "lockd run", but at most a sixth of the TTL, which leaves nearly half of the TTL for renewals.
+_MAX_STOP_MARGIN = 5.0
+
+
+def _candidate_want(
+    client: "Client", name: str, ttl: "float | None", owner: "str | None", metadata: "Mapping[str, str] | None",
+) -> "_Want":
+    want = _Want(client, [name], ttl=ttl, owner=owner, metadata=_candidate_metadata(metadata))
+    want.stop_margin = min(_MAX_STOP_MARGIN, want.ttl / 6)
+    return want
 
 
 def _candidate_metadata(own: "Mapping[str, str] | None") -> "Mapping[str, str] | None":

@@ -59,7 +59,7 @@ def _valid_until(sent_at, answer):
     return sent_at + promised * 0.98 - 0.1  # clocks may differ by 1 % each way
 
 
-def _is_too_late(sent_at: float, grant: dict, ttl: float, now: float) -> bool:
+def _is_too_late(sent_at: float, grant: dict, ttl: float, stop_margin: float, now: float) -> bool:
     """Report whether a grant has passed its deadline, or has no time for a keepalive while a retry would get more."""
-    left = _valid_until(sent_at, grant) - now
+    left = _valid_until(sent_at, grant) - stop_margin - now
     return left <= 0 or left < ttl / 6 and grant.get("expires_in_ms", 0) / 1000 > ttl / 2

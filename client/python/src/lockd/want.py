@@ -39,6 +39,7 @@ class _Want:
         self.ttl = client._ttl if ttl is None else ttl
         self.owner = client._owner if owner is None else owner
         self.hold = hold
+        self.stop_margin = 0.0  # of Client.lead: how much earlier than usual the lock counts as lost
         self.is_job = False  # of Client.run_job
         self.max_outage = max_outage
         if max_outage is not None:
