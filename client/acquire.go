@@ -474,7 +474,7 @@ func (a *acquisition) newLock(grant *api.Grant, sentAt, now time.Duration, isBat
 	l := &Lock{
 		client: a.client, names: a.grantedNames(grant), lease: grant.Lease, ttl: api.MaxValidity(a.options.TTL),
 		leaseTTL: a.options.TTL, work: a.work, isBatched: isBatched,
-		owner: a.options.Owner, firstMode: a.wants[0].mode(),
+		owner: a.options.Owner, firstMode: a.wants[0].mode(), stopMargin: a.options.stopMargin,
 	}
 	l.setValidity(now, sentAt, grant.Validity)
 	left := l.validUntil - now

@@ -19,6 +19,10 @@ const (
 	briefTermPause = time.Second
 )
 
+// A leader is always at work, so one that is cut off needs time to finish its step before its successor starts. It gets
+// as long as under lockd run, but at most a sixth of the TTL, which leaves nearly half of the TTL for renewals.
+const maxStopMargin = 5 * time.Second
+
 // Lead runs lead whenever this client leads, that is while it holds the lock name. The
 // context of lead is that of the lock, and token is the fencing token. Lead returns
 // when ctx ends, with the error of lead, or with ErrClosed after Close.
@@ -27,6 +31,9 @@ const (
 // that, with any error, Lead waits for the leadership again. It also does so if lead
 // returns nil, which hands the leadership to the next client in the queue. If lead keeps
 // returning immediately, Lead warns, and pauses for a second between terms.
+//
+// If the lock cannot be renewed, the context is done five seconds before a successor can
+// start, or a sixth of the TTL if that is less. Each step of lead should be shorter.
 //
 // Lead adds the metadata election=true, so that monitoring does not report a standby as a stuck job.
 func (c *Client) Lead(ctx context.Context, name string, lead func(ctx context.Context, token uint64) error) error {
@@ -40,6 +47,7 @@ func (c *Client) LeadWith(
 	g := c.generation.Load()
 	o = c.withDefaults(o)
 	o.MaxWait = 0
+	o.stopMargin = min(maxStopMargin, o.TTL/6)
 	o.Metadata = candidateMetadata(o.Metadata)
 	briefTerms := 0
 	timedLead := func(ctx context.Context, token uint64) error {

@@ -43,6 +43,8 @@ type Lock struct {
 	ttl      time.Duration // for how long one response can permit work
 	leaseTTL time.Duration // more than ttl only for a long lease
 
+	stopMargin time.Duration // see Options
+
 	scope  lockScope // the parent of ctx
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -57,7 +59,7 @@ type Lock struct {
 	// The fields below are guarded by leaseRenewer.mu once the Lock is in use.
 
 	lease      string        // the secret of the holder
-	validUntil time.Duration // when others may get the lock, on the client's clock
+	validUntil time.Duration // stopMargin before others may get the lock, on the client's clock
 	renewAt    time.Duration
 	holdUntil  time.Duration // others cannot get the lock before, see Client.Hold
 	hasLongTTL bool          // the lease was made with Client.Hold as its TTL, and must get a shorter one
@@ -169,7 +171,7 @@ func (l *Lock) LeaseID() string { return l.holderOf(0).scope.leaseID }
 // was made earlier holds in any case.
 func (l *Lock) setValidity(now, sentAt time.Duration, v api.Validity) {
 	promised := time.Duration(v.WaitedMillis+v.ExpiresInMillis) * time.Millisecond
-	l.validUntil = max(l.validUntil, sentAt+reliableFor(promised))
+	l.validUntil = max(l.validUntil, sentAt+reliableFor(promised)-l.stopMargin)
 	// A third of the TTL after the lease was renewed. If the answer tells too little
 	// or came late, soon.
 	l.renewAt = max(sentAt+min(promised, l.ttl)-l.ttl*2/3, now+l.ttl/renewPauses)

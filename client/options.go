@@ -39,6 +39,8 @@ type Options struct {
 	// Use it instead of TryLock followed by Lock. If TryLock gives up during an outage, its request may still be
 	// granted, and Lock would then wait behind that grant for a whole TTL.
 	OnWait func(refusal *Error)
+
+	stopMargin time.Duration // how much earlier than usual the lock counts as lost; only Lead sets it
 }
 
 // LockWith is Lock with options for this call.

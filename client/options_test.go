@@ -68,6 +68,31 @@ func TestLeadPausesIfItsFunctionKeepsReturning(t *testing.T) {
 	}
 }
 
+func TestCutOffLeaderIsToldToStopEarly(t *testing.T) {
+	margins := map[time.Duration]time.Duration{6 * time.Second: time.Second, time.Minute: 5 * time.Second}
+	for ttl, margin := range margins {
+		inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
+			f.answer = func(r *fakeRequest) any {
+				if r.isFor("acquire") {
+					return grantFor(ttl)
+				}
+				return errors.New("no route")
+			}
+			ctx, cancel := context.WithCancel(t.Context())
+			var term time.Duration
+			err := c.LeadWith(ctx, Options{TTL: ttl}, "jobs/leader", func(ctx context.Context, _ uint64) error {
+				<-ctx.Done()
+				term = f.elapsed()
+				cancel()
+				return nil
+			})
+			if want := reliableFor(ttl) - margin; term != want || !errors.Is(err, context.Canceled) {
+				t.Errorf("with a TTL of %v, the term lasts %v and ends with %v, want %v", ttl, term, err, want)
+			}
+		})
+	}
+}
+
 func TestLeadDoesNotChangeTheCallersMetadata(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
 		f.answer = func(*fakeRequest) any { return grantFor(DefaultTTL) }

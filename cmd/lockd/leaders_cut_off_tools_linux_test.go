@@ -111,8 +111,8 @@ public class SlowLeader {
 }
 `
 
-// cutOffTTL is shorter than the default to save time. It leaves the leader even less time to stop.
-const cutOffTTL = "TTL=10"
+// cutOffTTL is shorter than the default to save time. It leaves the leader four seconds to stop.
+const cutOffTTL = "TTL=24"
 
 // slowLeaders returns the leader of each client's guide, with work that is slow to stop.
 func slowLeaders(t *testing.T) []leaderExample {
@@ -168,8 +168,8 @@ func (h *recipeHost) awaitEmptyQueue(lock string) time.Time {
 	return time.Now()
 }
 
-// A leader that is cut off learns of it less than a second before its successor gets the lock. The pause in the
-// manual's examples must keep the successor from working until the old leader's step is over.
+// The manual's leaders start their work immediately. So one that is cut off must learn of it early enough to finish its
+// step before its successor gets the lock.
 func TestCutOffLeaderFinishesBeforeItsSuccessorWorks(t *testing.T) {
 	t.Parallel()
 	for _, e := range slowLeaders(t) {

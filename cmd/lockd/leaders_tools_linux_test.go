@@ -41,8 +41,7 @@ EXAMPLE
 asyncio.run(run_scheduler(lockd_asyncio.Client(ttl=3600)))
 `
 
-const jsLeader = `import { setTimeout as sleep } from "node:timers/promises";
-import { Client } from "lockd";
+const jsLeader = `import { Client } from "lockd";
 const client = new Client({ ttlMs: 3_600_000 });
 const connectTo = () => {};
 const schedule = (token, signal) => new Promise((resolve) => {
@@ -94,6 +93,7 @@ func leaderRecipe(t *testing.T) string {
 func buildGoLeader(t *testing.T, functions string) string {
 	program := manual.Blocks(t, "docs/go.md", "A leader")[0].Text()
 	return buildGoProgram(t, strings.NewReplacer(
+		`"syscall"`, `"syscall"; "time"`,
 		"c := client.New()", "c := client.New(); c.TTL = ttl()", "func schedule(", "func guideSchedule(",
 	).Replace(program)+functions)
 }

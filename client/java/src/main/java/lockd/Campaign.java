@@ -13,6 +13,11 @@ final class Campaign {
     private static final long BRIEF_TERM_MS = 100;
     private static final int MAX_BRIEF_TERMS = 3;
     private static final long BRIEF_TERM_PAUSE_MS = 1000;
+    /**
+     * A leader is always at work, so one that is cut off needs time to finish its step before its successor starts. It
+     * gets as long as under "lockd run", but at most a sixth of the TTL, which leaves nearly half of it for renewals.
+     */
+    private static final long MAX_STOP_MARGIN_MS = 5000;
 
     private final Session session;
     private final Want want;
@@ -25,6 +30,7 @@ final class Campaign {
                 "a leader has an exclusive lock, without a limit of its wait, a hold or supersede");
         this.session = session;
         want = Want.of(session, List.of(name), false, options.metadata(asCandidate(terms.metadata)));
+        want.terms().stopMarginMs = Math.min(MAX_STOP_MARGIN_MS, want.terms().ttlMs / 6);
     }
 
     /** Adds election=true if there is room, so that monitoring does not report a standby as a stuck job. */

@@ -98,7 +98,8 @@ final class Grant {
     /** Applies the promise of a grant or a renewal. An earlier one holds in any case. */
     synchronized void extend(long sentAt, long promisedMs) {
         long promisedDespiteDriftMs = promisedMs * (100 - DRIFT_PERCENT) / 100;
-        long timeToStopMs = Loop.TICK_MS + MARGIN_MS; // a loss is noticed only at the next tick
+        // A loss is noticed only at the next tick.
+        long timeToStopMs = Loop.TICK_MS + MARGIN_MS + want.terms().stopMarginMs;
         deadline = Math.max(deadline, sentAt + promisedDespiteDriftMs - timeToStopMs);
 
         long expiresAt = sentAt + Math.min(promisedMs, ttlMs());

@@ -110,6 +110,9 @@ public final class LockdClient implements AutoCloseable {
      * {@link HeldLock#run}, and must return soon after it is interrupted. Whenever it returns, the next candidate takes
      * over, and this one joins the queue again. If the task fails while it still leads, this throws its exception.
      *
+     * <p>If the lock cannot be renewed, the task is interrupted five seconds before a successor can start, or a sixth
+     * of the TTL if that is less. Each step of the task should be shorter.
+     *
      * @param options may have a TTL, an owner, and metadata such as the leader's address
      */
     public <E extends Exception> void lead(String name, Options options, LockTask<E> task)

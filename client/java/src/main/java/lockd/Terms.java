@@ -23,6 +23,9 @@ final class Terms implements Cloneable {
     boolean isReentrant;
     boolean isDetached;
 
+    /** How much earlier than usual the locks count as lost. Only a leader has one. */
+    long stopMarginMs;
+
     boolean isJob;
     boolean isRetryable;
 
