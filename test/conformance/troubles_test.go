@@ -152,6 +152,16 @@ func inAdapter(kind adapter.Trouble) func(*scene, *adapter.Process) func() {
 	}
 }
 
+// Work that blocks its thread for longer than its TTL, as with execSync, keeps its lock.
+func holderBlocksItsThread(s *scene) {
+	command := adapter.Acquire(adapter.Forever, s.lock)
+	command.BusyMillis = (shortTTL + 2*time.Second).Milliseconds()
+	call := s.startClient(shortTTL).Begin(command)
+	s.requireGrant(call, s.lock)
+	s.requireKept(call, s.lock)
+	s.release(call, s.lock)
+}
+
 // A job that blocks its thread for longer than its TTL, as with execSync, is not reported dead by other hosts.
 func jobBlocksItsThread(s *scene) {
 	const ttl = 6 * time.Second

@@ -92,7 +92,10 @@ class Adapter:
             if command.get("encloses"):
                 report_grant(command, lock)
             if not command.get("brief"):
-                await asyncio.Event().wait()
+                try:
+                    await asyncio.Event().wait()
+                finally:
+                    report_loss(command["id"])
 
         await self._client(command).lead(command["locks"][0], lead, metadata=command.get("metadata"))
 

@@ -172,7 +172,7 @@ async function lead(command) {
     if (encloses) {
       reportGrant(command, lock);
     }
-    return brief || once(lock.signal, "abort");
+    return brief || once(lock.signal, "abort").then(() => emit(command.id, "lost"));
   });
 }
 

@@ -86,7 +86,7 @@ type Command struct {
 	Ending Ending `json:"ending,omitempty"`
 	// ErrorText is the text of the function's error or panic.
 	ErrorText string `json:"error_text,omitempty"`
-	// BusyMillis is for how long the function of a job first blocks its thread or event loop.
+	// BusyMillis is for how long the work of a job or an acquire first blocks its thread or event loop.
 	BusyMillis int64 `json:"busy_ms,omitempty"`
 	// Trouble is what OpTrouble causes.
 	Trouble Trouble `json:"trouble,omitempty"`

@@ -92,7 +92,9 @@ class Adapter:
         def lead(lock: lockd.Lock) -> None:
             if command.get("encloses"):
                 report_grant(command, lock)
-            lock.wait_lost(0 if command.get("brief") else None)
+            if not command.get("brief"):
+                lock.wait_lost()
+                report_loss(command["id"])
 
         self._client(command).lead(command["locks"][0], lead, metadata=command.get("metadata"))
 

@@ -169,6 +169,7 @@ func (b *clientBackend) lead(command adapter.Command) adapter.Event {
 		}
 		if !command.IsBrief {
 			<-ctx.Done()
+			emit(adapter.Event{ID: command.ID, Type: adapter.EventLost})
 		}
 		return nil
 	})

@@ -389,8 +389,13 @@ public final class JavaAdapter {
     }
 
     private void lead(HeldLock lock) throws InterruptedException {
-        if (!command.brief()) {
+        if (command.brief()) {
+            return;
+        }
+        try {
             Thread.sleep(Long.MAX_VALUE);
+        } finally {
+            emit("lost", Map.of());
         }
     }
 
