@@ -85,7 +85,7 @@ func TestExpectations(t *testing.T) {
 }
 
 func TestApplyExceptions(t *testing.T) {
-	table := []exception{{subject: "locks", differences: []string{"a.b: 1 -> *"}}}
+	table := []exception{{subjects: []string{"locks"}, differences: []string{"a.b: 1 -> *"}}}
 	found := []string{"a.b: 1 -> 2", "aXb: 1 -> 2", "c a.b: 1 -> 2"}
 	checkLines(t, applyExceptions(table, "locks", found), found[1:]...)
 	checkLines(t, applyExceptions(table, "flags", found), found...)
@@ -99,11 +99,13 @@ func TestExceptionsBelongToComparisons(t *testing.T) {
 		subjects = append(subjects, s.name)
 	}
 	for _, e := range exceptions {
-		if e.reason == "" || len(e.differences) == 0 {
+		if e.reason == "" || len(e.subjects) == 0 || len(e.differences) == 0 {
 			t.Errorf("%+v is incomplete", e)
 		}
-		if !slices.Contains(subjects, e.subject) {
-			t.Errorf("%s is not compared", e.subject)
+		for _, subject := range e.subjects {
+			if !slices.Contains(subjects, subject) {
+				t.Errorf("%s is not compared", subject)
+			}
 		}
 	}
 }

@@ -31,22 +31,25 @@ func differences(released, current facts) []string {
 
 // exception accepts differences between the release and the current tree.
 type exception struct {
-	subject string // "api", "java", "flags", "settings", "openapi" or the name of a script
-	// differences are written as the test reports them. A * stands for any text.
+	// subjects are "api", "java", "flags", "settings", "openapi" or the names of scripts. Each must show each difference.
+	subjects []string
+	// differences are written as the test reports them. A * stands for any text, and a ? for any without a dot.
 	differences []string
 	reason      string
 }
+
+var wildcards = strings.NewReplacer(`\*`, ".*", `\?`, "[^.]*")
 
 // applyExceptions returns the failures of one comparison: differences that no exception accepts, and exceptions
 // that accept nothing. The latter would hide a later break.
 func applyExceptions(table []exception, subject string, found []string) (failures []string) {
 	unexplained := slices.Clone(found)
 	for _, e := range table {
-		if e.subject != subject {
+		if !slices.Contains(e.subjects, subject) {
 			continue
 		}
 		for _, accepted := range e.differences {
-			pattern := regexp.MustCompile("^" + strings.ReplaceAll(regexp.QuoteMeta(accepted), `\*`, ".*") + "$")
+			pattern := regexp.MustCompile("^" + wildcards.Replace(regexp.QuoteMeta(accepted)) + "$")
 			if !slices.ContainsFunc(found, pattern.MatchString) {
 				failures = append(failures, "this exception no longer occurs: "+accepted)
 			}
