@@ -172,7 +172,7 @@ func (t *Topology) checkGrantPause(now time.Duration, namespace string) error {
 		left := time.Duration(p.LeftMs)*time.Millisecond - (now - t.GrantPauses.LearnedAt)
 		return &api.UnavailableError{RetryAfter: max(time.Second, left.Round(time.Second)), Reason: fmt.Sprintf(
 			"after a restore or a reset, the last locks in %s may be missing; "+
-				"none is granted there before their leases have ended", namespace)}
+				"none is granted there until any such holder must have stopped", namespace)}
 	}
 	return nil
 }
