@@ -63,7 +63,7 @@ func TestCommandsReportTheOutcome(t *testing.T) {
 		{"handled signal with --close", run + `--close --grace 100ms` + polite + `kill $!; wait $!`, 0,
 			"143 stopped by SIGTERM"},
 		{"killed watchdog", run + polite + `kill -KILL $!; wait $!`, 137, "137 stopped because lockd run was killed"},
-		{"helper that is killed", run + `--grace 10ms $a -- sh -c 'sleep 600 &'`, 0,
+		{"helper that is killed", run + `--grace 10ms $a -- sh -c 'sleep 600 &'`, 143,
 			"143 left processes that had to be killed"},
 		{"helper that finishes", run + `--grace 30m $a -- sh -c 'sleep 0.1 &'`, 0, "0"},
 		{"daemon with --close", run + `--close $a -- sh -c 'sleep 600 & echo $! >pid'; kill $(cat pid)`, 0, "0"},

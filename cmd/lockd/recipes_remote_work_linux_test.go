@@ -189,13 +189,17 @@ func newAnsibleHost(t *testing.T, task string) *recipeHost {
 func TestAnsibleRecipe(t *testing.T) {
 	t.Parallel()
 	recipe := blockTexts(t, 1, manual.Blocks(t, "docs/deployments.md", "Ansible"))[0]
-	for name, tt := range map[string]struct{ line, want string }{
-		"as written":      {recipe, "succeeded"},
-		"without --close": {strings.Replace(recipe, "--close", "--grace 100ms", 1), "failed"},
+	for name, tt := range map[string]struct {
+		line   string
+		status int
+		want   string
+	}{
+		"as written":      {recipe, 0, "succeeded"},
+		"without --close": {strings.Replace(recipe, "--close", "--grace 100ms", 1), 143, "failed"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := newAnsibleHost(t, "raw: touch deployed")
-			h.run(0, tt.line)
+			h.run(tt.status, tt.line)
 			h.run(0, "test -e deployed")
 			if history := h.run(0, "lockd history production"); !strings.Contains(history, tt.want) {
 				t.Errorf("the history lacks %q:\n%s", tt.want, history)

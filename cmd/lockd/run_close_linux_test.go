@@ -27,9 +27,9 @@ func TestRunClose(t *testing.T) {
 		"the time is over": {run + `--close --max-time 1s $a -- sh -c 'trap "" TERM; ` + daemon +
 			`trap "exit 0" TERM; wait'` + check, "123 free stopped", ""},
 		"a nested run remains": {run + `--close $a -- sh -c 'lockd run` + nested + check,
-			"0 free stopped", "terminating"},
+			"143 free stopped", "terminating"},
 		"a shared nested run remains": {run + `--close -s $a -- sh -c 'lockd run -s` + nested + check,
-			"0 free stopped", "terminating"},
+			"143 free stopped", "terminating"},
 		"both nested runs have the flag": {run + `-o -s $a -- lockd run -o -s $a -- sh -c '` + daemon + `'` + check,
 			"0 free left", ""},
 	})

@@ -121,7 +121,7 @@ func TestNothingOutlivesTheLock(t *testing.T) {
 		t.Parallel()
 		r := startStubbornRun(t, "--ttl=1h --grace=200ms", "")
 		r.wantGoneAtNextGrant()
-		r.wantStatus(0)
+		r.wantStatus(143)
 	})
 	t.Run("the watchdog is killed", func(t *testing.T) {
 		t.Parallel()
@@ -136,7 +136,7 @@ func TestNothingOutlivesTheLock(t *testing.T) {
 		signalTo(t, r.watchdog.Process.Pid, syscall.SIGSTOP)
 		r.wantGoneAtNextGrant()
 		signalTo(t, r.watchdog.Process.Pid, syscall.SIGCONT)
-		r.wantStatus(0)
+		r.wantStatus(143)
 	})
 	for name, s := range map[string]syscall.Signal{"is killed": syscall.SIGKILL, "crashes": syscall.SIGABRT} {
 		t.Run("the supervisor "+name, func(t *testing.T) {

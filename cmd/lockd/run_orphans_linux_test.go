@@ -79,7 +79,7 @@ func TestRunWithoutASubreaper(t *testing.T) {
 		"a killed watchdog": {start + job + `kill -KILL $!; wait $!; lockd run -w 1m $a -- true & ` + check + `true`,
 			"0", ""},
 		"a background job": {`setsid -w env ` + run + `$a -- sh -c 'sleep 600 >/dev/null 2>&1 & echo $! >worker' & ` + free,
-			"0 free", `("sleep")`},
+			"143 free", `("sleep")`},
 		"a background job and a killed supervisor": {
 			withoutTerminal + `kill -KILL $(cat supervisor); ` + free, "125 free", "has died",
 		},
@@ -92,7 +92,7 @@ func TestRunWithoutASubreaper(t *testing.T) {
 		},
 		"a background job at a terminal": {
 			unseen + `script -qec "exec env ` + run + `$a -- sh job" /dev/null >&2 & read x <started; ` + free,
-			"0 free", `("sleep")`,
+			"143 free", `("sleep")`,
 		},
 	})
 }

@@ -11,7 +11,7 @@ func TestRunInScripts(t *testing.T) {
 			(while kill -0 $$; do sleep 0.01; done; env -u LOCKD_LEASE lockd run -n $a -- true; echo helper $?) &
 			exit 3'; echo $?`, "helper 75 3", ""},
 		"a daemon is named": {`lockd run --grace 50ms $a -- sh -c '
-			sleep 600 & until grep -q sleep /proc/$!/comm; do :; done'; echo $?`, "0", `("sleep")`},
+			sleep 600 & until grep -q sleep /proc/$!/comm; do :; done'; echo $?`, "143", `("sleep")`},
 		"a signal reaches the helpers": {`lockd run --ttl 1h --grace 30m $a -- sh -c '
 			(while kill -0 $$; do sleep 0.01; done; echo >started; exec sleep 600) &' &
 			read x <started; while kill $!; do sleep 0.1; grep -qs "^State:.[^Z]" /proc/$!/status || break; done

@@ -9,6 +9,9 @@ type Outcome struct {
 	Reason string // "" only for a success
 	// IsOwnFailure means that the command has given up by itself: nobody stopped it, and it was not killed.
 	IsOwnFailure bool
+	// HasKilledLeftovers means that the command exited with 0 by itself, and the only failure is that processes which
+	// it left behind had to be stopped.
+	HasKilledLeftovers bool
 }
 
 var expiredOutcome = Outcome{Status: StatusExpired, Reason: "stopped because a lock was or might be lost"}
@@ -36,7 +39,9 @@ func (r *run) outcome(interrupt syscall.Signal) Outcome {
 	case status != 0:
 		return Outcome{Status: status, Reason: "the command failed", IsOwnFailure: true}
 	case r.hasStoppedHelpers:
-		return failure(syscall.SIGTERM, "left processes that had to be killed")
+		killed := failure(syscall.SIGTERM, "left processes that had to be killed")
+		killed.HasKilledLeftovers = true
+		return killed
 	}
 	return Outcome{}
 }

@@ -125,6 +125,9 @@ record() { echo "$LOCKD_FENCING_TOKEN $(date +%%s%%N)"; sleep %[3]g; }
 (exec setsid sh -c 'while :; do echo "$LOCKD_FENCING_TOKEN $(date +%%s%%N)"; sleep %[3]g; done') >>%[1]s &
 i=0; while [ $i -lt %[2]d ]; do record; i=$((i+1)); done >>%[1]s`
 
+// statusLeftovers is that of a run of recordingScript that keeps its lock, because the second process is killed.
+const statusLeftovers = 143
+
 // runCommands runs one command after the other under a lock.
 func (h *competition) runCommands(t *testing.T, ctx context.Context, random *rand.Rand, lock string) {
 	for ctx.Err() == nil {
@@ -137,7 +140,7 @@ func (h *competition) runCommands(t *testing.T, ctx context.Context, random *ran
 		cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 		output, err := cmd.CombinedOutput()
 		status := cmd.ProcessState.ExitCode()
-		if status != 0 && status != 124 && ctx.Err() == nil {
+		if status != statusLeftovers && status != 124 && ctx.Err() == nil {
 			t.Errorf("lockd run: %v: %s", err, output)
 			return
 		}

@@ -114,7 +114,7 @@ func TestGrandchildMakesNoLateWrite(t *testing.T) {
 	t.Run("exit of the command", func(t *testing.T) {
 		run, w := startWorker(t, url, "w/orphan", "orphan", "--ttl=1h", "--grace=3s")
 		w.wantNoLateWrite(url, "w/orphan")
-		run.wantExit(0)
+		run.wantExit(143)
 		wantText(t, run.stderr.String(), "job.exe")
 	})
 	t.Run("Ctrl-C", func(t *testing.T) {

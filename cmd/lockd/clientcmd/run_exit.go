@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"strconv"
+	"syscall"
 
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
@@ -35,7 +36,12 @@ var runExitStatuses = [][]string{
 	{strconv.Itoa(exitNotStarted), "the command cannot be executed"},
 	{strconv.Itoa(exitNotFound), "the command was not found"},
 	{strconv.Itoa(exitBySignal) + "+n", "signal n killed the command, or interrupted the wait for the lock"},
+	{strconv.Itoa(exitBySignal + int(syscall.SIGTERM)),
+		"also: the command exited with 0, but left processes that had to be killed; see --close"},
 }
+
+var errKilledLeftovers = errors.New("the command exited with 0, but left processes that had to be killed; " +
+	"--close lets a daemon keep running")
 
 // runEnd is how a run has ended.
 type runEnd struct {
@@ -101,6 +107,7 @@ func (o *runOptions) exitRules(end runEnd) []exitRule {
 		{err != nil, exitRunFailed, err},
 
 		// The command has run.
+		{end.outcome.HasKilledLeftovers, end.outcome.Status, errKilledLeftovers}, // they may have been the work
 		{resemblesRefusal && o.heldExit == exitAfterFailure, exitAfterFailure, failure},
 		{resemblesRefusal, exitAfterFailure, fmt.Errorf("%w, which would pass for a refusal", failure)},
 	}

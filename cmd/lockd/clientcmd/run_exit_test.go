@@ -37,6 +37,7 @@ func checkExit(t *testing.T, name string, got cli.StatusError, status int, messa
 
 func TestRunExitStatus(t *testing.T) {
 	failed := func(status int) runEnd { return runEnd{status: status, outcome: outcome{IsOwnFailure: true}} }
+	killedLeftovers := runEnd{outcome: outcome{Status: 143, HasKilledLeftovers: true}}
 	held := failedAcquire(client.ErrHeld)
 	superseded := failedAcquire(&client.Error{Problem: api.Problem{
 		Code: api.Superseded, SupersededBy: &api.Successor{Owner: "ci", Rank: 2},
@@ -52,6 +53,8 @@ func TestRunExitStatus(t *testing.T) {
 		"own 75":          {"", failed(75), 75, ""},
 		"own 75, quiet":   {"-q", failed(75), 1, "would pass for a refusal"},
 		"own 1 with -E 1": {"-q -E 1", failed(1), 1, "has failed with status 1"},
+		"killed daemon":   {"-q -E 0", killedLeftovers, 143, "--close lets a daemon keep running"},
+		"0 after SIGTERM": {"", runEnd{outcome: outcome{Status: 143}}, 0, ""},
 		"lost":            {"", runEnd{isLost: true}, 124, ""},
 		"not found":       {"-q", failedStart(exec.ErrNotFound), 127, exec.ErrNotFound.Error()},
 		"not executable":  {"-q", failedStart(errors.New("denied")), 126, "denied"},
