@@ -25,6 +25,37 @@ func TestRunNeedsTheListOfProcesses(t *testing.T) {
 	}
 }
 
+// su and runuser kill their child two seconds after they get SIGTERM, so the cleanup takes longer than that.
+func TestCleanupUnderSuGetsItsGrace(t *testing.T) {
+	t.Parallel()
+	const job = `trap 'sleep 3; kill $!; echo cleaned; exit' TERM; sleep 600 & echo started; wait`
+	node := lockdtest.Start(t)
+	for name, command := range map[string]string{
+		"runuser": `exec runuser -u nobody -- sh -c "$0"`,
+		"su":      `exec su -s /bin/sh -c "$0" nobody`,
+		"timeout": `exec timeout 1h runuser -u nobody -- sh -c "$0"`,
+		// The shell dies of SIGTERM. lockd run then stops the rest, as it would after a lost lock.
+		"script": `runuser -u nobody -- sh -c "$0"; true`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cmd := lockdProcess(node, "run", "--ttl=1h", "--grace=30m", name, "--", "sh", "-c", command, job)
+			cmd.Dir, cmd.Stderr = "/", t.Output()
+			stdout, err := cmd.StdoutPipe()
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := cmd.Start(); err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() }) // it may have exited
+			waitForLine(t, stdout, "started")
+			signalTo(t, cmd.Process.Pid, syscall.SIGTERM)
+			waitForLine(t, stdout, "cleaned")
+		})
+	}
+}
+
 // TestRunWarnsOfAnotherUser tests that the warning comes while the lock is still held. setpriv stands in for sudo.
 func TestRunWarnsOfAnotherUser(t *testing.T) {
 	const nobody = 65534

@@ -213,7 +213,7 @@ func (d *descendants) askToExit(isLastCall bool) (isDone bool) {
 	if isFirstCall && d.isStopClaimed.Swap(true) {
 		return true
 	}
-	due := d.stopOrder.next(all, kindOf, isLastCall)
+	due := d.stopOrder.next(all, kindOf, findBypassed(all, maySignal), isLastCall)
 	for i := 0; i < len(due); i++ { // parents come first, so only later processes are dropped
 		if takeOverNestedStop(due[i].id) { // before its watchdog has a signal to forward
 			due = d.stopOrder.drop(due, descendantsOf(all, isChildOf(due[i].id)))
@@ -293,9 +293,10 @@ func (r *run) checkOwnersIfDue(now time.Duration) (pause time.Duration) {
 		r.reportOnce(0, fmt.Sprintf("list the processes: %v", err))
 	}
 	for _, p := range descendantsOf(nearby, isChildOf(syscall.Getpid())) {
-		if errors.Is(syscall.Kill(p.id, 0), syscall.EPERM) {
+		if !maySignal(p) {
 			r.Report(fmt.Sprintf("warning: process %v belongs to another user, so it cannot be stopped if the lock "+
-				"is lost; start lockd run as that user, as in \"sudo lockd run ...\"", p))
+				"is lost; start lockd run as that user, as in "+
+				"\"sudo --preserve-env=LOCKD_CLIENT_DIR lockd run ...\"", p))
 			r.checkOwnersAt = unlimited
 			break
 		}

@@ -63,7 +63,8 @@ func (parent parentKind) shields(child parentKind) bool {
 // The command and orphans get it first, and with them the children that they do not shield. Any other process waits,
 // together with all below it, until its parent has exited or the last call has come. A process that is started by one
 // that has had SIGTERM is part of a cleanup, and gets none. Nor does a wrapper's child, which has the wrapper's,
-// unless it is a shell: that must have the signal before its own children do.
+// unless it is a shell: that must have the signal before its own children do. A bypassed wrapper gets none, and its
+// child takes its turn.
 type stopOrder struct {
 	hasBegun bool
 	waiting  map[int]bool // an id stays even if a list lacks it, because lists can be incomplete
@@ -71,7 +72,9 @@ type stopOrder struct {
 
 // next takes the current processes, and returns those that are due for SIGTERM. Parents come first, so that no script
 // sees its child die and continues with its next line.
-func (o *stopOrder) next(all []process, kindOf func(process) parentKind, isLastCall bool) (due []process) {
+func (o *stopOrder) next(
+	all []process, kindOf func(process) parentKind, bypassed map[int]bool, isLastCall bool,
+) (due []process) {
 	if !o.hasBegun {
 		o.hasBegun, o.waiting = true, make(map[int]bool)
 		for _, p := range all {
@@ -82,10 +85,7 @@ func (o *stopOrder) next(all []process, kindOf func(process) parentKind, isLastC
 	for _, p := range all {
 		listed[p.id] = p
 	}
-	isRoot := func(p process) bool {
-		_, hasParent := listed[p.parent]
-		return !hasParent
-	}
+	isRoot := isRootIn(all)
 	parentsFirst := descendantsOf(all, isRoot)
 	for _, p := range parentsFirst {
 		if o.waiting[p.parent] {
@@ -96,17 +96,28 @@ func (o *stopOrder) next(all []process, kindOf func(process) parentKind, isLastC
 		if !o.waiting[p.id] {
 			continue
 		}
-		isShielded := !isRoot(p) && (o.waiting[p.parent] || kindOf(listed[p.parent]).shields(kindOf(p)))
+		isParentSignalled := !isRoot(p) && !bypassed[p.parent]
+		isShielded := !isRoot(p) && o.waiting[p.parent] ||
+			isParentSignalled && kindOf(listed[p.parent]).shields(kindOf(p))
 		if isShielded && !isLastCall {
 			continue
 		}
 		delete(o.waiting, p.id)
-		isSignalledByParent := !isRoot(p) && kindOf(listed[p.parent]) == kindWrapper && kindOf(p) != kindShell
-		if !isSignalledByParent {
+		isSignalledByParent := isParentSignalled && kindOf(listed[p.parent]) == kindWrapper && kindOf(p) != kindShell
+		if !isSignalledByParent && !bypassed[p.id] {
 			due = append(due, p)
 		}
 	}
 	return due
+}
+
+// isRootIn returns a function that reports whether the list lacks a process's parent.
+func isRootIn(all []process) func(process) bool {
+	isListed := make(map[int]bool)
+	for _, p := range all {
+		isListed[p.id] = true
+	}
+	return func(p process) bool { return !isListed[p.parent] }
 }
 
 // drop forgets processes that get their SIGTERM from another run, and returns due without them.

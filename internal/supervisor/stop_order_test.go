@@ -60,6 +60,28 @@ func parseChains(t *testing.T, text string) (all []process) {
 	return all
 }
 
+// isOwn stands in for maySignal.
+func isOwn(p process) bool { return p.name != "foreign" }
+
+func TestSignalledInsteadOfTheCommand(t *testing.T) {
+	for chain, want := range map[string][]int{
+		"runuser:1>sh:2>app:3":       {2},
+		"timeout:1>runuser:2>app:3":  {3},
+		"timeout:1>app:2":            nil,
+		"sh:1>su:2>app:3":            nil,
+		"sudo:1>runuser:2>foreign:3": nil,
+	} {
+		all := parseChains(t, chain)
+		var got []int
+		for _, p := range signalledInsteadOf(1, all, findBypassed(all, isOwn)) {
+			got = append(got, p.id)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%s: %v get the signal instead, want %v", chain, got, want)
+		}
+	}
+}
+
 func TestStopOrder(t *testing.T) {
 	type call struct {
 		processes string
@@ -84,6 +106,12 @@ func TestStopOrder(t *testing.T) {
 		"two wrappers":        {{"sudo:1>make:2>app:3", false, []int{1}}, {"sudo:1>make:2>app:3", true, nil}},
 		"a program's wrapper": {{"app:1>make:2>app:3", false, []int{1}}, {"app:1>make:2>app:3", true, []int{2}}},
 		"a wrapper exits":     {{"make:1>app:2", false, []int{1}}, {"app:2", false, []int{2}}},
+		"su":                  {{"su:1>app:2>plugin:3", false, []int{2}}, {"su:1>app:2>plugin:3", true, []int{3}}},
+		"a script's runuser":  {{"sh:1>runuser:2>sh:3>app:4", false, []int{1, 3, 4}}},
+		"a program's su":      {{"app:1>su:2>app:3", false, []int{1}}, {"app:1>su:2>app:3", true, []int{3}}},
+		"su behind wrappers":  {{"timeout:1>sudo:2>su:3>app:4", false, []int{4}}},
+		"su without a child":  {{"sh:1>su:2", false, []int{1, 2}}},
+		"su's foreign child":  {{"su:1>foreign:2", false, []int{1}}, {"su:1>foreign:2", true, nil}},
 		"a cleanup": {
 			{"sh:1>app:2>plugin:3", false, []int{1, 2}},
 			{"sh:1>rm:4 sh:1>app:2>plugin:3 sh:1>app:2>sh:5>rm:6 orphan:7", true, []int{3}},
@@ -102,7 +130,8 @@ func TestStopOrder(t *testing.T) {
 		kindOf := func(p process) parentKind { return kindOfProgram("", p.name) }
 		for i, c := range calls {
 			var due []int
-			for _, p := range order.next(parseChains(t, c.processes), kindOf, c.isLast) {
+			all := parseChains(t, c.processes)
+			for _, p := range order.next(all, kindOf, findBypassed(all, isOwn), c.isLast) {
 				due = append(due, p.id)
 			}
 			if !slices.Equal(due, c.due) {
@@ -117,7 +146,8 @@ func TestStopOrderSortsParentsFirst(t *testing.T) {
 	want := parseChains(t, "sh:1>sh:2>app:3")
 	all := slices.Clone(want)
 	slices.Reverse(all)
-	if due := new(stopOrder).next(all, func(process) parentKind { return kindShell }, false); !slices.Equal(due, want) {
+	due := new(stopOrder).next(all, func(process) parentKind { return kindShell }, nil, false)
+	if !slices.Equal(due, want) {
 		t.Errorf("%v are due, want %v", due, want)
 	}
 }

@@ -66,8 +66,8 @@ func (s *Supervisor) mayStopHaveReachedAll() bool {
 
 // isTimeoutWrapper reports whether the command is timeout(1), which is common in crontabs. It passes a signal to its
 // whole process group, and then exits with the same status as a shell that has passed on nothing.
-func isTimeoutWrapper(r *run, command int) bool {
-	return slices.ContainsFunc(r.list(), func(p process) bool {
+func isTimeoutWrapper(all []process, command int) bool {
+	return slices.ContainsFunc(all, func(p process) bool {
 		return p.id == command && (p.name == "timeout" || p.name == "gtimeout")
 	})
 }

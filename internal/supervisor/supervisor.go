@@ -263,20 +263,30 @@ func (s *Supervisor) deliver(received forwardedSignal, command *os.Process, r *r
 	r.remember()
 	reach := received
 	isFromOuterRun := received.Signal == syscall.SIGTERM && s.permission.isStoppedByOuterRun.Load()
-	if isFromOuterRun || slices.Contains(interrupts, received.Signal) && isTimeoutWrapper(r, command.Pid) {
+	var behindWrapper []process // those that get the signal instead of the command
+	if isFromOuterRun {
 		reach.isForGroup = true
+	} else if slices.Contains(interrupts, received.Signal) && !received.isForGroup {
+		all := r.list()
+		behindWrapper = signalledInsteadOf(command.Pid, all, findBypassed(all, maySignal))
+		reach.isForGroup = behindWrapper == nil && isTimeoutWrapper(all, command.Pid)
 	}
 	s.stops.record(r, reach, readClock())
 	if isFromOuterRun { // it signals each process itself
 		return
 	}
 	hasOwnGroup := s.group == 0 || !r.hasExited && leadsGroup(command.Pid) // timeout leaves the terminal's group
+	signalEach := func(processes []process) {
+		for _, p := range processes {
+			check("process "+p.String(), syscall.Kill(p.id, received.Signal))
+		}
+	}
 	switch {
 	case received.isForGroup && !hasOwnGroup: // they are in that group, and have it already
 	case r.hasExited: // the user is waiting for the processes that it left behind
-		for _, p := range r.list() {
-			check("process "+p.String(), syscall.Kill(p.id, received.Signal))
-		}
+		signalEach(r.list())
+	case behindWrapper != nil:
+		signalEach(behindWrapper)
 	case hasOwnGroup && (received.isForGroup || received.Signal == syscall.SIGCONT):
 		check("the command's process group", syscall.Kill(-command.Pid, received.Signal))
 	default:
