@@ -337,7 +337,7 @@ func ExampleClient_LeadWith() {
 	defer c.Close()
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	lead := func(ctx context.Context, _ uint64) error {
+	schedule := func(ctx context.Context, _ uint64) error {
 		<-ctx.Done()
 		return nil
 	}
@@ -369,7 +369,7 @@ func ExampleClient_LeadWith() {
 	go func() { followed <- follow(ctx) }()
 
 	options := client.Options{Metadata: map[string]string{"address": "10.0.0.7:9000"}}
-	err := c.LeadWith(ctx, options, "scheduler/leader", lead)
+	err := c.LeadWith(ctx, options, "scheduler/leader", schedule)
 	fmt.Println(errors.Is(err, context.Canceled), errors.Is(<-followed, context.Canceled))
 	// Output:
 	// following 10.0.0.7:9000

@@ -332,7 +332,9 @@ def _check_job_result(function: Callable[..., object], result: object) -> None:
     ...
 
 
-def _candidate_metadata(own: Mapping[str, str] | None) -> Mapping[str, str] | None:
+def _candidate_want(
+    client: Client, name: str, ttl: float | None, owner: str | None, metadata: Mapping[str, str] | None,
+) -> _Want:
     ...
 
 
