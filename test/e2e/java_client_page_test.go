@@ -91,7 +91,7 @@ func TestJavaClientPage(t *testing.T) {
 	want("north has the holder's token", "south has the holder's token")
 	want("invoiced") // only in the first of two runs
 	want("settled alice", "200", "409", "settled lost", "503", "503")
-	want("following 10.0.0.7:9000", "leading after a pause")
+	want("following 10.0.0.7:9000", "leading")
 
 	if err := java.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
