@@ -97,7 +97,7 @@ func (o *nodeOptions) newClient(report func(string)) *client.Client {
 		o.github = &githubLogin{audience: o.githubAudience, report: report}
 		o.credentials.AccessTokenSource = o.github
 	}
-	if o.addrErr = o.resolveAddrs(report); o.addrErr == nil {
+	if o.addrErr = o.resolveAddrs(); o.addrErr == nil {
 		o.useLocalNode(report)
 		o.addrErr = o.applyTLSFlags(report)
 	}
@@ -128,8 +128,8 @@ func (o *nodeOptions) hasToken() bool {
 	return c.AccessToken != "" || c.AccessTokenFile != "" || c.AccessTokenSource != nil
 }
 
-func (o *nodeOptions) resolveAddrs(report func(string)) error {
-	if err := o.useClientDir(report); err != nil {
+func (o *nodeOptions) resolveAddrs() error {
+	if err := o.useClientDir(); err != nil {
 		return err
 	}
 	return o.parseAddrs()

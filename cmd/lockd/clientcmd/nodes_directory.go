@@ -48,7 +48,7 @@ func namesAddr(list string) bool {
 
 // useClientDir takes the addresses from the client's directory, unless the user has named some. The directory's other
 // files are already the defaults of their flags.
-func (o *nodeOptions) useClientDir(func(string)) error {
+func (o *nodeOptions) useClientDir() error {
 	if o.clientDir == "" || o.hasAddrFlag {
 		return nil
 	}
