@@ -106,8 +106,8 @@ func (r *restoreOptions) printNextSteps(stdout io.Writer, restored sharding.Rest
 		serve, c.Name, cli.QuoteWord(c.DataDir), cli.QuoteWord(c.Addrs.Listen), cli.QuoteWord(c.Addrs.PeerListen))
 	isJoinedByName := len(c.Cluster.Nodes) > 1 && (!restored.IsSecured || c.TLS.PeerCert != "")
 	if isJoinedByName {
-		fmt.Fprintln(stdout, "When it is ready, start the other nodes of --cluster one at a time, with empty "+
-			"directories. They join it. Two that start while it is down would create another cluster.")
+		fmt.Fprintln(stdout, "When it is ready, start the other nodes of --cluster with empty directories. "+
+			"They join it.")
 		return
 	}
 	fmt.Fprintf(stdout, "Other nodes join it, with empty directories: %s\n", join)
