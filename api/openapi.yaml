@@ -1436,7 +1436,7 @@ paths:
       description: |
         The new token lasts 90 days, whatever the TTL of the old one was.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
-      requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/RotationRequest"}}}}
+      requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/TokenRotationRequest"}}}}
       responses:
         "201":
           description: The new token. The old one ends after `grace`.
@@ -3529,6 +3529,15 @@ components:
       type: object
       properties:
         grace: {$ref: "#/components/schemas/Duration", default: 1h}
+    TokenRotationRequest:
+      type: object
+      properties:
+        grace: {$ref: "#/components/schemas/Duration", default: 1h}
+        token_sha256:
+          type: string
+          description: |
+            The SHA-256 of the whole old token, in lowercase hexadecimal. If it is wrong, the request gets 400. It shows
+            that a client's copy of the token is real, even if the token has expired.
     GrantRequest:
       type: object
       required: [rules]

@@ -53,23 +53,20 @@ func (s *Server) getAccess(x *requestContext, r *http.Request) error {
 	return x.replyJSON(http.StatusOK, &shown)
 }
 
-// decodeGrace reads the body of a request that replaces a token or the lease key.
-func (x *requestContext) decodeGrace(r *http.Request, least time.Duration) (grace time.Duration, err error) {
-	req := struct {
-		Grace gracePeriod `json:"grace"`
-	}{gracePeriod(time.Hour)}
-	err = x.decodeBody(r, maxBodyBytes, &req)
-	if grace = time.Duration(req.Grace); err == nil && grace < least {
-		err = invalidFieldf("grace", "must be at least %v", least)
-	}
-	return grace, err
-}
+// defaultGrace is for how long a token or a lease key keeps working after its rotation.
+const defaultGrace = gracePeriod(time.Hour)
 
 // rotateLeaseKey makes a new key for the proofs of leases. The old one ends after a grace period.
 func (s *Server) rotateLeaseKey(x *requestContext, r *http.Request) error {
-	grace, err := x.decodeGrace(r, minLeaseKeyGrace)
-	if err != nil {
+	req := struct {
+		Grace gracePeriod `json:"grace"`
+	}{defaultGrace}
+	if err := x.decodeBody(r, maxBodyBytes, &req); err != nil {
 		return err
+	}
+	grace := time.Duration(req.Grace)
+	if grace < minLeaseKeyGrace {
+		return invalidFieldf("grace", "must be at least %v", minLeaseKeyGrace)
 	}
 	once, err := x.newAccessRequest(r, grace.String())
 	if err != nil {

@@ -631,7 +631,13 @@ func TestTokensAreMadeRotatedAndRevoked(t *testing.T) {
 		t.Errorf("the audit log has %s", n.audit)
 	}
 	path := "/v1/access/tokens/" + string(fakeToken.ID)
-	if a := n.ask("POST", path+"/rotate", `{"grace":"2h"}`); a.status != http.StatusCreated {
+	for _, wrong := range []string{"", fmt.Sprintf("%x", hash)} {
+		if a := n.ask("POST", path+"/rotate", `{"token_sha256":"`+wrong+`"}`); a.status != http.StatusBadRequest {
+			t.Errorf("with the hash %q: %d %s", wrong, a.status, a.text)
+		}
+	}
+	rotation := fmt.Sprintf(`{"grace":"2h","token_sha256":"%x"}`, fakeToken.Hash)
+	if a := n.ask("POST", path+"/rotate", rotation); a.status != http.StatusCreated {
 		t.Errorf("%d %s", a.status, a.text)
 	}
 	if c := svc.changes[1]; c.EndedToken != fakeToken.ID || c.EndsAt.Before(before.Add(2*time.Hour)) || c.NewToken.Name != fakeToken.Name || !reflect.DeepEqual(c.NewToken.Rules, fakeToken.Rules) {

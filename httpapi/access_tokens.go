@@ -2,6 +2,8 @@ package httpapi
 
 import (
 	"cmp"
+	"crypto/subtle"
+	"encoding/hex"
 	"net/http"
 	"time"
 
@@ -75,12 +77,25 @@ func (s *Server) pathToken(x *requestContext, r *http.Request) (*access.Token, e
 	return p.FindToken(access.TokenID(x.pathVars[0])), nil
 }
 
+type rotateTokenRequest struct {
+	Grace gracePeriod `json:"grace"`
+	// TokenHash lets an admin check that a client has the old token, which may have expired, before it gets the new one.
+	TokenHash *string `json:"token_sha256"`
+}
+
+// matches reports whether the request has the hash of a token, or none.
+func (req *rotateTokenRequest) matches(t *access.Token) bool {
+	return req.TokenHash == nil ||
+		subtle.ConstantTimeCompare([]byte(*req.TokenHash), hex.AppendEncode(nil, t.Hash[:])) == 1
+}
+
 // rotateToken gives a token out that replaces another one, which ends after a grace period.
 func (s *Server) rotateToken(x *requestContext, r *http.Request) error {
-	grace, err := x.decodeGrace(r, 0)
-	if err != nil {
+	req := rotateTokenRequest{Grace: defaultGrace}
+	if err := x.decodeBody(r, maxBodyBytes, &req); err != nil {
 		return err
 	}
+	grace := time.Duration(req.Grace)
 	once, err := x.newSecretRequest(r, grace.String())
 	if err != nil {
 		return err
@@ -94,6 +109,9 @@ func (s *Server) rotateToken(x *requestContext, r *http.Request) error {
 			return err
 		}
 		return x.replyToken(once, once.first().Token)
+	}
+	if !req.matches(old) {
+		return invalidField("token_sha256", "is not the hash of this token")
 	}
 	now := time.Now()
 	t := &access.Token{Name: old.Name, Rules: old.Rules, ExpiresAt: now.Add(time.Duration(defaultTokenTTL))}

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"encoding/base32"
 	"os"
 	"path/filepath"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"testing"
 
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/access"
 )
 
 // A rotation limits the life of the old token, so it must not begin unless the new one can be saved.
@@ -93,4 +95,44 @@ func TestRootSavesNoTokenForAnotherUser(t *testing.T) {
 	if readSaved(t, own, "token") == token {
 		t.Error("the client's directory has the old token")
 	}
+}
+
+// The id of a token is in logs and lists, and anybody can compute the checksum.
+func TestRootRotatesIntoAnotherUsersFileOnlyWithTheRealToken(t *testing.T) {
+	startLocalSecuredNode(t)
+	own := filepath.Join(t.TempDir(), "own")
+	mustRunAccess(t, "token", "nightly", "lock", "--save", own)
+	giveAway(t, own, filepath.Join(own, "token"))
+	token := readSaved(t, own, "token")
+	id := string(access.FindTokenID(token))
+
+	var random [access.TokenRandomBytes]byte
+	if _, err := base32.HexEncoding.Decode(random[:], []byte(strings.ToUpper(id))); err != nil {
+		t.Fatal(err)
+	}
+	forged, _, _ := access.NewToken(random)
+	for _, planted := range []string{"lockd_" + id + "_", forged} {
+		for _, ownsDir := range []bool{true, false} {
+			dir := t.TempDir()
+			path := filepath.Join(dir, "token")
+			if err := os.WriteFile(path, []byte(planted+"\n"), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			giveAway(t, path)
+			if ownsDir {
+				giveAway(t, dir)
+			}
+			wantExit(t, cli.ExitFailed, "belongs to another user", "access", "rotate", id, "--save", dir)
+			if readSaved(t, dir, "token") != planted {
+				t.Error("a planted token was replaced")
+			}
+		}
+	}
+	if list, _ := mustRunAccess(t, "list"); strings.Count(list, "nightly") != 1 {
+		t.Errorf("a refused command has made a token:\n%s", list)
+	}
+
+	mustRunAccess(t, "rotate", id, "--grace=0s") // the client's token has expired
+	mustRunAccess(t, "rotate", id, "--save", own)
+	runAsClient(t, own, "access", "whoami")
 }

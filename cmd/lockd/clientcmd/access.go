@@ -32,6 +32,7 @@ type accessCall struct {
 	saveDir        string
 	route          *clientRoute // what --save writes beside the token
 	keepsAddresses bool         // the addresses in saveDir stay as they are
+	savedTokenHash string       // of another user's token in saveDir: see checkRecipient
 }
 
 // accessCommand is lockd access: it shows or changes tokens and rules.
@@ -103,7 +104,9 @@ func changeAccess(method, path string, body any) client.Request {
 	return client.Request{Method: method, Path: "/v1/access/" + path, IdempotencyKey: rand.Text(), Body: body}
 }
 
-func (c *accessCall) graceBody() any { return map[string]string{"grace": c.grace.String()} }
+func (c *accessCall) graceBody() map[string]string {
+	return map[string]string{"grace": c.grace.String()}
+}
 
 // expiryFormat is the form in which the ends of tokens and invitations are shown.
 const expiryFormat = "2006-01-02 15:04 MST"

@@ -56,39 +56,13 @@ func (c *accessCall) prepareClientDir(ctx context.Context, replaced access.Token
 	if err := os.MkdirAll(c.saveDir, 0o700); err != nil {
 		return fmt.Errorf("--save: %w", err)
 	}
-	if err := checkDirOwner(c.saveDir, replaced); err != nil {
+	if c.savedTokenHash, err = checkRecipient(c.saveDir, replaced); err != nil {
 		return fmt.Errorf("--save: %w", err)
 	}
 	if err := checkWritable(filepath.Join(c.saveDir, tokenFileName)); err != nil {
 		return fmt.Errorf("--save: %w", err)
 	}
 	c.keepsAddresses = replaced != "" && !isMissing(filepath.Join(c.saveDir, addressesFileName)) // people edit it
-	return nil
-}
-
-// checkDirOwner returns an error if root would give a token to a user who has merely created dir, as anybody can in
-// /tmp. The owner of a directory with the replaced token is the client, and gets its successor.
-func checkDirOwner(dir string, replaced access.TokenID) error {
-	if os.Geteuid() != 0 { // only root gives files away
-		return nil
-	}
-	token := filepath.Join(dir, tokenFileName)
-	info, err := os.Lstat(token)
-	isOwnCopy := err == nil && info.Mode().IsRegular() // a link could lead to a token that its owner cannot read
-	if replaced != "" && isOwnCopy && fileHasToken(token, replaced) {
-		return nil
-	}
-	// If dir is a link, its owner can redirect it at any time.
-	for _, stat := range []func(string) (fs.FileInfo, error){os.Lstat, os.Stat} {
-		info, err := stat(filepath.Clean(dir))
-		if err != nil {
-			return err
-		}
-		if owner, _ := platform.FileOwner(info); owner != 0 {
-			return fmt.Errorf("%s belongs to another user (uid %d), who would get the token: name a new directory, "+
-				"and give it to the client's user afterwards", dir, owner)
-		}
-	}
 	return nil
 }
 

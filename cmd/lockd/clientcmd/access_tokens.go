@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"lockd/api"
+	"lockd/client"
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
 	"lockd/internal/access"
@@ -56,6 +57,9 @@ func parseTokenID(arg string) (access.TokenID, error) {
 
 func tokenPath(id access.TokenID) string { return "tokens/" + url.PathEscape(string(id)) }
 
+// tokenHashMember makes a rotation fail unless the old token has this hash.
+const tokenHashMember = "token_sha256"
+
 func (c *accessCall) rotateToken(ctx context.Context) error {
 	id, err := parseTokenID(c.Args[0])
 	if err != nil {
@@ -64,8 +68,16 @@ func (c *accessCall) rotateToken(ctx context.Context) error {
 	if err := c.prepareClientDir(ctx, id); err != nil {
 		return err
 	}
+	body := c.graceBody()
+	if c.savedTokenHash != "" {
+		body[tokenHashMember] = c.savedTokenHash
+	}
 	var t api.NewAccessToken
-	response, err := c.ask(ctx, changeAccess(http.MethodPost, tokenPath(id)+"/rotate", c.graceBody()), &t)
+	response, err := c.ask(ctx, changeAccess(http.MethodPost, tokenPath(id)+"/rotate", body), &t)
+	if problem, isProblem := errors.AsType[*client.Error](err); isProblem && problem.Field == tokenHashMember {
+		return fmt.Errorf("--save: the token in %s belongs to another user, and the cluster does not confirm that it "+
+			"is real: name a new directory, and give it to the client's user afterwards: %w", c.saveDir, err)
+	}
 	if err != nil {
 		return err
 	}
