@@ -9,7 +9,6 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"lockd/httpapi/internal/pagequery"
-	"lockd/internal/lockhistory"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )
@@ -112,9 +111,6 @@ func (o *acquireOptions) acquireCommand(
 		Locks: locks, WaitMs: roundUpToMillis(o.Wait), Metadata: o.Metadata,
 		Supersede: o.supersede, Rank: o.rank, Any: o.wantsAny, Again: o.again,
 	}
-	if slices.ContainsFunc(o.Metadata, isMalformedDueTime) {
-		return nil, invalidFieldf("metadata", "must have 1 to %d bytes in %s", lockhistory.MaxDueBytes, lockhistory.DueKey)
-	}
 	if o.Lease == nil {
 		a.OneShot = &leasepb.NewLease{
 			Owner: string(o.Owner), TtlMs: roundUpToMillis(cmp.Or(o.TTL, defaultTTL)), Metadata: o.Metadata,
@@ -130,11 +126,6 @@ func (o *acquireOptions) acquireCommand(
 	}
 	a.Lease, a.Owner = id[:], string(o.Owner)
 	return a, nil
-}
-
-// isMalformedDueTime reports whether the log would ignore a run's due time, so that the job could silently run again.
-func isMalformedDueTime(pair *leasepb.MetadataPair) bool {
-	return pair.Key == lockhistory.DueKey && (pair.Value == "" || len(pair.Value) > lockhistory.MaxDueBytes)
 }
 
 type acquireRequest struct {

@@ -14,6 +14,7 @@ import (
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
+	"lockd/internal/lockhistory"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )
@@ -269,6 +270,9 @@ type metadata []*leasepb.MetadataPair
 var errMetadataForm = invalidField("",
 	"must be a flat object of texts without control characters, such as "+memberExamples["metadata"])
 
+// errDueTimeSize refuses a due time that the log would ignore, because the job could then silently run again.
+var errDueTimeSize = invalidFieldf("", "must have 1 to %d bytes in %s", lockhistory.MaxDueBytes, lockhistory.DueKey)
+
 // UnmarshalJSONFrom implements json.UnmarshalerFrom.
 func (m *metadata) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	if d.PeekKind() == '[' { // PHP writes an empty map as []
@@ -283,6 +287,9 @@ func (m *metadata) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	err := json.UnmarshalDecode(d, &texts)
 	if _, isWrong := errors.AsType[*json.SemanticError](err); isWrong {
 		return &json.SemanticError{JSONPointer: field, Err: errMetadataForm}
+	}
+	if due := texts[lockhistory.DueKey]; due != nil && (*due == "" || len(*due) > lockhistory.MaxDueBytes) {
+		return &json.SemanticError{JSONPointer: field, Err: errDueTimeSize}
 	}
 	size := 0
 	for key, value := range texts {
