@@ -43,7 +43,7 @@ var update = flag.Bool("update", false, "rewrite the expected parts of testdata/
 //	lock LOCK                             lease LEASE
 //	snapshot                              timers
 //	budget RECORDS                        proceed
-//	freeze|thaw|purge|discard NUMBER NAMESPACE,...
+//	freeze|thaw|purge|discard NUMBER all|NAMESPACE,...
 //	export NUMBER                         group NAME
 //	import NUMBER NAMESPACE,... [part=1/1] [of=NUMBER] [damaged]
 //	activate NUMBER NAMESPACE,... [chunks=N]
@@ -574,7 +574,9 @@ func (c call) move() *leasepb.Move {
 		c.t.Fatal(err)
 	}
 	m := &leasepb.Move{Number: number}
-	if len(c.args) > 1 {
+	if slices.Contains(c.args, "all") {
+		m.Ranges = ownAll().GetClaimInitialRanges().Ranges
+	} else if len(c.args) > 1 {
 		for name := range strings.SplitSeq(c.arg(1), ",") {
 			m.Ranges = append(m.Ranges, &leasepb.HashRange{First: HashNamespace(name), Last: HashNamespace(name)})
 		}

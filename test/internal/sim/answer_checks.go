@@ -41,6 +41,7 @@ type trackedAcquire struct {
 	isWithdrawn      bool // a withdrawal was acknowledged, and no other request relies on the acquire
 	// alternatives are the locks of a request for any one of them, in its order.
 	alternatives []lockName
+	job          jobStart
 	supersedingRequest
 }
 

@@ -20,6 +20,9 @@
 // ranks. Each lock's history must agree with what clients sent and were told. With an even seed all nodes have the same
 // wall clock, and a hold must begin with its grant. The files reference_*.go describe these checks.
 //
+// In one scenario, clients start jobs with due times, and repeat them. No run may be made twice or skipped without a
+// success, and a repeat needs a failure, and passes only that run's lock-delay.
+//
 // Two scenarios destroy two of five nodes and reset the groups that have lost their majority, while no move is open. No
 // lock may be granted while a holder from before relies on it. At the end of every run, and while a reset group is
 // closed, a cluster without clients must be quiet: the simulator counts each group's entries and requests.

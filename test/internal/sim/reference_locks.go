@@ -56,6 +56,7 @@ type lockHistory struct {
 	slots          map[int]*slotRecord
 	lostHolds      []lostHold
 	lostGrants     []grantKey
+	endedHolds     []endedHold   // the oldest first
 	rank           uint64        // the greatest one since the last clearing
 	rankedAt       time.Duration // when a new request last came with it
 }
@@ -134,6 +135,7 @@ func (w *referenceModel) checkEvent(r *groupRecord, e *lease.Event) {
 		}
 	case leasepb.EventType_EVENT_ACQUIRED:
 		w.takePlace(name, l, a, e)
+		w.checkJobGrant(name, l, a.job)
 		w.checkGrant(r, name, l, e)
 		w.checkGrantedWait(name, l, e.Lease)
 		a.heldLocks[e.Lease]++
@@ -166,6 +168,7 @@ func (w *referenceModel) checkEvent(r *groupRecord, e *lease.Event) {
 		}
 		if h, ok := l.holders[e.Lease]; ok {
 			delete(l.holders, e.Lease)
+			l.noteEndedHold(h.acquire.job, e)
 			delay := w.lockDelayAfter(e)
 			l.freeSlots(h, e.Index, delay > 0 || e.Type == leasepb.EventType_EVENT_FORCED)
 			if delay > 0 {
