@@ -19,7 +19,7 @@ func TestMarkedMetadata(t *testing.T) {
 	}{
 		"a run":          {lockOptions{ttl: 12 * time.Hour}, ""},
 		"a run of a day": {lockOptions{ttl: day}, "process"},
-		"an hour":        {unattended(time.Hour, nil), ""},
+		"an hour":        {unattended(time.Hour, nil), "unattended"},
 		"a night":        {unattended(12*time.Hour, nil), "unattended"},
 		"a day":          {unattended(day, metadataValue{"a": "b"}), "unattended-day"},
 		"a long lease":   {unattended(2*day, nil), ""},
