@@ -101,14 +101,14 @@ func TestTakeMentionsNowIfTheLeaseWouldHaveEndedSooner(t *testing.T) {
 	}
 }
 
-func TestKeepaliveWarnsIfItEndsANightsPause(t *testing.T) {
+func TestShortenedPauseOfAMonitoredJobStaysAPause(t *testing.T) {
 	addr := lockdtest.Start(t).Addr()
 	acquired := mustRun(t, "acquire", "--ttl=30s", "--meta=overdue_after=26h", "--addr", addr, "a")
 	t.Setenv("LOCKD_LEASE", strings.TrimSpace(acquired))
 	mustRun(t, "release", "--exit-status=0", "--addr", addr)
 	t.Setenv("LOCKD_LEASE", strings.TrimSpace(mustRun(t, "acquire", "--ttl=12h", "--addr", addr, "a")))
-	wantOutput(t, addr, "keepalive --ttl=2h", cli.ExitOK, `ends it sooner\n$`)
-	wantOutput(t, addr, "keepalive --ttl=1h", cli.ExitOK, `scheduled jobs can now take this holder for a run`)
+	wantOutput(t, addr, "keepalive --ttl=10m", cli.ExitOK, `ends it sooner\n$`)
+	wantOutput(t, addr, "status --output=json a", cli.ExitOK, `"freeze": ?true`)
 }
 
 func TestKeepaliveExplainsAShorterTTL(t *testing.T) {

@@ -43,11 +43,20 @@ func TestJobsGuidePipeline(t *testing.T) {
 	wantFirstDump("a refusal")
 
 	h.run(cli.ExitOK, "lockd take jobs/backup --now --reason 'the hold is over'")
-	h.run(3, job)
+	h.run(3, onNextNight(job))
 	wantFirstDump("a failed dump")
 	if jobs := h.run(cli.ExitOK, "lockd jobs"); !strings.Contains(jobs, "failed with status 3") {
 		t.Errorf("a failed dump does not fail the job:\n%s", jobs)
 	}
+}
+
+func TestJobsGuideRepeat(t *testing.T) {
+	h := newRecipeHost(t)
+	repeat := h.withOwnPrograms(blockTexts(t, 1, manual.Blocks(t, "docs/jobs.md", "Repeat a failed job"))[0])
+	h.writeFile("backup", "#!/bin/sh\nexit $STATUS\n")
+	h.run(3, "STATUS=3 "+strings.Replace(repeat, "--again ", "", 1))
+	h.run(cli.ExitOK, "STATUS=0 "+repeat)
+	wantText(t, "the refusal of a colleague", h.run(1, "STATUS=0 "+repeat), "its last run has succeeded")
 }
 
 func TestJobsGuideCheck(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 )
 
 func TestCatchUpRecipe(t *testing.T) {
-	blocks := blockTexts(t, 2, manual.Blocks(t, "docs/jobs-more.md", "Catch up on a missed night"))
+	script := blockTexts(t, 1, manual.Blocks(t, "docs/jobs-more.md", "Catch up on a missed night"))[0]
 	h := newRecipeHost(t)
 	date, err := exec.LookPath("date")
 	if err != nil {
@@ -21,8 +21,7 @@ func TestCatchUpRecipe(t *testing.T) {
 	}
 	// The real date computes the recipe's relative time, but from NOW.
 	h.writeFile("date", "#!/bin/sh\nexec "+date+` "$1" "$2" "$NOW UTC $3" "$4"`+"\n")
-	h.writeFile("nightly", h.withOwnPrograms(blocks[0]))
-	h.writeFile("repeat-job", "#!/bin/sh\n"+h.withOwnPrograms(blocks[1]))
+	h.writeFile("nightly", h.withOwnPrograms(script))
 	h.run(127, "NOW='2027-03-01 03:00' ./nightly") // a host without the job must not use up the night
 	h.writeFile("report", "#!/bin/sh\necho ran\nexit $STATUS\n")
 	for _, start := range []struct {
@@ -50,7 +49,7 @@ func TestCatchUpRecipe(t *testing.T) {
 	h.wantFree("jobs/nightly")
 
 	// After a repeat, a late host neither runs the job nor reports the old failure.
-	if output := h.run(cli.ExitOK, "NOW='2027-03-04 13:00' STATUS=0 ./repeat-job"); !strings.HasSuffix(output, "ran\n") {
+	if output := h.run(cli.ExitOK, "NOW='2027-03-04 13:00' STATUS=0 ./nightly --again"); output != "ran\n" {
 		t.Errorf("the repeat prints %q", output)
 	}
 	h.run(75, "NOW='2027-03-04 14:00' STATUS=0 ./nightly")
@@ -69,10 +68,10 @@ echo "colleague: $?"
 `)
 	for _, before := range []string{
 		"! lockd run --every 1d jobs/nightly -- false",
-		"lockd take jobs/nightly --now --reason 'the hold is over'",
+		"lockd take jobs/nightly --now --reason 'the hold is over' && ! lockd run -n jobs/nightly -- false",
 	} {
 		h.run(cli.ExitOK, before)
-		if output := h.run(cli.ExitOK, "./repeat-job"); !strings.Contains(output, "colleague: 75\n") {
+		if output := h.run(cli.ExitOK, "./repeat-job"); !strings.Contains(output, "colleague: 1\n") {
 			t.Errorf("after %s:\n%s", before, output)
 		}
 	}

@@ -25,6 +25,7 @@ func TestCronJobRecipe(t *testing.T) {
 
 	h.run(cli.ExitOK, "lockd take reports/daily --reason 'the hold is over' --now")
 	h.writeFile("report", "#!/bin/sh\nexit 3\n")
+	pod = onNextNight(pod)
 	h.run(3, pod)
 	wantText(t, "the other pod's log", h.run(1, pod), "failed with status 3")
 }

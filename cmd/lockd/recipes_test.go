@@ -105,6 +105,11 @@ func (h *recipeHost) wantFree(lock string) {
 	}
 }
 
+// onNextNight gives a daily job another due time than the current minute.
+func onNextNight(job string) string {
+	return strings.Replace(job, "--every 1d", "--every 1d --meta lockd_due=tomorrow", 1)
+}
+
 // runOnTwoHosts runs a job on a host, and then on another one whose clock is late. The second one has to exit in
 // silence, because cron would send its output by mail. On the next night the job fails, and a restart has to say so.
 func (h *recipeHost) runOnTwoHosts(job string) {
@@ -118,8 +123,9 @@ func (h *recipeHost) runOnTwoHosts(job string) {
 	if reports := h.readFile("reports"); reports != "written\n" {
 		h.t.Errorf("reports: %q", reports)
 	}
-	const open = "lockd take jobs/nightly --reason retry --now"
+	const open = "lockd take jobs/nightly --reason 'the hold is over' --now"
 	h.run(cli.ExitOK, open)
+	job = onNextNight(job)
 	h.writeFile("report", "#!/bin/sh\nexit 3\n")
 	h.run(3, job)
 	if output := h.run(1, job); !strings.Contains(output, "failed with status 3") {
@@ -146,8 +152,9 @@ func TestSecondLockRecipe(t *testing.T) {
 	h.runOnTwoHosts(job)
 	h.wantFree("db/shop")
 
-	h.run(cli.ExitOK, "lockd take jobs/nightly --reason retry --now")
+	h.run(cli.ExitOK, "lockd take jobs/nightly --reason 'the hold is over' --now")
 	h.node.Take("db/shop")
+	job = onNextNight(job)
 	if output := h.run(1, strings.Replace(job, "-w 30m", "-w 100ms", 1)); !strings.Contains(output, "db/shop") {
 		t.Errorf("the host that waited in vain prints %q", output)
 	}

@@ -93,8 +93,8 @@ func newJobHost(t *testing.T, name, site string, urls []string, token string) *j
 
 func (h *jobHost) clientDir() string { return filepath.Join(h.home, "nightly") }
 
-// schedule sets the host's line for a night.
-func (h *jobHost) schedule(s scheduler, n night) {
+// schedule sets the host's line for a night. It needs a date, because several nights fit into a minute.
+func (h *jobHost) schedule(s scheduler, n night, date int) {
 	h.t.Helper()
 	const grace = 1
 	hold, ttl := int(n.hold().Seconds()), int(nightlyTTL.Seconds())
@@ -103,8 +103,8 @@ func (h *jobHost) schedule(s scheduler, n night) {
 	case cronLine:
 		page := manual.Read(h.t, "docs/jobs.md")
 		line := regexp.MustCompile(`(?m)^0 3 \* \* \* (.*)`).FindStringSubmatch(page)[1]
-		flags := fmt.Sprintf("--every 1d --hold %ds --max-time %ds --ttl %ds --overdue-after %v",
-			hold, hold, ttl, nightlyOverdueAfter)
+		flags := fmt.Sprintf("--every 1d --hold %ds --max-time %ds --ttl %ds --overdue-after %v --meta lockd_due=%d",
+			hold, hold, ttl, nightlyOverdueAfter, date)
 		line = replaceOnce(h.t, line, "--every 1d", flags)
 		h.line = replaceOnce(h.t, line, "/usr/local/bin/report", "./report")
 	case curlScript:

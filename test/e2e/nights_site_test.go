@@ -38,6 +38,7 @@ type jobSite struct {
 	dir        string
 	hosts      []*jobHost
 	prometheus *prometheusServer
+	date       int // counts the nights
 }
 
 func startJobSite(t *testing.T, random *rand.Rand) *jobSite {
@@ -111,9 +112,10 @@ func (s *jobSite) prepareHosts(n night) {
 	if err := os.RemoveAll(filepath.Join(s.dir, "continue")); err != nil {
 		s.t.Fatal(err)
 	}
+	s.date++
 	tonight := append(slices.Clone(schedulers), cmp.Or(n.winner, cronLine))
 	for i, host := range s.random.Perm(len(s.hosts)) {
-		s.hosts[host].schedule(tonight[i], n)
+		s.hosts[host].schedule(tonight[i], n, s.date)
 	}
 }
 
@@ -159,7 +161,7 @@ func (s *jobSite) awaitEndOfHold() api.LockHistory {
 	return s.history()
 }
 
-// skipDay opens the lock as the runbook does, to save the time in which nothing happens.
+// skipDay opens the lock, to save the time in which nothing happens.
 func (s *jobSite) skipDay(n night) {
 	s.t.Helper()
 	closedFor := time.Duration(s.lockState().ClosedForMillis) * time.Millisecond

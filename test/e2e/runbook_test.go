@@ -70,6 +70,12 @@ var runbookFaults = map[string]func(*testing.T, *proc.Cluster){
 			return len(found) == 1
 		})
 	},
+	"LockdJobRunFailed": func(t *testing.T, c *proc.Cluster) {
+		url := c.Nodes[0].URL
+		run := proc.PostJSON(url, acquirePath("jobs", "nightly"), m{}).RequireStatus(t, 200)
+		failure := m{"lease": run.StringField("lease"), "exit_status": 3, "lock_delay": "2h"}
+		proc.PostJSON(url, lockPath("jobs", "nightly")+"/release", failure).RequireStatus(t, 200)
+	},
 	"LockdHoldersDie": func(t *testing.T, c *proc.Cluster) {
 		url := c.Nodes[0].URL
 		proc.PostJSON(url, acquirePath("jobs", "nightly"), m{"ttl": "1s", "owner": "host 7"}).RequireStatus(t, 200)
