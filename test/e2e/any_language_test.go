@@ -360,9 +360,26 @@ func TestShellScriptExample(t *testing.T) {
 	})
 	// GitLab and Jenkins cancel a job's processes one by one, children first.
 	run("cancelled-while-waiting", func(t *testing.T, s *exampleSite) {
-		s.write("curl", "#!/bin/sh\nrm \"$0\"\nkill -TERM $$\n") // the retry finds the real one
+		s.cancelAt("curl")
 		s.start(`env PATH="$SITE:$PATH" ` + withLock + `sh -c 'echo 1 >>log'`).wantExit(143)
 		s.wantHolders(0)
+	})
+	run("cancelled-in-a-pause", func(t *testing.T, s *exampleSite) {
+		s.cancelAt("sleep")
+		s.start("env LOCKD_ADDR=http://" + proc.RefusingAddress(t) + ",$LOCKD_ADDR " + withLock +
+			`sh -c 'echo 1 >>log'`).wantExit(143)
+		s.wantHolders(0)
+	})
+	run("cancelled-in-a-probe", func(t *testing.T, s *exampleSite) {
+		// The first acquire times out, as it does in a queue.
+		s.edit("curl", "exec", `case $* in */readyz) kill -TERM $$ ;; esac
+			if mkdir timed-out 2>/dev/null; then echo 'curl: (28) timeout'; exit 28; fi
+			exec`)
+		s.start(withLock + `sh -c 'echo 1 >>log'`).wantExit(143)
+		s.wantHolders(0)
+	})
+	run("local-mistakes", func(_ *testing.T, s *exampleSite) {
+		s.checkLocalMistakes(withLock + `sh -c 'echo 1 >>log'`)
 	})
 	run("stopped-command-exits-with-0", func(t *testing.T, s *exampleSite) {
 		s.write("polite", politeWork)
@@ -436,7 +453,7 @@ func TestShellScriptExample(t *testing.T) {
 		holder.wantExit(0)
 	})
 	run("child-left-behind", func(t *testing.T, s *exampleSite) {
-		s.start(withLock + `sh -c 'migrate & until [ -s log ]; do sleep 0.1; done'`).wantExit(0)
+		s.start(withLock+`sh -c 'migrate & until [ -s log ]; do sleep 0.1; done'`).wantFailure(143, "--close")
 		s.wantNoWork()
 		s.wantHistory("released 143")
 	})

@@ -7,7 +7,9 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path"
+	"path/filepath"
 	"strings"
 	"syscall"
 
@@ -90,6 +92,22 @@ func testJobCancellations(run siteRunner) {
 		s.wantRuns(0)
 		s.wantFree()
 	})
+	for _, child := range []string{"curl", "sleep"} {
+		run("cancelled-at-"+child, func(s *exampleSite) {
+			s.cancelAt(child)
+			proxy := s.newProxy()
+			s.startJobAt(s.serve(func(w http.ResponseWriter, r *http.Request) {
+				if _, err := os.Stat(filepath.Join(s.dir, "cancelled")); err != nil {
+					http.Error(w, "no backend", http.StatusBadGateway)
+					return
+				}
+				proxy.ServeHTTP(w, r)
+			})).wantFailure(143, "stopped by SIGTERM")
+			s.wantRuns(0)
+			s.wantFree()
+		})
+	}
+	run("local-mistakes", func(s *exampleSite) { s.checkLocalMistakes(scheduledExample(s.t).command) })
 	run("late-grant", func(s *exampleSite) {
 		grant := s.post("acquire", m{"ttl": "1h"})
 		body := fmt.Sprintf(`{"lease":%q,"token":%d,"expires_in_ms":3600000}`,
