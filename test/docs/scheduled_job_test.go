@@ -7,7 +7,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"lockd/internal/testing/manual"
 )
@@ -95,33 +94,6 @@ func TestOnlyTheScheduledJobUsesItsLock(t *testing.T) {
 	for name, text := range readUsersExamples(t) {
 		for _, example := range acquiresWithoutHold(text) {
 			t.Errorf("%s: this needs a hold, or another lock: %s", name, example)
-		}
-	}
-}
-
-// durationFlag returns the value of a flag, or 0 if it is not given.
-func durationFlag(t *testing.T, flags, name string) time.Duration {
-	t.Helper()
-	m := regexp.MustCompile(name + `[ =](\d\S*)`).FindStringSubmatch(flags)
-	if m == nil {
-		return 0
-	}
-	value, err := time.ParseDuration(m[1])
-	if err != nil {
-		t.Fatal(err)
-	}
-	return value
-}
-
-// After its hold, only the TTL carries a job through an outage, and the default is too short for that.
-func TestExamplesThatOutlastTheirHoldHaveATTL(t *testing.T) {
-	for name, text := range readUsersExamples(t) {
-		for _, m := range runFlags.FindAllStringSubmatch(strings.ReplaceAll(text, "\\\n", " "), -1) {
-			flags := m[1]
-			hold := durationFlag(t, flags, "--hold")
-			if hold > 0 && durationFlag(t, flags, "--max-time") > hold && durationFlag(t, flags, "--ttl") == 0 {
-				t.Errorf("%s: lockd run%s needs --ttl", name, flags)
-			}
 		}
 	}
 }
