@@ -17,10 +17,17 @@ func isFromOuterRun(variable, copyVariable string) bool {
 	return value != "" && value == os.Getenv(copyVariable)
 }
 
+// isDirectoryOfOuterRun reports whether lockd run has got its lock with the directory's access token. Then both mean
+// one cluster, even if the run uses a tunnel, or the directory has got other addresses since.
+func isDirectoryOfOuterRun() bool {
+	path := directoryFile("token")
+	return path != "" && path == os.Getenv("_LOCKD_RUN_TOKEN_FILE")
+}
+
 // checkOuterAddrs returns an error if addrs, which are those of LOCKD_ADDR, come from lockd run and override others.
 func checkOuterAddrs(addrs []string) error {
 	path := directoryFile("addresses")
-	if path == "" || !isFromOuterRun("LOCKD_ADDR", "_LOCKD_RUN_ADDR") {
+	if path == "" || !isFromOuterRun("LOCKD_ADDR", "_LOCKD_RUN_ADDR") || isDirectoryOfOuterRun() {
 		return nil
 	}
 	own, err := readAddrs(path)

@@ -16,7 +16,10 @@ import (
 // variablesOfRun returns what lockd run gives its command. The run bypasses the proxy, whose addresses therefore stand
 // for another cluster.
 func (s *scene) variablesOfRun() []string {
-	dir := s.newDirectory(files{"addresses": strings.Join(s.cluster.urls, "\n")})
+	return s.variablesOfRunWith(s.newDirectory(files{"addresses": strings.Join(s.cluster.urls, "\n")}))
+}
+
+func (s *scene) variablesOfRunWith(dir string) []string {
 	run := exec.CommandContext(s.ctx, proc.BuildBinary(s.t), "run", s.other, "--", "env")
 	run.Env, run.Stderr = []string{"PATH=" + os.Getenv("PATH"), inDirectory(dir)}, s.log.Writer()
 	output, err := run.Output()
@@ -54,6 +57,11 @@ func directoryInRun(s *scene) {
 	s.requireConnects("an edited copy of the run's directory", inRun(edited)...)
 	s.requireConnects("nothing to override", inRun(files{"addresses": absent, "token": absent})...)
 	s.requireConnects("own variables", inRun(files{"token": otherToken}, ownAddr, ownTokenFile)...)
+
+	runsOwn := s.newDirectory(files{"addresses": nodes})
+	again := append(s.variablesOfRunWith(runsOwn), inDirectory(runsOwn))
+	s.require(os.WriteFile(filepath.Join(runsOwn, "addresses"), []byte(nodes+"\n"+s.proxy.addrs[0]), 0o600))
+	s.requireConnects("the run's own directory, which has got another node", again...)
 
 	lastToken := s.recordTokens()
 	unset := []string{"LOCKD_ADDR=", "LOCKD_CACERT=", "LOCKD_TOKEN_FILE="}

@@ -15,13 +15,23 @@ const OVERRIDES = {
 };
 
 /**
+ * Reports whether `lockd run` has got its lock with the directory's access token. Then both mean one cluster, even if
+ * the run uses a tunnel, or the directory has got other addresses since.
+ * @returns {boolean}
+ */
+function isDirectoryOfOuterRun() {
+  const file = optionalDirectoryFile("token");
+  return file !== null && file.value === process.env._LOCKD_RUN_TOKEN_FILE;
+}
+
+/**
  * Throws a TypeError if a setting comes from `lockd run`, and overrides a file of the directory that differs from it.
  * @param {Setting} setting
  * @param {(file: Setting) => boolean} agreesWith
  */
 function checkOverride({ value, source }, agreesWith) {
   const override = OVERRIDES[source];
-  if (!override || value !== process.env[override.copy]) {
+  if (!override || value !== process.env[override.copy] || isDirectoryOfOuterRun()) {
     return;
   }
   const file = optionalDirectoryFile(override.file);

@@ -69,6 +69,11 @@ def _is_from_outer_run(variable: str, copy: str) -> bool:
 
 def _check_outer_addresses(addresses: "list[_Address]") -> None:
     """Check the addresses of LOCKD_ADDR. Their order does not count, nor their scheme, which the run may add."""
+    # If the run has got its lock with the directory's access token, both mean one cluster, even if the run uses a
+    # tunnel, or the directory has got other addresses since.
+    token_file = _directory_file("token")[0]
+    if token_file and token_file == os.environ.get("_LOCKD_RUN_TOKEN_FILE"):
+        return
     if _is_from_outer_run("LOCKD_ADDR", "_LOCKD_RUN_ADDR") and _directory_file("addresses")[0]:
         if {(a.netloc, a.path) for a in addresses} != {(a.netloc, a.path) for a in _addresses_from_directory()}:
             raise _overridden_error("other addresses")

@@ -1,5 +1,6 @@
 package lockd;
 
+import java.nio.file.Path;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -29,9 +30,18 @@ final class OuterRun {
 
     /** Checks the list that the client uses. */
     void checkAddresses(Setting list) {
-        if (list.equals(addresses) && directory.optionalFile("addresses") != null) {
+        if (list.equals(addresses) && directory.optionalFile("addresses") != null && !isDirectoryOfRun()) {
             requireSame(nodesOf(directory.addresses()).equals(nodesOf(list)), "other addresses");
         }
+    }
+
+    /**
+     * Returns whether the run has got its lock with the directory's access token. Then both mean one cluster, even if
+     * the run uses a tunnel, or the directory has got other addresses since.
+     */
+    private boolean isDirectoryOfRun() {
+        Setting own = directory.optionalFile("token");
+        return own != null && tokenFile != null && Path.of(own.value()).normalize().equals(Path.of(tokenFile.value()));
     }
 
     /** Checks the file that the client uses, which may be null. */
