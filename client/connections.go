@@ -23,7 +23,7 @@ const (
 	// maxIdleConnsPerNode is for many goroutines that take locks: each of them needs a connection while it waits.
 	maxIdleConnsPerNode = 100
 	idleConnTimeout     = time.Minute // less than that of a node
-	// maxGatewayErrors is how many times in a row a connection may bring a 5xx that comes from no node. A node's
+	// maxGatewayErrors is how many times in a row a connection may bring an error that comes from no node. A node's
 	// own 503 does not count, or all clients would shake hands during an election.
 	maxGatewayErrors = 3
 )

@@ -66,7 +66,7 @@ func (t poolTransport) handleResponse(conn *connection, sentAt time.Time, resp *
 		conn.isReused = true
 		t.pool.closeIf(func(old *connection) bool { return old.isReplaced })
 	}
-	if resp.StatusCode < http.StatusInternalServerError {
+	if resp.StatusCode < http.StatusBadRequest {
 		conn.workedAt, conn.gatewayErrors = sentAt, 0
 		resp.Body = &pooledBody{ReadCloser: resp.Body, putBack: sync.OnceFunc(func() { t.pool.put(conn) })}
 		return resp, nil

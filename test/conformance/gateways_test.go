@@ -13,19 +13,20 @@ import (
 	"lockd/test/internal/adapter"
 )
 
-// breakGateway responds with errors on the connections that are open by now, and serves new ones. So does a TCP balancer
-// before several gateways, of which one has broken.
-func breakGateway(s *scene, _ *adapter.Process) (end func()) {
-	broken := s.proxy.connections.Load()
-	statuses := []int{502, 504, 503, 500}
-	var failures atomic.Int64
-	s.proxy.inject(func(r request, forward handler) (response, error) {
-		if r.connection() <= broken {
-			return errorPage(statuses[int(failures.Add(1))%len(statuses)]), nil
-		}
-		return forward(r)
-	})
-	return func() {}
+// breakGateway responds with errors on the connections that are open by now, and serves new ones. So does a TCP
+// balancer before several gateways, of which one has broken, or has lost its route to lockd.
+func breakGateway(statuses ...int) func(*scene, *adapter.Process) (end func()) {
+	return func(s *scene, _ *adapter.Process) func() {
+		broken := s.proxy.connections.Load()
+		var failures atomic.Int64
+		s.proxy.inject(func(r request, forward handler) (response, error) {
+			if r.connection() <= broken {
+				return errorPage(statuses[int(failures.Add(1))%len(statuses)]), nil
+			}
+			return forward(r)
+		})
+		return func() {}
+	}
 }
 
 // After three errors of its gateway, a client tries a new connection in vain. It must still have the old one.

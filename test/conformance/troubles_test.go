@@ -37,7 +37,8 @@ const (
 var troubles = []trouble{
 	{name: "full-proxy-slow-renewal", begin: atFullProxy(delayRenewal), isAtProxy: true},
 	{name: "full-proxy-refused-renewal", begin: atFullProxy(refuseRenewal), isAtProxy: true},
-	{name: "gateway-broken", begin: breakGateway, isAtProxy: true},
+	{name: "gateway-broken", begin: breakGateway(502, 504, 503, 500), isAtProxy: true},
+	{name: "gateway-refuses", begin: breakGateway(404, 403, 400, 401, 429), isAtProxy: true},
 	{name: "gateway-full", begin: failAtFullGateway, isAtProxy: true},
 	{name: "gateway-election", begin: electBehindGateway, isAtProxy: true},
 	{name: "no-descriptor", begin: (*scene).useUpDescriptors},

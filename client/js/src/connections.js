@@ -14,7 +14,7 @@ const { now } = require("./clock");
  * @property {number} usedAt when it was last taken or put back
  * @property {boolean} [isReused] whether its socket has brought a response before the current request
  * @property {boolean} [hasFailed] whether its last response was a 5xx
- * @property {boolean} [hasGatewayError] whether that was a 5xx from no node
+ * @property {boolean} [hasGatewayError] whether that was a 4xx or 5xx from no node
  * @property {Connection | null} [replaces] an idle one, which is closed once this one has brought a response
  */
 

@@ -339,10 +339,10 @@ function parseResponse(node, status, text) {
 /**
  * @param {Node} node
  * @param {{status: number, text: string}} response
- * @returns {boolean} whether it is a 5xx from no node
+ * @returns {boolean} whether it is a 4xx or 5xx from no node
  */
 function isGatewayError(node, { status, text }) {
-  return status >= 500 && !parseResponse(node, status, text).code;
+  return status >= 400 && !parseResponse(node, status, text).code;
 }
 
 /**

@@ -1,6 +1,6 @@
 package lockd;
 
-import static java.net.HttpURLConnection.HTTP_INTERNAL_ERROR;
+import static java.net.HttpURLConnection.HTTP_BAD_REQUEST;
 
 import java.util.Locale;
 import java.util.Map;
@@ -17,9 +17,9 @@ record HttpResponse(int status, Map<String, String> headers, String body, boolea
         return headers.get(name.toLowerCase(Locale.ROOT));
     }
 
-    /** Returns whether it has a status by which a gateway says that it reaches no node. Nodes send these too. */
+    /** Returns whether it has a status that a broken gateway may send, such as 404 or 502. Nodes send these too. */
     boolean isGatewayStatus() {
-        return status >= HTTP_INTERNAL_ERROR;
+        return status >= HTTP_BAD_REQUEST;
     }
 
     /** The default would show the secret of a lease. */
