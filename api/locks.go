@@ -132,6 +132,7 @@ type KeepaliveResult struct {
 	LeaseID string        `json:"lease_id"`
 	Code    ProblemCode   `json:"code"`  // "" if the lease was renewed
 	Lease   string        `json:"lease"` // the new secret, if it has changed
+	TTL     string        `json:"ttl"`   // such as "30s"
 	Lost    []GrantedLock `json:"lost"`  // locks that were taken from the living lease
 	Validity
 }

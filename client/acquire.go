@@ -488,6 +488,7 @@ func (a *acquisition) newLock(grant *api.Grant, sentAt, now time.Duration, isBat
 	}
 	l.isExclusive = !slices.ContainsFunc(a.wants, Want.allowsOtherHolders)
 	l.holdUntil, l.hasLongTTL = now+a.options.Hold, a.options.Hold > l.ttl
+	l.promise = a.options.jobPromise()
 	if l.hasLongTTL {
 		l.renewAt = min(l.renewAt, now+maxShortenDelay)
 	}

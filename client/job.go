@@ -49,6 +49,8 @@ type JobOptions struct {
 //	false, nil  another run has the lock, or has succeeded
 //	false, err  the job did not run for another reason, such as an outage or ErrJobBlocked
 //
+// A running job survives an outage of about half of Hold, up to 5 minutes, even after its hold.
+//
 // The lock's history records a success only in the first case. It shows the type of the job's error, but never its
 // text, which can contain secrets. A panic is recorded as a failure, and then continues.
 func (c *Client) RunJob(

@@ -42,6 +42,7 @@ type Lock struct {
 
 	ttl      time.Duration // for how long one response can permit work
 	leaseTTL time.Duration // more than ttl only for a long lease
+	promise  time.Duration // see Options.jobPromise
 
 	stopMargin time.Duration // see Options
 
@@ -62,7 +63,8 @@ type Lock struct {
 	validUntil time.Duration // stopMargin before others may get the lock, on the client's clock
 	renewAt    time.Duration
 	holdUntil  time.Duration // others cannot get the lock before, see Client.Hold
-	hasLongTTL bool          // the lease was made with Client.Hold as its TTL, and must get a shorter one
+	extendAt   time.Duration // the next extension of the promise does not begin before
+	hasLongTTL bool          // the lease may have Client.Hold or the promise as its TTL, and must get a shorter one
 	shortened  chan struct{} // closed when hasLongTTL is cleared; nil unless a call waits for that
 	isFailing  bool          // the last response to a keepalive had an error for this lease
 	renewalErr error         // of the last attempt to renew it

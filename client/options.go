@@ -25,6 +25,7 @@ type Options struct {
 	// ForJob is for a caller that runs a scheduled job without RunJob, for example under several locks. Its refusal has
 	// the node's verdict in Error.Job, for AwaitVerdict. With a Hold, the call gives its lease the real TTL before it
 	// returns, so that others can notice a crash. If that takes more than a few seconds, it continues in the background.
+	// Like RunJob, it also survives an outage of about half the Hold, up to 5 minutes, when the Hold is over.
 	ForJob bool
 	// Again, with TryLockWith for one exclusive lock, repeats a job whose last run has reported a failure, even within
 	// that run's hold. In all other cases the call fails with ErrHeld, and Error.Detail says why.

@@ -74,7 +74,7 @@ type renewalLane struct {
 const (
 	healthyLane = iota
 	failingLane // for the locks for which the last response had an error
-	ttlLane     // gives the locks with hasLongTTL their shorter TTL
+	ttlLane     // gives the locks with hasLongTTL their shorter TTL, and extends the promises of jobs
 	laneCount
 )
 
@@ -90,6 +90,9 @@ func (l *Lock) keepaliveLane() int {
 // keepalives only if it could not get a shorter one for so long that it would soon end, as during an upgrade of the
 // cluster. leaseRenewer.mu is held.
 func (l *Lock) dueIn(lane int, now time.Duration) (at time.Duration, isInLane bool) {
+	if lane == ttlLane && l.needsPromise(now) {
+		return now, true
+	}
 	if lane == ttlLane {
 		return l.renewAt, l.hasLongTTL
 	}
@@ -250,7 +253,7 @@ func (r *leaseRenewer) stepLane(lanes *laneSet, index int, locks []*Lock, now ti
 	lane.isRenewing = true
 	go func() {
 		if index == ttlLane {
-			r.shortenTTLs(lane, batch, timeout)
+			r.changeTTLs(lane, batch, timeout)
 		} else {
 			r.renew(lanes, lane, batch, timeout)
 		}
@@ -285,13 +288,14 @@ func (r *leaseRenewer) shortenNow(l *Lock) {
 // maxTTLChanges is how many changes of TTLs are sent at the same time.
 const maxTTLChanges = 32
 
-// shortenTTLs calls shortenTTL for all locks, and waits for the responses.
-func (r *leaseRenewer) shortenTTLs(lane *renewalLane, locks []*Lock, timeout time.Duration) {
+// changeTTLs gives all locks their own TTLs, after any extension that is due, and waits for the responses.
+func (r *leaseRenewer) changeTTLs(lane *renewalLane, locks []*Lock, timeout time.Duration) {
 	var changes sync.WaitGroup
 	slots := make(chan struct{}, maxTTLChanges)
 	for _, l := range locks {
 		changes.Go(func() {
 			slots <- struct{}{}
+			r.raiseTTL(l, timeout)
 			r.shortenTTL(lane, l, timeout)
 			<-slots
 		})
@@ -495,6 +499,7 @@ func (r *leaseRenewer) applyResult(l *Lock, now, sentAt time.Duration, result *a
 			l.lease = result.Lease
 		}
 		l.setValidity(now, sentAt, result.Validity)
+		l.noteRaisedTTL(now, result)
 	}
 	return nil
 }

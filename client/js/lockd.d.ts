@@ -142,7 +142,7 @@ export interface JobOptions {
   metadata?: Record<string, string>;
   /** Replaces the client's `owner`. */
   owner?: string;
-  /** Replaces the client's `ttlMs`. A job that can outlast its hold needs one that outlasts an outage. */
+  /** Replaces the client's `ttlMs`. */
   ttlMs?: number;
 }
 

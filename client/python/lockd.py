@@ -508,6 +508,8 @@ class Client:
         The call never waits for its turn. But a holder that has just died looks like a live one, so a refused call
         may watch the holder until that renews, ends, or has been silent for its TTL.
 
+        A running job survives an outage of about half the hold, up to 5 minutes, even after its hold.
+
         hold       is for how many seconds after its start no other run begins.
         overdue_after lets lockd report the job if it fails, or has had no success for so many seconds. Choose more
                    than the longest gap between two starts plus the length of a run, such as 26 hours for a daily
@@ -2556,6 +2558,12 @@ def _is_too_late(sent_at: float, grant: dict, ttl: float, stop_margin: float, no
     return left <= 0 or left < ttl / 6 and grant.get("expires_in_ms", 0) / 1000 > ttl / 2
 
 
+def _ttl_of(renewal: dict) -> float:
+    """Return the TTL of a renewed lease in seconds. A node writes it as "30s" or "1500ms"."""
+    text = renewal.get("ttl", "0s")
+    return int(text[:-2]) / 1000 if text.endswith("ms") else int(text[:-1])
+
+
 # ---- retry.py: Decides whether to retry a request, and when.
 
 _random = random.SystemRandom()  # all processes of a fleet may have given the module the same seed
@@ -3812,32 +3820,56 @@ class _Reaper(_Keeper):
 
 
 class _Shortener(_Keeper):
-    """Gives a lease the TTL of its lock in place of the hold, which also renews it. Earlier promises stand."""
+    """Gives a lease the TTL of its lock in place of the hold, which also renews it. Earlier promises stand.
+
+    A job that outlasts its hold would be left with its TTL in an outage, and a long TTL would hide a dead host. So when
+    half of a promise is left, the job raises its TTL and immediately lowers it again.
+    """
 
     def step(self, now: float) -> float:
-        grants = [grant for grant in self.client._held if grant._has_long_ttl and grant._is_needed(now)]
+        grants = [
+            grant for grant in self.client._held
+            if (grant._has_long_ttl or grant._needs_promise(now)) and grant._is_needed(now)
+        ]
         for grant in grants:
             if now >= grant._shorten_at:
                 grant._shorten_at = math.inf
-                self.loop.callbacks.append(functools.partial(self.shorten, grant))
+                change = self.shorten if grant._has_long_ttl else self.extend_promise
+                self.loop.callbacks.append(functools.partial(change, grant))
         return min((grant._shorten_at for grant in grants), default=math.inf)
+
+    def extend_promise(self, grant: "_Grant") -> None:
+        def on_done(_is_confirmed: bool) -> None:
+            with self.client._changed:
+                grant._has_long_ttl = True  # a request that has failed may still have raised the TTL
+            self.shorten(grant)
+
+        self.change_ttl(grant, grant._promise, on_done)
 
     def shorten(self, grant: "_Grant", on_end: "Callable[[], object]" = lambda: None) -> None:
         """Send the keepalive with the TTL. on_end is called when that has succeeded, or is left to a later step."""
-        def on_done(answer: "dict | Exception") -> None:
+        def on_done(is_confirmed: bool) -> None:
             with self.client._changed:
-                grant._shorten_at = _clock() + min(want.ttl / 3, _MAX_SHORTEN_DELAY)
-                if isinstance(answer, (dict, LockLost)):
-                    result = answer if isinstance(answer, dict) else _result_of_loss(answer)
-                    error = grant._apply_renewal(_clock(), call.sent_at, result)
-                    if error is None:
-                        grant._has_long_ttl = False
+                grant._shorten_at = _clock() + min(grant._want.ttl / 3, _MAX_SHORTEN_DELAY)
+                if is_confirmed:
+                    grant._has_long_ttl = False
             on_end()
 
-        want = grant._want
-        path, body = "/v1/multilock/keepalive", {"lease": grant._lease, "ttl": _format_duration(want.ttl)}
-        message = _Message(path, body, namespace=want.namespace, is_from_holder=True)
-        call = _Call(self.engine, message, want.ttl / 3, on_done)
+        self.change_ttl(grant, grant._want.ttl, on_done)
+
+    def change_ttl(self, grant: "_Grant", ttl: float, on_done: "Callable[[bool], object]") -> None:
+        """Renew a lease with a TTL, and apply the response. on_done gets False if that needs a retry."""
+        def on_answer(answer: "dict | Exception") -> None:
+            is_confirmed = False
+            if isinstance(answer, (dict, LockLost)):
+                result = answer if isinstance(answer, dict) else _result_of_loss(answer)
+                with self.client._changed:
+                    is_confirmed = grant._apply_renewal(_clock(), call.sent_at, result) is None
+            on_done(is_confirmed)
+
+        path, body = "/v1/multilock/keepalive", {"lease": grant._lease, "ttl": _format_duration(ttl)}
+        message = _Message(path, body, namespace=grant._want.namespace, is_from_holder=True)
+        call = _Call(self.engine, message, grant._want.ttl / 3, on_answer)
         call.guarded(call.start)()
 
 
@@ -4175,7 +4207,10 @@ class _Grant(_Holding):
         self._standstill = 0.0  # the longest one that has made a job look dead
         self._valid_until = 0  # when others may get the lock, less a leader's stop_margin
         self._hold_until = _clock() + want.hold  # until when they cannot, even after the release
-        self._has_long_ttl = want.hold > want.ttl  # the lease still has the hold as its TTL
+        self._has_long_ttl = want.hold > want.ttl  # the lease may have the hold or the promise as its TTL
+        # What a job asks for with each extension, or 0 if keepalives give it about as much. See _Shortener.
+        promise = min(want.hold, 2 * _MAX_JOB_OUTAGE)
+        self._promise = promise if want.is_job and promise >= 2 * want.ttl else 0
         self._shorten_at = _clock() + min(want.ttl / 3, _MAX_SHORTEN_DELAY)
         self._extend(_clock(), sent_at, grant)
         if self._valid_until - _clock() < want.ttl * 2 / 3:
@@ -4309,6 +4344,9 @@ class _Grant(_Holding):
         is_short = not self._has_long_ttl or self._valid_until - now <= self._want.ttl * 2 / 3
         return is_short and not self._end_reason and self._is_needed(now)
 
+    def _needs_promise(self, now: float) -> bool:
+        return self._promise > 0 and self._valid_until - now <= self._promise / 2
+
     def _extend(self, now, sent_at, answer):
         """Apply an answer that promises the lock for some time."""
         ttl, self._renewed_at = self._want.ttl, sent_at
@@ -4330,6 +4368,9 @@ class _Grant(_Holding):
         elif self in self._client._held:
             self._lease = result.get("lease", self._lease)
             self._extend(now, sent_at, result)
+            # A request that raises the TTL can arrive after the one that lowers it. TTLs are rounded to milliseconds.
+            if self._promise and _ttl_of(result) > self._want.ttl + 0.001:
+                self._has_long_ttl = True
 
     def _note_standstill(self, now: float) -> None:
         """Remember if the renewer could not run, and the holder has therefore been silent for longer than its TTL."""

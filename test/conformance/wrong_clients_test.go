@@ -56,6 +56,8 @@ var wrongClients = []wrongClient{
 	{"job-always-retryable", removeFromRequests(`,"lock_delay":"[^"]*"`), "job-fails", "cut the hold short"},
 	{"job-restarts-hold", restartHolds, "job-outage-at-release", "lengthened the hold"},
 	{"job-with-new-keys", withoutBatches(changeKeys), "job-outage-hides-grant", "does not get the lock"},
+	{"job-without-extension", skipExtensions, "job-promise-outage", "does not keep the lock"},
+	{"job-ignores-raised-ttl", ignoreInKeepalives("ttl"), "job-promise-arrives-late", "has the client's TTL"},
 	{"job-ignores-recheck", hideMember("recheck"), "job-after-crash", "want it to wait for a verdict"},
 	{"long-requests", setWait("50s"), "dead-waiters", "dead waiters have got the lock"},
 	{"short-overlap", setWait("3500ms"), "living-waiters", "has left the queue"},

@@ -5,6 +5,7 @@ const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
 const { LockLostError } = require("./errors");
 const { FailureLog } = require("./failure");
+const { promiseOf } = require("./job-promise");
 const { Claim } = require("./lending");
 const { abortLostWork, newLock } = require("./lock");
 const { fullName } = require("./options");
@@ -63,10 +64,13 @@ class Grant {
     this.renewedAt = -Infinity;
     /** Until when the locks stay closed to others, even after their release. A grant that is not used has no hold. */
     this.holdUntil = -Infinity;
-    /** Whether the lease still has the hold as its TTL. */
+    /** Whether the lease may have the hold or the promise as its TTL. */
     this.hasLongTTL = want.holdMs > want.ttlMs;
-    /** When to ask for the shorter TTL; Infinity while that is under way. */
+    this.promiseMs = promiseOf(want);
+    /** When the TTL may next be changed; Infinity while that is under way. */
     this.shortenAt = this.nextShortening();
+    /** @type {Cancellation | null} Of the last change of the TTL that the Renewer has begun by itself. */
+    this.ttlChange = null;
     /** Whether the last keepalive response had an error for this lease. */
     this.isFailing = false;
     /** Since the last renewal. */

@@ -35,6 +35,7 @@ const { Standby } = require("./standby");
  * @property {number} ttlMs
  * @property {number} [stopMarginMs]
  * @property {boolean} hasLongTTL
+ * @property {number} promiseMs
  * @property {SharedArrayBuffer} times see SharedTimes
  * @property {number} offset the threadOffset of the grant's thread when it sent the order
  */
@@ -127,7 +128,7 @@ class Heartbeat {
     times.publish(grant);
     standby.send(this, {
       id, clientId: this.client.id, lease, namespace, ttlMs, stopMarginMs, hasLongTTL,
-      times: times.buffer, offset: threadOffset(),
+      promiseMs: grant.promiseMs, times: times.buffer, offset: threadOffset(),
     });
     this.order = { standby, times, lease };
   }

@@ -99,12 +99,13 @@ class Watch {
 class GrantCopy extends Grant {
   /** @param {Watch} watch */
   constructor(watch) {
-    const { lease, namespace, ttlMs, stopMarginMs, hasLongTTL } = watch.order;
+    const { lease, namespace, ttlMs, stopMarginMs, hasLongTTL, promiseMs } = watch.order;
     const locks = [{ namespace, lock: "" }]; // a keepalive names only the lease
     const unused = { names: [], owner: "", holdMs: 0, waitMs: 0, maxOutageMs: 0 };
     super({ ...unused, mode: "exclusive", locks, ttlMs, stopMarginMs }, lease, []);
     this.watch = watch;
     this.hasLongTTL = hasLongTTL;
+    this.promiseMs = promiseMs;
     this.shortenAt = now();
     this.deadline = watch.times.deadline + watch.shift;
   }

@@ -4,6 +4,7 @@ const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
 const { LockdError, messageOf } = require("./errors");
 const { Failure, FailureLog } = require("./failure");
+const { needsPromise, showsRaisedTTL } = require("./job-promise");
 const { CALL_TIMEOUT_MS, HEDGE_DELAY_MS } = require("./pace");
 const { clearRealTimeout, setBackgroundTimeout } = require("./real-time");
 const { pauseAfter, sendHedged } = require("./retry");
@@ -17,7 +18,8 @@ const { renewWithTTL, termsOf } = require("./ttl-keepalive");
 
 /**
  * The response to a keepalive, for one lease.
- * @typedef {import("./grant").Validity & {code?: string, lease?: string, lost?: {reason?: string}[]}} Result
+ * @typedef {import("./grant").Validity & {code?: string, lease?: string, ttl?: string, lost?: {reason?: string}[]}}
+ *   Result
  */
 
 // Timers stand still while the machine sleeps, and leases do not.
@@ -88,6 +90,7 @@ class Renewer {
   /** @param {Grant} grant */
   remove(grant) {
     this.grants.delete(grant);
+    grant.ttlChange?.abort();
     if (this.grants.size > 0) {
       return;
     }
@@ -109,7 +112,7 @@ class Renewer {
   shortenWithin(grant, timeoutMs) {
     return new Promise((resolve) => {
       const cancelTimeout = setPatientTimeout(resolve, timeoutMs);
-      this.shortenTTL(grant).then(cancelTimeout).then(resolve);
+      this.shortenTTL(grant, grant.work).then(cancelTimeout).then(resolve);
     });
   }
 
@@ -160,7 +163,7 @@ class Renewer {
   stepGrant(grant, time) {
     try {
       if (grant.check(time)) {
-        return Math.min(grant.deadline, grant.hasLongTTL ? this.stepLongTTL(grant, time) : Infinity);
+        return Math.min(grant.deadline, this.stepTTL(grant, time));
       }
       grant.reportLoss();
       this.remove(grant);
@@ -183,34 +186,74 @@ class Renewer {
   }
 
   /**
-   * Starts to shorten the TTL of a lease if that is due.
+   * Starts to shorten the TTL of a lease, or to extend its promise, if that is due.
    * @private
    * @param {Grant} grant
    * @param {number} time
    * @returns {number} when it needs the next step
    */
-  stepLongTTL(grant, time) {
+  stepTTL(grant, time) {
+    if (!grant.hasLongTTL && !needsPromise(grant, time)) {
+      return Infinity;
+    }
     if (time >= grant.shortenAt) {
-      this.shortenTTL(grant);
+      grant.ttlChange = new Cancellation(); // a job that was told to stop still needs its lock, and its own TTL
+      if (grant.hasLongTTL) {
+        this.shortenTTL(grant, grant.ttlChange);
+      } else {
+        this.extendPromise(grant, grant.ttlChange);
+      }
     }
     return grant.shortenAt;
+  }
+
+  /**
+   * Raises a job's TTL, and lowers it again. See job-promise.js.
+   * @private
+   * @param {Grant} grant
+   * @param {Signal} signal
+   * @returns {Promise<void>}
+   */
+  extendPromise(grant, signal) {
+    grant.shortenAt = Infinity;
+    return this.changeTTL(grant, grant.promiseMs, signal).catch((error) => this.warnOnce(error)).then(() => {
+      grant.hasLongTTL = true; // a request that has failed may still have raised the TTL
+      return this.shortenTTL(grant, signal);
+    });
   }
 
   /**
    * Gives a lease the TTL of its lock in place of the hold, which also renews it. The cluster keeps earlier promises.
    * @private
    * @param {Grant} grant
+   * @param {Signal} signal
    * @returns {Promise<void>}
    */
-  shortenTTL(grant) {
+  shortenTTL(grant, signal) {
     grant.shortenAt = Infinity;
-    return renewWithTTL(this.transport, termsOf(grant), grant.want.ttlMs / 3, grant.work).then((outcome) => {
+    return this.changeTTL(grant, grant.want.ttlMs, signal).then((isConfirmed) => {
+      grant.hasLongTTL = !isConfirmed;
       grant.shortenAt = grant.nextShortening();
-      if (!(outcome instanceof FailureLog)) {
-        const { node, sentAt, failure, body } = outcome;
-        grant.hasLongTTL = !applyResult(grant, node, sentAt, failure ? resultOfFailure(failure) : body);
-      }
-    }).catch((error) => this.warnOnce(error));
+    }).catch((error) => {
+      grant.shortenAt = 0; // the next step retries; the clock may be what has failed
+      this.warnOnce(error);
+    });
+  }
+
+  /**
+   * @private
+   * @param {Grant} grant
+   * @param {number} ttlMs
+   * @param {Signal} signal
+   * @returns {Promise<boolean>} false if the change must be retried
+   */
+  async changeTTL(grant, ttlMs, signal) {
+    const outcome = await renewWithTTL(this.transport, { ...termsOf(grant), ttlMs }, grant.want.ttlMs / 3, signal);
+    if (outcome instanceof FailureLog) {
+      return false;
+    }
+    const { node, sentAt, failure, body } = outcome;
+    return applyResult(grant, node, sentAt, failure ? resultOfFailure(failure) : body);
   }
 
   /**
@@ -413,6 +456,7 @@ function applyResult(grant, node, sentAt, result) {
   } else {
     grant.failures.latest.clear();
     grant.extend(sentAt, result);
+    grant.hasLongTTL = grant.hasLongTTL || showsRaisedTTL(grant, result.ttl);
   }
   return !grant.isFailing;
 }

@@ -312,6 +312,8 @@ class Client:
         The call never waits for its turn. But a holder that has just died looks like a live one, so a refused call
         may watch the holder until that renews, ends, or has been silent for its TTL.
 
+        A running job survives an outage of about half the hold, up to 5 minutes, even after its hold.
+
         hold       is for how many seconds after its start no other run begins.
         overdue_after lets lockd report the job if it fails, or has had no success for so many seconds. Choose more
                    than the longest gap between two starts plus the length of a run, such as 26 hours for a daily

@@ -11,8 +11,8 @@ from .clock import _clock
 from .errors import LockdError, LockLost
 from .holding import _Holding
 from .release import _report_after_loss, _report_members
-from .responses import _tokens_of, _valid_until
-from .settings import _MAX_SHORTEN_DELAY, _RELEASE_TIMEOUT, _TICK
+from .responses import _tokens_of, _ttl_of, _valid_until
+from .settings import _MAX_JOB_OUTAGE, _MAX_SHORTEN_DELAY, _RELEASE_TIMEOUT, _TICK
 from .unlock import _Unlock
 
 if TYPE_CHECKING:
@@ -47,7 +47,10 @@ class _Grant(_Holding):
         self._standstill = 0.0  # the longest one that has made a job look dead
         self._valid_until = 0  # when others may get the lock, less a leader's stop_margin
         self._hold_until = _clock() + want.hold  # until when they cannot, even after the release
-        self._has_long_ttl = want.hold > want.ttl  # the lease still has the hold as its TTL
+        self._has_long_ttl = want.hold > want.ttl  # the lease may have the hold or the promise as its TTL
+        # What a job asks for with each extension, or 0 if keepalives give it about as much. See _Shortener.
+        promise = min(want.hold, 2 * _MAX_JOB_OUTAGE)
+        self._promise = promise if want.is_job and promise >= 2 * want.ttl else 0
         self._shorten_at = _clock() + min(want.ttl / 3, _MAX_SHORTEN_DELAY)
         self._extend(_clock(), sent_at, grant)
         if self._valid_until - _clock() < want.ttl * 2 / 3:
@@ -181,6 +184,9 @@ class _Grant(_Holding):
         is_short = not self._has_long_ttl or self._valid_until - now <= self._want.ttl * 2 / 3
         return is_short and not self._end_reason and self._is_needed(now)
 
+    def _needs_promise(self, now: float) -> bool:
+        return self._promise > 0 and self._valid_until - now <= self._promise / 2
+
     def _extend(self, now, sent_at, answer):
         """Apply an answer that promises the lock for some time."""
         ttl, self._renewed_at = self._want.ttl, sent_at
@@ -202,6 +208,9 @@ class _Grant(_Holding):
         elif self in self._client._held:
             self._lease = result.get("lease", self._lease)
             self._extend(now, sent_at, result)
+            # A request that raises the TTL can arrive after the one that lowers it. TTLs are rounded to milliseconds.
+            if self._promise and _ttl_of(result) > self._want.ttl + 0.001:
+                self._has_long_ttl = True
 
     def _note_standstill(self, now: float) -> None:
         """Remember if the renewer could not run, and the holder has therefore been silent for longer than its TTL."""

@@ -114,32 +114,56 @@ class _Reaper(_Keeper):
 
 
 class _Shortener(_Keeper):
-    """Gives a lease the TTL of its lock in place of the hold, which also renews it. Earlier promises stand."""
+    """Gives a lease the TTL of its lock in place of the hold, which also renews it. Earlier promises stand.
+
+    A job that outlasts its hold would be left with its TTL in an outage, and a long TTL would hide a dead host. So when
+    half of a promise is left, the job raises its TTL and immediately lowers it again.
+    """
 
     def step(self, now: float) -> float:
-        grants = [grant for grant in self.client._held if grant._has_long_ttl and grant._is_needed(now)]
+        grants = [
+            grant for grant in self.client._held
+            if (grant._has_long_ttl or grant._needs_promise(now)) and grant._is_needed(now)
+        ]
         for grant in grants:
             if now >= grant._shorten_at:
                 grant._shorten_at = math.inf
-                self.loop.callbacks.append(functools.partial(self.shorten, grant))
+                change = self.shorten if grant._has_long_ttl else self.extend_promise
+                self.loop.callbacks.append(functools.partial(change, grant))
         return min((grant._shorten_at for grant in grants), default=math.inf)
+
+    def extend_promise(self, grant: "_Grant") -> None:
+        def on_done(_is_confirmed: bool) -> None:
+            with self.client._changed:
+                grant._has_long_ttl = True  # a request that has failed may still have raised the TTL
+            self.shorten(grant)
+
+        self.change_ttl(grant, grant._promise, on_done)
 
     def shorten(self, grant: "_Grant", on_end: "Callable[[], object]" = lambda: None) -> None:
         """Send the keepalive with the TTL. on_end is called when that has succeeded, or is left to a later step."""
-        def on_done(answer: "dict | Exception") -> None:
+        def on_done(is_confirmed: bool) -> None:
             with self.client._changed:
-                grant._shorten_at = _clock() + min(want.ttl / 3, _MAX_SHORTEN_DELAY)
-                if isinstance(answer, (dict, LockLost)):
-                    result = answer if isinstance(answer, dict) else _result_of_loss(answer)
-                    error = grant._apply_renewal(_clock(), call.sent_at, result)
-                    if error is None:
-                        grant._has_long_ttl = False
+                grant._shorten_at = _clock() + min(grant._want.ttl / 3, _MAX_SHORTEN_DELAY)
+                if is_confirmed:
+                    grant._has_long_ttl = False
             on_end()
 
-        want = grant._want
-        path, body = "/v1/multilock/keepalive", {"lease": grant._lease, "ttl": _format_duration(want.ttl)}
-        message = _Message(path, body, namespace=want.namespace, is_from_holder=True)
-        call = _Call(self.engine, message, want.ttl / 3, on_done)
+        self.change_ttl(grant, grant._want.ttl, on_done)
+
+    def change_ttl(self, grant: "_Grant", ttl: float, on_done: "Callable[[bool], object]") -> None:
+        """Renew a lease with a TTL, and apply the response. on_done gets False if that needs a retry."""
+        def on_answer(answer: "dict | Exception") -> None:
+            is_confirmed = False
+            if isinstance(answer, (dict, LockLost)):
+                result = answer if isinstance(answer, dict) else _result_of_loss(answer)
+                with self.client._changed:
+                    is_confirmed = grant._apply_renewal(_clock(), call.sent_at, result) is None
+            on_done(is_confirmed)
+
+        path, body = "/v1/multilock/keepalive", {"lease": grant._lease, "ttl": _format_duration(ttl)}
+        message = _Message(path, body, namespace=grant._want.namespace, is_from_holder=True)
+        call = _Call(self.engine, message, grant._want.ttl / 3, on_answer)
         call.guarded(call.start)()
 
 

@@ -63,3 +63,9 @@ def _is_too_late(sent_at: float, grant: dict, ttl: float, stop_margin: float, no
     """Report whether a grant has passed its deadline, or has no time for a keepalive while a retry would get more."""
     left = _valid_until(sent_at, grant) - stop_margin - now
     return left <= 0 or left < ttl / 6 and grant.get("expires_in_ms", 0) / 1000 > ttl / 2
+
+
+def _ttl_of(renewal: dict) -> float:
+    """Return the TTL of a renewed lease in seconds. A node writes it as "30s" or "1500ms"."""
+    text = renewal.get("ttl", "0s")
+    return int(text[:-2]) / 1000 if text.endswith("ms") else int(text[:-1])

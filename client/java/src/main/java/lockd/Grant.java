@@ -10,6 +10,8 @@ final class Grant {
     private static final long MARGIN_MS = 100;
     /** A holder that dies while its lease has the hold as its TTL looks alive for the whole hold. */
     private static final long MAX_SHORTEN_DELAY_MS = 10_000;
+    /** Half of it is the longest outage that a job waits out at its start by default. */
+    private static final long MAX_PROMISE_MS = 600_000;
     /** As fields, these exist before the loss. A literal would need memory at its first use. */
     private static final String NOT_RENEWED = "it was not renewed in time: ";
     private static final String PAUSED = "the JVM or the machine was paused";
@@ -64,11 +66,22 @@ final class Grant {
             renewal.dueAt = now;
         }
         renewal.hasLongTtl = want.terms().holdMs > ttlMs();
-        renewal.shortenAt = now + Math.min(ttlMs() / 3, MAX_SHORTEN_DELAY_MS);
+        renewal.shortenAt = now + shortenDelayMs();
+    }
+
+    /** Returns the pause between the grant, or a confirmed change of the TTL, and the next change. */
+    long shortenDelayMs() {
+        return Math.min(ttlMs() / 3, MAX_SHORTEN_DELAY_MS);
     }
 
     long ttlMs() {
         return want.terms().ttlMs;
+    }
+
+    /** Returns what a job asks for with each extension of its promise, or 0 if keepalives give it about as much. */
+    long promiseMs() {
+        long promiseMs = Math.min(want.terms().holdMs, MAX_PROMISE_MS);
+        return want.terms().isJob && promiseMs >= 2 * ttlMs() ? promiseMs : 0;
     }
 
     /** Returns whether a lock still has one of its names. Otherwise its release is due, or over. */

@@ -54,7 +54,7 @@ public final class JobOptions {
         return withMaxOutage(Checks.positiveMillis("the limit for outages", maxOutage));
     }
 
-    /** See {@link Options#ttl}. Set ten minutes if the job can outlast its hold, or a brief outage costs the lock. */
+    /** See {@link Options#ttl}. */
     public JobOptions ttl(Duration ttl) {
         return new JobOptions(options.ttl(ttl));
     }

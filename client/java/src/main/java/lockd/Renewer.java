@@ -36,10 +36,10 @@ final class Renewer {
         volatile long dueAt;
         /** Why the last keepalive has not succeeded, or null. */
         volatile String lastFailure;
-        /** Whether the lease still has the minimum hold as its TTL. */
+        /** Whether the lease may have the minimum hold, or a job's promise, as its TTL. */
         volatile boolean hasLongTtl;
         volatile long shortenAt;
-        /** Whether an attempt to shorten it is open, which ends before shortenAt. */
+        /** Whether an attempt to change it is open, which ends before shortenAt. */
         volatile boolean isShortening;
 
         /** The keepalives since the last success. */
@@ -76,29 +76,40 @@ final class Renewer {
     private boolean tick() {
         long now = session.clock.now();
         boolean isAnyDue = false;
-        boolean isAnyTtlLong = false;
+        boolean isAnyTtlToChange = false;
         for (Grant grant : grants) {
             if (!grant.isInUse() || !grant.check(now)) {
                 grants.remove(grant);
                 continue;
             }
             isAnyDue |= needsKeepalives(grant, now) && now >= grant.renewal.dueAt;
-            isAnyTtlLong |= grant.renewal.hasLongTtl;
+            isAnyTtlToChange |= needsTtlChange(grant, now);
         }
         if (isAnyDue) {
             sendKeepalives(now);
         }
-        if (isAnyTtlLong) {
-            shortenTtls(now);
+        if (isAnyTtlToChange) {
+            changeTtls(now);
         }
         return !grants.isEmpty();
     }
 
-    private void shortenTtls(long now) {
+    private static boolean needsTtlChange(Grant grant, long now) {
+        boolean needsPromise = grant.promiseMs() > 0 && grant.deadline() - now <= grant.promiseMs() / 2;
+        return grant.renewal.hasLongTtl || needsPromise;
+    }
+
+    private void changeTtls(long now) {
         long open = grants.stream()
                 .filter(grant -> grant.renewal.isShortening && now < grant.renewal.shortenAt).count();
-        grants.stream().filter(grant -> grant.renewal.hasLongTtl && now >= grant.renewal.shortenAt)
-                .limit(Math.max(MAX_TTL_CHANGES - open, 0)).forEach(this::shortenTtl);
+        grants.stream().filter(grant -> needsTtlChange(grant, now) && now >= grant.renewal.shortenAt)
+                .limit(Math.max(MAX_TTL_CHANGES - open, 0)).forEach(grant -> {
+                    if (grant.renewal.hasLongTtl) {
+                        shortenTtl(grant);
+                    } else {
+                        extendPromise(grant);
+                    }
+                });
     }
 
     private void sendKeepalives(long now) {
@@ -199,8 +210,22 @@ final class Renewer {
         } else {
             grant.renewal.lastFailure = null;
             grant.extend(sentAt, result.expiresInMs());
+            if (grant.promiseMs() > 0 && result.ttlMs() > grant.ttlMs()) {
+                grant.renewal.hasLongTtl = true; // a request that raises it can arrive after the one that lowers it
+            }
         }
         return null;
+    }
+
+    /**
+     * A job that outlasts its hold would be left with its TTL in an outage, and a long TTL would hide a dead host. So
+     * it raises its TTL and immediately lowers it again. The cluster keeps what it has promised meanwhile (R6).
+     */
+    private void extendPromise(Grant grant) {
+        changeTtl(grant, grant.promiseMs()).thenRun(() -> {
+            grant.renewal.hasLongTtl = true; // a request that has failed may still have raised the TTL
+            shortenTtl(grant);
+        });
     }
 
     /**
@@ -208,20 +233,32 @@ final class Renewer {
      * The result completes with the end of this attempt. After a failure, another follows.
      */
     CompletableFuture<Void> shortenTtl(Grant grant) {
-        var body = new Wire.Keepalive(grant.lease, Wire.duration(grant.ttlMs()), null);
+        return changeTtl(grant, grant.ttlMs()).thenAccept(isConfirmed -> {
+            grant.renewal.isShortening = false;
+            if (isConfirmed) {
+                grant.renewal.hasLongTtl = false;
+            }
+            long pauseMs = isConfirmed ? grant.shortenDelayMs() : Attempts.HEDGE_DELAY_MS;
+            grant.renewal.shortenAt = session.clock.now() + pauseMs;
+        });
+    }
+
+    /** Renews a lease with a TTL, and applies the response. The result is false if the change must be retried. */
+    private CompletableFuture<Boolean> changeTtl(Grant grant, long ttlMs) {
+        var body = new Wire.Keepalive(grant.lease, Wire.duration(ttlMs), null);
         var request = Request.renewal("/v1/multilock/keepalive", body, Wire.Renewal.class, response -> true);
         long endsAt = session.clock.now() + Math.min(grant.ttlMs() / 3, MAX_TIMEOUT_MS);
         grant.renewal.shortenAt = endsAt + Attempts.HEDGE_DELAY_MS;
         grant.renewal.isShortening = true;
-        return Retry.start(session, () -> "renew", request, endsAt).result.thenAccept(response -> {
-            grant.renewal.isShortening = false;
+        return Retry.start(session, () -> "renew", request, endsAt).result.thenApply(response -> {
             if (response != null && response.failure() == null) {
-                grant.renewal.hasLongTtl = apply(grant, response.sentAt(), response.body()) != null;
-            } else if (response != null && response.failure().isEnded() && grants.contains(grant)) {
+                return apply(grant, response.sentAt(), response.body()) == null;
+            }
+            if (response != null && response.failure().isEnded() && grants.contains(grant)) {
                 boolean hasLeaseEnded = "lease_not_found".equals(response.failure().code());
                 grant.lose("it was taken away: " + response.failure().detail(), hasLeaseEnded);
             }
-            grant.renewal.shortenAt = session.clock.now() + Attempts.HEDGE_DELAY_MS;
+            return false;
         });
     }
 }

@@ -54,7 +54,16 @@ final class Wire {
     record Keepalives(List<String> leases) {
     }
 
-    record Renewal(String code, String lease, long expiresInMs, List<Loss> lost, int lostCount) {
+    record Renewal(String code, String lease, String ttl, long expiresInMs, List<Loss> lost, int lostCount) {
+        /** Returns the lease's TTL, which a node writes as "30s" or "1500ms". It is 0 if there is none. */
+        long ttlMs() {
+            if (ttl == null) {
+                return 0;
+            }
+            return ttl.endsWith("ms")
+                    ? Long.parseLong(ttl.replace("ms", "")) : Long.parseLong(ttl.replace("s", "")) * 1000;
+        }
+
         boolean needsRetry() {
             return code != null && !"lease_not_found".equals(code);
         }
