@@ -39,10 +39,7 @@ func TestLinesThatWorkWarnOnlyAtATerminal(t *testing.T) {
 	terminalNode, cronNode := lockdtest.Start(t), lockdtest.Start(t)
 	// The lines run in any order, and acquire keeps its locks, so no other line may name them.
 	for line, want := range map[string]string{
-		"run --hold 1h --max-time 2h a -- true":                   "add --ttl 10m",
-		"run --hold 1h --max-time 2h --ttl 30s b -- true":         "",
-		"run --hold 1h --max-time 1h c -- true":                   "",
-		"run --max-time 2h d -- true":                             "",
+		"run --hold 1h --max-time 2h a -- true":                   "",
 		"run --meta job=https://ci/?a=1,team=pay e -- true":       "the link in job ends at a comma",
 		`run --meta "job=https://ci/?a=1",team=pay e -- true`:     "",
 		"run --meta team=pay,job=https://ci/?a=1,2&b=3 e -- true": "",

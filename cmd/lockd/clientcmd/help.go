@@ -93,8 +93,7 @@ sets those of these flags that you leave out, and --quiet unless standard error 
     1d       2h            26h                      22h
     P        min(P/2, 2h)  max(P + min(P, 2h), 5m)  max(P - 2h, min(2P, 2h), 5m)
 
-If some gaps are longer, add --overdue-after: a monthly job is --every 28d --overdue-after 746h. If
-the job can take longer than the hold, add --ttl 10m, so that it survives an outage of the cluster.
+If some gaps are longer, add --overdue-after: a monthly job is --every 28d --overdue-after 746h.
 
 Put pipes and redirections inside the command, as in sh -c './export > data.csv'. Otherwise your
 shell carries them out even if lockd run does not get the lock, and a host that skips the job

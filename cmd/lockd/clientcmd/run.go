@@ -109,7 +109,6 @@ func (o *runOptions) run(_ context.Context, line *cli.Call) error {
 	}
 	line.Stderr = messages
 	o.warnOfSlips(line, names) // only here, or the supervisor would print the warnings again
-	o.warnOfShortTTL(line)
 	o.warnOfMissingHold(line)
 	if _, err := resolveCommand(command); err != nil { // before the lock is taken
 		return o.exitError(failedStart(err))
@@ -160,16 +159,6 @@ func (o *runOptions) check(names []string, flags *pflag.FlagSet) error {
 	mayBeRefused := o.noWait || o.maxWait.isSet
 	o.isJob = o.hold > 0 || mayBeRefused && o.explainsRefusals()
 	return o.lockOptions.check(names)
-}
-
-// warnOfShortTTL warns if a job may outlast its hold, after which only the default TTL carries it through an outage.
-// Such a job works, so cron must not get the warning. A limit that --every has set says nothing about the job's length.
-func (o *runOptions) warnOfShortTTL(line *cli.Call) {
-	outlastsHold := line.Flags.Changed("hold") && o.maxTimeSetBy == "" && o.maxTime.Duration > max(o.hold, o.ttl)
-	if o.isAtTerminal && outlastsHold && !line.Flags.Changed("ttl") {
-		cmdline.Warnf(line.Stderr, "--max-time is above --hold, so an outage of half a minute after the hold "+
-			"of %s would stop the job; add --ttl 10m", formatExactly(o.hold))
-	}
 }
 
 // supervise takes the locks, runs the command and releases the locks when nothing is left

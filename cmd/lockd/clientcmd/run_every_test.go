@@ -30,7 +30,6 @@ func checkRunFlags(t *testing.T, flags string, isAtTerminal bool) (o *runOptions
 	}
 	var stderr strings.Builder
 	line := &cli.Call{Flags: f, Stderr: &stderr}
-	o.warnOfShortTTL(line)
 	o.warnOfMissingHold(line)
 	return o, stderr.String(), nil
 }
@@ -116,21 +115,20 @@ func TestEveryIsRefusedInItsOwnName(t *testing.T) {
 }
 
 func TestOnlyATerminalIsWarnedOfAJobsTimes(t *testing.T) {
-	const missingHold, shortTTL = "add --every or --hold", "add --ttl 10m"
+	const missingHold = "add --every or --hold"
 	for flags, want := range map[string]string{
-		"-q --overdue-after 26h":              missingHold,
-		"-q --meta overdue_after=26h":         missingHold,
-		"--overdue-after 26h":                 "",
-		"-q":                                  "",
-		"-q --overdue-after never":            "",
-		"-q --overdue-after 26h --hold 1h":    "",
-		"-q --overdue-after 26h -n":           "",
-		"-q --overdue-after 26h -w 1h":        "",
-		"-q --overdue-after 26h --latest":     "",
-		"-q --every 24h":                      "",
-		"--every 24h --hold 10m":              "",
-		"--every 24h --max-time 3h":           shortTTL,
-		"--every 24h --max-time 3h --ttl 10m": "",
+		"-q --overdue-after 26h":           missingHold,
+		"-q --meta overdue_after=26h":      missingHold,
+		"--overdue-after 26h":              "",
+		"-q":                               "",
+		"-q --overdue-after never":         "",
+		"-q --overdue-after 26h --hold 1h": "",
+		"-q --overdue-after 26h -n":        "",
+		"-q --overdue-after 26h -w 1h":     "",
+		"-q --overdue-after 26h --latest":  "",
+		"-q --every 24h":                   "",
+		"--every 24h --hold 10m":           "",
+		"--every 24h --max-time 3h":        "",
 	} {
 		_, got, err := checkRunFlags(t, flags, true)
 		if err != nil || !strings.Contains(got, want) || want == "" && got != "" {
