@@ -16,8 +16,8 @@ lockd run --every 1d jobs/nightly -- ./report`,
 lockd run -w 10m reindex -- ./reindex
 # A daily job that several hosts start. One host runs it, the others skip it, and lockd monitors it.
 lockd run --every 1d jobs/nightly -- ./report
-# The same on weekdays only, for a job that can take longer than two hours.
-lockd run --every 1d --overdue-after 74h --ttl 10m jobs/nightly -- ./report
+# The same on weekdays only.
+lockd run --every 1d --overdue-after 74h jobs/nightly -- ./report
 # Keep a pipe and a redirection inside the command, so that they happen only under the lock.
 lockd run --every 1d jobs/backup -- bash -o pipefail -c 'pg_dump shop | gzip > shop.sql.gz'
 # Run at most three downloads at a time.
