@@ -4,15 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"lockd/api"
+	"lockd/internal/capacity"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/metrics"
+	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
 
@@ -165,9 +169,36 @@ func TestNamespaceStaysFullWhileItsSizeIsUnknown(t *testing.T) {
 		"it has shrunk":     {&shardpb.GroupTotals{Group: 1, Leases: 1, LargestNamespaces: list(99)}, false},
 	} {
 		reports := nodeReports{1: {LedGroups: []*shardpb.GroupTotals{tt.totals}}}
-		sizes := namespaceSizes{1: list(100)}.updated([]*shardpb.Group{{Group: 1}}, reports)
-		if got := sizes.atLeast(100)["a"]; got != tt.isFull {
+		sizes := namespaceSizes{1: {largest: list(100)}}.updated([]*shardpb.Group{{Group: 1}}, reports)
+		if got := sizes.full(routing.Quotas{NamespaceBytes: 100})["a"]; got != tt.isFull {
 			t.Errorf("%s: full is %v", name, got)
+		}
+	}
+}
+
+func TestLargeNamespaceLeavesTheLastEighthToItsNeighbors(t *testing.T) {
+	for name, tt := range map[string]struct {
+		sizes []int64 // of the largest namespaces, of a quota of 800
+		ratio float64
+		want  []string
+	}{
+		"a leak beside a neighbor":      {[]int64{650, 50}, 0.875, []string{"0"}},
+		"a leak beside many small ones": {[]int64{401, 5, 5}, 0.9, []string{"0"}},
+		"room is left":                  {[]int64{640, 50}, 0.87, nil},
+		"alone in its group":            {[]int64{790}, 0.99, nil},
+		"nobody has over half":          {[]int64{400, 390}, 0.99, nil},
+	} {
+		totals := &shardpb.GroupTotals{Group: 1, Leases: 1}
+		for i, bytes := range tt.sizes {
+			totals.LargestNamespaces = append(totals.LargestNamespaces, &shardpb.NamespaceSummary{Name: fmt.Sprint(i), Bytes: bytes})
+		}
+		reports := nodeReports{1: {LedGroups: []*shardpb.GroupTotals{totals}, Tables: []*shardpb.TableUsage{
+			{Name: capacity.Locks, Group: 1, Ratio: tt.ratio}, {Name: capacity.Keys, Group: 1, Ratio: 1},
+			{Name: capacity.Locks, Group: 2, Ratio: 1},
+		}}}
+		full := namespaceSizes{}.updated([]*shardpb.Group{{Group: 1}}, reports).full(routing.Quotas{GroupBytes: 800})
+		if got := slices.Sorted(maps.Keys(full)); !slices.Equal(got, tt.want) {
+			t.Errorf("%s: %v are full, want %v", name, got, tt.want)
 		}
 	}
 }

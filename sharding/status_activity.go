@@ -42,7 +42,7 @@ func NewActivityMonitor(n *Node, latencies func() metrics.Latencies) *ActivityMo
 }
 
 // Run takes samples until ctx ends. It calls readStorage before each, so that a report never waits for the disk.
-// The samples also show which namespaces have reached their quota.
+// The samples also show which namespaces must not grow.
 func (m *ActivityMonitor) Run(ctx context.Context, readStorage func() api.NodeStorage) {
 	var sizes namespaceSizes
 	for {
@@ -56,10 +56,8 @@ func (m *ActivityMonitor) Run(ctx context.Context, readStorage func() api.NodeSt
 			m.history.add(sumGroups(time.Now(), t.DataGroups, reports), reports)
 			m.lastReports = reports
 			m.mu.Unlock()
-			if quota := m.node.core.Quotas.NamespaceBytes; quota > 0 {
-				sizes = sizes.updated(t.DataGroups, reports)
-				m.node.core.NoteFullNamespaces(sizes.atLeast(quota))
-			}
+			sizes = sizes.updated(t.DataGroups, reports)
+			m.node.core.NoteFullNamespaces(sizes.full(m.node.core.Quotas))
 		}
 		if !pause(ctx, nil, activityInterval) {
 			return

@@ -41,9 +41,10 @@ func TestGeneratedCapacityTable(t *testing.T) {
 			files *= 2
 		}
 		groupLocks := defaultMaxGroupBytes(memory) / (recordBytes + nameBytes)
+		namespaceLocks := groupLocks * 7 / 8 // its neighbors keep the rest
 		rows = append(rows, []string{
-			formatMemory(memory), withCommas(int64(files)), roughly(groupLocks * int64(c.Cluster.GroupCount)), roughly(groupLocks),
-			roughly(min(groupLocks, systemgroup.MaxMovedRecords/recordsPerLock)),
+			formatMemory(memory), withCommas(int64(files)), roughly(groupLocks * int64(c.Cluster.GroupCount)), roughly(namespaceLocks),
+			roughly(min(namespaceLocks, systemgroup.MaxMovedRecords/recordsPerLock)),
 			roughly(int64(conns)), roughly(int64(c.callerQuotas(conns).AllWaits / placesPerWaiter)),
 		})
 	}

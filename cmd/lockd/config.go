@@ -235,7 +235,8 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 			"--max-group-bytes if that is more")
 	f.Var(&c.Quotas.NamespaceBytes, "max-namespace-bytes",
 		"refuse new leases and locks in a namespace some seconds after they take this `size` in memory, at least "+
-			"64KiB; applies to the ten largest namespaces of each Raft group; 0: unlimited")
+			"64KiB; applies to the ten largest namespaces of each Raft group; 0: only its share of a "+
+			"nearly full group limits a namespace")
 	f.IntVar(&c.Quotas.CallerLeases, "max-caller-leases", c.Quotas.CallerLeases,
 		"maximum `number` of leases that callers with the same name may have in each Raft group; 0: "+
 			"unlimited")

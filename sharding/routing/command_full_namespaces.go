@@ -16,8 +16,8 @@ import (
 //
 // A Prepare keeps the usual quota. Its transaction was admitted with its acquire, and may have waited since.
 
-// NoteFullNamespaces replaces the set of the namespaces that have reached Quotas.NamespaceBytes. The caller must not
-// change the map afterwards.
+// NoteFullNamespaces replaces the set of the namespaces that have reached Quotas.NamespaceBytes, or their share of
+// a crowded group. The caller must not change the map afterwards.
 func (c *Requests) NoteFullNamespaces(full map[string]bool) { c.fullNamespaces.Store(&full) }
 
 func (c *Requests) currentFullNamespaces() map[string]bool {
@@ -60,7 +60,7 @@ func blameNamespace(namespace string, err error) error {
 type fullNamespaceError struct{ namespace string }
 
 func (e fullNamespaceError) Error() string {
-	return fmt.Sprintf("%v: namespace %q has reached max-namespace-bytes; "+
+	return fmt.Sprintf("%v: namespace %q has reached max-namespace-bytes, or its share of max-group-bytes; "+
 		"release locks there, wait until its closed locks open, or raise that limit on all nodes",
 		lease.ErrQuotaExceeded, e.namespace)
 }
