@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strconv"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -97,6 +98,56 @@ func TestJobsCheckIsSilentOnlyAfterTheWholeList(t *testing.T) {
 			}))
 			defer node.Close()
 			wantOutput(t, node.URL, "jobs --check", tt.status, tt.output)
+		})
+	}
+}
+
+func TestJobsCheckReportsNodes(t *testing.T) {
+	t.Parallel()
+	ago := func(d time.Duration) api.Time { return api.Time{Time: time.Now().Add(-d)} }
+	up := api.Node{Name: "n3", State: api.NodeActive, Up: true}
+	dead := api.Node{Name: "n3", State: api.NodeActive, SilentSince: ago(time.Hour)}
+	restarting := api.Node{Name: "n3", State: api.NodeActive, SilentSince: ago(time.Second)}
+	drained := api.Node{Name: "n4", State: api.NodeDraining, SilentSince: ago(time.Hour)}
+	joining := api.Node{Name: "n4", State: api.NodeJoining}
+	undrainedVoter := api.Node{Name: "n3", State: api.NodeDraining, SilentSince: ago(time.Hour)}
+	for name, tt := range map[string]struct {
+		args    string
+		reads   []api.Node // the node in each response
+		refusal int
+		status  int
+		output  string
+	}{
+		"healthy":          {reads: []api.Node{up}, output: `^$`},
+		"dead":             {reads: []api.Node{dead}, status: cli.ExitFailed, output: `^lockd jobs: node n3 is down`},
+		"back in time":     {reads: []api.Node{restarting, up}, output: `^$`},
+		"not back":         {reads: []api.Node{restarting, dead}, status: cli.ExitFailed, output: `n3 is down`},
+		"drained":          {reads: []api.Node{drained}, output: `^$`},
+		"joining":          {reads: []api.Node{joining}, output: `^$`},
+		"still with votes": {reads: []api.Node{undrainedVoter}, status: cli.ExitFailed, output: `n3 is down`},
+		"one namespace":    {args: " jobs", reads: []api.Node{dead}, output: `^$`},
+		"forbidden":        {refusal: http.StatusForbidden, output: `^$`},
+		"an error":         {refusal: http.StatusNotFound, status: cli.ExitFailed, output: `cannot tell whether all nodes`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var reads atomic.Int32
+			node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				var body any = api.JobPage{Jobs: []api.Job{{State: api.JobSucceeded, Monitored: true}}}
+				if r.URL.Path == "/v1/cluster" {
+					if tt.refusal != 0 {
+						http.Error(w, fmt.Sprintf(`{"status":%d,"code":"refused"}`, tt.refusal), tt.refusal)
+						return
+					}
+					node := tt.reads[reads.Add(1)-1]
+					body = api.Cluster{Nodes: []api.Node{node}, Groups: []api.Group{{Replicas: []string{"n3"}}}}
+				}
+				if err := json.NewEncoder(w).Encode(body); err != nil {
+					t.Error(err)
+				}
+			}))
+			defer node.Close()
+			wantOutput(t, node.URL, "jobs --check"+tt.args, tt.status, tt.output)
 		})
 	}
 }

@@ -2,6 +2,7 @@ package clientcmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/url"
 	"slices"
@@ -39,6 +40,9 @@ there is none, it exits with 0 and prints nothing, or an empty list with --outpu
 exits with 1 if it cannot tell: if a part of the cluster does not respond, if it finds no monitored
 job, or if the history has forgotten monitored jobs within the last day. It sees only the jobs that
 your access token may read.
+
+Without a NAMESPACE, --check also reports each node that has not worked for a minute, and may wait
+that long to find out. It leaves the nodes out if your access token may not read the cluster.
 
 The table shows only 20 of the jobs that are not monitored: failed ones first, and then the most
 recent. To see all, use --output json. To list a namespace that is called retire or help, add a
@@ -91,7 +95,11 @@ func (c *jobsCall) showJobs(ctx context.Context) error {
 		if len(monitored.Jobs) == 0 {
 			c.pointToDefaultNamespace(ctx, "lockd jobs --check", c.hasJob)
 		}
-		return c.checkJobs(monitored, namespace, prefix)
+		err = c.checkJobs(monitored, namespace, prefix)
+		if namespace == "" { // otherwise a team checks its own jobs
+			err = errors.Join(err, c.checkNodes(ctx))
+		}
+		return err
 	}
 	if c.output == "json" {
 		jobs, err := list(url.Values{})
