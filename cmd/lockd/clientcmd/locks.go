@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+	"golang.org/x/sync/errgroup"
 
 	"lockd/api"
 	"lockd/client"
@@ -39,13 +40,9 @@ func locksCommand(f *pflag.FlagSet) cli.RunFunc {
 			}
 			namespaces = all.Namespaces
 		}
-		locks := []api.LockState{}
-		for _, namespace := range namespaces {
-			found, err := c.readPages(ctx, "/v1/namespaces/"+url.PathEscape(namespace)+"/locks", url.Values{"prefix": {prefix}})
-			if err != nil {
-				return err
-			}
-			locks = append(locks, found.Locks...)
+		locks, err := c.readLocks(ctx, namespaces, prefix)
+		if err != nil {
+			return err
 		}
 		if len(locks) == 0 {
 			defer c.pointToDefaultNamespace(ctx, "lockd locks", c.hasLock)
@@ -66,6 +63,26 @@ func locksCommand(f *pflag.FlagSet) cli.RunFunc {
 			writeLocks(out, locks)
 		})
 	})
+}
+
+// maxOpenLists is how many namespaces are read at the same time. One after another, each would cost a round trip.
+const maxOpenLists = 16
+
+// readLocks returns the locks with a prefix, in the order of their namespaces.
+func (c *call) readLocks(ctx context.Context, namespaces []string, prefix string) ([]api.LockState, error) {
+	found := make([][]api.LockState, len(namespaces))
+	reads, ctx := errgroup.WithContext(ctx)
+	reads.SetLimit(maxOpenLists)
+	for i, namespace := range namespaces {
+		reads.Go(func() error {
+			path := "/v1/namespaces/" + url.PathEscape(namespace) + "/locks"
+			page, err := c.readPages(ctx, path, url.Values{"prefix": {prefix}})
+			found[i] = page.Locks
+			return err
+		})
+	}
+	err := reads.Wait()
+	return append([]api.LockState{}, slices.Concat(found...)...), err
 }
 
 // noLocksText says what was searched. Other commands take a single word for a lock, so "no locks" alone would suggest
