@@ -1065,6 +1065,7 @@ class Lock:
         grant = self._grant
         end = math.inf if timeout is None else _clock() + timeout
         with self._client._changed:
+            grant._is_awaited = True
             while not grant.lost and _clock() < end:
                 self._client._changed.wait(min(end - _clock(), 1))  # Windows delivers Ctrl-C only between waits
             return grant.lost
@@ -1117,7 +1118,8 @@ class Lock:
             turns[:] = [turn for turn in turns if turn.thread is not thread]
             if not turns:
                 self._client._turns.pop(self, None)  # a fork has removed it already
-            self._client._changed.notify_all()
+            if turns or self._client._is_closed:
+                self._client._changed.notify_all()
 
 
 # ---- mutex.py: Mutex, which Client.mutex returns.
@@ -4016,6 +4018,7 @@ class _Holding:
         self._is_on_lost_brief = False  # it needs no thread of its own
         self._end_reason = None  # why the lock is not held any more
         self._is_released = False
+        self._is_awaited = False  # by wait_lost
         self._was_lost = False  # before it was released
         self._is_being_told = False  # it is lost, and on_lost has not returned yet
         self._is_told = False  # on_lost needs no further call
@@ -4257,7 +4260,8 @@ class _Grant(_Holding):
             self._client._releasing.add(self)
             self._client._held.discard(self)
             self._stop_lending()
-            self._client._changed.notify_all()
+            if self._is_awaited or self._client._is_closed:  # each notification wakes every thread in wait_lost
+                self._client._changed.notify_all()
 
         def send() -> None:
             self._send_release(_RELEASE_TIMEOUT, report, is_lost=bool(lost_reason), may_start=self._claim_release)

@@ -47,6 +47,19 @@ with client.lock("crowd/kept", ttl=6) as l:
     say(l.wait_lost(7))
 os._exit(0)
 `, []string{"False"}},
+		{"a release wakes no thread that waits for the loss of another lock", `
+leader = client.lock("crowd/leader")
+waiter = start(leader.wait_lost)
+wakes, notify_all = [], client._changed.notify_all
+client._changed.notify_all = lambda: (wakes.append(1), notify_all())
+for _ in range(20):
+    with client.lock("crowd/pair"):
+        pass
+say(len(wakes))
+leader.release()
+waiter.join()
+say(len(wakes) > 0)
+`, []string{"0", "True"}},
 		{"close releases many locks, each with its remaining hold", `
 for i in range(500):
     client.lock("crowd/held/%d" % i, hold=3600)

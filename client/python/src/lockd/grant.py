@@ -97,7 +97,8 @@ class _Grant(_Holding):
             self._client._releasing.add(self)
             self._client._held.discard(self)
             self._stop_lending()
-            self._client._changed.notify_all()
+            if self._is_awaited or self._client._is_closed:  # each notification wakes every thread in wait_lost
+                self._client._changed.notify_all()
 
         def send() -> None:
             self._send_release(_RELEASE_TIMEOUT, report, is_lost=bool(lost_reason), may_start=self._claim_release)

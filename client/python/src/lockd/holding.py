@@ -34,6 +34,7 @@ class _Holding:
         self._is_on_lost_brief = False  # it needs no thread of its own
         self._end_reason = None  # why the lock is not held any more
         self._is_released = False
+        self._is_awaited = False  # by wait_lost
         self._was_lost = False  # before it was released
         self._is_being_told = False  # it is lost, and on_lost has not returned yet
         self._is_told = False  # on_lost needs no further call

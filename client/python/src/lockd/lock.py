@@ -179,6 +179,7 @@ class Lock:
         grant = self._grant
         end = math.inf if timeout is None else _clock() + timeout
         with self._client._changed:
+            grant._is_awaited = True
             while not grant.lost and _clock() < end:
                 self._client._changed.wait(min(end - _clock(), 1))  # Windows delivers Ctrl-C only between waits
             return grant.lost
@@ -231,4 +232,5 @@ class Lock:
             turns[:] = [turn for turn in turns if turn.thread is not thread]
             if not turns:
                 self._client._turns.pop(self, None)  # a fork has removed it already
-            self._client._changed.notify_all()
+            if turns or self._client._is_closed:
+                self._client._changed.notify_all()
