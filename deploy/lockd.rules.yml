@@ -82,8 +82,8 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}Half or more of the lockd nodes are down"
-          description: "The cluster needs a majority of its nodes. Nodes that respond: {{ $value }}."
+          summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}Half or more of the lockd nodes are down or cannot be scraped"
+          description: "Nodes that Prometheus can scrape: {{ $value }}. Either the others are down, and no lock works, or the scrapes are refused, as with an expired or revoked access token."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdnomajority"
 
       # Exists while requests may fail without being counted.
@@ -171,8 +171,8 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}lockd node {{ $labels.instance }} is down"
-          description: "{{ $labels.instance }} does not respond. The cluster tolerates fewer failures."
+          summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}lockd node {{ $labels.instance }} is down or cannot be scraped"
+          description: "Either {{ $labels.instance }} is down, and the cluster tolerates fewer failures, or the scrapes are refused, as with an expired or revoked access token."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdnodedown"
 
       # A target that has left service discovery has no "up" at all. The other nodes report it as a peer until it is

@@ -22,6 +22,32 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="LockdNoLeader",alertstate="firing",group="2",severity="page",job="lockd"}', value: 1}
 
+  - name: the scrapes fail, which may be the fault of Prometheus's access token
+    interval: 1m
+    input_series:
+      - {series: 'up{job="lockd",instance="n1"}', values: "1 0x10"}
+    alert_rule_test:
+      - alertname: LockdNoMajority
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {job: lockd, severity: page}
+            exp_annotations:
+              summary: Half or more of the lockd nodes are down or cannot be scraped
+              description: >-
+                Nodes that Prometheus can scrape: 0. Either the others are down, and no lock works, or the scrapes are
+                refused, as with an expired or revoked access token.
+              runbook_url: /user/runbook.html#lockdnomajority
+      - alertname: LockdNodeDown
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {job: lockd, instance: n1, severity: ticket}
+            exp_annotations:
+              summary: lockd node n1 is down or cannot be scraped
+              description: >-
+                Either n1 is down, and the cluster tolerates fewer failures, or the scrapes are refused, as with an
+                expired or revoked access token.
+              runbook_url: /user/runbook.html#lockdnodedown
+
   - name: first the replicas of all groups are up, then none of group 2
     interval: 15s
     input_series:
