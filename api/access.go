@@ -55,7 +55,7 @@ type AccessToken struct {
 	ID        string   `json:"id"`
 	Name      string   `json:"name"` // of the caller that has it
 	Rules     []string `json:"rules"`
-	ExpiresAt Time     `json:"expires_at"`
+	ExpiresAt Time     `json:"expires_at"` // 2200-01-01 if the token lasts until it is revoked
 	MadeBy    string   `json:"made_by"`
 	// LastUsedAt is when a node last accepted the token, to the second. It is zero if no node remembers a use: see
 	// AccessPolicy.LastUsedSince.
@@ -110,5 +110,7 @@ type AccessCheckDetails struct {
 type NewTokenRequest struct {
 	Name  string   `json:"name"`
 	Rules []string `json:"rules"`
-	TTL   string   `json:"ttl,omitzero"` // such as "2160h", which is the default
+	// TTL is a duration such as "30d". Without it, a token with the rule "admin" lasts 90 days, and any other until it
+	// is revoked.
+	TTL string `json:"ttl,omitzero"`
 }

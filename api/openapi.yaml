@@ -1434,7 +1434,9 @@ paths:
       x-lockd-needs: admin
       summary: Replace an access token, keeping its name and rules.
       description: |
-        The new token lasts 90 days, whatever the TTL of the old one was.
+        Without `ttl`, the new token inherits the `ttl` with which the old one was created, or gets the default if there
+        was none. The old token never lasts longer than it would have. A cluster that is still being upgraded may not
+        know the old `ttl`, and then responds with 409 to a request without one.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/TokenRotationRequest"}}}}
       responses:
@@ -3335,7 +3337,7 @@ components:
         id: {$ref: "#/components/schemas/TokenID"}
         name: {$ref: "#/components/schemas/CallerName"}
         rules: {type: array, items: {$ref: "#/components/schemas/Rule"}}
-        expires_at: {$ref: "#/components/schemas/Time"}
+        expires_at: {$ref: "#/components/schemas/Time", description: "2200-01-01 if it lasts until it is revoked."}
         made_by: {type: string}
         last_used_at:
           $ref: "#/components/schemas/Time"
@@ -3347,7 +3349,7 @@ components:
         id: {$ref: "#/components/schemas/TokenID"}
         name: {$ref: "#/components/schemas/CallerName"}
         rules: {type: array, items: {$ref: "#/components/schemas/Rule"}}
-        expires_at: {$ref: "#/components/schemas/Time"}
+        expires_at: {$ref: "#/components/schemas/Time", description: "2200-01-01 if it lasts until it is revoked."}
         made_by: {type: string}
         token: {type: string, pattern: "^lockd_[0-9a-v]{8}_[0-9a-v]{39}$"}
     AccessGrant:
@@ -3524,7 +3526,9 @@ components:
       properties:
         name: {$ref: "#/components/schemas/CallerName"}
         rules: {type: array, minItems: 1, maxItems: 100, items: {$ref: "#/components/schemas/Rule"}}
-        ttl: {$ref: "#/components/schemas/Duration", default: 2160h}
+        ttl:
+          $ref: "#/components/schemas/Duration"
+          description: By default, a token with the rule `admin` lasts 90 days, and any other until it is revoked.
     RotationRequest:
       type: object
       properties:
@@ -3533,6 +3537,7 @@ components:
       type: object
       properties:
         grace: {$ref: "#/components/schemas/Duration", default: 1h}
+        ttl: {$ref: "#/components/schemas/Duration", description: "Of the new token, and of its successors."}
         token_sha256:
           type: string
           description: |

@@ -10,10 +10,9 @@ import (
 )
 
 const (
-	defaultTokenTTL = tokenTTL(access.DefaultTokenTTL)
-	minTokenTTL     = time.Second
-	maxTokenTTL     = 10 * 365 * 24 * time.Hour
-	maxTokenGrace   = 30 * 24 * time.Hour
+	minTokenTTL   = time.Second
+	maxTokenTTL   = 10 * 365 * 24 * time.Hour
+	maxTokenGrace = 30 * 24 * time.Hour
 	// minLeaseKeyGrace covers the leases that are made while the lease key changes.
 	minLeaseKeyGrace = 10 * time.Second
 

@@ -30,12 +30,13 @@ func (s *Server) createToken(x *requestContext, r *http.Request, req *createToke
 	case len(req.Rules) == 0:
 		return invalidField("rules", "is needed, with one rule at least")
 	}
-	rules, ttl := access.Rules(req.Rules), time.Duration(cmp.Or(req.TTL, defaultTokenTTL))
-	once, err := x.newSecretRequest(r, append([]string{req.Name, ttl.String()}, rules.Strings()...)...)
+	t := &access.Token{Name: req.Name, Rules: access.Rules(req.Rules), TTL: time.Duration(req.TTL)}
+	// The hash of a request is stored, and a retry may reach a node of the last release, which fills in this TTL.
+	hashedTTL := cmp.Or(t.TTL, access.AdminTokenTTL)
+	once, err := x.newSecretRequest(r, append([]string{t.Name, hashedTTL.String()}, t.Rules.Strings()...)...)
 	if err != nil {
 		return err
 	}
-	t := &access.Token{Name: req.Name, Rules: rules, ExpiresAt: time.Now().Add(ttl)}
 	return s.giveToken(x, once, t, access.Change{})
 }
 
@@ -44,6 +45,7 @@ func (s *Server) createToken(x *requestContext, r *http.Request, req *createToke
 func (s *Server) giveToken(x *requestContext, once *accessRequest, t *access.Token, c access.Change) error {
 	_, t.ID, t.Hash = access.NewToken([access.TokenRandomBytes]byte(once.secret()))
 	t.MadeBy = x.caller.Name
+	t.SetExpiry(time.Now())
 	c.NewToken = t
 	x.auditedResult = tokenView(t) // also if the outcome is unknown
 	if _, err := s.service.ChangeAccess(once.ctx, c); err != nil {
@@ -79,6 +81,7 @@ func (s *Server) pathToken(x *requestContext, r *http.Request) (*access.Token, e
 
 type rotateTokenRequest struct {
 	Grace gracePeriod `json:"grace"`
+	TTL   tokenTTL    `json:"ttl"` // of the successor; 0 to inherit that of the old token
 	// TokenHash lets an admin check that a client has the old token, which may have expired, before it gets the new one.
 	TokenHash *string `json:"token_sha256"`
 }
@@ -95,8 +98,12 @@ func (s *Server) rotateToken(x *requestContext, r *http.Request) error {
 	if err := x.decodeBody(r, maxBodyBytes, &req); err != nil {
 		return err
 	}
-	grace := time.Duration(req.Grace)
-	once, err := x.newSecretRequest(r, grace.String())
+	grace, ttl := time.Duration(req.Grace), time.Duration(req.TTL)
+	meaning := []string{grace.String()}
+	if ttl != 0 {
+		meaning = append(meaning, ttl.String())
+	}
+	once, err := x.newSecretRequest(r, meaning...)
 	if err != nil {
 		return err
 	}
@@ -113,9 +120,8 @@ func (s *Server) rotateToken(x *requestContext, r *http.Request) error {
 	if !req.matches(old) {
 		return invalidField("token_sha256", "is not the hash of this token")
 	}
-	now := time.Now()
-	t := &access.Token{Name: old.Name, Rules: old.Rules, ExpiresAt: now.Add(time.Duration(defaultTokenTTL))}
-	return s.giveToken(x, once, t, access.Change{EndedToken: old.ID, EndsAt: now.Add(grace)})
+	t := &access.Token{Name: old.Name, Rules: old.Rules, TTL: cmp.Or(ttl, old.TTL)}
+	return s.giveToken(x, once, t, access.Change{EndedToken: old.ID, EndsAt: time.Now().Add(grace)})
 }
 
 func (s *Server) revokeToken(x *requestContext, r *http.Request, _ *noBody) error {

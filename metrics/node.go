@@ -100,10 +100,11 @@ func (m *Metrics) AddCertificate(use string, expiresAt func() time.Time) {
 }
 
 // AddAccessTokens adds the time from which the first caller has no valid token any more, which
-// is read at scrape time. The zero time means that there are no tokens. Call it once.
+// is read at scrape time. The zero time means that no token counts. Call it once.
 func (m *Metrics) AddAccessTokens(firstExpiry func() time.Time) {
 	m.addGauge("lockd_access_token_expires_seconds",
-		"Earliest Unix time at which a caller's last access token expires; +Inf without valid tokens.", nil, func() float64 {
+		"Earliest Unix time at which a caller's last access token expires; +Inf without valid tokens, "+
+			"or if there is only an unused admin.token.", nil, func() float64 {
 			if first := firstExpiry(); !first.IsZero() {
 				return unixSeconds(first)
 			}

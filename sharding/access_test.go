@@ -165,6 +165,9 @@ func testNewClusterIsSecuredFromItsFirstEntry(t *testing.T) {
 	}
 
 	// A cluster that is restored from its backup is secured too, with another admin token.
+	_, guest := testToken(2, "guest", "read")
+	guest.TTL = time.Hour
+	mustChangeAccess(t, []*Node{n}, 0, access.Change{NewToken: guest})
 	var archive bytes.Buffer
 	if err := mustBackUp(t, n)(&archive); err != nil {
 		t.Fatal(err)
@@ -183,8 +186,12 @@ func testNewClusterIsSecuredFromItsFirstEntry(t *testing.T) {
 	if p, err = m.AccessPolicy(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if _, ok := p.CallerWithToken(got.AdminToken, time.Now()); p.Open || !ok || len(p.Tokens) != 1 {
+	admin, ok := p.CallerWithToken(got.AdminToken, time.Now())
+	if p.Open || !ok || len(p.Tokens) != 2 || p.FindToken(guest.ID).TTL != guest.TTL {
 		t.Errorf("the restored policy is %+v", p)
+	}
+	if left := time.Until(admin.ExpiresAt).Round(time.Hour); left != access.AdminTokenTTL {
+		t.Errorf("the new admin token lasts %v", left)
 	}
 }
 

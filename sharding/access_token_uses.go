@@ -52,6 +52,16 @@ func (u *tokenUseTable) note(id access.TokenID, now time.Time, p *access.Policy)
 	}
 }
 
+// last returns the time of a token's last use, or the zero time.
+func (u *tokenUseTable) last(id access.TokenID) time.Time {
+	u.mu.RLock()
+	defer u.mu.RUnlock()
+	if unixMs, isKnown := u.lastUnixMs[string(id)]; isKnown {
+		return time.UnixMilli(unixMs)
+	}
+	return time.Time{}
+}
+
 func (u *tokenUseTable) report() *shardpb.TokenUses {
 	u.mu.RLock()
 	defer u.mu.RUnlock()
@@ -63,6 +73,16 @@ func (r *Router) NoteTokenUse(id access.TokenID) {
 	if t := r.Topology(); t != nil {
 		r.core.tokenUses.note(id, time.Now(), t.AccessPolicy)
 	}
+}
+
+// FirstTokenExpiry is access.Policy.FirstExpiry with the uses at this node. It returns the zero time while the node
+// knows no cluster.
+func (r *Router) FirstTokenExpiry() time.Time {
+	t := r.Topology()
+	if t == nil {
+		return time.Time{}
+	}
+	return t.AccessPolicy.FirstExpiry(time.Now(), r.core.tokenUses.last)
 }
 
 // TokenUses merges what all nodes have recorded with NoteTokenUse since they started. It needs no leader.

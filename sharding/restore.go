@@ -271,7 +271,7 @@ func (p *RestorePlan) restoreAccess(c systemgroup.Config, got *RestoreSummary) (
 // has leaked and was revoked since, and its thief could take over the cluster before the operator revokes it again.
 func (p *RestorePlan) replaceAdminTokens(tokens []access.Token, got *RestoreSummary) {
 	for _, t := range tokens {
-		if _, isAdmin := t.Rules.Allow(access.Need{Verb: access.Admin}); isAdmin {
+		if t.IsAdmin() {
 			got.DroppedTokens = append(got.DroppedTokens, t)
 		} else {
 			got.Tokens = append(got.Tokens, t)
@@ -282,10 +282,8 @@ func (p *RestorePlan) replaceAdminTokens(tokens []access.Token, got *RestoreSumm
 	}
 	var random [access.TokenRandomBytes]byte
 	routing.MustReadRandom(rand.Reader, random[:])
-	admin := &access.Token{
-		Name: "admin", Rules: access.Rules{{Verb: access.Admin}}, MadeBy: "lockd restore",
-		ExpiresAt: p.source.now.Add(access.DefaultTokenTTL),
-	}
+	admin := &access.Token{Name: access.NodeAdmin, Rules: access.Rules{{Verb: access.Admin}}, MadeBy: "lockd restore"}
+	admin.SetExpiry(p.source.now)
 	got.AdminToken, admin.ID, admin.Hash = access.NewToken(random)
 	systemgroup.ReplaceTokens(p.access, got.DroppedTokens, admin)
 }

@@ -91,6 +91,7 @@ func TestAccessChangesTakeEffectOnce(t *testing.T) {
 
 	rotate := "/tokens/" + old.ID + "/rotate"
 	rotated := c.sendTwice(201, "k", "POST", rotate, "")
+	c.send(422, "k", "POST", rotate, `{"ttl":"1h"}`)
 	c.sendTwice(200, "k", "DELETE", "/tokens/"+old.ID, "")
 	c.send(404, "other", "DELETE", "/tokens/"+old.ID, "")
 	c.send(404, "other", "POST", rotate, "")

@@ -190,7 +190,7 @@ func TestListShowsWhenTokensWereLastUsed(t *testing.T) {
 		if isUsed := token.Name != "unused"; token.LastUsedAt.IsZero() == isUsed {
 			t.Errorf("%s was last used at %v", token.Name, token.LastUsedAt)
 		}
-		row := token.ID + ` +\S+ \S+ +` + token.LastUsedAt.Format("2006-01-02 15:04")
+		row := token.ID + ` +never +` + token.LastUsedAt.Format("2006-01-02 15:04")
 		if token.Name == "used" && (token.LastUsedAt.Before(before) || !regexp.MustCompile(row).MatchString(table)) {
 			t.Errorf("the use after %v is at %v, and the table is\n%s", before, token.LastUsedAt, table)
 		}

@@ -65,9 +65,12 @@ func firstToken(dir string) (*access.Token, error) {
 	if err := makeTokenPrivate(path); err != nil {
 		return nil, err
 	}
-	return &access.Token{
-		ID: id, Name: "admin", Rules: access.Rules{{Verb: access.Admin}}, Hash: hash, ExpiresAt: time.Now().Add(access.DefaultTokenTTL), MadeBy: "lockd serve --secure",
-	}, nil
+	token := &access.Token{
+		ID: id, Name: access.NodeAdmin, Rules: access.Rules{{Verb: access.Admin}}, Hash: hash,
+		MadeBy: "lockd serve --secure",
+	}
+	token.SetExpiry(time.Now())
+	return token, nil
 }
 
 // makeTokenPrivate refuses a token file that strangers could read or write. A group of the process is no stranger:

@@ -147,7 +147,8 @@ lockd access token ci lock:jobs`,
 lockd access token nightly lock:jobs/nightly --save nightly
 # Print only the access token.
 lockd access token ci 'lock:jobs/deploy-*' read:jobs
-lockd access token prometheus metrics --ttl 720h`,
+# Let a person read everything for 30 days.
+lockd access token alice read --ttl 30d`,
 	"lockd access revoke": `
 # Revoke an invitation, by its id from lockd access list.
 lockd access revoke inv-4k2m9q0c

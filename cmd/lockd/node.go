@@ -178,12 +178,7 @@ func registerMetrics(registry *prometheus.Registry, m *metrics.Metrics, c Config
 	)
 	process := metrics.ProcessInfo{Name: c.Name, Version: version, Revision: buildRevision()}
 	m.AddNodeMetrics(process, e.insecurityOf(node), node.RingEpoch, node.GroupCount)
-	m.AddAccessTokens(func() time.Time {
-		if t := node.Topology(); t != nil {
-			return t.AccessPolicy.FirstExpiry(time.Now())
-		}
-		return time.Time{}
-	})
+	m.AddAccessTokens(node.FirstTokenExpiry)
 	m.AddDiskStall(node.DiskStallTime)
 	m.AddStoreMetrics(unlessStalled(node.DiskStallTime, func() (uint64, error) {
 		disk, err := vfs.Default.GetDiskUsage(c.DataDir)

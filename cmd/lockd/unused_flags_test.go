@@ -16,7 +16,6 @@ func TestUnusedFlags(t *testing.T) {
 	t.Setenv("LOCKD_LISTEN", w.server.Listener.Addr().String())
 	const refused, warned = "would have no effect", "has no effect"
 	for line, want := range map[string]string{
-		"access rotate 1 --ttl=1h":                         "--ttl " + refused,
 		"access allow a read --ttl=1h":                     "--ttl " + refused,
 		"access token a read --uses=1":                     "--uses " + refused,
 		"access revoke 1 --grace=1h":                       "--grace " + refused,

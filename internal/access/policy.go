@@ -26,6 +26,8 @@ type Token struct {
 	Hash      SecretHash
 	ExpiresAt time.Time
 	MadeBy    string // the name of the caller that made it
+	// TTL is what its maker chose, and what its successors inherit. It is 0 for the default: see SetExpiry.
+	TTL time.Duration
 }
 
 // Grant gives rules to a name that callers prove without a token, such as that of a client
@@ -236,24 +238,6 @@ func matchesName(pattern, name string) bool {
 		return strings.HasPrefix(name, start)
 	}
 	return pattern == name
-}
-
-// FirstExpiry returns when the first caller is left without a token, or the zero time if there
-// are no valid tokens. Only the last token of each name counts, since others were replaced. Expired
-// tokens do not count: one of them would keep an alert firing, and so hide the next expiry.
-func (p *Policy) FirstExpiry(now time.Time) (first time.Time) {
-	last := make(map[string]time.Time)
-	for _, t := range p.Tokens {
-		if t.ExpiresAt.After(now) && t.ExpiresAt.After(last[t.Name]) {
-			last[t.Name] = t.ExpiresAt
-		}
-	}
-	for _, expiry := range last {
-		if first.IsZero() || expiry.Before(first) {
-			first = expiry
-		}
-	}
-	return first
 }
 
 type callerKey struct{}

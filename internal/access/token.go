@@ -10,9 +10,6 @@ import (
 	"time"
 )
 
-// DefaultTokenTTL is the TTL of tokens for which none is given.
-const DefaultTokenTTL = 90 * 24 * time.Hour
-
 // TokenIDLength is the length of a TokenID.
 const TokenIDLength = 8
 

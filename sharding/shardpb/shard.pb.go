@@ -5296,6 +5296,7 @@ type AccessToken struct {
 	Hash            []byte                 `protobuf:"bytes,4,opt,name=hash,proto3" json:"hash,omitempty"` // SHA-256 of the token
 	ExpiresAtUnixMs int64                  `protobuf:"varint,5,opt,name=expires_at_unix_ms,json=expiresAtUnixMs,proto3" json:"expires_at_unix_ms,omitempty"`
 	MadeBy          string                 `protobuf:"bytes,6,opt,name=made_by,json=madeBy,proto3" json:"made_by,omitempty"`
+	TtlMs           int64                  `protobuf:"varint,7,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"` // that its maker chose, and that its successors inherit; 0 for the default; since format 15
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -5370,6 +5371,13 @@ func (x *AccessToken) GetMadeBy() string {
 		return x.MadeBy
 	}
 	return ""
+}
+
+func (x *AccessToken) GetTtlMs() int64 {
+	if x != nil {
+		return x.TtlMs
+	}
+	return 0
 }
 
 // AccessIssuer signs JWTs that the cluster accepts. It owns the grants whose names begin with its name and a colon.
@@ -9433,14 +9441,15 @@ const file_shard_proto_rawDesc = "" +
 	"\asecured\x18\x01 \x01(\bR\asecured\x126\n" +
 	"\x06tokens\x18\x02 \x03(\v2\x1e.lockd.sharding.v1.AccessTokenR\x06tokens\x126\n" +
 	"\x06grants\x18\x03 \x03(\v2\x1e.lockd.sharding.v1.AccessGrantR\x06grants\x129\n" +
-	"\aissuers\x18\x14 \x03(\v2\x1f.lockd.sharding.v1.AccessIssuerR\aissuers\"\xa1\x01\n" +
+	"\aissuers\x18\x14 \x03(\v2\x1f.lockd.sharding.v1.AccessIssuerR\aissuers\"\xb8\x01\n" +
 	"\vAccessToken\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
 	"\x05rules\x18\x03 \x03(\tR\x05rules\x12\x12\n" +
 	"\x04hash\x18\x04 \x01(\fR\x04hash\x12+\n" +
 	"\x12expires_at_unix_ms\x18\x05 \x01(\x03R\x0fexpiresAtUnixMs\x12\x17\n" +
-	"\amade_by\x18\x06 \x01(\tR\x06madeBy\"\xbb\x01\n" +
+	"\amade_by\x18\x06 \x01(\tR\x06madeBy\x12\x15\n" +
+	"\x06ttl_ms\x18\a \x01(\x03R\x05ttlMs\"\xbb\x01\n" +
 	"\fAccessIssuer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03url\x18\x02 \x01(\tR\x03url\x12\x1a\n" +

@@ -38,7 +38,8 @@ const maxTokens = 10_000 // also the maximum of grants
 
 func encodeToken(t *access.Token) *shardpb.AccessToken {
 	return &shardpb.AccessToken{
-		Id: string(t.ID), Name: t.Name, Rules: t.Rules.Strings(), Hash: t.Hash[:], ExpiresAtUnixMs: t.ExpiresAt.UnixMilli(), MadeBy: t.MadeBy,
+		Id: string(t.ID), Name: t.Name, Rules: t.Rules.Strings(), Hash: t.Hash[:], MadeBy: t.MadeBy,
+		ExpiresAtUnixMs: t.ExpiresAt.UnixMilli(), TtlMs: t.TTL.Milliseconds(),
 	}
 }
 
@@ -77,7 +78,7 @@ func (s *StateMachine) changeAccess(index uint64, c *shardpb.ChangeAccess, atUni
 			a.Tokens[i].ExpiresAtUnixMs = min(a.Tokens[i].ExpiresAtUnixMs, c.EndsAtUnixMs)
 		}
 	}
-	if t := c.Token; t != nil {
+	if t := StorableToken(c.Token, s.State.Format); t != nil {
 		a.Tokens = s.makeRoomForToken(a.Tokens, t.Id, atUnixMs)
 		i, found := findAccessToken(a.Tokens, t.Id)
 		switch {
@@ -129,7 +130,8 @@ func AccessPolicy(a *shardpb.Access) *access.Policy {
 	p := &access.Policy{Open: !a.GetSecured(), Issuers: decodeIssuers(a.GetIssuers())}
 	for _, t := range a.GetTokens() {
 		p.Tokens = append(p.Tokens, access.Token{
-			ID: access.TokenID(t.Id), Name: t.Name, Rules: known(t.Rules), Hash: access.SecretHash(t.Hash), ExpiresAt: time.UnixMilli(t.ExpiresAtUnixMs), MadeBy: t.MadeBy,
+			ID: access.TokenID(t.Id), Name: t.Name, Rules: known(t.Rules), Hash: access.SecretHash(t.Hash), MadeBy: t.MadeBy,
+			ExpiresAt: time.UnixMilli(t.ExpiresAtUnixMs), TTL: time.Duration(t.TtlMs) * time.Millisecond,
 		})
 	}
 	for _, g := range a.GetGrants() {

@@ -75,6 +75,10 @@ func TestOldRulesEndWithTheirFormat(t *testing.T) {
 			s.cancelChange(s.queueChange(9, removeNode("n2"), 0).Change, 0)
 			return !s.findNode(2).RemovalCancelled
 		}},
+		{"oldNoTokenTTLs", 14, func(s *StateMachine) bool {
+			s.changeAccess(9, &shardpb.ChangeAccess{Token: &shardpb.AccessToken{Id: "id", TtlMs: 1000}}, 0)
+			return s.State.Access.Tokens[0].TtlMs == 0
+		}},
 	} {
 		for _, format := range []uint64{c.lastFormat, c.lastFormat + 1} {
 			s, _, _ := founded(t)

@@ -118,6 +118,7 @@ func writeSystemFormat(t *testing.T) {
 	}))
 
 	_, token := testToken(1, "ci", "read")
+	token.TTL = time.Hour
 	for _, at := range []time.Duration{0, time.Minute} { // the second one is a retry
 		c.entry(shardpb.MustMarshal(keyedChange("token", at, access.Change{NewToken: token})))
 	}

@@ -56,6 +56,8 @@ const (
 	// the tokens, after oldTokenRetention, a new invitation to the invitations, and any command to the
 	// idempotency keys.
 	oldPurgesByClock oldRule = 11
+	// oldNoTokenTTLs: the TTL of an access token is not stored, so its successor cannot inherit it.
+	oldNoTokenTTLs oldRule = 14
 )
 
 // oldTokenRetention is how long an expired token is kept under oldPurgesByClock.

@@ -253,7 +253,7 @@ func neglectChores(l *alertLab) {
 	files := issue(13 * 24 * time.Hour)
 	n := l.startNode("--peer-cert", files.Certificate, "--peer-key", files.Key, "--peer-ca", files.Authorities)
 	l.enableAccessControl()
-	l.requireAbsent("lockd_access_token_expires_seconds < +Inf", "LockdTokenExpires")
+	l.requireAbsent("lockd_access_token_expires_seconds", "LockdTokenExpires")
 	token := l.lockd("access", "token", "--ttl", "13d", "nightly", "lock:jobs")
 	chores := []string{"LockdNoBackup", "LockdCertificateExpires", "LockdTokenExpires"}
 	for _, alert := range chores {
@@ -265,7 +265,7 @@ func neglectChores(l *alertLab) {
 	issue(90 * 24 * time.Hour)
 	l.restart(n)
 	l.lockd("cluster", "backup", filepath.Join(dir, "backup.zip"))
-	l.lockd("access", "rotate", token)
+	l.lockd("access", "rotate", token, "--ttl", "90d")
 	for _, alert := range chores {
 		l.awaitClear(alert, 0)
 	}

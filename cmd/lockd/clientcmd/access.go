@@ -33,6 +33,8 @@ type accessCall struct {
 	route          *clientRoute // what --save writes beside the token
 	keepsAddresses bool         // the addresses in saveDir stay as they are
 	savedTokenHash string       // of another user's token in saveDir: see checkRecipient
+
+	oldTokenLeft time.Duration // for how long the token that --save replaces keeps working
 }
 
 // accessCommand is lockd access: it shows or changes tokens and rules.
@@ -47,8 +49,9 @@ func accessCommand() *cobra.Command {
 			"needs no access token. For recover and enable, the default is LOCKD_DATA_DIR, else ./lockd-data "+
 			"if a node runs in it, else /var/lib/lockd")
 	f.DurationVar(&c.ttl, "ttl", 0,
-		"for token, invite, recover and enable: `time` until the new access token or invitation expires; "+
-			"default: 2160h (90 days) for an access token, 1h for an invitation")
+		"for token, rotate, invite, recover and enable: `time` until the new access token or invitation expires. "+
+			"By default, an invitation lasts 1h, an admin token 90d, and any other access token until it is "+
+			"revoked; rotate keeps the old token's --ttl")
 	f.IntVar(&c.uses, "uses", 1, "for invite: `number` of nodes that can join with the invitation")
 	cli.RefuseZero(f, "ttl", "give a time such as 24h, or leave the flag out for the default")
 	cli.RefuseZero(f, "uses", "no node could join")
@@ -66,9 +69,15 @@ func accessCommand() *cobra.Command {
 	allow.Long = allowHelp
 	token := c.verb("token NAME RULE...", "create an access token with these rules and print it",
 		cobra.MinimumNArgs(2), c.createToken)
-	token.Long = `Create an access token and print it. "lockd help access" explains the rules.` + saveHelp
+	token.Long = `Create an access token and print it. "lockd help access" explains the rules.
+
+The token lasts until it is revoked, or for 90 days if it has the rule admin. Give a person's token
+a --ttl, so that it ends even if nobody remembers to revoke it.` + saveHelp
 	rotate := c.verb("rotate ID", "replace an access token and print the new one", cobra.ExactArgs(1), c.rotateToken)
-	rotate.Long = "Replace an access token and print the new one. The old one expires after --grace." + rotateSaveHelp
+	rotate.Long = `Replace an access token and print the new one. The old one expires after --grace at the latest.
+
+The new token has the same name, rules and --ttl. Without a --ttl here or on the old token, it lasts
+until it is revoked, or for 90 days if it has the rule admin.` + rotateSaveHelp
 	cmd.AddCommand(recoverToken, enable,
 		c.verb("list", "list access tokens and rules (the default)", cli.NoArgs, c.listAccess),
 		token,
@@ -107,9 +116,6 @@ func changeAccess(method, path string, body any) client.Request {
 func (c *accessCall) graceBody() map[string]string {
 	return map[string]string{"grace": c.grace.String()}
 }
-
-// expiryFormat is the form in which the ends of tokens and invitations are shown.
-const expiryFormat = "2006-01-02 15:04 MST"
 
 func (c *accessCall) rotateLeaseKey(ctx context.Context) error {
 	request := changeAccess(http.MethodPost, "rotate-lease-key", c.graceBody())

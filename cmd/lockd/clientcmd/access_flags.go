@@ -19,8 +19,7 @@ var sharedAccessFlags = []struct {
 	usedBy    []string
 	refusedBy map[string]string
 }{
-	{"ttl", []string{"token", "invite", "recover", "enable"}, map[string]string{
-		"rotate":     `the successor gets the default TTL; for another one, use "lockd access token" and revoke the old token`,
+	{"ttl", []string{"token", "rotate", "invite", "recover", "enable"}, map[string]string{
 		"allow":      "rules last until they are replaced; only tokens expire",
 		"issuer add": "an issuer is trusted until it is removed",
 	}},

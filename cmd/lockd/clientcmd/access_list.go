@@ -18,7 +18,7 @@ func (c *accessCall) listAccess(ctx context.Context) error {
 		}
 		var rows [][]string
 		for _, t := range p.Tokens {
-			expiry := t.ExpiresAt.Format("2006-01-02 15:04")
+			expiry := formatExpiry(t.ExpiresAt, "2006-01-02 15:04")
 			if time.Now().After(t.ExpiresAt.Time) {
 				expiry = "expired"
 			}

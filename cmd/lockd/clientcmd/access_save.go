@@ -14,7 +14,6 @@ import (
 	"lockd/api"
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/access"
-	"lockd/internal/longlease"
 	"lockd/internal/platform"
 )
 
@@ -104,11 +103,10 @@ func (c *accessCall) deliverToken(response json.RawMessage, t *api.NewAccessToke
 	if err := c.saveClientDir(t.Token); err != nil {
 		return errors.Join(err, c.printNewToken(response, t)) // nobody can get it later
 	}
-	fmt.Fprintf(c.Stderr, "token %s of %s, until %s, is saved in %s\n",
-		t.ID, cli.SanitizeText(t.Name), t.ExpiresAt.Format(expiryFormat), c.saveDir)
+	fmt.Fprintf(c.Stderr, "token %s of %s, %s, is saved in %s\n",
+		t.ID, cli.SanitizeText(t.Name), describeLifetime(t.ExpiresAt), c.saveDir)
 	if c.keepsAddresses {
-		fmt.Fprintf(c.Stderr, "If other hosts have copies of the directory, update them before the old token "+
-			"expires, in %s.\n", longlease.FormatSpan(c.grace))
+		c.remindOfCopies()
 	} else {
 		c.route.describe(c.Stderr, c.saveDir)
 		fmt.Fprintf(c.Stderr, "Next, copy the directory to each client's host, make the client's user its owner, "+

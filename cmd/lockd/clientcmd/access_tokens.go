@@ -1,7 +1,6 @@
 package clientcmd
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -23,12 +22,17 @@ import (
 func (c *accessCall) printNewToken(response json.RawMessage, t *api.NewAccessToken) error {
 	return c.print(response, func(out io.Writer) {
 		fmt.Fprintln(out, t.Token)
-		fmt.Fprintf(c.Stderr, "token %s of %s, until %s; it is not shown again\n", t.ID, cli.SanitizeText(t.Name), t.ExpiresAt.Format(expiryFormat))
+		fmt.Fprintf(c.Stderr, "token %s of %s, %s; it is not shown again\n",
+			t.ID, cli.SanitizeText(t.Name), describeLifetime(t.ExpiresAt))
 	})
 }
 
 func (c *accessCall) newTokenRequest(name string, rules ...string) *api.NewTokenRequest {
-	return &api.NewTokenRequest{Name: name, Rules: rules, TTL: cmp.Or(c.ttl, access.DefaultTokenTTL).String()}
+	r := &api.NewTokenRequest{Name: name, Rules: rules}
+	if c.ttl != 0 {
+		r.TTL = c.ttl.String()
+	}
+	return r
 }
 
 func (c *accessCall) createToken(ctx context.Context) error {
@@ -68,7 +72,15 @@ func (c *accessCall) rotateToken(ctx context.Context) error {
 	if err := c.prepareClientDir(ctx, id); err != nil {
 		return err
 	}
+	if c.saveDir != "" {
+		if c.oldTokenLeft, err = c.graceLeft(ctx, id); err != nil {
+			return err
+		}
+	}
 	body := c.graceBody()
+	if c.ttl != 0 {
+		body["ttl"] = c.ttl.String()
+	}
 	if c.savedTokenHash != "" {
 		body[tokenHashMember] = c.savedTokenHash
 	}
@@ -83,7 +95,12 @@ func (c *accessCall) rotateToken(ctx context.Context) error {
 	}
 	// The file comes first, because a closed stdout kills the process. The token is printed even if that fails.
 	storeErr := c.replaceLocalToken(id, t.Token)
-	return errors.Join(c.deliverToken(response, &t), storeErr)
+	deliveryErr := c.deliverToken(response, &t)
+	if t.ExpiresAt.Equal(access.Never) {
+		fmt.Fprintf(c.Stderr, "The new token never expires. To limit it, run \"lockd access rotate %s\" with --ttl.\n",
+			t.ID)
+	}
+	return errors.Join(deliveryErr, storeErr)
 }
 
 func (c *accessCall) revokeToken(ctx context.Context) error {
@@ -105,7 +122,8 @@ func (c *accessCall) revokeToken(ctx context.Context) error {
 // commands on this machine find it.
 func (c *accessCall) recoverAdminToken(ctx context.Context) error {
 	var t api.NewAccessToken
-	if _, err := c.ask(ctx, changeAccess(http.MethodPost, "tokens", c.newTokenRequest("admin", "admin")), &t); err != nil {
+	request := changeAccess(http.MethodPost, "tokens", c.newTokenRequest(access.NodeAdmin, string(access.Admin)))
+	if _, err := c.ask(ctx, request, &t); err != nil {
 		return err
 	}
 	// The id comes first, because the token exists even if it cannot be stored.

@@ -23,7 +23,7 @@ func (c *accessCall) showCaller(ctx context.Context) error {
 			line("issuer", v.Issuer)
 		}
 		if !v.ExpiresAt.IsZero() {
-			line("expires", v.ExpiresAt.Format(expiryFormat))
+			line("expires", formatExpiry(v.ExpiresAt, expiryFormat))
 		}
 		rules := cmp.Or(strings.Join(v.Rules, " "), "none")
 		if !v.Secured {
