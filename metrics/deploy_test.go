@@ -38,7 +38,12 @@ func TestAlertsDashboardAndDocumentsNameRealMetrics(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	exists := map[string]bool{"lockd_asyncio": true, "lockd_holder": true} // a Python module, and a key of metadata
+	// A Python module, and two keys of metadata.
+	exists := map[string]bool{"lockd_asyncio": true, "lockd_holder": true, "lockd_due": true}
+	removed := []string{ // which only the steps of an upgrade may name
+		"lockd_expirations_total", "lockd_intent_oldest_seconds", "lockd_transaction_inquiries_total",
+		"lockd_transaction_phase_seconds",
+	}
 	for _, f := range families {
 		exists[f.GetName()] = true
 	}
@@ -50,7 +55,8 @@ func TestAlertsDashboardAndDocumentsNameRealMetrics(t *testing.T) {
 	for _, name := range append(files, rulesFile, examplesFile, dashboardFile) {
 		for _, match := range metricName.FindAllStringSubmatch(string(readFile(t, name)), -1) {
 			found++
-			if !exists[match[1]] {
+			isStep := filepath.Base(name) == "upgrade-steps.md" && slices.Contains(removed, match[1])
+			if !exists[match[1]] && !isStep {
 				t.Errorf("%s names %s, which does not exist", name, match[1])
 			}
 		}
