@@ -373,6 +373,10 @@ func listenLimited(setting, addr string, connections int, logger zerolog.Logger)
 		return nil, fmt.Errorf("%s: %s is in use, perhaps by another lockd; set another address with --%s",
 			setting, addr, setting)
 	}
+	if errors.Is(err, platform.ErrAddressNotLocal) { // no wrong setting for certain: at boot, the address may come late
+		return nil, fmt.Errorf("%[1]s: this machine does not have the address in %[2]s; if its address has changed, "+
+			"correct the setting %[1]s, which the package's service reads from %[3]s", setting, addr, packageConfig)
+	}
 	if err != nil {
 		return nil, markWrongSetting(fmt.Errorf("%s: %w", setting, err))
 	}

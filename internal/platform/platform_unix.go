@@ -18,6 +18,7 @@ const HasFileModes = true
 // The errors of the system, for errors.Is.
 const (
 	ErrAddressInUse      = syscall.EADDRINUSE
+	ErrAddressNotLocal   = syscall.EADDRNOTAVAIL
 	ErrConnectionRefused = syscall.ECONNREFUSED
 	ErrDiskFull          = syscall.ENOSPC
 )

@@ -20,6 +20,7 @@ const HasFileModes = false
 // The errors of the system, for errors.Is.
 const (
 	ErrAddressInUse      = windows.WSAEADDRINUSE
+	ErrAddressNotLocal   = windows.WSAEADDRNOTAVAIL
 	ErrConnectionRefused = windows.WSAECONNREFUSED
 	ErrDiskFull          = windows.ERROR_DISK_FULL
 )
