@@ -62,7 +62,8 @@ func ParseOwnAddr(text string, links []Link) (netip.Addr, error) {
 	addr, err := netip.ParseAddr(strings.Trim(text, "[] "))
 	if err != nil || !slices.ContainsFunc(links, func(l Link) bool { return l.Addr == addr }) {
 		return netip.Addr{}, fmt.Errorf(
-			"--address: %q is not an IP address at which others can reach this machine; it has %s",
+			"--address: %q is not among the IP addresses of this machine that others can reach; it has %s\n"+
+				"behind NAT, or for a DNS name, set advertise-peer in /etc/lockd/lockd.yaml instead",
 			text, describeLinks(links))
 	}
 	return addr, nil

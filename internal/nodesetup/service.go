@@ -2,6 +2,7 @@ package nodesetup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,7 +15,7 @@ import (
 	"time"
 )
 
-// serviceName is the name of the unit, of its user and of its lines in the journal, as in deploy/lockd.service.
+// serviceName is the name of the unit and of its user, as in deploy/lockd.service.
 const serviceName = "lockd"
 
 // DataDir is the directory that the unit creates for the node's data.
@@ -129,11 +130,30 @@ func (s *Service) Start(ctx context.Context) error {
 	if err == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
-	// systemctl knows only that the node has exited. If it has not run at all, the journal has nothing.
-	reason, journalErr := exec.CommandContext(ctx, "journalctl", "--unit", serviceName, "--identifier", serviceName,
-		"--since", fmt.Sprint("@", began.Unix()), "--lines", "1", "--output", "cat", "--quiet").Output()
-	if journalErr != nil || len(bytes.TrimSpace(reason)) == 0 {
-		reason = fmt.Appendf(nil, "systemctl: %v: %s", err, output)
+	reason := fmt.Sprintf("systemctl: %v: %s", err, bytes.TrimSpace(output))
+	journal, err := readJournal(ctx, began)
+	if err != nil {
+		return fmt.Errorf("the service does not start: %s\njournalctl: %w", reason, err)
 	}
-	return fmt.Errorf("the service does not start: %s", bytes.TrimSpace(reason))
+	return fmt.Errorf("the service does not start:\n%s", cmp.Or(journal, reason))
+}
+
+// journalLines is enough for the node's error, and the lines in which systemd then reports its exit.
+const journalLines = 15
+
+// readJournal returns the unit's last lines since a time. They include systemd's own, which have the reason if the node
+// has not run at all. It does not use --lines: together with --since, that selects the oldest lines before systemd 254.
+func readJournal(ctx context.Context, since time.Time) (string, error) {
+	output, err := exec.CommandContext(ctx, "journalctl", "--unit", serviceName,
+		"--since", fmt.Sprint("@", since.Unix()), "--output", "cat", "--quiet").Output()
+	lines := strings.Split(strings.TrimSpace(string(output)), "\n")
+	return strings.Join(lines[max(0, len(lines)-journalLines):], "\n"), err
+}
+
+// Stop stops the service, and waits until the node has exited.
+func (s *Service) Stop(ctx context.Context) error {
+	if output, err := exec.CommandContext(ctx, "systemctl", "stop", serviceName).CombinedOutput(); err != nil {
+		return fmt.Errorf("systemctl stop: %w: %s", err, bytes.TrimSpace(output))
+	}
+	return nil
 }
