@@ -4,11 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -17,8 +14,6 @@ import (
 
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/clientcmd"
-	"lockd/cmd/lockd/datadir"
-	"lockd/internal/access"
 	"lockd/internal/nodesetup"
 )
 
@@ -38,7 +33,8 @@ second cluster, and notices the mistake only if the other nodes call this machin
 const joinHelp = `Make this machine a node of a secured cluster. lockd init and lockd access invite print the whole
 command. ADDRESS is the peer address of a node, or several with commas. The invitation is read from
 standard input; at a terminal, the command asks for it. If the cluster does not admit this machine
-within a minute, nothing is set up.` + setupHelpEnd
+within a minute, nothing is set up. If this machine's node is running, and a node at ADDRESS
+confirms that it is a member, the command succeeds without reading an invitation.` + setupHelpEnd
 
 // readyTimeout limits the wait for a started node. The node continues afterwards.
 const readyTimeout = time.Minute
@@ -92,11 +88,6 @@ func (s *setup) run(ctx context.Context) (err error) {
 	if s.service, err = findService(); err != nil {
 		return err
 	}
-	if s.joins() {
-		if s.invitation, err = readInvitation(ctx, os.Stdin, cli.IsTerminal(os.Stdin), s.Stderr); err != nil {
-			return err
-		}
-	}
 	hostName, err := os.Hostname()
 	if err != nil {
 		return err
@@ -110,23 +101,44 @@ func (s *setup) run(ctx context.Context) (err error) {
 		return err
 	}
 	if hasData {
-		err = s.checkRepetition()
+		err = s.repeat(ctx)
 	} else {
-		err = s.createNode(ctx)
+		err = s.createAndStart(ctx)
 	}
 	if err != nil {
 		return err
 	}
-	clients, peers := s.config.advertisedAddrs(s.config.Addrs.Listen, s.config.Addrs.PeerListen)
-	fmt.Fprintf(s.Stderr, "node %s: clients connect to %s, and other nodes to %s; its settings are in %s\n",
-		s.config.Name, clients, peers, packageConfig)
-	if variables := s.config.localVariables(); variables != "" {
-		fmt.Fprintf(s.Stderr, "so that root's commands on this machine find the node, set: export %s\n", variables)
-	}
-	if err := s.startNode(ctx, peers); err != nil {
+	if err := s.finishJoin(); err != nil {
 		return err
 	}
 	return clientcmd.ReportNewNode(ctx, s.Call, s.config.DataDir, !s.joins())
+}
+
+// createAndStart is the command on a machine without a node.
+func (s *setup) createAndStart(ctx context.Context) error {
+	if s.joins() {
+		if err := s.takeInvitation(ctx); err != nil {
+			return err
+		}
+	}
+	if err := s.createNode(ctx); err != nil {
+		return err
+	}
+	return s.startNode(ctx)
+}
+
+// takeInvitation reads the invitation from standard input.
+func (s *setup) takeInvitation(ctx context.Context) (err error) {
+	s.config.Cluster.Invitation, err = readInvitation(ctx, os.Stdin, cli.IsTerminal(os.Stdin), s.Stderr)
+	return err
+}
+
+func (s *setup) printNode(name, clientAddr, peerAddr string) {
+	fmt.Fprintf(s.Stderr, "node %s: clients connect to %s, and other nodes to %s; its settings are in %s\n",
+		name, clientAddr, peerAddr, packageConfig)
+	if variables := s.config.localVariables(); variables != "" {
+		fmt.Fprintf(s.Stderr, "so that root's commands on this machine find the node, set: export %s\n", variables)
+	}
 }
 
 // chooseAddr returns the address at which the node listens for its peers.
@@ -144,36 +156,6 @@ func (s *setup) chooseAddr(ctx context.Context) (netip.Addr, error) {
 		return nodesetup.ParseOwnAddr(s.address, links)
 	}
 	return nodesetup.OnlyPrivateAddr(links)
-}
-
-// checkRepetition returns an error unless the machine's node is the one that this command would have set up.
-//
-// Only the same invitation proves that a join is repeated. A cluster that was restored from data directories has the CA
-// of the old one, whose nodes must never run again.
-func (s *setup) checkRepetition() error {
-	isSame := s.addition == ""
-	if isSame && s.joins() {
-		used, err := os.ReadFile(filepath.Join(s.config.DataDir, datadir.JoinedWith))
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		isSame = string(used) == s.invitationID()
-	}
-	if isSame {
-		return nil
-	}
-	return fmt.Errorf("this machine has a node already, with other settings or from another invitation; "+
-		"nothing was changed\n"+
-		"if that is the node that you want, repeat the command that set it up; "+
-		"\"lockd cluster status\" shows its cluster\n"+
-		"only if that cluster has removed it, was replaced by a restore, or has no other node and no users, "+
-		"start again: run \"dpkg --purge lockd\", check that %s is empty or gone, and install the package",
-		s.config.DataDir)
-}
-
-// invitationID returns the id by which lockd access list shows the invitation, and which is no secret.
-func (r setupRequest) invitationID() string {
-	return string(access.IDOfInvitation(access.HashInvitation(r.invitation)))
 }
 
 // createNode completes the configuration file, if the node may found its cluster or was admitted to it.
@@ -201,7 +183,9 @@ func (s *setup) createNode(ctx context.Context) error {
 }
 
 // startNode starts the service, and waits until the node is ready.
-func (s *setup) startNode(ctx context.Context, peerAddr string) error {
+func (s *setup) startNode(ctx context.Context) error {
+	clientAddr, peerAddr := s.config.advertisedAddrs(s.config.Addrs.Listen, s.config.Addrs.PeerListen)
+	s.printNode(s.config.Name, clientAddr, peerAddr)
 	progress := cli.StartProgress(s.Stderr)
 	defer progress.Close()
 	progress.ReportTimed("waiting until the node is ready", readyTimeout)
@@ -211,7 +195,7 @@ func (s *setup) startNode(ctx context.Context, peerAddr string) error {
 		return fmt.Errorf("%s\ncorrect that, and repeat this command; \"journalctl -u lockd\" shows the node's log",
 			flagsAsSettings(err.Error(), s.Flags))
 	}
-	for checkHealth(limited, s.config, io.Discard, io.Discard) != nil {
+	for !s.isReady(limited) {
 		select {
 		case <-time.After(10 * readyPollInterval):
 		case <-limited.Done():

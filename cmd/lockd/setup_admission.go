@@ -10,7 +10,6 @@ import (
 	"io/fs"
 	"net"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"time"
@@ -72,8 +71,7 @@ func (s *setup) prepareNode(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	joinedWith := filepath.Join(s.config.DataDir, datadir.JoinedWith)
-	if err := datadir.ReplaceFile(joinedWith, []byte(s.invitationID())); err != nil {
+	if err := datadir.ReplaceFile(s.joinedWithPath(), []byte(s.invitationID())); err != nil {
 		return errors.Join(err, store.Close())
 	}
 	config := r.shardingConfig(store)

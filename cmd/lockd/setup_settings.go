@@ -29,19 +29,20 @@ const (
 // setupRequest is the command line of lockd init or lockd join.
 type setupRequest struct {
 	name, address, zone string
-	// peers and invitation are the argument and the input of lockd join. peers is nil for lockd init.
-	peers      []string
-	invitation string
+	// peers is the argument of lockd join, and nil for lockd init.
+	peers []string
 }
 
 func (r setupRequest) joins() bool { return r.peers != nil }
 
 // setupPlan is the node that a request and a configuration file describe together.
 type setupPlan struct {
-	// config is what the service will read from the completed file, and the request's peers and invitation.
+	// config is what the service will read from the completed file, and the request's peers.
 	config Config
 	// addition is the text that the file lacks.
 	addition string
+	// needsMoreThanJoin is set if the file lacks a setting other than join, which a cluster's first node does not have.
+	needsMoreThanJoin bool
 }
 
 // planSetup completes the settings in a file. Written settings win, and a flag that contradicts one is an error.
@@ -91,6 +92,7 @@ func planSetup(r setupRequest, path, hostName string, chooseAddr func() (netip.A
 		}
 		if value := cmp.Or(s.required, s.usual); !isWritten && value != "" {
 			added[s.key] = value
+			plan.needsMoreThanJoin = plan.needsMoreThanJoin || s.key != "join"
 			plan.addition += s.key + ": " + quoteYAML(value) + "\n"
 		}
 	}
@@ -106,7 +108,7 @@ func planSetup(r setupRequest, path, hostName string, chooseAddr func() (netip.A
 			path, strings.TrimSuffix(plan.addition, "\n"))
 	}
 	if r.joins() {
-		plan.config.Cluster.JoinAddrs, plan.config.Cluster.Invitation = r.peers, r.invitation
+		plan.config.Cluster.JoinAddrs = r.peers
 	}
 	maps.DeleteFunc(written, func(key string, _ configSetting) bool { return added[key] != "" })
 	if err := plan.config.Validate(); err != nil {
@@ -203,7 +205,7 @@ func flagsAsSettings(message string, own *pflag.FlagSet) string {
 	config.bindFlags(settings)
 	return flagMention.ReplaceAllStringFunc(message, func(flag string) string {
 		name := strings.TrimPrefix(flag, "--")
-		if settings.Lookup(name) == nil || own.Lookup(name) != nil {
+		if settings.Lookup(name) == nil || name == configFlag || own.Lookup(name) != nil {
 			return flag
 		}
 		return fmt.Sprintf("the setting %q", name)

@@ -110,8 +110,8 @@ func TestParsePeers(t *testing.T) {
 }
 
 func TestSetupNamesOnlyItsOwnFlags(t *testing.T) {
-	got := flagsAsSettings("use --name, or --peer-listen, or remove it with --force", setupCommands()[0].Flags())
-	if want := `use --name, or the setting "peer-listen", or remove it with --force`; got != want {
+	got := flagsAsSettings("--config: use --name, or --peer-listen, or --force", setupCommands()[0].Flags())
+	if want := `--config: use --name, or the setting "peer-listen", or --force`; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

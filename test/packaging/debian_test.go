@@ -230,19 +230,18 @@ func checkPreset(c *container) {
 
 // checkRestartPolicy begins and ends with a running node.
 func checkRestartPolicy(c *container) {
-	property := func(name string) string { return c.run("systemctl", "show", "--value", "--property="+name, "lockd") }
-	process := property("MainPID")
+	process := c.property("MainPID")
 	c.run("systemctl", "reload", "lockd")
 	proc.Eventually(c.t, patience, "the node logs the reload", func() bool {
 		return strings.Contains(c.run("journalctl", "--unit", "lockd"), "SIGHUP: reloading")
 	})
-	if property("MainPID") != process {
+	if c.property("MainPID") != process {
 		c.t.Error("the node did not survive a reload")
 	}
 
 	c.run("systemctl", "kill", "--signal=QUIT", "lockd") // Go exits with status 2, as after a panic
 	proc.Eventually(c.t, patience, "systemd restarts a crashed node", func() bool {
-		return property("NRestarts") == "1" && property("SubState") == "running"
+		return c.property("NRestarts") == "1" && c.property("SubState") == "running"
 	})
 
 	for _, wrong := range []string{"grups: 1", "audit-log: /nonexistent/audit.log"} {
@@ -250,7 +249,7 @@ func checkRestartPolicy(c *container) {
 		if c.command("systemctl", "restart", "lockd").Run() == nil {
 			c.t.Error("the node starts with", wrong)
 		}
-		if state := property("SubState"); state != "failed" {
+		if state := c.property("SubState"); state != "failed" {
 			c.t.Errorf("with %s, the unit's state is %s, want failed", wrong, state)
 		}
 		c.run("sed", "-i", "$d", "/etc/lockd/lockd.yaml")

@@ -79,8 +79,6 @@ func (s *site) checkRepeatedSetUp(t *testing.T, usedInvitation string) {
 	s.n1.requireFailedSetUp(join, "has a node already")
 	s.n2.requireFailedSetUp("lockd init", `use "lockd join"`)
 	s.n2.requireFailedSetUp(joinN1+" --name other"+hereDocument(usedInvitation), "overwrites no setting")
-	// A cluster that was restored from data directories invites with the same CA, and must not start an old node.
-	s.n2.requireFailedSetUp(joinN1+hereDocument(withOtherSecret(usedInvitation)), "from another invitation")
 }
 
 // The way for Ansible: the files of the manual make a cluster without lockd init and lockd join.

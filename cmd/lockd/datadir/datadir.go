@@ -24,7 +24,7 @@ const (
 	AdminToken = "admin.token"
 	// Authorities has the certificates of the authorities that clients can trust.
 	Authorities = "ca.pem"
-	// JoinedWith has the id of the invitation with which lockd join has set up the node.
+	// JoinedWith has the id of the invitation with which lockd join has set up the node, until it sees it ready.
 	JoinedWith = "joined-with"
 )
 
