@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"net/url"
@@ -118,13 +119,13 @@ func (t *transports) forEach(node string, visit func(*connectionPool)) {
 
 // newPool returns an empty pool. t.mu is held.
 func (t *transports) newPool(node string) *connectionPool {
-	dial, proxyFor, config := t.dial, http.ProxyFromEnvironment, t.config.Clone()
+	dial, config := t.dial, t.config.Clone()
 	if dial == nil {
 		dial = (&net.Dialer{Timeout: dialTimeout}).DialContext
 	}
 	base, ip := cutIP(node)
 	if ip != "" {
-		dial, proxyFor = dialIP(dial, ip), http.ProxyURL(nil) // names behind a proxy are not resolved
+		dial = dialIP(dial, ip)
 	}
 	return newConnectionPool(func(ctx context.Context) (*http.ClientConn, error) {
 		u, err := url.Parse(baseURL(base))
@@ -136,7 +137,7 @@ func (t *transports) newPool(node string) *connectionPool {
 			return nil, err
 		}
 		// NewClientConn would look up the proxy without the port, and without the brackets of IPv6.
-		proxy, err := proxyFor(&http.Request{URL: u})
+		proxy, err := proxyFor(node, u)
 		if err != nil {
 			return nil, err
 		}
@@ -144,8 +145,37 @@ func (t *transports) newPool(node string) *connectionPool {
 			DialContext: dial, Proxy: http.ProxyURL(proxy), TLSHandshakeTimeout: 2 * dialTimeout,
 			TLSClientConfig: config, // with it, the transport leaves HTTP/2 out: see closeIdleConnectionsTo
 		}
-		return transport.NewClientConn(ctx, u.Scheme, addr)
+		conn, err := transport.NewClientConn(ctx, u.Scheme, addr)
+		if err != nil && proxy != nil {
+			return nil, fmt.Errorf("%w %s", err, proxyNote(proxy))
+		}
+		return conn, err
 	})
+}
+
+// proxyFor returns the proxy that the environment sets for a node with this URL, or nil.
+func proxyFor(node string, u *url.URL) (*url.URL, error) {
+	if _, ip := cutIP(node); ip != "" {
+		return nil, nil // names behind a proxy are not resolved
+	}
+	return http.ProxyFromEnvironment(&http.Request{URL: u})
+}
+
+// proxyNote ends the text of a failure that may be a proxy's. Few people expect their proxy to apply to lockd.
+func proxyNote(proxy *url.URL) string {
+	return "(through the proxy " + proxy.Host + "; to connect directly, add the node's host to NO_PROXY)"
+}
+
+// nameProxy adds the proxy to the error of a response that comes from no node. Without TLS there is no tunnel, so a
+// proxy's refusal is such a response.
+func (c *Client) nameProxy(node string, u *url.URL, failure error) {
+	e, isResponse := errors.AsType[*Error](failure)
+	if !isResponse || e.Code != "" || c.HTTPClient != nil || u.Scheme != "http" {
+		return
+	}
+	if proxy, err := proxyFor(node, u); err == nil && proxy != nil { // after an error, no request was sent
+		e.Detail += " " + proxyNote(proxy)
+	}
 }
 
 // dialAddress returns the host and port that an http.Transport would dial for a URL. NewClientConn does not convert an

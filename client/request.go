@@ -181,7 +181,9 @@ func (c *Client) roundTrip(ctx context.Context, addr, path string, r *Request) (
 	if err != nil {
 		return nil, err
 	}
-	return c.checkResponse(addr, cluster, resp)
+	resp, err = c.checkResponse(addr, cluster, resp)
+	c.nameProxy(addr, req.URL, err)
+	return resp, err
 }
 
 // checkResponse returns a response as SendTo does. cluster is the result of wantedCluster.

@@ -10,19 +10,60 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
+	"strings"
 	"sync/atomic"
 	"testing"
 )
 
-// The environment names a proxy once for each process, so the test runs in one of its own. It connects nowhere.
-func TestAddressesAndProxiesFromTheEnvironment(t *testing.T) {
-	if os.Getenv("HTTP_PROXY") != "http://proxy.test:3128" {
-		child := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
-		child.Env = append(os.Environ(), "HTTP_PROXY=http://proxy.test:3128", "HTTPS_PROXY=http://proxy.test:3129",
-			"NO_PROXY=near.test:8080,[2001:db8::1]:8080,2001:db8::2,xn--bcher-kva.test")
-		if output, err := child.CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, output)
+// rerunWithProxies runs the test in a process of its own, unless this is that process. A process reads its proxies from
+// the environment only once.
+func rerunWithProxies(t *testing.T) (hasRun bool) {
+	t.Helper()
+	if os.Getenv("HTTP_PROXY") == "http://proxy.test:3128" {
+		return false
+	}
+	child := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
+	child.Env = append(os.Environ(), "HTTP_PROXY=http://proxy.test:3128", "HTTPS_PROXY=http://ann:pw@proxy.test:3129",
+		"NO_PROXY=near.test:8080,[2001:db8::1]:8080,2001:db8::2,xn--bcher-kva.test")
+	if output, err := child.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, output)
+	}
+	return true
+}
+
+func TestRefusalNamesTheProxy(t *testing.T) {
+	if rerunWithProxies(t) {
+		return
+	}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.WriteHeader(http.StatusForbidden)
+		if r.Host == "node.test" {
+			io.WriteString(w, `{"code": "forbidden", "detail": "no rule"}`)
 		}
+	}))
+	defer server.Close()
+	for addr, want := range map[string]string{ // "" is no proxy
+		"https://far.test": "through the proxy proxy.test:3129;",
+		"far.test:8080":    "through the proxy proxy.test:3128;",
+		"near.test:8080":   "",
+		"node.test":        "",
+	} {
+		c := New(addr)
+		defer c.Close()
+		c.lookupIP = func(context.Context, string) ([]netip.Addr, error) { return nil, errors.ErrUnsupported }
+		c.transports.dial = func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, network, server.Listener.Addr().String())
+		}
+		_, err := c.SendTo(t.Context(), addr, Request{Path: "/healthz"})
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "proxy") != (want != "") {
+			t.Errorf("%s: got %v, want %q", addr, err, want)
+		}
+	}
+}
+
+// The test connects nowhere.
+func TestAddressesAndProxiesFromTheEnvironment(t *testing.T) {
+	if rerunWithProxies(t) {
 		return
 	}
 	for addr, want := range map[string]string{
