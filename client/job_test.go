@@ -181,3 +181,31 @@ func TestOverdueAfterLeavesTheClientsMetadataAlone(t *testing.T) {
 		}
 	})
 }
+
+// After its hold, a job's lock stays taken for the rest of its promise, and not just for its TTL.
+func TestUnconfirmedReleaseOfAJobNamesItsPromise(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
+		const hold = 10 * time.Minute
+		f.answer = func(r *fakeRequest) any {
+			switch {
+			case r.isFor("acquire"):
+				return grantFor(hold)
+			case r.isFor("release"):
+				return hang()
+			case strings.Contains(r.body, "leases"):
+				return renewAll(r, c.ttl())
+			case strings.Contains(r.body, hold.String()):
+				return &api.KeepaliveResult{Validity: grantFor(hold).Validity}
+			}
+			return &api.KeepaliveResult{Validity: grantFor(c.ttl()).Validity}
+		}
+		l, err := c.TryLockWith(t.Context(), Options{ForJob: true, Hold: hold}, Exclusive("jobs/nightly"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(hold + time.Minute)
+		if err := l.Unlock(); err == nil || !strings.Contains(err.Error(), "wait for up to 10m0s") {
+			t.Error(err)
+		}
+	})
+}

@@ -111,7 +111,7 @@ func (l *Lock) releaseGrant(ctx context.Context, o UnlockOptions) error {
 		return fmt.Errorf("lockd: release %s: %w", describeNames(l.names), err)
 	}
 	return fmt.Errorf("lockd: release %s: no node has confirmed it, and others may have to wait for up to %v: %w",
-		describeNames(l.names), max(l.leaseTTL, release.lockDelay.Round(time.Second)), err)
+		describeNames(l.names), max(l.leaseTTL, l.promise, release.lockDelay.Round(time.Second)), err)
 }
 
 // releaseWithin releases the locks, in a batch if they came in one.
