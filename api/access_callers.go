@@ -11,6 +11,16 @@ type AccessCaller struct {
 	Rules     []string `json:"rules"`               // that apply now
 	// Secured is false in an open cluster, where every admitted caller has the rule "admin".
 	Secured bool `json:"secured"`
+	// Nodes is nil if the responding node has been removed, or is cut off from the cluster.
+	Nodes *NodeAddresses `json:"nodes,omitzero"`
+}
+
+// NodeAddresses lets a client keep its list of addresses current.
+type NodeAddresses struct {
+	Cluster string `json:"cluster"` // its id
+	// Version orders the lists of one cluster: a greater one is newer. It also grows while the addresses stay the same.
+	Version   uint64   `json:"version"`
+	Addresses []string `json:"addresses"` // that the members advertise to clients, as host:port, oldest member first
 }
 
 // ListenHeader is in the response of GET /v1/whoami on a node's admin socket. It has the IP address and the port at

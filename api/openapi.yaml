@@ -3494,6 +3494,22 @@ components:
         expires_at: {$ref: "#/components/schemas/Time"}
         rules: {type: array, items: {$ref: "#/components/schemas/Rule"}}
         secured: {type: boolean, description: "If false, every admitted caller has the rule `admin`."}
+        nodes:
+          type: object
+          description: |
+            Lets a client keep its list of addresses current. It is absent if the responding node has been removed, or
+            is cut off from the cluster.
+          required: [cluster, version, addresses]
+          properties:
+            cluster: {type: string, description: The cluster's id.}
+            version:
+              type: integer
+              format: int64
+              description: Of two lists from one cluster, the one with the greater version is newer.
+            addresses:
+              type: array
+              items: {type: string}
+              description: The addresses that the members advertise to clients, as `host:port`.
     AccessCheck:
       type: object
       required: [allowed]

@@ -227,7 +227,7 @@ func TestWhoami(t *testing.T) {
 		if want.TokenID != "" && !got.ExpiresAt.Equal(token.ExpiresAt.Truncate(time.Millisecond)) {
 			t.Errorf("the token expires at %v, want %v", got.ExpiresAt, token.ExpiresAt)
 		}
-		want.Secured, want.ExpiresAt = true, got.ExpiresAt
+		want.Secured, want.ExpiresAt, want.Nodes = true, got.ExpiresAt, f.svc.NodeAddresses()
 		if !reflect.DeepEqual(got, want) {
 			t.Errorf("got %+v, want %+v", got, want)
 		}

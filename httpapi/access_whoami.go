@@ -12,7 +12,7 @@ func (s *Server) getCaller(x *requestContext, _ *http.Request) error {
 	c := &x.caller
 	view := api.AccessCaller{
 		Name: c.Name, Proof: string(c.Proof()), TokenID: string(c.TokenID), ExpiresAt: api.Time{Time: c.ExpiresAt},
-		Rules: c.Rules.Strings(), Secured: !c.InOpenCluster,
+		Rules: c.Rules.Strings(), Secured: !c.InOpenCluster, Nodes: s.service.NodeAddresses(),
 	}
 	if c.Issuer != nil {
 		view.Issuer = c.Issuer.Name

@@ -373,6 +373,10 @@ func (f *fakeService) ListWaits(context.Context, int) (api.Waits, bool, error) {
 	}, false, f.err
 }
 
+func (f *fakeService) NodeAddresses() *api.NodeAddresses {
+	return &api.NodeAddresses{Cluster: "c", Version: 7, Addresses: []string{"10.0.0.1:8080", "10.0.0.2:8080"}}
+}
+
 func (f *fakeService) LeaderElsewhere(namespace string) string {
 	if namespace == "elsewhere" {
 		return "10.0.0.2:8080"

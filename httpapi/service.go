@@ -108,6 +108,8 @@ type ClusterService interface {
 	// LeaderElsewhere returns the REST address of the node that leads the group of a
 	// namespace, or "" if this node leads it or knows no leader.
 	LeaderElsewhere(namespace string) string
+	// NodeAddresses returns the REST addresses of the members, or nil if this node is removed or cut off.
+	NodeAddresses() *api.NodeAddresses
 	// LocateNamespace returns the group that serves a namespace.
 	LocateNamespace(ctx context.Context, namespace string) (api.NamespaceLocation, error)
 	// ListMoves lists the moves in progress, in order of their numbers.

@@ -177,6 +177,27 @@ func (r *Router) LeaderElsewhere(namespace string) string {
 	return ""
 }
 
+// NodeAddresses returns the REST addresses of the members. It returns nil if this node has been removed, or may miss
+// changes because it is cut off from the system group. It queries no other node, so the result may lag a little.
+func (r *Router) NodeAddresses() *api.NodeAddresses {
+	t, system := r.core.Topology(), r.core.LocalReplica(routing.SystemGroup)
+	if t == nil || system == nil {
+		return nil
+	}
+	me := t.Node(r.core.Self)
+	isCutOff := r.knownLeader(system.Status()) == 0 || r.core.Links.IsCutOffFrom(uint64(routing.SystemGroup))
+	if me == nil || me.Retired || isCutOff {
+		return nil
+	}
+	nodes := &api.NodeAddresses{Cluster: t.ClusterID, Version: t.SystemLogIndex, Addresses: []string{}}
+	for _, n := range t.Nodes {
+		if n.Listen != "" && !n.Retired { // a founder has no address until its first start
+			nodes.Addresses = append(nodes.Addresses, n.Listen)
+		}
+	}
+	return nodes
+}
+
 // knownLeader returns the leader of a group, or 0 if this node knows none.
 func (r *Router) knownLeader(st consensus.ReplicaStatus) consensus.NodeID {
 	if st.IsLeading {
