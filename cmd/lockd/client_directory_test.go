@@ -129,7 +129,7 @@ func TestSaveLeavesOutTheAddressOfATunnel(t *testing.T) {
 	defer proxy.Close()
 	// A loopback address that the nodes do not advertise is a tunnel, which other hosts lack.
 	dir, _ := saveClientDir(t, "--addr", proxy.URL, "--token-file", filepath.Join(data, datadir.AdminToken))
-	if got := readSaved(t, dir, "addresses"); got != node.url {
+	if got := savedAddresses(t, dir); got != node.url {
 		t.Errorf("the addresses are %q, want %q", got, node.url)
 	}
 }
@@ -188,7 +188,7 @@ func TestRotateRefreshesTheDirectory(t *testing.T) {
 	}
 
 	mustRunAccess(t, "rotate", old, "--grace=0s", "--save", dir)
-	if readSaved(t, dir, "addresses") != edited || readSaved(t, dir, "ca.pem") != readSaved(t, data, "ca.pem") {
+	if savedAddresses(t, dir) != edited || readSaved(t, dir, "ca.pem") != readSaved(t, data, "ca.pem") {
 		t.Error("want the edited addresses, and the current CA")
 	}
 	info, err := os.Stat(path)

@@ -105,6 +105,7 @@ func (c *accessCall) deliverToken(response json.RawMessage, t *api.NewAccessToke
 	}
 	fmt.Fprintf(c.Stderr, "token %s of %s, %s, is saved in %s\n",
 		t.ID, cli.SanitizeText(t.Name), describeLifetime(t.ExpiresAt), c.saveDir)
+	c.refreshSavedAddresses()
 	if c.keepsAddresses {
 		c.remindOfCopies()
 	} else {

@@ -88,6 +88,7 @@ func (c *jobsCall) showJobs(ctx context.Context) error {
 		return found, err
 	}
 	if c.isCheck {
+		defer c.followNodes()()
 		monitored, err := list(url.Values{"monitored": {"true"}})
 		if err != nil {
 			return fmt.Errorf("cannot tell whether a job is in trouble: %w", err)

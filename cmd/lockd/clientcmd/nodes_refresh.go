@@ -1,0 +1,102 @@
+package clientcmd
+
+// Nodes are replaced over the years, and nobody thinks of the copies of their addresses on the clients' hosts. So the
+// commands that cron runs there keep the file "addresses" current. nodes_list.go decides which lists they may change.
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"lockd/api"
+	"lockd/client"
+	"lockd/cmd/lockd/cli"
+	"lockd/internal/cmdline"
+)
+
+// refreshTimeout is how long the query for the nodes' addresses may delay the exit of a command.
+const refreshTimeout = time.Second
+
+// followNodes returns a function that refreshes the file from which the client has its addresses, if any. Call that
+// when the command's work is done: it sends one request, to the node that has last served the client.
+func (o *nodeOptions) followNodes(c *client.Client, report func(string)) (refresh func()) {
+	if o.addrsFile == "" {
+		return func() {}
+	}
+	var lastServer atomic.Pointer[string]
+	observe := c.ObserveCall
+	c.ObserveCall = func(call client.Call) {
+		observe(call)
+		if call.Err == nil || call.Status == http.StatusConflict { // a host that always skips its job must learn too
+			lastServer.Store(&call.Addr)
+		}
+	}
+	return func() {
+		addr := lastServer.Load()
+		if addr == nil {
+			return
+		}
+		// A failed query is no news: the command reports an outage itself, and its next run tries again.
+		nodes, err := queryNodeAddresses(c, *addr)
+		// A list without the one address that is known to work may be of no use from this host.
+		if err != nil || nodes == nil || !slices.Contains(nodes.Addresses, hostOf(*addr)) {
+			return
+		}
+		if _, err := updateAddressFile(o.clientDir, nodes, false); err != nil && !isLeftToOthers(err) {
+			report(fmt.Sprintf("warning: cannot keep %s current: %v", o.addrsFile, err))
+		}
+	}
+}
+
+// queryNodeAddresses sends one request, without retries. The result is nil if the node cannot vouch for a list.
+func queryNodeAddresses(c *client.Client, addr string) (*api.NodeAddresses, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), refreshTimeout)
+	defer cancel()
+	resp, err := c.SendTo(ctx, addr, client.Request{Path: "/v1/whoami"})
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	var caller api.AccessCaller
+	err = json.NewDecoder(resp.Body).Decode(&caller)
+	return caller.Nodes, err
+}
+
+// followNodes is nodeOptions.followNodes for the client of a call.
+func (c *call) followNodes() (refresh func()) {
+	return c.nodes.followNodes(c.client, func(text string) { fmt.Fprintf(c.Stderr, "lockd: %s\n", text) })
+}
+
+// refreshSavedAddresses stamps or refreshes the addresses in the directory of --save. The token is saved by then, so
+// each problem is only a warning.
+func (c *accessCall) refreshSavedAddresses() {
+	path := filepath.Join(c.saveDir, addressesFileName)
+	ctx, cancel := context.WithTimeout(context.Background(), whoamiTimeout)
+	defer cancel()
+	var caller api.AccessCaller
+	if err := c.client.Do(ctx, client.Request{Path: "/v1/whoami"}, &caller); err != nil || caller.Nodes == nil {
+		if c.keepsAddresses { // a new list is current, and its first job stamps it
+			cmdline.Warnf(c.Stderr, `the node has not reported the cluster's addresses: compare %s with `+
+				`"lockd cluster status" before you copy it`, path)
+		}
+		return
+	}
+	// The directory has just got this cluster's token and CA, so it belongs to this cluster even after a restore.
+	list, err := updateAddressFile(c.saveDir, caller.Nodes, true)
+	if err != nil {
+		cmdline.Warnf(c.Stderr, "cannot keep %s current: %v", path, err)
+		return
+	}
+	isStranger := func(host string) bool { return !slices.Contains(caller.Nodes.Addresses, host) }
+	if c.keepsAddresses && slices.ContainsFunc(list.hosts(), isStranger) {
+		cmdline.Warnf(c.Stderr, "%s has an address that no node advertises; unless that is intended, as for a proxy, "+
+			"correct the file before you copy it: the nodes are at %s",
+			path, cli.SanitizeText(strings.Join(caller.Nodes.Addresses, ", ")))
+	}
+}

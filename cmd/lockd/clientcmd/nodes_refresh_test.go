@@ -1,0 +1,73 @@
+//go:build unix
+
+package clientcmd
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
+	"testing"
+
+	"lockd/api"
+	"lockd/client"
+)
+
+func TestRefreshTakesOnlyAUsableList(t *testing.T) {
+	reply := func(w http.ResponseWriter, nodes *api.NodeAddresses) {
+		if err := json.NewEncoder(w).Encode(api.AccessCaller{Nodes: nodes}); err != nil {
+			t.Error(err)
+		}
+	}
+	grown := func(w http.ResponseWriter, r *http.Request) { reply(w, nodesAt("C", 2, r.Host+" b:1")) }
+	for name, tt := range map[string]struct {
+		workStatus  int
+		whoami      http.HandlerFunc
+		wantQueries int64
+		isTaken     bool
+	}{
+		"after a success": {http.StatusNoContent, grown, 1, true},
+		"after a skip":    {http.StatusConflict, grown, 1, true},
+		"after a 401":     {http.StatusUnauthorized, grown, 0, false},
+		"no list":         {http.StatusNoContent, func(w http.ResponseWriter, _ *http.Request) { reply(w, nil) }, 1, false},
+		"an error":        {http.StatusNoContent, http.NotFound, 1, false},
+		"no response": {
+			http.StatusNoContent, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, 1, false,
+		},
+		"without the working address": {
+			http.StatusNoContent, func(w http.ResponseWriter, _ *http.Request) { reply(w, nodesAt("C", 2, "b:1")) }, 1, false,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var queries atomic.Int64
+			node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path != "/v1/whoami" {
+					w.WriteHeader(tt.workStatus)
+					return
+				}
+				queries.Add(1)
+				tt.whoami(w, r)
+			}))
+			defer node.Close()
+			want := stamped(node.URL+"\n", nodesAt("C", 1, hostOf(node.URL)))
+			dir, path := newAddressFile(t, want)
+			c := client.New(node.URL)
+			defer c.Close()
+			c.ObserveCall = func(client.Call) {}
+			o := nodeOptions{clientDir: dir, addrsFile: path}
+			refresh := o.followNodes(c, func(text string) { t.Errorf("cron would mail this: %s", text) })
+			err := c.Do(t.Context(), client.Request{Path: "/work"}, nil)
+			if (err == nil) != (tt.workStatus == http.StatusNoContent) {
+				t.Fatalf("the work ends with %v", err)
+			}
+			refresh()
+			if tt.isTaken {
+				want = stamped(node.URL+"\nhttp://b:1\n", nodesAt("C", 2, hostOf(node.URL)+" b:1"))
+			}
+			wantFile(t, path, want)
+			if queries.Load() != tt.wantQueries {
+				t.Errorf("%d queries, want %d", queries.Load(), tt.wantQueries)
+			}
+		})
+	}
+}
