@@ -297,7 +297,7 @@ func TestBatchOnABrokenStreamIsResentAsARequest(t *testing.T) {
 		n.onFrame = func(string) bool { return false }
 		request := requestForBatch(&api.BatchRequest{Lane: "lane", Sequence: 1}, "a")
 		request.mayStream = true
-		if r := c.sendBatchTo(n.t.Context(), c.nodes.named[0], request, nil); r.err != nil || !r.wasResent {
+		if r := c.sendBatchTo(n.t.Context(), c.nodes.named().bases[0], request, nil); r.err != nil || !r.wasResent {
 			t.Errorf("got %+v", r)
 		}
 		if sent := n.takeBatches("frame request"); sent[0].body != sent[1].body {
@@ -420,7 +420,7 @@ func TestFailureAfterABrokenUpgradeLeavesDoubt(t *testing.T) {
 		}
 		request := requestForBatch(&api.BatchRequest{Lane: "lane", Sequence: 1}, "a")
 		request.mayStream = true
-		if r := c.sendBatchTo(n.t.Context(), c.nodes.named[0], request, nil); r.err == nil || !r.leavesDoubt() {
+		if r := c.sendBatchTo(n.t.Context(), c.nodes.named().bases[0], request, nil); r.err == nil || !r.leavesDoubt() {
 			t.Errorf("got %+v", r)
 		}
 		n.takeBatches("upgrade")

@@ -121,7 +121,7 @@ type Client struct {
 	nodes      *nodeList
 	clock      func() time.Duration // see newClock
 	addrErr    error                // a malformed address fails every request
-	namesOnce  func() []*hostName
+	addrFile   addressFile
 	lookupIP   func(ctx context.Context, host string) ([]netip.Addr, error)
 	transports transports
 	generation atomic.Pointer[generation]
@@ -164,14 +164,15 @@ type Call struct {
 // the environment variable LOCKD_ADDR, or else the addresses in the directory
 // LOCKD_CLIENT_DIR, which "lockd access token --save" writes. If neither is set, it
 // uses 127.0.0.1:8080. The nodes may be only a part of the cluster, and are asked in
-// turn when one does not answer.
+// turn when one does not answer. When none does, addresses from the directory are read again.
 //
 // Each IP address of a DNS name counts as a node. A URL may have a path, and user:password for a proxy. If an address
 // is malformed, or the directory has none, Check and the calls that choose a node fail.
 func New(addrs ...string) *Client {
 	var err error
+	var addrPath string
 	if len(addrs) == 0 {
-		addrs, err = AddrsFromEnvironment()
+		addrs, addrPath, err = findAddrs()
 	} else if addrs, err = cleanAddrs(addrs); err != nil {
 		err = fmt.Errorf("the addresses of the nodes: %w", err)
 	}
@@ -180,6 +181,7 @@ func New(addrs ...string) *Client {
 		Owner:       fmt.Sprintf("%s on %s", filepath.Base(os.Args[0]), host),
 		nodes:       newNodeList(addrs),
 		addrErr:     err,
+		addrFile:    addressFile{path: addrPath},
 		crowd:       newCrowd(),
 		clock:       newClock(),
 		lookupIP:    lookupIP,
@@ -194,7 +196,6 @@ func New(addrs ...string) *Client {
 	if c.outerTokenErr = checkOuterToken(); c.outerTokenErr != nil {
 		c.outerTokenFile = c.Credentials.AccessTokenFile // the program may still replace it
 	}
-	c.namesOnce = sync.OnceValue(func() []*hostName { return findHostNames(c.nodes.named, http.ProxyFromEnvironment) })
 	c.generation.Store(newGeneration())
 	c.renewer = newLeaseRenewer(c)
 	c.batcher = newBatcher(c)
@@ -210,12 +211,12 @@ func (c *Client) Check() error {
 	if _, err := c.wantedCluster(); err != nil {
 		return err
 	}
-	if _, err := c.httpClient(context.Background(), c.nodes.named[0], &Request{}); err != nil {
+	if _, err := c.httpClient(context.Background(), c.nodes.named().bases[0], &Request{}); err != nil {
 		return err
 	}
 	_, err := c.accessToken()
-	if err == nil && !slices.ContainsFunc(c.nodes.named, c.canAuthorizeAt) {
-		return newPlainTextError(c.nodes.named[0])
+	if err == nil && !slices.ContainsFunc(c.nodes.named().bases, c.canAuthorizeAt) {
+		return newPlainTextError(c.nodes.named().bases[0])
 	}
 	return err
 }

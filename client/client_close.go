@@ -74,7 +74,7 @@ func (c *Client) Close() error {
 	c.cleanups.Wait()
 	c.nodes.cancelProbes()
 	c.probes.Wait()
-	c.stopLookups()
+	stopLookups(c.hostNames())
 	c.lateKeepalives.cancelAll()
 	c.closeIdleConnectionsTo(allNodes)
 	c.transports.close()

@@ -35,7 +35,7 @@ func resetOpenConnections(n *fakeNetwork) *atomic.Int64 {
 }
 
 func sendOnce(ctx context.Context, c *Client, r Request) error {
-	_, err := c.sendTo(ctx, c.nodes.named[0], &r, callTimeout, nil)
+	_, err := c.sendTo(ctx, c.nodes.named().bases[0], &r, callTimeout, nil)
 	return err
 }
 
@@ -93,7 +93,7 @@ func TestOnlySafeRequestsAreResentAfterAReset(t *testing.T) {
 		inNetwork(t, oneNode, func(t *testing.T, c *Client, n *fakeNetwork) {
 			connect(t, c)
 			resetOpenConnections(n)
-			_, wasResent, err := c.sendTraced(t.Context(), c.nodes.named[0], &tt.request, callTimeout, nil)
+			_, wasResent, err := c.sendTraced(t.Context(), c.nodes.named().bases[0], &tt.request, callTimeout, nil)
 			if wasResent != tt.isResent || (err == nil) != tt.isResent || errors.As(err, new(unsentError)) {
 				t.Errorf("%s: resent: %v: %v", name, wasResent, err)
 			}
@@ -106,7 +106,7 @@ func TestProbeIsResentAfterAReset(t *testing.T) {
 	inNetwork(t, oneNode, func(t *testing.T, c *Client, n *fakeNetwork) {
 		connect(t, c)
 		resets := resetOpenConnections(n)
-		if err := c.probe(t.Context(), c.nodes.named[0], ""); err != nil || resets.Load() != 1 {
+		if err := c.probe(t.Context(), c.nodes.named().bases[0], ""); err != nil || resets.Load() != 1 {
 			t.Errorf("%d resets, %v", resets.Load(), err)
 		}
 	})
@@ -190,7 +190,7 @@ func TestUpgradeLeavesThePoolAndTheBestConnection(t *testing.T) {
 			}
 			return true
 		}
-		node := c.nodes.named[0]
+		node := c.nodes.named().bases[0]
 		pool, poolErr := c.transports.pool(&c.Credentials, node)
 		req, err := http.NewRequest(http.MethodGet, node, nil)
 		if err := errors.Join(poolErr, err); err != nil {

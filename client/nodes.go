@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"maps"
 	"math/rand/v2"
+	"net/http"
 	"net/url"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -17,11 +19,11 @@ const maxKnownLeaders = 1000
 // nodeList chooses the node for each request: the leader of the namespace if it is
 // named or confirmed, or else the node that answered last of those that the user named.
 type nodeList struct {
-	named []string                 // base URLs without passwords; never changed. Other nodes are hints.
-	users map[string]*url.Userinfo // by base URL; never changed
+	addrs atomic.Pointer[namedAddrs] // stored under mu
 
 	mu sync.Mutex
-	// nodes is named, with one entry for each IP address of a resolved name. It is replaced, never modified.
+	// nodes has the named addresses, with an entry for each IP address of a resolved name. It is replaced, never
+	// modified.
 	nodes   []string
 	order   []string // of nodes; the first one is asked next
 	leaders map[string]string
@@ -30,22 +32,42 @@ type nodeList struct {
 	hints map[string]hint
 }
 
-func newNodeList(addrs []string) *nodeList {
-	n := &nodeList{leaders: make(map[string]string), hints: make(map[string]hint)}
-	n.users = make(map[string]*url.Userinfo)
+// namedAddrs are the configured addresses. Other nodes are hints. It is immutable.
+type namedAddrs struct {
+	bases     []string                 // base URLs without passwords
+	users     map[string]*url.Userinfo // by base URL
+	hostNames func() []*hostName
+}
+
+func newNamedAddrs(addrs []string) *namedAddrs {
+	a := &namedAddrs{users: make(map[string]*url.Userinfo)}
 	for _, addr := range addrs {
 		node, user := cutUser(baseURL(addr))
-		if node != "" && !slices.Contains(n.named, node) {
-			n.named = append(n.named, node)
-			n.users[node] = user
+		if node != "" && !slices.Contains(a.bases, node) {
+			a.bases = append(a.bases, node)
+			a.users[node] = user
 		}
 	}
-	if len(n.named) == 0 {
-		n.named = []string{"http://" + defaultAddr}
+	if len(a.bases) == 0 {
+		a.bases = []string{"http://" + defaultAddr}
 	}
-	n.nodes, n.order = n.named, n.named
+	a.hostNames = sync.OnceValue(func() []*hostName { return findHostNames(a.bases, http.ProxyFromEnvironment) })
+	return a
+}
+
+func (a *namedAddrs) equal(other *namedAddrs) bool {
+	isSameUser := func(a, b *url.Userinfo) bool { return a.String() == b.String() }
+	return maps.EqualFunc(a.users, other.users, isSameUser)
+}
+
+func newNodeList(addrs []string) *nodeList {
+	n := &nodeList{leaders: make(map[string]string), hints: make(map[string]hint)}
+	n.addrs.Store(newNamedAddrs(addrs))
+	n.nodes, n.order = n.named().bases, n.named().bases
 	return n
 }
+
+func (n *nodeList) named() *namedAddrs { return n.addrs.Load() }
 
 // baseURL returns the URL of a node for an address such as "10.0.0.1:8080", "" for "".
 func baseURL(addr string) string {
@@ -76,7 +98,7 @@ func cutIP(node string) (base, ip string) {
 // isNamed reports whether a node is a configured address, or was resolved from one.
 func (n *nodeList) isNamed(node string) bool {
 	base, _ := cutIP(node)
-	return slices.Contains(n.named, base)
+	return slices.Contains(n.named().bases, base)
 }
 
 // all returns the named nodes. The caller must not modify them.
@@ -111,6 +133,9 @@ func (n *nodeList) after(node string) string {
 func (n *nodeList) setIPs(base string, ips []string) (hasDropped bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if !n.isNamed(base) { // it was dropped during the lookup
+		return false
+	}
 	isGone := func(node string) bool {
 		nodeBase, ip := cutIP(node)
 		return nodeBase == base && !slices.Contains(ips, ip)

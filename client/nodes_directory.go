@@ -19,24 +19,29 @@ var commentPattern = regexp.MustCompile(`(?m)(^|\s)#.*`)
 func DirectoryFromEnvironment() string { return unquote(os.Getenv(directoryVariable)) }
 
 // AddrsFromEnvironment returns the addresses in LOCKD_ADDR, or else those in the file "addresses" of LOCKD_CLIENT_DIR.
-// It returns none only if neither variable is set: a directory without addresses is an error. So is a directory whose
-// addresses differ from those that an outer "lockd run" has put into LOCKD_ADDR.
+// It returns none only if neither variable is set: a directory without addresses is an error. So is a directory that
+// has none of the addresses that an outer "lockd run" has put into LOCKD_ADDR.
 func AddrsFromEnvironment() ([]string, error) {
-	addrs, err := ParseAddrs(os.Getenv("LOCKD_ADDR"))
-	if err != nil {
-		return nil, fmt.Errorf("LOCKD_ADDR: %w", err)
+	addrs, _, err := findAddrs()
+	return addrs, err
+}
+
+// findAddrs is AddrsFromEnvironment, and also returns the file that has the addresses, or "".
+func findAddrs() (addrs []string, path string, err error) {
+	if addrs, err = ParseAddrs(os.Getenv("LOCKD_ADDR")); err != nil {
+		return nil, "", fmt.Errorf("LOCKD_ADDR: %w", err)
 	}
 	if err := checkOuterAddrs(addrs); err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	dir := DirectoryFromEnvironment()
 	if len(addrs) > 0 || dir == "" {
-		return addrs, nil
+		return addrs, "", nil
 	}
 	if addrs, err = readAddrs(filepath.Join(dir, "addresses")); err != nil {
-		return nil, fmt.Errorf("%s: %w", directoryVariable, err)
+		return nil, "", fmt.Errorf("%s: %w", directoryVariable, err)
 	}
-	return addrs, nil
+	return addrs, directoryFile("addresses"), nil
 }
 
 func readAddrs(path string) ([]string, error) {

@@ -31,13 +31,13 @@ func TestDirectoryAddresses(t *testing.T) {
 		dir := useDirectory(t, map[string]string{"addresses": text})
 		for _, value := range pasted(dir) {
 			t.Setenv(directoryVariable, value)
-			if c := New(); !slices.Equal(c.nodes.named, want) || c.Check() != nil {
-				t.Errorf("%q in %q: %q, %v", text, value, c.nodes.named, c.Check())
+			if c := New(); !slices.Equal(c.nodes.named().bases, want) || c.Check() != nil {
+				t.Errorf("%q in %q: %q, %v", text, value, c.nodes.named().bases, c.Check())
 			}
 		}
 	}
 	t.Setenv("LOCKD_ADDR", "c:3")
-	if got := New().nodes.named; !slices.Equal(got, []string{"http://c:3"}) {
+	if got := New().nodes.named().bases; !slices.Equal(got, []string{"http://c:3"}) {
 		t.Errorf("with LOCKD_ADDR: %q", got)
 	}
 }

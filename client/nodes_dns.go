@@ -67,7 +67,7 @@ func (c *Client) hostNames() []*hostName {
 	if c.HTTPClient != nil {
 		return nil
 	}
-	return c.namesOnce()
+	return c.nodes.named().hostNames()
 }
 
 // refreshNames starts a lookup of each name whose last one is at least maxAge old.
@@ -160,8 +160,8 @@ func (c *Client) Nodes(ctx context.Context) []string {
 }
 
 // stopLookups cancels the running lookups, and waits for them.
-func (c *Client) stopLookups() {
-	for _, name := range c.hostNames() {
+func stopLookups(names []*hostName) {
+	for _, name := range names {
 		name.mu.Lock()
 		running := name.running
 		name.mu.Unlock()

@@ -23,8 +23,8 @@ func parseIPs(ips ...string) (addrs []netip.Addr) {
 
 // resolveWith gives a client a resolver, and no HTTP proxy.
 func resolveWith(c *Client, lookup func(context.Context) ([]netip.Addr, error)) {
-	names := findHostNames(c.nodes.named, func(*http.Request) (*url.URL, error) { return nil, nil })
-	c.namesOnce = func() []*hostName { return names }
+	names := findHostNames(c.nodes.named().bases, func(*http.Request) (*url.URL, error) { return nil, nil })
+	c.nodes.named().hostNames = func() []*hostName { return names }
 	c.lookupIP = func(ctx context.Context, _ string) ([]netip.Addr, error) { return lookup(ctx) }
 }
 
@@ -89,7 +89,7 @@ func TestNamesThatAreNotResolved(t *testing.T) {
 	}
 	var hosts []string
 	nodes := newNodeList([]string{"localhost:80", "10.0.0.1", "[::1]:80", "proxied", "https://u:p@direct:80/lockd"})
-	for _, name := range findHostNames(nodes.named, proxy) {
+	for _, name := range findHostNames(nodes.named().bases, proxy) {
 		hosts = append(hosts, name.host)
 	}
 	if !slices.Equal(hosts, []string{"direct"}) {

@@ -25,6 +25,7 @@ func isDirectoryOfOuterRun() bool {
 }
 
 // checkOuterAddrs returns an error if addrs, which are those of LOCKD_ADDR, come from lockd run and override others.
+// One common address shows that both lead to one cluster: the file may have followed the nodes since the run began.
 func checkOuterAddrs(addrs []string) error {
 	path := directoryFile("addresses")
 	if path == "" || !isFromOuterRun("LOCKD_ADDR", "_LOCKD_RUN_ADDR") || isDirectoryOfOuterRun() {
@@ -34,21 +35,21 @@ func checkOuterAddrs(addrs []string) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", directoryVariable, err)
 	}
-	if !slices.Equal(nodeSet(own), nodeSet(addrs)) {
+	outer := withoutSchemes(addrs)
+	if !slices.ContainsFunc(withoutSchemes(own), func(node string) bool { return slices.Contains(outer, node) }) {
 		return newOverriddenError("other addresses")
 	}
 	return nil
 }
 
-// nodeSet leaves out what does not tell one cluster from another: the order, and the scheme, which lockd run may add.
-func nodeSet(addrs []string) []string {
+// withoutSchemes leaves out what does not tell one cluster from another, and what lockd run may add.
+func withoutSchemes(addrs []string) []string {
 	var nodes []string
 	for _, addr := range addrs {
 		_, node, _ := strings.Cut(baseURL(addr), "://")
 		nodes = append(nodes, strings.TrimRight(node, "/"))
 	}
-	slices.Sort(nodes)
-	return slices.Compact(nodes)
+	return nodes
 }
 
 // checkOuterToken returns an error if LOCKD_TOKEN_FILE comes from lockd run, and overrides another access token.

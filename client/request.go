@@ -143,7 +143,7 @@ func (c *Client) roundTrip(ctx context.Context, addr, path string, r *Request) (
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotSendable, err)
 	}
-	req.URL.User = cmp.Or(req.URL.User, c.nodes.users[base])
+	req.URL.User = cmp.Or(req.URL.User, c.nodes.named().users[base])
 	maps.Copy(req.Header, r.Header)
 	req.Header.Set("Content-Type", "application/json")
 	if r.IdempotencyKey != "" {
@@ -334,6 +334,9 @@ func (c *Client) sendTraced(
 func (c *Client) noteOutcome(
 	ctx context.Context, node string, r *Request, sentAt time.Duration, status int, err error,
 ) error {
+	if isFinal(err) {
+		c.addrFile.noteResponse()
+	}
 	if err == nil && c.ObserveCall == nil {
 		return nil
 	}
@@ -356,6 +359,7 @@ func (c *Client) noteOutcome(
 	}
 	if !errors.Is(ctx.Err(), context.Canceled) {
 		c.nodes.noteFailure(now, node, isUnusable)
+		c.rereadAddrsAfterFailure(node)
 		c.refreshNames(minLookupInterval)
 	}
 	return &nodeError{node, err}

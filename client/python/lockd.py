@@ -260,7 +260,8 @@ class Client:
                  where other clients can overtake them. Without it, each needs a connection.
 
     LOCKD_CLIENT_DIR may name a directory from "lockd access token --save". Its files addresses, ca.pem
-    and token provide whatever the arguments and the other variables leave out.
+    and token provide whatever the arguments and the other variables leave out. Addresses from there
+    are read again when none responds.
 
     The access token is sent with each request, but without https only to this machine. Its file may
     change at any time, and so may the certificates. A malformed address or token raises LockdError.
@@ -279,7 +280,9 @@ class Client:
         source = "LOCKD_ADDR" if addrs is None else "addrs"
         if addrs is None:
             addrs = os.environ.get("LOCKD_ADDR", "")
-        addresses = _parse_addresses(addrs, source) or _addresses_from_directory()
+        addresses = _parse_addresses(addrs, source)
+        self._address_file = _AddressFile(is_source=not addresses)
+        addresses = addresses or _addresses_from_directory()
         if source == "LOCKD_ADDR":
             _check_outer_addresses(addresses)
         addresses = addresses or _parse_addresses("127.0.0.1:8080", "the default")
@@ -743,10 +746,22 @@ class Client:
         """Ask another node next."""
         with self._changed:
             self._hints.ignore(node)
+            self._address_file.note_failure(node)
             if self._nodes[0] == node:
                 self._nodes = self._nodes[1:] + self._nodes[:1]
             if node.address in self._lookups:
                 self._lookups[node.address].has_failed_node = True
+
+    def _reread_addresses(self) -> None:
+        """Follow the directory's file if all nodes have failed. A slow disk must not block others, so hold no mutex."""
+        addresses = self._address_file.read_if_all_failed(self._nodes, bool(self._token))
+        if not addresses:
+            return
+        with self._changed:
+            known = {node.address for node in self._nodes}
+            added = self._spread([_Node(address) for address in addresses if address not in known])
+            self._nodes = added + [node for node in self._nodes if node.address in addresses]
+            self._lookups = {address: self._lookups[address] for address in addresses if address in self._lookups}
 
     def _look_up(self, address: "_Address") -> "tuple[_Lookup, bool]":
         """Return a recent or running lookup of a DNS name, and whether an earlier one has found its nodes."""
@@ -785,7 +800,8 @@ class Client:
             nodes = []
             for node in self._nodes:
                 nodes += found if found and node.address == address and node not in found else [node]
-            self._nodes = list(dict.fromkeys(nodes + found))
+            if any(node.address == address for node in self._nodes):  # the directory's file may have dropped it
+                self._nodes = list(dict.fromkeys(nodes + found))
         lookup.finish("" if found else "the name has no address")
 
     def _are_all_foreign(self, failures: "dict[_Node, LockdError]") -> bool:
@@ -1577,8 +1593,10 @@ def _is_absent(path: str) -> bool:
 def _addresses_from_directory() -> "list[_Address]":
     """Return the directory's addresses. The list is empty only if there is no directory."""
     path, source = _directory_file("addresses", is_optional=False)
-    if not path:
-        return []
+    return _read_addresses(path, source) if path else []
+
+
+def _read_addresses(path: str, source: str) -> "list[_Address]":
     text = _clean(re.sub(r"(?m)(^|\s)#.*", "", _clean(_read_setting(path, source))))
     if "\ufffd" in text:
         raise LockdError("%s is malformed: save it as UTF-8" % source, status=400)
@@ -1586,6 +1604,43 @@ def _addresses_from_directory() -> "list[_Address]":
     if not addresses:
         raise LockdError("%s has no address" % source, status=400)
     return addresses
+
+
+class _AddressFile:
+    """The directory's addresses, for a client that outlives the nodes which it knew at its start.
+
+    The file is read again when no node serves the client. That does not happen earlier, because the file may have been
+    prepared for a move to another cluster.
+    """
+
+    def __init__(self, is_source: bool) -> None:
+        self.path, self.source = _directory_file("addresses", is_optional=False) if is_source else ("", "")
+        self.failed: "frozenset[_Node]" = frozenset()  # since the last response or read; replaced, never modified
+        self.is_broken = False  # the last read has failed, and was reported
+
+    def note_response(self) -> None:
+        self.failed = frozenset()
+
+    def note_failure(self, node: _Node) -> None:
+        if self.path:
+            self.failed |= {node}
+
+    def read_if_all_failed(self, nodes: "list[_Node]", has_token: bool) -> "list[_Address]":
+        """Return the addresses that replace those of the nodes, or none if those stay."""
+        if not self.failed.issuperset(nodes):
+            return []
+        self.failed = frozenset()
+        try:
+            addresses = _read_addresses(self.path, self.source)
+            if has_token and not all(address.may_get_token for address in addresses):
+                raise LockdError("%s has an address that gets no access token without https" % self.source)
+        except LockdError as e:
+            if not self.is_broken:
+                logging.getLogger("lockd").warning("the earlier addresses stay in use: %s", e)
+            self.is_broken = True
+            return []
+        self.is_broken = False
+        return addresses
 
 
 def _read_setting(path: str, source: str) -> str:
@@ -1606,14 +1661,17 @@ def _is_from_outer_run(variable: str, copy: str) -> bool:
 
 
 def _check_outer_addresses(addresses: "list[_Address]") -> None:
-    """Check the addresses of LOCKD_ADDR. Their order does not count, nor their scheme, which the run may add."""
+    """Check the addresses of LOCKD_ADDR. Their scheme does not count, because the run may add it.
+
+    One common address shows that both lead to one cluster: the file may have followed the nodes since the run began.
+    """
     # If the run has got its lock with the directory's access token, both mean one cluster, even if the run uses a
     # tunnel, or the directory has got other addresses since.
     token_file = _directory_file("token")[0]
     if token_file and token_file == os.environ.get("_LOCKD_RUN_TOKEN_FILE"):
         return
     if _is_from_outer_run("LOCKD_ADDR", "_LOCKD_RUN_ADDR") and _directory_file("addresses")[0]:
-        if {(a.netloc, a.path) for a in addresses} != {(a.netloc, a.path) for a in _addresses_from_directory()}:
+        if not {(a.netloc, a.path) for a in addresses} & {(a.netloc, a.path) for a in _addresses_from_directory()}:
             raise _overridden_error("other addresses")
 
 
@@ -5129,6 +5187,7 @@ class _Request:
         except Exception as e:  # JSON of an unexpected form
             answer = LockdError("ask %s: the response is not from lockd: %r" % (self.node, e))
         if _is_served(answer):
+            self.client._address_file.note_response()
             hint = response.headers.get("lockd-leader", "")
             self.client._hints.learn(self.client._nodes, self.message.namespace, self.node, hint)
         # Behind a balancer, another connection may reach the right cluster.
@@ -5172,6 +5231,7 @@ class _Request:
         # Without a file, only a holder gains from another node, where its reserved connection may be.
         if not _is_served(answer) and (not self.lacks_file or self.message.is_from_holder):
             self.client._avoid(self.node)
+            self.client._reread_addresses()
         self.on_end(self, answer)
 
     def cancel(self) -> None:

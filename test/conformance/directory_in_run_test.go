@@ -29,7 +29,7 @@ func (s *scene) variablesOfRunWith(dir string) []string {
 }
 
 // The variables of an outer lockd run override a directory that its command names. That is an error if the directory
-// has other addresses or another token. Variables that the command has set itself win as usual.
+// has none of the run's addresses, or another token. Variables that the command has set itself win as usual.
 func directoryInRun(s *scene) {
 	outer, nodes, otherToken := s.variablesOfRun(), strings.Join(s.cluster.urls, "\n"), s.newToken().Token
 	inRun := func(changes files, env ...string) []string {
@@ -55,6 +55,8 @@ func directoryInRun(s *scene) {
 	edited := files{"addresses": "# nodes\n" + strings.Join(reordered, "/, "), "token": " " + s.cluster.token + "\r\n"}
 	s.requireConnects("no directory", outer...)
 	s.requireConnects("an edited copy of the run's directory", inRun(edited)...)
+	refreshed := files{"addresses": strings.Join(s.cluster.urls[1:], "\n") + "\n" + s.proxy.addrs[0]}
+	s.requireConnects("a node was replaced since the run's start", inRun(refreshed)...)
 	s.requireConnects("nothing to override", inRun(files{"addresses": absent, "token": absent})...)
 	s.requireConnects("own variables", inRun(files{"token": otherToken}, ownAddr, ownTokenFile)...)
 

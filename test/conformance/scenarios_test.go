@@ -203,6 +203,8 @@ var scenarios = append(troubleScenarios(), []scenario{
 	{name: "directory-in-utf16", run: directoryInUTF16, isEncrypted: true},
 	{name: "directory-without-tls", run: directoryWithoutTLS, isSecured: true, isForScripts: true},
 	{name: "directory-in-secret", run: directoryInSecret, isEncrypted: true, isForScripts: true},
+	{name: "directory-reread", run: directoryReread, isEncrypted: true, isForLibraries: true},
+	{name: "directory-reread-keeps", run: directoryRereadKeeps, isEncrypted: true, isForLibraries: true},
 	{name: "directory-in-run", run: directoryInRun, isEncrypted: true, isForScripts: true},
 	{name: "directory-in-run-argument", run: directoryInRunWithArgument, isEncrypted: true, only: librariesExceptGo},
 	{name: "jwt", run: jwt, isSecured: true},

@@ -2,7 +2,6 @@
 
 const net = require("node:net");
 const querystring = require("node:querystring");
-const { isDeepStrictEqual } = require("node:util");
 const { directoryFile } = require("./directory");
 const { checkOverride } = require("./outer-run");
 const { clean, readText } = require("./settings");
@@ -31,11 +30,20 @@ function parseAddresses(addrs) {
   const variable = process.env.LOCKD_ADDR || "";
   if (clean(variable) !== "") {
     const addresses = parseList(splitList(variable), "LOCKD_ADDR");
-    checkOverride({ value: variable, source: "LOCKD_ADDR" }, (own) => areSameNodes(readAddresses(own), addresses));
+    checkOverride({ value: variable, source: "LOCKD_ADDR" }, (own) => haveCommonNode(readAddresses(own), addresses));
     return addresses;
   }
-  const file = directoryFile("addresses");
+  const file = addressFile(addrs);
   return file ? readAddresses(file) : parseList([DEFAULT_ADDRESS], "the default");
+}
+
+/**
+ * Returns the file from which parseAddresses takes the addresses, or null if they are from elsewhere.
+ * @param {string | readonly string[] | undefined} addrs
+ * @returns {import("./settings").Setting | null}
+ */
+function addressFile(addrs) {
+  return addrs === undefined && clean(process.env.LOCKD_ADDR || "") === "" ? directoryFile("addresses") : null;
 }
 
 /**
@@ -49,14 +57,14 @@ function readAddresses(file) {
 }
 
 /**
- * Ignores what does not tell one cluster from another: the order, and the scheme, which `lockd run` may add.
+ * One common node shows that both lists lead to one cluster: a file may have followed the nodes since `lockd run`
+ * began. The scheme does not count, because that run may add it.
  * @param {Address[]} a
  * @param {Address[]} b
  * @returns {boolean}
  */
-function areSameNodes(a, b) {
-  const nodesOf = (/** @type {Address[]} */ list) => new Set(list.map(({ host, basePath }) => host + basePath));
-  return isDeepStrictEqual(nodesOf(a), nodesOf(b));
+function haveCommonNode(a, b) {
+  return a.some(({ host, basePath }) => b.some((other) => other.host === host && other.basePath === basePath));
 }
 
 /**
@@ -127,4 +135,4 @@ function isConfidential({ isTLS, hostname }) {
   return isTLS || isLoopback;
 }
 
-module.exports = { parseAddresses, isConfidential };
+module.exports = { addressFile, parseAddresses, readAddresses, isConfidential };

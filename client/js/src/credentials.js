@@ -215,4 +215,4 @@ function tlsSourceOf(state, warn) {
   return { current: () => read().context, state: () => ({ files: state.files, pems: last.pems }) };
 }
 
-module.exports = { tlsSource, tlsSourceOf, tokenSource, tokenSourceOf };
+module.exports = { reloading, tlsSource, tlsSourceOf, tokenSource, tokenSourceOf };

@@ -2,6 +2,7 @@
 
 const dns = require("node:dns");
 const net = require("node:net");
+const { isDeepStrictEqual } = require("node:util");
 const { now } = require("./clock");
 
 /** @typedef {import("./addresses").Address} Address */
@@ -21,12 +22,16 @@ class NodeList {
    * @param {Address[]} addresses
    * @param {import("../lockd").Lookup} lookup
    * @param {boolean} [isShuffled] whether to ignore the order of the addresses
+   * @param {(() => Address[]) | null} [reread] returns the addresses to use after all nodes have failed
    */
-  constructor(addresses, lookup, isShuffled = false) {
+  constructor(addresses, lookup, isShuffled = false, reread = null) {
     this.lookup = lookup;
+    this.isShuffled = isShuffled;
+    this.reread = reread;
+    /** @type {Set<Node>} Since the last response or reread. */
+    this.failed = new Set();
     /** @type {Node[]} The first one is the current node. */
-    this.order = addresses.map((address) => ({ address, ip: net.isIP(address.hostname) ? address.hostname : "" }));
-    this.order = isShuffled ? shuffled(this.order) : this.order;
+    this.order = this.newNodes(addresses);
     /** @type {Map<Address, Promise<Error | null>>} */
     this.openLookups = new Map();
     /** @type {Map<Address, number>} */
@@ -47,6 +52,16 @@ class NodeList {
     const named = hasCustomLookup ? [] : order.filter(({ address }) => !net.isIP(address.hostname));
     list.resolvedAt = new Map(named.map(({ address }) => [address, now()]));
     return list;
+  }
+
+  /**
+   * @private
+   * @param {Address[]} addresses
+   * @returns {Node[]}
+   */
+  newNodes(addresses) {
+    const nodes = addresses.map((address) => ({ address, ip: net.isIP(address.hostname) ? address.hostname : "" }));
+    return this.isShuffled ? shuffled(nodes) : nodes;
   }
 
   get size() {
@@ -93,6 +108,35 @@ class NodeList {
     if (resolvedAt !== undefined && now() - resolvedAt >= MIN_RESOLVE_INTERVAL_MS) {
       this.resolve(node.address); // if that fails, the last result stays
     }
+    if (this.reread) {
+      this.failed.add(node);
+      if (this.order.every((other) => this.failed.has(other))) {
+        this.failed.clear();
+        this.replace(this.reread());
+      }
+    }
+  }
+
+  noteResponse() {
+    if (this.failed.size > 0) {
+      this.failed.clear();
+    }
+  }
+
+  /**
+   * Changes the configured addresses. The new ones come first, because all others have just failed.
+   * @private
+   * @param {Address[]} addresses
+   */
+  replace(addresses) {
+    const kept = this.order.filter((node) => addresses.some((address) => isDeepStrictEqual(address, node.address)));
+    const added = addresses.filter((address) => !kept.some((node) => isDeepStrictEqual(address, node.address)));
+    this.order.filter((node) => !kept.includes(node)).forEach(({ address }) => this.resolvedAt.delete(address));
+    this.order = [...this.newNodes(added), ...kept];
+    if (added.length > 0) {
+      this.hasResolvedAhead = false;
+      this.resolveAhead();
+    }
   }
 
   /**
@@ -138,6 +182,9 @@ class NodeList {
     }
     // Nodes keep their identity and their place, because open requests refer to them.
     const known = this.order.filter((node) => node.address === address);
+    if (known.length === 0) {
+      throw new Error(`${address.label} has been taken out of the addresses`);
+    }
     known[0].ip = known[0].ip || ips[0];
     const added = ips.filter((ip) => !known.some((node) => node.ip === ip)).map((ip) => ({ address, ip }));
     this.order = [...this.order.filter((node) => node.address !== address || ips.includes(node.ip)), ...added];

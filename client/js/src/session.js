@@ -3,7 +3,8 @@
 const dns = require("node:dns");
 const os = require("node:os");
 const path = require("node:path");
-const { parseAddresses } = require("./addresses");
+const { addressReader } = require("./address-file");
+const { addressFile, parseAddresses } = require("./addresses");
 const { shuffled } = require("./any");
 const { Block } = require("./block");
 const { Cancellation } = require("./cancellation");
@@ -63,9 +64,13 @@ class Session {
     const warnOf = (/** @type {string} */ problem) => this.warn(new LockdError(problem));
     this.owner = options.owner === undefined ? defaultOwner() : options.owner;
     this.ttlMs = Math.round(options.ttlMs || DEFAULT_TTL_MS);
+    const tokens = tokenSource(options, addresses, warnOf);
+    const file = addressFile(options.addrs);
+    const reread = file && addressReader(file, addresses, tokens.current() !== "", warnOf);
+    const isShuffled = options.shuffle ?? isSwitchedOn("LOCKD_SHUFFLE_ADDRS");
     this.transport = new Transport(
-      new NodeList(addresses, options.lookup || dns.lookup, options.shuffle ?? isSwitchedOn("LOCKD_SHUFFLE_ADDRS")),
-      tokenSource(options, addresses, warnOf),
+      new NodeList(addresses, options.lookup || dns.lookup, isShuffled, reread),
+      tokens,
       tlsSource(options, addresses, warnOf),
       new ClusterCheck(options.clusterId, warnOf),
       new Crowd(options.localQueue ?? true),

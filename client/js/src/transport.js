@@ -125,6 +125,9 @@ class Transport {
     if (isPaced(request)) {
       this.pace.note(sentAt, responseStatus, progress.hasTimedOut);
     }
+    if (!(result instanceof Failure && result.isRetryable)) {
+      this.nodes.noteResponse();
+    }
     if (!(result instanceof Failure)) {
       return { node, sentAt, failure: null, body: result };
     }

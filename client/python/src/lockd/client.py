@@ -15,7 +15,9 @@ from .addresses import _Address, _Lookup, _Node, _parse_addresses
 from .clock import _clock
 from .cluster import _ClusterCheck
 from .credentials import _has_just_expired, _parse_token, _token_from_environment
-from .directory import _addresses_from_directory, _check_outer_addresses, _check_outer_token, _directory_file
+from .directory import (
+    _AddressFile, _addresses_from_directory, _check_outer_addresses, _check_outer_token, _directory_file,
+)
 from .engine import _Engine
 from .environment import _is_switched_on, _path_setting, _read_text
 from .errors import ClientClosed, LockdError, LockHeld, LockLost
@@ -64,7 +66,8 @@ class Client:
                  where other clients can overtake them. Without it, each needs a connection.
 
     LOCKD_CLIENT_DIR may name a directory from "lockd access token --save". Its files addresses, ca.pem
-    and token provide whatever the arguments and the other variables leave out.
+    and token provide whatever the arguments and the other variables leave out. Addresses from there
+    are read again when none responds.
 
     The access token is sent with each request, but without https only to this machine. Its file may
     change at any time, and so may the certificates. A malformed address or token raises LockdError.
@@ -83,7 +86,9 @@ class Client:
         source = "LOCKD_ADDR" if addrs is None else "addrs"
         if addrs is None:
             addrs = os.environ.get("LOCKD_ADDR", "")
-        addresses = _parse_addresses(addrs, source) or _addresses_from_directory()
+        addresses = _parse_addresses(addrs, source)
+        self._address_file = _AddressFile(is_source=not addresses)
+        addresses = addresses or _addresses_from_directory()
         if source == "LOCKD_ADDR":
             _check_outer_addresses(addresses)
         addresses = addresses or _parse_addresses("127.0.0.1:8080", "the default")
@@ -547,10 +552,22 @@ class Client:
         """Ask another node next."""
         with self._changed:
             self._hints.ignore(node)
+            self._address_file.note_failure(node)
             if self._nodes[0] == node:
                 self._nodes = self._nodes[1:] + self._nodes[:1]
             if node.address in self._lookups:
                 self._lookups[node.address].has_failed_node = True
+
+    def _reread_addresses(self) -> None:
+        """Follow the directory's file if all nodes have failed. A slow disk must not block others, so hold no mutex."""
+        addresses = self._address_file.read_if_all_failed(self._nodes, bool(self._token))
+        if not addresses:
+            return
+        with self._changed:
+            known = {node.address for node in self._nodes}
+            added = self._spread([_Node(address) for address in addresses if address not in known])
+            self._nodes = added + [node for node in self._nodes if node.address in addresses]
+            self._lookups = {address: self._lookups[address] for address in addresses if address in self._lookups}
 
     def _look_up(self, address: "_Address") -> "tuple[_Lookup, bool]":
         """Return a recent or running lookup of a DNS name, and whether an earlier one has found its nodes."""
@@ -589,7 +606,8 @@ class Client:
             nodes = []
             for node in self._nodes:
                 nodes += found if found and node.address == address and node not in found else [node]
-            self._nodes = list(dict.fromkeys(nodes + found))
+            if any(node.address == address for node in self._nodes):  # the directory's file may have dropped it
+                self._nodes = list(dict.fromkeys(nodes + found))
         lookup.finish("" if found else "the name has no address")
 
     def _are_all_foreign(self, failures: "dict[_Node, LockdError]") -> bool:

@@ -1,9 +1,10 @@
 """LOCKD_CLIENT_DIR, whose files stand for LOCKD_ADDR, LOCKD_CACERT and LOCKD_TOKEN_FILE."""
 
+import logging
 import os
 import re
 
-from .addresses import _Address, _parse_addresses
+from .addresses import _Address, _Node, _parse_addresses
 from .credentials import _parse_token
 from .environment import _clean, _path_from_environment, _read_text
 from .errors import LockdError
@@ -39,8 +40,10 @@ def _is_absent(path: str) -> bool:
 def _addresses_from_directory() -> "list[_Address]":
     """Return the directory's addresses. The list is empty only if there is no directory."""
     path, source = _directory_file("addresses", is_optional=False)
-    if not path:
-        return []
+    return _read_addresses(path, source) if path else []
+
+
+def _read_addresses(path: str, source: str) -> "list[_Address]":
     text = _clean(re.sub(r"(?m)(^|\s)#.*", "", _clean(_read_setting(path, source))))
     if "\ufffd" in text:
         raise LockdError("%s is malformed: save it as UTF-8" % source, status=400)
@@ -48,6 +51,43 @@ def _addresses_from_directory() -> "list[_Address]":
     if not addresses:
         raise LockdError("%s has no address" % source, status=400)
     return addresses
+
+
+class _AddressFile:
+    """The directory's addresses, for a client that outlives the nodes which it knew at its start.
+
+    The file is read again when no node serves the client. That does not happen earlier, because the file may have been
+    prepared for a move to another cluster.
+    """
+
+    def __init__(self, is_source: bool) -> None:
+        self.path, self.source = _directory_file("addresses", is_optional=False) if is_source else ("", "")
+        self.failed: "frozenset[_Node]" = frozenset()  # since the last response or read; replaced, never modified
+        self.is_broken = False  # the last read has failed, and was reported
+
+    def note_response(self) -> None:
+        self.failed = frozenset()
+
+    def note_failure(self, node: _Node) -> None:
+        if self.path:
+            self.failed |= {node}
+
+    def read_if_all_failed(self, nodes: "list[_Node]", has_token: bool) -> "list[_Address]":
+        """Return the addresses that replace those of the nodes, or none if those stay."""
+        if not self.failed.issuperset(nodes):
+            return []
+        self.failed = frozenset()
+        try:
+            addresses = _read_addresses(self.path, self.source)
+            if has_token and not all(address.may_get_token for address in addresses):
+                raise LockdError("%s has an address that gets no access token without https" % self.source)
+        except LockdError as e:
+            if not self.is_broken:
+                logging.getLogger("lockd").warning("the earlier addresses stay in use: %s", e)
+            self.is_broken = True
+            return []
+        self.is_broken = False
+        return addresses
 
 
 def _read_setting(path: str, source: str) -> str:
@@ -68,14 +108,17 @@ def _is_from_outer_run(variable: str, copy: str) -> bool:
 
 
 def _check_outer_addresses(addresses: "list[_Address]") -> None:
-    """Check the addresses of LOCKD_ADDR. Their order does not count, nor their scheme, which the run may add."""
+    """Check the addresses of LOCKD_ADDR. Their scheme does not count, because the run may add it.
+
+    One common address shows that both lead to one cluster: the file may have followed the nodes since the run began.
+    """
     # If the run has got its lock with the directory's access token, both mean one cluster, even if the run uses a
     # tunnel, or the directory has got other addresses since.
     token_file = _directory_file("token")[0]
     if token_file and token_file == os.environ.get("_LOCKD_RUN_TOKEN_FILE"):
         return
     if _is_from_outer_run("LOCKD_ADDR", "_LOCKD_RUN_ADDR") and _directory_file("addresses")[0]:
-        if {(a.netloc, a.path) for a in addresses} != {(a.netloc, a.path) for a in _addresses_from_directory()}:
+        if not {(a.netloc, a.path) for a in addresses} & {(a.netloc, a.path) for a in _addresses_from_directory()}:
             raise _overridden_error("other addresses")
 
 

@@ -276,6 +276,7 @@ class _Request:
         except Exception as e:  # JSON of an unexpected form
             answer = LockdError("ask %s: the response is not from lockd: %r" % (self.node, e))
         if _is_served(answer):
+            self.client._address_file.note_response()
             hint = response.headers.get("lockd-leader", "")
             self.client._hints.learn(self.client._nodes, self.message.namespace, self.node, hint)
         # Behind a balancer, another connection may reach the right cluster.
@@ -319,6 +320,7 @@ class _Request:
         # Without a file, only a holder gains from another node, where its reserved connection may be.
         if not _is_served(answer) and (not self.lacks_file or self.message.is_from_holder):
             self.client._avoid(self.node)
+            self.client._reread_addresses()
         self.on_end(self, answer)
 
     def cancel(self) -> None:

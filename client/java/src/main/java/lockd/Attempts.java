@@ -120,7 +120,7 @@ final class Attempts<T> {
     }
 
     synchronized long pauseMs(Failure last) {
-        return pauseAfter(failuresInRow, transport.nodes.all.size(), last.retryAfterMs());
+        return pauseAfter(failuresInRow, transport.nodes.all().size(), last.retryAfterMs());
     }
 
     /** Closes the connections of the open attempts. They may still have an effect. */
@@ -130,7 +130,7 @@ final class Attempts<T> {
 
     /** Returns whether every address keeps leading to another cluster, so that retries are useless. */
     synchronized boolean areAllForeign() {
-        return foreignInRow >= Math.max(MAX_FOREIGN_IN_ROW, transport.nodes.all.size() + 1);
+        return foreignInRow >= Math.max(MAX_FOREIGN_IN_ROW, transport.nodes.all().size() + 1);
     }
 
     /** Returns "", or what is known of each node as text that continues a message. */

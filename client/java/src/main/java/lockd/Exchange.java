@@ -95,7 +95,9 @@ final class Exchange<T> {
     }
 
     void complete(Response<T> response) {
-        if (!response.isServed() && !result.isDone()) {
+        if (response.isServed()) {
+            transport.nodes.noteResponse();
+        } else if (!result.isDone()) {
             transport.nodes.noteFailure(node);
         }
         if (!result.complete(response) && response.failure() == null) {

@@ -149,7 +149,7 @@ public final class LockdClient implements AutoCloseable {
     /** Returns the addresses, without passwords. */
     @Override
     public String toString() {
-        return "LockdClient" + session.transport.nodes.all;
+        return "LockdClient" + session.transport.nodes.all();
     }
 
     private Want check(Want want) throws InterruptedException {

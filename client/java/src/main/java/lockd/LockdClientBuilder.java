@@ -105,12 +105,9 @@ public final class LockdClientBuilder {
         Threads threads = new Threads();
         List<Address> addresses = parseAddresses();
         var token = new AccessToken(findTokenFile(), settings.get(AccessToken.VARIABLE), clock, threads);
-        for (Address address : addresses) {
-            Checks.require(token.current().isEmpty() || address.isConfidential(),
-                    "the access token would reach " + address + " unencrypted: use an https:// address");
-        }
+        checkEncryption(addresses, token);
         var cluster = new ClusterCheck(settings.get("LOCKD_CLUSTER_ID"), threads);
-        var nodes = new Nodes(addresses.stream().map(address -> new Node(address, threads, clock)).toList(), clock);
+        var nodes = new Nodes(addresses, addressFile(addresses, token, threads), threads, clock);
         var transport = new Transport(clock, threads, nodes, token, cluster, tlsFor(addresses, threads));
         var client = new LockdClient(new Session(transport, owner == null ? Settings.defaultOwner() : owner, ttlMs));
         threads.start();
@@ -134,13 +131,44 @@ public final class LockdClientBuilder {
         Setting given = settings.containsKey("LOCKD_ADDR") ? settings.get("LOCKD_ADDR") : directory.addresses();
         Setting list = Objects.requireNonNullElse(given, new Setting("127.0.0.1:8080", "the default"));
         outerRun.checkAddresses(list);
-        List<Address> addresses = new ArrayList<>(Address.parseList(list));
+        return parseList(list, isShuffled());
+    }
+
+    private boolean isShuffled() {
         Setting shuffle = settings.get("LOCKD_SHUFFLE_ADDRS");
         String word = shuffle == null ? "" : Settings.clean(shuffle.value()).toLowerCase(Locale.ROOT);
-        if (List.of("1", "true", "yes", "on").contains(word)) {
+        return List.of("1", "true", "yes", "on").contains(word);
+    }
+
+    private static List<Address> parseList(Setting list, boolean isShuffled) {
+        List<Address> addresses = new ArrayList<>(Address.parseList(list));
+        if (isShuffled) {
             Collections.shuffle(addresses);
         }
         return addresses;
+    }
+
+    private static void checkEncryption(List<Address> addresses, AccessToken token) {
+        for (Address address : addresses) {
+            Checks.require(token.current().isEmpty() || address.isConfidential(),
+                    "the access token would reach " + address + " unencrypted: use an https:// address");
+        }
+    }
+
+    /** Returns null unless the first addresses are from the directory. The builder may change after this call. */
+    private AddressFile addressFile(List<Address> first, AccessToken token, Threads threads) {
+        if (settings.containsKey("LOCKD_ADDR") || directory.optionalFile("addresses") == null) {
+            return null;
+        }
+        boolean hasTls = first.stream().anyMatch(Address::isTls);
+        boolean isShuffled = isShuffled();
+        return new AddressFile(new Reloading<>(() -> {
+            List<Address> addresses = parseList(directory.addresses(), isShuffled);
+            checkEncryption(addresses, token);
+            Checks.require(hasTls || addresses.stream().noneMatch(Address::isTls),
+                    ClientDirectory.VARIABLE + ": the client has started without TLS, so https:// needs a restart");
+            return addresses;
+        }, clock, threads));
     }
 
     private Supplier<SSLContext> tlsFor(List<Address> addresses, Threads threads) {

@@ -38,10 +38,15 @@ abstract class Loop {
         LockSupport.unpark(thread);
     }
 
-    /** Waits briefly for the thread to exit. */
-    void close() {
+    /** Lets the thread exit after its current step. */
+    final void stop() {
         isClosed = true;
         wake();
+    }
+
+    /** Stops the thread, and waits briefly for it to exit. */
+    void close() {
+        stop();
         if (!isCurrent()) {
             Waits.uninterruptibly(EXIT_TIMEOUT_MS, ms -> {
                 thread.join(Math.max(ms, 1));

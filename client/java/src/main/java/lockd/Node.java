@@ -20,7 +20,7 @@ final class Node {
 
     Node(Address address, Threads threads, Clock clock) {
         this.address = address;
-        router = threads.add(new Router(threads, clock, address));
+        router = new Router(threads, clock, address);
     }
 
     /** Narrows a route to its first IP address that has not failed, or else to the one that has failed longest ago. */

@@ -4,7 +4,9 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.stream.Stream;
 
 /** Chooses the first node for a request. The client stays with one until it fails. */
 final class Nodes {
@@ -12,17 +14,29 @@ final class Nodes {
     /** For how long a leader that has failed is not addressed directly. */
     private static final long AVOID_MS = 10_000;
 
-    final List<Node> all;
-
     private final Clock clock;
+    private final Threads threads;
+    /** Null unless the addresses are from the client's directory. */
+    private final AddressFile file;
+    private final AtomicBoolean isRereading = new AtomicBoolean();
     private final AtomicReference<Node> current;
     /** By namespace. Sending to the leader saves the nodes a hop. */
     private final Map<String, Node> leaders = new ConcurrentHashMap<>();
 
-    Nodes(List<Node> all, Clock clock) {
-        this.all = List.copyOf(all);
+    /** It is replaced, and never modified. */
+    private volatile List<Node> all;
+
+    Nodes(List<Address> addresses, AddressFile file, Threads threads, Clock clock) {
         this.clock = clock;
+        this.threads = threads;
+        this.file = file;
+        all = addresses.stream().map(address -> new Node(address, threads, clock)).toList();
+        all.forEach(node -> threads.add(node.router));
         current = new AtomicReference<>(all.get(0));
+    }
+
+    List<Node> all() {
+        return all;
     }
 
     Node current() {
@@ -30,15 +44,18 @@ final class Nodes {
     }
 
     Node after(Node node) {
-        return all.get((all.indexOf(node) + 1) % all.size());
+        List<Node> nodes = all;
+        return nodes.get((nodes.indexOf(node) + 1) % nodes.size());
     }
 
     /** Returns all nodes, the best one for a namespace first. */
     List<Node> inOrderFor(String namespace) {
         Node leader = leaders.get(namespace);
-        int first = all.indexOf(leader != null && clock.now() - leader.failedAt > AVOID_MS ? leader : current());
-        List<Node> order = new ArrayList<>(all.subList(first, all.size()));
-        order.addAll(all.subList(0, first));
+        Node best = leader != null && clock.now() - leader.failedAt > AVOID_MS ? leader : current();
+        List<Node> nodes = all;
+        int first = Math.max(nodes.indexOf(best), 0); // it may just have been dropped
+        List<Node> order = new ArrayList<>(nodes.subList(first, nodes.size()));
+        order.addAll(nodes.subList(0, first));
         return order;
     }
 
@@ -46,6 +63,43 @@ final class Nodes {
     void noteFailure(Node node) {
         node.failedAt = clock.now();
         current.compareAndSet(node, after(node));
+        if (file != null && file.noteFailure(node, all) && isRereading.compareAndSet(false, true)) {
+            try {
+                replace(file.read());
+            } catch (OutOfMemoryError e) { // also for a lack of threads; the next round of failures tries again
+                threads.logFailure(e);
+            } finally {
+                isRereading.set(false);
+            }
+        }
+    }
+
+    void noteResponse() {
+        if (file != null) {
+            file.noteResponse();
+        }
+    }
+
+    /** Changes the configured addresses. A new one comes next, because all others have just failed. */
+    private void replace(List<Address> addresses) {
+        for (Address address : addresses) {
+            if (all.stream().noneMatch(node -> node.address.equals(address))) {
+                Node added = new Node(address, threads, clock);
+                List<Node> grown = Stream.concat(all.stream(), Stream.of(added)).toList();
+                threads.addAndStart(added.router);
+                all = grown;
+                current.set(added);
+            }
+        }
+        for (Node node : all) {
+            if (!addresses.contains(node.address)) {
+                all = all.stream().filter(other -> other != node).toList();
+                current.compareAndSet(node, all.get(0));
+                leaders.clear();
+                node.pool.close();
+                node.router.stop();
+            }
+        }
     }
 
     /** Follows the header Lockd-Leader, but only to a configured address: any other may lead to another cluster. */

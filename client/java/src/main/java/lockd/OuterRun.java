@@ -1,6 +1,7 @@
 package lockd;
 
 import java.nio.file.Path;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -28,10 +29,13 @@ final class OuterRun {
         return copy == null ? null : new Setting(copy, variable);
     }
 
-    /** Checks the list that the client uses. */
+    /**
+     * Checks the list that the client uses. One common address shows that both lead to one cluster: the file may have
+     * followed the nodes since the run began.
+     */
     void checkAddresses(Setting list) {
         if (list.equals(addresses) && directory.optionalFile("addresses") != null && !isDirectoryOfRun()) {
-            requireSame(nodesOf(directory.addresses()).equals(nodesOf(list)), "other addresses");
+            requireSame(!Collections.disjoint(nodesOf(directory.addresses()), nodesOf(list)), "other addresses");
         }
     }
 

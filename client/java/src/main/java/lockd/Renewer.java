@@ -146,7 +146,7 @@ final class Renewer {
         long ttlMs = batch.stream().mapToLong(Grant::ttlMs).min().orElseThrow();
         int attempts = batch.stream().mapToInt(grant -> grant.renewal.attempts).min().orElseThrow();
         // The patience grows once each node has had its turn, so that slow nodes do not get ever more copies.
-        long patienceMs = Math.min(Attempts.HEDGE_DELAY_MS << Math.min(attempts / nodes.all.size(), 3), ttlMs / 9);
+        long patienceMs = Math.min(Attempts.HEDGE_DELAY_MS << Math.min(attempts / nodes.all().size(), 3), ttlMs / 9);
         long retryAt = session.clock.now() + patienceMs;
         for (Grant grant : batch) {
             grant.renewal.attempts++;
@@ -186,7 +186,7 @@ final class Renewer {
         if (!failed.isEmpty()) {
             // In a partition, a balancer may send most retries to nodes that cannot serve them, so there must be many.
             // With a fixed pause, a round robin could send one client to the same node each time.
-            long backoffMs = Attempts.pauseAfter(failed.get(0).renewal.attempts, nodes.all.size(), 0);
+            long backoffMs = Attempts.pauseAfter(failed.get(0).renewal.attempts, nodes.all().size(), 0);
             long dueAt = session.clock.now() + Math.min(backoffMs, ThreadLocalRandom.current().nextLong(ttlMs / 30));
             failed.forEach(grant -> grant.renewal.dueAt = dueAt);
         }

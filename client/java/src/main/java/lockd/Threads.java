@@ -1,8 +1,8 @@
 package lockd;
 
 import java.lang.System.Logger.Level;
-import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
 
 /**
  * The threads of one client. All are daemons, and start with it, because at a loss the process may have none left.
@@ -18,12 +18,14 @@ final class Threads {
 
     private static final System.Logger LOGGER = System.getLogger("lockd");
 
-    private final List<Loop> all = new ArrayList<>();
+    private final List<Loop> all = new CopyOnWriteArrayList<>();
     private final Worker logs = add(new Worker(this, GROUP.getParent(), "lockd-log"));
 
     final Courier events = add(new Courier(this, GROUP.getParent(), "lockd-events"));
     final Courier interrupts = add(new Courier(this, GROUP, "lockd-interrupts"));
     final Worker timers = add(new Worker(this, GROUP, "lockd-timers"));
+
+    private volatile boolean isClosed;
 
     static Thread newDaemon(ThreadGroup group, String name, Runnable task) {
         Thread thread = new Thread(group, task, name, 0, false);
@@ -41,6 +43,15 @@ final class Threads {
     <T extends Loop> T add(T loop) {
         all.add(loop);
         return loop;
+    }
+
+    /** Adds a loop after {@link #start}. */
+    void addAndStart(Loop loop) {
+        all.add(loop);
+        if (isClosed) { // close() may have missed it
+            return;
+        }
+        loop.start();
     }
 
     /** Starts all threads, or none. */
@@ -91,6 +102,7 @@ final class Threads {
     }
 
     void close() {
+        isClosed = true;
         for (int i = all.size() - 1; i >= 0; i--) {
             all.get(i).close();
         }

@@ -93,12 +93,12 @@ final class Transport {
     /** The open requests fail when the threads are closed. */
     void close() {
         isClosed = true;
-        nodes.all.forEach(node -> node.pool.close());
+        nodes.all().forEach(node -> node.pool.close());
     }
 
     private boolean closeOldConnections() {
         long now = clock.now();
-        nodes.all.forEach(node -> node.pool.closeOld(isHolder(), now));
+        nodes.all().forEach(node -> node.pool.closeOld(isHolder(), now));
         return false;
     }
 }
