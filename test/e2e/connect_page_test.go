@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"strings"
 	"testing"
 
 	"lockd/internal/testing/manual"
@@ -17,6 +18,10 @@ func TestConnectPage(t *testing.T) {
 	shell.Run(blocks[0])
 	shell.Script("unset LOCKD_ADDR")
 	wantInOutput(t, shell.Run(blocks[1]), "connected")
+	hourly := manual.Blocks(t, "docs/connect.md", "When the nodes change")[0]
+	shell.Script("head -n 1 reports/addresses >by-hand && mv by-hand reports/addresses")
+	shell.Script(strings.TrimPrefix(hourly.Text(), "@hourly "))
+	shell.Script("grep -q '^# lockd keeps this list current' reports/addresses")
 	wantRefused(t, shell, "lockd run staging -- true", "lock:default/staging")
 	wantInOutput(t, shell.Run(manual.Blocks(t, "docs/connect.md", "Without a directory")...), `"last_token":`)
 }
