@@ -48,7 +48,13 @@ func directoryReread(s *scene) {
 	s.release(call, s.lock)
 
 	s.replaceAddresses(dir, addrs[0])
-	s.failNodes(1, 2)
+	s.proxy.inject(func(r request, forward handler) (response, error) { // the machines are switched off
+		if r.node != 0 {
+			<-r.ctx.Done()
+			return response{}, errNodeIsGone
+		}
+		return forward(r)
+	})
 	s.release(s.acquire(c, 0, s.other), s.other)
 }
 
