@@ -18,6 +18,7 @@ func stamped(text string, nodes *api.NodeAddresses) string {
 
 func TestWhichListsFollowTheNodes(t *testing.T) {
 	const abc, stays = "https://a:1\nhttps://b:1\nhttps://c:1\n", "(unchanged)"
+	const bcd = "https://b:1\nhttps://c:1\nhttps://d:1\n"
 	old, current := nodesAt("C", 5, "a:1 b:1 c:1"), nodesAt("C", 9, "d:1 c:1 b:1")
 	restored := nodesAt("R", 2, "a:1 e:1")
 	for name, tt := range map[string]struct {
@@ -29,7 +30,7 @@ func TestWhichListsFollowTheNodes(t *testing.T) {
 		"the nodes' list":       {text: abc, nodes: old, want: abc},
 		"written on Windows":    {text: "\ufeff# x\r\nc:1/, 'b:1'\r\na:1", nodes: old, want: "# x\nc:1/, 'b:1'\na:1\n"},
 		"current":               {text: stamped(abc, old), nodes: nodesAt("C", 6, "c:1 b:1 a:1"), want: stays},
-		"a replaced node":       {text: stamped(abc, old), nodes: current, want: "https://b:1\nhttps://c:1\nhttps://d:1\n"},
+		"a replaced node":       {text: stamped(abc, old), nodes: current, want: bcd},
 		"reordered by hand":     {text: stamped("c:1\na:1\nb:1\n", old), nodes: current, want: "c:1\nb:1\nd:1\n"},
 		"corrected by hand":     {text: stamped("b:1,c:1,d:1\n", old), nodes: current, want: "b:1,c:1,d:1\n"},
 		"one address for two":   {text: stamped("a:1,b:1,c:1\n", old), nodes: nodesAt("C", 9, "e:1 e:1"), want: "e:1\n"},

@@ -20,23 +20,22 @@ func TestRefreshTakesOnlyAUsableList(t *testing.T) {
 		}
 	}
 	grown := func(w http.ResponseWriter, r *http.Request) { reply(w, nodesAt("C", 2, r.Host+" b:1")) }
+	moved := func(w http.ResponseWriter, _ *http.Request) { reply(w, nodesAt("C", 2, "b:1")) }
+	cutOff := func(w http.ResponseWriter, _ *http.Request) { reply(w, nil) }
+	hanging := func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }
 	for name, tt := range map[string]struct {
 		workStatus  int
 		whoami      http.HandlerFunc
 		wantQueries int64
 		isTaken     bool
 	}{
-		"after a success": {http.StatusNoContent, grown, 1, true},
-		"after a skip":    {http.StatusConflict, grown, 1, true},
-		"after a 401":     {http.StatusUnauthorized, grown, 0, false},
-		"no list":         {http.StatusNoContent, func(w http.ResponseWriter, _ *http.Request) { reply(w, nil) }, 1, false},
-		"an error":        {http.StatusNoContent, http.NotFound, 1, false},
-		"no response": {
-			http.StatusNoContent, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, 1, false,
-		},
-		"without the working address": {
-			http.StatusNoContent, func(w http.ResponseWriter, _ *http.Request) { reply(w, nodesAt("C", 2, "b:1")) }, 1, false,
-		},
+		"after a success":         {http.StatusNoContent, grown, 1, true},
+		"after a skip":            {http.StatusConflict, grown, 1, true},
+		"after a 401":             {http.StatusUnauthorized, grown, 0, false},
+		"no list":                 {http.StatusNoContent, cutOff, 1, false},
+		"an error":                {http.StatusNoContent, http.NotFound, 1, false},
+		"no response":             {http.StatusNoContent, hanging, 1, false},
+		"not the working address": {http.StatusNoContent, moved, 1, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var queries atomic.Int64
