@@ -93,10 +93,10 @@ func TestMessagesNameOnlyCommandsAndFlagsThatExist(t *testing.T) {
 	}
 	// These have no messages of lockd, or name the flags of other programs. The examples have their own test.
 	skipped := []string{".git", "test", "testing", "testdata", "bench", "run_flock.go", "help_examples.go"}
-	// A common slip, and flags of cobra, curl, dpkg and systemd.
+	// A common slip, and flags of cobra, curl, dpkg, systemd and sudo.
 	allowed := []string{
 		"--json", "--version", "--cert", "--key", "--purge", "--unit", "--identifier", "--since", "--lines", "--value",
-		"--property",
+		"--property", "--preserve-env",
 	}
 	advised := 0
 	err := filepath.WalkDir("../..", func(path string, entry fs.DirEntry, err error) error {

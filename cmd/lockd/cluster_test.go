@@ -177,7 +177,7 @@ var removal = api.ChangeRequest{Kind: api.RemoveNode, Node: "n3"}
 // newCluster runs the REST API of a node.
 func newCluster(t *testing.T, f *fakeCluster) *httptest.Server {
 	f.dead = cmp.Or(f.dead, proc.RefusingAddress(t))
-	server := httptest.NewServer(httpapi.New(httpapi.Config{}, f).Handler())
+	server := httptest.NewServer(httpapi.New(httpapi.Config{ClusterID: func() string { return "c1" }}, f).Handler())
 	t.Cleanup(server.Close)
 	return server
 }
