@@ -58,7 +58,7 @@ func (c *accessCall) prepareClientDir(ctx context.Context, replaced access.Token
 	if c.savedTokenHash, err = checkRecipient(c.saveDir, replaced); err != nil {
 		return fmt.Errorf("--save: %w", err)
 	}
-	if err := checkWritable(filepath.Join(c.saveDir, tokenFileName)); err != nil {
+	if err := checkWritable(filepath.Join(c.saveDir, tokenFileName), c.savedTokenHash != ""); err != nil {
 		return fmt.Errorf("--save: %w", err)
 	}
 	c.keepsAddresses = replaced != "" && !isMissing(filepath.Join(c.saveDir, addressesFileName)) // people edit it
@@ -66,8 +66,8 @@ func (c *accessCall) prepareClientDir(ctx context.Context, replaced access.Token
 }
 
 // checkWritable takes all steps of replacing a file but the last, so it notices a full disk or a foreign owner too.
-func checkWritable(path string) error {
-	part, err := writeReplacement(path, []byte("\n"))
+func checkWritable(path string, mayGiveAway bool) error {
+	part, err := writeReplacement(path, []byte("\n"), mayGiveAway)
 	if err != nil {
 		return err
 	}
@@ -131,7 +131,9 @@ func (c *accessCall) saveClientDir(token string) error {
 }
 
 func (c *accessCall) saveFile(name string, content []byte) error {
-	if err := replaceKeepingOwner(filepath.Join(c.saveDir, name), content); err != nil {
+	// Another user may have created the file or the directory since checkRecipient has looked.
+	mayGiveAway := name != tokenFileName || c.savedTokenHash != ""
+	if err := replaceKeepingOwner(filepath.Join(c.saveDir, name), content, mayGiveAway); err != nil {
 		return fmt.Errorf("--save: %w", err)
 	}
 	return nil
@@ -141,8 +143,9 @@ func (c *accessCall) saveFile(name string, content []byte) error {
 // and permissions, or root would lock the client out. A new file is private to the owner of its directory.
 //
 // It never writes through an existing name, where the directory's owner could have put a link to one of root's files.
-func replaceKeepingOwner(path string, content []byte) error {
-	part, err := writeReplacement(path, content)
+// Without mayGiveAway, it fails if root's new file would belong to another user.
+func replaceKeepingOwner(path string, content []byte, mayGiveAway bool) error {
+	part, err := writeReplacement(path, content, mayGiveAway)
 	if err != nil {
 		return err
 	}
@@ -153,26 +156,36 @@ func replaceKeepingOwner(path string, content []byte) error {
 }
 
 // writeReplacement writes a new file that is ready to be renamed to path, and returns its name.
-func writeReplacement(path string, content []byte) (part string, err error) {
+func writeReplacement(path string, content []byte, mayGiveAway bool) (part string, err error) {
 	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*.part")
 	if err != nil {
 		return "", err
 	}
 	_, err = f.Write(content)
-	if err = errors.Join(err, inheritAccess(f, path), f.Sync(), f.Close()); err != nil {
+	if err = errors.Join(err, inheritAccess(f, path, mayGiveAway), f.Sync(), f.Close()); err != nil {
 		return "", errors.Join(err, os.Remove(f.Name()))
 	}
 	return f.Name(), nil
 }
 
 // inheritAccess gives a new file the owner and the permissions that replaceKeepingOwner promises for path.
-func inheritAccess(f *os.File, path string) error {
+func inheritAccess(f *os.File, path string, mayGiveAway bool) error {
 	if !platform.HasFileModes {
 		return nil
 	}
+	inheritOwner := func(from fs.FileInfo) error {
+		owner, group := platform.FileOwner(from)
+		if os.Geteuid() == 0 && owner != 0 && !mayGiveAway {
+			return recipientError(path, owner)
+		}
+		return f.Chown(owner, group)
+	}
 	old, err := os.Stat(path)
 	if err == nil {
-		return errors.Join(f.Chown(platform.FileOwner(old)), f.Chmod(old.Mode().Perm()))
+		if err := inheritOwner(old); err != nil {
+			return err // before the file becomes readable
+		}
+		return f.Chmod(old.Mode().Perm())
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -181,5 +194,5 @@ func inheritAccess(f *os.File, path string) error {
 	if err != nil || os.Geteuid() != 0 { // only root can give a file away
 		return err
 	}
-	return f.Chown(platform.FileOwner(dir))
+	return inheritOwner(dir)
 }

@@ -1,0 +1,32 @@
+//go:build root
+
+package clientcmd
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+// In a directory such as /tmp, another user can create the file while the cluster makes the token.
+func TestTokenDoesNotGoToAFileThatAppearedAfterTheCheck(t *testing.T) {
+	const nobody = 65534
+	c := &accessCall{saveDir: t.TempDir()}
+	path := filepath.Join(c.saveDir, tokenFileName)
+	if err := os.WriteFile(path, nil, 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Chown(path, nobody, nobody); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.saveFile(tokenFileName, []byte("secret")); err == nil {
+		t.Error("the token was saved")
+	}
+	files, err := os.ReadDir(c.saveDir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if text, err := os.ReadFile(path); err != nil || len(text) > 0 || len(files) != 1 {
+		t.Errorf("the other user's file has %q, among %v: %v", text, files, err)
+	}
+}
