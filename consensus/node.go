@@ -85,13 +85,13 @@ type Config struct {
 	// ServeRequest serves the requests that other nodes send with Call, as
 	// transport.Handler.ReceiveRequest describes.
 	ServeRequest func(from transport.Hello, payload []byte, reply func([]byte)) (cancel func(linkLost bool))
-	// AnswerJoinRequest answers a process that calls SendJoinRequest, and returns when
+	// ServeJoinRequest answers a process that calls SendJoinRequest, and returns when
 	// ctx ends. An error of transport.Postponef makes the process retry later, as does one
 	// that wraps ErrUnreachable. One that wraps ErrLinkLost means that the outcome is unknown.
 	// Any other error is a refusal, and the process gets its text. It must refuse a name that
 	// from does not prove. It may be called before Open returns. If it is nil, all processes
 	// are refused.
-	AnswerJoinRequest func(ctx context.Context, from transport.PeerIdentity, payload []byte) ([]byte, error)
+	ServeJoinRequest func(ctx context.Context, from transport.PeerIdentity, payload []byte) ([]byte, error)
 	// OnCallOfMember is as in transport.Config.
 	OnCallOfMember func(transport.Hello)
 	// HearsOfNewMembers, if set, reports whether SetMembers would be called soon for a node that has joined. It must not
@@ -183,7 +183,7 @@ func Open(cfg Config, store storage.Store) (*Node, error) {
 	self.OldestFormat = n.formats.announcedOldest()
 	n.transport = transport.New(transport.Config{
 		LocalHello: self, Listener: cfg.Listener, Dialer: cfg.Dialer, Certificates: cfg.Certificates,
-		AnswerJoinRequest: cfg.AnswerJoinRequest, PeerAddresses: peers, OnRefusal: cfg.Observer.OnRefusal, Logger: cfg.Logger,
+		ServeJoinRequest: cfg.ServeJoinRequest, PeerAddresses: peers, OnRefusal: cfg.Observer.OnRefusal, Logger: cfg.Logger,
 		ElectionTimeout: cfg.ElectionTimeout, OnPeerFound: n.locatePeer, OnCallOfMember: cfg.OnCallOfMember,
 		IsDiskStalled: n.IsDiskStalled, HasLostData: n.HasLostData,
 	}, (*transportHandler)(n))

@@ -112,7 +112,7 @@ func (c *liveCluster) start(id NodeID) {
 		},
 		Fatal:        func(err error) { c.fatal(id, err) },
 		Observer:     Observer{OnRefusal: func(string, error) { c.refusals.Add(1) }},
-		RemovedNodes: c.removed, AnswerJoinRequest: c.join,
+		RemovedNodes: c.removed, ServeJoinRequest: c.join,
 		Logger: zerolog.Nop(),
 	}, store)
 	if err != nil {

@@ -29,7 +29,7 @@ const tokenExpiryNotice = 14 * 24 * time.Hour
 
 // checkCaller identifies the caller of a request, and refuses it without a rule for what the
 // route needs. If only the body or the result tells which locks are concerned, the handler
-// checks them with caller.MustMay, or leaves out of the result what caller.MayRead does not allow.
+// checks them with caller.Authorize, or leaves out of the result what caller.MayRead does not allow.
 func (rt *route) checkCaller(x *requestContext, r *http.Request) error {
 	if rt.needs == needsNothing {
 		return nil
@@ -72,11 +72,11 @@ func (rt *route) checkRules(x *requestContext) error {
 	case rt.orNeeds != "" && c.May(access.Need{Verb: rt.orNeeds}):
 		return nil
 	case !slices.Contains(rt.variables, "namespace"):
-		return c.MustMaySome(rt.needs, "")
+		return c.AuthorizeSome(rt.needs, "")
 	case len(rt.variables) == 1:
-		return c.MustMaySome(rt.needs, x.pathVars[0])
+		return c.AuthorizeSome(rt.needs, x.pathVars[0])
 	default:
-		return c.MustMay(rt.needs, x.pathVars[0], x.pathVars[1])
+		return c.Authorize(rt.needs, x.pathVars[0], x.pathVars[1])
 	}
 }
 

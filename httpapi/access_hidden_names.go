@@ -98,7 +98,7 @@ func (x *requestContext) filterError(err error) error {
 // authorizeForce checks the rule for a lock that the request has not named, or for a whole namespace if lock is "".
 // If the caller may not read the name, the refusal names the rule for all locks instead.
 func (x *requestContext) authorizeForce(namespace, lock string) error {
-	err := x.caller.MustMay(access.Force, namespace, lock)
+	err := x.caller.Authorize(access.Force, namespace, lock)
 	if err == nil || x.caller.MayRead(namespace, lock) || lock == "" && x.mayReadNamespace(namespace) {
 		return err
 	}

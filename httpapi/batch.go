@@ -87,7 +87,7 @@ func (x *requestContext) authorizeOperations(ops batchOperations, secrets *lease
 		if op.kind == batchAcquire {
 			m.Mode, m.Permits, m.Limit = leasepb.Mode(op.Mode), int64(op.Permits), int64(op.Limit)
 			m.Slots, m.Pool = op.Slots, op.Pool
-			op.isForbidden = x.caller.MustMay(access.Lock, m.Namespace, m.Lock) != nil
+			op.isForbidden = x.caller.Authorize(access.Lock, m.Namespace, m.Lock) != nil
 			if op.isForbidden {
 				m.NodeRefusal = leasepb.NodeRefusal_NODE_REFUSAL_FORBIDDEN
 			}
@@ -126,7 +126,7 @@ func (x *requestContext) admitBatch(ops []*leasepb.BatchOperation) error {
 	}
 	hasRelease := counted < len(ops)
 	if !hasRelease {
-		if err := x.caller.MustMaySome(access.Lock, ""); err != nil {
+		if err := x.caller.AuthorizeSome(access.Lock, ""); err != nil {
 			return err
 		}
 	}

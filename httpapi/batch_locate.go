@@ -25,7 +25,7 @@ func (x *requestContext) locateNamespaces(ctx context.Context, ops batchOperatio
 		}
 		op.err = rateErr
 		if op.err == nil {
-			op.err = x.caller.MustMaySome(access.Read, string(op.Namespace))
+			op.err = x.caller.AuthorizeSome(access.Read, string(op.Namespace))
 		}
 		if op.err != nil {
 			continue

@@ -74,9 +74,9 @@ func parseJobList(r *http.Request) (lease.JobListOptions, error) {
 // authorizeJobList refuses a caller that names what it may not read. An empty list would say that all is well there.
 func (x *requestContext) authorizeJobList(o lease.JobListOptions) error {
 	if o.Lock != "" {
-		return x.caller.MustMay(access.Read, o.Namespace, o.Lock)
+		return x.caller.Authorize(access.Read, o.Namespace, o.Lock)
 	}
-	return x.caller.MustMaySome(access.Read, o.Namespace)
+	return x.caller.AuthorizeSome(access.Read, o.Namespace)
 }
 
 var runOutcomeNames = map[leasepb.RunOutcome]string{

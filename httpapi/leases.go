@@ -27,7 +27,7 @@ type createLeaseRequest struct {
 
 func (s *Server) createLease(x *requestContext, r *http.Request, req *createLeaseRequest) error {
 	x.namespace = string(cmp.Or(req.Namespace, defaultNamespace))
-	if err := x.caller.MustMaySome(access.Lock, x.namespace); err != nil {
+	if err := x.caller.AuthorizeSome(access.Lock, x.namespace); err != nil {
 		return err
 	}
 	if _, err := s.loadLeaseProofs(r.Context()); err != nil {

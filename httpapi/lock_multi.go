@@ -121,7 +121,7 @@ func (s *Server) acquireMultilock(x *requestContext, r *http.Request, req *multi
 		req.wantsAny = true
 	}
 	for _, l := range locks {
-		if err := x.caller.MustMay(access.Lock, l.Namespace, l.Lock); err != nil {
+		if err := x.caller.Authorize(access.Lock, l.Namespace, l.Lock); err != nil {
 			return err
 		}
 	}

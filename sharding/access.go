@@ -134,7 +134,7 @@ func (r *Router) queryNode(
 	cancel := r.core.Peers.Call(id, shardpb.MustMarshal(question), func(raw []byte, err error) {
 		var adopted *shardpb.Adopted
 		if err == nil {
-			answer, _ := routing.DecodeAnswer(group, raw) // nil with an error
+			answer, _ := routing.DecodeResponse(group, raw) // nil with an error
 			adopted, _ = answer.(*shardpb.Adopted)
 		}
 		answers <- adopted

@@ -67,7 +67,7 @@ func (r *Router) longestTTL(ctx context.Context) (longest *leasepb.LeaseView, er
 		var next []byte
 		for _, p := range pages {
 			if len(p.Leases) != 2 {
-				return nil, routing.ErrUnexpectedAnswer
+				return nil, routing.ErrUnexpectedResponse
 			}
 			if p.Leases[0].TtlMs > longest.GetTtlMs() {
 				longest = p.Leases[0]

@@ -130,12 +130,12 @@ func testAccessChangesWithANodeDownAndALongElection(t *testing.T) {
 
 	start := time.Now() // virtual time
 	names, err := nodes[0].ChangeAccess(t.Context(), access.Change{EndedToken: token.ID})
-	if took := time.Since(start); err != nil || took >= routing.AnswerTimeout || strings.Join(names, " ") != "n1 n2" {
+	if took := time.Since(start); err != nil || took >= routing.ResponseTimeout || strings.Join(names, " ") != "n1 n2" {
 		t.Errorf("the revocation took %v, and is confirmed by %v: %v", took, names, err)
 	}
 	start = time.Now()
 	_, err = nodes[0].ChangeAccess(t.Context(), access.Change{ReplaceAuthority: true})
-	if took := time.Since(start); err == nil || took >= routing.AnswerTimeout ||
+	if took := time.Since(start); err == nil || took >= routing.ResponseTimeout ||
 		!strings.Contains(err.Error(), "down or lag behind: n3;") {
 		t.Errorf("the rotation took %v: %v", took, err)
 	}

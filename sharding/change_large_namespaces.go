@@ -230,7 +230,7 @@ func (c moveCheck) countInGroup(
 			return nil, 0, err
 		}
 		if len(part.Ranges) == 0 {
-			return nil, 0, routing.ErrUnexpectedAnswer
+			return nil, 0, routing.ErrUnexpectedResponse
 		}
 		records += part.Records
 		if part.Records > c.limit {

@@ -71,7 +71,7 @@ func needsTransaction(ring *ring.Ring, a *leasepb.Acquire) bool {
 }
 
 // baseDetailsTimeout limits the reads that only add details to a response. On a slow network they get up to
-// maxDetailsTimeout, which still fits between routing.AnswerTimeout and the limit of R13.
+// maxDetailsTimeout, which still fits between routing.ResponseTimeout and the limit of R13.
 const (
 	baseDetailsTimeout = 500 * time.Millisecond
 	maxDetailsTimeout  = 1400 * time.Millisecond

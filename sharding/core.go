@@ -267,7 +267,7 @@ func (c *Core) ServeRequest(
 	if sh == nil && id != routing.SystemGroup {
 		g = nil // AdoptTopology is starting or stopping the replica
 	}
-	respond := func(response proto.Message, err error) { reply(routing.EncodeAnswer(response, err)) }
+	respond := func(response proto.Message, err error) { reply(routing.EncodeResponse(response, err)) }
 	switch adoptedQuery, isAdoptedQuery := query.(*shardpb.AdoptedQuery); {
 	case err != nil:
 		respond(nil, err)
@@ -284,7 +284,7 @@ func (c *Core) ServeRequest(
 	case sh != nil && query == nil:
 		return sh.ServeCommand(g, command, req.Term, respond)
 	default:
-		call := &routing.ReplicaCall{Replica: g, Answered: respond}
+		call := &routing.ReplicaCall{Replica: g, Respond: respond}
 		if query != nil {
 			routing.QueryReplica(g, query, call.Applied)
 		} else {

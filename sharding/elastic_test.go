@@ -104,7 +104,7 @@ func TestR8ReplayIsCheckedWhereverNamespacesAre(t *testing.T) {
 	w := e.Step(0, consensus.ReplicaStatus{IsLeading: true, Term: 5}, routing.RequestEvent{})
 	// The home group replays: the lease is alive, and lists x as a remote namespace.
 	var id lease.ID
-	w = e.Step(0, consensus.ReplicaStatus{IsLeading: true, Term: 5}, routing.RequestEvent{Answered: true, Answer: &leasepb.Result{
+	w = e.Step(0, consensus.ReplicaStatus{IsLeading: true, Term: 5}, routing.RequestEvent{HasResponse: true, Response: &leasepb.Result{
 		Replayed: true, HasIdempotencyKey: true, Lease: id[:], Grants: []*leasepb.Grant{{Namespace: "home", Lock: "a", Token: 3}, {Namespace: "x", Lock: "l", Token: 4}},
 	}})
 	if w.Done {

@@ -21,7 +21,7 @@ import (
 
 // This file is the side of the member that a new process calls. The side of that process is in join.go.
 
-// answerJoinRequest is consensus.Config.AnswerJoinRequest.
+// answerJoinRequest is consensus.Config.ServeJoinRequest.
 func (n *Node) answerJoinRequest(ctx context.Context, from transport.PeerIdentity, payload []byte) ([]byte, error) {
 	if founding.IsInquiry(payload) {
 		standing, err := n.respondToInquiry(ctx, from, payload)
@@ -91,7 +91,7 @@ var ErrAdmissionNotAdopted = transport.Postponef("this node lags behind the syst
 
 // NewAdmission makes the leader request that adds a process to an open cluster. After the
 // request is done, answer returns the reply for that process. Its errors are those of
-// consensus.Config.AnswerJoinRequest. After ErrAdmissionNotAdopted, it may be called again.
+// consensus.Config.ServeJoinRequest. After ErrAdmissionNotAdopted, it may be called again.
 func (c *Core) NewAdmission(payload []byte) (e *routing.LeaderRequest, answer func() ([]byte, error), err error) {
 	add, err := c.decodeJoinRequest(transport.PeerIdentity{}, payload)
 	if err != nil {
@@ -199,7 +199,7 @@ func (n *Node) vacateName(ctx context.Context, from transport.PeerIdentity, add 
 }
 
 // queryVacancy returns the member that the response names, or 0. Its errors are those of
-// consensus.Config.AnswerJoinRequest.
+// consensus.Config.ServeJoinRequest.
 func (n *Node) queryVacancy(ctx context.Context, q *shardpb.VacateQuery) (member uint64, err error) {
 	v, err := queryGroup[*shardpb.Vacancy](ctx, n.Router, routing.SystemGroup, q)
 	switch {

@@ -94,7 +94,7 @@ func TestListIsNeverCutShort(t *testing.T) {
 		began := time.Now()
 		names, _, err := l.router.ListNamespaces(t.Context(), "", 10)
 		var unavailable *api.UnavailableError
-		if !errors.As(err, &unavailable) || time.Since(began) > routing.AnswerTimeout {
+		if !errors.As(err, &unavailable) || time.Since(began) > routing.ResponseTimeout {
 			t.Errorf("listed %v, %v after %v", names, err, time.Since(began))
 		}
 	})

@@ -186,7 +186,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 			replica := func(id consensus.GroupID) routing.GroupClient { return runningGroup(started.Load(), id) }
 			return core.ServeRequest(consensus.NodeID(from.Node), replica, payload, reply)
 		},
-		AnswerJoinRequest: func(ctx context.Context, from transport.PeerIdentity, payload []byte) ([]byte, error) {
+		ServeJoinRequest: func(ctx context.Context, from transport.PeerIdentity, payload []byte) ([]byte, error) {
 			if started.Load() == nil {
 				return nil, transport.Postponef("this node is starting")
 			}

@@ -61,7 +61,7 @@ func readStaleLock(ctx context.Context, g *consensus.Group, read api.LockRead) (
 	staleFor := g.SinceLastContact()
 	var view *leasepb.LockView
 	answered := make(chan error, 1)
-	c := &routing.ReplicaCall{Answered: func(answer proto.Message, err error) {
+	c := &routing.ReplicaCall{Respond: func(answer proto.Message, err error) {
 		view, _ = answer.(*leasepb.LockView)
 		answered <- err
 	}}
@@ -69,8 +69,8 @@ func readStaleLock(ctx context.Context, g *consensus.Group, read api.LockRead) (
 	var err error
 	select {
 	case err = <-answered:
-	case <-time.After(routing.AnswerTimeout):
-		return nil, 0, routing.ErrNoAnswer
+	case <-time.After(routing.ResponseTimeout):
+		return nil, 0, routing.ErrNoResponse
 	case <-ctx.Done():
 		return nil, 0, ctx.Err()
 	}
@@ -108,7 +108,7 @@ func awaitAnswer[T proto.Message](ctx context.Context, r *Router, e *routing.Lea
 	if err := r.runQuery(ctx, e, j.Query); err != nil {
 		j.Err = err
 	}
-	return routing.TypedAnswer[T](e.Group(), j)
+	return routing.TypedResponse[T](e.Group(), j)
 }
 
 // ReadLease implements the Service of the REST API.
@@ -363,5 +363,5 @@ func scanAllGroups[T proto.Message](ctx context.Context, r *Router, query proto.
 	if _, err := r.awaitTopology(ctx); err != nil {
 		return nil, err
 	}
-	return routing.ScanAnswers[T](r.runNamespaceScans(ctx, query))
+	return routing.ScanResponses[T](r.runNamespaceScans(ctx, query))
 }

@@ -65,7 +65,7 @@ func (r *Router) runQuery(ctx context.Context, e *routing.LeaderRequest, query p
 		return r.runRequest(ctx, e)
 	}
 	gate := r.lists.gateOf(e.Group())
-	limited, cancel := context.WithTimeoutCause(ctx, routing.AnswerTimeout, routing.ErrNoAnswer)
+	limited, cancel := context.WithTimeoutCause(ctx, routing.ResponseTimeout, routing.ErrNoResponse)
 	defer cancel()
 	switch err := gate.Enter(limited); {
 	case errors.Is(err, overload.ErrShed):

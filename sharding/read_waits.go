@@ -53,7 +53,7 @@ func (r *Router) ListWaits(ctx context.Context, limit int) (v api.Waits, more bo
 func (r *Router) scanWaits(ctx context.Context, q *shardpb.WaitsQuery) (all *shardpb.Page, missing []uint64, err error) {
 	var pages []*shardpb.Page
 	for _, scan := range r.runNamespaceScans(ctx, q) {
-		answers, failed := routing.ScanAnswers[*shardpb.Page]([]*routing.NamespaceScan{scan})
+		answers, failed := routing.ScanResponses[*shardpb.Page]([]*routing.NamespaceScan{scan})
 		if failed != nil {
 			missing, err = append(missing, uint64(scan.Group)), failed
 		}

@@ -23,7 +23,7 @@ func TestUnreadableCommandIsNotProposed(t *testing.T) {
 		raw := shardpb.MustMarshal(&shardpb.Request{Group: uint64(id), Term: 1, Ask: &shardpb.Request_Command{Command: unknown}})
 		var err error
 		coreWithShard(newLoopback().Shard).ServeRequest(2, func(consensus.GroupID) routing.GroupClient { return g }, raw, func(answer []byte) {
-			_, err = routing.DecodeAnswer(id, answer)
+			_, err = routing.DecodeResponse(id, answer)
 		})
 		if !errors.Is(err, routing.ErrMalformed) || g.proposals != 0 {
 			t.Errorf("group %d answered %v, %d entries proposed", id, err, g.proposals)
@@ -99,7 +99,7 @@ func (g *loopback) ChangeMember(c consensus.MemberChangeRequest) {
 
 // FuzzRequest checks that no bytes from another node make this one panic.
 func FuzzRequest(f *testing.F) {
-	for _, q := range []routing.Question{
+	for _, q := range []routing.ReplicaRequest{
 		{Command: shardpb.MustMarshal(oneShot("jobs", "l", time.Minute, time.Second))},
 		{Command: []byte("garbage")},
 		{Query: &shardpb.KeepaliveQuery{Leases: make([]byte, 32)}},
@@ -130,7 +130,7 @@ func FuzzRequest(f *testing.F) {
 			return r
 		}, raw, func(answer []byte) {
 			answers++
-			if _, err := routing.DecodeAnswer(1, answer); err != nil && errors.Is(err, routing.ErrMalformed) {
+			if _, err := routing.DecodeResponse(1, answer); err != nil && errors.Is(err, routing.ErrMalformed) {
 				return
 			}
 		})

@@ -113,7 +113,7 @@ func (r *Router) awaitNewestTopology(ctx context.Context) (*routing.Topology, er
 			return t, nil
 		}
 		if !pause(limited, changed, r.core.ScaleTimeout(adoptionTimeout)) {
-			return nil, cmp.Or(ctx.Err(), error(routing.ErrNoAnswer))
+			return nil, cmp.Or(ctx.Err(), error(routing.ErrNoResponse))
 		}
 	}
 }

@@ -143,7 +143,7 @@ func (w *world) Call(to consensus.NodeID, payload []byte, done func([]byte, erro
 			done(nil, err)
 			return
 		}
-		done(routing.EncodeAnswer(r, err), nil)
+		done(routing.EncodeResponse(r, err), nil)
 	})
 	return func() {}
 }

@@ -203,7 +203,7 @@ func TestIntruder(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			cfg := configs(t, encrypted{authority: ca}, 1)[0]
-			cfg.AnswerJoinRequest = func(_ context.Context, from PeerIdentity, _ []byte) ([]byte, error) {
+			cfg.ServeJoinRequest = func(_ context.Context, from PeerIdentity, _ []byte) ([]byte, error) {
 				if err := from.CheckNode(tt.claims, 0); err != nil {
 					return nil, err
 				}

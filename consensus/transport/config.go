@@ -17,9 +17,9 @@ const (
 	// maxRecordBytes limits one message, request or answer. The largest ones are appends
 	// of one very large entry, and pages of a listing.
 	maxRecordBytes = 16 << 20
-	// MaxAnswerBytes limits the payload of an answer. If an answer is longer, the caller
+	// MaxResponseBytes limits the payload of an answer. If an answer is longer, the caller
 	// gets ErrLinkLost instead.
-	MaxAnswerBytes = maxRecordBytes - maxRecordHeaderBytes
+	MaxResponseBytes = maxRecordBytes - maxRecordHeaderBytes
 	// maxFrameBytes limits a received gRPC message.
 	maxFrameBytes = frameBytes + maxRecordBytes
 	// maxMessageBytes limits the queued raft messages. Raft repeats dropped messages, and
@@ -74,13 +74,13 @@ type Config struct {
 	Dialer func(ctx context.Context, addr string) (net.Conn, error)
 	// Certificates, if set, encrypt all connections, and prove the names of both nodes.
 	Certificates *Certificates
-	// AnswerJoinRequest answers a process that wants to join the cluster
+	// ServeJoinRequest answers a process that wants to join the cluster
 	// (SendJoinRequest). It must refuse names that from does not prove, and return when ctx
 	// ends. The process receives the error. One of Postponef makes it retry later, as does
 	// a wrapped ErrUnreachable. A wrapped ErrLinkLost means that the join may have happened,
-	// and any other error is a refusal. AnswerJoinRequest may be called concurrently, and
+	// and any other error is a refusal. ServeJoinRequest may be called concurrently, and
 	// before Start has returned. Nil refuses all processes.
-	AnswerJoinRequest func(ctx context.Context, from PeerIdentity, payload []byte) ([]byte, error)
+	ServeJoinRequest func(ctx context.Context, from PeerIdentity, payload []byte) ([]byte, error)
 	// OnRefusal, if set, is called for each refused process, with its address. It must not
 	// block.
 	OnRefusal func(from string, reason error)

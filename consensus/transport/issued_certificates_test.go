@@ -83,7 +83,7 @@ func TestIntruderInClusterWithAuthority(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			cfg := configs(t, ours, 1)[0]
 			var asked, reported atomic.Uint64
-			cfg.AnswerJoinRequest = func(context.Context, PeerIdentity, []byte) ([]byte, error) {
+			cfg.ServeJoinRequest = func(context.Context, PeerIdentity, []byte) ([]byte, error) {
 				asked.Add(1)
 				return nil, errors.New("no invitation")
 			}
@@ -133,7 +133,7 @@ func TestStrangerCannotSendMuch(t *testing.T) {
 	cfg := configs(t, n, 1)[0]
 	l := &countingListener{Listener: cfg.Listener}
 	cfg.Listener = l
-	cfg.AnswerJoinRequest = func(context.Context, PeerIdentity, []byte) ([]byte, error) { return nil, nil }
+	cfg.ServeJoinRequest = func(context.Context, PeerIdentity, []byte) ([]byte, error) { return nil, nil }
 	var reported atomic.Uint64
 	cfg.OnRefusal = func(string, error) { reported.Add(1) }
 	startNode(t, cfg, forbidding(t))

@@ -32,7 +32,7 @@ func (e *RefusedError) Error() string { return "refused by the peer: " + e.Reaso
 // should retry later.
 var ErrJoinPostponed = errors.New("the node cannot admit this process yet")
 
-// Postponef returns the error with which Config.AnswerJoinRequest makes the process retry later. It matches
+// Postponef returns the error with which Config.ServeJoinRequest makes the process retry later. It matches
 // ErrJoinPostponed. Its text is only the reason, which is formatted as by fmt.Errorf.
 func Postponef(format string, args ...any) error { return &postponedError{fmt.Errorf(format, args...)} }
 
@@ -45,7 +45,7 @@ func (e *postponedError) Unwrap() error { return e.reason }
 func (*postponedError) Is(target error) bool { return target == ErrJoinPostponed }
 
 // SendJoinRequest asks the process at addr to add this process, which has no raft id yet,
-// to its cluster (Config.AnswerJoinRequest). It returns a *RefusedError after a refusal.
+// to its cluster (Config.ServeJoinRequest). It returns a *RefusedError after a refusal.
 // After ErrJoinPostponed or ErrUnreachable, the caller can retry, or try another address.
 // After a wrapped ErrLinkLost the outcome is unknown. A nil dialer means TCP, and without
 // certificates the connection is not encrypted. ctx should have a deadline, because an
@@ -128,21 +128,21 @@ func (t *Transport) serveJoin(_ any, stream grpc.ServerStream) error {
 	}
 	var answer []byte
 	switch {
-	case t.cfg.AnswerJoinRequest == nil:
+	case t.cfg.ServeJoinRequest == nil:
 		err = fmt.Errorf("node %q does not accept join requests", t.currentHello().Name)
 	case len(payload) > maxJoinBytes:
 		err = ErrTooLarge
 	default:
 		from := t.identityOfPeer(stream.Context())
 		from.Address = addressOf(stream).String()
-		answer, err = t.cfg.AnswerJoinRequest(stream.Context(), from, payload)
+		answer, err = t.cfg.ServeJoinRequest(stream.Context(), from, payload)
 	}
 	switch {
 	case err == nil && len(answer) > maxJoinBytes:
 		return status.Error(codes.Internal, "the answer is too large to send")
 	case err == nil:
 		return sendFrame(stream, answer)
-	case errors.Is(err, ErrJoinPostponed), errors.Is(err, ErrUnreachable): // Config.AnswerJoinRequest permits both
+	case errors.Is(err, ErrJoinPostponed), errors.Is(err, ErrUnreachable): // Config.ServeJoinRequest permits both
 		return status.Error(codes.Aborted, err.Error())
 	case errors.Is(err, ErrLinkLost) || stream.Context().Err() != nil:
 		return status.Error(codes.Unknown, err.Error())

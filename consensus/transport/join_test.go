@@ -14,7 +14,7 @@ import (
 // joinable starts a node that answers join requests with join.
 func joinable(t *testing.T, n network, join func(ctx context.Context, _ PeerIdentity, payload []byte) ([]byte, error)) (node *Transport, addr string) {
 	cfg := configs(t, n, 1)[0]
-	cfg.AnswerJoinRequest = join
+	cfg.ServeJoinRequest = join
 	return startNode(t, cfg, &fakeHandler{}), cfg.Listener.Addr().String()
 }
 

@@ -27,7 +27,7 @@ func (l checkedListener) CheckSource(_ net.Addr, isJoin bool) error {
 func TestListenerRefusesJoinsAndServesMembers(t *testing.T) {
 	cfgs := configs(t, loopback{}, 2)
 	cfgs[0].Listener = checkedListener{cfgs[0].Listener, true}
-	cfgs[0].AnswerJoinRequest = func(context.Context, PeerIdentity, []byte) ([]byte, error) {
+	cfgs[0].ServeJoinRequest = func(context.Context, PeerIdentity, []byte) ([]byte, error) {
 		t.Error("the refused request was processed")
 		return nil, nil
 	}
@@ -42,7 +42,7 @@ func TestListenerRefusesJoinsAndServesMembers(t *testing.T) {
 func TestListenerThatRefusesJoinsServesInquiries(t *testing.T) {
 	cfg := configs(t, loopback{}, 1)[0]
 	cfg.Listener = checkedListener{cfg.Listener, true}
-	cfg.AnswerJoinRequest = func(context.Context, PeerIdentity, []byte) ([]byte, error) {
+	cfg.ServeJoinRequest = func(context.Context, PeerIdentity, []byte) ([]byte, error) {
 		return []byte(founding.Taken), nil
 	}
 	startNode(t, cfg, &fakeHandler{})

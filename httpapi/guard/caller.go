@@ -130,9 +130,9 @@ func certificateName(c *x509.Certificate) string {
 	return ""
 }
 
-// MustMay returns an error unless the caller may do something with a lock, or with a whole
+// Authorize returns an error unless the caller may do something with a lock, or with a whole
 // namespace if lock is "".
-func (c *Caller) MustMay(v access.Verb, namespace, lock string) error {
+func (c *Caller) Authorize(v access.Verb, namespace, lock string) error {
 	n := access.Need{Verb: v, Namespace: namespace, LockName: lock}
 	if !c.May(n) {
 		return c.Refuse(n)
@@ -141,8 +141,8 @@ func (c *Caller) MustMay(v access.Verb, namespace, lock string) error {
 	return nil
 }
 
-// MustMaySome is MustMay for any lock of a namespace, or of any namespace if that is "".
-func (c *Caller) MustMaySome(v access.Verb, namespace string) error {
+// AuthorizeSome is Authorize for any lock of a namespace, or of any namespace if that is "".
+func (c *Caller) AuthorizeSome(v access.Verb, namespace string) error {
 	if !c.MaySome(v, namespace) {
 		return c.Refuse(access.Need{Verb: v, Namespace: namespace})
 	}

@@ -171,7 +171,7 @@ func TestOpenRequests(t *testing.T) {
 	if err := g.Identify(httptest.NewRequest("GET", "/", nil), &c); err != nil {
 		t.Fatal(err)
 	}
-	if err := c.MustMay(access.Lock, "jobs", "nightly"); err != nil {
+	if err := c.Authorize(access.Lock, "jobs", "nightly"); err != nil {
 		t.Fatal(err)
 	}
 	ended := make(chan error, 2)

@@ -23,11 +23,11 @@ func TestAnswersHaveAGreatestSize(t *testing.T) {
 	var answer any
 	var err error
 	answered := func(got proto.Message, failed error) {
-		raw := routing.EncodeAnswer(got, failed)
-		if len(raw) > transport.MaxAnswerBytes*2/3 {
+		raw := routing.EncodeResponse(got, failed)
+		if len(raw) > transport.MaxResponseBytes*2/3 {
 			t.Errorf("%T has %d bytes", got, len(raw))
 		}
-		answer, err = routing.DecodeAnswer(1, raw)
+		answer, err = routing.DecodeResponse(1, raw)
 	}
 	command := func(cmd *leasepb.Command) (any, error) {
 		r.s.ServeCommand(r, shardpb.MustMarshal(cmd), 0, answered)
@@ -35,7 +35,7 @@ func TestAnswersHaveAGreatestSize(t *testing.T) {
 		return answer, err
 	}
 	query := func(q proto.Message) (any, error) {
-		routing.QueryReplica(r, q, (&routing.ReplicaCall{Replica: r, Answered: answered}).Applied)
+		routing.QueryReplica(r, q, (&routing.ReplicaCall{Replica: r, Respond: answered}).Applied)
 		r.pass(0)
 		return answer, err
 	}

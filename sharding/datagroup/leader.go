@@ -160,7 +160,7 @@ func (l *shardLeader) responseTo(now time.Duration, cmd *leasepb.Command, o *lea
 func (l *shardLeader) blockOnTermination(now time.Duration, r *leasepb.Result) *routing.Promise {
 	promise := l.newPromise(routing.ErrLeaderChanged) // the lease has ended; the next leader completes the termination
 	id := lease.IDFromBytes(r.Lease)
-	request := &blockedRequest{blockedUntil: now + 2*routing.AnswerTimeout, promise: promise}
+	request := &blockedRequest{blockedUntil: now + 2*routing.ResponseTimeout, promise: promise}
 	l.coordinator.blockedOnTermination[id] = append(l.coordinator.blockedOnTermination[id], request)
 	l.participant.scheduleResolving(request.blockedUntil)
 	return promise

@@ -29,7 +29,7 @@ func sendMessage[T proto.Message](l *shardLeader, to uint64, m routing.Message, 
 			return
 		}
 		o.over, l.now = true, now
-		answer, err := routing.MessageAnswer[T](&o.Message, err)
+		answer, err := routing.MessageResponse[T](&o.Message, err)
 		heard(now, answer, err)
 	}
 	if c := l.shard.requests; c.Topology() == nil || c.Dispatch == nil {

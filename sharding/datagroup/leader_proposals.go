@@ -173,7 +173,7 @@ func (l *shardLeader) continueUnfinished() {
 // sender sends the command to the next leader.
 func (l *shardLeader) continueCommand(cmd *leasepb.Command, part *leasepb.Result) *routing.Promise {
 	d := l.newPromise(routing.ErrLeaderChanged)
-	rest := &routing.ReplicaCall{Answered: func(answer proto.Message, err error) {
+	rest := &routing.ReplicaCall{Respond: func(answer proto.Message, err error) {
 		r, ok := answer.(*leasepb.Result)
 		switch {
 		case err != nil || !ok:

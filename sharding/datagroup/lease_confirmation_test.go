@@ -14,7 +14,7 @@ import (
 // confirm queries lease 1 for a grant of far/x.
 func (r *rig) confirm(token uint64) *reply {
 	rep, id := &reply{}, leaseID(1)
-	call := &routing.ReplicaCall{Replica: r, Answered: func(answer proto.Message, err error) {
+	call := &routing.ReplicaCall{Replica: r, Respond: func(answer proto.Message, err error) {
 		rep.result, _ = answer.(*leasepb.Result)
 		rep.err, rep.heard = err, true
 	}}

@@ -26,7 +26,7 @@ func jobsGrant(lock string, token uint64) *leasepb.ReleaseRef {
 // checkLocks sends a HeldLocksQuery. The result has no holdings until the leader responds.
 func (h *homeRig) checkLocks(id lease.ID, locks ...*leasepb.ReleaseRef) *shardpb.HeldLocks {
 	result := new(shardpb.HeldLocks)
-	call := &routing.ReplicaCall{Answered: func(response proto.Message, err error) {
+	call := &routing.ReplicaCall{Respond: func(response proto.Message, err error) {
 		if err != nil {
 			h.t.Fatal(err)
 		}

@@ -48,10 +48,10 @@ func newHomeRig(t *testing.T) *homeRig {
 	core.LocalReplica = func(consensus.GroupID) routing.GroupClient { return h.rig }
 	core.Dispatch = func(e *routing.LeaderRequest, done func(error)) (cancel func()) {
 		s := &sentRequest{request: e, done: done}
-		if w := e.Step(h.now, otherLeads, routing.RequestEvent{}); !w.Ask {
+		if w := e.Step(h.now, otherLeads, routing.RequestEvent{}); !w.Send {
 			t.Fatalf("a leader request returned the unknown action %+v", w)
 		}
-		q := e.Question(h.now)
+		q := e.ReplicaRequest(h.now)
 		if s.query = q.Query; q.Command != nil {
 			var err error
 			if s.command, err = lease.DecodeCommand(q.Command); err != nil {
@@ -157,16 +157,16 @@ func TestUnconfirmedEndOfALeaseIsUnknown(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if w := e.Step(h.now, h.Status(), routing.RequestEvent{}); !w.Ask {
+	if w := e.Step(h.now, h.Status(), routing.RequestEvent{}); !w.Send {
 		t.Fatalf("wants %+v", w)
 	}
 	answered := false
-	routing.NewCall(func(proto.Message, error) { answered = true }).Ask(h.now, h.rig, nil, e)
+	routing.NewCall(func(proto.Message, error) { answered = true }).Send(h.now, h.rig, nil, e)
 	h.pass(0)
 	drop := h.next()
-	h.pass(routing.AnswerTimeout)
+	h.pass(routing.ResponseTimeout)
 	if w := e.Step(h.now, h.Status(), routing.RequestEvent{}); !w.Done || answered {
-		t.Fatalf("wants %+v after %v; answered: %v", w, routing.AnswerTimeout, answered)
+		t.Fatalf("wants %+v after %v; answered: %v", w, routing.ResponseTimeout, answered)
 	}
 	if _, err := outcome(); !errors.Is(err, api.ErrOutcomeUnknown) {
 		t.Errorf("answered %v", err)
@@ -174,7 +174,7 @@ func TestUnconfirmedEndOfALeaseIsUnknown(t *testing.T) {
 	if _, alive := h.s.State.Lease(id); alive {
 		t.Error("the lease lives on")
 	}
-	drop.done(routing.ErrNoAnswer)
+	drop.done(routing.ErrNoResponse)
 	h.pass(transactionRetryPause)
 	h.answer(h.next(), &leasepb.Result{})
 	if left := h.s.State.Stats(); left.EndedLeases > 0 {

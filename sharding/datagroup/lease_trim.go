@@ -142,7 +142,7 @@ func (l *shardLeader) trimRegistrations(q *shardpb.IdleLeasesQuery) queryReply {
 		return queryReply{err: routing.ErrTooLarge}
 	}
 	promise := l.newPromise(routing.ErrLeaderChanged)
-	call := &routing.ReplicaCall{Answered: promise.Settle}
+	call := &routing.ReplicaCall{Respond: promise.Settle}
 	l.proposals = append(l.proposals, consensus.Proposal{Data: data, RequiredTerm: l.term, Done: call.Applied})
 	return queryReply{pending: promise}
 }

@@ -102,7 +102,7 @@ func TestR11OnlyAnEntryDeclaresALeaseIdle(t *testing.T) {
 	h.finish(1, 5, "x", h.reserves(1, 5, "x"))
 	ask := func(n byte) *reply {
 		id, rep := h.remoteLeaseID(n), &reply{}
-		call := &routing.ReplicaCall{Answered: func(answer proto.Message, err error) {
+		call := &routing.ReplicaCall{Respond: func(answer proto.Message, err error) {
 			rep.result, _ = answer.(*leasepb.Result)
 			rep.err, rep.heard = err, true
 		}}

@@ -53,7 +53,7 @@ func (l *shardLeader) answerOrBlock(now time.Duration, q *blockingQuery) queryRe
 	answer := q.tryAnswer(now)
 	if answer == (queryReply{}) && l.blockingQueries.waitingCount < maxBlockingQueries {
 		l.blockingQueries.waitingCount++
-		q.promise = &routing.Promise{OnAbandon: func() { l.blockingQueries.removeQuery(q); q.settle(queryReply{err: routing.ErrNoAnswer}) }}
+		q.promise = &routing.Promise{OnAbandon: func() { l.blockingQueries.removeQuery(q); q.settle(queryReply{err: routing.ErrNoResponse}) }}
 		l.blockingQueries.addQuery(q)
 		return queryReply{pending: q.promise}
 	}

@@ -44,7 +44,7 @@ func (c *scan) run(now time.Duration) queryReply {
 	switch {
 	case c.namespace != "" && !s.ownsNamespace(c.namespace):
 		return queryReply{err: lease.ErrWrongGroup}
-	case now-c.startedAt > routing.AnswerTimeout:
+	case now-c.startedAt > routing.ResponseTimeout:
 		return queryReply{err: routing.ErrReserved}
 	case s.openScans >= maxOpenScans:
 		s.noteShed(overload.List, 1)

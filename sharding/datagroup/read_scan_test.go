@@ -45,7 +45,7 @@ func TestR35ScansLeaveTheGroupsGoroutine(t *testing.T) {
 		if !ok || promise.IsSettled {
 			t.Fatalf("%T was answered in the turn", q)
 		}
-		if host.runAll(); promise.Answer == nil {
+		if host.runAll(); promise.Respond == nil {
 			t.Errorf("%T: %v", q, promise.Err)
 		}
 	}
@@ -60,7 +60,7 @@ func TestR35ScanShowsOneMoment(t *testing.T) {
 	r.release(1, "a")
 	r.grant(3, "c", time.Minute)
 	host.runAll()
-	locks := list.Answer.(*shardpb.Page).Locks
+	locks := list.Respond.(*shardpb.Page).Locks
 	if len(locks) != 2 || locks[0].Holders[0].ExpiresInMs != 0 || locks[1].Holders[0].ExpiresInMs != 60_000 {
 		t.Errorf("listed %v", locks)
 	}
@@ -74,7 +74,7 @@ func TestR35ScanRepeatsAfterATransactionEnds(t *testing.T) {
 	list := h.listHeld()
 	h.finish(1, 5, "x", token)
 	host.runAll()
-	if page, _ := list.Answer.(*shardpb.Page); len(page.GetLocks()) != 1 {
+	if page, _ := list.Respond.(*shardpb.Page); len(page.GetLocks()) != 1 {
 		t.Errorf("listed %v, %v", page, list.Err)
 	}
 }

@@ -357,7 +357,7 @@ func (s *Shard) Restore(r io.Reader) (install func(), err error) {
 func (s *Shard) ServeCommand(
 	g routing.GroupClient, command []byte, term uint64, respond func(response proto.Message, err error),
 ) (cancel func(linkLost bool)) {
-	c := &routing.ReplicaCall{Replica: g, Answered: respond}
+	c := &routing.ReplicaCall{Replica: g, Respond: respond}
 	g.Propose(consensus.Proposal{Data: s.WithPlace(command), RequiredTerm: term, Done: c.Applied})
 	return func(linkLost bool) {
 		c.Cancel(linkLost, func(r *leasepb.Result, isAbandoned bool) {

@@ -136,7 +136,7 @@ func (r *reply) code() leasepb.Code {
 // propose proposes a command as the router of this node does.
 func (r *rig) propose(cmd *leasepb.Command) *reply {
 	rep := &reply{}
-	c := &routing.ReplicaCall{Replica: r, Answered: func(answer proto.Message, err error) {
+	c := &routing.ReplicaCall{Replica: r, Respond: func(answer proto.Message, err error) {
 		rep.result, _ = answer.(*leasepb.Result)
 		rep.err, rep.heard = err, true
 	}}

@@ -138,12 +138,12 @@ func (h *homeRig) refuses(e *sentRequest) {
 
 // hear delivers an answer without a further turn of the shard.
 func (h *homeRig) hear(e *sentRequest, answer proto.Message) {
-	e.request.Step(h.now, otherLeads, routing.RequestEvent{Answered: true, Answer: answer})
+	e.request.Step(h.now, otherLeads, routing.RequestEvent{HasResponse: true, Response: answer})
 	e.done(nil)
 }
 
 func (h *homeRig) fail(e *sentRequest) {
-	e.done(routing.ErrNoAnswer)
+	e.done(routing.ErrNoResponse)
 	h.pass(0)
 }
 
@@ -863,8 +863,8 @@ func TestR4LateStatusQueryReturnsTheCommit(t *testing.T) {
 	h.hear(e, voteFor(e, 7))
 	later := h.queryStatus(h.only().ID, true).(*routing.Promise)
 	h.pass(0)
-	if outcomeOf(later.Answer) != shardpb.Outcome_OUTCOME_COMMITTED {
-		t.Errorf("answered %v", later.Answer)
+	if outcomeOf(later.Respond) != shardpb.Outcome_OUTCOME_COMMITTED {
+		t.Errorf("answered %v", later.Respond)
 	}
 }
 
@@ -877,7 +877,7 @@ func TestStepDownFailsStatusQueries(t *testing.T) {
 	h.depose()
 	var notLeader *consensus.NotLeaderError
 	if !errors.As(later.Err, &notLeader) {
-		t.Errorf("the status query was answered %v, %v", later.Answer, later.Err)
+		t.Errorf("the status query was answered %v, %v", later.Respond, later.Err)
 	}
 	if acquired.err != routing.ErrLeaderChanged {
 		t.Errorf("the acquire got %+v", acquired)

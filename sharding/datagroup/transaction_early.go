@@ -17,7 +17,7 @@ import (
 
 const (
 	// earlyRoundPatience is how long the acquire waits for the votes. Its wait begins only with its entry, so
-	// maxEarlyRoundPatience keeps the response within routing.AnswerTimeout even if the patience is scaled.
+	// maxEarlyRoundPatience keeps the response within routing.ResponseTimeout even if the patience is scaled.
 	earlyRoundPatience    = 250 * time.Millisecond
 	maxEarlyRoundPatience = time.Second
 	// finishDelay is how long the Finish commands of an early round wait for a release that makes them unnecessary

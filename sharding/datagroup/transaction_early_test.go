@@ -298,7 +298,7 @@ func TestR44QueryWithAbort(t *testing.T) {
 			h.proposeWithVotes(c)
 		}
 		var got proto.Message
-		h.queryStatus(c.id, true).(routing.PendingAnswer).Then(func(outcome proto.Message, _ error) { got = outcome })
+		h.queryStatus(c.id, true).(routing.PendingResponse).Then(func(outcome proto.Message, _ error) { got = outcome })
 		h.pass(0)
 		if outcomeOf(got) != want {
 			t.Fatalf("outcome %v, want %v", got, want)

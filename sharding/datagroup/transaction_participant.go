@@ -128,7 +128,7 @@ type blockedRead struct {
 // are resolved (R4). Transactions with their home in this group need no query, because the
 // state contains their outcomes.
 func (p *participant) readResolved(now time.Duration, eval func(time.Duration) (queryReply, []lease.Intent)) queryReply {
-	r := &blockedRead{evaluate: eval, blockedUntil: now + routing.AnswerTimeout, promise: p.leader.newPromise(p.leader.errNotDone())}
+	r := &blockedRead{evaluate: eval, blockedUntil: now + routing.ResponseTimeout, promise: p.leader.newPromise(p.leader.errNotDone())}
 	p.evaluateRead(now, r)
 	if r.promise.IsSettled {
 		return r.answer

@@ -89,7 +89,7 @@ func (h *homeRig) read(lock string) *read {
 		r.view, _ = answer.(*leasepb.LockView)
 		r.heard, r.err = true, err
 	}
-	(&routing.ReplicaCall{Answered: take}).Applied(h.s.Query(h.now, h.now, &shardpb.LockQuery{Namespace: "jobs", Lock: lock}), nil)
+	(&routing.ReplicaCall{Respond: take}).Applied(h.s.Query(h.now, h.now, &shardpb.LockQuery{Namespace: "jobs", Lock: lock}), nil)
 	return r
 }
 
@@ -538,7 +538,7 @@ func TestReadThatHomeDoesNotAnswerEnds(t *testing.T) {
 	h.reserves(1, 5, "x")
 	r := h.read("x")
 	h.expect("query")
-	h.pass(routing.AnswerTimeout + resolverGranularity)
+	h.pass(routing.ResponseTimeout + resolverGranularity)
 	if !r.heard || len(h.s.leader.participant.blockedReads) != 0 {
 		t.Errorf("answered: %v, %d reads are kept", r.heard, len(h.s.leader.participant.blockedReads))
 	}

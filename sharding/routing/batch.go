@@ -86,7 +86,7 @@ func (b *Batch) Start() []*LeaderRequest {
 		// No other batch has this lane and sequence number, so any hash will do.
 		b.batch.Lane, b.batch.Sequence, b.batch.BodyHash = b.ownLane.id[:], b.ownLane.sequence, b.ownLane.id[:]
 	}
-	return b.divide(pending, sending, leaderSearch{requests: b.requests, deadline: b.requests.Now() + AnswerTimeout})
+	return b.divide(pending, sending, leaderSearch{requests: b.requests, deadline: b.requests.Now() + ResponseTimeout})
 }
 
 // Continue takes a request that has ended, with the error of its runner. If a move has ended the request, Continue

@@ -50,7 +50,7 @@ func (p *batchPart) hasMoved() bool {
 }
 
 // buildRequest implements job.
-func (p *batchPart) buildRequest(time.Duration, Target) Question {
+func (p *batchPart) buildRequest(time.Duration, Target) ReplicaRequest {
 	whole := p.batch.batch
 	entry := &leasepb.Batch{
 		Lane: whole.Lane, Sequence: whole.Sequence, BodyHash: whole.BodyHash, NewLease: whole.NewLease,
@@ -65,7 +65,7 @@ func (p *batchPart) buildRequest(time.Duration, Target) Question {
 	if p.isForFullNamespaces {
 		forbidGrowth(cmd)
 	}
-	return Question{Command: shardpb.MustMarshal(cmd)}
+	return ReplicaRequest{Command: shardpb.MustMarshal(cmd)}
 }
 
 // chooseLeases gives each acquire a new lease id, so that no lease returns after its end, however late a send arrives.
@@ -92,7 +92,7 @@ func (p *batchPart) handleResponse(now time.Duration, s *leaderSearch, r respons
 	var outcomes []*leasepb.BatchOutcome
 	if r.kind == result {
 		if outcomes = p.outcomesIn(r); outcomes == nil {
-			r = r.as(unexpected, ErrUnexpectedAnswer)
+			r = r.as(unexpected, ErrUnexpectedResponse)
 		}
 	}
 	// The search must note a response once, and not once for each operation.

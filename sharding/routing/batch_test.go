@@ -83,9 +83,9 @@ func (r *batchRig) send(e *LeaderRequest) *leasepb.Command {
 	r.t.Helper()
 	for {
 		switch a := e.Step(r.now, ledThere, RequestEvent{}); {
-		case a.Ask:
+		case a.Send:
 			return sentCommand(r.t, e.job, e.target)
-		case !a.Seek:
+		case !a.AwaitLeader:
 			r.t.Fatalf("the request is not sent: %+v", a)
 		default:
 			r.now = a.Until
@@ -114,10 +114,10 @@ func outcomes(codes ...leasepb.Code) RequestEvent {
 	for _, code := range codes {
 		applied.Outcomes = append(applied.Outcomes, &leasepb.BatchOutcome{Code: code})
 	}
-	return RequestEvent{Answered: true, Answer: applied}
+	return RequestEvent{HasResponse: true, Response: applied}
 }
 
-func failure(err error) RequestEvent { return RequestEvent{Answered: true, Err: err} }
+func failure(err error) RequestEvent { return RequestEvent{HasResponse: true, Err: err} }
 
 // describeResults returns the group of each result, with the code of its outcome or the reason why it has none.
 func describeResults(b *Batch) string {
@@ -196,8 +196,8 @@ func TestBatchIsOneEntryForEachGroup(t *testing.T) {
 // if no send can still arrive.
 func TestR20ResultOfAnOperation(t *testing.T) {
 	type events = []RequestEvent
-	lost, silence, gone := failure(consensus.ErrLinkLost), RequestEvent{}, RequestEvent{Gone: context.Canceled}
-	refusedEntry := RequestEvent{Answered: true, Answer: &leasepb.Result{Code: leasepb.Code_UNAVAILABLE}}
+	lost, silence, gone := failure(consensus.ErrLinkLost), RequestEvent{}, RequestEvent{Cancelled: context.Canceled}
+	refusedEntry := RequestEvent{HasResponse: true, Response: &leasepb.Result{Code: leasepb.Code_UNAVAILABLE}}
 	for name, c := range map[string]struct {
 		operation string
 		responses events // to one send each; afterwards, the group has no leader
@@ -221,7 +221,7 @@ func TestR20ResultOfAnOperation(t *testing.T) {
 		"no response":        {"+a", events{silence}, "unknown", "unknown", true},
 		"the client leaves":  {"+a", events{gone}, "unknown", "unknown", true},
 		"too many outcomes":  {"+a", events{outcomes(codeOK, codeOK)}, "unknown", "unknown", true},
-		"no result":          {"+a", events{{Answered: true, Answer: &shardpb.Adopted{}}}, "unknown", "unknown", true},
+		"no result":          {"+a", events{{HasResponse: true, Response: &shardpb.Adopted{}}}, "unknown", "unknown", true},
 		"another body": {
 			"-a", events{outcomes(leasepb.Code_IDEMPOTENCY_MISMATCH)}, "IDEMPOTENCY_MISMATCH", "unknown", false,
 		},
@@ -243,7 +243,7 @@ func TestR20ResultOfAnOperation(t *testing.T) {
 				}
 				b.Continue(e, nil)
 				r.expectResults(b, "1:"+want)
-				if r.now > AnswerTimeout {
+				if r.now > ResponseTimeout {
 					t.Errorf("the batch took %v", r.now)
 				}
 				if isReused := len(r.lanes.idle) > 0; isReused != (!isLost && !c.isOpen) {
@@ -323,7 +323,7 @@ func TestR31MoveDividesABatchAgain(t *testing.T) {
 		r.exhaust(parts[0])
 		b.Continue(parts[0], nil)
 		r.expectResults(b, want)
-		if r.now != AnswerTimeout {
+		if r.now != ResponseTimeout {
 			t.Errorf("the batch has ended after %v", r.now)
 		}
 	}

@@ -15,11 +15,11 @@ import (
 	"lockd/sharding/shardpb"
 )
 
-// Every request completes at most five seconds after its wait. AnswerTimeout is the time for the leader's response.
+// Every request completes at most five seconds after its wait. ResponseTimeout is the time for the leader's response.
 // If none arrives, cancelTimeout is the time for cancelling the request's entry in a queue.
 const (
-	AnswerTimeout = 3500 * time.Millisecond
-	cancelTimeout = 1400 * time.Millisecond
+	ResponseTimeout = 3500 * time.Millisecond
+	cancelTimeout   = 1400 * time.Millisecond
 	// GoneWithin is how long a queue entry is followed after its client has disconnected.
 	GoneWithin = 10 * time.Second
 	// maxRetryDelay is how long after its wait a process relies on the group to remember a request
@@ -113,28 +113,28 @@ func (c *command) sortGrants(grants []*leasepb.Grant) {
 }
 
 // buildRequest implements job. It returns the message of the current state.
-func (c *command) buildRequest(now time.Duration, t Target) Question {
+func (c *command) buildRequest(now time.Duration, t Target) ReplicaRequest {
 	switch c.state {
 	case verifying:
 		namespaces := []string{c.unverifiedGrants[0].Namespace}
-		return Question{Query: &shardpb.RemoteLeaseQuery{Lease: c.result.Lease, Namespaces: namespaces}}
+		return ReplicaRequest{Query: &shardpb.RemoteLeaseQuery{Lease: c.result.Lease, Namespaces: namespaces}}
 	case registering, registeringInDoubt:
 		register := lease.RegisterCommand(c.cmd, c.ticket)
 		register.Format = c.cmd.Format // the home group may not have applied an entry of this format yet
-		return Question{Command: shardpb.MustMarshal(register)}
+		return ReplicaRequest{Command: shardpb.MustMarshal(register)}
 	case confirming, confirmingInDoubt:
 		if c.earlyRead != nil {
-			return Question{awaited: &c.earlyRead.sideRequests}
+			return ReplicaRequest{awaited: &c.earlyRead.sideRequests}
 		}
-		return Question{Query: &shardpb.ConfirmLeaseQuery{Lease: c.acquire.Lease, Grants: c.result.Grants}}
+		return ReplicaRequest{Query: &shardpb.ConfirmLeaseQuery{Lease: c.acquire.Lease, Grants: c.result.Grants}}
 	case cancelling, undoing:
-		return Question{Command: shardpb.MustMarshal(c.cancel)}
+		return ReplicaRequest{Command: shardpb.MustMarshal(c.cancel)}
 	}
 	return c.buildCommand(now, t.Group)
 }
 
 // buildCommand returns the client's command itself, for its first send or for a retry.
-func (c *command) buildCommand(now time.Duration, to consensus.GroupID) Question {
+func (c *command) buildCommand(now time.Duration, to consensus.GroupID) ReplicaRequest {
 	c.prepareSend(now)
 	c.sentTo = to
 	if c.attempt.SendCount == 1 && c.expectsRemoteLease(to) {
@@ -143,7 +143,7 @@ func (c *command) buildCommand(now time.Duration, to consensus.GroupID) Question
 	if c.isNumbered() && c.cmd.Heard == nil {
 		c.cmd.Heard = c.requests.session.takeHeard(to) // acknowledges the outcomes of earlier commands
 	}
-	return Question{Command: shardpb.MustMarshal(c.cmd)}
+	return ReplicaRequest{Command: shardpb.MustMarshal(c.cmd)}
 }
 
 // expectsRemoteLease reports whether the result of a send to a group will probably need a confirmation.
@@ -194,7 +194,7 @@ func (c *command) handleResponse(now time.Duration, search *leaderSearch, r resp
 	case confirmLease:
 		search.moveTo(c.leaseHash())
 		// The locks are granted, and an unconfirmed lease must not occupy them for the rest of its wait.
-		search.deadline = min(search.deadline, now+AnswerTimeout)
+		search.deadline = min(search.deadline, now+ResponseTimeout)
 	case verifyGrants:
 		search.moveTo(lease.HashNamespace(c.unverifiedGrants[0].Namespace))
 	case revokeGrant:

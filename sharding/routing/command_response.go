@@ -46,7 +46,7 @@ func (c *command) classifyResult(now time.Duration, r response) response {
 	applied, ok := r.message.(*leasepb.Result)
 	switch {
 	case !ok:
-		return r.as(unexpected, ErrUnexpectedAnswer)
+		return r.as(unexpected, ErrUnexpectedResponse)
 	case applied.Code == leasepb.Code_NEEDS_TRANSACTION:
 		return r.as(needsTransaction, nil)
 	case applied.Code == leasepb.Code_NEEDS_REGISTRATION:
@@ -94,7 +94,7 @@ func (c *command) classifyRegistration(r response) response {
 	applied, ok := r.message.(*leasepb.Result)
 	switch {
 	case !ok:
-		return r.as(unexpected, ErrUnexpectedAnswer)
+		return r.as(unexpected, ErrUnexpectedResponse)
 	case applied.Code == leasepb.Code_OK:
 		c.acquire.Registration = applied.Registration
 		return r.as(registered, nil)
@@ -116,7 +116,7 @@ func (c *command) classifyConfirmation(r response) response {
 	case wasEarly && (!ok || home.HasLostLock):
 		return r.as(unconfirmed, nil)
 	case !ok:
-		return r.as(unexpected, ErrUnexpectedAnswer)
+		return r.as(unexpected, ErrUnexpectedResponse)
 	}
 	wasGranted := c.result.Code == leasepb.Code_OK
 	c.result = lease.ConfirmedResult(c.result, home)
@@ -145,7 +145,7 @@ func (c *command) mayHideAnEffect(r *leasepb.Result) bool {
 func (c *command) classifyHeldLocks(r response) response {
 	view, ok := r.message.(*leasepb.LeaseView)
 	if !ok {
-		return r.as(unexpected, ErrUnexpectedAnswer)
+		return r.as(unexpected, ErrUnexpectedResponse)
 	}
 	namespace := c.unverifiedGrants[0].Namespace
 	c.unverifiedGrants = slices.DeleteFunc(c.unverifiedGrants, func(g *leasepb.Grant) bool {

@@ -60,7 +60,7 @@ func TestS6UnconfirmedReplayIsNotReturned(t *testing.T) {
 func newSearch() *leaderSearch { return &leaderSearch{requests: routingCore(nil), deadline: time.Hour} }
 
 // timedOut is the end of a request whose leader has not responded.
-var timedOut = response{kind: interrupted, err: ErrNoAnswer}
+var timedOut = response{kind: interrupted, err: ErrNoResponse}
 
 // routingCore returns the Requests of a node that routes by a ring.
 func routingCore(ring *ring.Ring) *Requests {
@@ -107,7 +107,7 @@ func TestR20RefusalAfterAnAttemptWithUnknownOutcome(t *testing.T) {
 // R20: a request that gives up is cancelled with all its locks. It is certainly not done only if the group
 // says that it was never granted.
 func TestR20AbortAfterAnAttemptWithUnknownOutcome(t *testing.T) {
-	for wasGranted, want := range map[bool]error{false: ErrNoAnswer, true: api.ErrOutcomeUnknown} {
+	for wasGranted, want := range map[bool]error{false: ErrNoResponse, true: api.ErrOutcomeUnknown} {
 		j, s := newCommand(routingCore(nil), withLease(time.Second), 0), newSearch()
 		j.acquire.Locks = []*leasepb.LockRequest{{Namespace: "far", Lock: "x"}, {Namespace: "far", Lock: "y"}}
 		j.buildRequest(0, Target{})
@@ -163,10 +163,10 @@ func TestR27OnlyRequestsWithoutALostAnswerAreHeard(t *testing.T) {
 func TestR27NoRepeatAfterALongPause(t *testing.T) {
 	id, leader := leaseID(1), consensus.ReplicaStatus{Leader: there, Term: 2}
 	j := newCommand(routingCore(nil), &leasepb.Command{Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: id[:]}}}, 0)
-	e := &LeaderRequest{job: j, search: leaderSearch{requests: j.requests, deadline: AnswerTimeout}}
+	e := &LeaderRequest{job: j, search: leaderSearch{requests: j.requests, deadline: ResponseTimeout}}
 	e.Step(0, leader, RequestEvent{})
 	leader.Term++
-	if a := e.Step(lease.KeyRetention, leader, RequestEvent{Answered: true, Err: consensus.ErrLinkLost}); !a.Done || !errors.Is(j.err, api.ErrOutcomeUnknown) {
+	if a := e.Step(lease.KeyRetention, leader, RequestEvent{HasResponse: true, Err: consensus.ErrLinkLost}); !a.Done || !errors.Is(j.err, api.ErrOutcomeUnknown) {
 		t.Errorf("%+v, %v", a, j.err)
 	}
 	j = newCommand(routingCore(nil), withLease(0), 0)

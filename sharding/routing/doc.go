@@ -10,7 +10,7 @@
 //     done" or "unknown".
 //   - A Batch has one LeaderRequest for each group, and divides its operations again after a move.
 //   - A Call is one send to a replica, on this node or another. There, a ReplicaCall waits for the
-//     response: a leader that does not know it yet returns a PendingAnswer.
+//     response: a leader that does not know it yet returns a PendingResponse.
 //
 // A command that may have been applied is sent again under the same number, by which its group
 // remembers the outcome (R27). No lease id is used for two leases. A command names the term of the leader that it is

@@ -124,8 +124,8 @@ func isSettled(err error) bool { return err == ErrSettled }
 // ErrStopping is returned when this node is stopping.
 var ErrStopping = &api.UnavailableError{RetryAfter: time.Second, Reason: "this node is stopping"}
 
-// ErrNoAnswer is returned when a request has had no answer within its time limit.
-var ErrNoAnswer = &api.UnavailableError{RetryAfter: time.Second, Reason: "no answer in time"}
+// ErrNoResponse is returned when a request has had no answer within its time limit.
+var ErrNoResponse = &api.UnavailableError{RetryAfter: time.Second, Reason: "no answer in time"}
 
 // ErrNoCluster is returned by a node that does not know its cluster yet.
 var ErrNoCluster = &api.UnavailableError{RetryAfter: time.Second, Reason: "this node has not heard from a majority of its cluster yet"}
@@ -134,8 +134,8 @@ var ErrNoCluster = &api.UnavailableError{RetryAfter: time.Second, Reason: "this 
 // checkpoint of it (R25). The outcome will be known soon.
 var ErrExpiring = &api.UnavailableError{RetryAfter: RetryPause, Reason: "the log does not say yet whether the lease goes on"}
 
-// ErrUnexpectedAnswer is returned for an answer that does not belong to the query.
-var ErrUnexpectedAnswer = errors.New("the answer has an unexpected type or length")
+// ErrUnexpectedResponse is returned for an answer that does not belong to the query.
+var ErrUnexpectedResponse = errors.New("the answer has an unexpected type or length")
 
 func unknownOrError(unknown bool, err error) error {
 	if unknown {

@@ -21,18 +21,18 @@ import (
 // long after the entry was applied. It also remembers a cancellation that arrives before the entry is applied, which
 // would otherwise leave a waiter in the queue for a client that has gone.
 //
-// Its fields belong to the group's goroutine, on which Answered is called; only an error that comes before the group
+// Its fields belong to the group's goroutine, on which Respond is called; only an error that comes before the group
 // was reached is delivered by the caller's goroutine.
 type ReplicaCall struct {
 	Replica                 GroupClient
-	Answered                func(answer proto.Message, err error)
-	pending                 PendingAnswer // nil until the replica has given it
+	Respond                 func(answer proto.Message, err error)
+	pending                 PendingResponse // nil until the replica has given it
 	isAbandoned, isLinkLost bool
 	undelivered             func(r *leasepb.Result, isAbandoned bool)
 }
 
 // Applied takes the untyped value that package consensus passes on from a state machine: a message,
-// an error, a PendingAnswer or a *PostponedProposal.
+// an error, a PendingResponse or a *PostponedProposal.
 func (c *ReplicaCall) Applied(value any, err error) {
 	switch got := value.(type) {
 	case error:
@@ -40,9 +40,9 @@ func (c *ReplicaCall) Applied(value any, err error) {
 	case *PostponedProposal:
 		got.Done = c.Applied
 		return
-	case PendingAnswer:
+	case PendingResponse:
 		c.pending = got
-		got.Then(c.Answered)
+		got.Then(c.Respond)
 		switch {
 		case c.isAbandoned:
 			got.Abandon()
@@ -61,7 +61,7 @@ func (c *ReplicaCall) Applied(value any, err error) {
 		}
 	}
 	answer, _ := value.(proto.Message)
-	c.Answered(answer, err)
+	c.Respond(answer, err)
 }
 
 // PostponedProposal is the result of a proposal that the leader has not appended, and will propose itself later.
@@ -112,31 +112,31 @@ type Call struct {
 // NewCall returns a call that passes each answer to answered.
 func NewCall(answered func(answer proto.Message, err error)) *Call {
 	c := &Call{}
-	c.Answered, c.onApplied, c.onReceive = answered, c.Applied, c.receive
+	c.Respond, c.onApplied, c.onReceive = answered, c.Applied, c.receive
 	return c
 }
 
-// Ask sends the command or query of a request to the replica that LeaderRequest.Step has chosen, on this node or over
-// the network. The response or error goes to Answered, possibly before Ask returns. If the request only has to wait for
+// Send sends the command or query of a request to the replica that LeaderRequest.Step has chosen, on this node or over
+// the network. The response or error goes to Respond, possibly before Send returns. If the request only has to wait for
 // its side requests, nothing is sent. g is this node's replica, or nil if the group is remote.
-func (c *Call) Ask(now time.Duration, g GroupClient, peers PeerCaller, lr *LeaderRequest) {
+func (c *Call) Send(now time.Duration, g GroupClient, peers PeerCaller, lr *LeaderRequest) {
 	c.Replica, c.group = g, lr.Group()
-	q := lr.Question(now)
+	q := lr.ReplicaRequest(now)
 	switch t := lr.target; {
 	case q.awaited != nil:
 		c.Replica = nil
-		q.awaited.then(func() { c.Answered(nil, nil) })
+		q.awaited.then(func() { c.Respond(nil, nil) })
 	case !t.Local:
 		raw, err := q.Encode(c.group, t.Term)
 		if err != nil {
-			c.Answered(nil, err)
+			c.Respond(nil, err)
 			return
 		}
 		c.cancelRemote = peers.Call(t.Node, raw, c.onReceive)
 	case q.Query != nil:
 		QueryReplica(g, q.Query, c.onApplied)
 	case len(q.Command) > lease.MaxCommandBytes:
-		c.Answered(nil, ErrMalformed) // no replica could read it
+		c.Respond(nil, ErrMalformed) // no replica could read it
 	default:
 		if withPlace := lr.search.requests.WithPlace; withPlace != nil {
 			q.Command = withPlace(c.group, q.Command)
@@ -149,9 +149,9 @@ func (c *Call) Ask(now time.Duration, g GroupClient, peers PeerCaller, lr *Leade
 func (c *Call) receive(raw []byte, err error) {
 	var answer proto.Message
 	if err == nil {
-		answer, err = DecodeAnswer(c.group, raw)
+		answer, err = DecodeResponse(c.group, raw)
 	}
-	c.Answered(answer, err)
+	c.Respond(answer, err)
 }
 
 // GiveUp tells the replica that was asked that the answer is no longer needed, also when
@@ -173,8 +173,8 @@ type PeerCaller interface {
 	Call(to consensus.NodeID, payload []byte, done func([]byte, error)) (cancel func())
 }
 
-// Question is the command or query for a replica.
-type Question struct {
+// ReplicaRequest is the command or query for a replica.
+type ReplicaRequest struct {
 	Command []byte
 	Query   proto.Message
 	// awaited, if set, replaces the question. The response has no message, and arrives when they have completed.
@@ -182,7 +182,7 @@ type Question struct {
 }
 
 // Encode returns the message with the question for the replica of another node.
-func (a *Question) Encode(group consensus.GroupID, term uint64) ([]byte, error) {
+func (a *ReplicaRequest) Encode(group consensus.GroupID, term uint64) ([]byte, error) {
 	req := &shardpb.Request{Group: uint64(group), Term: term}
 	switch q := a.Query.(type) {
 	case nil:

@@ -15,7 +15,7 @@ func TestErrorAsAnAnswer(t *testing.T) {
 	earlier.Settle(nil, lease.ErrWrongGroup)
 	for name, answer := range map[string]any{"at once": lease.ErrWrongGroup, "known promise": earlier, "later": later} {
 		calls := 0
-		c := &ReplicaCall{Answered: func(answer proto.Message, err error) {
+		c := &ReplicaCall{Respond: func(answer proto.Message, err error) {
 			if calls++; answer != nil || !errors.Is(err, lease.ErrWrongGroup) {
 				t.Errorf("%s: answered %v, %v", name, answer, err)
 			}

@@ -15,7 +15,7 @@ import (
 // does no I/O and has no clock. Its RequestRunner drives it in a loop:
 //
 //  1. The runner calls Step with an event: a response, a cancellation, or just the time.
-//  2. Step returns an action: send the Question, wait for a leader, continue with another group, or finish.
+//  2. Step returns an action: send the ReplicaRequest, wait for a leader, continue with another group, or finish.
 //  3. The runner carries out the action, and waits for the next event, at most until RequestAction.Until.
 //
 // The runner gives up open calls only when the request is done. By then, the request has cancelled its queue entry
@@ -33,7 +33,7 @@ type LeaderRequest struct {
 // job is the content of a LeaderRequest: the messages to send, and the meaning of their responses.
 type job interface {
 	// buildRequest returns the command or query for a target. It is called before every send.
-	buildRequest(now time.Duration, t Target) Question
+	buildRequest(now time.Duration, t Target) ReplicaRequest
 	// handleResponse classifies a response, carries out the action of retryTable, and reports whether the job is done.
 	// After an abandonment, it must either be done or have called beginFinalStep.
 	handleResponse(now time.Duration, s *leaderSearch, r response) (done bool)
@@ -55,12 +55,12 @@ type delegatingJob interface {
 // RequestEvent is an event for a LeaderRequest. The zero value says that time has passed,
 // that the status of the group has changed, or that the request begins.
 type RequestEvent struct {
-	// Answered is set if the last Question has got its response, which is Answer or Err.
-	Answered bool
-	Answer   proto.Message
-	Err      error
-	// Gone, if not nil, is the reason why the response is no longer needed.
-	Gone error
+	// HasResponse is set if the last ReplicaRequest has got its response, which is Response or Err.
+	HasResponse bool
+	Response    proto.Message
+	Err         error
+	// Cancelled, if not nil, is the reason why the response is no longer needed.
+	Cancelled error
 	// Stopping is set if this node is about to stop.
 	Stopping bool
 	call     *Call // that has got the response, if a RequestRunner has made it
@@ -72,11 +72,11 @@ type RequestAction struct {
 	// Moved: the request continues with another group. Call Step with the status of that
 	// group.
 	Moved bool
-	// Ask: send the request's Question to its target.
-	Ask bool
-	// Seek: the request waits for a leader. Call Step when the status of the group
+	// Send: send the request's ReplicaRequest to its target.
+	Send bool
+	// AwaitLeader: the request waits for a leader. Call Step when the status of the group
 	// changes.
-	Seek bool
+	AwaitLeader bool
 	// Until is when to call Step at the latest.
 	Until time.Duration
 }
@@ -88,8 +88,8 @@ func (lr *LeaderRequest) Group() consensus.GroupID { return lr.search.group }
 // WaitForLeader lets the request look for a leader until a time, if that is later than usual.
 func (lr *LeaderRequest) WaitForLeader(until time.Duration) { lr.search.patience = until }
 
-// Question returns the command or query for the target that Step has chosen. Call it once for each send.
-func (lr *LeaderRequest) Question(now time.Duration) Question {
+// ReplicaRequest returns the command or query for the target that Step has chosen. Call it once for each send.
+func (lr *LeaderRequest) ReplicaRequest(now time.Duration) ReplicaRequest {
 	return lr.job.buildRequest(now, lr.target)
 }
 
@@ -100,13 +100,13 @@ func (lr *LeaderRequest) Waits() bool { return lr.waits }
 func (lr *LeaderRequest) Step(now time.Duration, st consensus.ReplicaStatus, ev RequestEvent) RequestAction {
 	group := lr.search.group
 	switch {
-	case ev.Answered && lr.isCallOpen:
+	case ev.HasResponse && lr.isCallOpen:
 		lr.isCallOpen = false
-		if lr.job.handleResponse(now, &lr.search, newResponse(lr.target, ev.Answer, ev.Err)) {
+		if lr.job.handleResponse(now, &lr.search, newResponse(lr.target, ev.Response, ev.Err)) {
 			return RequestAction{Done: true}
 		}
-	case ev.Gone != nil && !lr.search.isFinalStep:
-		return lr.abandon(now, st, response{err: ev.Gone, hasClientLeft: true})
+	case ev.Cancelled != nil && !lr.search.isFinalStep:
+		return lr.abandon(now, st, response{err: ev.Cancelled, hasClientLeft: true})
 	case ev.Stopping && lr.waits && !lr.search.isFinalStep:
 		return lr.abandon(now, st, response{err: ErrStopping})
 	}
@@ -114,7 +114,7 @@ func (lr *LeaderRequest) Step(now time.Duration, st consensus.ReplicaStatus, ev 
 		if now < lr.search.deadline {
 			return RequestAction{Until: lr.search.deadline}
 		}
-		return lr.abandon(now, st, response{err: ErrNoAnswer})
+		return lr.abandon(now, st, response{err: ErrNoResponse})
 	}
 	return lr.planSend(now, st, group)
 }
@@ -129,7 +129,7 @@ func (lr *LeaderRequest) planSend(
 	}
 	if j, ok := lr.job.(delegatingJob); ok && !j.needsLeader() {
 		lr.isCallOpen, lr.target = true, Target{}
-		return RequestAction{Ask: true, Until: lr.search.deadline}
+		return RequestAction{Send: true, Until: lr.search.deadline}
 	}
 	lr.search.reroute()
 	if lr.search.group != group {
@@ -141,14 +141,14 @@ func (lr *LeaderRequest) planSend(
 		return lr.abandon(now, st, response{err: err})
 	case now > lr.search.deadline+maxRetryDelay:
 		// The process was paused. The group may have forgotten the outcome, and would apply a retry again (R27).
-		return lr.abandon(now, st, response{err: ErrNoAnswer})
+		return lr.abandon(now, st, response{err: ErrNoResponse})
 	case target.Node == 0 && lr.isCutOffRenewal():
 		return lr.abandon(now, st, response{err: errCutOff})
 	case target.Node == 0:
-		return RequestAction{Seek: true, Until: retryAt}
+		return RequestAction{AwaitLeader: true, Until: retryAt}
 	}
 	lr.isCallOpen, lr.target = true, target
-	return RequestAction{Ask: true, Until: lr.search.deadline}
+	return RequestAction{Send: true, Until: lr.search.deadline}
 }
 
 func (lr *LeaderRequest) mustBeDivided() bool {

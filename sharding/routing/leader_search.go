@@ -101,7 +101,7 @@ func (s *leaderSearch) knownLeader(st consensus.ReplicaStatus) Target {
 func (s *leaderSearch) limit(now time.Duration) time.Duration {
 	s.begin(now)
 	// Even a request with a long wait fails soon at a node that is cut off, so that its client can try another one.
-	timeout := min(s.requests.ScaleTimeout(LeaderTimeout), AnswerTimeout)
+	timeout := min(s.requests.ScaleTimeout(LeaderTimeout), ResponseTimeout)
 	return min(max(s.since+timeout, s.patience), s.deadline)
 }
 

@@ -7,7 +7,7 @@ import "sync"
 // (release_parallel.go), and an acquire for the read of its lease (command_early_read.go).
 
 // sideRequests are leader requests that run beside the job that has started them. The job waits for them by returning
-// a Question with awaited set. Each ends by its own deadline, even if the job is abandoned.
+// a ReplicaRequest with awaited set. Each ends by its own deadline, even if the job is abandoned.
 type sideRequests struct {
 	mu      sync.Mutex
 	running int

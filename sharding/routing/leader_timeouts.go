@@ -9,7 +9,7 @@ const referenceElection = 500 * time.Millisecond
 // election timeout. A longer election timeout means a slower network, so the result grows in proportion. It is never
 // less than d.
 //
-// AnswerTimeout, and the limits that must expire before it, are not scaled: clients rely on them (R13).
+// ResponseTimeout, and the limits that must expire before it, are not scaled: clients rely on them (R13).
 func (c *Config) ScaleTimeout(d time.Duration) time.Duration {
 	return max(d, time.Duration(float64(d)*float64(c.ElectionTimeout)/float64(referenceElection)))
 }

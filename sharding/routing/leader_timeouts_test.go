@@ -12,7 +12,7 @@ func TestLeaderSearchFollowsTheElectionTimeout(t *testing.T) {
 		0:                      LeaderTimeout,
 		100 * time.Millisecond: LeaderTimeout,
 		time.Second:            2 * LeaderTimeout,
-		time.Minute:            AnswerTimeout,
+		time.Minute:            ResponseTimeout,
 	} {
 		s := leaderSearch{requests: NewRequests(Config{ElectionTimeout: election}), deadline: time.Hour}
 		if got := s.limit(0); got != want {

@@ -35,15 +35,15 @@ type Message struct {
 }
 
 // buildRequest implements job.
-func (m *Message) buildRequest(time.Duration, Target) Question {
+func (m *Message) buildRequest(time.Duration, Target) ReplicaRequest {
 	if m.Command == nil {
-		return Question{Query: m.Query}
+		return ReplicaRequest{Query: m.Query}
 	}
 	if p := m.Command.GetPrepare(); p != nil {
 		p.Acquire.Attempt.SendCount++ // an answer to an earlier send is ignored
 	}
 	m.Command.Format = max(m.Command.Format, formats.Oldest)
-	return Question{Command: shardpb.MustMarshal(m.Command)}
+	return ReplicaRequest{Command: shardpb.MustMarshal(m.Command)}
 }
 
 // handleResponse implements job. It follows retryTable, except that an acquire that may have been applied is not sent
@@ -63,12 +63,12 @@ func (m *Message) handleResponse(now time.Duration, s *leaderSearch, r response)
 	return st == finished
 }
 
-// MessageAnswer returns the answer to a Message that has ended, or nil and an error. dispatchErr is
+// MessageResponse returns the answer to a Message that has ended, or nil and an error. dispatchErr is
 // the error with which Dispatch has ended the request.
-func MessageAnswer[T proto.Message](m *Message, dispatchErr error) (T, error) {
+func MessageResponse[T proto.Message](m *Message, dispatchErr error) (T, error) {
 	answer, ok := m.answer.(T)
 	if !ok {
-		return answer, cmp.Or(dispatchErr, m.err, ErrUnexpectedAnswer)
+		return answer, cmp.Or(dispatchErr, m.err, ErrUnexpectedResponse)
 	}
 	return answer, nil
 }

@@ -57,9 +57,9 @@ func (c *messageChoice) message(in proto.Message) proto.Message {
 	return in.ProtoReflect().Get(f).Message().Interface()
 }
 
-// EncodeAnswer encodes the answer or error of a replica. An unknown error becomes
+// EncodeResponse encodes the answer or error of a replica. An unknown error becomes
 // consensus.ErrOutcomeUnknown.
-func EncodeAnswer(answer proto.Message, err error) []byte {
+func EncodeResponse(answer proto.Message, err error) []byte {
 	a := &shardpb.Answer{}
 	switch answer := answer.(type) {
 	case nil:
@@ -75,14 +75,14 @@ func EncodeAnswer(answer proto.Message, err error) []byte {
 		a.Is = &shardpb.Answer_Refusal{Refusal: encodeRefusal(err)}
 	}
 	raw := shardpb.MustMarshal(a)
-	if len(raw) > transport.MaxAnswerBytes { // the connection would drop it, and the sender would repeat the request
-		return EncodeAnswer(nil, errAnswerTooLarge)
+	if len(raw) > transport.MaxResponseBytes { // the connection would drop it, and the sender would repeat the request
+		return EncodeResponse(nil, errAnswerTooLarge)
 	}
 	return raw
 }
 
-// DecodeAnswer decodes the answer of another node's replica.
-func DecodeAnswer(group consensus.GroupID, raw []byte) (proto.Message, error) {
+// DecodeResponse decodes the answer of another node's replica.
+func DecodeResponse(group consensus.GroupID, raw []byte) (proto.Message, error) {
 	var a shardpb.Answer
 	if err := proto.Unmarshal(raw, &a); err != nil {
 		return nil, fmt.Errorf("decode the answer of group %d: %w: %w", group, consensus.ErrOutcomeUnknown, err)

@@ -15,20 +15,20 @@ import (
 
 func TestRefusalsSurviveEncoding(t *testing.T) {
 	for _, r := range refusalErrors {
-		_, err := DecodeAnswer(3, EncodeAnswer(nil, r.err))
+		_, err := DecodeResponse(3, EncodeResponse(nil, r.err))
 		if encodeRefusal(err).Reason != r.why {
 			t.Errorf("%v arrived as %v", r.err, err)
 		}
 	}
-	_, err := DecodeAnswer(3, EncodeAnswer(nil, &consensus.NotLeaderError{Group: 3, Leader: 2, Term: 9}))
+	_, err := DecodeResponse(3, EncodeResponse(nil, &consensus.NotLeaderError{Group: 3, Leader: 2, Term: 9}))
 	var notLeader *consensus.NotLeaderError
 	if !errors.As(err, &notLeader) || *notLeader != (consensus.NotLeaderError{Group: 3, Leader: 2, Term: 9}) {
 		t.Errorf("not leader arrived as %v", err)
 	}
-	if _, err := DecodeAnswer(3, EncodeAnswer((*leasepb.Result)(nil), ErrLeaderChanged)); !errors.Is(err, ErrLeaderChanged) {
+	if _, err := DecodeResponse(3, EncodeResponse((*leasepb.Result)(nil), ErrLeaderChanged)); !errors.Is(err, ErrLeaderChanged) {
 		t.Errorf("the refusal of a waiter arrived as %v", err)
 	}
-	if _, err := DecodeAnswer(3, EncodeAnswer(nil, errors.New("an unknown error"))); !maybeDone(err) {
+	if _, err := DecodeResponse(3, EncodeResponse(nil, errors.New("an unknown error"))); !maybeDone(err) {
 		t.Errorf("an unknown error arrived as %v, which says that nothing was done", err)
 	}
 }
@@ -40,7 +40,7 @@ func TestAnswersSurviveEncoding(t *testing.T) {
 		&leasepb.LeaseView{Namespace: "jobs", TtlMs: 5},
 		&shardpb.Page{Namespaces: []string{"a"}, More: true},
 	} {
-		got, err := DecodeAnswer(1, EncodeAnswer(answer, nil))
+		got, err := DecodeResponse(1, EncodeResponse(answer, nil))
 		if err != nil || !proto.Equal(got, answer) {
 			t.Errorf("%v arrived as %v, %v", answer, got, err)
 		}
@@ -62,7 +62,7 @@ func TestKeepalivesSurviveEncoding(t *testing.T) {
 	}
 	lost := &leasepb.LostLock{Lock: &leasepb.LockRef{Namespace: "jobs", Lock: "x"}, Token: 7, Reason: "stuck"}
 	renewals := &shardpb.Renewals{Renewals: []*shardpb.Renewal{{TtlMs: 1000, ExpiresInMs: 500, Lost: []*leasepb.LostLock{lost}, LostCount: 200}, {Outcome: shardpb.Renewed_RENEWED_NOT_FOUND}}}
-	answer, err := DecodeAnswer(4, EncodeAnswer(renewals, nil))
+	answer, err := DecodeResponse(4, EncodeResponse(renewals, nil))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,11 +77,11 @@ func TestKeepalivesSurviveEncoding(t *testing.T) {
 
 // FuzzAnswer does the same for answers.
 func FuzzAnswer(f *testing.F) {
-	f.Add(EncodeAnswer(&leasepb.Result{}, nil))
-	f.Add(EncodeAnswer(nil, consensus.ErrStopped))
+	f.Add(EncodeResponse(&leasepb.Result{}, nil))
+	f.Add(EncodeResponse(nil, consensus.ErrStopped))
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, raw []byte) {
-		if answer, err := DecodeAnswer(1, raw); err == nil && answer == nil {
+		if answer, err := DecodeResponse(1, raw); err == nil && answer == nil {
 			t.Fatal("neither an answer nor an error")
 		}
 	})

@@ -11,7 +11,7 @@ import (
 // R44: a postponed proposal is not a response. The call gets the result of the entry that the leader proposes later.
 func TestR44CallWaitsForAPostponedProposal(t *testing.T) {
 	var responses []proto.Message
-	call := &ReplicaCall{Answered: func(response proto.Message, err error) {
+	call := &ReplicaCall{Respond: func(response proto.Message, err error) {
 		if err != nil {
 			t.Error(err)
 		}

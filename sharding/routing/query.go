@@ -18,8 +18,8 @@ type QueryRequest struct {
 	state   state // 0 before the first response
 }
 
-func (j *QueryRequest) buildRequest(time.Duration, Target) Question {
-	return Question{Query: j.Query, Command: j.Command}
+func (j *QueryRequest) buildRequest(time.Duration, Target) ReplicaRequest {
+	return ReplicaRequest{Query: j.Query, Command: j.Command}
 }
 
 func (j *QueryRequest) initialState() state {

@@ -26,7 +26,7 @@ func (j *BlockingQuery) handleResponse(now time.Duration, s *leaderSearch, r res
 	}
 	if j.advance(now, s, r) == readNow {
 		j.Query = j.ImmediateQuery
-		s.beginFinalStep(s.hash, now+AnswerTimeout)
+		s.beginFinalStep(s.hash, now+ResponseTimeout)
 	}
 	return j.state == finished
 }

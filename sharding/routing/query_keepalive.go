@@ -74,14 +74,14 @@ func (b *KeepaliveBatch) Leases() []lease.ID {
 }
 
 // buildRequest implements job.
-func (b *KeepaliveBatch) buildRequest(now time.Duration, _ Target) Question {
+func (b *KeepaliveBatch) buildRequest(now time.Duration, _ Target) ReplicaRequest {
 	b.askedAt = now
 	ids := make([]byte, 0, len(b.results)*len(lease.ID{}))
 	for _, r := range b.results {
 		ids = append(ids, r.Lease[:]...)
 	}
 	query := &shardpb.KeepaliveQuery{Leases: ids, Locks: checkedLocks(b.Checks), InBackground: b.InBackground}
-	return Question{Query: query}
+	return ReplicaRequest{Query: query}
 }
 
 // handleResponse implements job. It retries until every lease of the batch has a result.
@@ -120,7 +120,7 @@ func (b *KeepaliveBatch) report(results []*lease.KeepaliveResult, roundTrip time
 func (b *KeepaliveBatch) takeAnswer(answer proto.Message, roundTrip time.Duration) (left error) {
 	a, ok := answer.(*shardpb.Renewals)
 	if !ok || len(a.Renewals) != len(b.results) {
-		return ErrUnexpectedAnswer
+		return ErrUnexpectedResponse
 	}
 	results := b.results
 	final := results[:0]

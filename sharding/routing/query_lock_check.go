@@ -59,8 +59,8 @@ func (b *LockCheckBatch) FailRemaining(err error) {
 }
 
 // buildRequest implements job.
-func (b *LockCheckBatch) buildRequest(time.Duration, Target) Question {
-	return Question{Query: &shardpb.HeldLocksQuery{Lease: b.lease[:], Locks: checkedLocks(b.checks)}}
+func (b *LockCheckBatch) buildRequest(time.Duration, Target) ReplicaRequest {
+	return ReplicaRequest{Query: &shardpb.HeldLocksQuery{Lease: b.lease[:], Locks: checkedLocks(b.checks)}}
 }
 
 // handleResponse implements job.
@@ -83,7 +83,7 @@ func (b *LockCheckBatch) handleResponse(now time.Duration, s *leaderSearch, r re
 func (b *LockCheckBatch) takeResponse(r response) response {
 	held, ok := r.message.(*shardpb.HeldLocks)
 	if !ok || len(held.Holdings) != len(b.checks) {
-		return r.as(unexpected, ErrUnexpectedAnswer)
+		return r.as(unexpected, ErrUnexpectedResponse)
 	}
 	decideChecks(b.checks, held.Holdings)
 	b.checks = slices.DeleteFunc(b.checks, func(c *lease.LockCheck) bool { return c.IsHeld })

@@ -43,9 +43,9 @@ func TestR24RenewalWithoutHoldingsDecidesNothing(t *testing.T) {
 
 func TestR24ResponsesToALockCheck(t *testing.T) {
 	found := func(holdings ...shardpb.Holding) RequestEvent {
-		return RequestEvent{Answered: true, Answer: &shardpb.HeldLocks{Holdings: holdings}}
+		return RequestEvent{HasResponse: true, Response: &shardpb.HeldLocks{Holdings: holdings}}
 	}
-	failed := func(err error) RequestEvent { return RequestEvent{Answered: true, Err: err} }
+	failed := func(err error) RequestEvent { return RequestEvent{HasResponse: true, Err: err} }
 	for _, c := range []struct {
 		name      string
 		responses []RequestEvent
@@ -58,7 +58,7 @@ func TestR24ResponsesToALockCheck(t *testing.T) {
 		{"new leader", []RequestEvent{failed(ErrLeaderChanged), found(isHeld, isHeld)}, [2]string{"held", "held"}},
 		{"not understood", []RequestEvent{failed(ErrMalformed)}, [2]string{"in doubt", "in doubt"}},
 		{"too short", []RequestEvent{found(isHeld)}, [2]string{"in doubt", "in doubt"}},
-		{"cancelled", []RequestEvent{found(isHeld, isUnknown), {Gone: errors.New("gone")}}, [2]string{"held", "in doubt"}},
+		{"cancelled", []RequestEvent{found(isHeld, isUnknown), {Cancelled: errors.New("gone")}}, [2]string{"held", "in doubt"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			now, checks, groups := time.Second, twoChecks(), ring.New([]ring.GroupWeight{{Group: 1, Weight: 1}})
@@ -70,7 +70,7 @@ func TestR24ResponsesToALockCheck(t *testing.T) {
 			request := core.NewRequestByHash(b.Hash(), b)
 			action := request.Step(now, leading, RequestEvent{})
 			for _, response := range c.responses {
-				for !action.Ask && !action.Done {
+				for !action.Send && !action.Done {
 					now = action.Until
 					action = request.Step(now, leading, RequestEvent{})
 				}

@@ -45,7 +45,7 @@ func (j *NamespaceScan) handleResponse(now time.Duration, s *leaderSearch, r res
 	}
 	answer, ok := r.message.(rangedAnswer)
 	if !ok {
-		return j.QueryRequest.handleResponse(now, s, r.as(unexpected, ErrUnexpectedAnswer))
+		return j.QueryRequest.handleResponse(now, s, r.as(unexpected, ErrUnexpectedResponse))
 	}
 	j.addAnswer(answer)
 	switch {
@@ -77,8 +77,8 @@ func (c *Requests) NewNamespaceScans(query proto.Message) (requests []*LeaderReq
 	return requests, scans
 }
 
-// ScanAnswers returns the answers of all groups, or the first error.
-func ScanAnswers[T proto.Message](scans []*NamespaceScan) (answers []T, err error) {
+// ScanResponses returns the answers of all groups, or the first error.
+func ScanResponses[T proto.Message](scans []*NamespaceScan) (answers []T, err error) {
 	for _, j := range scans {
 		if j.Err != nil {
 			return nil, j.Err
@@ -86,7 +86,7 @@ func ScanAnswers[T proto.Message](scans []*NamespaceScan) (answers []T, err erro
 		for _, a := range j.answers {
 			t, ok := a.(T)
 			if !ok {
-				return nil, ErrUnexpectedAnswer
+				return nil, ErrUnexpectedResponse
 			}
 			answers = append(answers, t)
 		}

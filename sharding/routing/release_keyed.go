@@ -65,7 +65,7 @@ func (j *keyedRelease) newStep(kind leasepb.ReleaseStep) *leasepb.Release {
 }
 
 // buildRequest implements job.
-func (j *keyedRelease) buildRequest(now time.Duration, t Target) Question {
+func (j *keyedRelease) buildRequest(now time.Duration, t Target) ReplicaRequest {
 	if j.withoutSteps != nil {
 		return j.withoutSteps.buildRequest(now, t)
 	}

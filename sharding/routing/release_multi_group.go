@@ -98,7 +98,7 @@ func (j *multiGroupRelease) hashOfRelease(p *leasepb.Release) uint64 {
 }
 
 // buildRequest implements job.
-func (j *multiGroupRelease) buildRequest(now time.Duration, t Target) Question {
+func (j *multiGroupRelease) buildRequest(now time.Duration, t Target) ReplicaRequest {
 	if j.currentRequest == nil {
 		j.currentRequest = j.requestForRelease(now, j.pendingReleases[0])
 	}

@@ -90,10 +90,10 @@ func (r *releaseRig) step(ev RequestEvent) {
 	if r.action.Done && r.onDone != nil {
 		r.onDone(nil)
 	}
-	if r.action.Ask {
+	if r.action.Send {
 		q := r.request.job.buildRequest(r.now, r.request.target)
 		if q.awaited != nil {
-			q.awaited.then(func() { r.step(RequestEvent{Answered: true}) })
+			q.awaited.then(func() { r.step(RequestEvent{HasResponse: true}) })
 			return
 		}
 		if r.asked = nil; q.Query != nil {
@@ -109,11 +109,11 @@ func (r *releaseRig) step(ev RequestEvent) {
 // expect returns the message that is sent now, and compares its kind and locks.
 func (r *releaseRig) expect(want string) *leasepb.Command {
 	r.t.Helper()
-	for r.action.Seek && !r.action.Done {
+	for r.action.AwaitLeader && !r.action.Done {
 		r.now = r.action.Until
 		r.step(RequestEvent{})
 	}
-	if r.action.Done || !r.action.Ask {
+	if r.action.Done || !r.action.Send {
 		result, err := r.result()
 		r.t.Fatalf("answered %v, %v; want it to %s", result, err, want)
 	}
@@ -146,15 +146,15 @@ func (r *releaseRig) expect(want string) *leasepb.Command {
 }
 
 func (r *releaseRig) hears(result *leasepb.Result) {
-	r.step(RequestEvent{Answered: true, Answer: result})
+	r.step(RequestEvent{HasResponse: true, Response: result})
 }
 
-func (r *releaseRig) fails(err error) { r.step(RequestEvent{Answered: true, Err: err}) }
+func (r *releaseRig) fails(err error) { r.step(RequestEvent{HasResponse: true, Err: err}) }
 
 // findsNoLeader refuses each send until the request gives up.
 func (r *releaseRig) findsNoLeader() {
 	for i := 0; i < 1000 && !r.action.Done; i++ {
-		if r.action.Ask {
+		if r.action.Send {
 			r.fails(consensus.ErrUnreachable)
 			continue
 		}
@@ -263,7 +263,7 @@ func TestReleaseUnderATokenCancelsNothing(t *testing.T) {
 		r.expect("release a/x:7")
 		r.hears(notHolder)
 		r.expect("read the lease")
-		r.step(RequestEvent{Answered: true, Answer: c.lease, Err: c.err})
+		r.step(RequestEvent{HasResponse: true, Response: c.lease, Err: c.err})
 		if _, err := r.done(); !errors.Is(err, c.want) {
 			t.Errorf("got %v, want %v", err, c.want)
 		}

@@ -58,7 +58,7 @@ var _ delegatingJob = (*parallelRelease)(nil)
 func (j *parallelRelease) needsLeader() bool { return j.asksForLease }
 
 // buildRequest implements job.
-func (j *parallelRelease) buildRequest(now time.Duration, t Target) Question {
+func (j *parallelRelease) buildRequest(now time.Duration, t Target) ReplicaRequest {
 	if j.asksForLease {
 		return j.whole.buildRequest(now, t)
 	}
@@ -70,7 +70,7 @@ func (j *parallelRelease) buildRequest(now time.Duration, t Target) Question {
 		j.running.start(c, c.NewRequestByHash(j.whole.hashOfRelease(release), p.command), &p.dispatchErr)
 	}
 	j.whole.pendingReleases = nil
-	return Question{awaited: j.running}
+	return ReplicaRequest{awaited: j.running}
 }
 
 // handleResponse implements job. When the parts that were sent have completed, it merges their results. Then it

@@ -79,7 +79,7 @@ func TestS6ErrorOfAParallelRelease(t *testing.T) {
 	released := hears(&leasepb.Result{Released: []*leasepb.Grant{{}}})
 	mismatch := hears(&leasepb.Result{Code: leasepb.Code_IDEMPOTENCY_MISMATCH})
 	var overloaded outcome = func(part *releaseRig) { part.fails(consensus.ErrOverloaded) }
-	var unknown outcome = func(part *releaseRig) { part.step(RequestEvent{Gone: context.Canceled}) }
+	var unknown outcome = func(part *releaseRig) { part.step(RequestEvent{Cancelled: context.Canceled}) }
 	var notStarted outcome = func(part *releaseRig) { part.onDone(ErrNotStarted) }
 	for name, c := range map[string]struct {
 		home, other outcome
@@ -114,7 +114,7 @@ func TestS6ErrorOfAParallelRelease(t *testing.T) {
 
 func TestS6AbandonedParallelReleaseHasAnUnknownOutcome(t *testing.T) {
 	r := newReleaseRig(t, nil, "jobs/x:1", "a/x:2")
-	r.step(RequestEvent{Gone: context.Canceled})
+	r.step(RequestEvent{Cancelled: context.Canceled})
 	if _, err := r.done(); !errors.Is(err, api.ErrOutcomeUnknown) {
 		t.Errorf("got %v", err)
 	}

@@ -25,7 +25,7 @@ type acquireRig struct {
 	home, lockGroup consensus.GroupID
 	request         *LeaderRequest
 	action          RequestAction
-	sent            Question
+	sent            ReplicaRequest
 	result          func() (*leasepb.Result, error)
 	// background is the last request that was started beside the acquire.
 	background     *LeaderRequest
@@ -62,19 +62,19 @@ func newAcquireRig(t *testing.T, cmd *leasepb.Command) *acquireRig {
 
 // step gives an event to the request, and lets time pass until it sends something or ends.
 func (r *acquireRig) step(ev RequestEvent) {
-	for r.action = r.request.Step(r.now, leading, ev); !r.action.Done && !r.action.Ask; {
+	for r.action = r.request.Step(r.now, leading, ev); !r.action.Done && !r.action.Send; {
 		r.now = max(r.now, r.action.Until)
 		r.action = r.request.Step(r.now, leading, RequestEvent{})
 	}
-	if r.action.Ask {
-		r.sent = r.request.Question(r.now)
+	if r.action.Send {
+		r.sent = r.request.ReplicaRequest(r.now)
 	}
 }
 
 // respond delivers a result a millisecond later.
 func (r *acquireRig) respond(result *leasepb.Result) {
 	r.now += time.Millisecond
-	r.step(RequestEvent{Answered: true, Answer: result})
+	r.step(RequestEvent{HasResponse: true, Response: result})
 }
 
 func (r *acquireRig) timeOut() {
@@ -85,7 +85,7 @@ func (r *acquireRig) timeOut() {
 func (r *acquireRig) requireCommand(to consensus.GroupID) *leasepb.Command {
 	r.t.Helper()
 	cmd, err := lease.DecodeCommand(r.sent.Command)
-	if !r.action.Ask || r.request.Group() != to || err != nil {
+	if !r.action.Send || r.request.Group() != to || err != nil {
 		r.t.Fatalf("%+v: sent %v to group %d, want group %d: %v", r.action, r.sent, r.request.Group(), to, err)
 	}
 	return cmd
@@ -95,7 +95,7 @@ func (r *acquireRig) requireCommand(to consensus.GroupID) *leasepb.Command {
 func (r *acquireRig) requireRead() {
 	r.t.Helper()
 	q, ok := r.sent.Query.(*shardpb.ConfirmLeaseQuery)
-	if !r.action.Ask || r.request.Group() != r.home || !ok || q.Grants[0].Token != grantedToken {
+	if !r.action.Send || r.request.Group() != r.home || !ok || q.Grants[0].Token != grantedToken {
 		r.t.Fatalf("%+v: sent %v to group %d, want a read at home", r.action, r.sent, r.request.Group())
 	}
 }
@@ -122,9 +122,9 @@ func (r *acquireRig) endEarlyRead(result *leasepb.Result) {
 	if r.background.Step(r.now, leading, RequestEvent{}); r.background.Group() != r.home {
 		r.t.Fatalf("the lease is read in group %d", r.background.Group())
 	}
-	ev := RequestEvent{Answered: true, Answer: result}
+	ev := RequestEvent{HasResponse: true, Response: result}
 	if result == nil {
-		ev = RequestEvent{Gone: context.Canceled}
+		ev = RequestEvent{Cancelled: context.Canceled}
 	}
 	r.background.Step(r.now, leading, ev)
 	r.backgroundDone(nil)
@@ -148,7 +148,7 @@ func TestR29FirstAcquireRegisters(t *testing.T) {
 	for _, ticket := range []uint64{11, 12} { // the first ticket is void when the acquire returns
 		r.requireCommand(r.lockGroup)
 		r.respond(&leasepb.Result{Code: leasepb.Code_NEEDS_REGISTRATION, Ticket: ticket})
-		r.step(RequestEvent{Answered: true, Err: consensus.ErrLinkLost})
+		r.step(RequestEvent{HasResponse: true, Err: consensus.ErrLinkLost})
 		if got := r.requireCommand(r.home).GetRegister(); got.GetTicket() != ticket {
 			t.Fatalf("sent %v", got)
 		}
@@ -169,7 +169,7 @@ func TestR29RegistrationThatFailsIsNotDone(t *testing.T) {
 	r := newAcquireRig(t, withLease(0))
 	r.respond(&leasepb.Result{Code: leasepb.Code_NEEDS_REGISTRATION})
 	r.timeOut()
-	r.requireEnd(ErrNoAnswer)
+	r.requireEnd(ErrNoResponse)
 
 	r = newAcquireRig(t, withLease(0))
 	r.respond(&leasepb.Result{Code: leasepb.Code_NEEDS_REGISTRATION})
@@ -239,11 +239,11 @@ func TestR29EarlyRead(t *testing.T) {
 					r.endEarlyRead(c.read)
 				}
 				r.now += c.took
-				r.step(RequestEvent{Answered: true, Answer: remoteGrant(c.unchangedFor)})
+				r.step(RequestEvent{HasResponse: true, Response: remoteGrant(c.unchangedFor)})
 				if r.sent.awaited != nil {
 					NewCall(func(answer proto.Message, err error) {
-						r.step(RequestEvent{Answered: true, Answer: answer, Err: err})
-					}).Ask(r.now, nil, nil, r.request)
+						r.step(RequestEvent{HasResponse: true, Response: answer, Err: err})
+					}).Send(r.now, nil, nil, r.request)
 				}
 				if !isReadFirst {
 					r.endEarlyRead(c.read)
@@ -271,7 +271,7 @@ func TestR29UnconfirmedGrantIsTakenBack(t *testing.T) {
 	}{
 		"the lease has ended":       {func(r *acquireRig) { r.respond(leaseNotFound) }, lease.ErrLeaseNotFound},
 		"the home does not respond": {(*acquireRig).timeOut, api.ErrOutcomeUnknown},
-		"the client leaves":         {deliver(RequestEvent{Gone: context.Canceled}), api.ErrOutcomeUnknown},
+		"the client leaves":         {deliver(RequestEvent{Cancelled: context.Canceled}), api.ErrOutcomeUnknown},
 		"the node stops":            {deliver(RequestEvent{Stopping: true}), api.ErrOutcomeUnknown},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -329,7 +329,7 @@ func TestR13CancelOfAOneShotAcquireOutlivesItsRequest(t *testing.T) {
 	if r.request = r.background; r.request == nil {
 		t.Fatal("the Cancel is given up")
 	}
-	unreachable := RequestEvent{Answered: true, Err: consensus.ErrUnreachable}
+	unreachable := RequestEvent{HasResponse: true, Err: consensus.ErrUnreachable}
 	for r.step(RequestEvent{}); r.now < 30*time.Second; r.step(unreachable) {
 		if again := r.requireCommand(r.lockGroup); !proto.Equal(again, cancel) {
 			t.Fatalf("sent %v, and then %v", cancel, again)

@@ -135,7 +135,7 @@ func TransferLeadership(g GroupClient, to consensus.NodeID) error {
 	if !consensus.CanTakeOver(g.Progress(), to) {
 		return consensus.ErrCannotTakeOver
 	}
-	c := &ReplicaCall{Answered: func(proto.Message, error) { _ = g.TransferLeader(to) }} // the node may have become unable meanwhile
+	c := &ReplicaCall{Respond: func(proto.Message, error) { _ = g.TransferLeader(to) }} // the node may have become unable meanwhile
 	g.Query(CheckpointQuery{}, c.Applied)
 	return nil
 }

@@ -2,9 +2,9 @@ package routing
 
 import "google.golang.org/protobuf/proto"
 
-// PendingAnswer is an answer that a group's leader does not know yet: it needs a later entry, or
+// PendingResponse is an answer that a group's leader does not know yet: it needs a later entry, or
 // another group. It belongs to the group's goroutine.
-type PendingAnswer interface {
+type PendingResponse interface {
 	// Then calls f with the answer, immediately if it is known.
 	Then(f func(answer proto.Message, err error))
 	// Abandon tells that the answer is not needed any more.
@@ -14,10 +14,10 @@ type PendingAnswer interface {
 	LoseLink()
 }
 
-// Promise is a PendingAnswer that is settled once.
+// Promise is a PendingResponse that is settled once.
 type Promise struct {
 	OnSettled func(proto.Message, error)
-	Answer    proto.Message
+	Respond   proto.Message
 	Err       error
 	IsSettled bool
 	// OnAbandon, if set, is called when the answer is not needed any more.
@@ -26,22 +26,22 @@ type Promise struct {
 	ErrLeadershipLost error
 }
 
-// Abandon implements PendingAnswer.
+// Abandon implements PendingResponse.
 func (d *Promise) Abandon() {
 	if !d.IsSettled && d.OnAbandon != nil {
 		d.OnAbandon()
 	}
 }
 
-// LoseLink implements PendingAnswer.
+// LoseLink implements PendingResponse.
 func (d *Promise) LoseLink() { d.Abandon() }
 
-var _ PendingAnswer = (*Promise)(nil)
+var _ PendingResponse = (*Promise)(nil)
 
-// Then implements PendingAnswer.
+// Then implements PendingResponse.
 func (d *Promise) Then(f func(proto.Message, error)) {
 	if d.IsSettled {
-		f(d.Answer, d.Err)
+		f(d.Respond, d.Err)
 		return
 	}
 	d.OnSettled = f
@@ -52,7 +52,7 @@ func (d *Promise) Settle(answer proto.Message, err error) {
 	if d.IsSettled {
 		return
 	}
-	d.IsSettled, d.Answer, d.Err = true, answer, err
+	d.IsSettled, d.Respond, d.Err = true, answer, err
 	if d.OnSettled != nil {
 		d.OnSettled(answer, err)
 	}

@@ -16,7 +16,7 @@ import (
 // and passes the responses and the time to LeaderRequest.Step.
 //
 // It has no goroutine of its own, so that a request never waits for one to wake up. Events come from the goroutines of
-// groups, connections, timers and callers, and all enter through Tell. The first goroutine to arrive sets isBusy, and
+// groups, connections, timers and callers, and all enter through Notify. The first goroutine to arrive sets isBusy, and
 // handles events until none is left. Others only queue theirs and return. So Step is never called concurrently, and
 // a response that arrives from within its own send neither recurses nor deadlocks.
 type RequestRunner struct {
@@ -54,7 +54,7 @@ func (c *Requests) NewRunner(done func(error)) *RequestRunner {
 func (c *Requests) Run(request *LeaderRequest, done func(error)) (cancel func()) {
 	r := c.NewRunner(done)
 	r.Start(request)
-	return func() { r.Tell(RequestEvent{Gone: context.Canceled}) }
+	return func() { r.Notify(RequestEvent{Cancelled: context.Canceled}) }
 }
 
 // RunAndWait runs a request, and blocks until it has completed. The error is the one that NewRunner describes.
@@ -77,10 +77,10 @@ func (c *Requests) RunAndWait(ctx context.Context, request *LeaderRequest, stopp
 			return err
 		case <-gone:
 			gone = nil
-			r.Tell(RequestEvent{Gone: ctx.Err()})
+			r.Notify(RequestEvent{Cancelled: ctx.Err()})
 		case <-stopping:
 			stopping = nil
-			r.Tell(RequestEvent{Stopping: true})
+			r.Notify(RequestEvent{Stopping: true})
 		}
 	}
 }
@@ -94,11 +94,11 @@ func (r *RequestRunner) Start(request *LeaderRequest) {
 }
 
 // wake makes the request look at the time and at the status of its group.
-func (r *RequestRunner) wake() { r.Tell(RequestEvent{}) }
+func (r *RequestRunner) wake() { r.Notify(RequestEvent{}) }
 
-// Tell passes an event to the request, unless it has completed. The event is handled on this
+// Notify passes an event to the request, unless it has completed. The event is handled on this
 // goroutine, or on the one that is busy with the request.
-func (r *RequestRunner) Tell(ev RequestEvent) {
+func (r *RequestRunner) Notify(ev RequestEvent) {
 	r.mu.Lock()
 	if r.request == nil {
 		r.mu.Unlock()
@@ -172,9 +172,9 @@ func (r *RequestRunner) handle(ev RequestEvent) (isDone bool, err error) {
 			r.group, ev = nil, RequestEvent{}
 			err = api.ErrOutcomeUnknown // the earlier group may have applied the request
 			continue
-		case action.Ask:
+		case action.Send:
 			r.send(now)
-		case action.Seek:
+		case action.AwaitLeader:
 			r.watchStatus(status)
 		}
 		r.wakeAfter(action.Until - now)
@@ -204,12 +204,12 @@ func (r *RequestRunner) send(now time.Duration) {
 	r.spare = nil
 	if c == nil {
 		c = NewCall(func(response proto.Message, err error) {
-			r.Tell(RequestEvent{Answered: true, Answer: response, Err: err, call: c})
+			r.Notify(RequestEvent{HasResponse: true, Response: response, Err: err, call: c})
 		})
 	}
 	r.openCalls = append(r.openCalls, c)
 	replica, _ := r.group.(GroupClient) // a RemoteGroup never names a local target
-	c.Ask(now, replica, r.requests.Peers, r.request)
+	c.Send(now, replica, r.requests.Peers, r.request)
 }
 
 // closeCall notes that a call has got its response, and reports whether the request still waits for it. A late

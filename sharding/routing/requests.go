@@ -125,7 +125,7 @@ func (s *clientSession) takeHeard(group consensus.GroupID) []*leasepb.HeardReque
 
 // NewLeaderRequest makes a request to the leader of a group.
 func (c *Requests) NewLeaderRequest(group consensus.GroupID, j job) *LeaderRequest {
-	return &LeaderRequest{search: leaderSearch{requests: c, group: group, deadline: c.Now() + AnswerTimeout}, job: j}
+	return &LeaderRequest{search: leaderSearch{requests: c, group: group, deadline: c.Now() + ResponseTimeout}, job: j}
 }
 
 // NewRequestByHash makes a request to the leader of the group that has a hash. The
@@ -177,7 +177,7 @@ func (c *Requests) NewCommand(cmd *leasepb.Command) (e *LeaderRequest, answer fu
 		forbidGrowth(cmd)
 	}
 	e = c.NewRequestByHash(home, j)
-	e.search.deadline = j.waitEnd + AnswerTimeout
+	e.search.deadline = j.waitEnd + ResponseTimeout
 	e.waits = j.waitEnd > began
 	return e, j.answer, nil
 }
@@ -213,7 +213,7 @@ func (c *Requests) NewLockRead(read api.LockRead) (e *LeaderRequest, answer func
 		}
 		e = c.NewBlockingRequest(hash, j)
 	}
-	return e, func() (*leasepb.LockView, error) { return TypedAnswer[*leasepb.LockView](e.Group(), &j.QueryRequest) }, nil
+	return e, func() (*leasepb.LockView, error) { return TypedResponse[*leasepb.LockView](e.Group(), &j.QueryRequest) }, nil
 }
 
 // Send runs a leader request of one of this node's groups, and calls heard on the goroutine of that
@@ -298,7 +298,7 @@ func (c *Requests) NewSystemRequest(cmd *shardpb.SystemCommand) (e *LeaderReques
 	cmd.Format, cmd.AtUnixMs = max(cmd.Format, formats.Oldest), c.WallClock().UnixMilli()
 	j := &QueryRequest{Command: shardpb.MustMarshal(cmd)}
 	return c.NewLeaderRequest(SystemGroup, j), func() (*shardpb.SystemApplied, error) {
-		applied, err := TypedAnswer[*shardpb.SystemApplied](SystemGroup, j)
+		applied, err := TypedResponse[*shardpb.SystemApplied](SystemGroup, j)
 		if err == nil && applied.Refused != "" {
 			return nil, RefusalError(applied)
 		}
@@ -306,11 +306,11 @@ func (c *Requests) NewSystemRequest(cmd *shardpb.SystemCommand) (e *LeaderReques
 	}, nil
 }
 
-// TypedAnswer returns the answer to a query that has ended, or its error.
-func TypedAnswer[T proto.Message](id consensus.GroupID, j *QueryRequest) (T, error) {
+// TypedResponse returns the answer to a query that has ended, or its error.
+func TypedResponse[T proto.Message](id consensus.GroupID, j *QueryRequest) (T, error) {
 	t, ok := j.answer.(T)
 	if j.Err == nil && !ok {
-		return t, fmt.Errorf("group %d gave an answer of type %T: %w", id, j.answer, ErrUnexpectedAnswer)
+		return t, fmt.Errorf("group %d gave an answer of type %T: %w", id, j.answer, ErrUnexpectedResponse)
 	}
 	return t, j.Err
 }

@@ -60,7 +60,7 @@ func TestEveryRowOfTheRetryTable(t *testing.T) {
 	forEachCombination(func(name string, from state, kind responseKind) {
 		// The search for a leader has used up its time.
 		s := &leaderSearch{requests: routingCore(nil), deadline: time.Hour, isSearching: true}
-		st, r := from, response{kind: kind, from: s.knownLeader(leader), err: ErrNoAnswer}
+		st, r := from, response{kind: kind, from: s.knownLeader(leader), err: ErrNoResponse}
 		a := st.advance(now, s, r)
 		if isLast := a >= complete; isLast != (st == finished) {
 			t.Errorf("%s: action %d leads to state %d", name, a, st)
@@ -84,7 +84,7 @@ func TestEveryRowOfTheRetryTable(t *testing.T) {
 			}
 		}
 		want := map[action]error{
-			fail: ErrNoAnswer, failUnknown: api.ErrOutcomeUnknown, detach: api.ErrOutcomeUnknown,
+			fail: ErrNoResponse, failUnknown: api.ErrOutcomeUnknown, detach: api.ErrOutcomeUnknown,
 		}[a]
 		if r.errorFor(a) != want {
 			t.Errorf("%s: the error is %v, want %v", name, r.errorFor(a), want)

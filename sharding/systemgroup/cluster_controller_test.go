@@ -34,7 +34,7 @@ type realm struct {
 	todo       []func()
 	// fails tells which requests get no answer, and whether they are carried out all the
 	// same.
-	fails func(group consensus.GroupID, q routing.Question) (fails, done bool)
+	fails func(group consensus.GroupID, q routing.ReplicaRequest) (fails, done bool)
 	// each is called before each request and each entry of the system group.
 	each  func()
 	down  []uint64          // nodes that are dead
@@ -209,18 +209,18 @@ func (c *realm) dispatch(e *routing.LeaderRequest, done func(error)) (cancel fun
 			return
 		}
 		st := consensus.ReplicaStatus{IsLeading: true, Term: 1}
-		if w := e.Step(c.now, st, routing.RequestEvent{}); !w.Ask {
+		if w := e.Step(c.now, st, routing.RequestEvent{}); !w.Send {
 			c.t.Fatalf("a leader request returned the unknown action %+v", w)
 		}
-		q := e.Question(c.now)
+		q := e.ReplicaRequest(c.now)
 		answer, err := c.answer(e.Group(), q)
 		if err != nil {
 			c.now += 300 * time.Millisecond
-			e.Step(c.now, st, routing.RequestEvent{Gone: err})
+			e.Step(c.now, st, routing.RequestEvent{Cancelled: err})
 			done(nil)
 			return
 		}
-		if !e.Step(c.now, st, routing.RequestEvent{Answered: true, Answer: answer.(proto.Message)}).Done {
+		if !e.Step(c.now, st, routing.RequestEvent{HasResponse: true, Response: answer.(proto.Message)}).Done {
 			c.t.Fatalf("a leader request did not accept the answer %v", answer)
 		}
 		done(nil)
@@ -228,24 +228,24 @@ func (c *realm) dispatch(e *routing.LeaderRequest, done func(error)) (cancel fun
 	return func() { gone = true }
 }
 
-func (c *realm) answer(id consensus.GroupID, q routing.Question) (any, error) {
+func (c *realm) answer(id consensus.GroupID, q routing.ReplicaRequest) (any, error) {
 	if m, ok := q.Query.(*shardpb.ChangeMember); ok && slices.ContainsFunc(routing.DecodeMemberChange(m).Promote, func(n consensus.NodeID) bool { return slices.Contains(c.down, uint64(n)) }) {
-		return nil, routing.ErrNoAnswer // it never catches up
+		return nil, routing.ErrNoResponse // it never catches up
 	}
 	if c.fails != nil {
 		fails, done := c.fails(id, q)
 		if fails && !done {
-			return nil, routing.ErrNoAnswer
+			return nil, routing.ErrNoResponse
 		}
 		if fails {
 			c.do(id, q)
-			return nil, routing.ErrNoAnswer
+			return nil, routing.ErrNoResponse
 		}
 	}
 	return c.do(id, q), nil
 }
 
-func (c *realm) do(id consensus.GroupID, q routing.Question) any {
+func (c *realm) do(id consensus.GroupID, q routing.ReplicaRequest) any {
 	if q.Command != nil {
 		cmd, err := lease.DecodeCommand(q.Command)
 		if err != nil {
@@ -448,7 +448,7 @@ func TestNextControllerContinuesAtAnyStep(t *testing.T) {
 					c.sys.StartLeading(c.now, c.sys.term+1)
 				}
 			}
-			c.fails = func(consensus.GroupID, routing.Question) (bool, bool) { return step == at+1, lost }
+			c.fails = func(consensus.GroupID, routing.ReplicaRequest) (bool, bool) { return step == at+1, lost }
 			if change := c.ask(addGroupsChange(1)); change.State != shardpb.ChangeState_CHANGE_DONE {
 				t.Fatalf("step %d: %v", at, change)
 			}
@@ -467,7 +467,7 @@ func TestMoveToAGroupThatDiesIsCancelled(t *testing.T) {
 	c := newRealm(t, 2, "n1", "n2", "n3")
 	c.fill()
 	dead := false
-	c.fails = func(_ consensus.GroupID, q routing.Question) (bool, bool) {
+	c.fails = func(_ consensus.GroupID, q routing.ReplicaRequest) (bool, bool) {
 		if q.Command == nil {
 			return false, false
 		}

@@ -91,7 +91,7 @@ func askGroupLeader[T proto.Message](
 		w.now = now
 		w.pending--
 		delete(w.openRequests, number)
-		answer, err := routing.MessageAnswer[T](m, err)
+		answer, err := routing.MessageResponse[T](m, err)
 		result, _ := proto.Message(answer).(*leasepb.Result)
 		heard(answer, cmp.Or(err, lease.ResultError(result)))
 	})

@@ -273,7 +273,7 @@ func TestImportNeedsTheFormatOfTheExportedRange(t *testing.T) {
 	c.fill()
 	formats := make(map[uint64]bool)
 	c.each = func() {}
-	c.fails = func(_ consensus.GroupID, q routing.Question) (fails, done bool) {
+	c.fails = func(_ consensus.GroupID, q routing.ReplicaRequest) (fails, done bool) {
 		var cmd leasepb.Command
 		if q.Command != nil && proto.Unmarshal(q.Command, &cmd) == nil && cmd.GetImport() != nil {
 			formats[cmd.Format] = true

@@ -164,7 +164,7 @@ func TestSilentGroupDoesNotHoldUpTheOthers(t *testing.T) {
 	c.down = []uint64{4}
 	asked := 0
 	silent := consensus.GroupID(c.sys.State.Groups[slices.IndexFunc(c.sys.State.Groups, func(g *shardpb.Group) bool { return slices.Contains(g.Replicas, 4) })].Group)
-	c.fails = func(id consensus.GroupID, _ routing.Question) (fails, done bool) {
+	c.fails = func(id consensus.GroupID, _ routing.ReplicaRequest) (fails, done bool) {
 		if id == silent {
 			asked++
 		}

@@ -205,7 +205,7 @@ func TestRemovalDoesNotWaitForADeadNodeToStop(t *testing.T) {
 func TestRemovalClaimsNoToleranceBesideASilentGroup(t *testing.T) {
 	c := newRealm(t, 4, "n1", "n2", "n3", "n4", "n5")
 	c.ask(&shardpb.Change{Kind: shardpb.ChangeKind_CHANGE_DRAIN_NODE, Name: "n5"})
-	c.fails = func(group consensus.GroupID, _ routing.Question) (fails, done bool) { return group == 2, false }
+	c.fails = func(group consensus.GroupID, _ routing.ReplicaRequest) (fails, done bool) { return group == 2, false }
 	if got := c.ask(removeNode("n5")).Detail; !strings.Contains(got, "group 2 does not respond") {
 		t.Errorf("got %q", got)
 	}

@@ -26,7 +26,7 @@ func (c *realm) vacate(q *shardpb.VacateQuery) *shardpb.Vacancy {
 	response := c.sys.Query(c.now, c.now, q)
 	if promise, isPending := response.(*routing.Promise); isPending {
 		c.runUntil(time.Minute, func() bool { return promise.IsSettled })
-		response = promise.Answer
+		response = promise.Respond
 	}
 	return response.(*shardpb.Vacancy)
 }
@@ -229,7 +229,7 @@ func TestR46MemberIsNotDisplaced(t *testing.T) {
 		},
 		"a group does not respond": {
 			prepare: func(c *realm, _ *shardpb.VacateQuery) {
-				c.fails = func(group consensus.GroupID, _ routing.Question) (bool, bool) { return group == 2, false }
+				c.fails = func(group consensus.GroupID, _ routing.ReplicaRequest) (bool, bool) { return group == 2, false }
 			},
 			obstacle: "group 2 has no working majority",
 		},

@@ -35,7 +35,7 @@ func TestGroupIsResetAtEachStepOfAMove(t *testing.T) {
 			c := newRealm(t, 3, "n1", "n2", "n3")
 			c.fill()
 			step, isLost := 0, false
-			c.fails = func(id consensus.GroupID, _ routing.Question) (bool, bool) {
+			c.fails = func(id consensus.GroupID, _ routing.ReplicaRequest) (bool, bool) {
 				return isLost && uint64(id) == lost, false
 			}
 			c.each = func() {
@@ -81,7 +81,7 @@ func TestGroupIsResetAtEachStepOfAMove(t *testing.T) {
 func TestClosedTimeBeginsWhenLostLeasesHaveEnded(t *testing.T) {
 	c := newRealm(t, 3, "n1", "n2", "n3")
 	silentUntil := c.now + 30*time.Second
-	c.fails = func(id consensus.GroupID, q routing.Question) (bool, bool) {
+	c.fails = func(id consensus.GroupID, q routing.ReplicaRequest) (bool, bool) {
 		return id == 2 && c.now < silentUntil, false
 	}
 	if a := c.entry(queueing(resetChange(1, "n2"))).(*shardpb.SystemApplied); a.Refused != "" {
@@ -173,7 +173,7 @@ func TestResetEndsLeasesThatAreMoving(t *testing.T) {
 				t.Fatalf("step %d: %s", step, a.Refused)
 			}
 			delete(c.shards, lost)
-			c.fails = func(id consensus.GroupID, _ routing.Question) (bool, bool) { return id == lost, false }
+			c.fails = func(id consensus.GroupID, _ routing.ReplicaRequest) (bool, bool) { return id == lost, false }
 			resetsDuringMoves += min(len(c.sys.State.Moves), 1)
 		}
 		c.ask(addGroupsChange(2))

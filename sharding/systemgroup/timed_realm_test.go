@@ -24,7 +24,7 @@ var slowDatacenter = latencies{roundTrip: 10 * time.Millisecond, fsync: 10 * tim
 func (l latencies) commit() time.Duration { return l.roundTrip + 2*l.fsync }
 
 // of returns the time from the arrival of a request at a group's leader to its effect.
-func (l latencies) of(q routing.Question) time.Duration {
+func (l latencies) of(q routing.ReplicaRequest) time.Duration {
 	switch q.Query.(type) {
 	case nil:
 		return l.commit()
@@ -173,15 +173,15 @@ func (c *timedRealm) dispatch(e *routing.LeaderRequest, done func(error)) (cance
 			return
 		}
 		c.after(action.Until-c.now, func() { step(routing.RequestEvent{}) })
-		if !action.Ask {
+		if !action.Send {
 			return
 		}
 		// Each request first goes to a node that is not the leader.
-		q := e.Question(c.now)
+		q := e.ReplicaRequest(c.now)
 		c.after(c.roundTrip*3/2+c.of(q), func() {
 			if c.canRespond(e.Group()) {
 				c.serve(e.Group(), q).Then(func(response proto.Message, err error) {
-					c.after(c.roundTrip/2, func() { step(routing.RequestEvent{Answered: true, Answer: response, Err: err}) })
+					c.after(c.roundTrip/2, func() { step(routing.RequestEvent{HasResponse: true, Response: response, Err: err}) })
 				})
 			}
 		})
@@ -190,15 +190,15 @@ func (c *timedRealm) dispatch(e *routing.LeaderRequest, done func(error)) (cance
 	return func() { hasEnded = true }
 }
 
-func (c *timedRealm) serve(id consensus.GroupID, q routing.Question) routing.PendingAnswer {
+func (c *timedRealm) serve(id consensus.GroupID, q routing.ReplicaRequest) routing.PendingResponse {
 	transfer, _ := q.Query.(*shardpb.TransferLeaderQuery)
 	if c.isDown(transfer.GetNode()) && c.now <= c.lastKillAt+2*c.roundTrip+c.of(q) {
 		refusal := &shardpb.SystemApplied{Refused: "the node has died since the controller chose it"}
-		return &routing.Promise{IsSettled: true, Answer: refusal}
+		return &routing.Promise{IsSettled: true, Respond: refusal}
 	}
 	before := c.nodes[id]
 	result := c.do(id, q)
-	if pending, ok := result.(routing.PendingAnswer); ok {
+	if pending, ok := result.(routing.PendingResponse); ok {
 		return pending
 	}
 	response := proto.Clone(result.(proto.Message))
@@ -226,7 +226,7 @@ func (c *timedRealm) serve(id consensus.GroupID, q routing.Question) routing.Pen
 			}
 		}
 	}
-	return &routing.Promise{IsSettled: true, Answer: response}
+	return &routing.Promise{IsSettled: true, Respond: response}
 }
 
 func (c *timedRealm) cancelCurrentChange() {

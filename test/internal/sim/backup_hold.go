@@ -62,7 +62,7 @@ func (c *simulatedClient) sendBackupQuery(group consensus.GroupID, q *shardpb.Ba
 		query := &routing.QueryRequest{Query: q}
 		return n.runRequest(n.clusterCore.NewLeaderRequest(group, query), func(err error) {
 			if err == nil {
-				chunk, err = routing.TypedAnswer[*shardpb.BackupChunk](group, query)
+				chunk, err = routing.TypedResponse[*shardpb.BackupChunk](group, query)
 			}
 			if err != nil {
 				answer(requestOutcome{kind: history.OutcomeUnknown, err: err})

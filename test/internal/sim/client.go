@@ -366,7 +366,7 @@ func (c *simulatedClient) listLocks(at int, namespace string) requestOutcome {
 		query := &routing.QueryRequest{Query: &shardpb.LocksQuery{Namespace: namespace, HeldOnly: true, Limit: 1000}}
 		e := n.clusterCore.NewRequestByHash(lease.HashNamespace(namespace), query)
 		return n.runClientRequest(e, nil, answer, func() {
-			page, err := routing.TypedAnswer[*shardpb.Page](e.Group(), query)
+			page, err := routing.TypedResponse[*shardpb.Page](e.Group(), query)
 			answer(toReadOutcome(err, page.GetLocks()...))
 		})
 	})
@@ -386,7 +386,7 @@ func (c *simulatedClient) listNamespaces(at int, after string, limit int) reques
 				if open--; open > 0 {
 					return
 				}
-				pages, err := routing.ScanAnswers[*shardpb.Page](scans)
+				pages, err := routing.ScanResponses[*shardpb.Page](scans)
 				if err != nil {
 					answer(toRequestOutcome(nil, err))
 					return

@@ -118,7 +118,7 @@ func (n *simulatedNode) queryVacancy(q *shardpb.VacateQuery, done func(member ui
 		if err != nil {
 			request.Err = err
 		}
-		v, err := routing.TypedAnswer[*shardpb.Vacancy](routing.SystemGroup, request)
+		v, err := routing.TypedResponse[*shardpb.Vacancy](routing.SystemGroup, request)
 		n.traceEvent("vacancy", q.Member, v.GetMember(), func() string { return fmt.Sprint(q, v, err) })
 		switch {
 		case err != nil || v.Obstacle != "":

@@ -343,7 +343,7 @@ func (n *simulatedNode) handOverLeadership() {
 func (n *simulatedNode) stopProcess() {
 	n.sim.eventCounts["planned stops"]++
 	for _, r := range n.openRequests {
-		r.Tell(routing.RequestEvent{Stopping: true})
+		r.Notify(routing.RequestEvent{Stopping: true})
 	}
 	boot := n.bootID
 	n.sim.scheduleAfter(wakeupDelay, func() {

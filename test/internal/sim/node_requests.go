@@ -31,7 +31,7 @@ func (n *simulatedNode) runRequest(e *routing.LeaderRequest, done func(error)) (
 	r.Start(e)
 	return func() {
 		if n.bootID == boot {
-			r.Tell(routing.RequestEvent{Gone: context.Canceled})
+			r.Notify(routing.RequestEvent{Cancelled: context.Canceled})
 		}
 	}
 }
