@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"lockd/api"
-	"lockd/internal/links"
+	"lockd/consensus/links"
 	"lockd/lease"
 )
 

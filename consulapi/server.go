@@ -36,10 +36,10 @@ import (
 	"github.com/rs/zerolog"
 
 	"lockd/api"
+	"lockd/consensus/founding"
+	"lockd/consensus/links"
 	"lockd/internal/access"
 	"lockd/internal/audit"
-	"lockd/internal/founding"
-	"lockd/internal/links"
 	"lockd/internal/redact"
 	"lockd/lease"
 	"lockd/lease/leasepb"

@@ -10,8 +10,8 @@ import (
 
 	"lockd/api"
 	"lockd/httpapi/guard"
+	"lockd/httpapi/oidc"
 	"lockd/internal/access"
-	"lockd/internal/oidc"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )

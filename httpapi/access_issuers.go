@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"lockd/api"
+	"lockd/httpapi/oidc"
 	"lockd/internal/access"
-	"lockd/internal/oidc"
 )
 
 const issuersPath = "/v1/access/issuers"

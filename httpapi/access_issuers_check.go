@@ -14,8 +14,8 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"lockd/api"
+	"lockd/httpapi/oidc"
 	"lockd/internal/access"
-	"lockd/internal/oidc"
 	"lockd/internal/pki"
 	"lockd/internal/redact"
 )

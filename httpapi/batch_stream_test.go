@@ -18,9 +18,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"lockd/api"
+	"lockd/cmd/lockd/listener"
+	"lockd/consensus/links"
 	"lockd/internal/batchstream"
-	"lockd/internal/links"
-	"lockd/internal/listener"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )

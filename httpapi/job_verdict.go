@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"lockd/api"
-	"lockd/internal/jobverdict"
+	"lockd/httpapi/jobverdict"
 	"lockd/internal/redact"
 	"lockd/lease"
 	"lockd/lease/leasepb"

@@ -10,8 +10,8 @@ import (
 	"lockd/api"
 	"lockd/httpapi/internal/pagequery"
 	"lockd/httpapi/internal/waitscan"
+	"lockd/httpapi/jobverdict"
 	"lockd/internal/access"
-	"lockd/internal/jobverdict"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )

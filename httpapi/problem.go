@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"lockd/api"
+	"lockd/consensus/founding"
 	"lockd/httpapi/guard"
-	"lockd/internal/founding"
-	"lockd/internal/source"
+	"lockd/httpapi/source"
 	"lockd/lease"
 )
 

@@ -14,9 +14,9 @@ import (
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
-	"lockd/internal/lockhistory"
 	"lockd/lease"
 	"lockd/lease/leasepb"
+	"lockd/lease/lockhistory"
 )
 
 // The limits of bodies, in bytes.

@@ -48,13 +48,13 @@ import (
 	"github.com/gorilla/mux"
 
 	"lockd/api"
+	"lockd/consensus/links"
 	"lockd/httpapi/guard"
 	"lockd/httpapi/internal/leasemakers"
 	"lockd/httpapi/internal/waitscan"
 	"lockd/internal/access"
 	"lockd/internal/audit"
 	"lockd/internal/boundedlog"
-	"lockd/internal/links"
 )
 
 // Config has the settings of a Server. All fields are optional.

@@ -1,8 +1,8 @@
 package lease
 
 import (
-	"lockd/internal/lockhistory"
 	"lockd/lease/leasepb"
+	"lockd/lease/lockhistory"
 )
 
 // A failed run keeps its lock closed for the rest of its hold, so that late hosts skip the job. A person who has

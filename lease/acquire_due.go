@@ -3,8 +3,8 @@ package lease
 import (
 	"fmt"
 
-	"lockd/internal/lockhistory"
 	"lockd/lease/leasepb"
+	"lockd/lease/lockhistory"
 )
 
 // A hold keeps out only the hosts that start a job at about the same moment. Hosts in different time zones start it

@@ -6,8 +6,8 @@ import (
 	"math"
 	"slices"
 
-	"lockd/internal/lockhistory"
 	"lockd/lease/leasepb"
+	"lockd/lease/lockhistory"
 )
 
 // When a holder has gone, people still want to know how its run ended. So this file records a hold where it ends, in

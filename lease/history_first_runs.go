@@ -6,7 +6,7 @@ import (
 
 	"github.com/tidwall/btree"
 
-	"lockd/internal/lockhistory"
+	"lockd/lease/lockhistory"
 )
 
 // A job is monitored once a hold with overdue_after has ended, which a run that hangs never does. Such a holder of a

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"lockd/internal/holderkind"
-	"lockd/internal/lockhistory"
 	"lockd/lease/leasepb"
+	"lockd/lease/lockhistory"
 )
 
 // When a holder leaves a lock, the history records how it has ended (history.go). Not every holder of a job's lock is a

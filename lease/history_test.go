@@ -5,8 +5,8 @@ import (
 	"math"
 	"testing"
 
-	"lockd/internal/lockhistory"
 	"lockd/lease/leasepb"
+	"lockd/lease/lockhistory"
 )
 
 // In a script, every command takes at=DURATION as its time. status=N, report=TEXT, by=NAME and takenback=yes make

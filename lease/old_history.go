@@ -1,6 +1,6 @@
 package lease
 
-import "lockd/internal/lockhistory"
+import "lockd/lease/lockhistory"
 
 // Up to format 12, the last run of a closed lock counted towards the history's budget, and could be evicted. A replica
 // that replays such a log must forget the same runs as the replicas did then.

@@ -6,8 +6,8 @@ import (
 
 	"github.com/tidwall/btree"
 
-	"lockd/internal/lockhistory"
 	"lockd/lease/leasepb"
+	"lockd/lease/lockhistory"
 )
 
 // State is the replicated state of a group: its leases, locks and queues. The package comment has the rules that it

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"lockd/internal/lockhistory"
 	"lockd/lease/leasepb"
+	"lockd/lease/lockhistory"
 )
 
 func TestPageOfJobsIsBounded(t *testing.T) {

@@ -1,6 +1,6 @@
 package lease
 
-import "lockd/internal/lockhistory"
+import "lockd/lease/lockhistory"
 
 // maxSummaryOwners bounds LockSummary.Owners.
 const maxSummaryOwners = 10

@@ -9,8 +9,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"lockd/api"
-	"lockd/internal/lockhistory"
 	"lockd/internal/overdue"
+	"lockd/lease/lockhistory"
 )
 
 // maxJobsPerGroup bounds the monitored jobs that have series. A bound for each node would make the choice of jobs

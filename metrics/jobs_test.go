@@ -13,7 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"lockd/internal/lockhistory"
+	"lockd/lease/lockhistory"
 )
 
 func addJob(table *lockhistory.Table, namespace, lock, overdueAfter string) {

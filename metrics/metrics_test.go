@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
-	"lockd/internal/lockhistory"
+	"lockd/lease/lockhistory"
 )
 
 // everything returns a registry with all metrics. Each has at least one value.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"lockd/internal/lockhistory"
+	"lockd/lease/lockhistory"
 )
 
 // LockSample describes a lock that the operator has named, at scrape time.

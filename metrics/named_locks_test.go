@@ -8,7 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
-	"lockd/internal/lockhistory"
+	"lockd/lease/lockhistory"
 )
 
 func TestAnyOwnerIsOneValidSeries(t *testing.T) {

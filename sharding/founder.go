@@ -10,7 +10,7 @@ import (
 
 	"lockd/api"
 	"lockd/consensus"
-	"lockd/internal/founding"
+	"lockd/consensus/founding"
 	"lockd/sharding/routing"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"lockd/consensus/founding"
 	"lockd/consensus/transport"
-	"lockd/internal/founding"
 	"lockd/sharding/routing"
 )
 

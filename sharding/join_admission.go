@@ -11,9 +11,9 @@ import (
 
 	"lockd/api"
 	"lockd/consensus"
+	"lockd/consensus/founding"
 	"lockd/consensus/transport"
 	"lockd/internal/access"
-	"lockd/internal/founding"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 	"lockd/sharding/systemgroup"

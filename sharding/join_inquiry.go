@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"lockd/consensus"
+	"lockd/consensus/founding"
 	"lockd/consensus/storage"
 	"lockd/consensus/transport"
 	"lockd/internal/formats"
-	"lockd/internal/founding"
 	"lockd/lease"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"lockd/api"
+	"lockd/consensus/founding"
 	"lockd/consensus/storage/memstore"
 	"lockd/consensus/transport"
-	"lockd/internal/founding"
 	"lockd/internal/pki"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"

@@ -19,11 +19,11 @@ import (
 	"github.com/rs/zerolog"
 
 	"lockd/consensus"
+	"lockd/consensus/founding"
 	"lockd/consensus/storage"
 	"lockd/consensus/transport"
 	"lockd/internal/audit"
 	"lockd/internal/formats"
-	"lockd/internal/founding"
 	"lockd/internal/misconfig"
 	"lockd/lease"
 	"lockd/sharding/datagroup"

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"lockd/consensus"
-	"lockd/internal/links"
+	"lockd/consensus/links"
 	"lockd/sharding/routing"
 	"lockd/sharding/systemgroup"
 )

@@ -12,7 +12,7 @@ import (
 
 	"lockd/api"
 	"lockd/consensus"
-	"lockd/internal/links"
+	"lockd/consensus/links"
 	"lockd/sharding/ring"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"

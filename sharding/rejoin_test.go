@@ -7,9 +7,9 @@ import (
 
 	"lockd/api"
 	"lockd/consensus"
+	"lockd/consensus/links"
 	"lockd/consensus/storage"
 	"lockd/consensus/storage/memstore"
-	"lockd/internal/links"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )

@@ -9,8 +9,8 @@ import (
 
 	"lockd/api"
 	"lockd/consensus"
+	"lockd/consensus/founding"
 	"lockd/internal/access"
-	"lockd/internal/founding"
 	"lockd/internal/overload"
 	"lockd/lease"
 	"lockd/sharding/routing"

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"lockd/api"
-	"lockd/internal/links"
+	"lockd/consensus/links"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"lockd/internal/links"
+	"lockd/consensus/links"
 )
 
 const (

@@ -13,12 +13,12 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"lockd/api"
+	"lockd/cmd/lockd/listener"
 	"lockd/consulapi"
 	"lockd/httpapi"
 	"lockd/httpapi/guard"
 	"lockd/httpapi/webui"
 	"lockd/internal/audit"
-	"lockd/internal/listener"
 	"lockd/metrics"
 	"lockd/sharding"
 )

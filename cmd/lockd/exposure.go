@@ -8,12 +8,12 @@ import (
 	"github.com/rs/zerolog"
 
 	"lockd/api"
+	"lockd/cmd/lockd/listener"
 	"lockd/consensus/transport"
 	"lockd/httpapi"
 	"lockd/httpapi/guard"
+	"lockd/httpapi/source"
 	"lockd/internal/access"
-	"lockd/internal/listener"
-	"lockd/internal/source"
 	"lockd/sharding"
 )
 

@@ -9,9 +9,9 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"lockd/cmd/lockd/listener"
+	"lockd/consensus/founding"
 	"lockd/consensus/storage"
-	"lockd/internal/founding"
-	"lockd/internal/listener"
 	"lockd/internal/misconfig"
 	"lockd/sharding"
 )

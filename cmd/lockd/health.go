@@ -21,7 +21,7 @@ import (
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
-	"lockd/internal/listener"
+	"lockd/cmd/lockd/listener"
 )
 
 // healthTimeout is the time limit of the check. A slower node counts as not ready.

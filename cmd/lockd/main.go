@@ -22,7 +22,7 @@ import (
 
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/clientcmd"
-	"lockd/internal/cmdline"
+	"lockd/cmd/lockd/cmdline"
 	"lockd/internal/platform"
 )
 

@@ -16,9 +16,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"lockd/cmd/lockd/cli"
+	"lockd/cmd/lockd/cmdline"
 	"lockd/cmd/lockd/datadir"
 	"lockd/consensus/storage"
-	"lockd/internal/cmdline"
 	"lockd/lease"
 	"lockd/sharding"
 	"lockd/sharding/routing"

@@ -14,7 +14,7 @@ import (
 
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/clientcmd"
-	"lockd/internal/nodesetup"
+	"lockd/cmd/lockd/nodesetup"
 )
 
 const setupHelpEnd = `

@@ -17,7 +17,7 @@ import (
 
 	"lockd/api"
 	"lockd/cmd/lockd/cli"
-	"lockd/internal/nodesetup"
+	"lockd/cmd/lockd/nodesetup"
 )
 
 // The settings that lockd init and lockd join choose, if the file has none.

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"lockd/internal/nodesetup"
+	"lockd/cmd/lockd/nodesetup"
 	"lockd/internal/testing/manual"
 )
 

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"lockd/internal/founding"
+	"lockd/consensus/founding"
 )
 
 // Any process can be at the address of a node: another member, a removed one, or a node of another cluster. A Hello

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"lockd/internal/founding"
+	"lockd/consensus/founding"
 )
 
 func TestR34OnlyPeersCanStopAFounder(t *testing.T) {

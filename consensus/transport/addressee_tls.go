@@ -4,7 +4,7 @@ import (
 	"net"
 	"strings"
 
-	"lockd/internal/founding"
+	"lockd/consensus/founding"
 )
 
 // The first node of a secured cluster that restarts without its data creates a new CA. Its former peers then end each

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"lockd/internal/founding"
+	"lockd/consensus/founding"
 	"lockd/internal/pki"
 	"lockd/internal/testing/testca"
 )

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"lockd/internal/founding"
+	"lockd/consensus/founding"
 	"lockd/internal/pki"
 )
 

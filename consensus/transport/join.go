@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"lockd/internal/founding"
+	"lockd/consensus/founding"
 )
 
 const (

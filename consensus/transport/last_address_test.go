@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"lockd/internal/founding"
+	"lockd/consensus/founding"
 	"lockd/internal/platform"
 	"lockd/internal/testing/testca"
 )

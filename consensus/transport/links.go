@@ -3,7 +3,7 @@ package transport
 import (
 	"sync"
 
-	"lockd/internal/links"
+	"lockd/consensus/links"
 )
 
 // Links returns the peers that are connected with this node in both directions.

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"lockd/internal/links"
+	"lockd/consensus/links"
 )
 
 func TestLinkNeedsBothDirections(t *testing.T) {

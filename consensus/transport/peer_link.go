@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"lockd/internal/links"
+	"lockd/consensus/links"
 )
 
 var (

@@ -6,7 +6,7 @@ import (
 	"net"
 	"testing"
 
-	"lockd/internal/founding"
+	"lockd/consensus/founding"
 )
 
 // checkedListener refuses either requests to join or the streams of members.

@@ -15,8 +15,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"lockd/api"
+	"lockd/httpapi/oidc"
 	"lockd/internal/access"
-	"lockd/internal/oidc"
 )
 
 // Config has the settings of a Guard. All fields are optional.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"lockd/api"
+	"lockd/httpapi/oidc"
 	"lockd/internal/access"
-	"lockd/internal/oidc"
 )
 
 var (

@@ -5,7 +5,7 @@ import (
 	"net"
 	"net/http"
 
-	"lockd/internal/source"
+	"lockd/httpapi/source"
 )
 
 // listenerKind says who can connect to the listener of a request.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"lockd/api"
-	"lockd/internal/lockhistory"
 	"lockd/lease"
 	"lockd/lease/leasepb"
+	"lockd/lease/lockhistory"
 	"lockd/metrics"
 )
 

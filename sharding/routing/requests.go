@@ -12,8 +12,8 @@ import (
 
 	"lockd/api"
 	"lockd/consensus"
+	"lockd/consensus/links"
 	"lockd/internal/formats"
-	"lockd/internal/links"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/shardpb"

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"lockd/consensus"
-	"lockd/internal/links"
+	"lockd/consensus/links"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"lockd/internal/lockhistory"
 	"lockd/internal/testing/proc"
+	"lockd/lease/lockhistory"
 )
 
 var namedLockSample = regexp.MustCompile(`(?m)^lockd_lock_(\w+)\{lock="a",namespace="jobs"(.*)\} (\S+)$`)

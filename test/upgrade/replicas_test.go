@@ -14,9 +14,9 @@ import (
 
 	"lockd/consensus"
 	"lockd/consensus/storage"
-	"lockd/internal/lockhistory"
 	"lockd/internal/testing/proc"
 	"lockd/lease"
+	"lockd/lease/lockhistory"
 	"lockd/sharding"
 	"lockd/sharding/datagroup"
 	"lockd/sharding/routing"

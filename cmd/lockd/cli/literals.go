@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"lockd/internal/cmdline"
+	"lockd/cmd/lockd/cmdline"
 	"lockd/internal/literal"
 )
 

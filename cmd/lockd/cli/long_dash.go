@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"lockd/internal/cmdline"
+	"lockd/cmd/lockd/cmdline"
 )
 
 // OwnWarnings is the annotation of a command that calls WarnOfLongDash itself, because it must first prepare its

@@ -1,6 +1,6 @@
 package cli
 
-import "lockd/internal/cmdline"
+import "lockd/cmd/lockd/cmdline"
 
 // A command never ignores a flag silently. If that would give more or less access than the user has asked for, it
 // refuses the flag. Otherwise it warns, so that scripts keep working. Only the command line counts: variables and

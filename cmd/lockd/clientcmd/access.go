@@ -17,8 +17,8 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/cmd/lockd/cmdline"
 	"lockd/cmd/lockd/datadir"
-	"lockd/internal/cmdline"
 )
 
 // accessCall is a call of lockd access.

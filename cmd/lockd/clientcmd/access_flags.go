@@ -9,7 +9,7 @@ import (
 
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
-	"lockd/internal/cmdline"
+	"lockd/cmd/lockd/cmdline"
 )
 
 // sharedAccessFlags are the flags that all verbs of lockd access accept, although only some use them. refusedBy has the

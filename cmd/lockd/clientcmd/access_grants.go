@@ -12,8 +12,8 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/cmd/lockd/cmdline"
 	"lockd/internal/access"
-	"lockd/internal/cmdline"
 )
 
 func grantRequest(name string, rules ...string) client.Request {

@@ -17,7 +17,7 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
-	"lockd/internal/cmdline"
+	"lockd/cmd/lockd/cmdline"
 )
 
 const issuerHelp = `Let callers log in with a JWT instead of an access token. An issuer is a service that signs JWTs,

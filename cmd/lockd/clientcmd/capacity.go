@@ -8,8 +8,8 @@ import (
 
 	"lockd/api"
 	"lockd/cmd/lockd/cli"
+	"lockd/cmd/lockd/cmdline"
 	"lockd/internal/capacity"
-	"lockd/internal/cmdline"
 )
 
 // writeTroubles writes a paragraph for each name of a table that is full or nearly full.

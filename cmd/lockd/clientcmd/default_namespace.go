@@ -7,7 +7,7 @@ import (
 
 	"lockd/api"
 	"lockd/client"
-	"lockd/internal/cmdline"
+	"lockd/cmd/lockd/cmdline"
 )
 
 // pointToDefaultNamespace is for a list that is empty. Its argument is a namespace, but other commands take the same

@@ -16,7 +16,7 @@ import (
 
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
-	"lockd/internal/supervisor"
+	"lockd/cmd/lockd/supervisor"
 )
 
 const holdHelp = `Hold a lock for a program whose language has no lockd client. Your program starts lockd hold as a

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"lockd/api"
-	"lockd/internal/cmdline"
+	"lockd/cmd/lockd/cmdline"
 	"lockd/internal/printable"
 )
 

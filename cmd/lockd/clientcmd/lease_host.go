@@ -17,7 +17,7 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
-	"lockd/internal/cmdline"
+	"lockd/cmd/lockd/cmdline"
 	"lockd/internal/hostleases"
 	"lockd/internal/longlease"
 	"lockd/internal/printable"

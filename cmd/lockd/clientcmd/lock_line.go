@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"lockd/cmd/lockd/cli"
-	"lockd/internal/cmdline"
+	"lockd/cmd/lockd/cmdline"
 )
 
 // The command lines of lockd run and lockd acquire can be valid, and still mean something else than they seem to: each

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"lockd/cmd/lockd/cli"
-	"lockd/internal/supervisor"
+	"lockd/cmd/lockd/supervisor"
 	"lockd/internal/testing/manual"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"lockd/api"
 	"lockd/cmd/lockd/cli"
-	"lockd/internal/cmdline"
+	"lockd/cmd/lockd/cmdline"
 )
 
 // warnOfMetadataSlips warns of a --meta that probably does not set what it seems to. Where a line may well be right,

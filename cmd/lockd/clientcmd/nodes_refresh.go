@@ -17,7 +17,7 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
-	"lockd/internal/cmdline"
+	"lockd/cmd/lockd/cmdline"
 )
 
 // refreshTimeout is how long the query for the nodes' addresses may delay the exit of a command.

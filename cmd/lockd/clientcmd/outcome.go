@@ -10,7 +10,7 @@ import (
 
 	"lockd/api"
 	"lockd/client"
-	"lockd/internal/supervisor"
+	"lockd/cmd/lockd/supervisor"
 )
 
 // outcome is how the work under some locks has ended, for their history.

@@ -6,8 +6,8 @@ import (
 
 	"lockd/api"
 	"lockd/cmd/lockd/cli"
-	"lockd/internal/cmdline"
-	"lockd/internal/lockhistory"
+	"lockd/cmd/lockd/cmdline"
+	"lockd/lease/lockhistory"
 )
 
 // overdueAfterOf returns the value of overdue_after, in either spelling.

@@ -16,8 +16,8 @@ import (
 
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
-	"lockd/internal/cmdline"
-	"lockd/internal/supervisor"
+	"lockd/cmd/lockd/cmdline"
+	"lockd/cmd/lockd/supervisor"
 )
 
 // runOptions are the flags of lockd run.

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"lockd/internal/supervisor"
+	"lockd/cmd/lockd/supervisor"
 )
 
 // To cancel a job, GitHub's runner sends SIGINT to the step's shell, and SIGTERM 7.5 seconds later. The shell passes

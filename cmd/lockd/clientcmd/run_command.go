@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"lockd/client"
-	"lockd/internal/supervisor"
+	"lockd/cmd/lockd/supervisor"
 )
 
 // resolveCommand returns the command for the user's words, without its environment and files.

@@ -5,7 +5,7 @@ import (
 
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
-	"lockd/internal/lockhistory"
+	"lockd/lease/lockhistory"
 )
 
 // Hosts in different time zones start a daily job hours apart, long after the hold. But they start it at the same local

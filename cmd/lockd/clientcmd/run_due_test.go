@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"lockd/internal/lockhistory"
+	"lockd/lease/lockhistory"
 )
 
 func TestOnlyADailyOrRarerJobGetsADueTime(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"lockd/cmd/lockd/cli"
-	"lockd/internal/cmdline"
+	"lockd/cmd/lockd/cmdline"
 	"lockd/internal/scheduled"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
-	"lockd/internal/supervisor"
+	"lockd/cmd/lockd/supervisor"
 )
 
 // The exit statuses of lockd run besides that of the command, as in timeout(1).

@@ -13,7 +13,7 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
-	"lockd/internal/supervisor"
+	"lockd/cmd/lockd/supervisor"
 )
 
 func parseRunOptions(t *testing.T, line string) (*runOptions, error) {

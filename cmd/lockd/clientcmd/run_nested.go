@@ -13,8 +13,8 @@ import (
 
 	"lockd/api"
 	"lockd/client"
+	"lockd/cmd/lockd/supervisor"
 	"lockd/internal/holding"
-	"lockd/internal/supervisor"
 	"lockd/lease"
 )
 

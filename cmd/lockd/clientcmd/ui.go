@@ -22,7 +22,7 @@ import (
 	"lockd/api"
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
-	"lockd/internal/pageproxy"
+	"lockd/cmd/lockd/pageproxy"
 )
 
 const uiHelp = `Serve the cluster's web pages on 127.0.0.1, with the credentials that any other command would use.

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"lockd/internal/lockhistory"
 	"lockd/lease"
 	"lockd/lease/leasepb"
+	"lockd/lease/lockhistory"
 	"lockd/test/internal/history"
 )
 

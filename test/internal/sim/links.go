@@ -3,7 +3,7 @@ package sim
 import (
 	"slices"
 
-	"lockd/internal/links"
+	"lockd/consensus/links"
 )
 
 // observeLinks does the work of a real node's goroutine that watches its links (R39).

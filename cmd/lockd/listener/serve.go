@@ -17,7 +17,7 @@ import (
 	"net"
 	"net/http"
 
-	"lockd/internal/listener/handshake"
+	"lockd/cmd/lockd/listener/handshake"
 )
 
 // configSource returns the configuration for one handshake, as tls.Config.GetConfigForClient does.

@@ -12,9 +12,9 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"lockd/cmd/lockd/listener/handshake"
 	"lockd/consensus/transport"
 	"lockd/httpapi/guard"
-	"lockd/internal/listener/handshake"
 )
 
 // MaxWaits returns how many connections may have a waiting request. The others are for renewals, releases and other

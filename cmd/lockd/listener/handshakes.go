@@ -4,7 +4,7 @@ import (
 	"crypto/tls"
 	"time"
 
-	"lockd/internal/listener/handshake"
+	"lockd/cmd/lockd/listener/handshake"
 	"lockd/internal/overload"
 )
 

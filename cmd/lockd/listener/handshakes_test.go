@@ -7,7 +7,7 @@ import (
 	"net"
 	"testing"
 
-	"lockd/internal/listener/handshake"
+	"lockd/cmd/lockd/listener/handshake"
 	"lockd/internal/testing/proc"
 )
 
