@@ -47,17 +47,23 @@ func DecodeSnapshotMeta(s raftpb.Snapshot) (storage.SnapshotMeta, error) {
 	}, nil
 }
 
-// takeSnapshotIfDue asks for a snapshot when the applied entries outgrow both
-// SnapshotBytes and the last snapshot, or when a member needs one with the last
-// membership change, or in place of a damaged file or one of an old format, or
-// when a ReplayEstimator requests one, or when the state has shrunk.
-func (r *Replica) takeSnapshotIfDue() {
-	due := r.snapshotSchedule.isFileDamaged || r.stateMachine.HasNewFormat() || r.log.snapshot.Index < r.log.wantedSnapshotIndex || r.snapshotSchedule.bytesSinceLast >= max(r.config.SnapshotBytes, r.log.snapshot.SizeBytes)
-	if estimator, ok := r.stateMachine.(ReplayEstimator); ok && !due {
-		due = estimator.IsReplayCostly()
+// isSnapshotDue reports whether there is a reason for a new snapshot.
+func (r *Replica) isSnapshotDue() bool {
+	last, schedule := r.log.snapshot, &r.snapshotSchedule
+	mustReplaceLast := schedule.isFileDamaged || r.stateMachine.HasNewFormat()
+	isWantedByMember := last.Index < r.log.wantedSnapshotIndex // the last one lacks a membership change
+	hasLogOutgrownIt := schedule.bytesSinceLast >= max(r.config.SnapshotBytes, last.SizeBytes)
+	if mustReplaceLast || isWantedByMember || hasLogOutgrownIt {
+		return true
 	}
-	due = due || r.trackShrinkage()
-	if r.snapshotSchedule.isTakingSnapshot || r.ready.held != nil || !due {
+	if estimator, ok := r.stateMachine.(ReplayEstimator); ok && estimator.IsReplayCostly() {
+		return true
+	}
+	return r.trackShrinkage()
+}
+
+func (r *Replica) takeSnapshotIfDue() {
+	if !r.isSnapshotDue() || r.snapshotSchedule.isTakingSnapshot || r.ready.held != nil {
 		return
 	}
 	r.snapshotSchedule = snapshotSchedule{isTakingSnapshot: true}
