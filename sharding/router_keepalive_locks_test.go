@@ -24,7 +24,7 @@ func (l lossBesideSilence) Call(_ consensus.NodeID, payload []byte, done func([]
 	}
 	if request.Group != 1 {
 		lost := &shardpb.HeldLocks{Holdings: []shardpb.Holding{shardpb.Holding_HOLDING_NOT_HELD}}
-		done(routing.EncodeAnswer(lost, nil), nil)
+		done(routing.EncodeResponse(lost, nil), nil)
 	}
 	return func() {}
 }
