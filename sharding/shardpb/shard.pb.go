@@ -542,9 +542,9 @@ type Request struct {
 	//	*Request_Jobs
 	//	*Request_Vacate
 	Ask isRequest_Ask `protobuf_oneof:"ask"`
-	// With renew: KeepaliveQuery.locks. Since format 9.
+	// With renew: KeepaliveQuery.locks.
 	RenewedLocks []*leasepb.ReleaseRef `protobuf:"bytes,38,rep,name=renewed_locks,json=renewedLocks,proto3" json:"renewed_locks,omitempty"`
-	// With renew: KeepaliveQuery.in_background. Since format 12; an older leader ignores it.
+	// With renew: KeepaliveQuery.in_background.
 	RenewsInBackground bool `protobuf:"varint,42,opt,name=renews_in_background,json=renewsInBackground,proto3" json:"renews_in_background,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
@@ -980,15 +980,15 @@ type Request_Events struct {
 }
 
 type Request_ChangeTtl struct {
-	ChangeTtl *ChangeTTL `protobuf:"bytes,21,opt,name=change_ttl,json=changeTtl,proto3,oneof"` // since format 3
+	ChangeTtl *ChangeTTL `protobuf:"bytes,21,opt,name=change_ttl,json=changeTtl,proto3,oneof"`
 }
 
 type Request_Adopted struct {
-	Adopted *AdoptedQuery `protobuf:"bytes,22,opt,name=adopted,proto3,oneof"` // since format 3
+	Adopted *AdoptedQuery `protobuf:"bytes,22,opt,name=adopted,proto3,oneof"`
 }
 
 type Request_CheckAdmission struct {
-	CheckAdmission *AddNode `protobuf:"bytes,23,opt,name=check_admission,json=checkAdmission,proto3,oneof"` // since format 3; the answer is that of the command, which is not executed
+	CheckAdmission *AddNode `protobuf:"bytes,23,opt,name=check_admission,json=checkAdmission,proto3,oneof"` // the answer is that of the command, which is not executed
 }
 
 type Request_Waits struct {
@@ -1004,35 +1004,35 @@ type Request_FullNotice struct {
 }
 
 type Request_ConfirmLease struct {
-	ConfirmLease *ConfirmLeaseQuery `protobuf:"bytes,28,opt,name=confirm_lease,json=confirmLease,proto3,oneof"` // since format 6
+	ConfirmLease *ConfirmLeaseQuery `protobuf:"bytes,28,opt,name=confirm_lease,json=confirmLease,proto3,oneof"`
 }
 
 type Request_IdleLeases struct {
-	IdleLeases *IdleLeasesQuery `protobuf:"bytes,31,opt,name=idle_leases,json=idleLeases,proto3,oneof"` // since format 6
+	IdleLeases *IdleLeasesQuery `protobuf:"bytes,31,opt,name=idle_leases,json=idleLeases,proto3,oneof"`
 }
 
 type Request_Checkpoint struct {
-	Checkpoint *CheckpointQuery `protobuf:"bytes,35,opt,name=checkpoint,proto3,oneof"` // since format 6
+	Checkpoint *CheckpointQuery `protobuf:"bytes,35,opt,name=checkpoint,proto3,oneof"`
 }
 
 type Request_NewWork struct {
-	NewWork *NewWorkQuery `protobuf:"bytes,36,opt,name=new_work,json=newWork,proto3,oneof"` // since format 7
+	NewWork *NewWorkQuery `protobuf:"bytes,36,opt,name=new_work,json=newWork,proto3,oneof"`
 }
 
 type Request_HeldLocks struct {
-	HeldLocks *HeldLocksQuery `protobuf:"bytes,37,opt,name=held_locks,json=heldLocks,proto3,oneof"` // since format 9
+	HeldLocks *HeldLocksQuery `protobuf:"bytes,37,opt,name=held_locks,json=heldLocks,proto3,oneof"`
 }
 
 type Request_History struct {
-	History *HistoryQuery `protobuf:"bytes,39,opt,name=history,proto3,oneof"` // since format 9
+	History *HistoryQuery `protobuf:"bytes,39,opt,name=history,proto3,oneof"`
 }
 
 type Request_Jobs struct {
-	Jobs *JobsQuery `protobuf:"bytes,40,opt,name=jobs,proto3,oneof"` // since format 10
+	Jobs *JobsQuery `protobuf:"bytes,40,opt,name=jobs,proto3,oneof"`
 }
 
 type Request_Vacate struct {
-	Vacate *VacateQuery `protobuf:"bytes,41,opt,name=vacate,proto3,oneof"` // since format 11
+	Vacate *VacateQuery `protobuf:"bytes,41,opt,name=vacate,proto3,oneof"`
 }
 
 func (*Request_Command) isRequest_Ask() {}
@@ -1325,8 +1325,8 @@ func (x *FullNotice) GetKeyReserveIsFull() bool {
 // answers it, whoever leads.
 type AdoptedQuery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	TokenUses     bool                   `protobuf:"varint,40,opt,name=token_uses,json=tokenUses,proto3" json:"token_uses,omitempty"` // also requests Adopted.token_uses; since format 6
-	Report        bool                   `protobuf:"varint,41,opt,name=report,proto3" json:"report,omitempty"`                        // also requests Adopted.report; since format 6
+	TokenUses     bool                   `protobuf:"varint,40,opt,name=token_uses,json=tokenUses,proto3" json:"token_uses,omitempty"` // also requests Adopted.token_uses
+	Report        bool                   `protobuf:"varint,41,opt,name=report,proto3" json:"report,omitempty"`                        // also requests Adopted.report
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2255,7 +2255,7 @@ type LeasesQuery struct {
 	// If there are any, the group may omit leases that are unrelated to these locks.
 	Patterns   []*LockPattern `protobuf:"bytes,5,rep,name=patterns,proto3" json:"patterns,omitempty"`
 	Owner      string         `protobuf:"bytes,6,opt,name=owner,proto3" json:"owner,omitempty"`                              // as in lease.State.LeasesOfOwner; not with patterns.
-	LongOnly   bool           `protobuf:"varint,7,opt,name=long_only,json=longOnly,proto3" json:"long_only,omitempty"`       // since format 10; not with patterns or owner.
+	LongOnly   bool           `protobuf:"varint,7,opt,name=long_only,json=longOnly,proto3" json:"long_only,omitempty"`       // not with patterns or owner.
 	IgnoreCase bool           `protobuf:"varint,8,opt,name=ignore_case,json=ignoreCase,proto3" json:"ignore_case,omitempty"` // of owner
 	// Only leases whose TTL is exactly a day; overrides long_only.
 	DayOnly       bool `protobuf:"varint,9,opt,name=day_only,json=dayOnly,proto3" json:"day_only,omitempty"`
@@ -3656,7 +3656,7 @@ type Renewal struct {
 	// The latest locks that the lease has lost by force, and the number of all.
 	Lost      []*leasepb.LostLock `protobuf:"bytes,4,rep,name=lost,proto3" json:"lost,omitempty"`
 	LostCount int64               `protobuf:"varint,5,opt,name=lost_count,json=lostCount,proto3" json:"lost_count,omitempty"`
-	// One for each of KeepaliveQuery.locks, if the lease was renewed. Since format 9.
+	// One for each of KeepaliveQuery.locks, if the lease was renewed.
 	Holdings      []Holding `protobuf:"varint,6,rep,packed,name=holdings,proto3,enum=lockd.sharding.v1.Holding" json:"holdings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7523,7 +7523,7 @@ type SystemApplied struct {
 	RefusalCode   string                 `protobuf:"bytes,3,opt,name=refusal_code,json=refusalCode,proto3" json:"refusal_code,omitempty"` // code of the refusal, as clients get it
 	Node          uint64                 `protobuf:"varint,4,opt,name=node,proto3" json:"node,omitempty"`                                 // AddNode
 	Index         uint64                 `protobuf:"varint,5,opt,name=index,proto3" json:"index,omitempty"`                               // ChangeAccess: that of the entry
-	First         *FirstAttempt          `protobuf:"bytes,6,opt,name=first,proto3" json:"first,omitempty"`                                // since format 6: the command is a retry
+	First         *FirstAttempt          `protobuf:"bytes,6,opt,name=first,proto3" json:"first,omitempty"`                                // the command is a retry
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8298,9 +8298,9 @@ type Members struct {
 	// then. Meanwhile, voters has the old and the new ones.
 	Changing   bool     `protobuf:"varint,7,opt,name=changing,proto3" json:"changing,omitempty"`
 	CaughtUp   []uint64 `protobuf:"varint,8,rep,packed,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"`       // members that are up and near the end of the leader's log, and the leader
-	ReplicaIds []uint64 `protobuf:"varint,9,rep,packed,name=replica_ids,json=replicaIds,proto3" json:"replica_ids,omitempty"` // since format 5: the consensus.ReplicaID of each member
+	ReplicaIds []uint64 `protobuf:"varint,9,rep,packed,name=replica_ids,json=replicaIds,proto3" json:"replica_ids,omitempty"` // the consensus.ReplicaID of each member
 	// behind has the voters that do not keep up with the leader. is_pace_pending is set while the leader cannot tell for
-	// some voter yet. A leader of format 11 sets neither.
+	// some voter yet.
 	Behind        []uint64 `protobuf:"varint,20,rep,packed,name=behind,proto3" json:"behind,omitempty"`
 	IsPacePending bool     `protobuf:"varint,21,opt,name=is_pace_pending,json=isPacePending,proto3" json:"is_pace_pending,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -8634,7 +8634,7 @@ type ExportedChunkQuery struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Move       uint64                 `protobuf:"varint,1,opt,name=move,proto3" json:"move,omitempty"`
 	ChunkIndex uint64                 `protobuf:"varint,2,opt,name=chunk_index,json=chunkIndex,proto3" json:"chunk_index,omitempty"`
-	// The ranges of the move, to query its stream of keys and lanes instead. Since format 7.
+	// The ranges of the move, to query its stream of keys and lanes instead.
 	RecordsOf     []*leasepb.HashRange `protobuf:"bytes,3,rep,name=records_of,json=recordsOf,proto3" json:"records_of,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
