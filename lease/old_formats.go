@@ -10,7 +10,8 @@ package lease
 //
 // To change what an entry does, name the released behaviour here, with the last released format as its value. Then add
 // a log that fails without the rule. If Format itself is released, first take the steps of "Open a new format".
-// CONTRIBUTING.md has both recipes. Nothing else in the package may branch on a format.
+// CONTRIBUTING.md has both recipes. No other code may compare the group's format. Only old_keys.go looks at the format
+// that an entry names, to learn what its sender knew.
 
 // firstFormat is the format of a group until a command names another one. Version 0.1.0 named none.
 const firstFormat = 1
