@@ -126,6 +126,9 @@ var goldenChecksums = map[string]string{
 	"sharding/systemgroup/testdata/formats/14.log":           "c0398cb3194f5175d4b29dad5171eb53",
 	"sharding/systemgroup/testdata/formats/14.snapshot":      "96daf61fa828198646bf338b7e190d47",
 	"sharding/systemgroup/testdata/formats/14.tests.json.gz": "13595a2cc8b412fef7b928251128cff1",
+
+	"lease/testdata/formats/14.jobs.json.gz":                      "1862f0c6430d672b0bab38aec68381f8",
+	"sharding/systemgroup/testdata/formats/14.token_ttls.json.gz": "73a6253d812b090e9428e331d6472a52",
 }
 
 func TestGoldenFilesAreUnchanged(t *testing.T) {
