@@ -13,6 +13,7 @@ import (
 
 	"lockd/api"
 	"lockd/client"
+	"lockd/internal/testing/cgroup"
 	"lockd/internal/testing/proc"
 )
 
@@ -35,6 +36,9 @@ type cluster struct {
 	binary  string                  // built from the working tree
 	args    map[*proc.Node][]string // without --cluster and --join
 	rest    *client.Client
+	// preferred gives the nodes the CPU. A starved node is slow to notice that it is cut off, on purpose, and so costs
+	// the holders behind the Service their locks.
+	preferred *cgroup.Group
 }
 
 // quietT sends the logs that package proc prints after a failure to a file.
@@ -48,6 +52,10 @@ func (t quietT) Logf(format string, args ...any) { t.log.Printf(format, args...)
 // startCluster starts a cluster of an earlier release.
 func startCluster(w *world, release string) *cluster {
 	c := &cluster{w: w, binary: buildLockd(w.t), args: make(map[*proc.Node][]string)}
+	c.preferred = newCPUGroup(w.t)
+	if err := c.preferred.RaiseCPUWeight(); err != nil {
+		w.t.Fatalf("prefer the nodes: %v", err)
+	}
 	c.network = proc.NewNetwork(w.t, nodeCount)
 	c.Cluster = proc.NewCluster(quietT{w.t, w.log}, proc.Options{
 		NodeCount: nodeCount,
@@ -81,6 +89,9 @@ func (c *cluster) start(nodes ...*proc.Node) {
 	for _, n := range nodes {
 		c.w.logf("start %s", n.Name)
 		n.Start()
+		if err := c.preferred.Add(n.ProcessID()); err != nil {
+			c.w.t.Fatalf("prefer %s: %v", n.Name, err)
+		}
 	}
 	for _, n := range nodes {
 		n.AwaitReady(hangLimit)
