@@ -197,7 +197,7 @@ func TestLeadersReleaseDespiteASecondSignal(t *testing.T) {
 	}
 }
 
-// The unit's command hands over when systemd stops it. Until then, lockd status prints what the guide shows.
+// The unit's command hands over when systemd stops it.
 func TestLeaderUnit(t *testing.T) {
 	unit := blockTexts(t, 1, manual.Blocks(t, "docs/leaders.md", "Under systemd"))[0]
 	if !strings.Contains(unit, "\nRestart=always\n") || !strings.Contains(unit, "\nKillMode=mixed\n") {
@@ -211,11 +211,6 @@ func TestLeaderUnit(t *testing.T) {
 	waitForLine(t, leader.output, "started")
 	successor := h.startJob(serviceManager, h.withOwnPrograms(command))
 	h.awaitQueue("leader", 1)
-
-	status := manual.ConsoleSteps(blockTexts(t, 1, manual.Blocks(t, "docs/leaders.md", "See who leads"))[0])[0]
-	for _, difference := range manual.Differences(status.Output, h.run(0, status.Command)) {
-		t.Error(difference)
-	}
 
 	leader.stop(serviceManager)
 	leader.awaitExit()

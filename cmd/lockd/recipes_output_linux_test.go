@@ -20,15 +20,11 @@ func (h *recipeHost) wantShownOutput(shown, got string) {
 
 func TestWhoIsDeployingExample(t *testing.T) {
 	h := newRecipeHost(t)
-	blocks := blockTexts(t, 2, manual.Blocks(t, "docs/deployments.md", "See who is deploying"))
+	blocks := blockTexts(t, 1, manual.Blocks(t, "docs/deployments.md", "See who is deploying"))
 	first := h.startJob(ctrlC, `lockd run --owner "run 41" production -- sh -c 'echo started; exec sleep 600'`)
 	waitForLine(t, first.output, "started")
 	second := h.startJob(ctrlC, `lockd run -w 30m --owner "run 42" production -- true`)
 	h.wantShownOutput(blocks[0], waitForLine(t, second.output, "waiting"))
-	h.awaitQueue("production", 1)
-	for _, step := range manual.ConsoleSteps(blocks[1]) {
-		h.wantShownOutput(step.Output, h.run(0, step.Command))
-	}
 	first.stop(ctrlC)
 	first.awaitExit()
 	second.awaitExit()

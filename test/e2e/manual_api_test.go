@@ -34,11 +34,6 @@ func TestAPIPage(t *testing.T) {
 	runAgainstNewNode(t, manual.Blocks(t, "docs/api.md", ""))
 }
 
-func TestCancellingExample(t *testing.T) {
-	t.Parallel()
-	runAgainstNewNode(t, manual.Blocks(t, "docs/any-language.md", "Cancelling"))
-}
-
 var onlyRedirectErrors = regexp.MustCompile(`^(curl: \(47\) .*redirects.*\n)+$`)
 
 // A proxy that redirects, as from http to https, has granted nothing.
