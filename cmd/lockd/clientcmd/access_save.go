@@ -185,6 +185,9 @@ func inheritAccess(f *os.File, path string, mayGiveAway bool) error {
 		if err := inheritOwner(old); err != nil {
 			return err // before the file becomes readable
 		}
+		if err := copyACL(f, path); err != nil {
+			return err
+		}
 		return f.Chmod(old.Mode().Perm())
 	}
 	if !errors.Is(err, fs.ErrNotExist) {

@@ -6,6 +6,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"syscall"
 	"time"
 
@@ -61,7 +62,7 @@ func updateAddressFile(dir string, nodes *api.NodeAddresses, isAuthority bool) (
 		return list, errors.Join(err, part.Close(), root.Remove(addressesPartName))
 	}
 	_, err = part.WriteString(next.String())
-	if err = errors.Join(err, copyAccess(part, old), part.Sync(), part.Close()); err == nil {
+	if err = errors.Join(err, copyAccess(part, old, filepath.Join(dir, addressesFileName)), part.Sync(), part.Close()); err == nil {
 		err = root.Rename(addressesPartName, addressesFileName)
 	}
 	if err != nil {
@@ -107,8 +108,8 @@ func createAddressPart(root *os.Root) (*os.File, error) {
 	return part, err
 }
 
-// copyAccess gives a new file the owner, the group and the permissions of an old one.
-func copyAccess(f *os.File, old fs.FileInfo) error {
+// copyAccess gives a new file the owner, the group and the permissions of the old one at path.
+func copyAccess(f *os.File, old fs.FileInfo, path string) error {
 	if !platform.HasFileModes {
 		return nil
 	}
@@ -121,6 +122,9 @@ func copyAccess(f *os.File, old fs.FileInfo) error {
 	}
 	if err != nil {
 		return fmt.Errorf("keep its owner: %w", err)
+	}
+	if err := copyACL(f, path); err != nil {
+		return err
 	}
 	return f.Chmod(mode)
 }

@@ -3,6 +3,7 @@
 package clientcmd
 
 import (
+	"encoding/binary"
 	"errors"
 	"os"
 	"path/filepath"
@@ -65,5 +66,43 @@ func TestAddressFileOnAReadOnlyDiskIsLeftToOthers(t *testing.T) {
 	requireNoError(t, syscall.Mount("", dir, "", syscall.MS_BIND|syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
 	if _, err := updateAddressFile(dir, nodesAt("C", 1, "a:1"), false); !isLeftToOthers(err) {
 		t.Errorf("cron would mail this: %v", err)
+	}
+}
+
+// grantRead does what "setfacl -m u:USER:r" does to a private file.
+func grantRead(t *testing.T, path string, user uint32) {
+	const version, owner, namedUser, group, mask, others = 2, 0x01, 0x02, 0x04, 0x10, 0x20
+	entries := []struct {
+		Tag, Permissions uint16
+		ID               uint32
+	}{{owner, 6, 0}, {namedUser, 4, user}, {group, 0, 0}, {mask, 4, 0}, {others, 0, 0}}
+	acl, err := binary.Append(binary.LittleEndian.AppendUint32(nil, version), binary.LittleEndian, entries)
+	requireNoError(t, err)
+	if err = syscall.Setxattr(path, "system.posix_acl_access", acl, 0); errors.Is(err, errors.ErrUnsupported) {
+		t.Skip("the file system has no ACLs")
+	}
+	requireNoError(t, err)
+}
+
+func TestReplacedFileKeepsItsACL(t *testing.T) {
+	const reader, member = 12345, 54321 // the second is in the file's group
+	for name, replace := range map[string]func(dir, path string) error{
+		"by a job": func(dir, _ string) error {
+			_, err := updateAddressFile(dir, nodesAt("C", 1, "a:1"), false)
+			return err
+		},
+		"by --save": func(_, path string) error { return replaceKeepingOwner(path, []byte("new"), false) },
+	} {
+		dir, path := newAddressFile(t, "a:1\n")
+		requireNoError(t, os.Chmod(filepath.Dir(dir), 0o755), os.Chmod(dir, 0o755), os.Chown(path, 0, member))
+		grantRead(t, path, reader)
+		requireNoError(t, replace(dir, path))
+		for user, mayRead := range map[int]bool{reader: true, member: false} {
+			asUser(t, user, func() {
+				if _, err := os.ReadFile(path); (err == nil) != mayRead {
+					t.Errorf("%s: user %d may read: %v, but gets %v", name, user, mayRead, err)
+				}
+			})
+		}
 	}
 }
