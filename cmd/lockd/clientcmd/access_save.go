@@ -34,9 +34,10 @@ const rotateSaveHelp = `
 
 With --save DIR, the new token is not printed. It replaces the old one in a directory that
 "lockd access token --save" has written, and ca.pem is refreshed from the CA file that this command
-uses. The addresses stay, and so do the owner and the permissions of the files. A directory that has
-another token is refused, and a missing one is created. Root can save into another user's directory
-only if that has the old token. If the token cannot be saved, it is printed after all.`
+uses. The addresses are updated if they were the nodes' own, and stay if you have edited them. The
+files keep their owner and permissions. A directory that has another token is refused, and a missing
+one is created. Root can save into another user's directory only if that has the old token. If the
+token cannot be saved, it is printed after all.`
 
 // prepareClientDir makes the checks of --save, so that most failures come before a token exists. It changes no file,
 // because the cluster may still refuse, and the directory may be one that works with another cluster. replaced is the
