@@ -174,14 +174,26 @@ func inheritAccess(f *os.File, path string, mayGiveAway bool) error {
 	if !platform.HasFileModes {
 		return nil
 	}
-	inheritOwner := func(from fs.FileInfo) error {
-		owner, group := platform.FileOwner(from)
-		if os.Geteuid() == 0 && owner != 0 && !mayGiveAway {
+	checkOwner := func(from fs.FileInfo) error {
+		if owner, _ := platform.FileOwner(from); os.Geteuid() == 0 && owner != 0 && !mayGiveAway {
 			return recipientError(path, owner)
 		}
-		return f.Chown(owner, group)
+		return nil
 	}
-	old, err := os.Stat(path)
+	inheritOwner := func(from fs.FileInfo) error {
+		if err := checkOwner(from); err != nil {
+			return err
+		}
+		return f.Chown(platform.FileOwner(from))
+	}
+	old, err := os.Lstat(path)
+	if err == nil && old.Mode()&fs.ModeSymlink != 0 {
+		// Whoever owns a link chooses the permissions, for example those of a file of root that everybody can read.
+		if err := checkOwner(old); err != nil {
+			return err
+		}
+		old, err = os.Stat(path)
+	}
 	if err == nil {
 		if err := inheritOwner(old); err != nil {
 			return err // before the file becomes readable

@@ -30,3 +30,15 @@ func TestTokenDoesNotGoToAFileThatAppearedAfterTheCheck(t *testing.T) {
 		t.Errorf("the other user's file has %q, among %v: %v", text, files, err)
 	}
 }
+
+// A link is its creator's, although it may lead to a file of root that everybody can read.
+func TestTokenTakesNoPermissionsThroughAnotherUsersLink(t *testing.T) {
+	const nobody = 65534
+	c := &accessCall{saveDir: t.TempDir()}
+	path, public := filepath.Join(c.saveDir, tokenFileName), filepath.Join(t.TempDir(), "public")
+	requireNoError(t, os.WriteFile(public, nil, 0o644), os.Symlink(public, path), os.Lchown(path, nobody, nobody))
+	if err := c.saveFile(tokenFileName, []byte("secret")); err == nil {
+		t.Error("the token was saved")
+	}
+	wantFile(t, path, "")
+}
