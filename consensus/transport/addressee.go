@@ -122,9 +122,3 @@ func (t *Transport) identifyForeignCaller(stream grpc.ServerStream, to addressee
 		CallerName: caller.Name, CallerCluster: caller.ClusterID, CallerAddr: caller.PeerListen,
 	}
 }
-
-// isRefusalOfOtherCluster reports whether a refusal only means that a stale address has led to a node of another
-// cluster. That cluster may run any release, and v0.2.0 refuses with this text instead of codes.NotFound.
-func isRefusalOfOtherCluster(reason string) bool {
-	return strings.HasSuffix(reason, "give one of them the other's --cluster, or an empty data directory")
-}

@@ -70,25 +70,6 @@ func TestClientThatNamesNoAddressee(t *testing.T) {
 	expect(t, told, "may be misdirected: true")
 }
 
-// A server of v0.2.0 refuses a node of another cluster, which has only dialed a stale address.
-func TestRefusalOfAnotherClusterDoesNotCount(t *testing.T) {
-	onEachVirtualNetwork(t, func(t *testing.T, n network) {
-		client := &fakeHandler{}
-		told := tellPeers(client)
-		cfgs := configs(t, n, 2)
-		cfgs[1].PeerAddresses = nil
-		two := startNode(t, cfgs[1], &fakeHandler{checkPeer: func(Hello) error {
-			return errors.New(`node "n1" is of cluster c, node "n2" of cluster d: ` +
-				"give one of them the other's --cluster, or an empty data directory")
-		}})
-		startNode(t, cfgs[0], client)
-		waitFor(t, "two refusals", func() bool { return two.refusals.refusedCount.Load() >= 2 })
-		if len(told) > 0 {
-			t.Error(<-told)
-		}
-	})
-}
-
 // Two nodes have swapped their addresses, so each dials itself.
 func TestSwappedNodesFindEachOther(t *testing.T) {
 	onEachVirtualNetwork(t, func(t *testing.T, n network) {

@@ -94,11 +94,7 @@ func (p *peer) exchangeHellos(stream grpc.ClientStream) (Hello, error) {
 	own := t.helloForNode(p.node)
 	h, err := t.greet(stream, own)
 	if status.Code(err) == codes.FailedPrecondition {
-		reason := status.Convert(err).Message()
-		if isRefusalOfOtherCluster(reason) {
-			return h, errOtherCluster
-		}
-		return h, &RefusedError{Reason: reason}
+		return h, &RefusedError{Reason: status.Convert(err).Message()}
 	}
 	if err != nil {
 		return h, err
