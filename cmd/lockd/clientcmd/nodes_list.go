@@ -104,7 +104,7 @@ func (l addressList) isStamped() bool {
 // follow returns the list that should replace l, or false if l should stay.
 //
 // Another cluster changes no list unless isAuthority is set: it may be a node that has restarted empty, whose own list
-// would lead all clients to it. A restored cluster takes the list over as soon as both have the same addresses.
+// would lead all clients to it. Any cluster takes the list over as soon as both have the same addresses.
 func (l addressList) follow(nodes *api.NodeAddresses, isAuthority bool) (next addressList, isChanged bool) {
 	isSameCluster := l.stamp.cluster == nodes.Cluster
 	if len(nodes.Addresses) == 0 || isSameCluster && nodes.Version < l.stamp.version {

@@ -43,29 +43,32 @@ func (o *nodeOptions) followNodes(c *client.Client, report func(string)) (refres
 			return
 		}
 		// A failed query is no news: the command reports an outage itself, and its next run tries again.
-		nodes, err := queryNodeAddresses(c, *addr)
+		caller, err := queryCaller(c, *addr)
+		nodes := caller.Nodes
 		// A list without the one address that is known to work may be of no use from this host.
 		if err != nil || nodes == nil || !slices.Contains(nodes.Addresses, hostOf(*addr)) {
 			return
 		}
-		if _, err := updateAddressFile(o.clientDir, nodes, false); err != nil && !isLeftToOthers(err) {
+		// A cluster with another id that knows the access token was restored from this one, and is no emptied node.
+		// While it has one node, the old list is the better one, because the others may return at their addresses.
+		isAuthority := caller.TokenID != "" && len(nodes.Addresses) > 1
+		if _, err := updateAddressFile(o.clientDir, nodes, isAuthority); err != nil && !isLeftToOthers(err) {
 			report(fmt.Sprintf("warning: cannot keep %s current: %v", o.addrsFile, err))
 		}
 	}
 }
 
-// queryNodeAddresses sends one request, without retries. The result is nil if the node cannot vouch for a list.
-func queryNodeAddresses(c *client.Client, addr string) (*api.NodeAddresses, error) {
+// queryCaller sends one request, without retries. The result has no Nodes if the node cannot vouch for a list.
+func queryCaller(c *client.Client, addr string) (caller api.AccessCaller, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), refreshTimeout)
 	defer cancel()
 	resp, err := c.SendTo(ctx, addr, client.Request{Path: "/v1/whoami"})
 	if err != nil {
-		return nil, err
+		return caller, err
 	}
 	defer resp.Body.Close()
-	var caller api.AccessCaller
 	err = json.NewDecoder(resp.Body).Decode(&caller)
-	return caller.Nodes, err
+	return caller, err
 }
 
 // followNodes is nodeOptions.followNodes for the client of a call.

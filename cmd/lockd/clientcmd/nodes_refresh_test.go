@@ -22,20 +22,32 @@ func TestRefreshTakesOnlyAUsableList(t *testing.T) {
 	grown := func(w http.ResponseWriter, r *http.Request) { reply(w, nodesAt("C", 2, r.Host+" b:1")) }
 	moved := func(w http.ResponseWriter, _ *http.Request) { reply(w, nodesAt("C", 2, "b:1")) }
 	cutOff := func(w http.ResponseWriter, _ *http.Request) { reply(w, nil) }
+	// proof is the access token that the other cluster has recognized, if any.
+	otherCluster := func(proof, otherNodes string) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			caller := api.AccessCaller{TokenID: proof, Nodes: nodesAt("R", 2, r.Host+otherNodes)}
+			if err := json.NewEncoder(w).Encode(caller); err != nil {
+				t.Error(err)
+			}
+		}
+	}
 	hanging := func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }
 	for name, tt := range map[string]struct {
 		workStatus  int
 		whoami      http.HandlerFunc
 		wantQueries int64
-		isTaken     bool
+		takenFrom   string // the cluster
 	}{
-		"after a success":         {http.StatusNoContent, grown, 1, true},
-		"after a skip":            {http.StatusConflict, grown, 1, true},
-		"after a 401":             {http.StatusUnauthorized, grown, 0, false},
-		"no list":                 {http.StatusNoContent, cutOff, 1, false},
-		"an error":                {http.StatusNoContent, http.NotFound, 1, false},
-		"no response":             {http.StatusNoContent, hanging, 1, false},
-		"not the working address": {http.StatusNoContent, moved, 1, false},
+		"after a success":         {http.StatusNoContent, grown, 1, "C"},
+		"after a skip":            {http.StatusConflict, grown, 1, "C"},
+		"after a 401":             {http.StatusUnauthorized, grown, 0, ""},
+		"no list":                 {http.StatusNoContent, cutOff, 1, ""},
+		"an error":                {http.StatusNoContent, http.NotFound, 1, ""},
+		"no response":             {http.StatusNoContent, hanging, 1, ""},
+		"not the working address": {http.StatusNoContent, moved, 1, ""},
+		"restored":                {http.StatusNoContent, otherCluster("id", " b:1"), 1, "R"},
+		"restored, still alone":   {http.StatusNoContent, otherCluster("id", ""), 1, ""},
+		"a second open cluster":   {http.StatusNoContent, otherCluster("", " b:1"), 1, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var queries atomic.Int64
@@ -48,7 +60,7 @@ func TestRefreshTakesOnlyAUsableList(t *testing.T) {
 				tt.whoami(w, r)
 			}))
 			defer node.Close()
-			want := stamped(node.URL+"\n", nodesAt("C", 1, hostOf(node.URL)))
+			want := stamped(node.URL+"\nhttp://gone:1\n", nodesAt("C", 1, hostOf(node.URL)+" gone:1"))
 			dir, path := newAddressFile(t, want)
 			c := client.New(node.URL)
 			defer c.Close()
@@ -60,8 +72,8 @@ func TestRefreshTakesOnlyAUsableList(t *testing.T) {
 				t.Fatalf("the work ends with %v", err)
 			}
 			refresh()
-			if tt.isTaken {
-				want = stamped(node.URL+"\nhttp://b:1\n", nodesAt("C", 2, hostOf(node.URL)+" b:1"))
+			if tt.takenFrom != "" {
+				want = stamped(node.URL+"\nhttp://b:1\n", nodesAt(tt.takenFrom, 2, hostOf(node.URL)+" b:1"))
 			}
 			wantFile(t, path, want)
 			if queries.Load() != tt.wantQueries {
