@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/netip"
 	"os"
 	"strings"
@@ -202,10 +203,17 @@ func (s *setup) startNode(ctx context.Context) error {
 			if ctx.Err() != nil {
 				return errors.New("interrupted; the node is set up, and repeating this command waits until it is ready")
 			}
-			return fmt.Errorf("the node is set up and keeps trying, but is not ready yet; repeat this command to "+
-				"wait again\ncheck that no firewall keeps the other nodes from %s; \"journalctl -u lockd\" shows "+
-				"the node's log", peerAddr)
+			return s.unreadyError(ctx, peerAddr)
 		}
 	}
 	return nil
+}
+
+// unreadyError has the node's own reason too, because no wait helps a founder that its former peers have stopped.
+func (s *setup) unreadyError(ctx context.Context, peerAddr string) error {
+	return errors.Join(
+		errors.New("the node is set up, but is not ready; repeat this command to wait again"),
+		checkHealth(ctx, s.config, io.Discard, io.Discard),
+		fmt.Errorf(`if the node waits for other nodes, check that no firewall keeps them from %s; `+
+			`"journalctl -u lockd" shows the node's log`, peerAddr))
 }
