@@ -101,7 +101,7 @@ func (o *nodeOptions) newClient(report func(string)) *client.Client {
 		o.useLocalNode(report)
 		o.addrErr = o.applyTLSFlags(report)
 	}
-	c := client.New(o.addrs...)
+	c := client.New(o.addrsForClient()...)
 	c.Credentials = o.credentials
 	// A command sends so few requests that a connection to the leader costs more than the hops that it saves.
 	c.IgnoreLeaderHints = true

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -64,6 +65,18 @@ func (o *nodeOptions) useClientDir() error {
 		return err
 	}
 	o.addrs, o.addrsFile = addrs, filepath.Join(o.clientDir, addressesFileName)
+	return nil
+}
+
+// addrsForClient returns the arguments of client.New. There are none if the addresses are just those in the directory,
+// because the client then reads the file again when no node responds.
+func (o *nodeOptions) addrsForClient() []string {
+	if o.addrsFile == "" {
+		return o.addrs
+	}
+	if inFile, err := client.AddrsFromEnvironment(); err != nil || !slices.Equal(inFile, o.addrs) {
+		return o.addrs // a flag has added https://, or the file has just changed
+	}
 	return nil
 }
 

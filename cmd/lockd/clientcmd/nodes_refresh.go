@@ -20,12 +20,17 @@ import (
 	"lockd/cmd/lockd/cmdline"
 )
 
-// refreshTimeout is how long the query for the nodes' addresses may delay the exit of a command.
-const refreshTimeout = time.Second
+const (
+	// refreshTimeout is how long the query for the nodes' addresses may delay the exit of a command.
+	refreshTimeout = time.Second
+	// refreshInterval is for a command that keeps running, such as a service, which may outlive all nodes that it knew.
+	refreshInterval = time.Minute
+)
 
-// followNodes returns a function that refreshes the file from which the client has its addresses, if any. Call that
-// when the command's work is done: it sends one request, to the node that has last served the client.
-func (o *nodeOptions) followNodes(c *client.Client, report func(string)) (refresh func()) {
+// followNodes refreshes the file from which the client has its addresses, if any: at each interval, and once more in
+// finish. Call that when the command's work is done. A refresh is one request, to the node that has last served the
+// client.
+func (o *nodeOptions) followNodes(c *client.Client, interval time.Duration, report func(string)) (finish func()) {
 	if o.addrsFile == "" {
 		return func() {}
 	}
@@ -37,25 +42,45 @@ func (o *nodeOptions) followNodes(c *client.Client, report func(string)) (refres
 			lastServer.Store(&call.Addr)
 		}
 	}
+	finishing, finished := make(chan struct{}), make(chan struct{})
+	go func() {
+		defer close(finished)
+		for isLast, hasWarned := false, false; !isLast; {
+			select {
+			case <-time.After(interval):
+			case <-finishing:
+				isLast = true
+			}
+			addr := lastServer.Load()
+			if addr == nil {
+				continue
+			}
+			if err := o.refreshAddresses(c, *addr); err != nil && !isLeftToOthers(err) && !hasWarned {
+				hasWarned = true
+				report(fmt.Sprintf("warning: cannot keep %s current: %v", o.addrsFile, err))
+			}
+		}
+	}()
 	return func() {
-		addr := lastServer.Load()
-		if addr == nil {
-			return
-		}
-		// A failed query is no news: the command reports an outage itself, and its next run tries again.
-		caller, err := queryCaller(c, *addr)
-		nodes := caller.Nodes
-		// A list without the one address that is known to work may be of no use from this host.
-		if err != nil || nodes == nil || !slices.Contains(nodes.Addresses, hostOf(*addr)) {
-			return
-		}
-		// A cluster with another id that knows the access token was restored from this one, and is no emptied node.
-		// While it has one node, the old list is the better one, because the others may return at their addresses.
-		isAuthority := caller.TokenID != "" && len(nodes.Addresses) > 1
-		if _, err := updateAddressFile(o.clientDir, nodes, isAuthority); err != nil && !isLeftToOthers(err) {
-			report(fmt.Sprintf("warning: cannot keep %s current: %v", o.addrsFile, err))
-		}
+		close(finishing)
+		<-finished
 	}
+}
+
+// refreshAddresses updates the file from the node at addr. A failed query is no error: the command reports an outage
+// itself, and the next refresh tries again.
+func (o *nodeOptions) refreshAddresses(c *client.Client, addr string) error {
+	caller, err := queryCaller(c, addr)
+	nodes := caller.Nodes
+	// A list without the one address that is known to work may be of no use from this host.
+	if err != nil || nodes == nil || !slices.Contains(nodes.Addresses, hostOf(addr)) {
+		return nil
+	}
+	// A cluster with another id that knows the access token was restored from this one, and is no emptied node.
+	// While it has one node, the old list is the better one, because the others may return at their addresses.
+	isAuthority := caller.TokenID != "" && len(nodes.Addresses) > 1
+	_, err = updateAddressFile(o.clientDir, nodes, isAuthority)
+	return err
 }
 
 // queryCaller sends one request, without retries. The result has no Nodes if the node cannot vouch for a list.
@@ -72,8 +97,9 @@ func queryCaller(c *client.Client, addr string) (caller api.AccessCaller, err er
 }
 
 // followNodes is nodeOptions.followNodes for the client of a call.
-func (c *call) followNodes() (refresh func()) {
-	return c.nodes.followNodes(c.client, func(text string) { fmt.Fprintf(c.Stderr, "lockd: %s\n", text) })
+func (c *call) followNodes() (finish func()) {
+	report := func(text string) { fmt.Fprintf(c.Stderr, "lockd: %s\n", text) }
+	return c.nodes.followNodes(c.client, refreshInterval, report)
 }
 
 // refreshSavedAddresses stamps or refreshes the addresses in the directory of --save. The token is saved by then, so

@@ -3,11 +3,13 @@
 package clientcmd
 
 import (
+	"context"
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"lockd/api"
 	"lockd/client"
@@ -66,7 +68,7 @@ func TestRefreshTakesOnlyAUsableList(t *testing.T) {
 			defer c.Close()
 			c.ObserveCall = func(client.Call) {}
 			o := nodeOptions{clientDir: dir, addrsFile: path}
-			refresh := o.followNodes(c, func(text string) { t.Errorf("cron would mail this: %s", text) })
+			refresh := o.followNodes(c, time.Hour, func(text string) { t.Errorf("cron would mail this: %s", text) })
 			err := c.Do(t.Context(), client.Request{Path: "/work"}, nil)
 			if (err == nil) != (tt.workStatus == http.StatusNoContent) {
 				t.Fatalf("the work ends with %v", err)
@@ -80,5 +82,54 @@ func TestRefreshTakesOnlyAUsableList(t *testing.T) {
 				t.Errorf("%d queries, want %d", queries.Load(), tt.wantQueries)
 			}
 		})
+	}
+}
+
+// A service under lockd run does not exit for months, so it must learn of a new node before its last old one is gone.
+func TestRunningCommandOutlivesItsNodes(t *testing.T) {
+	next := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusNoContent)
+	}))
+	defer next.Close()
+	queries := make(chan struct{})
+	old := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/v1/whoami" {
+			w.WriteHeader(http.StatusNoContent)
+			return
+		}
+		select {
+		case queries <- struct{}{}:
+		default:
+		}
+		caller := api.AccessCaller{Nodes: nodesAt("C", 2, r.Host+" "+hostOf(next.URL))}
+		if err := json.NewEncoder(w).Encode(caller); err != nil {
+			t.Error(err)
+		}
+	}))
+	defer old.Close()
+	dir, _ := newAddressFile(t, stamped(old.URL+"\n", nodesAt("C", 1, hostOf(old.URL))))
+	t.Setenv("LOCKD_ADDR", "")
+	t.Setenv(directoryVariable, dir)
+	o, report := nodeOptions{clientDir: dir}, func(text string) { t.Errorf("the command prints: %s", text) }
+	c := o.newClient(report)
+	defer c.Close()
+	c.ObserveCall = func(client.Call) {}
+	defer o.followNodes(c, time.Millisecond, report)()
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if err := c.Do(ctx, client.Request{Path: "/work"}, nil); err != nil {
+		t.Fatal(err)
+	}
+	for range 2 { // the second query follows the first one's write
+		select {
+		case <-queries:
+		case <-ctx.Done():
+			t.Fatal("the command does not query the addresses while it runs")
+		}
+	}
+	old.Close()
+	if err := c.Do(ctx, client.Request{Path: "/work"}, nil); err != nil {
+		t.Fatalf("without the old node: %v", err)
 	}
 }

@@ -168,7 +168,7 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 	c.IgnoreLeaderHints = o.nodes.holderIgnoresHints()
 	defer o.nodes.github.close()
 	defer c.Close()
-	defer o.nodes.followNodes(c, report)()
+	defer o.nodes.followNodes(c, refreshInterval, report)()
 	c.Hold = o.hold
 	outerRuns, err := inheritedRuns()
 	if err != nil {
