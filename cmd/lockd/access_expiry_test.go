@@ -69,6 +69,7 @@ func TestRotationSaysHowLongTheOldTokenWorks(t *testing.T) {
 	if got := rotate("--save", dir); !regexp.MustCompile(`expires, in (10m0s|\dm\d+s)`).MatchString(got) {
 		t.Errorf("with less time left than the grace: %s", got)
 	}
+	requireTexts(t, rotate("--save", filepath.Join(t.TempDir(), "new")), "the old token expires, in ")
 	rotate("--grace=0s") // the saved token has expired
 	if got := rotate("--save", dir); !strings.Contains(got, "has expired") || strings.Contains(got, "expires, in") {
 		t.Errorf("for an expired token: %s", got)

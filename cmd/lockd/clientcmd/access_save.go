@@ -107,9 +107,7 @@ func (c *accessCall) deliverToken(response json.RawMessage, t *api.NewAccessToke
 	fmt.Fprintf(c.Stderr, "token %s of %s, %s, is saved in %s\n",
 		t.ID, cli.SanitizeText(t.Name), describeLifetime(t.ExpiresAt), c.saveDir)
 	c.refreshSavedAddresses()
-	if c.keepsAddresses {
-		c.remindOfCopies()
-	} else {
+	if !c.keepsAddresses {
 		c.route.describe(c.Stderr, c.saveDir)
 		fmt.Fprintf(c.Stderr, "Next, copy the directory to each client's host, make the client's user its owner, "+
 			"and set %s to its full path.\n", directoryVariable)

@@ -96,6 +96,9 @@ func (c *accessCall) rotateToken(ctx context.Context) error {
 	// The file comes first, because a closed stdout kills the process. The token is printed even if that fails.
 	storeErr := c.replaceLocalToken(id, t.Token)
 	deliveryErr := c.deliverToken(response, &t)
+	if c.saveDir != "" {
+		c.remindOfCopies()
+	}
 	if t.ExpiresAt.Equal(access.Never) {
 		fmt.Fprintf(c.Stderr, "The new token never expires. To limit it, run \"lockd access rotate %s\" with --ttl.\n",
 			t.ID)
