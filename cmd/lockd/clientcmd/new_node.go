@@ -44,7 +44,8 @@ func ReportNewNode(ctx context.Context, line *cli.Call, dataDir string, mayInvit
 			fmt.Fprintln(c.Stderr, "\nnext, find out with \"lockd cluster status\" what the cluster lacks; "+
 				"if this node replaces a dead one, continue with \"Replace a node\" in the manual")
 		case len(v.Nodes) > tolerantNodes:
-			fmt.Fprintln(c.Stderr, "\nnext, add this node's REST address to your clients and to Prometheus")
+			fmt.Fprintln(c.Stderr, "\nnext, add this node's REST address to Prometheus, "+
+				"and see \"Update the clients\" in the manual")
 		default:
 			fmt.Fprintln(c.Stderr, "\nnext, give each program an access token: "+
 				"lockd access token NAME lock:NAMESPACE/LOCK --save DIRECTORY")
