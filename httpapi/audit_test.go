@@ -255,7 +255,8 @@ func TestAuditLogHasNoSecrets(t *testing.T) {
 func TestAuditLogHasAllMembersOfRequests(t *testing.T) {
 	d := readDocument(t)
 	// These can have a password or a private key until they are checked. The result in the log has the checked issuer.
-	unchecked := []string{"url", "jwks", "ca"}
+	// A client could send the access token itself in place of its hash.
+	unchecked := []string{"url", "jwks", "ca", "token_sha256"}
 	seen := make(map[string]bool)
 	for _, rt := range New(Config{}, new(fakeService)).allRoutes() {
 		operation := d.at("paths", rt.path, strings.ToLower(rt.method)).(map[string]any)
