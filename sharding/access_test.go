@@ -172,6 +172,7 @@ func testNewClusterIsSecuredFromItsFirstEntry(t *testing.T) {
 	if err := mustBackUp(t, n)(&archive); err != nil {
 		t.Fatal(err)
 	}
+	time.Sleep(time.Second) // the bubble's clock stands still, and a restore must start above the founding's tokens
 	disk := vfs.NewMem()
 	from := bytes.NewReader(archive.Bytes())
 	got, err := restoreInto(restoredConfig(t, disk, "data"), from, from.Size(), RestoreOptions{})
