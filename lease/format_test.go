@@ -273,7 +273,7 @@ func writeHistoryFormat(t *testing.T) {
 		"acquire jobs/x b oneshot",
 		"expire b",
 		"acquire jobs/x c oneshot",
-		"force jobs/x reason=hangs by=ops",
+		"force jobs/x reason=hangs by=ops delay=0s",
 		"acquire jobs/x d oneshot",
 		"end d forced reason=gone by=admin delay=0s",
 		// A plain release and a grant that is taken back leave no hold.
