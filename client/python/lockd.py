@@ -4578,6 +4578,8 @@ def _is_lent(name: "tuple[str, str]", block: _Holding) -> bool:
     """Report whether an open loan has the name from this block, directly or through other borrowers."""
     grant = block._grant_of(name)
     for holding in grant._loans:
+        if not holding._is_open():  # a signal's exception has left it to the reaper
+            continue
         while holding is not grant and name in holding._lenders:
             holding = holding._lenders[name]
             if holding is block:
