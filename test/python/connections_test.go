@@ -6,7 +6,7 @@ import "testing"
 
 // fakeNodePrelude has a node that grants all locks. respond returns the status for a connection, or None for silence.
 const fakeNodePrelude = lendingPrelude + `
-import http.server, json
+import http.server, json, sys
 class FakeNode(http.server.BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     def do_POST(self):

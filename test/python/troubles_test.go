@@ -6,6 +6,7 @@ import "testing"
 
 // failingPrelude has a lack of memory strike at a chosen call of a function, in any thread but the main one.
 const failingPrelude = lendingPrelude + `
+import sys
 failing_threads, seen, target = (), {}, None
 def trace(frame, event, argument):
     global target
