@@ -41,6 +41,10 @@ var exceptions = []exception{
 		subjects:    []string{"cluster", "nodes"},
 		differences: auditFields("change", "force", "target_node"), reason: manualTeachesSuccessors,
 	},
+	{
+		subjects: []string{"access"}, differences: []string{`audit .create_token/done.request.ttl: "2160h0m0s" -> removed`},
+		reason: "Without --ttl, the command asks for no expiry, which used to stop all jobs after 90 days.",
+	},
 	{subjects: []string{"cluster"}, differences: auditFields("add", "group"), reason: manualTeachesSuccessors},
 	{
 		subjects:    []string{"locks"},
