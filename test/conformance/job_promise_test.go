@@ -26,19 +26,20 @@ const (
 // A job survives an outage after its hold, and its release then frees the lock immediately.
 func jobOutageAfterHold(s *scene) {
 	run := s.startJob(s.startClient(promiseTTL), adapter.Job(promiseHold, s.lock))
-	var changes atomic.Int64
+	var extensions atomic.Int64
+	var isRaising atomic.Bool // so that retries on a slow machine count once
 	s.proxy.inject(func(r request, forward handler) (response, error) {
-		if requestedTTL(r) > 0 {
-			changes.Add(1)
+		if ttl := requestedTTL(r); ttl > 0 && !isRaising.Swap(ttl > promiseTTL) && ttl > promiseTTL {
+			extensions.Add(1)
 		}
 		return forward(r)
 	})
 	s.outlastHold(run)
-	changesInHold := changes.Load()
+	extensionsInHold := extensions.Load()
 	s.sufferOutage()
 	s.requireStillRuns(run)
-	if changesInHold > 8 { // two extensions, and a copy of each request
-		s.t.Fatalf("the client has sent %d changes of its TTL, want two for each half of the hold", changesInHold)
+	if extensionsInHold > 4 { // two, and a repetition of each
+		s.t.Fatalf("the client has extended its promise %d times, want once for each half of the hold", extensionsInHold)
 	}
 	s.release(run.Call, run.lock)
 	s.requireReport(run.lock, run.token, new(0))
@@ -126,7 +127,13 @@ func jobRetriesShortening(s *scene) {
 func jobExtensionArrivesLate(s *scene) {
 	run := s.startJob(s.startClient(promiseTTL), adapter.Job(promiseHold, s.lock))
 	var raise atomic.Pointer[request]
+	var keepalivesSinceChange atomic.Int64
 	s.proxy.inject(func(r request, forward handler) (response, error) {
+		if requestedTTL(r) > 0 {
+			keepalivesSinceChange.Store(0)
+		} else if isKeepalive(r) {
+			keepalivesSinceChange.Add(1)
+		}
 		out, err := forward(r)
 		if requestedTTL(r) > promiseTTL {
 			raise.Store(&r)
@@ -135,6 +142,8 @@ func jobExtensionArrivesLate(s *scene) {
 	})
 	s.awaitExtension(run, func() bool { return raise.Load() != nil })
 	s.awaitOwnTTL()
+	// A retry of the lowering would undo the late copy, even for a client that never notices it.
+	s.await("the client has finished lowering its TTL", func() bool { return keepalivesSinceChange.Load() >= 2 })
 	s.await("the late copy has raised the TTL", func() bool {
 		out, err := s.proxy.keepOpen(*raise.Load(), s.proxy.forward)
 		return err == nil && out.status == http.StatusOK
