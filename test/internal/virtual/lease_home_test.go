@@ -64,7 +64,14 @@ type programPair struct {
 	atHome, elsewhere *lockProgram
 	random            *rand.Rand
 	script            []string // the steps so far
+	lastStep          programStep
 	hasDiffered       bool
+}
+
+func (p *programPair) perform(step programStep) {
+	p.script, p.lastStep = append(p.script, step.String()), step
+	p.atHome.perform(step)
+	p.elsewhere.perform(step)
 }
 
 func newHomeRound(t *testing.T, seed uint64) *homeRound {
@@ -91,13 +98,11 @@ func (r *homeRound) run(seen map[string]int) {
 	}
 	for _, d := range disturbances {
 		for _, p := range r.pairs {
-			step := drawStep(p.random)
-			p.script = append(p.script, step.String())
-			p.atHome.perform(step)
-			p.elsewhere.perform(step)
+			p.perform(drawStep(p.random))
 		}
 		time.Sleep(stepTime)
 		r.comparePairs()
+		r.endDefaultDelays()
 		if d == nil {
 			continue
 		}
@@ -113,6 +118,23 @@ func (r *homeRound) run(seen map[string]int) {
 		p.elsewhere.countOutcomes(seen)
 	}
 	r.requireEmptyGroups()
+}
+
+// endDefaultDelays opens the locks that the last step has released by force without a lock-delay. They are closed
+// for the TTL, which ends during the round, and at two different times: the delay of a remote lease begins a round trip
+// later, so the crash of a leader can fall between the two checkpoints (R25).
+func (r *homeRound) endDefaultDelays() {
+	hasOpened := false
+	for _, p := range r.pairs {
+		if s := p.lastStep; s.action == "force-release" && s.options["lock_delay"] == nil {
+			p.perform(programStep{action: s.action, locks: s.locks, options: requestBody{"lock_delay": "0s"}})
+			hasOpened = true
+		}
+	}
+	if hasOpened {
+		time.Sleep(stepTime)
+		r.comparePairs()
+	}
 }
 
 func (r *homeRound) forEachProgram(do func(*lockProgram)) {
