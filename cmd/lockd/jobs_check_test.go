@@ -104,7 +104,8 @@ func TestJobsCheckIsSilentOnlyAfterTheWholeList(t *testing.T) {
 
 func TestJobsCheckReportsNodes(t *testing.T) {
 	t.Parallel()
-	ago := func(d time.Duration) api.Time { return api.Time{Time: time.Now().Add(-d)} }
+	began := time.Now()
+	ago := func(d time.Duration) api.Time { return api.Time{Time: began.Add(-d)} }
 	up := api.Node{Name: "n3", State: api.NodeActive, Up: true}
 	dead := api.Node{Name: "n3", State: api.NodeActive, SilentSince: ago(time.Hour)}
 	restarting := api.Node{Name: "n3", State: api.NodeActive, SilentSince: ago(time.Second)}
@@ -140,6 +141,9 @@ func TestJobsCheckReportsNodes(t *testing.T) {
 						return
 					}
 					node := tt.reads[reads.Add(1)-1]
+					if !node.SilentSince.IsZero() { // a parallel test can wait minutes for its turn
+						node.SilentSince.Time = node.SilentSince.Add(time.Since(began))
+					}
 					body = api.Cluster{Nodes: []api.Node{node}, Groups: []api.Group{{Replicas: []string{"n3"}}}}
 				}
 				if err := json.NewEncoder(w).Encode(body); err != nil {
