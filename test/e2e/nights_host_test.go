@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -156,10 +157,23 @@ func (h *jobHost) awaitExit() hostExit {
 }
 
 // loseHost kills all processes of the host. It stops them first, so that none can react to the death of another.
+// Children die before their parents, because the kernel wakes a stopped process group that becomes an orphan.
 func (h *jobHost) loseHost() {
 	h.t.Helper()
-	for _, signal := range []string{"-STOP", "-KILL"} {
-		command(h.t, "pkill", signal, "--session", strconv.Itoa(h.cmd.Process.Pid))
+	session := strconv.Itoa(h.cmd.Process.Pid)
+	command(h.t, "pkill", "-STOP", "--session", session)
+	tree, err := exec.Command("ps", "--forest", "--sid", session, "-o", "pid=").Output()
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	for _, field := range slices.Backward(strings.Fields(string(tree))) {
+		pid, err := strconv.Atoi(field)
+		if err == nil {
+			err = syscall.Kill(pid, syscall.SIGKILL)
+		}
+		if err != nil && !errors.Is(err, syscall.ESRCH) {
+			h.t.Error(err)
+		}
 	}
 	h.awaitExit()
 }
