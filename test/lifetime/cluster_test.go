@@ -15,6 +15,7 @@ import (
 	"lockd/client"
 	"lockd/internal/testing/cgroup"
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/soak"
 )
 
 const (
@@ -37,7 +38,8 @@ type cluster struct {
 	args    map[*proc.Node][]string // without --cluster and --join
 	rest    *client.Client
 	// preferred gives the nodes the CPU. A starved node is slow to notice that it is cut off, on purpose, and so costs
-	// the holders behind the Service their locks.
+	// the holders behind the Service their locks. It is nil in the soak, whose floods would let the nodes starve the
+	// clients, and this process, which routes their packets.
 	preferred *cgroup.Group
 }
 
@@ -52,9 +54,11 @@ func (t quietT) Logf(format string, args ...any) { t.log.Printf(format, args...)
 // startCluster starts a cluster of an earlier release.
 func startCluster(w *world, release string) *cluster {
 	c := &cluster{w: w, binary: buildLockd(w.t), args: make(map[*proc.Node][]string)}
-	c.preferred = newCPUGroup(w.t)
-	if err := c.preferred.RaiseCPUWeight(); err != nil {
-		w.t.Fatalf("prefer the nodes: %v", err)
+	if !soak.Enabled() {
+		c.preferred = newCPUGroup(w.t)
+		if err := c.preferred.RaiseCPUWeight(); err != nil {
+			w.t.Fatalf("prefer the nodes: %v", err)
+		}
 	}
 	c.network = proc.NewNetwork(w.t, nodeCount)
 	c.Cluster = proc.NewCluster(quietT{w.t, w.log}, proc.Options{
@@ -89,6 +93,9 @@ func (c *cluster) start(nodes ...*proc.Node) {
 	for _, n := range nodes {
 		c.w.logf("start %s", n.Name)
 		n.Start()
+		if c.preferred == nil {
+			continue
+		}
 		if err := c.preferred.Add(n.ProcessID()); err != nil {
 			c.w.t.Fatalf("prefer %s: %v", n.Name, err)
 		}
