@@ -104,10 +104,13 @@ func TestExhaustion(t *testing.T) {
 		}
 	})
 
+	// A namespace with over half of the group would be stopped earlier, at the nodes' next sample.
+	namespaces := []string{"jobs", "builds", "reports"}
 	leases := make([]string, 8)
 	inParallel(func(client int) {
-		for {
-			a := send("POST", crowded.URL, "/v1/leases", m{"namespace": "jobs", "ttl": "10m", "metadata": metadata})
+		for i := 0; ; i++ {
+			namespace := namespaces[i%len(namespaces)]
+			a := send("POST", crowded.URL, "/v1/leases", m{"namespace": namespace, "ttl": "10m", "metadata": metadata})
 			if a.StatusCode != 201 {
 				if a.ProblemCode != "quota_exceeded" || a.StringField("quota") != "group_bytes" || a.Header.Get("Retry-After") == "" {
 					t.Errorf("a lease too many: %+v", a)
