@@ -33,7 +33,7 @@ func TestUnreadableCommandIsNotProposed(t *testing.T) {
 
 // coreWithShard returns a Core with a replica of group 1.
 func coreWithShard(sh *datagroup.Shard) *Core {
-	c := NewCore(CoreConfig{})
+	c := NewCore(CoreConfig{Requests: routing.Config{Now: func() time.Duration { return time.Second }}})
 	c.shards.Store(&map[consensus.GroupID]*datagroup.Shard{1: sh})
 	return c
 }
@@ -119,6 +119,7 @@ func FuzzRequest(f *testing.F) {
 		f.Add(raw)
 	}
 	f.Add([]byte{})
+	f.Add(shardpb.MustMarshal(&shardpb.Request{Ask: &shardpb.Request_FullNotice{FullNotice: &shardpb.FullNotice{}}}))
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		r := newLoopback()
 		r.Propose(consensus.Proposal{Data: shardpb.MustMarshal(oneShot("jobs", "l", time.Minute, 0)), Done: func(any, error) {}})
