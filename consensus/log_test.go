@@ -206,3 +206,18 @@ func TestLogRefusesHoles(t *testing.T) {
 		}()
 	}
 }
+
+func TestTermReportsAFailedRead(t *testing.T) {
+	store := memstore.New()
+	st, err := CreateInitialState(1, []NodeID{1}, (&listMachine{}).Snapshot(), store)
+	if err != nil {
+		t.Fatal(err)
+	}
+	st.LastIndex++ // an entry that only the store has
+	l := newReplicaLog(store, st, defaultCachedLogBytes)
+	failure := errors.New("the disk fails")
+	store.InjectFaults(func(memstore.Failpoint) error { return failure })
+	if term, err := l.Term(st.LastIndex); !errors.Is(err, failure) {
+		t.Errorf("term %d, error %v, want %v", term, err, failure)
+	}
+}

@@ -105,3 +105,12 @@ func TestR13LateFinishKeepsAGrantOnlyInOldFormats(t *testing.T) {
 		}
 	}
 }
+
+// R4: a transaction relies on a lock that its lease holds, so a Cancel must not take that grant back meanwhile.
+func TestR4CancelSparesAHolderWithAnIntent(t *testing.T) {
+	s := runLines(t, "own jobs", "create a", "acquire jobs/x a attempt=1/1",
+		"acquire jobs/x,far/y a attempt=1/2", "prepare 2 jobs/x a attempt=1/2")
+	if got := s.resultOf("cancel jobs/x a attempt=1/1 reason=client"); got.Code != leasepb.Code_RESERVED {
+		t.Errorf("the Cancel gets %v, want RESERVED", got)
+	}
+}

@@ -144,3 +144,13 @@ func TestCombineSurvivorsReportsWhoHasTheRangeOfAnOpenMove(t *testing.T) {
 		t.Errorf("the moves are %+v, want %+v; error %v", got.Moves, want, err)
 	}
 }
+
+func TestCombineSurvivorsCountsTheTransactionsInDoubt(t *testing.T) {
+	s := runLines(t, "own jobs", "create a", "create b", "create c",
+		"acquire far/x a attempt=1/1", "acquire far/y b attempt=1/2", "acquire far/z c attempt=1/3",
+		"decide commit 1 a locks=far/x:1")
+	got, err := CombineSurvivors([]*State{s.state}, 0)
+	if err != nil || got.FinishedTransactions != 1 || got.AbortedTransactions != 2 {
+		t.Errorf("%d finished and %d aborted, want 1 and 2; error %v", got.FinishedTransactions, got.AbortedTransactions, err)
+	}
+}

@@ -243,3 +243,20 @@ func TestEachIntentCountsAsOneRecord(t *testing.T) {
 		}
 	}
 }
+
+func TestEachUpdatedHolderCountsAsOneRecord(t *testing.T) {
+	s := runLines(t, "create a", "acquire jobs/x,jobs/y a meta=1", "acquire jobs/x,jobs/y a meta=2")
+	if got := s.state.scratch.touchedRecords; got != 2 {
+		t.Errorf("an update of two holders has touched %d records, want 2", got)
+	}
+}
+
+// The budget of an entry can end between a holder of an ended lease and the request that depends on it.
+func TestEndedLeaseRefusesADependentRequestWithItsHolder(t *testing.T) {
+	s := runLines(t, "create a", "acquire jobs/z other oneshot", "acquire jobs/x a",
+		"acquire jobs/x,jobs/z a wait=1m attempt=1/1", "budget 2")
+	o := s.applied(s.index+1, s.build(parseCall(t, "end a")))
+	if len(o.AttemptResults) != 1 || o.AttemptResults[0].Result().Code != leasepb.Code_LEASE_NOT_FOUND {
+		t.Errorf("the waiting attempt gets %v, want LEASE_NOT_FOUND", o.AttemptResults)
+	}
+}

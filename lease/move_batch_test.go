@@ -80,3 +80,12 @@ func TestMoveBatches(t *testing.T) {
 		t.Errorf("without a bound: %+v", p)
 	}
 }
+
+func TestMoveBatchMayReachItsLimit(t *testing.T) {
+	s := runLines(t, "acquire p/x a oneshot ns=p", "acquire q/x b oneshot ns=q", "acquire r/x c oneshot ns=r")
+	for most, want := range map[int]int{3: 1, 4: 2, 5: 2, 6: 3} { // each namespace has a lock and a lease
+		if got := s.state.NextMoveBatch(ownAll().GetClaimInitialRanges().Ranges, most).NamespaceCount; got != want {
+			t.Errorf("a batch of at most %d records has %d namespaces, want %d", most, got, want)
+		}
+	}
+}

@@ -190,6 +190,15 @@ func TestRestoreKeepsSlots(t *testing.T) {
 	}
 }
 
+// All replicas must agree on whether a group is full, so the size is part of the format.
+func TestSizeOfHeldSlots(t *testing.T) {
+	s := runLines(t, "acquire jobs/p:pool:2/ab+cd+ef a oneshot")
+	holder := s.state.mustLockEntry(s.leases["a"], lockName{namespace: "jobs", lock: "p"})
+	if got := holder.slots.sizeBytes(); got != 122 {
+		t.Errorf("two slots with names of two bytes have %d bytes, want 122", got)
+	}
+}
+
 // The pointers to slots fill what was padding in the allocator's size classes.
 func TestRecordsKeepTheirSizeClass(t *testing.T) {
 	if entry, lock := unsafe.Sizeof(lockEntry{}), unsafe.Sizeof(lockRecord{}); entry > 160 || lock > 176 {

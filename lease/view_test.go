@@ -334,3 +334,12 @@ func TestWaits(t *testing.T) {
 		}
 	}
 }
+
+func TestViewListsTheFirstWaiterWhateverItsSize(t *testing.T) {
+	large := " oneshot wait=1m meta=" + strings.Repeat("v", maxListedBytes)
+	s := runLines(t, "acquire jobs/x a oneshot",
+		"acquire jobs/x b attempt=1/1"+large, "acquire jobs/x c attempt=1/2"+large)
+	if v := s.state.Lock("jobs", "x"); len(v.Queue) != 1 || v.QueueLength != 2 {
+		t.Errorf("the view lists %d of %d waiters, want 1 of 2", len(v.Queue), v.QueueLength)
+	}
+}
