@@ -2,10 +2,14 @@ package main
 
 import (
 	"io"
+	"net/http"
 	"os"
 	"os/exec"
 	"strings"
 	"testing"
+	"time"
+
+	"lockd/internal/testing/proc"
 )
 
 // resetInTerminal runs a reset with typed as its input, and returns the screen.
@@ -29,10 +33,17 @@ func TestResetAnnouncesItsClosure(t *testing.T) {
 	t.Parallel()
 	node := start(t, io.Discard, "--data-dir", t.TempDir())
 	defer node.stop()
-	node.acquire(t, `{"ttl":"61m"}`)
+	if status, grant := node.acquire(t, `{"ttl":"61m"}`); status != http.StatusOK {
+		t.Fatalf("status %d: %v", status, grant)
+	}
 	reset := "cluster groups reset 1 --lost n2 --accept-data-loss --addr " + node.url
 	const sent = "has a majority" // the node's refusal
-	_, _, stderr := lockd(t, strings.Fields(reset)...)
+	var stderr string
+	// The status shows the adopted topology, which can lag behind the grant.
+	proc.Eventually(t, 10*time.Second, "the status has the raised bound", func() bool {
+		_, _, stderr = lockd(t, strings.Fields(reset)...)
+		return !strings.Contains(stderr, "will be closed for 1m0s")
+	})
 	requireTexts(t, stderr, "will be closed for 2h0m0s", "loses the long leases", sent)
 	for _, c := range []struct {
 		flags, typed    string
