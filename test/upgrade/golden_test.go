@@ -129,6 +129,15 @@ var goldenChecksums = map[string]string{
 
 	"lease/testdata/formats/14.jobs.json.gz":                      "1862f0c6430d672b0bab38aec68381f8",
 	"sharding/systemgroup/testdata/formats/14.token_ttls.json.gz": "73a6253d812b090e9428e331d6472a52",
+
+	"lease/testdata/formats/15.history.log":                  "15488defe4dbd1f1725d91cf55dc00f1",
+	"lease/testdata/formats/15.history.snapshot":             "67037dcee420d6787605b750bfae2ec1",
+	"lease/testdata/formats/15.log":                          "b85d29caeab356fe3fa5a5ed7bfab9fc",
+	"lease/testdata/formats/15.snapshot":                     "36431d0253900f8c2c6eebfb3fdcc17a",
+	"lease/testdata/formats/15.tests.json.gz":                "4ea6025eb2ad756c98b3db89b1719064",
+	"sharding/systemgroup/testdata/formats/15.log":           "3c13c115bc1c0ad3bee56563deb68121",
+	"sharding/systemgroup/testdata/formats/15.snapshot":      "a8906dd41b35890890e8d1c879d93fa5",
+	"sharding/systemgroup/testdata/formats/15.tests.json.gz": "950744740d67254d329385851faf4383",
 }
 
 func TestGoldenFilesAreUnchanged(t *testing.T) {
