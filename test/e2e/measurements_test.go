@@ -16,22 +16,23 @@ import (
 	"lockd/internal/testing/proc"
 )
 
-// 64 idle groups must use less than 5 % of a core on each node.
+// Idle groups share their batches of heartbeats, so 64 of them use less than four times the CPU of one (R15). The two
+// clusters run side by side, because the CPU time itself depends on the machine.
 func TestChaosIdleGroupsAreCheap(t *testing.T) {
-	c := proc.StartCluster(t, proc.Options{NodeArgs: []string{"--groups", "64"}})
-	before := make([]time.Duration, len(c.Nodes))
-	const watched = 5 * time.Second
-	for i, n := range c.Nodes {
-		before[i] = cpuTime(t, n.ProcessID())
-	}
-	<-time.After(watched) // the CPU time is measured over this period
-	for i, n := range c.Nodes {
-		used := cpuTime(t, n.ProcessID()) - before[i]
-		share := 100 * float64(used) / float64(watched)
-		t.Logf("%s: %.1f %% of a core", n.Name, share)
-		if share > 5 {
-			t.Errorf("%s uses %.1f %% of a core with 64 idle groups", n.Name, share)
+	one := proc.StartCluster(t, proc.Options{NodeArgs: []string{"--groups", "1"}})
+	many := proc.StartCluster(t, proc.Options{NodeArgs: []string{"--groups", "64"}})
+	used := func(c *proc.Cluster) (sum time.Duration) {
+		for _, n := range c.Nodes {
+			sum += cpuTime(t, n.ProcessID())
 		}
+		return sum
+	}
+	oneBefore, manyBefore := used(one), used(many)
+	<-time.After(10 * time.Second) // the CPU time is measured over this period
+	byOne, byMany := used(one)-oneBefore, used(many)-manyBefore
+	t.Logf("one group used %s, and 64 groups %s", byOne, byMany)
+	if byMany >= 4*byOne {
+		t.Errorf("64 idle groups use %.1f times the CPU of one", float64(byMany)/float64(byOne))
 	}
 }
 
