@@ -1,7 +1,7 @@
 module lockd
 
 // Programs that import the client inherit this version, so it names no patch release.
-go 1.26.0
+go 1.27.0
 
 // The oldest toolchain for releases and the image, whose standard library faces the network. Raise it with each
 // security release of Go, in the modules under bench/ and test/ too.

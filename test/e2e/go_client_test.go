@@ -13,7 +13,7 @@ import (
 const newUserModule = `
 mkdir app
 cd app
-printf 'module app\n\ngo 1.26.0\n' >go.mod
+printf 'module app\n\ngo 1.27.0\n' >go.mod
 `
 
 // publishRepository commits the working tree to a local repository, which git then uses for the page's URL. The go
@@ -62,7 +62,7 @@ func TestGoClientPageInstall(t *testing.T) {
 		history, _ := shell.Script("lockd history reports/sales")
 		wantInOutput(t, history, "released")
 		goMod, _ := shell.Script("cat go.mod")
-		if !strings.Contains(goMod, "\ngo 1.26.0\n") || strings.Contains(goMod, "toolchain") {
+		if !strings.Contains(goMod, "\ngo 1.27.0\n") || strings.Contains(goMod, "toolchain") {
 			t.Errorf("line %d: lockd forces a patch release of Go on its users:\n%s", blocks[i].Line, goMod)
 		}
 	}
