@@ -4,11 +4,10 @@ import (
 	"bytes"
 	"cmp"
 	"encoding"
+	"encoding/json/jsontext"
 	"errors"
 	"reflect"
 	"strconv"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"lockd/api"
 	"lockd/httpapi/guard"

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"context"
+	"encoding/json/v2"
 	"net/http"
 	"net/url"
 	"slices"
@@ -10,8 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 	"unicode/utf8"
-
-	"github.com/go-json-experiment/json"
 
 	"lockd/api"
 	"lockd/httpapi/guard"

@@ -1,13 +1,12 @@
 package httpapi
 
 import (
+	"encoding/json/v2"
 	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/go-json-experiment/json"
 
 	"lockd/api"
 	"lockd/httpapi/guard"

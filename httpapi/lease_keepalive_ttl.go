@@ -3,11 +3,10 @@ package httpapi
 import (
 	"bytes"
 	"context"
+	"encoding/json/jsontext"
 	"errors"
 	"regexp"
 	"time"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"lockd/api"
 	"lockd/internal/literal"

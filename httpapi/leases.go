@@ -3,10 +3,9 @@ package httpapi
 import (
 	"cmp"
 	"crypto/rand"
+	"encoding/json/jsontext"
 	"net/http"
 	"slices"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"lockd/httpapi/internal/pagequery"
 	"lockd/internal/access"

@@ -1,9 +1,8 @@
 package httpapi
 
 import (
+	"encoding/json/jsontext"
 	"net/http"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"lockd/lease/leasepb"
 )

@@ -1,12 +1,11 @@
 package httpapi
 
 import (
+	"encoding/json/jsontext"
 	"math"
 	"net/http"
 	"strings"
 	"unicode"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"lockd/internal/literal"
 	"lockd/internal/redact"

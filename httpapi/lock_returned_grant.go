@@ -2,13 +2,12 @@ package httpapi
 
 import (
 	"bytes"
+	"encoding/json/jsontext"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"lockd/httpapi/guard"
 )

@@ -2,11 +2,10 @@ package httpapi
 
 import (
 	"cmp"
+	"encoding/json/jsontext"
 	"net/http"
 	"slices"
 	"strconv"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"lockd/httpapi/internal/pagequery"
 	"lockd/lease"

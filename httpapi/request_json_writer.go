@@ -1,10 +1,9 @@
 package httpapi
 
 import (
+	"encoding/json/jsontext"
 	"strconv"
 	"time"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"lockd/lease"
 )
