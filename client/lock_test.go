@@ -49,8 +49,7 @@ func TestRemainingEndsBeforeTheLease(t *testing.T) {
 				t.Errorf("%v remain after %v of a lease that expires after %v", remaining, f.elapsed(), expiresAt)
 				return
 			}
-			time.Sleep(c.ttl() / 10)
-			synctest.Wait()
+			synctest.Sleep(c.ttl() / 10)
 		}
 	})
 }

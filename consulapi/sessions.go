@@ -3,15 +3,14 @@ package consulapi
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"net/http"
 	"strings"
 	"time"
 	"unicode"
+	"uuid"
 
 	"lockd/api"
 	"lockd/internal/access"
@@ -280,13 +279,7 @@ func (s *Server) readSession(r *http.Request, session string) (*sessionEntry, er
 
 // newSessionID returns a random UUID (version 4), because some programs parse the ids of
 // sessions as UUIDs.
-func newSessionID() string {
-	var random [16]byte
-	rand.Read(random[:]) // never fails (since Go 1.24)
-	random[6] = random[6]&0x0f | 0x40
-	random[8] = random[8]&0x3f | 0x80
-	return fmt.Sprintf("%x-%x-%x-%x-%x", random[:4], random[4:6], random[6:8], random[8:10], random[10:])
-}
+func newSessionID() string { return uuid.NewV4().String() }
 
 // sessionLeaseID returns the id of the lease of a caller's session. The random part of that id
 // is a hash of the session's id, so no node has to store which session has which lease. The id

@@ -45,7 +45,7 @@ func (x *requestContext) newSecretRequest(r *http.Request, meaning ...string) (*
 		return nil, err
 	}
 	req.seed = make([]byte, sha256.Size)
-	rand.Read(req.seed) // never fails (since Go 1.24)
+	rand.Read(req.seed) // never fails
 	if req.key != nil {
 		text, _ := parseIdempotencyKey(r.Header.Get(idempotencyHeader)) // newAccessRequest has checked it
 		req.key.Seed, req.callerPart = req.seed, joinUnambiguously(text, authorization)

@@ -33,7 +33,7 @@ func (s *Server) createLease(x *requestContext, r *http.Request, req *createLeas
 		return err
 	}
 	var random [12]byte
-	rand.Read(random[:]) // never fails (since Go 1.24)
+	rand.Read(random[:]) // never fails
 	id := lease.NewID(x.namespace, random)
 	made, err := s.executeWithKey(r.Context(), x, r, &leasepb.Command{Op: &leasepb.Command_CreateLease{CreateLease: &leasepb.CreateLease{
 		Lease:     id[:],

@@ -52,7 +52,7 @@ func firstToken(dir string) (*access.Token, error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		var random [access.TokenRandomBytes]byte
-		rand.Read(random[:]) // never fails (since Go 1.24)
+		rand.Read(random[:]) // never fails
 		text, id, hash = access.NewToken(random)
 		if err := datadir.WriteAdminToken(dir, text); err != nil {
 			return nil, err

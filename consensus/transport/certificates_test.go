@@ -130,8 +130,7 @@ func TestChangedCertificateFiles(t *testing.T) {
 			if err := os.WriteFile(f.Key, key, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(31 * time.Second) // three looks at the files
-			synctest.Wait()
+			synctest.Sleep(31 * time.Second) // three looks at the files
 		}
 		writeKey(oldKey)
 		if got := c.ExpiresAt(); !got.Equal(first) || strings.Count(log.String(), "cannot be used") != 1 {
@@ -144,13 +143,11 @@ func TestChangedCertificateFiles(t *testing.T) {
 
 		later := ca.Issue(testca.Request{DNSNames: []string{"n1"}, Lifetime: 30 * time.Minute, ValidIn: time.Minute})
 		testca.WriteFiles(t, dir, later, ca)
-		time.Sleep(30 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(30 * time.Second)
 		if got := c.ExpiresAt(); got.Equal(later.Leaf.NotAfter) || strings.Count(log.String(), "cannot be used") != 2 {
 			t.Errorf("a certificate is used before it is valid; log %s", log)
 		}
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		if got := c.ExpiresAt(); !got.Equal(later.Leaf.NotAfter) {
 			t.Errorf("a certificate that has become valid is not used; log %s", log)
 		}

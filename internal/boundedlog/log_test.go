@@ -4,7 +4,6 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/rs/zerolog"
 )
@@ -17,8 +16,7 @@ func TestLogCountsWhatItLeavesOut(t *testing.T) {
 			for i := range lines {
 				l.Warn().Int("i", i).Send()
 			}
-			time.Sleep(period)
-			synctest.Wait()
+			synctest.Sleep(period)
 		}
 		const firstTwo = `{"level":"warn","i":0}` + "\n" + `{"level":"warn","i":1}` + "\n"
 		const rest = `{"level":"warn","count":3,"message":"left out further expiries of the last minute"}` + "\n"

@@ -25,8 +25,7 @@ func startTogether(count int, f func()) (returned *atomic.Int64) {
 
 func wantReturnedAfter(t *testing.T, d time.Duration, returned *atomic.Int64, want int64) {
 	t.Helper()
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 	if got := returned.Load(); got != want {
 		t.Errorf("%d requests have passed, want %d", got, want)
 	}

@@ -178,8 +178,8 @@ func (c *uiCall) explain(caller *api.AccessCaller, port int) {
 // The user who has called sudo can log in, which root often cannot. The address in SSH_CONNECTION has worked once,
 // while the host's name may mean nothing on a laptop. A loopback address is only the end of another tunnel.
 func sshLogin(sshConnection, sudoUser, self string) string {
-	at := strings.LastIndex(self, "@")
-	user, host := cmp.Or(sudoUser, self[:at]), self[at+1:]
+	user, host, _ := strings.CutLast(self, "@")
+	user = cmp.Or(sudoUser, user)
 	options := ""
 	// The fields are the client's address and port, and then the server's.
 	if fields := strings.Fields(sshConnection); len(fields) == 4 {
