@@ -102,7 +102,7 @@ func (s *Server) requestChange(x *requestContext, r *http.Request, req api.Chang
 	case q.err != nil:
 		return q.err
 	}
-	return queueOnce(x, r, req, s.service.QueueChange)
+	return x.queueOnce(r, req, s.service.QueueChange)
 }
 
 func (s *Server) planChange(x *requestContext, r *http.Request, req api.ChangeRequest) error {
@@ -185,11 +185,11 @@ func (s *Server) resetGroup(x *requestContext, r *http.Request) error {
 	case !req.AcceptDataLoss:
 		return invalidField("accept_data_loss", "must be true: all locks and leases of the group are lost")
 	}
-	return queueOnce(x, r, api.GroupReset{Group: group, Lost: req.Lost, ClosedFor: time.Duration(req.ClosedFor)}, s.service.ResetGroup)
+	return x.queueOnce(r, api.GroupReset{Group: group, Lost: req.Lost, ClosedFor: time.Duration(req.ClosedFor)}, s.service.ResetGroup)
 }
 
 // queueOnce queues a change with the request's Idempotency-Key, and answers with its id.
-func queueOnce[T any](x *requestContext, r *http.Request, change T, queue func(context.Context, T, *leasepb.IdempotencyKey) (id string, err error)) error {
+func (x *requestContext) queueOnce[T any](r *http.Request, change T, queue func(context.Context, T, *leasepb.IdempotencyKey) (id string, err error)) error {
 	key, err := x.idempotencyKey(r, func() []byte { return fmt.Appendf(nil, "%+v", change) })
 	if err != nil {
 		return err

@@ -177,7 +177,7 @@ func FuzzReturnedGrant(f *testing.F) {
 		x := new(requestContext)
 		x.namespace, x.pathVars[1] = "jobs", "nightly"
 		x.body.Write(body)
-		req, err := decodeRequestOrGrant(x, releaseOfGrant)
+		req, err := x.decodeRequestOrGrant(releaseOfGrant)
 		if err != nil {
 			if !matchesType[*api.InvalidError](err) && !matchesType[*tooLargeError](err) {
 				t.Errorf("%q was refused with %#v", body, err)

@@ -15,7 +15,7 @@ func (s *Server) getHistory(x *requestContext, r *http.Request) error {
 	}
 	seesForcers := x.seesForcers(x.namespace, x.pathVars[1])
 	a := x.response.beginDocument()
-	writeObjects(a, "holds", history.Holds, func(h *leasepb.PastHold) { a.writeHold(h, seesForcers) })
+	a.writeObjects("holds", history.Holds, func(h *leasepb.PastHold) { a.writeHold(h, seesForcers) })
 	if history.LastSuccessUnixMs != 0 {
 		a.writeTimestamp("last_success_at", history.LastSuccessUnixMs)
 	}

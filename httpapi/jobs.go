@@ -32,7 +32,7 @@ func (s *Server) getJobs(x *requestContext, r *http.Request) error {
 		return page.Jobs, page.Next, err
 	}
 	now := time.Now()
-	jobs, next, err := readVisiblePage(x, o.After, o.Limit, read, func(v *leasepb.JobView) (string, bool) {
+	jobs, next, err := x.readVisiblePage(o.After, o.Limit, read, func(v *leasepb.JobView) (string, bool) {
 		isWanted := !o.MonitoredOnly || countsAsMonitored(v, now)
 		return v.Lock.Namespace + "/" + v.Lock.Lock, isWanted && x.caller.MayRead(v.Lock.Namespace, v.Lock.Lock)
 	})
@@ -40,7 +40,7 @@ func (s *Server) getJobs(x *requestContext, r *http.Request) error {
 		return err
 	}
 	a := x.response.beginDocument()
-	writeObjects(a, "jobs", jobs, func(v *leasepb.JobView) {
+	a.writeObjects("jobs", jobs, func(v *leasepb.JobView) {
 		a.writeJob(v, now, x.seesForcers(v.Lock.Namespace, v.Lock.Lock))
 	})
 	if lastEvictedMs != 0 {

@@ -90,7 +90,7 @@ func (a *jsonWriter) writeKeepaliveResult(r *lease.KeepaliveResult, newSecret st
 	if r.LostCount == 0 {
 		return
 	}
-	writeObjects(a, "lost", r.LostLocks, func(l *leasepb.LostLock) {
+	a.writeObjects("lost", r.LostLocks, func(l *leasepb.LostLock) {
 		a.writeLockName(l.Lock.GetNamespace(), l.Lock.GetLock())
 		a.writeUint64("token", l.Token)
 		a.writeString("reason", l.Reason)

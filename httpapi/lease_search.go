@@ -19,9 +19,9 @@ func readMatchingPage[T any](
 	read func(after string, limit int) ([]T, string, error), visible func(T) (key string, ok bool), matches func(T) bool,
 ) (page []T, next string, err error) {
 	if matches == nil {
-		return readVisiblePage(x, after, limit, read, visible)
+		return x.readVisiblePage(after, limit, read, visible)
 	}
-	page, next, err = readVisiblePage(x, after, api.MaxPageItems, read, visible)
+	page, next, err = x.readVisiblePage(after, api.MaxPageItems, read, visible)
 	page = slices.DeleteFunc(page, func(item T) bool { return !matches(item) })
 	if len(page) > limit {
 		page = page[:limit]

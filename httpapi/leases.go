@@ -120,7 +120,7 @@ func (s *Server) getLeases(x *requestContext, r *http.Request) error {
 		return err
 	}
 	a := x.response.beginDocument()
-	writeObjects(a, "leases", leases, a.writeLeaseView)
+	a.writeObjects("leases", leases, a.writeLeaseView)
 	return x.replyPage(next)
 }
 
@@ -169,11 +169,11 @@ func (a *jsonWriter) writeLeaseView(v *leasepb.LeaseView) {
 			a.writeTimestamp(timeName, g.AtUnixMs)
 		}
 	}
-	writeObjects(a, "locks", v.Locks, func(g *leasepb.Grant) {
+	a.writeObjects("locks", v.Locks, func(g *leasepb.Grant) {
 		a.writeGrant(g)
 		writeDetails(g, "acquired_at")
 	})
-	writeObjects(a, "waiting", v.Waiting, func(g *leasepb.Grant) {
+	a.writeObjects("waiting", v.Waiting, func(g *leasepb.Grant) {
 		a.writeLockName(g.Namespace, g.Lock)
 		a.writeString("mode", modeNames[g.Mode])
 		writeDetails(g, "queued_at")
@@ -263,7 +263,7 @@ func (s *Server) mustMayForceLease(x *requestContext, r *http.Request, id lease.
 // writeReleasedLocks lists the visible ones of the locks that a command released, at most lease.MaxReleased.
 func (a *jsonWriter) writeReleasedLocks(r *leasepb.Result, visible []*leasepb.Grant) {
 	listed := visible[:min(len(visible), lease.MaxReleased)]
-	writeObjects(a, "released", listed, func(g *leasepb.Grant) {
+	a.writeObjects("released", listed, func(g *leasepb.Grant) {
 		a.writeLockName(g.Namespace, g.Lock)
 		a.writeUint64("token", g.Token)
 	})

@@ -143,7 +143,7 @@ func (s *Server) acquireMultilock(x *requestContext, r *http.Request, req *multi
 	a.writeMillisIfKnown("expires_in_ms", g.result.ExpiresInMs)
 	a.writeInt64("waited_ms", g.result.WaitedMs)
 	a.writeRepeated(g.result)
-	writeObjects(a, "grants", g.result.Grants, a.writeGrant)
+	a.writeObjects("grants", g.result.Grants, a.writeGrant)
 	a.endObject()
 	return s.deliverGrant(x, r, g)
 }
@@ -197,7 +197,7 @@ func (s *Server) releaseMultilock(x *requestContext, r *http.Request, req *multi
 	}
 	a := x.response.beginDocument()
 	a.writeReleasedLocks(released, visible)
-	writeObjects(a, "not_held", released.NotHeld, func(ref *leasepb.LockRef) {
+	a.writeObjects("not_held", released.NotHeld, func(ref *leasepb.LockRef) {
 		a.writeLockName(ref.Namespace, ref.Lock)
 	})
 	return x.replyDocument(http.StatusOK)

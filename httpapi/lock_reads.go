@@ -150,7 +150,7 @@ func (s *Server) getLocks(x *requestContext, r *http.Request) error {
 	}
 	a, now := &x.response, time.Now()
 	a.beginDocument()
-	writeObjects(a, "locks", locks, func(view *leasepb.LockView) {
+	a.writeObjects("locks", locks, func(view *leasepb.LockView) {
 		a.writeLockView(view, now)
 	})
 	return x.replyPage(next)
@@ -162,7 +162,7 @@ func (s *Server) getNamespaces(x *requestContext, r *http.Request) error {
 	if q.err != nil {
 		return q.err
 	}
-	names, next, err := readVisiblePage(x, after, limit, func(after string, limit int) ([]string, string, error) {
+	names, next, err := x.readVisiblePage(after, limit, func(after string, limit int) ([]string, string, error) {
 		return s.service.ListNamespaces(r.Context(), after, limit)
 	}, func(name string) (string, bool) { return name, x.caller.MaySome(access.Read, name) })
 	if err != nil {
@@ -186,7 +186,7 @@ var errTooManyHidden = &api.UnavailableError{RetryAfter: time.Second, Reason: "t
 // until this one is full, so that next is never the key of a hidden item. visible returns the
 // key of an item, and whether it may be seen. After maxFilterTime, or when the client has gone,
 // it returns an error.
-func readVisiblePage[T any](x *requestContext, after string, limit int, read func(after string, limit int) ([]T, string, error), visible func(T) (key string, ok bool)) (page []T, next string, err error) {
+func (x *requestContext) readVisiblePage[T any](after string, limit int, read func(after string, limit int) ([]T, string, error), visible func(T) (key string, ok bool)) (page []T, next string, err error) {
 	last, endsVisibly := "", true
 	for readLimit, isFirst := limit, true; ; readLimit, isFirst = api.MaxPageItems, false {
 		if x.clientContext.Err() != nil {
@@ -233,7 +233,7 @@ func (a *jsonWriter) writeLockView(v *leasepb.LockView, now time.Time) {
 	a.writeInt64("limit", v.Limit)
 	a.writeStringsIfAny("pool", v.Pool)
 	a.writeHolders(v)
-	writeObjects(a, "queue", v.Queue, func(w *leasepb.Waiter) {
+	a.writeObjects("queue", v.Queue, func(w *leasepb.Waiter) {
 		a.writeLeaseID(w.Lease)
 		a.writeString("owner", w.Owner)
 		a.writeString("mode", modeNames[w.Mode])
@@ -273,7 +273,7 @@ func (a *jsonWriter) writeHoldersNext(v *leasepb.LockView) {
 
 // writeHolders lists a page of the holders of a lock, and writes the number of all.
 func (a *jsonWriter) writeHolders(v *leasepb.LockView) {
-	writeObjects(a, "holders", listedHolders(v), func(h *leasepb.Holder) {
+	a.writeObjects("holders", listedHolders(v), func(h *leasepb.Holder) {
 		a.writeLeaseID(h.Lease)
 		a.writeString("owner", h.Owner)
 		a.writeString("mode", modeNames[h.Mode])
@@ -329,7 +329,7 @@ func (a *jsonWriter) writeBlockingLocks(views []*leasepb.LockView, several bool)
 	if !several {
 		return
 	}
-	writeObjects(a, "blocked_by", views, func(v *leasepb.LockView) {
+	a.writeObjects("blocked_by", views, func(v *leasepb.LockView) {
 		a.writeLockName(v.Namespace, v.Lock)
 		a.writeBlockingLock(v)
 	})

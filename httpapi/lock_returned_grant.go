@@ -58,7 +58,7 @@ func withBodyOrGrant[T, G any](
 		if err := x.receiveBody(r, limit); err != nil {
 			return err
 		}
-		req, err := decodeRequestOrGrant(x, translate)
+		req, err := x.decodeRequestOrGrant(translate)
 		if err != nil {
 			return err
 		}
@@ -69,7 +69,7 @@ func withBodyOrGrant[T, G any](
 	}
 }
 
-func decodeRequestOrGrant[T, G any](x *requestContext, translate func(*requestContext, *G) (*T, error)) (*T, error) {
+func (x *requestContext) decodeRequestOrGrant[T, G any](translate func(*requestContext, *G) (*T, error)) (*T, error) {
 	body := x.body.Bytes()
 	if !hasLeaseID(body) {
 		req := new(T)

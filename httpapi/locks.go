@@ -308,7 +308,7 @@ func (s *Server) forceReleaseLock(x *requestContext, r *http.Request, req *force
 	}
 	a := x.response.beginDocument()
 	listed := forced.Released[:min(len(forced.Released), lease.MaxReleased)]
-	writeObjects(a, "released", listed, func(g *leasepb.Grant) {
+	a.writeObjects("released", listed, func(g *leasepb.Grant) {
 		a.writeLeaseID(g.Lease)
 		a.writeUint64("token", g.Token)
 	})

@@ -111,7 +111,7 @@ func (a *jsonWriter) writeUint64Element(value uint64) {
 }
 
 // writeObjects writes an array with an object for each item. write writes its members.
-func writeObjects[T any](a *jsonWriter, name string, items []T, write func(T)) {
+func (a *jsonWriter) writeObjects[T any](name string, items []T, write func(T)) {
 	a.beginArray(name)
 	for _, item := range items {
 		a.beginElement()

@@ -447,7 +447,7 @@ func (s *Server) getReadiness(x *requestContext, _ *http.Request) error {
 }
 
 func (a *jsonWriter) writeNotReadyGroups(groups []api.GroupNotReady) {
-	writeObjects(a, "groups", groups, func(g api.GroupNotReady) {
+	a.writeObjects("groups", groups, func(g api.GroupNotReady) {
 		a.writeUint64("group", g.Group)
 		a.writeString("reason", g.Reason)
 	})

@@ -207,18 +207,18 @@ func (n *successor) code(c *snapshotCodec) {
 
 func (n *newestRequest) code(c *snapshotCodec) {
 	n.successor.code(c)
-	codeNumber(c, &n.startNumber)
+	c.codeNumber(&n.startNumber)
 }
 
 // codeSuperseding writes or reads the fields that only the record of a superseding acquire has.
 func (k *keyRecord) codeSuperseding(c *snapshotCodec) {
-	codeNumber(c, &k.startNumber)
+	c.codeNumber(&k.startNumber)
 	hasSuccessor := k.successor != nil
 	hasRank := hasSuccessor && k.successor.rank != 0 // from format 7 on
 	if c.codeFlags(&hasSuccessor, &hasRank); hasSuccessor {
-		allocated(c, &k.successor).code(c)
+		c.allocated(&k.successor).code(c)
 		if hasRank {
-			codeNumber(c, &k.successor.rank)
+			c.codeNumber(&k.successor.rank)
 		}
 	}
 }

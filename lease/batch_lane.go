@@ -183,23 +183,23 @@ func (cmd forgetLanes) apply(s *State) *leasepb.Result {
 
 func (r *laneRecord) code(c *snapshotCodec) {
 	c.codeBytes(r.id[:])
-	codeNumber(c, &r.sequence)
+	c.codeNumber(&r.sequence)
 	c.codeBytes(r.bodyHash[:])
 	hasRetention := r.retention != retention{}
 	c.codeFlags(&r.isAmbiguous, &r.isCopy, &hasRetention) // The last two are set from format 7 on.
 	if hasRetention {
 		r.retention.code(c)
 	}
-	codeNumber(c, &r.index)
-	codeList(c, (*[]laneOutcome)(&r.outcomes), (*laneOutcome).codeFields)
+	c.codeNumber(&r.index)
+	c.codeList((*[]laneOutcome)(&r.outcomes), (*laneOutcome).codeFields)
 	c.endRecord()
 }
 
 func (o *laneOutcome) codeFields(c *snapshotCodec) {
-	codeNumber(c, &o.position)
-	codeNumber(c, &o.code)
-	codeNumber(c, &o.nodeRefusal)
-	codeNumber(c, &o.token)
+	c.codeNumber(&o.position)
+	c.codeNumber(&o.code)
+	c.codeNumber(&o.nodeRefusal)
+	c.codeNumber(&o.token)
 	isGrant := o.isGrant()
 	if c.codeFlags(&isGrant); isGrant {
 		c.codeBytes(o.lease[:])

@@ -157,7 +157,7 @@ func (s *State) ownershipOfLease(id []byte) ownership {
 	return s.ownershipOf(IDFromBytes(id).HomeHash())
 }
 
-func ownershipOfLeases[T any](s *State, list []T, leaseOf func(T) []byte) (all ownership) {
+func (s *State) ownershipOfLeases[T any](list []T, leaseOf func(T) []byte) (all ownership) {
 	for _, item := range list {
 		all = all.and(s.ownershipOfLease(leaseOf(item)))
 	}

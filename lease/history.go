@@ -246,7 +246,7 @@ func (s *State) countHolds(in []*leasepb.HashRange) (holds int) {
 // codeHistories writes or reads one record for each lock with a history.
 func (s *replicatedState) codeHistories(c *snapshotCodec) {
 	if c.hasRecord(recordEvictedJobs, s.history.EvictedJobs > 0) {
-		codeNumber(c, &s.history.EvictedJobs)
+		c.codeNumber(&s.history.EvictedJobs)
 		codeSigned(c, &s.history.LastEvictedMs)
 		c.endRecord()
 	}
@@ -279,22 +279,22 @@ func codeHistory(l *lockhistory.Lock, c *snapshotCodec) {
 	if l.IsMonitored {
 		c.codeText(&l.OverdueAfter)
 	}
-	codeNumber(c, &l.LastIndex)
+	c.codeNumber(&l.LastIndex)
 	codeSigned(c, &l.LastSuccessMs)
 	codeSigned(c, &l.LastDurationMs)
-	codeList(c, &l.Holds, func(field **lockhistory.Hold, c *snapshotCodec) {
-		h := allocated(c, field)
-		codeNumber(c, &h.Token)
+	c.codeList(&l.Holds, func(field **lockhistory.Hold, c *snapshotCodec) {
+		h := c.allocated(field)
+		c.codeNumber(&h.Token)
 		c.codeText(&h.Owner)
 		codeSigned(c, &h.AcquiredAtMs)
 		codeSigned(c, &h.EndedAtMs)
-		codeNumber(c, &h.End)
+		c.codeNumber(&h.End)
 		hasDue := h.Due != ""
 		c.codeFlags(&h.HasStatus, &h.IsNoRun, &hasDue) // the second since format 11, the third since format 15
 		if hasDue {
 			c.codeText(&h.Due)
 		}
-		codeNumber(c, &h.ExitStatus)
+		c.codeNumber(&h.ExitStatus)
 		c.codeText(&h.Reason)
 		c.codeText(&h.ForcedBy)
 	})

@@ -29,8 +29,8 @@ type recordClock struct {
 }
 
 func (clock *recordClock) code(c *snapshotCodec) {
-	codeNumber(c, &clock.now)
-	codeNumber(c, &clock.lastSerial)
+	c.codeNumber(&clock.now)
+	c.codeNumber(&clock.lastSerial)
 }
 
 // retention says when a record expires. Records of older formats have the zero value, and so are the first to start.
@@ -42,8 +42,8 @@ type retention struct {
 func (r retention) isRunning() bool { return r.endsAt != 0 }
 
 func (r *retention) code(c *snapshotCodec) {
-	codeNumber(c, &r.serial)
-	codeNumber(c, &r.endsAt)
+	c.codeNumber(&r.serial)
+	c.codeNumber(&r.endsAt)
 }
 
 func (s *State) newRetention() retention {

@@ -179,17 +179,17 @@ type keySummary struct {
 const maxPackedSummary = 96
 
 func (k *keySummary) code(c *snapshotCodec) {
-	codeNumber(c, &k.state)
-	codeNumber(c, &k.index)
-	codeNumber(c, &k.extraMillis)
-	codeNumber(c, &k.remainingMillis)
+	c.codeNumber(&k.state)
+	c.codeNumber(&k.index)
+	c.codeNumber(&k.extraMillis)
+	c.codeNumber(&k.remainingMillis)
 	k.retention.code(c)
 }
 
 func (z *keySizes) code(c *snapshotCodec) {
-	codeNumber(c, &z.bytes)
-	codeNumber(c, &z.spareBytes)
-	codeNumber(c, &z.oldBytes)
+	c.codeNumber(&z.bytes)
+	c.codeNumber(&z.spareBytes)
+	c.codeNumber(&z.oldBytes)
 }
 
 func packKey(k *keyRecord, c *snapshotCodec) packedKey {
@@ -246,21 +246,21 @@ func (k *keyRecord) codePacked(c *snapshotCodec) {
 	hasRareFields := k.lastToken != 0 || k.releaseNumber != 0 || k.sendCount != 0 || k.waitMillis != 0 ||
 		len(k.notHeldLocks) > 0 || len(k.remoteNamespaces) > 0 || k.startNumber != 0
 	c.codeFlags(&k.cancelled, &k.isRepeated, &k.wasReplayed, &k.isInSpare, &k.omitsNotHeld, &k.wasForced, &hasRareFields)
-	codeNumber(c, &k.replayRule)
+	c.codeNumber(&k.replayRule)
 	c.codeBytes(k.bodyHash[:])
 	c.codeBytes(k.lease[:])
-	codeNumber(c, &k.attemptID.Boot)
-	codeNumber(c, &k.attemptID.Number)
+	c.codeNumber(&k.attemptID.Boot)
+	c.codeNumber(&k.attemptID.Number)
 	if hasRareFields {
-		codeNumber(c, &k.lastToken)
-		codeNumber(c, &k.releaseNumber)
-		codeNumber(c, &k.sendCount)
-		codeNumber(c, &k.waitMillis)
+		c.codeNumber(&k.lastToken)
+		c.codeNumber(&k.releaseNumber)
+		c.codeNumber(&k.sendCount)
+		c.codeNumber(&k.waitMillis)
 		k.codeSuperseding(c)
-		codeList(c, &k.notHeldLocks, (*lockName).codePacked)
-		codeList(c, &k.remoteNamespaces, func(namespace *string, c *snapshotCodec) { c.codeText(namespace) })
+		c.codeList(&k.notHeldLocks, (*lockName).codePacked)
+		c.codeList(&k.remoteNamespaces, func(namespace *string, c *snapshotCodec) { c.codeText(namespace) })
 	}
-	codeList(c, &k.lockEntries, func(p **lockEntry, c *snapshotCodec) { allocated(c, p).codePacked(c, k.lease) })
+	c.codeList(&k.lockEntries, func(p **lockEntry, c *snapshotCodec) { c.allocated(p).codePacked(c, k.lease) })
 }
 
 func (n *lockName) codePacked(c *snapshotCodec) {
@@ -278,12 +278,12 @@ func (p *lockEntry) codePacked(c *snapshotCodec, leaseOfKey ID) {
 	}
 	p.lock.codePacked(c)
 	p.codeModeAndSlots(c)
-	codeNumber(c, &p.permits)
-	codeNumber(c, &p.permitLimit)
-	codeNumber(c, &p.token)
+	c.codeNumber(&p.permits)
+	c.codeNumber(&p.permitLimit)
+	c.codeNumber(&p.token)
 	c.codeText(&p.owner)
 	codeSigned(c, &p.grantedAtMillis)
-	codeList(c, &p.metadata, (*metadataPair).code)
+	c.codeList(&p.metadata, (*metadataPair).code)
 }
 
 // code writes the records to a snapshot, or reads them into the table.

@@ -112,7 +112,7 @@ func (cmd noteLostLocks) validate() string {
 }
 
 func (cmd noteLostLocks) ownership(s *State) ownership {
-	return ownershipOfLeases(s, cmd.GetLocks(), (*leasepb.LostLock).GetLease)
+	return s.ownershipOfLeases(cmd.GetLocks(), (*leasepb.LostLock).GetLease)
 }
 
 func (cmd noteLostLocks) apply(s *State) *leasepb.Result {

@@ -124,7 +124,7 @@ func newNamespaceList(items []remoteNamespace) namespaceList {
 // code writes or reads the list like a slice.
 func (list *namespaceList) code(c *snapshotCodec, codeItem func(*remoteNamespace, *snapshotCodec)) {
 	items := slices.Collect(list.all)
-	codeList(c, &items, codeItem)
+	c.codeList(&items, codeItem)
 	if !c.isReading {
 		return
 	}

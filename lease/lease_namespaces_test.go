@@ -45,7 +45,7 @@ func TestNamespaceListKeepsAllVersions(t *testing.T) {
 func TestUnsortedNamespacesAreCorrupt(t *testing.T) {
 	for _, names := range [][]string{{"b", "a"}, {"a", "a"}} {
 		writer := &snapshotCodec{format: Format}
-		codeList(writer, &[]remoteNamespace{{namespace: names[0]}, {namespace: names[1]}}, (*remoteNamespace).code)
+		writer.codeList(&[]remoteNamespace{{namespace: names[0]}, {namespace: names[1]}}, (*remoteNamespace).code)
 		reader := &snapshotCodec{format: Format, isReading: true, fields: writer.fields, sharedTexts: map[string]string{}}
 		new(namespaceList).code(reader, (*remoteNamespace).code)
 		if reader.err == nil {

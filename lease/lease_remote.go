@@ -115,7 +115,7 @@ func (cmd remoteLeasesEmpty) validate() string {
 }
 
 func (cmd remoteLeasesEmpty) ownership(s *State) ownership {
-	return ownershipOfLeases(s, cmd.GetLeases(), (*leasepb.EmptyRemoteLease).GetLease)
+	return s.ownershipOfLeases(cmd.GetLeases(), (*leasepb.EmptyRemoteLease).GetLease)
 }
 
 func (cmd remoteLeasesEmpty) apply(s *State) *leasepb.Result {

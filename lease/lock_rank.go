@@ -222,9 +222,9 @@ func (r *lockRank) code(c *snapshotCodec, name lockName) {
 		r.timer = &lockDelay{name: name, delayMillis: rankRetentionMillis}
 	}
 	r.successor.code(c)
-	codeNumber(c, &r.rank)
-	codeNumber(c, &r.timer.index)
-	codeNumber(c, &r.timer.remainingMillis)
+	c.codeNumber(&r.rank)
+	c.codeNumber(&r.timer.index)
+	c.codeNumber(&r.timer.remainingMillis)
 }
 
 func (c *stateChecker) checkRank(l *lockRecord) {

@@ -24,8 +24,8 @@ type copiedStream struct {
 }
 
 func (p *copiedStream) code(c *snapshotCodec) {
-	codeNumber(c, &p.id)
-	codeNumber(c, &p.chunkCount)
+	c.codeNumber(&p.id)
+	c.codeNumber(&p.chunkCount)
 	c.codeFlags(&p.isComplete)
 	c.endRecord()
 	codeChunks(c, &p.partialPage)

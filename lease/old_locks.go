@@ -38,6 +38,6 @@ func (l *lockRecord) codeSingleLockDelay(c *snapshotCodec) {
 	if c.isReading {
 		l.lockDelays = []*lockDelay{{name: l.name, mode: modeExclusive}}
 	}
-	codeNumber(c, &l.lockDelays[0].index)
-	codeNumber(c, &l.lockDelays[0].delayMillis)
+	c.codeNumber(&l.lockDelays[0].index)
+	c.codeNumber(&l.lockDelays[0].delayMillis)
 }

@@ -86,7 +86,7 @@ func (l *lockRecord) codeBarrier(c *snapshotCodec) {
 	if c.isReading {
 		l.barrier = &lockDelay{name: l.name, delayMillis: barrierMillis}
 	}
-	codeNumber(c, &l.barrier.index)
-	codeNumber(c, &l.barrier.forcedToken)
-	codeNumber(c, &l.barrier.remainingMillis)
+	c.codeNumber(&l.barrier.index)
+	c.codeNumber(&l.barrier.forcedToken)
+	c.codeNumber(&l.barrier.remainingMillis)
 }

@@ -20,7 +20,7 @@ func codeMode(c *snapshotCodec, mode *leasepb.Mode, hasSlots bool) bool {
 	if hasSlots {
 		number |= modeHasSlots
 	}
-	codeNumber(c, &number)
+	c.codeNumber(&number)
 	hasSlots = number&modeHasSlots != 0
 	if hasSlots && c.followsOldRule(oldNoSlots) {
 		c.failCorrupt("slots in format %d", c.format)
@@ -33,9 +33,9 @@ func codeMode(c *snapshotCodec, mode *leasepb.Mode, hasSlots bool) bool {
 
 func (p *lockEntry) codeModeAndSlots(c *snapshotCodec) {
 	if codeMode(c, &p.mode, p.slots != nil) {
-		held := allocated(c, &p.slots)
-		codeList(c, &held.numbers, func(slot *int32, c *snapshotCodec) { codeNumber(c, slot) })
-		codeList(c, &held.resources, func(name *string, c *snapshotCodec) { c.codeText(name) })
+		held := c.allocated(&p.slots)
+		c.codeList(&held.numbers, func(slot *int32, c *snapshotCodec) { c.codeNumber(slot) })
+		c.codeList(&held.resources, func(name *string, c *snapshotCodec) { c.codeText(name) })
 	}
 }
 

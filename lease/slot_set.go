@@ -111,9 +111,9 @@ func (set *slotSet) lowestMissing(count int32) []int32 {
 // code writes the set, or reads it into an empty one.
 func (set *slotSet) code(c *snapshotCodec) {
 	ranges := set.ranges.Items()
-	codeList(c, &ranges, func(r *slotRange, c *snapshotCodec) {
-		codeNumber(c, &r.first)
-		codeNumber(c, &r.end)
+	c.codeList(&ranges, func(r *slotRange, c *snapshotCodec) {
+		c.codeNumber(&r.first)
+		c.codeNumber(&r.end)
 	})
 	if !c.isReading {
 		return

@@ -241,7 +241,7 @@ func asUnexpectedEOF(err error) error {
 }
 
 // codeNumber writes or reads a number that is not negative, and codeSigned any number.
-func codeNumber[T ~int32 | ~int64 | ~uint8 | ~uint64](c *snapshotCodec, n *T) {
+func (c *snapshotCodec) codeNumber[T ~int32 | ~int64 | ~uint8 | ~uint64](n *T) {
 	if !c.isReading {
 		c.fields = binary.AppendUvarint(c.fields, uint64(*n))
 		return
@@ -256,7 +256,7 @@ func codeNumber[T ~int32 | ~int64 | ~uint8 | ~uint64](c *snapshotCodec, n *T) {
 
 func codeSigned(c *snapshotCodec, n *int64) {
 	unsigned := protowire.EncodeZigZag(*n)
-	if codeNumber(c, &unsigned); c.isReading {
+	if c.codeNumber(&unsigned); c.isReading {
 		*n = protowire.DecodeZigZag(unsigned)
 	}
 }
@@ -282,7 +282,7 @@ func (c *snapshotCodec) readBytes(length uint64) []byte {
 
 func (c *snapshotCodec) codeText(t *string) {
 	length := uint64(len(*t))
-	if codeNumber(c, &length); c.isReading {
+	if c.codeNumber(&length); c.isReading {
 		*t = string(c.readBytes(length))
 	} else {
 		c.fields = append(c.fields, *t...)
@@ -297,7 +297,7 @@ func (c *snapshotCodec) codeSharedText(t *string) {
 		return
 	}
 	var length uint64
-	codeNumber(c, &length)
+	c.codeNumber(&length)
 	raw, isKnown := c.readBytes(length), false
 	if *t, isKnown = c.sharedTexts[string(raw)]; !isKnown {
 		*t = string(raw)
@@ -324,7 +324,7 @@ func (c *snapshotCodec) codeFlags(flags ...*bool) {
 }
 
 // allocated returns the value that a pointer field refers to. A reader makes a new one.
-func allocated[T any](c *snapshotCodec, field **T) *T {
+func (c *snapshotCodec) allocated[T any](field **T) *T {
 	if c.isReading {
 		*field = new(T)
 	}
@@ -332,9 +332,9 @@ func allocated[T any](c *snapshotCodec, field **T) *T {
 }
 
 // codeList writes or reads the length of a list, and its items.
-func codeList[T any](c *snapshotCodec, list *[]T, codeItem func(*T, *snapshotCodec)) {
+func (c *snapshotCodec) codeList[T any](list *[]T, codeItem func(*T, *snapshotCodec)) {
 	length := uint64(len(*list))
-	codeNumber(c, &length)
+	c.codeNumber(&length)
 	if c.isReading && length > 0 {
 		*list = make([]T, 0, min(length, 64)) // the length may be damaged
 	}

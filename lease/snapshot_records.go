@@ -49,17 +49,17 @@ const (
 // codeRecords writes or reads all records of a snapshot.
 func (s *replicatedState) codeRecords(c *snapshotCodec) {
 	s.codeLiveRecords(c)
-	codePointers(c, recordFrozenRange, &s.frozenRanges, (*ExportedRange).codeFrozen)
-	codePointers(c, recordStagedRange, &s.stagedRanges, (*stagedRange).code)
+	c.codePointers(recordFrozenRange, &s.frozenRanges, (*ExportedRange).codeFrozen)
+	c.codePointers(recordStagedRange, &s.stagedRanges, (*stagedRange).code)
 }
 
 // codeLiveRecords writes or reads the records of the live state or of an exported range.
 func (s *replicatedState) codeLiveRecords(c *snapshotCodec) {
 	if c.hasRecord(recordHead, true) {
-		codeNumber(c, &s.counter)
-		codeNumber(c, &s.lastArrivalNumber)
+		c.codeNumber(&s.counter)
+		c.codeNumber(&s.lastArrivalNumber)
 		c.codeFlags(&s.isInitialized)
-		codeList(c, (*[]HashRange)(&s.activeRanges), (*HashRange).code)
+		c.codeList((*[]HashRange)(&s.activeRanges), (*HashRange).code)
 		c.endRecord()
 	}
 	if c.hasRecord(recordIndexes, s.lockIndexes.least != 0 || s.lockIndexes.removed != nil) {
@@ -70,27 +70,27 @@ func (s *replicatedState) codeLiveRecords(c *snapshotCodec) {
 	}
 	if c.hasRecord(recordRetentionClock, s.clock != recordClock{} || len(s.abandonedRanges) > 0) {
 		s.clock.code(c)
-		codeList(c, (*[]HashRange)(&s.abandonedRanges), (*HashRange).code)
+		c.codeList((*[]HashRange)(&s.abandonedRanges), (*HashRange).code)
 		c.endRecord()
 	}
 	if c.hasRecord(recordInheritedRoom, s.inheritedRoom != keyRoom{}) {
-		codeNumber(c, &s.inheritedRoom.count)
-		codeNumber(c, &s.inheritedRoom.bytes)
+		c.codeNumber(&s.inheritedRoom.count)
+		c.codeNumber(&s.inheritedRoom.bytes)
 		c.endRecord()
 	}
-	codeSlice(c, recordEndedMove, (*[]endedMove)(&s.endedMoves), (*endedMove).code)
-	codeTree(c, recordLease, s.leases, (*lease).code)
-	codeTree(c, recordLock, s.locks, (*lockRecord).code)
-	codeTree(c, recordRequest, s.queuedRequests, (*queuedRequest).code)
-	codeTree(c, recordTransaction, s.transactions, (*transaction).code)
-	codeTree(c, recordEndedLease, s.endedLeases, (*endedLease).code)
+	c.codeSlice(recordEndedMove, (*[]endedMove)(&s.endedMoves), (*endedMove).code)
+	c.codeTree(recordLease, s.leases, (*lease).code)
+	c.codeTree(recordLock, s.locks, (*lockRecord).code)
+	c.codeTree(recordRequest, s.queuedRequests, (*queuedRequest).code)
+	c.codeTree(recordTransaction, s.transactions, (*transaction).code)
+	c.codeTree(recordEndedLease, s.endedLeases, (*endedLease).code)
 	s.keyRecords.code(c)
-	codeTree(c, recordLane, s.lanes, (*laneRecord).code)
+	c.codeTree(recordLane, s.lanes, (*laneRecord).code)
 	s.codeHistories(c)
 }
 
 // codeTree writes the records of a tree, or reads them into it.
-func codeTree[T any](c *snapshotCodec, kind byte, tree *btree.BTreeG[*T], code func(*T, *snapshotCodec)) {
+func (c *snapshotCodec) codeTree[T any](kind byte, tree *btree.BTreeG[*T], code func(*T, *snapshotCodec)) {
 	if !c.isReading {
 		for record := range tree.Scan {
 			if !c.hasRecord(kind, true) {
@@ -110,7 +110,7 @@ func codeTree[T any](c *snapshotCodec, kind byte, tree *btree.BTreeG[*T], code f
 }
 
 // codeSlice is codeTree for a slice.
-func codeSlice[T any](c *snapshotCodec, kind byte, list *[]T, code func(*T, *snapshotCodec)) {
+func (c *snapshotCodec) codeSlice[T any](kind byte, list *[]T, code func(*T, *snapshotCodec)) {
 	for i := 0; c.hasRecord(kind, i < len(*list)); i++ {
 		if c.isReading {
 			*list = append(*list, *new(T))
@@ -120,23 +120,23 @@ func codeSlice[T any](c *snapshotCodec, kind byte, list *[]T, code func(*T, *sna
 }
 
 // codePointers is codeSlice for a slice of pointers.
-func codePointers[T any](c *snapshotCodec, kind byte, list *[]*T, code func(*T, *snapshotCodec)) {
-	codeSlice(c, kind, list, func(record **T, c *snapshotCodec) { code(allocated(c, record), c) })
+func (c *snapshotCodec) codePointers[T any](kind byte, list *[]*T, code func(*T, *snapshotCodec)) {
+	c.codeSlice(kind, list, func(record **T, c *snapshotCodec) { code(c.allocated(record), c) })
 }
 
 // codeSlots writes or reads a table of numbers of the counter: one for all slots, and those that are not 0.
 func codeSlots(c *snapshotCodec, least *uint64, table *[]uint64, slotCount uint64) {
-	codeNumber(c, least)
+	c.codeNumber(least)
 	for i, number := range *table { // none before they are read
 		if slot := uint64(i); number > 0 {
-			codeNumber(c, &slot)
-			codeNumber(c, &number)
+			c.codeNumber(&slot)
+			c.codeNumber(&number)
 		}
 	}
 	for c.isReading && len(c.fields) > 0 {
 		var slot, number uint64
-		codeNumber(c, &slot)
-		codeNumber(c, &number)
+		c.codeNumber(&slot)
+		c.codeNumber(&number)
 		if slot >= slotCount || number == 0 {
 			c.failCorrupt("the number %d in slot %d", number, slot)
 			return
@@ -150,14 +150,14 @@ func codeSlots(c *snapshotCodec, least *uint64, table *[]uint64, slotCount uint6
 }
 
 func (r *HashRange) code(c *snapshotCodec) {
-	codeNumber(c, &r.First)
-	codeNumber(c, &r.Last)
+	c.codeNumber(&r.First)
+	c.codeNumber(&r.Last)
 }
 
 func (m *endedMove) code(c *snapshotCodec) {
 	m.HashRange.code(c)
-	codeNumber(c, &m.number)
-	codeNumber(c, &m.finalStep)
+	c.codeNumber(&m.number)
+	c.codeNumber(&m.finalStep)
 	c.endRecord()
 }
 
@@ -165,19 +165,19 @@ func (l *lease) code(c *snapshotCodec) {
 	c.codeBytes(l.id[:])
 	c.codeSharedText(&l.homeNamespace)
 	c.codeSharedText(&l.owner)
-	codeNumber(c, &l.ttlMillis)
-	codeNumber(c, &l.lockDelayMillis)
+	c.codeNumber(&l.ttlMillis)
+	c.codeNumber(&l.lockDelayMillis)
 	c.codeFlags(&l.isOneShot, &l.ttlStarted, &l.isRemote, &l.staysIdle, &l.isFenced, &l.isRegistered,
 		&l.keysAreWithLocks, &l.isMadeWithJWT) // The last one is set from format 7 on.
-	codeList(c, &l.metadata, (*metadataPair).code)
+	c.codeList(&l.metadata, (*metadataPair).code)
 	l.remoteNamespaces.code(c, (*remoteNamespace).code)
 	if !c.followsOldRule(oldLeaseFields) {
-		codeNumber(c, &l.promisedMillis)
+		c.codeNumber(&l.promisedMillis)
 		c.codeSharedText(&l.madeBy)
-		codeNumber(c, &l.remainingMillis)
+		c.codeNumber(&l.remainingMillis)
 	}
 	if !c.followsOldRule(oldNoRaisedTTLs) {
-		codeNumber(c, &l.raisedFromMillis)
+		c.codeNumber(&l.raisedFromMillis)
 	}
 	c.endRecord()
 	if c.hasRecord(recordLongAtHome, l.isLongAtHome) {
@@ -186,15 +186,15 @@ func (l *lease) code(c *snapshotCodec) {
 		}
 		c.endRecord()
 	}
-	codeSlice(c, recordLostLock, &l.lostLocks, (*lostLock).code)
+	c.codeSlice(recordLostLock, &l.lostLocks, (*lostLock).code)
 	if c.hasRecord(recordPartlyReleasedLease, l.endRecord != nil) {
-		allocated(c, &l.endRecord).code(c)
+		c.allocated(&l.endRecord).code(c)
 	}
 }
 
 func (o *lostLock) code(c *snapshotCodec) {
 	o.lock.code(c)
-	codeNumber(c, &o.token)
+	c.codeNumber(&o.token)
 	c.codeText(&o.reason)
 	c.endRecord()
 }
@@ -206,7 +206,7 @@ func (p *metadataPair) code(c *snapshotCodec) {
 
 func (f *remoteNamespace) code(c *snapshotCodec) {
 	c.codeSharedText(&f.namespace)
-	codeNumber(c, &f.decisionNumber)
+	c.codeNumber(&f.decisionNumber)
 	if !c.followsOldRule(oldNoIdleLeases) {
 		c.codeFlags(&f.isClosed)
 	}
@@ -221,7 +221,7 @@ func (n *lockName) code(c *snapshotCodec) {
 // its intent. The entries of its queue are not stored: they are rebuilt from the queued requests.
 func (l *lockRecord) code(c *snapshotCodec) {
 	l.name.code(c)
-	codeNumber(c, &l.lastToken)
+	c.codeNumber(&l.lastToken)
 	passed := uint64(0)
 	if l.queue != nil {
 		passed = l.queue.passedArrival
@@ -232,12 +232,12 @@ func (l *lockRecord) code(c *snapshotCodec) {
 	// The first flag is set from format 1 on, the next two from format 2, three from format 6, and two from format 7.
 	c.codeFlags(&hasLockDelay, &isUnfinished, &hasPassed, &hasBarrier, &hasPool, &hasNewest, &hasRank, &isNewestRanked)
 	if hasNewest {
-		allocated(c, &l.newest).code(c)
+		c.allocated(&l.newest).code(c)
 		if isNewestRanked {
-			codeNumber(c, &l.newest.rank)
+			c.codeNumber(&l.newest.rank)
 		}
 		if hasRank {
-			allocated(c, &l.newest.lockRank).code(c, l.name)
+			c.allocated(&l.newest.lockRank).code(c, l.name)
 		}
 	}
 	if hasPool {
@@ -250,16 +250,16 @@ func (l *lockRecord) code(c *snapshotCodec) {
 		l.codeLockDelays(c)
 	}
 	if !c.followsOldRule(oldSharedIndex) {
-		codeNumber(c, &l.index)
+		c.codeNumber(&l.index)
 	}
 	if !c.followsOldRule(oldLimitInEntries) {
-		codeNumber(c, &l.permitLimit)
+		c.codeNumber(&l.permitLimit)
 	}
 	if isUnfinished {
-		codeNumber(c, &l.unfinishedNumber)
+		c.codeNumber(&l.unfinishedNumber)
 	}
 	if hasPassed {
-		if codeNumber(c, &passed); c.isReading {
+		if c.codeNumber(&passed); c.isReading {
 			l.queue = &waitQueue{passedArrival: passed}
 		}
 	}
@@ -277,7 +277,7 @@ func (l *lockRecord) code(c *snapshotCodec) {
 		}
 	}
 	if c.hasRecord(recordIntent, l.intent != nil) {
-		allocated(c, &l.intent).code(c)
+		c.allocated(&l.intent).code(c)
 	}
 }
 
@@ -286,16 +286,16 @@ func (l *lockRecord) codeLockDelays(c *snapshotCodec) {
 		l.codeSingleLockDelay(c)
 		return
 	}
-	codeList(c, &l.lockDelays, func(item **lockDelay, c *snapshotCodec) {
+	c.codeList(&l.lockDelays, func(item **lockDelay, c *snapshotCodec) {
 		if c.isReading {
 			*item = &lockDelay{name: l.name}
 		}
 		d := *item
-		codeNumber(c, &d.index)
-		codeNumber(c, &d.delayMillis)
+		c.codeNumber(&d.index)
+		c.codeNumber(&d.delayMillis)
 		d.codeModeAndSlots(c)
-		codeNumber(c, &d.permits)
-		codeNumber(c, &d.remainingMillis)
+		c.codeNumber(&d.permits)
+		c.codeNumber(&d.remainingMillis)
 	})
 }
 
@@ -303,12 +303,12 @@ func (l *lockRecord) codeLockDelays(c *snapshotCodec) {
 func (p *lockEntry) codeFields(c *snapshotCodec) {
 	c.codeBytes(p.lease[:])
 	p.codeModeAndSlots(c)
-	codeNumber(c, &p.permits)
-	codeNumber(c, &p.permitLimit)
-	codeNumber(c, &p.token)
+	c.codeNumber(&p.permits)
+	c.codeNumber(&p.permitLimit)
+	c.codeNumber(&p.token)
 	c.codeSharedText(&p.owner)
 	codeSigned(c, &p.grantedAtMillis)
-	codeList(c, &p.metadata, (*metadataPair).code)
+	c.codeList(&p.metadata, (*metadataPair).code)
 }
 
 func (p *lockEntry) codeHolder(c *snapshotCodec) {
@@ -325,8 +325,8 @@ func (p *lockEntry) codeEnded(c *snapshotCodec) {
 }
 
 func (t *TransactionID) code(c *snapshotCodec) {
-	codeNumber(c, &t.HomeHash)
-	codeNumber(c, &t.Number)
+	c.codeNumber(&t.HomeHash)
+	c.codeNumber(&t.Number)
 }
 
 func (x *intent) code(c *snapshotCodec) {
@@ -347,39 +347,39 @@ func (as *trackedAttempts) code(c *snapshotCodec) {
 }
 
 func (w *trackedAttempt) codeID(c *snapshotCodec) {
-	codeNumber(c, &w.attemptID.Boot)
-	codeNumber(c, &w.attemptID.Number)
-	codeNumber(c, &w.sendCount)
+	c.codeNumber(&w.attemptID.Boot)
+	c.codeNumber(&w.attemptID.Number)
+	c.codeNumber(&w.sendCount)
 }
 
 func (w *trackedAttempt) code(c *snapshotCodec) {
 	w.codeID(c)
-	codeNumber(c, &w.waitMillis)
+	c.codeNumber(&w.waitMillis)
 	hasKey := w.keyHash != nil
 	c.codeFlags(&hasKey, &w.forLockGroup) // The last is set from format 6 on.
 	if w.forLockGroup {
-		codeNumber(c, &w.namespaceHash)
+		c.codeNumber(&w.namespaceHash)
 	}
 	if hasKey {
-		c.codeBytes(allocated(c, &w.keyHash)[:])
+		c.codeBytes(c.allocated(&w.keyHash)[:])
 	}
 }
 
 func (w *requestedLock) code(c *snapshotCodec) {
 	w.lock.code(c)
 	w.codeModeAndSlots(c)
-	codeNumber(c, &w.permits)
-	codeNumber(c, &w.permitLimit)
+	c.codeNumber(&w.permits)
+	c.codeNumber(&w.permitLimit)
 	hasRank := w.rank != 0
 	// Set from formats 1, 3, 3, 6, 7 and 7 on.
 	c.codeFlags(&w.needsGrant, &w.resizes, &w.anyLimit, &w.supersedes, &w.isAlternative, &hasRank)
 	if hasRank {
-		codeNumber(c, &w.rank)
+		c.codeNumber(&w.rank)
 	}
 }
 
 func (r *queuedRequest) code(c *snapshotCodec) {
-	codeNumber(c, &r.arrivalNumber)
+	c.codeNumber(&r.arrivalNumber)
 	r.transactionID.code(c)
 	r.pendingAcquire.code(c)
 	if !c.followsOldRule(oldNoQueueTime) {
@@ -390,20 +390,20 @@ func (r *queuedRequest) code(c *snapshotCodec) {
 
 func (p *pendingAcquire) code(c *snapshotCodec) {
 	c.codeBytes(p.lease[:])
-	codeList(c, (*[]trackedAttempt)(&p.attempts), (*trackedAttempt).code)
+	c.codeList((*[]trackedAttempt)(&p.attempts), (*trackedAttempt).code)
 	c.codeSharedText(&p.owner)
-	codeList(c, &p.metadata, (*metadataPair).code)
-	codeList(c, &p.requestedLocks, (*requestedLock).code)
+	c.codeList(&p.metadata, (*metadataPair).code)
+	c.codeList(&p.requestedLocks, (*requestedLock).code)
 	if !c.followsOldRule(oldFixedValues) {
 		c.codeFlags(&p.namesOwner)
 	}
 }
 
 func (t *transaction) code(c *snapshotCodec) {
-	codeNumber(c, &t.number)
+	c.codeNumber(&t.number)
 	t.pendingAcquire.code(c)
-	codeList(c, &t.tokens, func(token *uint64, c *snapshotCodec) { codeNumber(c, token) })
-	codeNumber(c, &t.decisionNumber)
+	c.codeList(&t.tokens, func(token *uint64, c *snapshotCodec) { c.codeNumber(token) })
+	c.codeNumber(&t.decisionNumber)
 	codeTexts(c, &t.unacknowledged)
 	if !c.followsOldRule(oldNoRounds) {
 		t.round.code(c)
@@ -413,7 +413,7 @@ func (t *transaction) code(c *snapshotCodec) {
 }
 
 func codeTexts(c *snapshotCodec, list *[]string) {
-	codeList(c, list, func(t *string, c *snapshotCodec) { c.codeSharedText(t) })
+	c.codeList(list, func(t *string, c *snapshotCodec) { c.codeSharedText(t) })
 }
 
 // code is for a lease that has ended everywhere in this group, or only partly.
@@ -424,7 +424,7 @@ func (e *endedLease) code(c *snapshotCodec) {
 	if c.isReading {
 		e.eventType = endEventType(isExpired, isForced)
 	}
-	codeNumber(c, &e.lockDelayMillis)
+	c.codeNumber(&e.lockDelayMillis)
 	c.codeText(&e.reason)
 	if !c.followsOldRule(oldNoHistory) {
 		c.codeFlags(&e.report.isTakenBack)
@@ -432,20 +432,20 @@ func (e *endedLease) code(c *snapshotCodec) {
 	}
 	e.unacknowledged.code(c, func(f *remoteNamespace, c *snapshotCodec) { c.codeSharedText(&f.namespace) })
 	if hasKey {
-		c.codeBytes(allocated(c, &e.keyHash)[:])
+		c.codeBytes(c.allocated(&e.keyHash)[:])
 	}
 	if c.kind == recordPartlyReleasedLease {
-		codeNumber(c, &e.unfinishedNumber)
+		c.codeNumber(&e.unfinishedNumber)
 	}
 	c.endRecord()
-	codePointers(c, recordReleased, &e.releasedEntries, (*lockEntry).codeEnded)
+	c.codePointers(recordReleased, &e.releasedEntries, (*lockEntry).codeEnded)
 }
 
 func (k *keyRecord) code(c *snapshotCodec) {
 	c.codeBytes(k.hash[:])
 	c.codeBytes(k.bodyHash[:])
-	codeNumber(c, &k.homeHash)
-	codeNumber(c, &k.replayRule)
+	c.codeNumber(&k.homeHash)
+	c.codeNumber(&k.replayRule)
 	c.codeBytes(k.lease[:])
 	isNumbered, hasLastToken, isStep := k.isNumbered(), k.lastToken != 0, k.releaseNumber != 0
 	f := k.state.flags()
@@ -461,30 +461,30 @@ func (k *keyRecord) code(c *snapshotCodec) {
 			k.codeSuperseding(c)
 		}
 		if hasCheckpoint {
-			codeNumber(c, &k.remainingMillis)
+			c.codeNumber(&k.remainingMillis)
 		}
 	}
 	if isStep {
-		codeNumber(c, &k.releaseNumber)
+		c.codeNumber(&k.releaseNumber)
 	}
 	if hasLastToken {
-		codeNumber(c, &k.lastToken)
+		c.codeNumber(&k.lastToken)
 	}
 	if isNumbered {
-		codeNumber(c, &k.sendCount)
+		c.codeNumber(&k.sendCount)
 	}
 	if isNumbered || f.undone || k.startNumber != 0 {
-		codeNumber(c, &k.waitMillis)
+		c.codeNumber(&k.waitMillis)
 	}
-	codeNumber(c, &k.index)
-	codeList(c, &k.notHeldLocks, (*lockName).code)
+	c.codeNumber(&k.index)
+	c.codeList(&k.notHeldLocks, (*lockName).code)
 	codeTexts(c, &k.remoteNamespaces)
 	if !c.followsOldRule(oldKeyRecords) {
-		codeNumber(c, &k.attemptID.Boot)
-		codeNumber(c, &k.attemptID.Number)
+		c.codeNumber(&k.attemptID.Boot)
+		c.codeNumber(&k.attemptID.Number)
 	}
 	c.endRecord()
-	codePointers(c, recordKeyEntry, &k.lockEntries, (*lockEntry).codeEnded)
+	c.codePointers(recordKeyEntry, &k.lockEntries, (*lockEntry).codeEnded)
 	if c.isReading {
 		k.state = k.stateWith(f)
 		if k.state.flags() != f {
@@ -526,8 +526,8 @@ func (p *ExportedRange) codeFrozen(c *snapshotCodec) {
 	if c.isReading {
 		p.state = New()
 	}
-	codeNumber(c, &p.moveNumber)
-	codeNumber(c, &p.state.format)
+	c.codeNumber(&p.moveNumber)
+	c.codeNumber(&p.state.format)
 	if p.state.format > c.format {
 		c.failCorrupt("an exported range of format %d in a snapshot of format %d", p.state.format, c.format)
 	}
@@ -549,7 +549,7 @@ func (p *ExportedRange) codeRecords(c *snapshotCodec) {
 }
 
 func codeChunks(c *snapshotCodec, chunks *[][]byte) {
-	codeSlice(c, recordChunk, chunks, func(chunk *[]byte, c *snapshotCodec) {
+	c.codeSlice(recordChunk, chunks, func(chunk *[]byte, c *snapshotCodec) {
 		if c.isReading {
 			*chunk, c.fields = slices.Clone(c.fields), nil
 		} else {
@@ -560,12 +560,12 @@ func codeChunks(c *snapshotCodec, chunks *[][]byte) {
 }
 
 func (g *stagedRange) code(c *snapshotCodec) {
-	codeNumber(c, &g.number)
-	codeNumber(c, &g.chunkCount)
-	codeNumber(c, &g.checksum)
+	c.codeNumber(&g.number)
+	c.codeNumber(&g.chunkCount)
+	c.codeNumber(&g.checksum)
 	hasRecords := g.exportedRange != nil
 	c.codeFlags(&g.isComplete, &hasRecords)
-	codeList(c, (*[]HashRange)(&g.ranges), (*HashRange).code)
+	c.codeList((*[]HashRange)(&g.ranges), (*HashRange).code)
 	c.endRecord()
 	codeChunks(c, &g.chunks)
 	if c.hasRecord(recordCopiedStream, g.stream.id != 0) {

@@ -25,21 +25,21 @@ func (s *State) checkDerivedState() error {
 	isSame := func(a, b *namespaceUsage) bool { return *a == *b }
 	c.require(slices.EqualFunc(is.namespaces.Items(), want.namespaces.Items(), isSame) && slices.EqualFunc(is.namespacesByHash.Items(), want.namespacesByHash.Items(), isSame),
 		"the locks or leases of the namespaces are miscounted")
-	requireSameItems(&c, "lock entries", is.lockEntries, want.lockEntries)
-	requireSameItems(&c, "guest entries", is.guestEntries, want.guestEntries)
-	requireSameItems(&c, "remote namespaces by name", is.remoteNamespacesByName, want.remoteNamespacesByName)
-	requireSameItems(&c, "lock-delays", is.lockDelays, want.lockDelays)
-	requireSameItems(&c, "intents", is.intents, want.intents)
-	requireSameItems(&c, "remote namespaces", is.remoteNamespaces, want.remoteNamespaces)
-	requireSameItems(&c, "namespaces of remote leases", is.remoteLeaseNamespaces, want.remoteLeaseNamespaces)
-	requireSameItems(&c, "unfinished work", is.unfinishedWork, want.unfinishedWork)
-	requireSameItems(&c, "dependencies on held locks", is.holdDependencies, want.holdDependencies)
-	requireSameItems(&c, "waits of jobs", is.jobWaits, want.jobWaits)
-	requireSameItems(&c, "long leases", is.longLeaseIDs, want.longLeaseIDs)
-	requireSameItems(&c, "leases of a day", is.dayLeaseIDs, want.dayLeaseIDs)
-	requireSameItems(&c, "holders of jobs", is.jobHolders, want.jobHolders)
-	requireSameItems(&c, "new lanes", is.laneRetentions.unstarted, want.laneRetentions.unstarted)
-	requireSameItems(&c, "expiring lanes", is.laneRetentions.running, want.laneRetentions.running)
+	c.requireSameItems("lock entries", is.lockEntries, want.lockEntries)
+	c.requireSameItems("guest entries", is.guestEntries, want.guestEntries)
+	c.requireSameItems("remote namespaces by name", is.remoteNamespacesByName, want.remoteNamespacesByName)
+	c.requireSameItems("lock-delays", is.lockDelays, want.lockDelays)
+	c.requireSameItems("intents", is.intents, want.intents)
+	c.requireSameItems("remote namespaces", is.remoteNamespaces, want.remoteNamespaces)
+	c.requireSameItems("namespaces of remote leases", is.remoteLeaseNamespaces, want.remoteLeaseNamespaces)
+	c.requireSameItems("unfinished work", is.unfinishedWork, want.unfinishedWork)
+	c.requireSameItems("dependencies on held locks", is.holdDependencies, want.holdDependencies)
+	c.requireSameItems("waits of jobs", is.jobWaits, want.jobWaits)
+	c.requireSameItems("long leases", is.longLeaseIDs, want.longLeaseIDs)
+	c.requireSameItems("leases of a day", is.dayLeaseIDs, want.dayLeaseIDs)
+	c.requireSameItems("holders of jobs", is.jobHolders, want.jobHolders)
+	c.requireSameItems("new lanes", is.laneRetentions.unstarted, want.laneRetentions.unstarted)
+	c.requireSameItems("expiring lanes", is.laneRetentions.running, want.laneRetentions.running)
 	keys := s.keyRecords
 	c.require(keys.pending.Len()+keys.retentions.unstarted.Len()+keys.retentions.running.Len() == keys.Len(),
 		"the indexes of the keys do not match their table")
@@ -48,7 +48,7 @@ func (s *State) checkDerivedState() error {
 	return errors.Join(c.problems...)
 }
 
-func requireSameItems[T comparable](c *stateChecker, name string, is, want *btree.BTreeG[T]) {
+func (c *stateChecker) requireSameItems[T comparable](name string, is, want *btree.BTreeG[T]) {
 	c.require(slices.Equal(is.Items(), want.Items()), "the index of %s has %d items, or others than the %d that it should have", name, is.Len(), want.Len())
 }
 

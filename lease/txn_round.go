@@ -48,10 +48,10 @@ func roundDuration(millis int64) time.Duration {
 
 func (r *Round) code(c *snapshotCodec) {
 	ageMillis, patienceMillis := r.Age.Milliseconds(), r.Patience.Milliseconds()
-	codeNumber(c, &r.Kind)
+	c.codeNumber(&r.Kind)
 	c.codeSharedText(&r.PivotNamespace)
-	codeNumber(c, &ageMillis)
-	codeNumber(c, &patienceMillis)
+	c.codeNumber(&ageMillis)
+	c.codeNumber(&patienceMillis)
 	if c.isReading {
 		r.Age, r.Patience = roundDuration(ageMillis), roundDuration(patienceMillis)
 	}

@@ -60,7 +60,7 @@ func (r *Router) RotateLeaseKey(ctx context.Context, grace time.Duration) (nodes
 // no lease. A long lease counts as an hour.
 func (r *Router) longestTTL(ctx context.Context) (longest *leasepb.LeaseView, err error) {
 	for q := (&shardpb.LeasesQuery{LongestTtl: true}); ; {
-		pages, err := scanAllGroups[*shardpb.Page](ctx, r, q)
+		pages, err := r.scanAllGroups[*shardpb.Page](ctx, q)
 		if err != nil {
 			return nil, err
 		}

@@ -166,7 +166,7 @@ func (b *clusterBackup) askAllGroups(ctx context.Context, step shardpb.BackupSte
 }
 
 func (b *clusterBackup) askGroup(ctx context.Context, group uint64, step shardpb.BackupStep, seq uint64) (*shardpb.BackupChunk, error) {
-	return queryGroup[*shardpb.BackupChunk](ctx, b.Router, consensus.GroupID(group), &shardpb.BackupQuery{
+	return b.queryGroup[*shardpb.BackupChunk](ctx, consensus.GroupID(group), &shardpb.BackupQuery{
 		Backup: b.backupNumber, Attempt: b.snapshotAttempt, Step: step, ChunkIndex: seq,
 	})
 }

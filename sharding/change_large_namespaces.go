@@ -225,7 +225,7 @@ func (c moveCheck) countInGroup(
 	for len(ranges) > 0 {
 		// The count adds some idempotency keys, which must not lift a part of several namespaces above the limit.
 		query := &shardpb.CountQuery{Ranges: ranges, MaxRecords: c.limit / 2}
-		part, err := queryGroup[*shardpb.Count](ctx, c.router, id, query)
+		part, err := c.router.queryGroup[*shardpb.Count](ctx, id, query)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -255,7 +255,7 @@ func rangesAfter(ranges []*leasepb.HashRange, hash uint64) (rest []*leasepb.Hash
 func (c moveCheck) nameOf(ctx context.Context, l largeNamespace) (string, error) {
 	for after := ""; ; {
 		query := &shardpb.NamespacesQuery{After: after, Limit: api.MaxPageItems}
-		page, err := queryGroup[*shardpb.Page](ctx, c.router, l.group, query)
+		page, err := c.router.queryGroup[*shardpb.Page](ctx, l.group, query)
 		if err != nil {
 			return "", err
 		}

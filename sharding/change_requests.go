@@ -114,7 +114,7 @@ func (r *Router) ListChanges(ctx context.Context) ([]api.Change, error) {
 }
 
 func (r *Router) queryChanges(ctx context.Context) (*shardpb.Changes, error) {
-	return queryGroup[*shardpb.Changes](ctx, r, routing.SystemGroup, &shardpb.ChangesQuery{})
+	return r.queryGroup[*shardpb.Changes](ctx, routing.SystemGroup, &shardpb.ChangesQuery{})
 }
 
 func changeView(c *shardpb.Change) api.Change {
@@ -236,7 +236,7 @@ func (n *Node) planChange(ctx context.Context, req api.ChangeRequest, check move
 		return api.Plan{}, err
 	}
 	for _, s := range shifts {
-		counted, err := queryGroup[*shardpb.Count](ctx, n.Router, s.From, &shardpb.CountQuery{Ranges: s.Ranges})
+		counted, err := n.queryGroup[*shardpb.Count](ctx, s.From, &shardpb.CountQuery{Ranges: s.Ranges})
 		if err != nil {
 			return api.Plan{}, err
 		}
@@ -247,7 +247,7 @@ func (n *Node) planChange(ctx context.Context, req api.ChangeRequest, check move
 		return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To))
 	})
 	for _, id := range t.Ring.Groups() {
-		counted, err := queryGroup[*shardpb.Count](ctx, n.Router, id, &shardpb.CountQuery{Ranges: t.Ring.GroupRanges(id)})
+		counted, err := n.queryGroup[*shardpb.Count](ctx, id, &shardpb.CountQuery{Ranges: t.Ring.GroupRanges(id)})
 		if err != nil {
 			return api.Plan{}, err
 		}
@@ -310,7 +310,7 @@ func (r *Router) moveLeadership(
 	for askAt := r.core.Now(); r.knownLeader(g.Status()) != to; {
 		if now := r.core.Now(); now >= askAt {
 			askAt = now + r.core.ScaleTimeout(leaderTransferRetry)
-			applied, err := queryGroup[*shardpb.SystemApplied](limit, r, id, &shardpb.TransferLeaderQuery{Node: uint64(to)})
+			applied, err := r.queryGroup[*shardpb.SystemApplied](limit, id, &shardpb.TransferLeaderQuery{Node: uint64(to)})
 			if err != nil && limit.Err() == nil {
 				return err
 			}

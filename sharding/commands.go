@@ -87,7 +87,7 @@ func (r *Router) detailsTimeout() time.Duration {
 func (r *Router) blockingLocks(ctx context.Context, a *leasepb.Acquire) (blocked []*leasepb.LockView) {
 	views := mapParallel(a.Locks, func(l *leasepb.LockRequest) *leasepb.LockView {
 		q := &shardpb.LockQuery{Namespace: l.Namespace, Lock: l.Lock, Lease: a.Lease}
-		if v, err := queryNamespace[*leasepb.LockView](ctx, r, q.Namespace, q); err == nil && blocksRequest(v, l) {
+		if v, err := r.queryNamespace[*leasepb.LockView](ctx, q.Namespace, q); err == nil && blocksRequest(v, l) {
 			return v
 		}
 		return nil

@@ -40,7 +40,7 @@ func (n *Node) answerJoinRequest(ctx context.Context, from transport.PeerIdentit
 	}
 	if len(t.Authorities) > 0 {
 		// Every process can send a request. Only those that may join may cause a write.
-		checked, err := queryGroup[*shardpb.SystemApplied](ctx, n.Router, routing.SystemGroup, add)
+		checked, err := n.queryGroup[*shardpb.SystemApplied](ctx, routing.SystemGroup, add)
 		switch {
 		case err != nil:
 			return nil, transport.Postponef("%w", err)
@@ -201,7 +201,7 @@ func (n *Node) vacateName(ctx context.Context, from transport.PeerIdentity, add 
 // queryVacancy returns the member that the response names, or 0. Its errors are those of
 // consensus.Config.ServeJoinRequest.
 func (n *Node) queryVacancy(ctx context.Context, q *shardpb.VacateQuery) (member uint64, err error) {
-	v, err := queryGroup[*shardpb.Vacancy](ctx, n.Router, routing.SystemGroup, q)
+	v, err := n.queryGroup[*shardpb.Vacancy](ctx, routing.SystemGroup, q)
 	switch {
 	case err != nil:
 		return 0, transport.Postponef(

@@ -25,7 +25,7 @@ func (n *Node) checkpointUntransferred(ctx context.Context, done *sync.WaitGroup
 		done.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, n.core.ScaleTimeout(routing.MaxCheckpointDelay))
 			defer cancel()
-			_, err := queryGroup[*shardpb.SystemApplied](ctx, n.Router, g.ID(), &shardpb.CheckpointQuery{})
+			_, err := n.queryGroup[*shardpb.SystemApplied](ctx, g.ID(), &shardpb.CheckpointQuery{})
 			if err != nil {
 				// The next leader only gives the timers more time.
 				n.cfg.Logger.Debug().Err(err).Uint64("group", uint64(g.ID())).Msg("cannot checkpoint the timers")

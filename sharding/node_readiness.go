@@ -45,7 +45,7 @@ func (n *Node) askForGoals(ctx context.Context, groups []consensus.GroupID) bool
 		if _, known := n.catchUpGoals.appliedGoals.Load(id); known {
 			continue
 		}
-		m, err := queryGroup[*shardpb.Members](ctx, n.Router, id, &shardpb.MembersQuery{})
+		m, err := n.queryGroup[*shardpb.Members](ctx, id, &shardpb.MembersQuery{})
 		if err != nil {
 			all = false // possibly because the group was removed: then the topology will change
 			continue

@@ -91,20 +91,20 @@ func (r *Router) ReadHistory(ctx context.Context, namespace, lock string) (*leas
 		return nil, err
 	}
 	q := &shardpb.HistoryQuery{Namespace: namespace, Lock: lock}
-	return queryNamespace[*leasepb.LockHistory](ctx, r, namespace, q)
+	return r.queryNamespace[*leasepb.LockHistory](ctx, namespace, q)
 }
 
-func queryGroup[T proto.Message](ctx context.Context, r *Router, id consensus.GroupID, q proto.Message) (T, error) {
+func (r *Router) queryGroup[T proto.Message](ctx context.Context, id consensus.GroupID, q proto.Message) (T, error) {
 	j := &routing.QueryRequest{Query: q}
-	return awaitAnswer[T](ctx, r, r.core.NewLeaderRequest(id, j), j)
+	return r.awaitAnswer[T](ctx, r.core.NewLeaderRequest(id, j), j)
 }
 
-func queryNamespace[T proto.Message](ctx context.Context, r *Router, namespace string, q proto.Message) (T, error) {
+func (r *Router) queryNamespace[T proto.Message](ctx context.Context, namespace string, q proto.Message) (T, error) {
 	j := &routing.QueryRequest{Query: q}
-	return awaitAnswer[T](ctx, r, r.core.NewRequestByHash(lease.HashNamespace(namespace), j), j)
+	return r.awaitAnswer[T](ctx, r.core.NewRequestByHash(lease.HashNamespace(namespace), j), j)
 }
 
-func awaitAnswer[T proto.Message](ctx context.Context, r *Router, e *routing.LeaderRequest, j *routing.QueryRequest) (T, error) {
+func (r *Router) awaitAnswer[T proto.Message](ctx context.Context, e *routing.LeaderRequest, j *routing.QueryRequest) (T, error) {
 	if err := r.runQuery(ctx, e, j.Query); err != nil {
 		j.Err = err
 	}
@@ -133,7 +133,7 @@ func (r *Router) ReadHomeLease(ctx context.Context, id lease.ID) (*leasepb.Lease
 		return nil, err
 	}
 	j := &routing.QueryRequest{Query: &shardpb.LeaseQuery{Lease: id[:]}}
-	return awaitAnswer[*leasepb.LeaseView](ctx, r, r.core.NewRequestByHash(id.HomeHash(), j), j)
+	return r.awaitAnswer[*leasepb.LeaseView](ctx, r.core.NewRequestByHash(id.HomeHash(), j), j)
 }
 
 // addRemoteLocks adds the locks that leases have in other groups than their home group. It
@@ -160,7 +160,7 @@ func (r *Router) addRemoteLocks(ctx context.Context, ring *ring.Ring, leases []*
 		}
 	}
 	errs := mapParallel(remoteReads, func(s *remoteRead) (err error) {
-		s.answer, err = queryNamespace[*leasepb.LeaseView](ctx, r, s.namespaces[0], &shardpb.RemoteLeaseQuery{Lease: s.of.Lease, Namespaces: s.namespaces})
+		s.answer, err = r.queryNamespace[*leasepb.LeaseView](ctx, s.namespaces[0], &shardpb.RemoteLeaseQuery{Lease: s.of.Lease, Namespaces: s.namespaces})
 		return err
 	})
 	for i, s := range remoteReads {
@@ -219,7 +219,7 @@ func (r *Router) ListLocks(ctx context.Context, page api.LocksPage) (locks []*le
 	if _, err := r.awaitTopology(ctx); err != nil {
 		return nil, "", err
 	}
-	got, err := queryNamespace[*shardpb.Page](ctx, r, page.Namespace, &shardpb.LocksQuery{
+	got, err := r.queryNamespace[*shardpb.Page](ctx, page.Namespace, &shardpb.LocksQuery{
 		Namespace: page.Namespace, Prefix: page.Prefix, After: page.After, HeldOnly: page.HeldOnly, Limit: int64(page.Limit),
 		Contains: page.Contains, IgnoreCase: page.IgnoreCase,
 	})
@@ -274,15 +274,15 @@ func (r *Router) ListLeases(
 // queryPages returns the page of a namespace's group, or the pages of all groups if namespace is "".
 func (r *Router) queryPages(ctx context.Context, namespace string, q proto.Message) ([]*shardpb.Page, error) {
 	if namespace == "" {
-		return scanAllGroups[*shardpb.Page](ctx, r, q)
+		return r.scanAllGroups[*shardpb.Page](ctx, q)
 	}
-	page, err := queryNamespace[*shardpb.Page](ctx, r, namespace, q)
+	page, err := r.queryNamespace[*shardpb.Page](ctx, namespace, q)
 	return []*shardpb.Page{page}, err
 }
 
 // ListNamespaces implements the Service of the REST API. It merges the pages of all groups.
 func (r *Router) ListNamespaces(ctx context.Context, after string, limit int) (names []string, next string, err error) {
-	pages, err := scanAllGroups[*shardpb.Page](ctx, r, &shardpb.NamespacesQuery{After: after, Limit: int64(limit)})
+	pages, err := r.scanAllGroups[*shardpb.Page](ctx, &shardpb.NamespacesQuery{After: after, Limit: int64(limit)})
 	if err != nil {
 		return nil, "", err
 	}
@@ -292,7 +292,7 @@ func (r *Router) ListNamespaces(ctx context.Context, after string, limit int) (n
 
 // ListTransactions implements the Service of the REST API.
 func (r *Router) ListTransactions(ctx context.Context) (v api.Transactions, err error) {
-	parts, err := scanAllGroups[*shardpb.InFlight](ctx, r, &shardpb.TransactionsQuery{})
+	parts, err := r.scanAllGroups[*shardpb.InFlight](ctx, &shardpb.TransactionsQuery{})
 	if err != nil {
 		return v, err
 	}
@@ -359,7 +359,7 @@ func (r *Router) runNamespaceScans(ctx context.Context, query proto.Message) []*
 	return scans
 }
 
-func scanAllGroups[T proto.Message](ctx context.Context, r *Router, query proto.Message) ([]T, error) {
+func (r *Router) scanAllGroups[T proto.Message](ctx context.Context, query proto.Message) ([]T, error) {
 	if _, err := r.awaitTopology(ctx); err != nil {
 		return nil, err
 	}

@@ -88,11 +88,11 @@ func (r *Router) eventsUntil(ctx context.Context, read api.EventsRead) iter.Seq2
 func (r *Router) eventsAfter(ctx context.Context, namespace string, after uint64, wait time.Duration) (*shardpb.Events, error) {
 	atOnce := &shardpb.EventsQuery{Namespace: namespace, After: after}
 	if wait <= 0 {
-		return queryNamespace[*shardpb.Events](ctx, r, namespace, atOnce)
+		return r.queryNamespace[*shardpb.Events](ctx, namespace, atOnce)
 	}
 	j := &routing.BlockingQuery{ImmediateQuery: atOnce, WaitUntil: r.core.Now() + wait}
 	j.Query = &shardpb.EventsQuery{Namespace: namespace, After: after, Wait: true}
-	return awaitAnswer[*shardpb.Events](ctx, r, r.core.NewBlockingRequest(lease.HashNamespace(namespace), j), &j.QueryRequest)
+	return r.awaitAnswer[*shardpb.Events](ctx, r.core.NewBlockingRequest(lease.HashNamespace(namespace), j), &j.QueryRequest)
 }
 
 // followRetryPause is the pause of a namespaceFollower after a query has failed.

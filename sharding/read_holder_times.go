@@ -151,5 +151,5 @@ func leasesWithoutTimes(locks []*leasepb.LockView, limit int) (ids []lease.ID) {
 // locks, of which there can be thousands.
 func (r *Router) readLeaseTimes(ctx context.Context, id lease.ID) (*leasepb.LeaseView, error) {
 	j := &routing.QueryRequest{Query: &shardpb.LeaseQuery{Lease: id[:], TimesOnly: true}}
-	return awaitAnswer[*leasepb.LeaseView](ctx, r, r.core.NewRequestByHash(id.HomeHash(), j), j)
+	return r.awaitAnswer[*leasepb.LeaseView](ctx, r.core.NewRequestByHash(id.HomeHash(), j), j)
 }

@@ -23,7 +23,7 @@ func (r *Router) ListWaits(ctx context.Context, limit int) (v api.Waits, more bo
 	var systemErr error
 	var asking sync.WaitGroup
 	asking.Go(func() {
-		deadlocks, systemErr = queryGroup[*shardpb.Deadlocks](ctx, r, routing.SystemGroup, &shardpb.DeadlocksQuery{})
+		deadlocks, systemErr = r.queryGroup[*shardpb.Deadlocks](ctx, routing.SystemGroup, &shardpb.DeadlocksQuery{})
 	})
 	all, missing, err := r.scanWaits(ctx, &shardpb.WaitsQuery{Limit: int64(limit)})
 	asking.Wait()

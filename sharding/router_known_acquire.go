@@ -28,6 +28,6 @@ func (r *Router) isKnownAcquire(ctx context.Context, cmd *leasepb.Command) bool 
 	a.ForLockGroup = lease.IsForOneNamespace(a)
 	hash := lease.KeyHomeHash(first)
 	j := &routing.QueryRequest{Query: &shardpb.NewWorkQuery{Hash: hash, Command: first}}
-	result, err := awaitAnswer[*leasepb.Result](ctx, r, r.core.NewRequestByHash(hash, j), j)
+	result, err := r.awaitAnswer[*leasepb.Result](ctx, r.core.NewRequestByHash(hash, j), j)
 	return err == nil && result.Code == leasepb.Code_OK // without an answer, the client gets the refusal and retries
 }

@@ -50,7 +50,7 @@ func (n *Node) addSilences(ctx context.Context, t *routing.Topology, views []api
 	ctx, cancel := context.WithTimeout(ctx, n.core.ScaleTimeout(remoteViewTimeout))
 	defer cancel()
 	query := &shardpb.ChangesQuery{WithSilences: true}
-	known, err := queryGroup[*shardpb.Changes](ctx, n.Router, routing.SystemGroup, query)
+	known, err := n.queryGroup[*shardpb.Changes](ctx, routing.SystemGroup, query)
 	if err != nil {
 		n.cfg.Logger.Debug().Err(err).Msg("cannot query the system group for silent nodes")
 		return
@@ -146,7 +146,7 @@ func (n *Node) groupView(ctx context.Context, t *routing.Topology, id consensus.
 // new leader to learn which voters keep up, or every transfer would make the tolerance flicker.
 func (n *Node) queryPace(ctx context.Context, id consensus.GroupID) (last *shardpb.Members) {
 	for {
-		m, err := queryGroup[*shardpb.Members](ctx, n.Router, id, &shardpb.MembersQuery{})
+		m, err := n.queryGroup[*shardpb.Members](ctx, id, &shardpb.MembersQuery{})
 		if err != nil {
 			return last
 		}

@@ -75,7 +75,7 @@ func (s *failStopFS) failPermanently(err error) {
 
 // changeDisk returns the result of op, unless the file system has failed. An error of op is
 // permanent.
-func changeDisk[T any](s *failStopFS, what, name string, op func() (T, error)) (result T, err error) {
+func (s *failStopFS) changeDisk[T any](what, name string, op func() (T, error)) (result T, err error) {
 	if err := s.refuseIfFailed(name); err != nil {
 		return result, err
 	}
@@ -92,7 +92,7 @@ func changeDisk[T any](s *failStopFS, what, name string, op func() (T, error)) (
 
 // runOperation is changeDisk for an op without a result.
 func (s *failStopFS) runOperation(what, name string, op func() error) error {
-	_, err := changeDisk(s, what, name, func() (any, error) { return nil, op() })
+	_, err := s.changeDisk(what, name, func() (any, error) { return nil, op() })
 	return err
 }
 
@@ -135,7 +135,7 @@ func (s *failStopFS) releaseBlocked() { close(s.released) }
 
 // openForWriting returns the file that open returns, with the checks of this file system.
 func (s *failStopFS) openForWriting(what, name string, open func() (vfs.File, error)) (vfs.File, error) {
-	return changeDisk(s, what, name, func() (vfs.File, error) {
+	return s.changeDisk(what, name, func() (vfs.File, error) {
 		var f vfs.File
 		err := s.inOwnDirectory(func() (err error) {
 			f, err = open()
@@ -247,11 +247,11 @@ type failStopFile struct {
 }
 
 func (f *failStopFile) Write(p []byte) (int, error) {
-	return changeDisk(f.failStopFS, "write", f.name, func() (int, error) { return f.File.Write(p) })
+	return f.failStopFS.changeDisk("write", f.name, func() (int, error) { return f.File.Write(p) })
 }
 
 func (f *failStopFile) WriteAt(p []byte, off int64) (int, error) {
-	return changeDisk(f.failStopFS, "write", f.name, func() (int, error) { return f.File.WriteAt(p, off) })
+	return f.failStopFS.changeDisk("write", f.name, func() (int, error) { return f.File.WriteAt(p, off) })
 }
 
 // Preallocate and Close can wait for the disk too. Their callers decide what an error means.
@@ -278,5 +278,5 @@ func (f *failStopFile) SyncData() error {
 }
 
 func (f *failStopFile) SyncTo(length int64) (fullSync bool, err error) {
-	return changeDisk(f.failStopFS, "fsync", f.name, func() (bool, error) { return f.File.SyncTo(length) })
+	return f.failStopFS.changeDisk("fsync", f.name, func() (bool, error) { return f.File.SyncTo(length) })
 }

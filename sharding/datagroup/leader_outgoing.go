@@ -22,7 +22,7 @@ type outgoing struct {
 // sendMessage asks the group that has a namespace, given by its hash, within a time limit. heard is
 // called later on the group's goroutine, with the answer or with nil and an error, unless the
 // request is recalled or the leadership ends.
-func sendMessage[T proto.Message](l *shardLeader, to uint64, m routing.Message, within time.Duration, heard func(now time.Duration, answer T, err error)) *outgoing {
+func (l *shardLeader) sendMessage[T proto.Message](to uint64, m routing.Message, within time.Duration, heard func(now time.Duration, answer T, err error)) *outgoing {
 	o := &outgoing{Message: m, cancel: func() {}}
 	deliver := func(now time.Duration, err error) {
 		if o.over || l.shard.leader != l {

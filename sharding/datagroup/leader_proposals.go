@@ -261,7 +261,7 @@ func (l *shardLeader) noteLosses(
 			Op:       &leasepb.Command_NoteLostLocks{NoteLostLocks: op},
 		}
 		home := lease.IDFromBytes(locks[0].Lease).HomeHash()
-		sendMessage(l, home, routing.Message{Command: note}, participantTimeout, func(_ time.Duration, r *leasepb.Result, err error) {
+		l.sendMessage(home, routing.Message{Command: note}, participantTimeout, func(_ time.Duration, r *leasepb.Result, err error) {
 			failed, delayMillis = cmp.Or(failed, err), max(delayMillis, r.GetLockDelayMs())
 			if open--; open == 0 {
 				done(delayMillis, failed)
@@ -272,7 +272,7 @@ func (l *shardLeader) noteLosses(
 
 // proposeExpired proposes the commands that end expired timers, up to batch of them in each. open
 // counts the entries that are not yet applied, and never exceeds maxOpen.
-func proposeExpired[K comparable](l *shardLeader, t *timerHeap[K], open *int, maxOpen, batch int, endTimers func([]*leaderTimer[K]) *leasepb.Command) {
+func (l *shardLeader) proposeExpired[K comparable](t *timerHeap[K], open *int, maxOpen, batch int, endTimers func([]*leaderTimer[K]) *leasepb.Command) {
 	for *open < maxOpen {
 		fired := t.fireExpired(l.now, batch)
 		if len(fired) == 0 {
@@ -281,13 +281,13 @@ func proposeExpired[K comparable](l *shardLeader, t *timerHeap[K], open *int, ma
 		*open++
 		l.proposeCommand(endTimers(fired), func(err error) {
 			*open--
-			rearmTimers(l, t, fired, err)
+			l.rearmTimers(t, fired, err)
 		})
 	}
 }
 
 func (l *shardLeader) expireLeases() {
-	proposeExpired(l, &l.timers.leaseTimers, &l.openEntries.expires, maxExpires, expireBatch, func(fired []*leaderTimer[lease.ID]) *leasepb.Command {
+	l.proposeExpired(&l.timers.leaseTimers, &l.openEntries.expires, maxExpires, expireBatch, func(fired []*leaderTimer[lease.ID]) *leasepb.Command {
 		expire := &leasepb.Expire{}
 		for _, tm := range fired {
 			expire.Leases = append(expire.Leases, tm.id[:])
@@ -305,7 +305,7 @@ func (l *shardLeader) cancelOverdueWaits() {
 			continue
 		}
 		l.proposeCancel(cancelCommand(w.waitingAttempt, leasepb.CancelReason_CANCEL_WAIT_OVER), func(err error) {
-			rearmTimers(l, &l.timers.waitTimers, []*leaderTimer[lease.AttemptID]{tm}, err)
+			l.rearmTimers(&l.timers.waitTimers, []*leaderTimer[lease.AttemptID]{tm}, err)
 		})
 	}
 }
@@ -327,7 +327,7 @@ func cancelCommand(at lease.WaitingAttempt, reason leasepb.CancelReason) *leasep
 
 // endLockDelays opens locks after their lock-delay (R14).
 func (l *shardLeader) endLockDelays() {
-	proposeExpired(l, &l.timers.lockDelayTimers, &l.openEntries.lockDelayEnds, maxLockDelayEntries, lockDelayBatch, func(fired []*leaderTimer[lockDelayID]) *leasepb.Command {
+	l.proposeExpired(&l.timers.lockDelayTimers, &l.openEntries.lockDelayEnds, maxLockDelayEntries, lockDelayBatch, func(fired []*leaderTimer[lockDelayID]) *leasepb.Command {
 		end := &leasepb.EndLockDelay{}
 		for _, tm := range fired {
 			end.Locks = append(end.Locks, lockDelayRef(tm))
@@ -339,7 +339,7 @@ func (l *shardLeader) endLockDelays() {
 // rearmTimers starts timers again if their proposal had no effect or was certainly not done
 // (R6). If the outcome is unknown, the timers stay in the firing state: the leadership has
 // ended, and the next leader has its own timers.
-func rearmTimers[K comparable](l *shardLeader, t *timerHeap[K], fired []*leaderTimer[K], err error) {
+func (l *shardLeader) rearmTimers[K comparable](t *timerHeap[K], fired []*leaderTimer[K], err error) {
 	until := l.now + noEffectRetryPause
 	switch {
 	case err == nil:

@@ -53,7 +53,7 @@ func (l *shardLeader) keepGrants(regained *leasepb.ForgetLostLocks, done func(ke
 		KeepGrants: &leasepb.KeepGrants{Lease: regained.Lease, Grants: regained.Grants},
 	}}
 	to, message := lease.HashNamespace(regained.Grants[0].Namespace), routing.Message{Command: keep}
-	sendMessage(l, to, message, participantTimeout, func(_ time.Duration, r *leasepb.Result, err error) {
+	l.sendMessage(to, message, participantTimeout, func(_ time.Duration, r *leasepb.Result, err error) {
 		if err == nil {
 			err = lease.ResultError(r)
 		}

@@ -104,7 +104,7 @@ func (t *trimmer) queryGroup(group consensus.GroupID, listed []*leasepb.EmptyRem
 		}
 		t.unlist(r.Trimmed)
 	}
-	sendMessage(t.leader, lease.HashNamespace(listed[0].Namespace), query, participantTimeout, heard)
+	t.leader.sendMessage(lease.HashNamespace(listed[0].Namespace), query, participantTimeout, heard)
 }
 
 // unlist proposes to unlist trimmed namespaces. They carry the numbers that were read before the query, and the entry

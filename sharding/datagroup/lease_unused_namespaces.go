@@ -60,5 +60,5 @@ func (l *shardLeader) sendReport(unused []lease.EmptyRemoteLease) {
 			l.sendReports(unused, func(home uint64) uint64 { return home })
 		}
 	}
-	sendMessage(l, unused[0].Lease.HomeHash(), routing.Message{Command: cmd}, routing.GoneWithin, onResult)
+	l.sendMessage(unused[0].Lease.HomeHash(), routing.Message{Command: cmd}, routing.GoneWithin, onResult)
 }

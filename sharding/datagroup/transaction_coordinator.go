@@ -341,7 +341,7 @@ func (d *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time
 		}
 		d.handleVote(now, p, answer)
 	}
-	p.openPrepare = sendMessage(l, lease.HashNamespace(p.namespace), routing.Message{Command: cmd}, timeout, onVote)
+	p.openPrepare = l.sendMessage(lease.HashNamespace(p.namespace), routing.Message{Command: cmd}, timeout, onVote)
 	if !waitForIntents {
 		l.transactionWindow.notePrepare(p.openPrepare, p.namespace)
 	}
@@ -610,7 +610,7 @@ func (c *coordinator) noteIntentsResolved(in leaseInNamespace) {
 func (c *coordinator) sendResolveIntents(t *lease.Transaction, namespace string, heard func(now time.Duration, answer *leasepb.Result, err error)) {
 	cmd := finishCommand(t.ID, t.Lease, namespace, c.transactionOutcome(t))
 	cmd.AtUnixMs = c.leader.shard.requests.WallClock().UnixMilli()
-	sendMessage(c.leader, lease.HashNamespace(namespace), routing.Message{Command: cmd}, participantTimeout, heard)
+	c.leader.sendMessage(lease.HashNamespace(namespace), routing.Message{Command: cmd}, participantTimeout, heard)
 }
 
 // terminateRemoteLeases removes the locks of an ended lease in other groups, until each
@@ -641,7 +641,7 @@ func (c *coordinator) sendDrop(drop *leasepb.DropRemoteLease, done func(error)) 
 		return
 	}
 	cmd := &leasepb.Command{AtUnixMs: c.leader.shard.requests.WallClock().UnixMilli(), Op: &leasepb.Command_DropRemoteLease{DropRemoteLease: drop}}
-	sendMessage(c.leader, lease.HashNamespace(drop.Namespace), routing.Message{Command: cmd}, participantTimeout, func(now time.Duration, r *leasepb.Result, err error) {
+	c.leader.sendMessage(lease.HashNamespace(drop.Namespace), routing.Message{Command: cmd}, participantTimeout, func(now time.Duration, r *leasepb.Result, err error) {
 		if err == nil {
 			acks := splitTerminationAck(lease.IDFromBytes(drop.Lease), drop.Namespace, r.Released)
 			c.terminationAcks = append(c.terminationAcks, acks...)

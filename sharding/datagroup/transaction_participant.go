@@ -239,7 +239,7 @@ func (p *participant) queryStatus(now time.Duration, w *intentResolver) {
 	w.blockedReads = nil
 	q := &shardpb.TransactionQuery{Home: w.transactionID.HomeHash, Number: w.transactionID.Number, Abort: w.wantsAbort}
 	p.leader.shard.Metrics.statusQueries.Add(1)
-	sendMessage(p.leader, w.transactionID.HomeHash, routing.Message{Query: q}, participantTimeout, func(heardAt time.Duration, answer *shardpb.TransactionOutcome, _ error) {
+	p.leader.sendMessage(w.transactionID.HomeHash, routing.Message{Query: q}, participantTimeout, func(heardAt time.Duration, answer *shardpb.TransactionOutcome, _ error) {
 		w.queryInFlight = false
 		p.handleStatus(heardAt, now, w, readers, answer)
 	})

@@ -182,7 +182,7 @@ func (q *waitingRequests) cancelRemoteGrants(cmd *leasepb.Cancel, r *leasepb.Res
 	open := len(cancels)
 	for _, cancel := range cancels {
 		to, m := lease.HashNamespace(cancel.GetCancel().Lock.Namespace), routing.Message{Command: cancel}
-		sendMessage(q.leader, to, m, routing.GoneWithin, func(_ time.Duration, r *leasepb.Result, err error) {
+		q.leader.sendMessage(to, m, routing.GoneWithin, func(_ time.Duration, r *leasepb.Result, err error) {
 			if r.GetCode() == leasepb.Code_RESERVED { // no leader was there to wait for the intent, so the lock stays
 				err = routing.ErrLeaderChanged
 			}

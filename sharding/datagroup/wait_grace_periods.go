@@ -147,7 +147,7 @@ func (g *gracePeriods) proposeCancel(tm *leaderTimer[lease.AttemptID], d *detach
 		case err == nil && d.grantedAt != 0:
 			g.remove(tm.id)
 		default:
-			rearmTimers(g.leader, &g.timers, []*leaderTimer[lease.AttemptID]{tm}, err)
+			g.leader.rearmTimers(&g.timers, []*leaderTimer[lease.AttemptID]{tm}, err)
 		}
 	})
 }

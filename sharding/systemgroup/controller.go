@@ -180,7 +180,7 @@ func (w *worker) startChange(c *shardpb.Change) {
 		})
 		return
 	}
-	queryGroups(w, countQueries(w.system.ring.MovesTo(targetRing(w.system.State, c), math.MaxInt)),
+	w.queryGroups(countQueries(w.system.ring.MovesTo(targetRing(w.system.State, c), math.MaxInt)),
 		func(counts []*shardpb.Count) {
 			start := &shardpb.SetChangeState{Change: c.Id, State: shardpb.ChangeState_CHANGE_RUNNING}
 			for _, n := range counts {

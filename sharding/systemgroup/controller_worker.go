@@ -118,7 +118,7 @@ type groupQuery struct {
 
 // queryGroups sends queries, maxGroupRequests at a time, as one step of a worker. then gets the responses in the
 // order of the queries, with nil for each query that has failed.
-func queryGroups[T proto.Message](w *worker, queries []groupQuery, then func(responses []T)) {
+func (w *worker) queryGroups[T proto.Message](queries []groupQuery, then func(responses []T)) {
 	responses := make([]T, len(queries))
 	if len(queries) == 0 {
 		then(responses)

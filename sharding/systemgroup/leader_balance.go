@@ -60,7 +60,7 @@ func (w *worker) balanceLeaders(groups []ledGroup) {
 	}
 	if len(queries) > 0 {
 		// The next inspection shows which transfers have happened.
-		queryGroups(w, queries, func([]*shardpb.SystemApplied) { w.inspectAt = w.now + w.scaled(leaderPause) })
+		w.queryGroups(queries, func([]*shardpb.SystemApplied) { w.inspectAt = w.now + w.scaled(leaderPause) })
 	}
 }
 

@@ -40,7 +40,8 @@ func (o *clusterController) vacateName(now time.Duration, q *shardpb.VacateQuery
 		promise.Settle(v, nil)
 	}
 	groups := append(slices.Clone(o.system.State.Groups), o.system.State.System)
-	queryGroups(&worker{clusterController: o}, membersQueries(groups), func(members []*shardpb.Members) {
+	w := &worker{clusterController: o}
+	w.queryGroups(membersQueries(groups), func(members []*shardpb.Members) {
 		if verdict := o.checkDisplacement(q, old, groups, members); verdict != nil {
 			respond(verdict)
 			return

@@ -151,7 +151,7 @@ func (w *worker) inspectGroups() {
 	w.inspectAt, w.balancer.hasInspected = w.now+inspectionPause, w.mayBalance()
 	calmSince := w.balancer.calmSince
 	groups := append(slices.Clone(w.system.State.Groups), w.system.State.System)
-	queryGroups(w, membersQueries(groups), func(members []*shardpb.Members) {
+	w.queryGroups(membersQueries(groups), func(members []*shardpb.Members) {
 		if !w.isCalm() || w.balancer.calmSince != calmSince {
 			return // the responses are outdated
 		}

@@ -119,7 +119,7 @@ func (c *accessCall) graceBody() map[string]string {
 
 func (c *accessCall) rotateLeaseKey(ctx context.Context) error {
 	request := changeAccess(http.MethodPost, "rotate-lease-key", c.graceBody())
-	err := show(ctx, &c.call, request, func(out io.Writer, r *api.LeaseKeyRotation) {
+	err := c.show(ctx, request, func(out io.Writer, r *api.LeaseKeyRotation) {
 		fmt.Fprintf(out, "the new lease key is known to %s; the old one is accepted for %v\n",
 			strings.Join(r.Nodes, ", "), c.grace)
 	})
@@ -148,7 +148,7 @@ func (c *accessCall) printAuthorities(ctx context.Context) error {
 }
 
 func (c *accessCall) rotateAuthority(ctx context.Context) error {
-	return show(ctx, &c.call, changeAccess(http.MethodPost, "rotate-authority", nil), func(out io.Writer, _ *api.AccessPolicy) {
+	return c.show(ctx, changeAccess(http.MethodPost, "rotate-authority", nil), func(out io.Writer, _ *api.AccessPolicy) {
 		fmt.Fprintln(out, "the cluster has a new authority; the old one is refused when all nodes have new certificates. Clients need the result of: lockd access ca")
 	})
 }

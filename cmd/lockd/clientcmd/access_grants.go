@@ -21,7 +21,7 @@ func grantRequest(name string, rules ...string) client.Request {
 }
 
 func (c *accessCall) setGrant(ctx context.Context) error {
-	return show(ctx, &c.call, grantRequest(c.Args[0], c.Args[1:]...), func(out io.Writer, g *api.AccessGrantResult) {
+	return c.show(ctx, grantRequest(c.Args[0], c.Args[1:]...), func(out io.Writer, g *api.AccessGrantResult) {
 		who, rules := g.Name, "no rules"
 		if g.Name != access.Anyone {
 			who += " with " + describeProof(g.Proof, "")

@@ -19,7 +19,7 @@ import (
 // which every user of the new machine could see.
 func (c *accessCall) inviteNode(ctx context.Context) error {
 	body := &api.InvitationRequest{Node: c.Args[0], Uses: c.uses, TTL: cmp.Or(c.ttl, time.Hour).String()}
-	return show(ctx, &c.call, changeAccess(http.MethodPost, "invitations", body), func(out io.Writer, i *api.Invitation) {
+	return c.show(ctx, changeAccess(http.MethodPost, "invitations", body), func(out io.Writer, i *api.Invitation) {
 		name, hint := i.Node, ""
 		if strings.HasSuffix(name, "*") { // the shell would expand it
 			name, hint = "NAME", fmt.Sprintf("NAME is that of the new node, like %s. ", i.Node)
@@ -55,7 +55,7 @@ func (c *accessCall) revoke(ctx context.Context) error {
 		return c.revokeToken(ctx)
 	}
 	request := changeAccess(http.MethodDelete, "invitations/"+id, nil)
-	return show(ctx, &c.call, request, func(out io.Writer, r *api.AccessRevocation) {
+	return c.show(ctx, request, func(out io.Writer, r *api.AccessRevocation) {
 		fmt.Fprintf(out, "%s is revoked; nodes that have joined with it remain members\n", r.ID)
 	})
 }

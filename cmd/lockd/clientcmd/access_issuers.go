@@ -103,7 +103,7 @@ func (c *addIssuerCall) addIssuer(ctx context.Context) error {
 		c.request.RenewBySecret = &c.renewBySecret
 	}
 	request := changeAccess(http.MethodPut, "issuers/"+url.PathEscape(c.Args[0]), &c.request)
-	return show(ctx, &c.call, request, func(out io.Writer, i *api.AccessIssuer) {
+	return c.show(ctx, request, func(out io.Writer, i *api.AccessIssuer) {
 		name := cli.SanitizeText(i.Name)
 		fmt.Fprintf(out, "the JWTs of %s are accepted if they have a grant: lockd access allow '%s:%s' RULE...\n",
 			name, name, cli.SanitizeText(strings.ToUpper(i.NameClaim)))
@@ -160,7 +160,7 @@ func (c *addIssuerCall) readFile(flag, path string) ([]byte, error) {
 }
 
 func (c *accessCall) listIssuers(ctx context.Context) error {
-	return show(ctx, &c.call, client.Request{Path: "/v1/access/issuers"}, func(out io.Writer, list *api.IssuerList) {
+	return c.show(ctx, client.Request{Path: "/v1/access/issuers"}, func(out io.Writer, list *api.IssuerList) {
 		writeTable(out, issuerHeadings, issuerRows(list.Issuers))
 		c.printWarnings(keyWarnings(list.Issuers...))
 	})
@@ -188,7 +188,7 @@ func issuerRows(issuers []api.AccessIssuer) (rows [][]string) {
 
 func (c *accessCall) removeIssuer(ctx context.Context) error {
 	request := changeAccess(http.MethodDelete, "issuers/"+url.PathEscape(c.Args[0]), nil)
-	return show(ctx, &c.call, request, func(out io.Writer, r *api.IssuerRemoval) {
+	return c.show(ctx, request, func(out io.Writer, r *api.IssuerRemoval) {
 		fmt.Fprintf(out, "%s and its grants are removed; its JWTs are refused by %s\n",
 			cli.SanitizeText(r.Name), cli.SanitizeText(strings.Join(r.Nodes, ", ")))
 	})

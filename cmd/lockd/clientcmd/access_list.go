@@ -12,7 +12,7 @@ import (
 )
 
 func (c *accessCall) listAccess(ctx context.Context) error {
-	return show(ctx, &c.call, client.Request{Path: "/v1/access"}, func(out io.Writer, p *api.AccessPolicy) {
+	return c.show(ctx, client.Request{Path: "/v1/access"}, func(out io.Writer, p *api.AccessPolicy) {
 		if !p.Secured {
 			fmt.Fprint(out, "the cluster is open: everybody may do everything\n\n")
 		}

@@ -112,7 +112,7 @@ func (c *accessCall) revokeToken(ctx context.Context) error {
 		return err
 	}
 	request := changeAccess(http.MethodDelete, tokenPath(id), nil)
-	return show(ctx, &c.call, request, func(out io.Writer, r *api.AccessRevocation) {
+	return c.show(ctx, request, func(out io.Writer, r *api.AccessRevocation) {
 		fmt.Fprintf(out, "%s is refused by %s\n", r.ID, strings.Join(r.Nodes, ", "))
 		if c.dataDirWithToken(id) != "" {
 			fmt.Fprintln(c.Stderr, `that was this machine's admin token: administrative commands now use the admin `+

@@ -15,7 +15,7 @@ import (
 
 // showCaller prints who the cluster takes this command for.
 func (c *accessCall) showCaller(ctx context.Context) error {
-	return show(ctx, &c.call, client.Request{Path: "/v1/whoami"}, func(out io.Writer, v *api.AccessCaller) {
+	return c.show(ctx, client.Request{Path: "/v1/whoami"}, func(out io.Writer, v *api.AccessCaller) {
 		line := func(label, text string) { fmt.Fprintf(out, "%-9s%s\n", label+":", cli.SanitizeText(text)) }
 		line("name", v.Name)
 		line("proof", describeProof(v.Proof, v.TokenID))

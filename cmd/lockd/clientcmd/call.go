@@ -223,7 +223,7 @@ func isRetryable(err error) bool {
 }
 
 // show sends a request and prints the answer: see print.
-func show[T any](ctx context.Context, c *call, r client.Request, table func(io.Writer, *T)) error {
+func (c *call) show[T any](ctx context.Context, r client.Request, table func(io.Writer, *T)) error {
 	var answer T
 	text, err := c.ask(ctx, r, &answer)
 	if err != nil {

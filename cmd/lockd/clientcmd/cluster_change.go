@@ -110,7 +110,7 @@ func (c *clusterCall) withGroup(run func(ctx context.Context, group uint64) erro
 func (c *clusterCall) transferLeadership(ctx context.Context, group uint64) error {
 	node := c.Args[1]
 	r := client.Request{Method: http.MethodPost, Path: "/v1/cluster/groups/" + formatNumber(group) + "/leader", Body: map[string]string{"node": node}}
-	return show(ctx, &c.call, r, func(out io.Writer, _ *api.GroupLeader) { fmt.Fprintf(out, "%s leads group %d\n", node, group) })
+	return c.show(ctx, r, func(out io.Writer, _ *api.GroupLeader) { fmt.Fprintf(out, "%s leads group %d\n", node, group) })
 }
 
 // withChangeQuery adds --dry-run and --force to the path of a change.
@@ -227,7 +227,7 @@ func (c *clusterCall) pollChange(ctx context.Context, id string, show *changePro
 }
 
 func (c *clusterCall) cancelChange(ctx context.Context) error {
-	return show(ctx, &c.call, client.Request{Method: http.MethodDelete, Path: changeURLPath(c.Args[0])}, func(out io.Writer, v *api.Change) {
+	return c.show(ctx, client.Request{Method: http.MethodDelete, Path: changeURLPath(c.Args[0])}, func(out io.Writer, v *api.Change) {
 		if v.State == api.ChangeCancelled {
 			fmt.Fprintf(out, "%s: cancelled\n", changeTitle(v))
 			return

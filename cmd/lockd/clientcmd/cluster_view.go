@@ -45,7 +45,7 @@ func yesNo(b bool) string {
 }
 
 func (c *clusterCall) showStatus(ctx context.Context) error {
-	return show(ctx, &c.call, client.Request{Path: "/v1/cluster"}, writeStatus)
+	return c.show(ctx, client.Request{Path: "/v1/cluster"}, writeStatus)
 }
 
 func writeStatus(out io.Writer, v *api.Cluster) {
@@ -198,7 +198,7 @@ func (c *clusterCall) showGroups(ctx context.Context) error {
 }
 
 func (c *clusterCall) showMoves(ctx context.Context) error {
-	return show(ctx, &c.call, client.Request{Path: "/v1/cluster/moves"}, func(out io.Writer, v *api.MoveList) {
+	return c.show(ctx, client.Request{Path: "/v1/cluster/moves"}, func(out io.Writer, v *api.MoveList) {
 		if len(v.Moves) == 0 {
 			fmt.Fprintln(out, "nothing moves")
 			return
@@ -217,9 +217,9 @@ func writeMoves(out io.Writer, moves []api.Move) {
 
 func (c *clusterCall) showChanges(ctx context.Context) error {
 	if len(c.Args) == 1 {
-		return show(ctx, &c.call, client.Request{Path: changeURLPath(c.Args[0])}, func(out io.Writer, v *api.Change) { writeChanges(out, []api.Change{*v}) })
+		return c.show(ctx, client.Request{Path: changeURLPath(c.Args[0])}, func(out io.Writer, v *api.Change) { writeChanges(out, []api.Change{*v}) })
 	}
-	return show(ctx, &c.call, client.Request{Path: "/v1/cluster/changes"}, func(out io.Writer, v *api.ChangeList) {
+	return c.show(ctx, client.Request{Path: "/v1/cluster/changes"}, func(out io.Writer, v *api.ChangeList) {
 		if len(v.Changes) == 0 {
 			fmt.Fprintln(out, "no changes are known")
 			return

@@ -113,7 +113,7 @@ func (c *leasesCall) showLeases(ctx context.Context) error {
 		return err
 	}
 	c.WarnUnused("ID already selects the lease", "owner")
-	return show(ctx, &c.call, client.Request{Path: path}, writeLease)
+	return c.show(ctx, client.Request{Path: path}, writeLease)
 }
 
 // listLeases prints all pages. The JSON also has the fields that api.Lease lacks.

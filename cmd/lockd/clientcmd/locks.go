@@ -261,7 +261,7 @@ func statusCommand(f *pflag.FlagSet) cli.RunFunc {
 	return c.runnable(func(ctx context.Context) error {
 		if len(c.Args) == 0 {
 			waits := client.Request{Path: "/v1/waits?limit=" + strconv.Itoa(*limit)}
-			return show(ctx, c, waits, func(out io.Writer, v *api.Waits) {
+			return c.show(ctx, waits, func(out io.Writer, v *api.Waits) {
 				c.writeClusterTroubles(ctx, out)
 				writeWaits(out, v)
 			})
