@@ -45,7 +45,7 @@ func (b *batcher) takeLocates() (*batch, []api.BatchOperation) {
 		if namespace := call.operation.Namespace; !call.isSettled && !isTaken[namespace] {
 			isTaken[namespace] = true
 			nameBytes += len(namespace)
-			locates = append(locates, api.BatchOperation{Op: api.BatchLocate, LockName: api.LockName{Namespace: namespace}})
+			locates = append(locates, api.BatchOperation{Op: api.BatchLocate, Namespace: namespace})
 		}
 	}
 	if len(locates) == 0 {

@@ -144,7 +144,7 @@ func (t *keyTable) isHomeBelow(homeHash uint64, limit int64) bool {
 
 // packedIn yields the records that have their home in the ranges.
 func (t *keyTable) packedIn(in hashRanges) iter.Seq[packedKey] {
-	firstAt := func(hash uint64) packedKey { return packedKey{keyRef: keyRef{homeHash: hash}} }
+	firstAt := func(hash uint64) packedKey { return packedKey{homeHash: hash} }
 	return itemsIn(t.tree, in, firstAt, func(p packedKey) uint64 { return p.homeHash })
 }
 

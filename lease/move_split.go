@@ -130,7 +130,7 @@ func smallestLeaseID(hash uint64) (id ID) {
 
 func (s *State) transactionsIn(in hashRanges) []*transaction {
 	return slices.Collect(itemsIn(s.transactions, in, func(hash uint64) *transaction {
-		return &transaction{pendingAcquire: pendingAcquire{lease: smallestLeaseID(hash)}}
+		return &transaction{lease: smallestLeaseID(hash)}
 	}, func(t *transaction) uint64 { return t.lease.HomeHash() }))
 }
 

@@ -313,7 +313,7 @@ func (r *Router) ListTransactions(ctx context.Context) (v api.Transactions, err 
 	for _, intent := range sortDistinct(all.Intents, byLock) {
 		v.Intents = append(v.Intents, api.Intent{
 			Transaction: transactionName(intent.Home, intent.Number), LeaseID: lease.IDFromBytes(intent.Lease).String(),
-			LockName: api.LockName{Namespace: intent.Namespace, Lock: intent.Lock}, AgeMillis: knownAgeMillis(&intent.AgeMs),
+			Namespace: intent.Namespace, Lock: intent.Lock, AgeMillis: knownAgeMillis(&intent.AgeMs),
 		})
 	}
 	return v, nil

@@ -78,7 +78,7 @@ var apiModes = map[leasepb.Mode]api.Mode{
 func waitOf(v *leasepb.LockView, nowMillis int64) api.Wait {
 	w := v.Queue[0]
 	wait := api.Wait{
-		LockName: api.LockName{Namespace: v.Namespace, Lock: v.Lock}, LeaseID: lease.IDFromBytes(w.Lease).String(), Owner: w.Owner,
+		Namespace: v.Namespace, Lock: v.Lock, LeaseID: lease.IDFromBytes(w.Lease).String(), Owner: w.Owner,
 		QueuedAt: api.Time{Time: time.UnixMilli(w.AtUnixMs)}, WaitedMillis: max(0, nowMillis-w.AtUnixMs),
 		Behind: []api.WaitHolder{}, BehindCount: v.HoldersCount, Reserved: v.Reserved, ClosedForMillis: max(0, v.LockDelayLeftMs),
 		Any: w.Any,

@@ -111,7 +111,7 @@ func (c *benchClient) renewLeases(ctx context.Context) error {
 	err := c.postRequest(ctx, "/v1/leases/keepalive", api.KeepaliveRequest{Leases: c.leases}, 0, &answer)
 	for _, r := range answer.Results {
 		if r.Code != "" {
-			return &client.Error{Problem: api.Problem{Status: http.StatusOK, Code: r.Code}}
+			return &client.Error{Status: http.StatusOK, Code: r.Code}
 		}
 	}
 	if err == nil {

@@ -92,7 +92,7 @@ func (x *evictionIndex) next() (l *Lock) {
 		l, _ = x.all.Min()
 		return l
 	}
-	x.inNamespace.Ascend(&Lock{Name: Name{Namespace: largest.name}, spareHolds: math.MaxInt}, func(first *Lock) bool {
+	x.inNamespace.Ascend(&Lock{Namespace: largest.name, spareHolds: math.MaxInt}, func(first *Lock) bool {
 		l = first
 		return false
 	})

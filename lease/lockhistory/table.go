@@ -114,7 +114,7 @@ func (t *Table) Find(name Name) *Lock {
 // Between yields the locks whose hashes are from first to last, in order. The loop must not change the table.
 func (t *Table) Between(first, last uint64) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
-		t.locks.Ascend(&Lock{Name: Name{Hash: first}}, func(l *Lock) bool { return l.Hash <= last && yield(l) })
+		t.locks.Ascend(&Lock{Hash: first}, func(l *Lock) bool { return l.Hash <= last && yield(l) })
 	}
 }
 

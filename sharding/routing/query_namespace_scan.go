@@ -71,7 +71,7 @@ func (j *NamespaceScan) addAnswer(answer rangedAnswer) {
 func (c *Requests) NewNamespaceScans(query proto.Message) (requests []*LeaderRequest, scans []*NamespaceScan) {
 	ring := c.Topology().Ring
 	for _, group := range ring.Groups() {
-		j := &NamespaceScan{QueryRequest: QueryRequest{Query: query}, Group: group, uncovered: lease.RangesOf(ring.GroupRanges(group))}
+		j := &NamespaceScan{Query: query, Group: group, uncovered: lease.RangesOf(ring.GroupRanges(group))}
 		requests, scans = append(requests, c.NewRequestByHash(j.uncovered[0].First, j)), append(scans, j)
 	}
 	return requests, scans

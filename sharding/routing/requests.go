@@ -203,7 +203,7 @@ func (c *Requests) NewLockRead(read api.LockRead) (e *LeaderRequest, answer func
 	if read.Lease != (lease.ID{}) {
 		q.Lease = read.Lease[:]
 	}
-	j := &BlockingQuery{QueryRequest: QueryRequest{Query: q}, ImmediateQuery: q, WaitUntil: c.Now() + read.Wait}
+	j := &BlockingQuery{Query: q, ImmediateQuery: q, WaitUntil: c.Now() + read.Wait}
 	if hash := lease.HashNamespace(read.Namespace); read.Wait == 0 {
 		e = c.NewRequestByHash(hash, &j.QueryRequest)
 	} else {

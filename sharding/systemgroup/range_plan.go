@@ -82,7 +82,7 @@ func (o *clusterController) advanceMoves() {
 }
 
 func (o *clusterController) addMover(from, to uint64) *rangeMover {
-	r := &rangeMover{worker: worker{clusterController: o}, from: from, to: to}
+	r := &rangeMover{clusterController: o, from: from, to: to}
 	o.rangePlan.movers = append(o.rangePlan.movers, r)
 	return r
 }

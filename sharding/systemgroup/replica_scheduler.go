@@ -140,7 +140,7 @@ type replicaJob struct {
 }
 
 func (o *clusterController) newReplicaJob(group uint64) *replicaJob {
-	return &replicaJob{worker: worker{clusterController: o}, group: group}
+	return &replicaJob{clusterController: o, group: group}
 }
 
 // restart gives the job another goal. A step in progress continues.

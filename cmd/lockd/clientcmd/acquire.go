@@ -107,7 +107,7 @@ func (o *lockOptions) doubtOfLongLease(err error) error {
 
 // grantOf returns the locks as an answer of the REST API has them.
 func grantOf(l *client.Lock, names []string) api.Grant {
-	g := api.Grant{Lease: l.Lease(), Token: l.Token(), Validity: api.Validity{ExpiresInMillis: l.Remaining().Milliseconds()}}
+	g := api.Grant{Lease: l.Lease(), Token: l.Token(), ExpiresInMillis: l.Remaining().Milliseconds()}
 	g.LeaseID, _, _ = strings.Cut(g.Lease, ".")
 	slots, resources := l.Slots(), l.Resources()
 	for i, token := range l.Tokens() {
