@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/klauspost/compress/s2"
+	"github.com/minio/minlz"
 
 	"lockd/lease"
 	"lockd/lease/leasepb"
@@ -38,7 +38,11 @@ var blockBuffers = sync.Pool{New: func() any { return new([]byte) }}
 func (b *feedBlock) compress() {
 	buffer := blockBuffers.Get().(*[]byte)
 	defer blockBuffers.Put(buffer)
-	*buffer = s2.Encode((*buffer)[:cap(*buffer)], b.data)
+	var err error
+	if *buffer, err = minlz.Encode((*buffer)[:cap(*buffer)], b.data, minlz.LevelFastest); err != nil {
+		// It refuses only blocks of over 8 MiB, and the limits on names and pools keep an event far below that.
+		panic(fmt.Errorf("datagroup: compressing the events up to index %d: %w", b.lastIndex, err))
+	}
 	b.data, b.isCompressed = slices.Clone(*buffer), true
 }
 
@@ -51,7 +55,7 @@ func (b *feedBlock) withEvents(read func(encoded []byte)) {
 	buffer := blockBuffers.Get().(*[]byte)
 	defer blockBuffers.Put(buffer)
 	var err error
-	if *buffer, err = s2.Decode(*buffer, b.data); err != nil {
+	if *buffer, err = minlz.Decode(*buffer, b.data); err != nil {
 		panic(fmt.Errorf("datagroup: the events up to index %d are damaged in memory: %w", b.lastIndex, err))
 	}
 	read(*buffer)
