@@ -29,6 +29,8 @@ require (
 	github.com/santhosh-tekuri/jsonschema/v6 v6.0.3
 	github.com/spf13/cobra v1.10.2
 	github.com/spf13/pflag v1.1.0
+	// Not v2, whose nodes always have room for 63 items. Leases and locks have small trees of their own, which would take
+	// up to twelve times the memory, and much more than lease/limit_size.go counts for them.
 	github.com/tidwall/btree v1.8.2
 	go.etcd.io/etcd/raft/v3 v3.5.37
 	go.yaml.in/yaml/v3 v3.0.6
