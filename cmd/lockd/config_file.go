@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"lockd/cmd/lockd/cli"
 )
@@ -135,10 +135,15 @@ func yamlToFlagValue(flag *pflag.Flag, node *yaml.Node) (string, error) {
 	return "", errors.New("takes one value, not a list or a mapping")
 }
 
-// withoutYAMLHeading returns the problems of a yaml.TypeError, each of which begins with its line.
+// withoutYAMLHeading returns the problems in a yaml.LoadErrors, each of which begins with its line.
 func withoutYAMLHeading(err error) error {
-	if problems, ok := errors.AsType[*yaml.TypeError](err); ok {
-		return errors.New(strings.Join(problems.Errors, "\n"))
+	loadErrors, ok := errors.AsType[*yaml.LoadErrors](err)
+	if !ok {
+		return err
 	}
-	return err
+	var problems []error
+	for _, e := range loadErrors.Errors {
+		problems = append(problems, fmt.Errorf("line %d: %s", e.Mark.Line, e.Message))
+	}
+	return errors.Join(problems...)
 }

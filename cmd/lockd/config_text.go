@@ -10,7 +10,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 // misplacedNoBreakSpace matches a line with a no-break space before its value or its comment, as in text from a web
@@ -53,8 +53,8 @@ func parseDocuments(text string) (roots []*yaml.Node, err error) {
 
 var yamlErrorPrefix = regexp.MustCompile(`^yaml: (line \d+: )?`)
 
-// locateSyntaxError adds the line to an error of parseDocuments. The parser names no line for some errors, and the
-// start of the enclosing block for others. So this looks for the line from which on the text has that error.
+// locateSyntaxError adds the line to an error of parseDocuments. The parser names the line where it gave up, which for
+// an unclosed quote is the end of the file. So this looks for the line from which on the text has that error.
 func locateSyntaxError(text string, err error) error {
 	reasonOf := func(err error) string { return yamlErrorPrefix.ReplaceAllString(err.Error(), "") }
 	reason, lines := reasonOf(err), slices.Collect(strings.Lines(text))

@@ -16,7 +16,7 @@ import (
 	"sync"
 	"testing"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"lockd/internal/testing/manual"
 	"lockd/internal/testing/proc"

@@ -9,6 +9,7 @@ import (
 
 	// The generated client and its tests import these. "go mod tidy" sees neither, and would drop the modules.
 	_ "github.com/oapi-codegen/runtime"
+	_ "go.yaml.in/yaml/v3"
 
 	_ "lockd/internal/testing/proc"
 )
