@@ -95,7 +95,7 @@ func TestMessagesNameOnlyCommandsAndFlagsThatExist(t *testing.T) {
 	skipped := []string{".git", "test", "testing", "testdata", "bench", "run_flock.go", "help_examples.go"}
 	// A common slip, and flags of cobra, curl, dpkg, systemd and sudo.
 	allowed := []string{
-		"--json", "--version", "--cert", "--key", "--purge", "--unit", "--identifier", "--since", "--lines", "--value",
+		"--json", "--version", "--cert", "--key", "--purge", "--sync", "--identifier", "--since", "--lines", "--value",
 		"--property", "--preserve-env",
 	}
 	advised := 0

@@ -93,9 +93,14 @@ func (c *container) reinstall() {
 func initAfterFailedStarts(c *container) string {
 	c.run("sh", "-ec", `cd /etc/systemd/system; mkdir lockd.service.d
 		printf '[Service]\nReadWritePaths=/nowhere\n' >lockd.service.d/override.conf; systemctl daemon-reload`)
+	// As on a busy machine, journald reads the reason only after the process that has logged it is gone.
+	c.run("sh", "-ec", `pid=$(systemctl show --value --property=MainPID systemd-journald); cd /usr/local/bin
+		printf '#!/bin/sh\nkill -CONT %s\nexec /usr/bin/journalctl "$@"\n' "$pid" >journalctl; chmod +x journalctl
+		kill -STOP "$pid"`)
 	if output := c.refuse("lockd init"); !strings.Contains(output, "/nowhere") {
 		c.t.Errorf("if systemd cannot run the node:\n%s", output)
 	}
+	c.run("rm", "/usr/local/bin/journalctl")
 	c.run("sh", "-ec", "systemctl stop lockd; rm -r /etc/systemd/system/lockd.service.d; systemctl daemon-reload")
 	c.run("chmod", "600", packageConfig)
 	if output := c.refuse("lockd init"); !strings.Contains(output, "permission denied") {

@@ -143,9 +143,16 @@ const journalLines = 15
 
 // readJournal returns the unit's last lines since a time. They include systemd's own, which have the reason if the node
 // has not run at all. It does not use --lines: together with --since, that selects the oldest lines before systemd 254.
+//
+// Nor does it use --unit. systemd logs that reason from a child process that exits immediately. A busy journald then
+// cannot look up the child's unit, and --unit would leave the line out.
 func readJournal(ctx context.Context, since time.Time) (string, error) {
-	output, err := exec.CommandContext(ctx, "journalctl", "--unit", serviceName,
-		"--since", fmt.Sprint("@", since.Unix()), "--output", "cat", "--quiet").Output()
+	if err := exec.CommandContext(ctx, "journalctl", "--sync").Run(); err != nil {
+		return "", err
+	}
+	const unit = serviceName + ".service"
+	output, err := exec.CommandContext(ctx, "journalctl", "--since", fmt.Sprint("@", since.Unix()), "--output", "cat",
+		"--quiet", "_SYSTEMD_UNIT="+unit, "+", "UNIT="+unit, "_UID=0").Output()
 	lines := strings.Split(strings.TrimSpace(string(output)), "\n")
 	return strings.Join(lines[max(0, len(lines)-journalLines):], "\n"), err
 }
