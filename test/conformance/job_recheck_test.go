@@ -66,6 +66,20 @@ func (s *scene) renew(job pendingJob, ttl time.Duration) {
 	}
 }
 
+// renewUntilVerdict renews the rival's lease each second, until the job has ended. One renewal is not enough on a busy
+// machine, because the leader that knows of it may be replaced before the job asks (R48).
+func (s *scene) renewUntilVerdict(job pendingJob) {
+	s.t.Helper()
+	var renewedAt time.Time
+	s.await("the job has its verdict", func() bool {
+		if time.Since(renewedAt) >= time.Second {
+			s.renew(job, followedTTL)
+			renewedAt = time.Now()
+		}
+		return job.IsDone()
+	})
+}
+
 // endRun releases the rival's lock. query has the parameters of the release.
 func (s *scene) endRun(job pendingJob, query string) {
 	s.t.Helper()
@@ -76,7 +90,7 @@ func (s *scene) endRun(job pendingJob, query string) {
 func jobAwaitsRenewal(s *scene) {
 	job := s.followRival(s.startClient(longTTL), s.lock, followedTTL, jobHold)
 	s.requireWaiting(job.Call)
-	s.renew(job, followedTTL)
+	s.renewUntilVerdict(job)
 	s.requireOutcome(s.requireNoGrant(job.Call), adapter.Skipped)
 }
 
@@ -133,7 +147,7 @@ func jobRecheckInOutage(s *scene) {
 		s.requireWaiting(job.Call)
 		return seen.Load() > 1
 	})
-	s.renew(job, followedTTL)
+	s.renewUntilVerdict(job)
 	s.requireOutcome(s.requireNoGrant(job.Call), adapter.Skipped)
 }
 
