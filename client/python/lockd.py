@@ -64,7 +64,7 @@ import weakref
 from typing import Any, Callable, Generator, Iterator, Mapping, NamedTuple, NoReturn, Sequence
 
 __all__ = ["Client", "ClientClosed", "JobBlocked", "Lock", "LockdError", "LockHeld", "LockLost", "Mutex", "Superseded"]
-__version__ = "0.12.0.dev0"
+__version__ = "0.12.0"
 
 
 # ---- settings.py: The timeouts and bounds of the client.

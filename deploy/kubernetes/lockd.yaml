@@ -41,7 +41,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: lockd
-          image: lockd:v0.12.0-dev
+          image: lockd:v0.12.0
           imagePullPolicy: IfNotPresent
           env:
             - name: LOCKD_NAME
