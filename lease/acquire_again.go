@@ -9,9 +9,6 @@ import (
 // removed the cause wants to repeat it now. One entry checks the failure, ends that run's lock-delay and grants the
 // lock, so nobody can come between these steps, and a second repeat finds the first (R50).
 
-// AgainFormat is the first format with Acquire.Again. An older replica would ignore the field, and diverge.
-const AgainFormat = uint64(oldNoAgain) + 1
-
 // isAgain reports whether an acquire repeats a failed run.
 func (s *State) isAgain(cmd *leasepb.Acquire) bool { return cmd.Again && !s.followsOldRule(oldNoAgain) }
 

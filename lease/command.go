@@ -220,10 +220,10 @@ func isValidLockRef(lock *leasepb.LockRef) bool {
 }
 
 // Format is the newest format that this version supports. One format covers the messages
-// between nodes, the commands in the logs, the snapshots and the data directories. Only a
-// release that changes a rule, a record or a message increases Format, by one. It uses the
-// change only when the whole cluster has the new format.
-const Format = 15
+// between nodes, the commands in the logs, the snapshots and the data directories. Each
+// release increases Format by one. It uses a changed rule, record or message only when the
+// whole cluster has the new format.
+const Format = 16
 
 // OldestFormat is the first format in which nodes name a format in every command that they propose. A replay rule
 // depends on it, so it never changes. It does not say which releases may share a cluster.

@@ -41,7 +41,6 @@ func (r *Router) ChangeAccess(ctx context.Context, c access.Change) (nodes []str
 	}
 	c.Issuer = issuerWithDefaults(t, c)
 	change := systemgroup.EncodeAccessChange(c)
-	change.Token = systemgroup.StorableToken(change.Token, t.ClusterFormat)
 	var refusal error
 	if c.EndedToken != "" && t.AccessPolicy.FindToken(c.EndedToken) == nil {
 		refusal = &api.NotFoundError{Reason: "there is no token with the id " + string(c.EndedToken)}
@@ -49,7 +48,7 @@ func (r *Router) ChangeAccess(ctx context.Context, c access.Change) (nodes []str
 		change.Authority, refusal = r.nextAuthority(ctx, t, c)
 	}
 	cmd := &shardpb.SystemCommand{Op: &shardpb.SystemCommand_ChangeAccess{ChangeAccess: change}}
-	refusal = cmp.Or(refusal, issuerRefusal(t, c), systemgroup.RotationRefusal(t, c), r.clockRefusal(t, c))
+	refusal = cmp.Or(refusal, issuerRefusal(t, c), r.clockRefusal(t, c))
 	return r.changeOnce(ctx, cmd, refusal)
 }
 

@@ -5,7 +5,7 @@
 
   <groupId>lockd</groupId>
   <artifactId>lockd-client</artifactId>
-  <version>0.12.0</version>
+  <version>0.13.0-SNAPSHOT</version>
 
   <name>lockd client</name>
   <description>Distributed locks, leaders and scheduled jobs with lockd.</description>

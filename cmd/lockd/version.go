@@ -10,7 +10,7 @@ import (
 
 // version is set by the commit of each release, which has the subject "lockd" and the
 // version. The next commit sets the following version with "-dev".
-const version = "v0.12.0"
+const version = "v0.13.0-dev"
 
 // buildRevision returns the commit that the go command has stored in the binary. Without a
 // repository, it is "unknown".

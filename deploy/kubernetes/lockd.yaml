@@ -41,7 +41,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: lockd
-          image: lockd:v0.12.0
+          image: lockd:v0.13.0-dev
           imagePullPolicy: IfNotPresent
           env:
             - name: LOCKD_NAME

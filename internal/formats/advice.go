@@ -1,7 +1,7 @@
 package formats
 
 // PreviousRelease is the release whose newest format is Oldest.
-const PreviousRelease = "v0.11.0"
+const PreviousRelease = "v0.12.0"
 
 // UpgradeAdvice ends the error of a node that cannot take part in its cluster, because the cluster's format is older
 // than Oldest.

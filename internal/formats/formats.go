@@ -7,4 +7,4 @@ package formats
 // Older directories and backups still open, and their logs replay by the old rules. The first command then raises a
 // data group to this format. The leader of the system group raises the cluster, and commands wait until it has. So
 // only the state machines need to know what an older format lacks.
-const Oldest = 14
+const Oldest = 15

@@ -146,12 +146,6 @@ func (c *Requests) NewCommand(cmd *leasepb.Command) (e *LeaderRequest, answer fu
 	if err := t.CheckGrantPauses(began, cmd.GetAcquire()); err != nil {
 		return nil, nil, err
 	}
-	if cmd.GetAcquire().GetAgain() {
-		if t.ClusterFormat < lease.AgainFormat {
-			return nil, nil, &api.InvalidError{Field: "again", Reason: "needs a cluster whose nodes are all upgraded"}
-		}
-		cmd.Format = max(cmd.Format, lease.AgainFormat)
-	}
 	c.AddQuotas(cmd)
 	if cmd.AtUnixMs == 0 {
 		cmd.AtUnixMs = c.WallClock().UnixMilli()

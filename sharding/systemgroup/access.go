@@ -78,7 +78,7 @@ func (s *StateMachine) changeAccess(index uint64, c *shardpb.ChangeAccess, atUni
 			a.Tokens[i].ExpiresAtUnixMs = min(a.Tokens[i].ExpiresAtUnixMs, c.EndsAtUnixMs)
 		}
 	}
-	if t := StorableToken(c.Token, s.State.Format); t != nil {
+	if t := storableToken(c.Token, s.State.Format); t != nil {
 		a.Tokens = s.makeRoomForToken(a.Tokens, t.Id, atUnixMs)
 		i, found := findAccessToken(a.Tokens, t.Id)
 		switch {

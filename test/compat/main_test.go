@@ -13,8 +13,8 @@ import (
 
 // The last release, whose programs must keep working.
 const (
-	releaseName   = "v0.11.0"
-	releaseCommit = "b1bda376"
+	releaseName   = "v0.12.0"
+	releaseCommit = "d48bdb87"
 )
 
 func TestMain(m *testing.M) {

@@ -13,7 +13,7 @@ import (
 )
 
 // lastRelease is the commit with which the cluster begins its life.
-const lastRelease = "b1bda376"
+const lastRelease = "d48bdb87"
 
 var (
 	seedFlag     = flag.Uint64("lifetime.seed", soak.Seed(1), "seed of the faults and the users")

@@ -191,7 +191,7 @@ func TestWindowBeginsAtThePreviousRelease(t *testing.T) {
 	if fmt.Sprint(lease.Format) != current[2] {
 		t.Errorf("the changelog names format %s, but lease.Format is %d", current[2], lease.Format)
 	}
-	if steps := lease.Format - formats.Oldest; steps != 0 && steps != 1 {
-		t.Errorf("format %d follows %d: a release keeps its format, or opens the next", lease.Format, formats.Oldest)
+	if lease.Format != formats.Oldest+1 {
+		t.Errorf("format %d follows %d: each release opens the next format", lease.Format, formats.Oldest)
 	}
 }

@@ -42,10 +42,11 @@ var (
 	v090    = version{"v0.9.0", "8258a386", 12}
 	v0100   = version{"v0.10.0", "ec389ac5", 13}
 	v0110   = version{"v0.11.0", "b1bda376", 14}
+	v0120   = version{"v0.12.0", "d48bdb87", 15}
 
 	// versions has every release, and every format that was released. None is ever removed.
 	versions = []version{
-		v010, format2, format3, v020, format5, v030, v040, v050, v060, v070, v080, v090, v0100, v0110,
+		v010, format2, format3, v020, format5, v030, v040, v050, v060, v070, v080, v090, v0100, v0110, v0120,
 	}
 	// previous is the only version that can be upgraded node by node.
 	previous = versions[len(versions)-1]

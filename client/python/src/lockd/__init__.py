@@ -29,4 +29,4 @@ from .lock import Lock
 from .mutex import Mutex
 
 __all__ = ["Client", "ClientClosed", "JobBlocked", "Lock", "LockdError", "LockHeld", "LockLost", "Mutex", "Superseded"]
-__version__ = "0.12.0"
+__version__ = "0.13.0.dev0"
