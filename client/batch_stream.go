@@ -175,7 +175,7 @@ func (b *streamedBatch) choosePool() (*connectionPool, bool) {
 // cluster cannot be determined.
 func (b *streamedBatch) resolveKey() (streamKey, bool) {
 	token, tokenErr := b.client.accessToken()
-	wantedCluster, clusterErr := b.client.wantedCluster()
+	wantedCluster, clusterErr := b.client.clusterAt(b.node)
 	if tokenErr != nil || clusterErr != nil {
 		return streamKey{}, false
 	}

@@ -49,6 +49,7 @@ func (g *generation) err(ctx context.Context) error {
 type lockWork struct {
 	done       chan struct{} // closed when the function has returned
 	unfinished UnlockOptions // for the release by Close, if the function does not return in time
+	generation *generation   // of the call; only Lead sets it
 }
 
 // Close cancels the running calls of Lock, Lead, RunJob and Watch, which return ErrClosed, and releases all locks that

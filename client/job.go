@@ -21,11 +21,13 @@ var ErrJobBlocked = errors.New("lockd: the job is blocked")
 
 // JobOptions are for RunJob. Hold, TTL, Owner and Metadata replace the fields of the Client, unless they are zero.
 type JobOptions struct {
-	// Hold is for how long after its start no host repeats the job. It is required, here or in the Client.
+	// Hold is for how long after its start no host repeats the job. It is required, here or in the Client. From
+	// two hours on, the job is also skipped if a run for the same local date and minute has succeeded, as in another
+	// time zone. The call adds that time to the metadata, unless it has the key lockd_due.
 	Hold     time.Duration
 	TTL      time.Duration
 	Owner    string
-	Metadata map[string]string // an empty map that is not nil sends none
+	Metadata map[string]string // an empty map that is not nil sends none of the Client's
 	// OverdueAfter lets lockd report the job if it fails, or has had no success for this long. Choose more than the
 	// longest gap between two starts plus the length of a run, such as 26 hours for a daily job. It is rounded up to
 	// seconds, and replaces only the key overdue_after of the metadata.
@@ -75,6 +77,9 @@ func (c *Client) RunJob(
 	if o.OverdueAfter > 0 {
 		options.Metadata = withOverdueAfter(options.Metadata, o.OverdueAfter)
 	}
+	if options.Hold >= scheduled.MinDueHold {
+		options.Metadata = withDueTime(options.Metadata, time.Now())
+	}
 	options.MaxOutage = max(cmp.Or(o.MaxOutage, scheduled.MaxOutage(options.Hold)), noAnswerTimeout)
 
 	r := jobRun{client: c, generation: c.generation.Load(), maxOutage: options.MaxOutage, isRetryable: o.Retryable}
@@ -91,6 +96,13 @@ func (c *Client) RunJob(
 		return false, r.abandon(ctx)
 	}
 	return true, r.run(ctx, job)
+}
+
+// withDueTime returns a copy of metadata that names the run by its start, unless the caller has named it (R49).
+func withDueTime(metadata map[string]string, start time.Time) map[string]string {
+	all := map[string]string{scheduled.DueKey: scheduled.DueTime(start)}
+	maps.Copy(all, metadata)
+	return all
 }
 
 // withOverdueAfter returns a copy of metadata, which may be the Client's own, with the limit of a monitored job.

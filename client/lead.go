@@ -96,7 +96,7 @@ func candidateMetadata(own map[string]string) map[string]string {
 func (c *Client) leadOnce(
 	ctx context.Context, g *generation, o Options, name string, lead func(ctx context.Context, token uint64) error,
 ) error {
-	work := &lockWork{done: make(chan struct{})}
+	work := &lockWork{done: make(chan struct{}), generation: g}
 	defer close(work.done)
 	l, err := c.acquire(ctx, g, o, []Want{Exclusive(name)}, work)
 	if isForcedEnd(err) {
@@ -114,4 +114,25 @@ func (c *Client) leadOnce(
 		return nil
 	}
 	return err
+}
+
+// releaseAfterMargin releases the lock of a leader that was told to stop early, and whose function has returned. Its
+// lease may still live, and keepalives that the network delivers late would renew it, so that nobody leads for another
+// TTL. The margin must pass first, because work that the function has started may still be stopping. Close does not
+// wait for any of this, and leaves the lease to expire.
+func (l *Lock) releaseAfterMargin() {
+	g := l.work.generation
+	ctx, cancel := g.bind(context.WithoutCancel(l.ctx))
+	defer cancel()
+	sleep(ctx, l.marginEndsAt-l.client.clock())
+	if g.ctx.Err() != nil {
+		return
+	}
+	releaseCtx, cancelRelease := context.WithTimeout(ctx, unlockTimeout)
+	defer cancelRelease()
+	err := l.release(releaseCtx, releaseOptions{beganAt: l.client.clock()})
+	if err != nil && !errors.Is(err, ErrLost) && g.ctx.Err() == nil {
+		l.client.warn(fmt.Sprintf("release %s: no node has confirmed it, so its lease is left to expire: %v",
+			describeNames(l.names), err))
+	}
 }

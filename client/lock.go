@@ -72,6 +72,8 @@ type Lock struct {
 	lostErr    error         // set when the lock is lost
 	leaseEnded bool          // there is nothing left to release
 	lending    lending
+
+	marginEndsAt time.Duration // 0 unless a leader has lost the lock by its early deadline; see releaseAfterMargin
 }
 
 // Context returns a context for the work under the lock. It is derived from the

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
@@ -33,15 +34,26 @@ func (c *Client) wantedCluster() (string, error) {
 	return strings.ToUpper(id), nil
 }
 
+// clusterAt returns the cluster that a request to a node has to name, or "".
+func (c *Client) clusterAt(node string) (string, error) {
+	wanted, err := c.wantedCluster()
+	return cmp.Or(wanted, c.addrFile.requiredCluster(node)), err
+}
+
 // foreignError replaces a response that is not known to be from the wanted cluster. It does not wrap the response's
 // error, so it is always retried, and never counts as ErrLost or ErrHeld.
 type foreignError struct {
 	wanted    string
 	actual    string // "" if the response names no cluster
 	isRefusal bool   // the node has responded with wrong_cluster, and done nothing
+	isSeen    bool   // the client has no ClusterID, and wants the cluster that it has seen
 }
 
 func (e foreignError) Error() string {
+	if e.isSeen {
+		return fmt.Sprintf("this address is new in %s, and does not respond for the client's cluster %.64q",
+			directoryVariable, e.wanted)
+	}
 	if e.actual == "" {
 		return fmt.Sprintf("LOCKD_CLUSTER_ID is %s, but the response names no cluster: a proxy may drop the header %s",
 			e.wanted, clusterHeader)
@@ -54,12 +66,21 @@ func isForeign(err error) bool {
 	return ok
 }
 
-// checkCluster returns a foreignError unless a response counts. failure is the response's error, or nil.
-func (c *Client) checkCluster(wanted string, resp *http.Response, failure error) error {
+// checkCluster returns a foreignError unless a response counts. wanted is the result of clusterAt when the request was
+// sent. failure is the response's error, or nil.
+func (c *Client) checkCluster(node, wanted string, resp *http.Response, failure error) error {
 	actual := resp.Header.Get(clusterHeader)
 	if wanted == "" || actual == wanted {
+		wanted = c.admitResponse(node, actual)
+	}
+	if wanted == "" {
 		c.foreignStreak.Store(0)
 		return nil
+	}
+	foreign := foreignError{wanted: wanted, actual: actual, isRefusal: codeOf(failure) == api.WrongCluster}
+	foreign.isSeen = unquote(c.ClusterID) == ""
+	if foreign.isSeen {
+		return foreign // no call gives up because of it
 	}
 	// Proxies and nodes that are starting know no id. Their errors say nothing about a lock.
 	isInconclusive := failure != nil && (codeOf(failure) == "" || resp.StatusCode >= http.StatusInternalServerError)
@@ -67,7 +88,7 @@ func (c *Client) checkCluster(wanted string, resp *http.Response, failure error)
 		return nil
 	}
 	c.foreignStreak.Add(1)
-	return foreignError{wanted: wanted, actual: actual, isRefusal: codeOf(failure) == api.WrongCluster}
+	return foreign
 }
 
 // areAllForeign reports whether no address leads to the wanted cluster, so that retries are useless.

@@ -196,7 +196,10 @@ func (r *leaseRenewer) loseIfExpired(l *Lock, now time.Duration) {
 	if l.renewalErr != nil {
 		reason += ": " + l.nodeErrs.explain(l.renewalErr).Error()
 	}
-	r.lose(l, true, reason)
+	if _, held := r.held[l]; held && l.stopMargin > 0 {
+		l.marginEndsAt = now + l.stopMargin
+	}
+	r.lose(l, l.stopMargin == 0, reason)
 }
 
 // step does all that is due, and plans the next step unless no lock is left.

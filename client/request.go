@@ -149,7 +149,10 @@ func (c *Client) roundTrip(ctx context.Context, addr, path string, r *Request) (
 	if r.IdempotencyKey != "" {
 		req.Header.Set("Idempotency-Key", r.IdempotencyKey)
 	}
-	cluster, err := c.wantedCluster()
+	cluster, err := c.clusterAt(addr)
+	if cluster != "" {
+		req.Header.Set(clusterHeader, cluster)
+	}
 	if err := cmp.Or(err, c.Authorize(req)); err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotSendable, err)
 	}
@@ -186,13 +189,13 @@ func (c *Client) roundTrip(ctx context.Context, addr, path string, r *Request) (
 	return resp, err
 }
 
-// checkResponse returns a response as SendTo does. cluster is the result of wantedCluster.
+// checkResponse returns a response as SendTo does. cluster is the result of clusterAt.
 func (c *Client) checkResponse(addr, cluster string, resp *http.Response) (*http.Response, error) {
 	resp, failure := readFailure(resp)
 	if resp == nil {
 		return nil, failure
 	}
-	if err := c.checkCluster(cluster, resp, failure); err != nil {
+	if err := c.checkCluster(addr, cluster, resp, failure); err != nil {
 		resp.Body.Close()
 		return resp, err
 	}

@@ -86,11 +86,15 @@ func (l *Lock) releaseGrant(ctx context.Context, o UnlockOptions) error {
 	if l.leaseEnded {
 		return l.lostErr
 	}
+	if l.marginEndsAt > 0 {
+		l.client.cleanups.Go(l.releaseAfterMargin)
+		return l.lostErr
+	}
 	release := releaseOptions{beganAt: now, lockDelay: l.holdUntil - now}
 	if o.ExitStatus != nil {
 		release.report = newReport(*o.ExitStatus, o.Reason)
 	}
-	timeout := min(l.validUntil-now, unlockTimeout) // later, there is probably nothing left to release
+	timeout := min(l.validUntil+l.stopMargin-now, unlockTimeout) // later, there is probably nothing left to release
 	var err error
 	if needsProof := release.report.isSuccess() || o.EndHold; o.MaxOutage > timeout || needsProof && l.mayBePartlyLost() {
 		err = l.checkAndRelease(ctx, timeout, o, release)
