@@ -64,7 +64,7 @@ import weakref
 from typing import Any, Callable, Generator, Iterator, Mapping, NamedTuple, NoReturn, Sequence
 
 __all__ = ["Client", "ClientClosed", "JobBlocked", "Lock", "LockdError", "LockHeld", "LockLost", "Mutex", "Superseded"]
-__version__ = "0.12.0"
+__version__ = "0.13.0.dev0"
 
 
 # ---- settings.py: The timeouts and bounds of the client.
@@ -89,6 +89,7 @@ _PACE_RECOVERY = 3  # unless all have been prompt for this long
 _NO_ANSWER_TIMEOUT = 10  # how much longer than its wait an acquisition may take if no node answers
 _RELEASE_TIMEOUT = 10
 _MAX_JOB_OUTAGE = 300  # how late an outage can make a scheduled job, unless its caller chooses
+_MIN_DUE_HOLD = 2 * 3600  # for a more frequent job, the same local time in another zone is usually a later start
 _MAX_OVERDUE_AFTER = 36500 * 24 * 3600  # a node cannot parse an endless time
 _WITHDRAW_TIMEOUT = 4  # enough to get past one node that hangs
 _KEY_LIFETIME = 120  # for how long a cluster remembers the key of an acquire
@@ -513,7 +514,8 @@ class Client:
 
         A running job survives an outage of about half the hold, up to 5 minutes, even after its hold.
 
-        hold       is for how many seconds after its start no other run begins.
+        hold       is for how many seconds after its start no other run begins. From two hours on, the job is also
+                   skipped if a run for the same local date and minute has succeeded, as in another time zone.
         overdue_after lets lockd report the job if it fails, or has had no success for so many seconds. Choose more
                    than the longest gap between two starts plus the length of a run, such as 26 hours for a daily
                    job. It is rounded up, and replaces the key of that name in metadata.
@@ -753,15 +755,22 @@ class Client:
                 self._lookups[node.address].has_failed_node = True
 
     def _reread_addresses(self) -> None:
-        """Follow the directory's file if all nodes have failed. A slow disk must not block others, so hold no mutex."""
-        addresses = self._address_file.read_if_all_failed(self._nodes, bool(self._token))
+        """Follow the directory's file after a failure. A slow disk must not block others, so read without the mutex."""
+        if self._address_file.should_read(self._nodes):
+            addresses = self._address_file.read(bool(self._token))
+            with self._changed:
+                self._use_addresses(self._address_file.follow(addresses, self._nodes))
+
+    def _use_addresses(self, addresses: "list[_Address]") -> None:
+        """Replace the addresses unless there are none. Old and new ones alternate: either kind may all be silent."""
         if not addresses:
             return
-        with self._changed:
-            known = {node.address for node in self._nodes}
-            added = self._spread([_Node(address) for address in addresses if address not in known])
-            self._nodes = added + [node for node in self._nodes if node.address in addresses]
-            self._lookups = {address: self._lookups[address] for address in addresses if address in self._lookups}
+        known = {node.address for node in self._nodes}
+        nodes = [node for node in self._nodes if node.address in addresses]
+        for i, node in enumerate(self._spread([_Node(address) for address in addresses if address not in known])):
+            nodes.insert(2 * i, node)
+        self._nodes = nodes
+        self._lookups = {address: self._lookups[address] for address in addresses if address in self._lookups}
 
     def _look_up(self, address: "_Address") -> "tuple[_Lookup, bool]":
         """Return a recent or running lookup of a DNS name, and whether an earlier one has found its nodes."""
@@ -814,8 +823,8 @@ class Client:
 # ---- blocks.py: Tracks the with blocks that are running, and their grants.
 
 # Flags of code objects, as in inspect, which is slow to import.
-_CO_GENERATOR = 0x20
-_CO_ASYNC = 0x80 | 0x200  # a coroutine or an asynchronous generator
+_CO_GENERATOR = 0x20 | 0x200  # a plain or an asynchronous one
+_CO_COROUTINE = 0x80
 
 
 def _always() -> bool:
@@ -888,7 +897,9 @@ def _generator_of_block(frame: Any) -> "tuple[int, object] | None":
 
     A generator has no context of its own. Its block stays in that of the thread, which goes on to other work.
     """
-    while frame.f_back and not frame.f_code.co_flags & _CO_ASYNC:
+    while frame.f_back:
+        if frame.f_code.co_flags & _CO_COROUTINE and frame.f_globals is not vars(contextlib):
+            break  # it is suspended only together with its task
         callee, frame = frame, frame.f_back
         code = frame.f_code
         if code.co_flags & _CO_GENERATOR:
@@ -1078,6 +1089,8 @@ class Lock:
 
     def wait_lost(self, timeout: "float | None" = None) -> bool:
         """Wait until the lock is lost or released, for at most timeout seconds. Return whether it is."""
+        if timeout is not None:
+            _check_seconds("timeout", timeout)
         grant = self._grant
         end = math.inf if timeout is None else _clock() + timeout
         with self._client._changed:
@@ -1153,8 +1166,8 @@ class Mutex:
     with its task and its context of contextvars, because a server's pool runs many requests in one thread.
     A reentrant Mutex also borrows from the caller's other locks with its name, but never from another caller.
 
-    Do not yield while you hold a Mutex. It cannot tell apart generators that share a thread and a context, so a
-    reentrant Mutex lets them all in. Use Client.lock in a generator.
+    While a generator is suspended inside a block, its caller's other code gets a RuntimeError, because a wait would
+    block the thread that has to resume the generator. Only a Mutex that is both reentrant and shared admits that code.
 
     A with statement or an ExitStack releases its own Lock, in whichever thread it ends. After any other call of
     __exit__, the Locks that it could mean are kept until all their blocks have ended.
@@ -1180,6 +1193,7 @@ class Mutex:
         thread, task = _current_caller()
         with self._client._changed:
             self._entries = [entry for entry in self._entries if entry.is_running()]
+            self._note_generators()
             # Entering would put two tasks into the block, and waiting would block the task that has to leave it.
             if any(e.thread is thread and e.task is not task and e.pid == os.getpid() for e in self._entries):
                 raise RuntimeError("lock %s: another task holds the Mutex; use lockd_asyncio" % self._description)
@@ -1189,6 +1203,10 @@ class Mutex:
             if not self._is_reentrant:
                 raise RuntimeError("lock %s: this thread holds the Mutex, which is not reentrant" % self._description)
             lock = outer.lock
+            if lock._want.mode != "shared" and _suspended_locks([lock._grant]):
+                raise RuntimeError(
+                    "lock %s: a suspended generator of this thread holds the Mutex; "
+                    "finish or close it first, or use the lock that it holds" % self._description)
             lock.check()
             with self._client._changed:
                 others = [user for user in lock._grant._users if user() and user is not is_running]
@@ -1201,9 +1219,11 @@ class Mutex:
                 lock._abandon_if_unused()
                 raise
         entry = _Entry(lock, _block_owner(sys._getframe()), thread, task, is_running)
+        entry.generator = _generator_of_block(sys._getframe())
         _entries_of_context.set((*(known for known in _entries_of_context.get() if known()), weakref.ref(entry)))
         with self._client._changed:
             self._entries.append(entry)
+            self._note_generators()
         return lock
 
     @_WatchedExit
@@ -1213,6 +1233,7 @@ class Mutex:
             before = {entry.lock for entry in self._entries if entry.lock}
             candidates = self._record_exit(owner)
             self._drop_ended_blocks()
+            self._note_generators()
             unused = before - {entry.lock for entry in self._entries}
         with contextlib.ExitStack() as releases:  # all of them run, even if one raises
             for lock in unused:
@@ -1222,6 +1243,15 @@ class Mutex:
             for lock in candidates - unused:
                 if len(candidates) == 1 or not lock._grant._is_released:
                     lock.check()
+
+    def _note_generators(self) -> None:
+        """Give each grant the innermost generator among its blocks. Nested blocks share the outermost one's grant."""
+        generators = {}
+        for entry in self._entries:
+            if entry.lock:
+                generators[entry.lock._grant] = entry.generator or generators.get(entry.lock._grant)
+        for grant, generator in generators.items():
+            grant._generator = generator
 
     def _record_exit(self, owner: object) -> "set[Lock]":
         """Note that a block has ended, and return the Locks that it may have held."""
@@ -1278,6 +1308,7 @@ class _Entry:
         self, lock: "Lock | None", owner: object, thread: "threading.Thread | None", task: object,
         is_running: "Callable[[], object]",
     ) -> None:
+        self.generator = None  # see _generator_of_block
         self.is_running = is_running  # see _WatchedExit
         self.lock = lock
         self.owner = owner  # see _block_owner
@@ -1609,14 +1640,42 @@ def _read_addresses(path: str, source: str) -> "list[_Address]":
 class _AddressFile:
     """The directory's addresses, for a client that outlives the nodes which it knew at its start.
 
-    The file is read again when no node serves the client. That does not happen earlier, because the file may have been
-    prepared for a move to another cluster.
+    The file is read again after each failure, because a holder has no time to wait for every dead address first.
+
+    But it may have been prepared for a move to another cluster, which would grant the same locks again. So a new
+    address is unproven until it has responded: its requests name the cluster that the client has seen, and only that
+    cluster's responses count. The old addresses stay in use beside a changed file, until one of two things happens:
+
+    - One of the file's addresses responds, and so confirms the file. Its other addresses stay unproven, so a stray node
+      of another cluster never takes over.
+    - All addresses fail, old and new. The client forgets its cluster, and the next response names the new one.
+
+    follow and note_cluster need the client's mutex, and return the addresses to use, or none if those stay.
     """
 
     def __init__(self, is_source: bool) -> None:
         self.path, self.source = _directory_file("addresses", is_optional=False) if is_source else ("", "")
-        self.failed: "frozenset[_Node]" = frozenset()  # since the last response or read; replaced, never modified
+        self.failed: "frozenset[_Node]" = frozenset()  # since the last response; replaced, never modified
         self.is_broken = False  # the last read has failed, and was reported
+        self.listed: "list[_Address]" = []  # the file's last usable content; empty before the first reread
+        self.unproven: "frozenset[_Address]" = frozenset()
+        self.is_pending = False  # the old addresses are in use beside the listed ones
+        self.cluster = ""  # of the last response that has counted
+
+    def required_cluster(self, node: _Node) -> str:
+        """Return the cluster for which a node has to respond, or "" if any will do."""
+        return self.cluster if node.address in self.unproven else ""
+
+    def note_cluster(self, node: _Node, cluster: str, nodes: "list[_Node]") -> "list[_Address]":
+        """Record the cluster of a response that counts."""
+        if all(other.address != node.address for other in nodes):
+            return []
+        self.cluster = cluster
+        self.unproven -= {node.address}
+        if not self.is_pending or node.address not in self.listed:
+            return []
+        self.is_pending = False
+        return self.listed
 
     def note_response(self) -> None:
         self.failed = frozenset()
@@ -1625,11 +1684,28 @@ class _AddressFile:
         if self.path:
             self.failed |= {node}
 
-    def read_if_all_failed(self, nodes: "list[_Node]", has_token: bool) -> "list[_Address]":
-        """Return the addresses that replace those of the nodes, or none if those stay."""
-        if not self.failed.issuperset(nodes):
-            return []
-        self.failed = frozenset()
+    def should_read(self, nodes: "list[_Node]") -> bool:
+        """Without a known cluster, nothing can prove a new address, so all others must fail first."""
+        return bool(self.cluster) or self.failed.issuperset(nodes)
+
+    def follow(self, addresses: "list[_Address]", nodes: "list[_Node]") -> "list[_Address]":
+        """Apply the result of read."""
+        in_use = [node.address for node in nodes]
+        self.listed = self.listed or in_use
+        changed = []
+        if addresses and set(addresses) != set(self.listed):
+            proven = [address for address in in_use if address not in self.unproven]
+            self.unproven = frozenset(addresses).difference(proven)
+            self.listed, self.is_pending = addresses, True
+            changed = addresses + proven
+        have_all_failed = self.failed.issuperset(nodes) and set(in_use).issuperset(self.listed)
+        if self.is_pending and (not self.cluster or have_all_failed):
+            self.cluster, self.failed, self.is_pending = "", frozenset(), False
+            return self.listed
+        return changed
+
+    def read(self, has_token: bool) -> "list[_Address]":
+        """Return the file's addresses, or none if it is unusable."""
         try:
             addresses = _read_addresses(self.path, self.source)
             if has_token and not all(address.may_get_token for address in addresses):
@@ -2808,7 +2884,9 @@ class _Want:
             self.names = list(dict.fromkeys(self.names))  # lists of devices may overlap
         self.description = ("any of " if any else "") + ", ".join("/".join(name) for name in self.names)
         self.namespace = self.names[0][0] if self.names else ""
-        self.wait = math.inf if wait is None else wait
+        if wait is True:  # in other libraries, that means to wait without a limit
+            raise TypeError("wait must be a number of seconds, not True; leave it out to wait for as long as it takes")
+        self.wait = math.inf if wait is None else 0 if wait is False else wait
         self.ttl = client._ttl if ttl is None else ttl
         self.owner = client._owner if owner is None else owner
         self.hold = hold
@@ -2923,7 +3001,7 @@ def _check_rank(rank: object, names: "Sequence[str]") -> None:
 
 
 def _check_seconds(argument: str, value: object) -> None:
-    if not isinstance(value, numbers.Real):
+    if isinstance(value, bool) or not isinstance(value, numbers.Real):  # True would mean one second
         raise TypeError("%s must be a number of seconds, not %s" % (argument, type(value).__name__))
     if value != value:
         raise ValueError("%s must be a number of seconds, not NaN" % argument)
@@ -3783,6 +3861,36 @@ class _Unlock(_Job):
         super().finish(self.loss or outcome)
 
 
+class _ReleaseAfterMargin(_CallerJob):
+    """Releases the grant of a leader that was told to stop early, and whose function has returned.
+
+    Its lease may still live, and keepalives that the network delivers late would renew it, so that nobody leads for
+    another TTL. The margin must pass first, because the threads of a cancelled task may still be working. Nobody waits
+    for this job. Closing the client interrupts it, and leaves the lease to expire.
+    """
+
+    def __init__(self, grant: "_Grant", timeout: float, may_start: "Callable[[], bool]") -> None:
+        super().__init__(grant._client, self.warn_if_unconfirmed)
+        self.grant = grant
+        self.timeout = timeout
+        self.may_start = may_start
+
+    def start(self) -> None:
+        if self.may_start():
+            self.set_timer("margin", self.grant._margin_ends_at, self.release)
+        else:
+            self.finish(None)
+
+    def release(self) -> None:
+        self.start_part("release", _Unlock(self.engine, self.grant, {}, self.timeout, self.guarded(self.finish)))
+
+    def warn_if_unconfirmed(self, error: "Exception | None") -> None:
+        if error and not isinstance(error, LockLost) and not self.is_interrupted:
+            logging.getLogger("lockd").warning(
+                "release %s: no node has confirmed it: %s", self.grant._description, error,
+            )
+
+
 # ---- keepers.py: The periodic work on the locks that are held.
 
 class _Keeper:
@@ -4267,6 +4375,7 @@ class _Grant(_Holding):
         self._visited_at = _clock()  # when the renewer has last looked at it
         self._standstill = 0.0  # the longest one that has made a job look dead
         self._valid_until = 0  # when others may get the lock, less a leader's stop_margin
+        self._margin_ends_at: "float | None" = None  # if a leader has lost it by that early deadline
         self._hold_until = _clock() + want.hold  # until when they cannot, even after the release
         self._has_long_ttl = want.hold > want.ttl  # the lease may have the hold or the promise as its TTL
         # What a job asks for with each extension, or 0 if keepalives give it about as much. See _Shortener.
@@ -4356,11 +4465,18 @@ class _Grant(_Holding):
         self, timeout: float, on_done: "Callable[[Exception | None], object]", is_lost: bool = False,
         may_start: "Callable[[], bool]" = lambda: True,
     ) -> None:
-        time_left = self._valid_until - _clock()
-        if self._patience >= timeout and self._valid_until:  # an outage may have kept the lease from expiring
-            time_left = timeout
+        is_lease_gone = not self._valid_until
         # After a fork, the parent may still be stopping its work. While Python shuts down, no thread sends requests.
-        if time_left <= 0 or self._pid != os.getpid() or sys.is_finalizing():
+        if is_lease_gone or self._pid != os.getpid() or sys.is_finalizing():
+            on_done(None)
+            return
+        if self._margin_ends_at is not None:
+            on_done(self._release_after_margin(timeout, may_start))
+            return
+        time_left = self._valid_until + self._want.stop_margin - _clock()
+        if self._patience >= timeout:  # an outage may have kept the lease from expiring
+            time_left = timeout
+        if time_left <= 0:
             on_done(None)
             return
         report = self._job_report or self._report
@@ -4371,6 +4487,14 @@ class _Grant(_Holding):
             unlock.loop.submit(unlock.guarded(lambda: may_start() and unlock.start()))
         except RuntimeError as e:  # the lock was lost a while ago, and the system allows no more threads
             on_done(e)
+
+    def _release_after_margin(self, timeout: float, may_start: "Callable[[], bool]") -> "Exception | None":
+        """Plan the release in the background. Return the error that prevents it, if any."""
+        try:
+            _ReleaseAfterMargin(self, timeout, may_start).submit()
+        except (ClientClosed, RuntimeError) as e:
+            return e
+        return None
 
     def _grants(self) -> "Sequence[_Grant]":
         return (self,)
@@ -4448,6 +4572,8 @@ class _Grant(_Holding):
         elif now >= self._valid_until:
             is_in_use = any(holding._is_in_use() for holding in (self, *self._loans))
             why = self._renewal_error or ("the process stood still" if is_in_use else "its block was left")
+            if self._want.stop_margin and self in self._client._held:
+                self._margin_ends_at = now + self._want.stop_margin
             self._lose("it was not renewed in time: %s" % why)
 
     def _lose(self, reason):
@@ -4803,6 +4929,8 @@ def _job_want(
         max_outage = max(max_outage, _NO_ANSWER_TIMEOUT)
     if overdue_after is not None:
         metadata = {**_metadata_terms(metadata).get("metadata", {}), "overdue_after": _overdue_text(overdue_after)}
+    if hold >= _MIN_DUE_HOLD:  # hosts in other time zones start this run at the same local time (R49)
+        metadata = {"lockd_due": time.strftime("%Y-%m-%d %H:%M"), **_metadata_terms(metadata).get("metadata", {})}
     want = _Want(client, [name], wait=0, hold=hold, max_outage=max_outage, ttl=ttl, owner=owner, metadata=metadata)
     want.is_job = True
     return want
@@ -5012,6 +5140,7 @@ class _Request:
         self.on_end = on_end
         self.sent_at = _clock()
         self.token = ""
+        self.requested_cluster = ""  # that the request has named
         self.unreachable_nodes = []  # of the same DNS name
         self.has_connected = False
         self.has_reused_connection = False
@@ -5092,6 +5221,7 @@ class _Request:
             self.token = self.client._token
         if self.token and not self.url.may_get_token:
             raise LockdError("%s gets no access token without https" % (self.url,), status=401)
+        self.requested_cluster = self.client._cluster.expected or self.client._address_file.required_cluster(self.node)
         headers = {
             "Host": host,
             "Accept-Encoding": "identity",
@@ -5100,7 +5230,7 @@ class _Request:
             "Content-Length": len(self.body),
             "Idempotency-Key": self.message.key,
             "Lockd-Background": "true" if self.message.is_in_background else "",
-            "Lockd-Cluster": self.client._cluster.expected,
+            "Lockd-Cluster": self.requested_cluster,
             "Lockd-Holding": self.message.held_leases,
             "Lockd-Job": self.message.job,
         }
@@ -5212,8 +5342,26 @@ class _Request:
         if self.message.on_late_success and response.status == 200:
             self.loop.callbacks.append(deliver)
 
+    def check_cluster(self, status: int, cluster: str) -> "LockdError | None":
+        """Return a retryable error if a response must not be used."""
+        client, file = self.client, self.client._address_file
+        if not file.path:
+            return client._cluster.check(self.node, status, cluster)
+        with client._changed:
+            # The request may have been sent before the client knew its cluster, or before it forgot it.
+            others = {self.requested_cluster, file.required_cluster(self.node)} - {"", cluster}
+            if cluster and not others:
+                client._use_addresses(file.note_cluster(self.node, cluster, client._nodes))
+        if not others or client._cluster.expected:
+            return client._cluster.check(self.node, status, cluster)
+        text = "%s is new in LOCKD_CLIENT_DIR, and does not respond for the client's cluster %s"
+        code = "wrong_cluster" if status == 421 else "outcome_unknown"
+        error = LockdError(text % (self.url, min(others)), {"code": code}, status)
+        error._is_retryable = True
+        return error
+
     def interpret(self, status: int, cluster: str, text: bytes) -> "dict | LockdError":
-        error = self.client._cluster.check(self.node, status, cluster)
+        error = self.check_cluster(status, cluster)
         if error:
             # A server that listens on IPv4 or IPv6 alone will never respond at the other address of its name.
             error._foreign_nodes = [self.node] + [n for n in self.unreachable_nodes if n.family != self.node.family]

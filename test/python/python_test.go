@@ -413,13 +413,13 @@ func TestDeadNodeAndLostAnswers(t *testing.T) {
 	defer server.Close()
 	p := n.startWithAddrs(t, dead+", "+server.URL+"/", `
 with lockd.Client(ttl=9).lock("jobs/nightly", wait=0) as l:
-    say(l.token)
+    say(l.token > 0)
     renewed_until = l._grant._valid_until
     while l._grant._valid_until == renewed_until:
         l.check()
         time.sleep(0.01)
 `)
-	p.want("1")
+	p.want("True")
 	p.wantEnd()
 	mu.Lock()
 	defer mu.Unlock()

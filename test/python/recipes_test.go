@@ -35,7 +35,7 @@ import asyncio, os, sqlite3
 os.chdir(os.path.dirname(__file__))
 other = sqlite3.connect("shop.db")
 other.executescript("""CREATE TABLE account (name, balance, fence);
-    INSERT INTO account VALUES ('alice', 7, 0), ('claimed', 7, 1000000)""")
+    INSERT INTO account VALUES ('alice', 7, 0), ('claimed', 7, 1 << 53)""")
 busy, recipe_settle = set(), settle
 async def settle(name, fence):
     assert name not in busy

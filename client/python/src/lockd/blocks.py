@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from .holding import _Holding
 
 # Flags of code objects, as in inspect, which is slow to import.
-_CO_GENERATOR = 0x20
-_CO_ASYNC = 0x80 | 0x200  # a coroutine or an asynchronous generator
+_CO_GENERATOR = 0x20 | 0x200  # a plain or an asynchronous one
+_CO_COROUTINE = 0x80
 
 
 def _always() -> bool:
@@ -91,7 +91,9 @@ def _generator_of_block(frame: Any) -> "tuple[int, object] | None":
 
     A generator has no context of its own. Its block stays in that of the thread, which goes on to other work.
     """
-    while frame.f_back and not frame.f_code.co_flags & _CO_ASYNC:
+    while frame.f_back:
+        if frame.f_code.co_flags & _CO_COROUTINE and frame.f_globals is not vars(contextlib):
+            break  # it is suspended only together with its task
         callee, frame = frame, frame.f_back
         code = frame.f_code
         if code.co_flags & _CO_GENERATOR:

@@ -319,7 +319,8 @@ class Client:
 
         A running job survives an outage of about half the hold, up to 5 minutes, even after its hold.
 
-        hold       is for how many seconds after its start no other run begins.
+        hold       is for how many seconds after its start no other run begins. From two hours on, the job is also
+                   skipped if a run for the same local date and minute has succeeded, as in another time zone.
         overdue_after lets lockd report the job if it fails, or has had no success for so many seconds. Choose more
                    than the longest gap between two starts plus the length of a run, such as 26 hours for a daily
                    job. It is rounded up, and replaces the key of that name in metadata.
@@ -559,15 +560,22 @@ class Client:
                 self._lookups[node.address].has_failed_node = True
 
     def _reread_addresses(self) -> None:
-        """Follow the directory's file if all nodes have failed. A slow disk must not block others, so hold no mutex."""
-        addresses = self._address_file.read_if_all_failed(self._nodes, bool(self._token))
+        """Follow the directory's file after a failure. A slow disk must not block others, so read without the mutex."""
+        if self._address_file.should_read(self._nodes):
+            addresses = self._address_file.read(bool(self._token))
+            with self._changed:
+                self._use_addresses(self._address_file.follow(addresses, self._nodes))
+
+    def _use_addresses(self, addresses: "list[_Address]") -> None:
+        """Replace the addresses unless there are none. Old and new ones alternate: either kind may all be silent."""
         if not addresses:
             return
-        with self._changed:
-            known = {node.address for node in self._nodes}
-            added = self._spread([_Node(address) for address in addresses if address not in known])
-            self._nodes = added + [node for node in self._nodes if node.address in addresses]
-            self._lookups = {address: self._lookups[address] for address in addresses if address in self._lookups}
+        known = {node.address for node in self._nodes}
+        nodes = [node for node in self._nodes if node.address in addresses]
+        for i, node in enumerate(self._spread([_Node(address) for address in addresses if address not in known])):
+            nodes.insert(2 * i, node)
+        self._nodes = nodes
+        self._lookups = {address: self._lookups[address] for address in addresses if address in self._lookups}
 
     def _look_up(self, address: "_Address") -> "tuple[_Lookup, bool]":
         """Return a recent or running lookup of a DNS name, and whether an earlier one has found its nodes."""

@@ -56,14 +56,42 @@ def _read_addresses(path: str, source: str) -> "list[_Address]":
 class _AddressFile:
     """The directory's addresses, for a client that outlives the nodes which it knew at its start.
 
-    The file is read again when no node serves the client. That does not happen earlier, because the file may have been
-    prepared for a move to another cluster.
+    The file is read again after each failure, because a holder has no time to wait for every dead address first.
+
+    But it may have been prepared for a move to another cluster, which would grant the same locks again. So a new
+    address is unproven until it has responded: its requests name the cluster that the client has seen, and only that
+    cluster's responses count. The old addresses stay in use beside a changed file, until one of two things happens:
+
+    - One of the file's addresses responds, and so confirms the file. Its other addresses stay unproven, so a stray node
+      of another cluster never takes over.
+    - All addresses fail, old and new. The client forgets its cluster, and the next response names the new one.
+
+    follow and note_cluster need the client's mutex, and return the addresses to use, or none if those stay.
     """
 
     def __init__(self, is_source: bool) -> None:
         self.path, self.source = _directory_file("addresses", is_optional=False) if is_source else ("", "")
-        self.failed: "frozenset[_Node]" = frozenset()  # since the last response or read; replaced, never modified
+        self.failed: "frozenset[_Node]" = frozenset()  # since the last response; replaced, never modified
         self.is_broken = False  # the last read has failed, and was reported
+        self.listed: "list[_Address]" = []  # the file's last usable content; empty before the first reread
+        self.unproven: "frozenset[_Address]" = frozenset()
+        self.is_pending = False  # the old addresses are in use beside the listed ones
+        self.cluster = ""  # of the last response that has counted
+
+    def required_cluster(self, node: _Node) -> str:
+        """Return the cluster for which a node has to respond, or "" if any will do."""
+        return self.cluster if node.address in self.unproven else ""
+
+    def note_cluster(self, node: _Node, cluster: str, nodes: "list[_Node]") -> "list[_Address]":
+        """Record the cluster of a response that counts."""
+        if all(other.address != node.address for other in nodes):
+            return []
+        self.cluster = cluster
+        self.unproven -= {node.address}
+        if not self.is_pending or node.address not in self.listed:
+            return []
+        self.is_pending = False
+        return self.listed
 
     def note_response(self) -> None:
         self.failed = frozenset()
@@ -72,11 +100,28 @@ class _AddressFile:
         if self.path:
             self.failed |= {node}
 
-    def read_if_all_failed(self, nodes: "list[_Node]", has_token: bool) -> "list[_Address]":
-        """Return the addresses that replace those of the nodes, or none if those stay."""
-        if not self.failed.issuperset(nodes):
-            return []
-        self.failed = frozenset()
+    def should_read(self, nodes: "list[_Node]") -> bool:
+        """Without a known cluster, nothing can prove a new address, so all others must fail first."""
+        return bool(self.cluster) or self.failed.issuperset(nodes)
+
+    def follow(self, addresses: "list[_Address]", nodes: "list[_Node]") -> "list[_Address]":
+        """Apply the result of read."""
+        in_use = [node.address for node in nodes]
+        self.listed = self.listed or in_use
+        changed = []
+        if addresses and set(addresses) != set(self.listed):
+            proven = [address for address in in_use if address not in self.unproven]
+            self.unproven = frozenset(addresses).difference(proven)
+            self.listed, self.is_pending = addresses, True
+            changed = addresses + proven
+        have_all_failed = self.failed.issuperset(nodes) and set(in_use).issuperset(self.listed)
+        if self.is_pending and (not self.cluster or have_all_failed):
+            self.cluster, self.failed, self.is_pending = "", frozenset(), False
+            return self.listed
+        return changed
+
+    def read(self, has_token: bool) -> "list[_Address]":
+        """Return the file's addresses, or none if it is unusable."""
         try:
             addresses = _read_addresses(self.path, self.source)
             if has_token and not all(address.may_get_token for address in addresses):

@@ -8,12 +8,12 @@ import sys
 from typing import TYPE_CHECKING, Callable, Sequence
 
 from .clock import _clock
-from .errors import LockdError, LockLost
+from .errors import ClientClosed, LockdError, LockLost
 from .holding import _Holding
 from .release import _report_after_loss, _report_members
 from .responses import _tokens_of, _ttl_of, _valid_until
 from .settings import _MAX_JOB_OUTAGE, _MAX_SHORTEN_DELAY, _RELEASE_TIMEOUT, _TICK
-from .unlock import _Unlock
+from .unlock import _ReleaseAfterMargin, _Unlock
 
 if TYPE_CHECKING:
     from .loan import _Loan
@@ -46,6 +46,7 @@ class _Grant(_Holding):
         self._visited_at = _clock()  # when the renewer has last looked at it
         self._standstill = 0.0  # the longest one that has made a job look dead
         self._valid_until = 0  # when others may get the lock, less a leader's stop_margin
+        self._margin_ends_at: "float | None" = None  # if a leader has lost it by that early deadline
         self._hold_until = _clock() + want.hold  # until when they cannot, even after the release
         self._has_long_ttl = want.hold > want.ttl  # the lease may have the hold or the promise as its TTL
         # What a job asks for with each extension, or 0 if keepalives give it about as much. See _Shortener.
@@ -135,11 +136,18 @@ class _Grant(_Holding):
         self, timeout: float, on_done: "Callable[[Exception | None], object]", is_lost: bool = False,
         may_start: "Callable[[], bool]" = lambda: True,
     ) -> None:
-        time_left = self._valid_until - _clock()
-        if self._patience >= timeout and self._valid_until:  # an outage may have kept the lease from expiring
-            time_left = timeout
+        is_lease_gone = not self._valid_until
         # After a fork, the parent may still be stopping its work. While Python shuts down, no thread sends requests.
-        if time_left <= 0 or self._pid != os.getpid() or sys.is_finalizing():
+        if is_lease_gone or self._pid != os.getpid() or sys.is_finalizing():
+            on_done(None)
+            return
+        if self._margin_ends_at is not None:
+            on_done(self._release_after_margin(timeout, may_start))
+            return
+        time_left = self._valid_until + self._want.stop_margin - _clock()
+        if self._patience >= timeout:  # an outage may have kept the lease from expiring
+            time_left = timeout
+        if time_left <= 0:
             on_done(None)
             return
         report = self._job_report or self._report
@@ -150,6 +158,14 @@ class _Grant(_Holding):
             unlock.loop.submit(unlock.guarded(lambda: may_start() and unlock.start()))
         except RuntimeError as e:  # the lock was lost a while ago, and the system allows no more threads
             on_done(e)
+
+    def _release_after_margin(self, timeout: float, may_start: "Callable[[], bool]") -> "Exception | None":
+        """Plan the release in the background. Return the error that prevents it, if any."""
+        try:
+            _ReleaseAfterMargin(self, timeout, may_start).submit()
+        except (ClientClosed, RuntimeError) as e:
+            return e
+        return None
 
     def _grants(self) -> "Sequence[_Grant]":
         return (self,)
@@ -227,6 +243,8 @@ class _Grant(_Holding):
         elif now >= self._valid_until:
             is_in_use = any(holding._is_in_use() for holding in (self, *self._loans))
             why = self._renewal_error or ("the process stood still" if is_in_use else "its block was left")
+            if self._want.stop_margin and self in self._client._held:
+                self._margin_ends_at = now + self._want.stop_margin
             self._lose("it was not renewed in time: %s" % why)
 
     def _lose(self, reason):

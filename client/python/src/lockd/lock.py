@@ -18,7 +18,7 @@ from .holding import _Holding
 from .misuse import _ASYNC_ADVICE, _refuse_lazy_function
 from .nested import _new_wait
 from .settings import _TICK
-from .want import _Want
+from .want import _Want, _check_seconds
 
 if TYPE_CHECKING:
     from .client import Client
@@ -176,6 +176,8 @@ class Lock:
 
     def wait_lost(self, timeout: "float | None" = None) -> bool:
         """Wait until the lock is lost or released, for at most timeout seconds. Return whether it is."""
+        if timeout is not None:
+            _check_seconds("timeout", timeout)
         grant = self._grant
         end = math.inf if timeout is None else _clock() + timeout
         with self._client._changed:

@@ -11,7 +11,7 @@ import threading
 import weakref
 from typing import TYPE_CHECKING, Any, Callable
 
-from .blocks import _WatchedExit, _always, _current_caller
+from .blocks import _WatchedExit, _always, _current_caller, _generator_of_block, _suspended_locks
 from .errors import LockLost
 from .lock import Lock
 from .misuse import _refuse_lazy_function, _refuse_lazy_result
@@ -32,8 +32,8 @@ class Mutex:
     with its task and its context of contextvars, because a server's pool runs many requests in one thread.
     A reentrant Mutex also borrows from the caller's other locks with its name, but never from another caller.
 
-    Do not yield while you hold a Mutex. It cannot tell apart generators that share a thread and a context, so a
-    reentrant Mutex lets them all in. Use Client.lock in a generator.
+    While a generator is suspended inside a block, its caller's other code gets a RuntimeError, because a wait would
+    block the thread that has to resume the generator. Only a Mutex that is both reentrant and shared admits that code.
 
     A with statement or an ExitStack releases its own Lock, in whichever thread it ends. After any other call of
     __exit__, the Locks that it could mean are kept until all their blocks have ended.
@@ -59,6 +59,7 @@ class Mutex:
         thread, task = _current_caller()
         with self._client._changed:
             self._entries = [entry for entry in self._entries if entry.is_running()]
+            self._note_generators()
             # Entering would put two tasks into the block, and waiting would block the task that has to leave it.
             if any(e.thread is thread and e.task is not task and e.pid == os.getpid() for e in self._entries):
                 raise RuntimeError("lock %s: another task holds the Mutex; use lockd_asyncio" % self._description)
@@ -68,6 +69,10 @@ class Mutex:
             if not self._is_reentrant:
                 raise RuntimeError("lock %s: this thread holds the Mutex, which is not reentrant" % self._description)
             lock = outer.lock
+            if lock._want.mode != "shared" and _suspended_locks([lock._grant]):
+                raise RuntimeError(
+                    "lock %s: a suspended generator of this thread holds the Mutex; "
+                    "finish or close it first, or use the lock that it holds" % self._description)
             lock.check()
             with self._client._changed:
                 others = [user for user in lock._grant._users if user() and user is not is_running]
@@ -80,9 +85,11 @@ class Mutex:
                 lock._abandon_if_unused()
                 raise
         entry = _Entry(lock, _block_owner(sys._getframe()), thread, task, is_running)
+        entry.generator = _generator_of_block(sys._getframe())
         _entries_of_context.set((*(known for known in _entries_of_context.get() if known()), weakref.ref(entry)))
         with self._client._changed:
             self._entries.append(entry)
+            self._note_generators()
         return lock
 
     @_WatchedExit
@@ -92,6 +99,7 @@ class Mutex:
             before = {entry.lock for entry in self._entries if entry.lock}
             candidates = self._record_exit(owner)
             self._drop_ended_blocks()
+            self._note_generators()
             unused = before - {entry.lock for entry in self._entries}
         with contextlib.ExitStack() as releases:  # all of them run, even if one raises
             for lock in unused:
@@ -101,6 +109,15 @@ class Mutex:
             for lock in candidates - unused:
                 if len(candidates) == 1 or not lock._grant._is_released:
                     lock.check()
+
+    def _note_generators(self) -> None:
+        """Give each grant the innermost generator among its blocks. Nested blocks share the outermost one's grant."""
+        generators = {}
+        for entry in self._entries:
+            if entry.lock:
+                generators[entry.lock._grant] = entry.generator or generators.get(entry.lock._grant)
+        for grant, generator in generators.items():
+            grant._generator = generator
 
     def _record_exit(self, owner: object) -> "set[Lock]":
         """Note that a block has ended, and return the Locks that it may have held."""
@@ -157,6 +174,7 @@ class _Entry:
         self, lock: "Lock | None", owner: object, thread: "threading.Thread | None", task: object,
         is_running: "Callable[[], object]",
     ) -> None:
+        self.generator = None  # see _generator_of_block
         self.is_running = is_running  # see _WatchedExit
         self.lock = lock
         self.owner = owner  # see _block_owner

@@ -99,6 +99,7 @@ class _Request:
         self.on_end = on_end
         self.sent_at = _clock()
         self.token = ""
+        self.requested_cluster = ""  # that the request has named
         self.unreachable_nodes = []  # of the same DNS name
         self.has_connected = False
         self.has_reused_connection = False
@@ -179,6 +180,7 @@ class _Request:
             self.token = self.client._token
         if self.token and not self.url.may_get_token:
             raise LockdError("%s gets no access token without https" % (self.url,), status=401)
+        self.requested_cluster = self.client._cluster.expected or self.client._address_file.required_cluster(self.node)
         headers = {
             "Host": host,
             "Accept-Encoding": "identity",
@@ -187,7 +189,7 @@ class _Request:
             "Content-Length": len(self.body),
             "Idempotency-Key": self.message.key,
             "Lockd-Background": "true" if self.message.is_in_background else "",
-            "Lockd-Cluster": self.client._cluster.expected,
+            "Lockd-Cluster": self.requested_cluster,
             "Lockd-Holding": self.message.held_leases,
             "Lockd-Job": self.message.job,
         }
@@ -299,8 +301,26 @@ class _Request:
         if self.message.on_late_success and response.status == 200:
             self.loop.callbacks.append(deliver)
 
+    def check_cluster(self, status: int, cluster: str) -> "LockdError | None":
+        """Return a retryable error if a response must not be used."""
+        client, file = self.client, self.client._address_file
+        if not file.path:
+            return client._cluster.check(self.node, status, cluster)
+        with client._changed:
+            # The request may have been sent before the client knew its cluster, or before it forgot it.
+            others = {self.requested_cluster, file.required_cluster(self.node)} - {"", cluster}
+            if cluster and not others:
+                client._use_addresses(file.note_cluster(self.node, cluster, client._nodes))
+        if not others or client._cluster.expected:
+            return client._cluster.check(self.node, status, cluster)
+        text = "%s is new in LOCKD_CLIENT_DIR, and does not respond for the client's cluster %s"
+        code = "wrong_cluster" if status == 421 else "outcome_unknown"
+        error = LockdError(text % (self.url, min(others)), {"code": code}, status)
+        error._is_retryable = True
+        return error
+
     def interpret(self, status: int, cluster: str, text: bytes) -> "dict | LockdError":
-        error = self.client._cluster.check(self.node, status, cluster)
+        error = self.check_cluster(status, cluster)
         if error:
             # A server that listens on IPv4 or IPv6 alone will never respond at the other address of its name.
             error._foreign_nodes = [self.node] + [n for n in self.unreachable_nodes if n.family != self.node.family]

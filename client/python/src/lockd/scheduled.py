@@ -6,13 +6,14 @@ import collections.abc
 import concurrent.futures
 import logging
 import math
+import time
 from typing import TYPE_CHECKING, Any, Callable, Mapping
 
 from .clock import _clock
 from .errors import LockdError
 from .misuse import _refuse_lazy_result
 from .release import _report_members
-from .settings import _MAX_JOB_OUTAGE, _MAX_OVERDUE_AFTER, _NO_ANSWER_TIMEOUT
+from .settings import _MAX_JOB_OUTAGE, _MAX_OVERDUE_AFTER, _MIN_DUE_HOLD, _NO_ANSWER_TIMEOUT
 from .want import _Want, _check_seconds, _metadata_terms
 
 if TYPE_CHECKING:
@@ -36,6 +37,8 @@ def _job_want(
         max_outage = max(max_outage, _NO_ANSWER_TIMEOUT)
     if overdue_after is not None:
         metadata = {**_metadata_terms(metadata).get("metadata", {}), "overdue_after": _overdue_text(overdue_after)}
+    if hold >= _MIN_DUE_HOLD:  # hosts in other time zones start this run at the same local time (R49)
+        metadata = {"lockd_due": time.strftime("%Y-%m-%d %H:%M"), **_metadata_terms(metadata).get("metadata", {})}
     want = _Want(client, [name], wait=0, hold=hold, max_outage=max_outage, ttl=ttl, owner=owner, metadata=metadata)
     want.is_job = True
     return want

@@ -20,6 +20,7 @@ _PACE_RECOVERY = 3  # unless all have been prompt for this long
 _NO_ANSWER_TIMEOUT = 10  # how much longer than its wait an acquisition may take if no node answers
 _RELEASE_TIMEOUT = 10
 _MAX_JOB_OUTAGE = 300  # how late an outage can make a scheduled job, unless its caller chooses
+_MIN_DUE_HOLD = 2 * 3600  # for a more frequent job, the same local time in another zone is usually a later start
 _MAX_OVERDUE_AFTER = 36500 * 24 * 3600  # a node cannot parse an endless time
 _WITHDRAW_TIMEOUT = 4  # enough to get past one node that hangs
 _KEY_LIFETIME = 120  # for how long a cluster remembers the key of an acquire

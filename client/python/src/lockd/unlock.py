@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 from typing import TYPE_CHECKING, Any, Callable
 
 from .call import _Call
 from .clock import _clock
 from .errors import LockdError, LockLost
-from .job import _Job
+from .job import _CallerJob, _Job
 from .messages import _Message
 from .release import _Release, _release_messages, _report_after_loss
 from .settings import _MAX_UNCONFIRMED
@@ -117,3 +118,33 @@ class _Unlock(_Job):
     def finish(self, outcome: object) -> None:
         self.grant._unlock = None
         super().finish(self.loss or outcome)
+
+
+class _ReleaseAfterMargin(_CallerJob):
+    """Releases the grant of a leader that was told to stop early, and whose function has returned.
+
+    Its lease may still live, and keepalives that the network delivers late would renew it, so that nobody leads for
+    another TTL. The margin must pass first, because the threads of a cancelled task may still be working. Nobody waits
+    for this job. Closing the client interrupts it, and leaves the lease to expire.
+    """
+
+    def __init__(self, grant: "_Grant", timeout: float, may_start: "Callable[[], bool]") -> None:
+        super().__init__(grant._client, self.warn_if_unconfirmed)
+        self.grant = grant
+        self.timeout = timeout
+        self.may_start = may_start
+
+    def start(self) -> None:
+        if self.may_start():
+            self.set_timer("margin", self.grant._margin_ends_at, self.release)
+        else:
+            self.finish(None)
+
+    def release(self) -> None:
+        self.start_part("release", _Unlock(self.engine, self.grant, {}, self.timeout, self.guarded(self.finish)))
+
+    def warn_if_unconfirmed(self, error: "Exception | None") -> None:
+        if error and not isinstance(error, LockLost) and not self.is_interrupted:
+            logging.getLogger("lockd").warning(
+                "release %s: no node has confirmed it: %s", self.grant._description, error,
+            )

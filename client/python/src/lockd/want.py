@@ -35,7 +35,9 @@ class _Want:
             self.names = list(dict.fromkeys(self.names))  # lists of devices may overlap
         self.description = ("any of " if any else "") + ", ".join("/".join(name) for name in self.names)
         self.namespace = self.names[0][0] if self.names else ""
-        self.wait = math.inf if wait is None else wait
+        if wait is True:  # in other libraries, that means to wait without a limit
+            raise TypeError("wait must be a number of seconds, not True; leave it out to wait for as long as it takes")
+        self.wait = math.inf if wait is None else 0 if wait is False else wait
         self.ttl = client._ttl if ttl is None else ttl
         self.owner = client._owner if owner is None else owner
         self.hold = hold
@@ -150,7 +152,7 @@ def _check_rank(rank: object, names: "Sequence[str]") -> None:
 
 
 def _check_seconds(argument: str, value: object) -> None:
-    if not isinstance(value, numbers.Real):
+    if isinstance(value, bool) or not isinstance(value, numbers.Real):  # True would mean one second
         raise TypeError("%s must be a number of seconds, not %s" % (argument, type(value).__name__))
     if value != value:
         raise ValueError("%s must be a number of seconds, not NaN" % argument)
