@@ -116,7 +116,8 @@ export interface LeadOptions {
 export interface JobOptions {
   /**
    * No other run starts sooner than this after the grant, even if the job ends or the process crashes. Choose more than
-   * the hosts' starts can differ, and less than the job's period. At most 24 hours.
+   * the hosts' starts can differ, and less than the job's period. At most 24 hours. From two hours on, the job is also
+   * skipped if a run for the same local date and minute has succeeded, as in another time zone.
    */
   holdMs: number;
   /**
@@ -264,8 +265,8 @@ export type Names = string | readonly string[];
 /**
  * A client of one cluster. Any number of requests can share it.
  *
- * Work may block the event loop, as with execSync: a worker thread then renews the locks. If that cannot start, as in a
- * bundle, a loop that is blocked for more than about half the TTL loses them.
+ * Work may block the event loop, as with execSync: a worker thread then renews the locks. If the system allows no
+ * such thread, a loop that is blocked for more than about half the TTL loses them.
  */
 export class Client {
   /** Connects to no node yet. Throws a TypeError if an option, a variable or a file is unusable. */

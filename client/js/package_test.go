@@ -103,7 +103,8 @@ git -C repository -c user.name=test -c user.email=test@example.com -c commit.gpg
 		write("page.mjs", examples)
 		const leader = "the leader is page.mjs on "
 		got := run(t, shell.Dir, env, "node", "page.mjs")
-		want := "saved report 1\ncleaned up\ncleaned up\ninvoiced\nnorth\nsouth\n" + leader
+		got = regexp.MustCompile(`^saved report [1-9]\d*`).ReplaceAllString(got, "saved report TOKEN")
+		want := "saved report TOKEN\ncleaned up\ncleaned up\ninvoiced\nnorth\nsouth\n" + leader
 		if !strings.HasPrefix(got, want) {
 			t.Errorf("got %q, want the prefix %q", got, want)
 		}
@@ -200,6 +201,18 @@ new required.Client().request("installed/lock", async (lock) => {
 		run(t, shell.Dir, nil, "esbuild", "report.mjs", "--bundle", "--platform=node", "--format=esm", option,
 			"--outfile=bundle.mjs")
 		if got := run(t, shell.Dir, env, "node", "bundle.mjs"); !strings.HasSuffix(got, "finished\n") {
+			t.Errorf("got %q", got)
+		}
+	})
+	t.Run("a bundle renews its lock while the event loop is blocked", func(t *testing.T) {
+		write("blocked.cjs", `
+const { Client } = require("lockd");
+new Client({ ttlMs: 6000 }).request("bundled/lock", () => {
+  require("node:child_process").execSync("sleep 7");
+}).then(() => console.log("kept"));`)
+		elsewhere := t.TempDir()
+		run(t, shell.Dir, nil, "esbuild", "blocked.cjs", "--bundle", "--minify", "--platform=node", "--outdir="+elsewhere)
+		if got := run(t, elsewhere, env, "node", "blocked.js"); got != "kept\n" {
 			t.Errorf("got %q", got)
 		}
 	})

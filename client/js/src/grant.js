@@ -81,6 +81,8 @@ class Grant {
     this.report = null;
     /** Whether there is nothing left to release. */
     this.isLeaseGone = false;
+    /** @type {number | null} Set if a leader has lost it by its early deadline. See releaseAfterMargin. */
+    this.marginEndsAt = null;
     /** Whether the callback has settled. */
     this.isFinished = false;
     this.work = new Cancellation();
@@ -172,7 +174,8 @@ class Grant {
       this.heartbeat?.collect();
     }
     if (!this.lost && time >= this.deadline) {
-      this.lose(`it was not renewed in time${this.failures.explain() || UNKNOWN_CAUSE}`, true);
+      const isEarly = Boolean(this.want.stopMarginMs);
+      this.lose(`it was not renewed in time${this.failures.explain() || UNKNOWN_CAUSE}`, !isEarly, isEarly);
     }
     return !this.lost;
   }
@@ -180,8 +183,12 @@ class Grant {
   /**
    * @param {string} reason
    * @param {boolean} isLeaseGone
+   * @param {boolean} [isEarly] whether a leader's margin begins now
    */
-  lose(reason, isLeaseGone) {
+  lose(reason, isLeaseGone, isEarly = false) {
+    if (isEarly && !this.lost) {
+      this.marginEndsAt = now() + (this.want.stopMarginMs ?? 0);
+    }
     this.lost = this.lost || new LockLostError(`lost ${this.want.names.join(", ")}: ${reason}`);
     this.isLeaseGone = isLeaseGone;
     this.reportLoss();

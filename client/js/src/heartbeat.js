@@ -20,6 +20,7 @@ const { Standby } = require("./standby");
  * @typedef {object} Access
  * @property {import("./nodes").Node[]} nodes
  * @property {boolean} hasCustomLookup
+ * @property {import("./address-file").AddressFileState | undefined} file
  * @property {import("./credentials").TokenState} token
  * @property {import("./credentials").TLSState | null} tls
  * @property {string} clusterId
@@ -45,7 +46,7 @@ const { Standby } = require("./standby");
  * @typedef {object} News
  * @property {number} id
  * @property {{old: string, new: string}} [lease] after a rotation of the cluster's key
- * @property {{reason: string, isLeaseGone: boolean}} [loss]
+ * @property {{reason: string, isLeaseGone: boolean, isEarly: boolean}} [loss]
  * @property {string} [warning]
  */
 
@@ -103,7 +104,7 @@ class Heartbeat {
         grant.lease = lease.new;
       }
       if (loss) {
-        grant.lose(loss.reason, loss.isLeaseGone);
+        grant.lose(loss.reason, loss.isLeaseGone, loss.isEarly);
       }
       if (warning) {
         this.client.warn(new LockdError(warning));
@@ -176,7 +177,8 @@ class Heartbeats {
   access() {
     const { hasCustomLookup, transport: { nodes, tokens, tls, cluster } } = this;
     const order = nodes.order.map((node) => ({ ...node })); // a lookup changes a node in place
-    return { nodes: order, hasCustomLookup, token: tokens.state(), tls: tls.state(), clusterId: cluster.wanted };
+    const file = nodes.file?.state;
+    return { nodes: order, hasCustomLookup, file, token: tokens.state(), tls: tls.state(), clusterId: cluster.wanted };
   }
 
   /**
@@ -187,8 +189,7 @@ class Heartbeats {
     if (!this.hasWarned) {
       this.hasWarned = true;
       const problem = "without a worker thread, nothing renews a lock while the event loop is blocked";
-      const advice = "leave the package lockd out of bundles, or raise ttlMs";
-      this.warn(new LockdError(`${grant.want.names[0]}: ${problem}; ${advice}: ${messageOf(cause)}`, { cause }));
+      this.warn(new LockdError(`${grant.want.names[0]}: ${problem}; raise ttlMs: ${messageOf(cause)}`, { cause }));
     }
   }
 }

@@ -9,6 +9,7 @@ const { now } = require("./clock");
 const { LockdError, LockHeldError } = require("./errors");
 const { JOB_OPTIONS, checkOptions, parseName } = require("./options");
 const { maxOutageAtStart } = require("./queue");
+const { timeOfDay } = require("./real-time");
 const { reportMembers } = require("./report");
 const { runInScope } = require("./scope");
 const { link } = require("./signals");
@@ -23,6 +24,8 @@ const MAX_DEFAULT_OUTAGE_MS = 5 * 60 * 1000;
 const MAX_START_DELAY_MS = 5000;
 // A hundred years. A node cannot parse an endless time.
 const MAX_OVERDUE_AFTER_SECONDS = 36500 * 24 * 3600;
+// With a shorter hold, a job may be so frequent that the same local time in another zone is a later start.
+const MIN_DUE_HOLD_MS = 2 * 3600 * 1000;
 const GENERATOR_PROBLEM = "a job cannot be a generator, because nothing would run it";
 
 /**
@@ -35,11 +38,19 @@ function maxOutageOf({ holdMs, maxOutageMs }) {
   return Math.max(maxOutageMs ?? Math.min(holdMs / 2, MAX_DEFAULT_OUTAGE_MS), NO_RESPONSE_MS);
 }
 
+/** @returns {string} the local date and minute, at which hosts in other time zones start the same run (R49) */
+function dueTime() {
+  const start = timeOfDay();
+  const offsetMs = new Date(start).getTimezoneOffset() * 60 * 1000;
+  return new Date(start - offsetMs).toISOString().slice(0, "2027-01-05T03:00".length).replace("T", " ");
+}
+
 /**
  * @param {import("../lockd").JobOptions} options
- * @returns {Record<string, string> | undefined} the metadata, with the limit of a monitored job
+ * @returns {Record<string, string> | undefined} the metadata, with the due time and the limit of a monitored job
  */
-function metadataOf({ metadata, overdueAfterMs }) {
+function metadataOf({ metadata: given, holdMs, overdueAfterMs }) {
+  const metadata = holdMs >= MIN_DUE_HOLD_MS ? { lockd_due: dueTime(), ...given } : given;
   if (overdueAfterMs === undefined) {
     return metadata;
   }

@@ -1,9 +1,11 @@
 "use strict";
 
 // The worker thread of heartbeat.js. It renews copies of the grants with the client's own Renewer, so it batches,
-// retries and fails over in the same way.
+// retries and fails over in the same way. The thread runs the copy of these modules in worker-source.js, which
+// "go generate ./client/js" writes.
 
 const { parentPort, workerData: newsPort } = require("node:worker_threads");
+const { AddressFile } = require("./address-file");
 const { now, shiftFrom } = require("./clock");
 const { ClusterCheck } = require("./cluster");
 const { tlsSourceOf, tokenSourceOf } = require("./credentials");
@@ -141,12 +143,13 @@ class GrantCopy extends Grant {
   /**
    * @param {string} reason
    * @param {boolean} isLeaseGone
+   * @param {boolean} [isEarly]
    */
-  lose(reason, isLeaseGone) {
+  lose(reason, isLeaseGone, isEarly = false) {
     const { id } = this.watch.order;
-    super.lose(reason, isLeaseGone);
+    super.lose(reason, isLeaseGone, isEarly);
     watches.delete(id);
-    postNews({ id, loss: { reason, isLeaseGone } });
+    postNews({ id, loss: { reason, isLeaseGone, isEarly } });
   }
 }
 
@@ -154,8 +157,9 @@ class GrantCopy extends Grant {
 class Deputy {
   /** @param {Access} access */
   constructor(access) {
+    const file = access.file ? new AddressFile(access.file, leaveToClient) : null;
     this.transport = new Transport(
-      NodeList.copyOf(access.nodes, access.hasCustomLookup),
+      NodeList.copyOf(access.nodes, access.hasCustomLookup, file),
       tokenSourceOf(access.token, leaveToClient),
       tlsSourceOf(access.tls, leaveToClient),
       new ClusterCheck(access.clusterId, leaveToClient),

@@ -6,6 +6,7 @@ const { isDeepStrictEqual } = require("node:util");
 const { now } = require("./clock");
 
 /** @typedef {import("./addresses").Address} Address */
+/** @typedef {import("./address-file").AddressFile} AddressFile */
 
 /**
  * One IP address of a configured address.
@@ -22,14 +23,12 @@ class NodeList {
    * @param {Address[]} addresses
    * @param {import("../lockd").Lookup} lookup
    * @param {boolean} [isShuffled] whether to ignore the order of the addresses
-   * @param {(() => Address[]) | null} [reread] returns the addresses to use after all nodes have failed
+   * @param {AddressFile | null} [file] from which the addresses are
    */
-  constructor(addresses, lookup, isShuffled = false, reread = null) {
+  constructor(addresses, lookup, isShuffled = false, file = null) {
     this.lookup = lookup;
     this.isShuffled = isShuffled;
-    this.reread = reread;
-    /** @type {Set<Node>} Since the last response or reread. */
-    this.failed = new Set();
+    this.file = file;
     /** @type {Node[]} The first one is the current node. */
     this.order = this.newNodes(addresses);
     /** @type {Map<Address, Promise<Error | null>>} */
@@ -44,10 +43,11 @@ class NodeList {
    * might lead to other hosts, so only the addresses that it has found are used.
    * @param {Node[]} order
    * @param {boolean} hasCustomLookup
+   * @param {AddressFile | null} file
    * @returns {NodeList}
    */
-  static copyOf(order, hasCustomLookup) {
-    const list = new NodeList([], dns.lookup);
+  static copyOf(order, hasCustomLookup, file) {
+    const list = new NodeList([], hasCustomLookup ? refuseLookup : dns.lookup, false, file);
     list.order = order.filter(({ ip }) => ip !== "" || !hasCustomLookup);
     const named = hasCustomLookup ? [] : order.filter(({ address }) => !net.isIP(address.hostname));
     list.resolvedAt = new Map(named.map(({ address }) => [address, now()]));
@@ -108,31 +108,28 @@ class NodeList {
     if (resolvedAt !== undefined && now() - resolvedAt >= MIN_RESOLVE_INTERVAL_MS) {
       this.resolve(node.address); // if that fails, the last result stays
     }
-    if (this.reread) {
-      this.failed.add(node);
-      if (this.order.every((other) => this.failed.has(other))) {
-        this.failed.clear();
-        this.replace(this.reread());
-      }
-    }
-  }
-
-  noteResponse() {
-    if (this.failed.size > 0) {
-      this.failed.clear();
-    }
+    this.file?.noteFailure(node, this);
   }
 
   /**
-   * Changes the configured addresses. The new ones come first, because all others have just failed.
-   * @private
+   * @param {Address} address
+   * @returns {boolean}
+   */
+  has(address) {
+    return this.order.some((node) => isDeepStrictEqual(address, node.address));
+  }
+
+  /**
+   * Changes the configured addresses. A new one comes next. Then old and new ones alternate, because either kind may
+   * all be silent.
    * @param {Address[]} addresses
    */
   replace(addresses) {
-    const kept = this.order.filter((node) => addresses.some((address) => isDeepStrictEqual(address, node.address)));
-    const added = addresses.filter((address) => !kept.some((node) => isDeepStrictEqual(address, node.address)));
+    const kept = this.order.filter(({ address }) => isAmong(address, addresses));
+    const added = addresses.filter((address) => !this.has(address));
     this.order.filter((node) => !kept.includes(node)).forEach(({ address }) => this.resolvedAt.delete(address));
-    this.order = [...this.newNodes(added), ...kept];
+    this.newNodes(added).forEach((node, i) => kept.splice(2 * i, 0, node));
+    this.order = kept;
     if (added.length > 0) {
       this.hasResolvedAhead = false;
       this.resolveAhead();
@@ -192,6 +189,20 @@ class NodeList {
   }
 }
 
+/** @type {import("../lockd").Lookup} */
+function refuseLookup(hostname) {
+  throw new Error(`only the option lookup may resolve ${hostname}, and it is in another thread`);
+}
+
+/**
+ * @param {Address} address
+ * @param {Address[]} addresses
+ * @returns {boolean}
+ */
+function isAmong(address, addresses) {
+  return addresses.some((other) => isDeepStrictEqual(address, other));
+}
+
 /**
  * @template T
  * @param {T[]} items
@@ -209,4 +220,4 @@ function describeNode({ address, ip }) {
   return ip === "" || ip === address.hostname ? address.label : `${address.label} (${ip})`;
 }
 
-module.exports = { NodeList, describeNode };
+module.exports = { NodeList, describeNode, isAmong };

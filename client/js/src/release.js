@@ -7,7 +7,7 @@ const { LockdError } = require("./errors");
 const { FailureLog } = require("./failure");
 const { LOSS_REPORT } = require("./report");
 const { MAX_UNCONFIRMED_MS, sendWithin } = require("./retry");
-const { link } = require("./signals");
+const { link, sleep } = require("./signals");
 const { setPatientTimeout } = require("./timers");
 
 /** @typedef {import("./cancellation").Signal} Signal */
@@ -26,7 +26,26 @@ const MAX_TIMEOUT_MS = 10000;
  * @returns {Promise<LockdError | null>} why the release is unconfirmed; the lease then expires
  */
 function release(transport, grant, patience) {
-  return grant.isLeaseGone ? Promise.resolve(null) : new Release(transport, grant, patience).run();
+  return grant.isLeaseGone ? Promise.resolve(null) : new Release(transport, grant, { patience }).run();
+}
+
+/**
+ * Releases the grant of a leader that was told to stop early, and whose callback has settled. Its lease may still live,
+ * and keepalives that the network delivers late would renew it, so that nobody leads for another TTL. The margin must
+ * pass first, because work that the callback has started may still be stopping.
+ * @param {import("./transport").Transport} transport
+ * @param {import("./grant").Grant} grant
+ * @param {number} marginEndsAt
+ * @param {Signal} closing ends the wait and the release, and leaves the lease to expire
+ * @returns {Promise<LockdError | null>} as release does
+ */
+async function releaseAfterMargin(transport, grant, marginEndsAt, closing) {
+  await sleep(Math.max(marginEndsAt - now(), 0), closing);
+  if (closing.aborted || grant.isLeaseGone) {
+    return null;
+  }
+  const problem = await new Release(transport, grant, { closing }).run();
+  return closing.aborted ? null : problem;
 }
 
 /** The requests that release one grant. */
@@ -34,15 +53,18 @@ class Release {
   /**
    * @param {import("./transport").Transport} transport
    * @param {import("./grant").Grant} grant
-   * @param {Signal} [patience]
+   * @param {{patience?: Signal, closing?: Signal}} signals see release and releaseAfterMargin
    */
-  constructor(transport, grant, patience) {
+  constructor(transport, grant, { patience, closing }) {
     this.transport = transport;
     this.grant = grant;
     this.patience = patience;
+    this.closing = closing;
     this.action = `release ${grant.want.names.join(", ")}`;
     this.beganAt = now();
-    this.timeoutMs = Math.min(Math.max(grant.deadline - this.beganAt, MIN_TIMEOUT_MS), MAX_TIMEOUT_MS);
+    // After a leader's early signal, late keepalives may have renewed the lease.
+    const expiresAt = grant.marginEndsAt === null ? grant.deadline + (grant.want.stopMarginMs ?? 0) : Infinity;
+    this.timeoutMs = Math.min(Math.max(expiresAt - this.beganAt, MIN_TIMEOUT_MS), MAX_TIMEOUT_MS);
     /** A cluster without a majority expires no lease, so even a late release can record how a job has ended. */
     this.maxOutageMs = patience && !grant.lost ? grant.want.maxOutageMs : 0;
   }
@@ -145,7 +167,7 @@ class Release {
   async retry(request) {
     const leftMs = this.beganAt + this.maxOutageMs - now();
     if (leftMs <= this.timeoutMs) {
-      return sendWithin(this.transport, request, this.timeoutMs);
+      return sendWithin(this.transport, request, this.timeoutMs, this.closing);
     }
     const overtime = new Cancellation();
     const cancel = setPatientTimeout(() => link(this.patience, overtime), this.timeoutMs);
@@ -153,4 +175,4 @@ class Release {
   }
 }
 
-module.exports = { release };
+module.exports = { release, releaseAfterMargin };

@@ -3,7 +3,7 @@
 const dns = require("node:dns");
 const os = require("node:os");
 const path = require("node:path");
-const { addressReader } = require("./address-file");
+const { AddressFile } = require("./address-file");
 const { addressFile, parseAddresses } = require("./addresses");
 const { shuffled } = require("./any");
 const { Block } = require("./block");
@@ -22,7 +22,7 @@ const { modeOf, parseName } = require("./options");
 const { OutageWarnings } = require("./outage");
 const { acquireInTurn } = require("./queue");
 const { clearRealTimeout, queueRealMicrotask, setRealTimeout } = require("./real-time");
-const { release } = require("./release");
+const { release, releaseAfterMargin } = require("./release");
 const { Renewer, ttlClassOf } = require("./renewer");
 const { Scope } = require("./scope");
 const { isSwitchedOn } = require("./settings");
@@ -66,10 +66,10 @@ class Session {
     this.ttlMs = Math.round(options.ttlMs || DEFAULT_TTL_MS);
     const tokens = tokenSource(options, addresses, warnOf);
     const file = addressFile(options.addrs);
-    const reread = file && addressReader(file, addresses, tokens.current() !== "", warnOf);
+    const source = file && AddressFile.of(file, addresses, tokens.current() !== "", warnOf);
     const isShuffled = options.shuffle ?? isSwitchedOn("LOCKD_SHUFFLE_ADDRS");
     this.transport = new Transport(
-      new NodeList(addresses, options.lookup || dns.lookup, isShuffled, reread),
+      new NodeList(addresses, options.lookup || dns.lookup, isShuffled, source),
       tokens,
       tlsSource(options, addresses, warnOf),
       new ClusterCheck(options.clusterId, warnOf),
@@ -290,9 +290,16 @@ class Session {
   async releaseGrant(grant, signal) {
     this.renewerFor(grant.want.ttlMs).remove(grant);
     grant.heartbeat?.stop();
-    const problem = await release(this.transport, grant, signal);
-    if (problem) {
-      this.warn(problem);
+    const { marginEndsAt } = grant;
+    if (marginEndsAt === null) {
+      const problem = await release(this.transport, grant, signal);
+      if (problem) {
+        this.warn(problem);
+      }
+    } else if (!this.closing) {
+      this.environment.addCleanup(
+        this.run(undefined, (closing) => releaseAfterMargin(this.transport, grant, marginEndsAt, closing)),
+      );
     }
   }
 

@@ -3,10 +3,10 @@
 // Starts and stops the worker thread of heartbeat.js, and carries the messages between the two.
 
 const fs = require("node:fs");
-const path = require("node:path");
 const { MessageChannel, Worker, receiveMessageOnPort } = require("node:worker_threads");
 const { now } = require("./clock");
 const { clearRealTimeout, setBackgroundTimeout } = require("./real-time");
+const workerSource = require("./worker-source");
 
 /** @typedef {import("./heartbeat").Access} Access */
 /** @typedef {import("./heartbeat").Heartbeat} Heartbeat */
@@ -14,8 +14,6 @@ const { clearRealTimeout, setBackgroundTimeout } = require("./real-time");
 /** @typedef {import("./heartbeat").Order} Order */
 /** @typedef {Order | {clientId: number, access: Access | null} | "pong"} Message To the worker. */
 
-// Beside a bundle, this must not be the name of one of the application's files.
-const WORKER_FILE = "lockd-heartbeat-worker.js";
 // A start takes tens of milliseconds. So frequent locks share a worker, and do not each repeat a start that has failed.
 const IDLE_MS = 10000;
 const RESTART_DELAY_MS = 10000;
@@ -49,7 +47,7 @@ function freeAddressSpace() {
 function isSameAccess(a, b) {
   const hasSameNodes = a.nodes.length === b.nodes.length
     && a.nodes.every(({ address, ip }, i) => address === b.nodes[i].address && ip === b.nodes[i].ip);
-  return hasSameNodes && a.token.token === b.token.token && a.tls?.pems === b.tls?.pems;
+  return hasSameNodes && a.file === b.file && a.token.token === b.token.token && a.tls?.pems === b.tls?.pems;
 }
 
 /** The worker thread. It never keeps the process alive. */
@@ -79,8 +77,6 @@ class Standby {
     if (freeAddressSpace() < MIN_FREE_ADDRESS_SPACE) {
       throw new Error("the limit on virtual memory (ulimit -v) leaves too little room");
     }
-    const file = path.join(__dirname, WORKER_FILE);
-    fs.accessSync(file); // a bundle lacks it, and need not pay for a thread to find that out
     /** @type {Map<number, Heartbeat>} Those with an order, by their id. */
     this.heartbeats = new Map();
     /** @type {Map<number, Access>} What the worker has, by client. */
@@ -97,7 +93,10 @@ class Standby {
     // The modules that the application preloads must not run a second time.
     const options = { execArgv: [], env: { ...process.env, NODE_OPTIONS: "" }, stdout: true, stderr: true };
     const resourceLimits = { codeRangeSizeMb: CODE_RANGE_MB, maxYoungGenerationSizeMb: YOUNG_GENERATION_MB };
-    this.worker = new Worker(file, { ...options, resourceLimits, workerData: port2, transferList: [port2] });
+    // The thread gets its program as text, because it could not load the package's files from a bundle or an archive.
+    this.worker = new Worker(workerSource.text, {
+      ...options, eval: true, resourceLimits, workerData: port2, transferList: [port2],
+    });
     this.worker.on("error", (error) => {
       this.stop();
       lastFailure = { error, at: now() };

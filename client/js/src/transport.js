@@ -41,6 +41,14 @@ const { setPatientTimeout } = require("./timers");
  * @property {Record<string, unknown>} body of a success
  */
 
+/**
+ * @typedef {object} Response
+ * @property {number} status
+ * @property {string} clusterId that the response names, or ""
+ * @property {string} requestedCluster that its request has named, or ""
+ * @property {string} text
+ */
+
 const MAX_RESPONSE_BYTES = 16 << 20;
 const CONNECT_TIMEOUT_MS = 3000;
 
@@ -95,18 +103,18 @@ class Transport {
         await this.awaitAddress(node, exchange);
       }
       const token = this.tokens.current();
-      const { status, clusterId, text } = await new Promise((resolve, reject) => {
+      const response = await new Promise((resolve, reject) => {
         exchange.addEventListener("abort", () => reject(exchange.reason)); // the exchange may outlast this
-        this.exchange(node, request, token, exchange, progress).then((response) => {
+        this.exchange(node, request, token, exchange, progress).then((arrived) => {
           if (exchange.aborted) {
-            this.handleLateResponse(node, request, sentAt, response);
+            this.handleLateResponse(node, request, sentAt, arrived);
           }
-          resolve(response);
+          resolve(arrived);
         }).catch(reject);
       });
-      responseStatus = status;
-      result = parseResponse(node, status, text);
-      result = this.cluster.check(node, clusterId, result instanceof Failure ? result : null) || result;
+      responseStatus = response.status;
+      result = parseResponse(node, response.status, response.text);
+      result = this.checkCluster(node, response, result instanceof Failure ? result : null) || result;
       if (result instanceof Failure && result.status === 401) {
         result.hasStaleToken = this.tokens.isStale(token);
       }
@@ -126,7 +134,7 @@ class Transport {
       this.pace.note(sentAt, responseStatus, progress.hasTimedOut);
     }
     if (!(result instanceof Failure && result.isRetryable)) {
-      this.nodes.noteResponse();
+      this.nodes.file?.noteResponse();
     }
     if (!(result instanceof Failure)) {
       return { node, sentAt, failure: null, body: result };
@@ -142,13 +150,36 @@ class Transport {
    * @param {Node} node
    * @param {Request} request
    * @param {number} sentAt
-   * @param {{status: number, clusterId: string, text: string}} response
+   * @param {Response} response
    */
-  handleLateResponse(node, { onLateSuccess }, sentAt, { status, clusterId, text }) {
-    const body = parseResponse(node, status, text);
-    if (onLateSuccess && !(body instanceof Failure) && !this.cluster.check(node, clusterId, null)) {
+  handleLateResponse(node, { onLateSuccess }, sentAt, response) {
+    const body = parseResponse(node, response.status, response.text);
+    if (onLateSuccess && !(body instanceof Failure) && !this.checkCluster(node, response, null)) {
       onLateSuccess({ node, sentAt, failure: null, body });
     }
+  }
+
+  /**
+   * Returns the failure that replaces a response, or null if the response counts.
+   * @private
+   * @param {Node} node
+   * @param {Response} response
+   * @param {Failure | null} failure of the response
+   * @returns {Failure | null}
+   */
+  checkCluster(node, { clusterId, requestedCluster }, failure) {
+    const { file } = this.nodes;
+    // The request may have been sent before the client knew its cluster, or before it forgot it.
+    const required = [requestedCluster, file?.requiredCluster(node)].find((id) => id && id !== clusterId);
+    if (required && this.cluster.wanted === "") {
+      const problem = "this address is new in LOCKD_CLIENT_DIR, and does not respond for the client's cluster";
+      return new Failure(node, 0, { detail: `${problem} ${required}` }, failure?.code !== "wrong_cluster");
+    }
+    const foreign = this.cluster.check(node, clusterId, failure);
+    if (!foreign && clusterId !== "") {
+      file?.noteCluster(node, clusterId, this.nodes);
+    }
+    return foreign;
   }
 
   /**
@@ -184,7 +215,7 @@ class Transport {
    * @param {string} token
    * @param {Signal} signal
    * @param {{isConnected: boolean, hasTimedOut: boolean}} progress
-   * @returns {Promise<{status: number, clusterId: string, text: string}>}
+   * @returns {Promise<Response>}
    */
   async exchange(node, request, token, signal, progress) {
     signal.throwIfAborted();
@@ -212,18 +243,19 @@ class Transport {
    * @param {string} token
    * @param {Signal} signal
    * @param {{isConnected: boolean, hasTimedOut: boolean}} progress
-   * @returns {Promise<{status: number, clusterId: string, text: string}>}
+   * @returns {Promise<Response>}
    */
   exchangeOn(connection, request, token, signal, progress) {
     return new Promise((resolve, reject) => {
       const { address, ip } = connection.node;
+      const requestedCluster = this.cluster.wanted || this.nodes.file?.requiredCluster(connection.node) || "";
       const options = {
         agent: connection.agent,
         method: request.body ? "POST" : "GET",
         host: ip,
         port: address.port,
         path: address.basePath + request.path,
-        headers: this.headers(address, request, token),
+        headers: this.headers(address, request, token, requestedCluster),
       };
       const tlsOptions = () => ({
         secureContext: this.tls.current(),
@@ -253,7 +285,8 @@ class Transport {
       outgoing.on("error", reject);
       outgoing.on("response", (response) => {
         const clusterId = String(response.headers["lockd-cluster"] || "");
-        readBody(response).then((text) => resolve({ status: response.statusCode || 0, clusterId, text }), reject);
+        const status = response.statusCode || 0;
+        readBody(response).then((text) => resolve({ status, clusterId, requestedCluster, text }), reject);
       });
       outgoing.end(request.body && JSON.stringify({ ...request.body, ...request.currentMembers?.() }));
     });
@@ -264,16 +297,17 @@ class Transport {
    * @param {import("./addresses").Address} address
    * @param {Request} request
    * @param {string} token
+   * @param {string} cluster
    * @returns {Record<string, string>}
    */
-  headers(address, request, token) {
+  headers(address, request, token, cluster) {
     const all = {
       "Host": address.host,
       "Authorization": token ? `Bearer ${token}` : address.basicAuth,
       "Content-Type": request.body ? "application/json" : "",
       "Idempotency-Key": request.key || "",
       "Lockd-Background": request.isInBackground ? "true" : "",
-      "Lockd-Cluster": this.cluster.wanted,
+      "Lockd-Cluster": cluster,
       "Lockd-Holding": request.heldLeases || "",
       "Lockd-Job": request.job || "",
     };

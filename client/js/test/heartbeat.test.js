@@ -7,6 +7,7 @@ const { spawn } = require("node:child_process");
 const { once } = require("node:events");
 const fs = require("node:fs");
 const http = require("node:http");
+const os = require("node:os");
 const path = require("node:path");
 const { text } = require("node:stream/consumers");
 const { test } = require("node:test");
@@ -19,12 +20,9 @@ const holdMs = 3600000;
 const ttlMs = 3000;
 // With the shortest TTL, this blocks the event loop for so long that the job needs the worker.
 const BLOCK = "Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1000)";
-// Makes the worker fail at its start, by giving it a file that throws outside the tests.
+// Makes the worker fail at its start, by giving it a program that throws.
 const CRASH = `
-  const path = require("node:path");
-  const { join } = path;
-  path.join = (...parts) => join(...parts).replace(/src.lockd-heartbeat-worker/, "test/helpers");
-  delete process.env.TEST_ADDR;
+  require(${JSON.stringify(require.resolve("../src/worker-source"))}).text = "throw new Error('crash')";
   const failed = new Promise((resolve) => process.on("worker", (worker) => worker.on("error", resolve)));`;
 
 /**
@@ -68,6 +66,20 @@ async function untilHeard(client, name) {
     return silences.at(-1) < silences.at(-2);
   });
 }
+
+test("the worker needs none of the package's files, which an archive would hide from it", async (t) => {
+  const [rival, name] = [newClient(t), newName()];
+  const copy = fs.mkdtempSync(path.join(os.tmpdir(), "lockd-"));
+  t.after(() => fs.rmSync(copy, { recursive: true, force: true }));
+  fs.cpSync(path.join(__dirname, "../src"), copy, { recursive: true });
+  const prelude = `const copy = ${JSON.stringify(copy)};
+    const { Client: CopiedClient } = require(copy);
+    fs.rmSync(copy, { recursive: true });`;
+  const call = "new CopiedClient(options).request(name, block).then(() => 'kept')";
+  const { finish } = await startBlocked(t, name, call, { prelude });
+  await assertKept(rival, name);
+  assert.equal(await finish(), "kept");
+});
 
 test("a blocked job is alive for other hosts until its process dies", async (t) => {
   const [client, name] = [newClient(t), newName()];
@@ -234,11 +246,6 @@ test("a worker that has failed is not started again for each lock", async () => 
 });
 
 for (const [trouble, source] of Object.entries({
-  "its file is missing, as in a bundle": `
-    const path = require("node:path");
-    const { join } = path;
-    path.join = (...parts) => join(...parts).replace("lockd-heartbeat-worker", "missing");
-    const failed = Promise.resolve(); // before the job begins`,
   "it crashes": CRASH,
   "its start throws, as without a free thread": `
     require("node:worker_threads").Worker.prototype.on = () => { throw new Error("EAGAIN"); };

@@ -93,7 +93,7 @@ test("a held lock keeps the process alive, and an idle client does not", async (
 
 test("without a worker thread, a signal reports the loss while the event loop is blocked", async () => {
   const output = await runProgram(`
-    require("node:fs").accessSync = () => { throw new Error("a bundle lacks the worker's file"); };
+    require(${JSON.stringify(require.resolve("../src/worker-source"))}).text = "throw new Error('crash')";
     for (const isLost of [(s) => s.aborted, (s) => s.reason, (s) => { s.throwIfAborted(); }]) {
       await new Client({ ttlMs: 1000, onWarning() {} }).request("${newName()}", ({ signal }) => {
         while (!isLost(signal)) {
