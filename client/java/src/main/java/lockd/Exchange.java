@@ -34,6 +34,8 @@ final class Exchange<T> {
     /** The first requests of a client are slow by themselves. */
     private final boolean showsPace;
     private String bearer;
+    /** That the request names, or "". */
+    private String requestedCluster = "";
 
     Exchange(Transport transport, Node node, Request<T> request, long timeoutMs, Consumer<Response<T>> onLateSuccess) {
         this.transport = transport;
@@ -57,7 +59,9 @@ final class Exchange<T> {
         try {
             bearer = transport.token.current();
             tls = node.address.isTls() ? transport.tls.get() : null;
-            http = transport.toHttp(node.address, request, bearer);
+            String wanted = transport.cluster.wanted;
+            requestedCluster = wanted.isEmpty() ? transport.nodes.requiredCluster(node) : wanted;
+            http = transport.toHttp(node.address, request, bearer, requestedCluster);
         } catch (RuntimeException e) {
             failWith(e);
             return result;
@@ -74,7 +78,7 @@ final class Exchange<T> {
         Wire.Problem problem = isSuccess ? null : parse(text, Wire.Problem.class);
         problem = problem == null || problem.code() == null ? null : problem;
         String clusterId = Objects.requireNonNullElse(response.header(ClusterCheck.HEADER), "");
-        Failure foreign = transport.cluster.check(node, clusterId, !isSuccess && (problem == null || status >= 500));
+        Failure foreign = checkCluster(clusterId, !isSuccess && (problem == null || status >= 500));
         if (foreign != null) {
             return failed(foreign);
         }
@@ -114,6 +118,17 @@ final class Exchange<T> {
 
     void failWith(Throwable error) {
         complete(failed(Failure.of(Failure.Kind.TRANSIENT, describe(error))));
+    }
+
+    /** Is {@link ClusterCheck#check}, and also checks an address that is new in the {@link AddressFile}. */
+    private Failure checkCluster(String id, boolean isInconclusive) {
+        boolean isAsRequested = requestedCluster.isEmpty() || requestedCluster.equals(id);
+        String required = isAsRequested ? transport.nodes.admit(node, id) : requestedCluster;
+        if (required.isEmpty() || !transport.cluster.wanted.isEmpty()) {
+            return transport.cluster.check(node, id, isInconclusive);
+        }
+        return Failure.of(Failure.Kind.TRANSIENT, "this address is new in " + ClientDirectory.VARIABLE
+                + ", and does not respond for the client's cluster " + required);
     }
 
     private Response<T> interpretSuccess(int status, String text) {

@@ -38,6 +38,7 @@ final class Grant {
     private volatile String lossReason;
     private volatile String lossDetail;
     private volatile boolean isLeaseGone;
+    private volatile long marginEndsAt = Clock.NEVER;
 
     /** How the work has ended. It repairs bad values, because an exception could skip the release. */
     record Report(int status, String reason) {
@@ -130,9 +131,17 @@ final class Grant {
     boolean check(long now) {
         if (lossReason == null && now >= deadline) {
             String failure = renewal.lastFailure;
-            lose(NOT_RENEWED, failure == null ? PAUSED : failure, true);
+            loseByDeadline(now, failure == null ? PAUSED : failure);
         }
         return lossReason == null;
+    }
+
+    private synchronized void loseByDeadline(long now, String detail) {
+        long marginMs = want.terms().stopMarginMs;
+        if (lossReason == null && marginMs > 0) {
+            marginEndsAt = now + marginMs;
+        }
+        lose(NOT_RENEWED, detail, marginMs == 0);
     }
 
     void lose(String reason, boolean hasLeaseEnded) {
@@ -151,6 +160,11 @@ final class Grant {
     /** Returns the message of the loss, or null. */
     String loss() {
         return lossReason == null ? null : "lost " + LockName.join(want.names()) + ": " + lossReason + lossDetail;
+    }
+
+    /** Returns when a leader that has lost it by its early deadline may release it, or else {@link Clock#NEVER}. */
+    long marginEndsAt() {
+        return marginEndsAt;
     }
 
     /** Returns whether there is nothing left to release. */

@@ -1,6 +1,8 @@
 package lockd;
 
 import java.time.Duration;
+import java.time.LocalDateTime;
+import java.time.format.DateTimeFormatter;
 import java.util.Map;
 
 /**
@@ -13,6 +15,9 @@ import java.util.Map;
 public final class JobOptions {
     /** Bounds how late an outage can make a job by default. */
     private static final Duration MAX_DEFAULT_OUTAGE = Duration.ofMinutes(5);
+    /** With a shorter hold, a job may be so frequent that the same local time in another zone is a later start. */
+    private static final Duration MIN_DUE_HOLD = Duration.ofHours(2);
+    private static final String DUE_KEY = "lockd_due";
 
     final Options options;
 
@@ -23,6 +28,9 @@ public final class JobOptions {
     /**
      * Returns the options of a job that no host repeats for this long after its start, at most a day. Choose at least
      * twice the time between the first host's start and the last one's, and stay well below the job's period.
+     *
+     * <p>From two hours on, the job is also skipped if a run for the same local date and minute has succeeded, as in
+     * another time zone. The call adds that time to the metadata, unless it has the key {@code lockd_due}.
      */
     public static JobOptions ofHold(Duration hold) {
         Options options = Options.ofWait(Duration.ZERO).hold(hold).with(t -> t.isJob = true);
@@ -67,6 +75,15 @@ public final class JobOptions {
     /** See {@link Options#metadata}. */
     public JobOptions metadata(Map<String, String> metadata) {
         return new JobOptions(options.metadata(metadata));
+    }
+
+    /** Returns the options of one run, named by the local time at which hosts in other zones start it too (R49). */
+    Options startingNow() {
+        if (options.terms.holdMs < MIN_DUE_HOLD.toMillis() || options.terms.metadata.containsKey(DUE_KEY)) {
+            return options;
+        }
+        String due = LocalDateTime.now().format(DateTimeFormatter.ofPattern("uuuu-MM-dd HH:mm"));
+        return options.metadata(Map.of(DUE_KEY, due));
     }
 
     private JobOptions withMaxOutage(long millis) {

@@ -97,7 +97,7 @@ public final class LockdClient implements AutoCloseable {
     public <E extends Exception> boolean runJob(String name, JobOptions options, LockTask<E> task)
             throws E, InterruptedException {
         Objects.requireNonNull(task);
-        return new Job(session, check(Want.of(session, List.of(name), false, options.options))).run(task);
+        return new Job(session, check(Want.of(session, List.of(name), false, options.startingNow()))).run(task);
     }
 
     /** Is {@link #lead(String, Options, LockTask)} with the default options. */

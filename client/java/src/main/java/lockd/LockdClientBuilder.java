@@ -162,7 +162,7 @@ public final class LockdClientBuilder {
         }
         boolean hasTls = first.stream().anyMatch(Address::isTls);
         boolean isShuffled = isShuffled();
-        return new AddressFile(new Reloading<>(() -> {
+        return new AddressFile(first, new Reloading<>(() -> {
             List<Address> addresses = parseList(directory.addresses(), isShuffled);
             checkEncryption(addresses, token);
             Checks.require(hasTls || addresses.stream().noneMatch(Address::isTls),

@@ -6,7 +6,6 @@ import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReference;
-import java.util.stream.Stream;
 
 /** Chooses the first node for a request. The client stays with one until it fails. */
 final class Nodes {
@@ -63,10 +62,10 @@ final class Nodes {
     void noteFailure(Node node) {
         node.failedAt = clock.now();
         current.compareAndSet(node, after(node));
-        if (file != null && file.noteFailure(node, all) && isRereading.compareAndSet(false, true)) {
+        if (file != null && file.noteFailure(node, this) && isRereading.compareAndSet(false, true)) {
             try {
-                replace(file.read());
-            } catch (OutOfMemoryError e) { // also for a lack of threads; the next round of failures tries again
+                file.reread(this);
+            } catch (OutOfMemoryError e) { // also for a lack of threads; the next failure tries again
                 threads.logFailure(e);
             } finally {
                 isRereading.set(false);
@@ -80,15 +79,35 @@ final class Nodes {
         }
     }
 
-    /** Changes the configured addresses. A new one comes next, because all others have just failed. */
-    private void replace(List<Address> addresses) {
+    /** Returns the cluster for which a node has to respond, or "" if any will do. */
+    String requiredCluster(Node node) {
+        return file == null ? "" : file.requiredCluster(node);
+    }
+
+    /** See {@link AddressFile#admit}. */
+    String admit(Node node, String id) {
+        return file == null ? "" : file.admit(node, id, this);
+    }
+
+    /**
+     * Changes the configured addresses. A new one comes next. Then old and new ones alternate, because either kind may
+     * all be silent. Only the file calls this, with its monitor.
+     */
+    void replace(List<Address> addresses) {
+        int position = Math.max(all.indexOf(current()), 0);
+        boolean isFirst = true;
         for (Address address : addresses) {
             if (all.stream().noneMatch(node -> node.address.equals(address))) {
                 Node added = new Node(address, threads, clock);
-                List<Node> grown = Stream.concat(all.stream(), Stream.of(added)).toList();
+                List<Node> grown = new ArrayList<>(all);
+                grown.add(position, added);
                 threads.addAndStart(added.router);
                 all = grown;
-                current.set(added);
+                position = (position + 2) % grown.size();
+                if (isFirst) {
+                    current.set(added);
+                }
+                isFirst = false;
             }
         }
         for (Node node : all) {

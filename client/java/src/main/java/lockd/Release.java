@@ -30,11 +30,16 @@ final class Release {
         this.grant = grant;
         session.renewer.remove(grant);
         beganAt = session.clock.now();
-        timeoutMs = Math.min(Math.max(grant.deadline() - beganAt, MIN_TIMEOUT_MS), MAX_TIMEOUT_MS);
+        long leftMs = grant.deadline() + grant.want.terms().stopMarginMs - beganAt;
+        timeoutMs = Math.min(Math.max(leftMs, MIN_TIMEOUT_MS), MAX_TIMEOUT_MS);
     }
 
     /** Blocks for at most the call's limit for outages. It works in an interrupted thread, which stays so. */
     void run() {
+        if (isAfterEarlySignal()) {
+            planAfterMargin();
+            return;
+        }
         long maxOutageMs = grant.want.terms().maxOutageMs;
         if (maxOutageMs > timeoutMs && grant.loss() == null) {
             runPatiently(beganAt + maxOutageMs);
@@ -50,7 +55,36 @@ final class Release {
 
     /** Releases in the background. */
     CompletableFuture<Void> start() {
+        if (isAfterEarlySignal()) {
+            planAfterMargin();
+            return Acquirer.IMMEDIATELY;
+        }
         return start(session.clock.now() + timeoutMs);
+    }
+
+    private boolean isAfterEarlySignal() {
+        return grant.marginEndsAt() != Clock.NEVER;
+    }
+
+    /**
+     * A leader was told to stop early, and its task has returned. Its lease may still live, and keepalives that the
+     * network delivers late would renew it, so that nobody leads for another TTL. The margin must pass first, because
+     * work that the task has started may still be stopping. Closing the client does not wait for any of this, and
+     * leaves the lease to expire.
+     */
+    private void planAfterMargin() {
+        if (!session.lifecycle.isClosing()) {
+            session.threads.timers.after(Math.max(grant.marginEndsAt() - beganAt, 0), this::startUnlessClosing);
+        }
+    }
+
+    private void startUnlessClosing() {
+        if (session.lifecycle.isClosing()) {
+            return;
+        }
+        CompletableFuture<Void> done = start(session.clock.now() + MAX_TIMEOUT_MS);
+        Lifecycle.Work work = session.lifecycle.begin(() -> requests.forEach(request -> request.endBy(beganAt)));
+        done.whenComplete((none, error) -> work.end());
     }
 
     /**

@@ -74,14 +74,14 @@ final class Transport {
         return new Exchange<>(this, node, request, timeoutMs, onLateSuccess).start();
     }
 
-    HttpRequest toHttp(Address address, Request<?> request, String bearer) {
+    HttpRequest toHttp(Address address, Request<?> request, String bearer, String clusterId) {
         Map<String, String> headers = new HashMap<>(request.headers());
         String authorization = bearer.isEmpty() ? address.basicAuth() : "Bearer " + bearer;
         if (!authorization.isEmpty()) {
             headers.put("Authorization", authorization);
         }
-        if (!cluster.wanted.isEmpty()) {
-            headers.put(ClusterCheck.HEADER, cluster.wanted);
+        if (!clusterId.isEmpty()) {
+            headers.put(ClusterCheck.HEADER, clusterId);
         }
         return new HttpRequest(address, request.path(), headers, request.body());
     }
