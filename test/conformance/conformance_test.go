@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"strings"
 	"sync"
 	"testing"
 
@@ -104,7 +105,8 @@ func TestConformance(t *testing.T) {
 	}
 	for name := range scripts {
 		for _, sc := range scenarios {
-			if sc.isForScripts && *adapterFlag == "" {
+			hasWhatItNeeds := name == "run-job" || !strings.HasPrefix(sc.name, "job-")
+			if sc.isForScripts && hasWhatItNeeds && *adapterFlag == "" {
 				start(name+"/"+sc.name, sc, func(t *testing.T) { st.play(t, sc, scriptCommandLine(t, name), noFault) })
 			}
 		}

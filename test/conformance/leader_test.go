@@ -4,6 +4,7 @@ package conformance
 
 import (
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"lockd/client"
@@ -32,6 +33,39 @@ func leaderStopsEarly(s *scene) {
 	holders := s.state(s.lock).Holders
 	if len(holders) != 1 || holders[0].ExpiresInMillis < leastLeft.Milliseconds() {
 		s.t.Fatalf("the leader has no time to stop: after its loss, the lock has the holders %+v", holders)
+	}
+}
+
+// Keepalives that arrive late renew the lease of a leader that has been told to stop. So it releases the lock, but only
+// after its time to stop, which work that outlives its function needs.
+func leaderReleasesAfterMargin(s *scene) {
+	const ttl, earliestRelease = 30 * time.Second, 29 * time.Second // the signal comes after 24.3 s
+	var keepalive atomic.Pointer[request]
+	s.proxy.inject(func(r request, forward handler) (response, error) {
+		if !r.is("keepalive") {
+			return forward(r)
+		}
+		keepalive.Store(&r)
+		return hang(r, forward)
+	})
+	c := s.startClient(ttl)
+	began := time.Now()
+	leader := c.Begin(adapter.Command{Op: adapter.OpLead, Locks: []string{s.lock}})
+	s.await("the client tries to renew its lock", func() bool { return keepalive.Load() != nil })
+	token, late := s.state(s.lock).LastToken, *keepalive.Load()
+	late.ctx = s.ctx
+	hasNewTerm := func() bool {
+		if _, err := s.proxy.forward(late); err != nil { // so only a release can end the term
+			s.t.Fatalf("the late keepalive: %v", err)
+		}
+		return s.state(s.lock).LastToken > token
+	}
+	s.await("the next term begins", hasNewTerm)
+	if elapsed := time.Since(began); elapsed < earliestRelease {
+		s.t.Fatalf("the leader has no time to stop: the next term begins after %v", elapsed)
+	}
+	if err := leader.AwaitLoss(s.ctx); err != nil {
+		s.t.Fatalf("the client does not report the loss: %v", err)
 	}
 }
 

@@ -88,7 +88,7 @@ func (s *scene) startClientAt(addrs []string, ttl time.Duration, env ...string) 
 	}
 	return adapter.Start(s.t, adapter.Options{
 		CommandLine: s.commandLine, Addrs: addrs, Owner: clientOwner, TTL: ttl, Env: env,
-		Stderr: io.MultiWriter(s.log.Writer(), &s.stderr),
+		Stderr: io.MultiWriter(s.log.Writer(), &s.stderr), IsOneOfMany: true,
 	})
 }
 

@@ -28,7 +28,20 @@ type Options struct {
 	// Env has further variables, such as "LOCKD_TOKEN=...". The adapter inherits none of lockd's, and no HTTP proxy.
 	Env    []string
 	Stderr io.Writer // nil discards it
+	// IsOneOfMany keeps the adapter in the session of the test, if that has no terminal. Linux can divide the CPU evenly
+	// between sessions, whatever their priority. Hundreds of them would then starve the one with the test and its nodes.
+	IsOneOfMany bool
 }
+
+// hasTerminal reports whether the test has a controlling terminal, which lockd run would take from it.
+var hasTerminal = sync.OnceValue(func() bool {
+	terminal, err := os.Open("/dev/tty")
+	if err != nil {
+		return false
+	}
+	defer terminal.Close()
+	return true
+})
 
 // Process is a running adapter. It is safe for concurrent use.
 type Process struct {
@@ -57,7 +70,8 @@ func Start(t proc.T, o Options) *Process {
 		fmt.Sprint(TTLVariable, "=", o.TTL.Milliseconds()),
 	})
 	cmd.Stderr = o.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // lockd run must not take the terminal of the test
+	sharesSession := o.IsOneOfMany && !hasTerminal()
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: !sharesSession, Setpgid: sharesSession}
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		t.Fatal(err)
