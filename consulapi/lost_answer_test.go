@@ -13,7 +13,7 @@ import (
 func TestSessionWithoutItsLeaseIsNotReturned(t *testing.T) {
 	other := lease.NewID("old", [12]byte{1})
 	s := newTestServer(&fakeService{result: &leasepb.Result{Lease: other[:]}})
-	if status := sendAs(t, s, access.Operator("ci"), "PUT /v1/session/create", "").StatusCode; status != http.StatusInternalServerError {
+	if status := sendAs(t, s, access.Operator("ci"), "PUT /v1/session/create", `{"TTL":"1h"}`).StatusCode; status != http.StatusInternalServerError {
 		t.Errorf("status %d", status)
 	}
 }
@@ -30,7 +30,7 @@ func TestGrantThatAReaderHasSeenIsNotTakenBack(t *testing.T) {
 			}
 			// acquire creates a session and applies its acquire, numbered as the router does it.
 			acquire := func(number uint64, session string) (*leasepb.Acquire, leasepb.Code) {
-				send(t, newTestServer(f), "PUT /v1/session/create", "")
+				send(t, newTestServer(f), "PUT /v1/session/create", `{"TTL":"1h"}`)
 				id := sessionLeaseID("old", "", session)
 				f.command.GetCreateLease().Lease = id[:]
 				apply(f.command)

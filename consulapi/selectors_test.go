@@ -39,7 +39,7 @@ func TestOtherSetsOfKeysAreRefused(t *testing.T) {
 			if rt.method == http.MethodDelete {
 				f.view.Holders = nil
 			}
-			r := httptest.NewRequest(rt.method, target+"?acquire="+testSession+"&"+tt.query, nil)
+			r := httptest.NewRequest(rt.method, target+"?acquire="+testSession+"&"+tt.query, strings.NewReader(`{"TTL":"1h"}`))
 			r.Header = tt.header
 			w := httptest.NewRecorder()
 			newTestServer(f).ServeHTTP(w, r.WithContext(access.WithCaller(r.Context(), access.Operator("ci"))))
@@ -56,10 +56,10 @@ func TestOtherSetsOfKeysAreRefused(t *testing.T) {
 
 func TestSessionsInOtherSetsAreRefused(t *testing.T) {
 	for body, want := range map[string]int{
-		`{"Namespace": "team"}`:                     http.StatusBadRequest,
-		`{"partition": "team"}`:                     http.StatusBadRequest,
-		`{"Namespace": "default", "Partition": ""}`: http.StatusOK,
-		`{"Namespace": null}`:                       http.StatusOK,
+		`{"TTL": "1h", "Namespace": "team"}`:                     http.StatusBadRequest,
+		`{"TTL": "1h", "partition": "team"}`:                     http.StatusBadRequest,
+		`{"TTL": "1h", "Namespace": "default", "Partition": ""}`: http.StatusOK,
+		`{"TTL": "1h", "Namespace": null}`:                       http.StatusOK,
 	} {
 		f := new(fakeService)
 		response := send(t, newTestServer(f), "PUT /v1/session/create", body)

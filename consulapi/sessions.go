@@ -24,11 +24,12 @@ const (
 	maxSessionTTL    = 24 * time.Hour
 	defaultLockDelay = 15 * time.Second
 	maxLockDelay     = time.Minute
-
-	// endlessSessionTTL is the TTL of a session without one. Such a session never ends in
-	// Consul until its node fails a health check, which lockd does not have.
-	endlessSessionTTL = maxSessionTTL
 )
+
+// errSessionWithoutTTL refuses a session that Consul would keep until a health check fails. Its program never renews
+// it, so any lease would expire under a living holder.
+var errSessionWithoutTTL = refuseRequest("a session needs a TTL, because lockd has no health checks: " +
+	`create it with a TTL between 10s and 24h, such as "TTL":"30s", and renew it within that time`)
 
 const (
 	// maxLeaseTTL keeps a session from being a long lease: its client would work for the whole TTL (R26).
@@ -132,7 +133,7 @@ func parseSessionTTL(text string) (time.Duration, error) {
 	ttl, err := time.ParseDuration(cmp.Or(text, "0"))
 	switch {
 	case err == nil && ttl == 0:
-		return endlessSessionTTL, nil
+		return 0, errSessionWithoutTTL
 	case err != nil || ttl < minSessionTTL || ttl > maxSessionTTL:
 		return 0, &requestError{http.StatusInternalServerError, "Invalid Session TTL '" + text + "', must be between 10s and 24h"}
 	}
@@ -144,7 +145,7 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request, _ string)
 		return err
 	}
 	req := sessionRequest{LockDelay: lockDelay(defaultLockDelay)}
-	if err := decodeBody(w, r, &req); err != nil { // a session with all defaults needs no body
+	if err := decodeBody(w, r, &req); err != nil {
 		return err
 	}
 	if err := req.selectorFields.check(); err != nil {

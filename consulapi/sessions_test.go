@@ -17,17 +17,15 @@ func TestCreateSession(t *testing.T) {
 		owner          string
 		ttl, lockDelay time.Duration
 	}{
-		"":                                       {"", 24 * time.Hour, 15 * time.Second},
-		"null":                                   {"", 24 * time.Hour, 15 * time.Second},
-		`{"Name":"Consul API Lock","TTL":"15s"}`: {"Consul API Lock", 30 * time.Second, 15 * time.Second},
-		`{"name":"a","ttl":"10s","lockdelay":"5000ms","Behavior":"release"}`:         {"a", 20 * time.Second, 5 * time.Second},
-		`{"LockDelay":5,"Behavior":"delete","NodeChecks":["serfHealth"],"Node":"x"}`: {"", 24 * time.Hour, 5 * time.Second},
-		`{"LockDelay":2000000000,"TTL":"0s"}`:                                        {"", 24 * time.Hour, 2 * time.Second},
-		`{"LockDelay":"0s"}`:                                                         {"", 24 * time.Hour, 0},
-		`{"LockDelay":"2m"}`:                                                         {"", 24 * time.Hour, time.Minute},
-		`{"LockDelay":1e30}`:                                                         {"", 24 * time.Hour, time.Minute},
-		`{"Name":"` + strings.Repeat("x", 255) + `ü"}`:                               {strings.Repeat("x", 255), 24 * time.Hour, 15 * time.Second},
-		`{"Name":"two\nlines"}`:                                                      {"two lines", 24 * time.Hour, 15 * time.Second},
+		`{"Name":"Consul API Lock","TTL":"15s"}`:                                                {"Consul API Lock", 30 * time.Second, 15 * time.Second},
+		`{"name":"a","ttl":"10s","lockdelay":"5000ms","Behavior":"release"}`:                    {"a", 20 * time.Second, 5 * time.Second},
+		`{"TTL":"1h","LockDelay":5,"Behavior":"delete","NodeChecks":["serfHealth"],"Node":"x"}`: {"", 2 * time.Hour, 5 * time.Second},
+		`{"TTL":"1h","LockDelay":2000000000}`:                                                   {"", 2 * time.Hour, 2 * time.Second},
+		`{"TTL":"1h","LockDelay":"0s"}`:                                                         {"", 2 * time.Hour, 0},
+		`{"TTL":"1h","LockDelay":"2m"}`:                                                         {"", 2 * time.Hour, time.Minute},
+		`{"TTL":"1h","LockDelay":1e30}`:                                                         {"", 2 * time.Hour, time.Minute},
+		`{"TTL":"1h","Name":"` + strings.Repeat("x", 255) + `ü"}`:                               {strings.Repeat("x", 255), 2 * time.Hour, 15 * time.Second},
+		`{"TTL":"1h","Name":"two\nlines"}`:                                                      {"two lines", 2 * time.Hour, 15 * time.Second},
 	} {
 		f := new(fakeService)
 		response := send(t, newTestServer(f), "PUT /v1/session/create", body)
@@ -68,7 +66,6 @@ func TestSessionLastsTwiceTheTTLThatItReports(t *testing.T) {
 		{"12h", "12h0m0s", 24 * time.Hour},
 		{"13h", "13h0m0s", 24 * time.Hour},
 		{"24h", "24h0m0s", 24 * time.Hour},
-		{"", "24h0m0s", 24 * time.Hour},
 	} {
 		f := new(fakeService)
 		send(t, newTestServer(f), "PUT /v1/session/create", `{"TTL":"`+tt.requested+`"}`)
@@ -110,14 +107,19 @@ func TestCreateSessionRefuses(t *testing.T) {
 		status int
 		text   string
 	}{
-		`{"TTL":"5s"}`:         {http.StatusInternalServerError, "Invalid Session TTL"},
-		`{"TTL":"14d"}`:        {http.StatusInternalServerError, "Invalid Session TTL"},
-		`{"TTL":"25h"}`:        {http.StatusInternalServerError, "Invalid Session TTL"},
-		`{"TTL":"soon"}`:       {http.StatusInternalServerError, "Invalid Session TTL"},
-		`{"Behavior":"keep"}`:  {http.StatusBadRequest, "release or delete"},
-		`{"LockDelay":"soon"}`: {http.StatusBadRequest, "soon"},
-		`{"LockDelay":[]}`:     {http.StatusBadRequest, "decode"},
-		`{`:                    {http.StatusBadRequest, "decode"},
+		`{"TTL":"5s"}`:   {http.StatusInternalServerError, "Invalid Session TTL"},
+		`{"TTL":"14d"}`:  {http.StatusInternalServerError, "Invalid Session TTL"},
+		`{"TTL":"25h"}`:  {http.StatusInternalServerError, "Invalid Session TTL"},
+		`{"TTL":"soon"}`: {http.StatusInternalServerError, "Invalid Session TTL"},
+		"":               {http.StatusBadRequest, "needs a TTL"},
+		"null":           {http.StatusBadRequest, "needs a TTL"},
+		`{"Name":"a","NodeChecks":["serfHealth"]}`: {http.StatusBadRequest, "needs a TTL"},
+		`{"TTL":""}`:                     {http.StatusBadRequest, "needs a TTL"},
+		`{"TTL":"0s"}`:                   {http.StatusBadRequest, "needs a TTL"},
+		`{"TTL":"1h","Behavior":"keep"}`: {http.StatusBadRequest, "release or delete"},
+		`{"LockDelay":"soon"}`:           {http.StatusBadRequest, "soon"},
+		`{"LockDelay":[]}`:               {http.StatusBadRequest, "decode"},
+		`{`:                              {http.StatusBadRequest, "decode"},
 	} {
 		response := send(t, newTestServer(new(fakeService)), "PUT /v1/session/create", body)
 		if text := readBody(t, response); response.StatusCode != want.status || !strings.Contains(text, want.text) {
@@ -128,7 +130,7 @@ func TestCreateSessionRefuses(t *testing.T) {
 
 // Whatever a program sends, a lease keeps the bounds of the REST API.
 func FuzzCreateSession(f *testing.F) {
-	for _, body := range []string{`{"Name":"a","TTL":"15s","LockDelay":"15000ms"}`, `{"LockDelay":-1e30}`, `{"LockDelay":"-200000h"}`, `{"TTL":"1e3s"}`} {
+	for _, body := range []string{`{"Name":"a","TTL":"15s","LockDelay":"15000ms"}`, `{"TTL":"1h","LockDelay":-1e30}`, `{"TTL":"1h","LockDelay":"-200000h"}`, `{"TTL":"1e3s"}`} {
 		f.Add(body)
 	}
 	f.Fuzz(func(t *testing.T, body string) {

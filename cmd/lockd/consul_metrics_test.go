@@ -14,9 +14,9 @@ func TestConsulRequestsCountInTheHTTPMetrics(t *testing.T) {
 	consul := proc.FreeAddress(t)
 	node := start(t, io.Discard, "--data-dir", t.TempDir(), "--consul-listen", consul)
 	defer node.stop()
-	send := func(method, url, origin string) string {
+	send := func(method, url, origin, content string) string {
 		t.Helper()
-		r, err := http.NewRequestWithContext(t.Context(), method, url, nil)
+		r, err := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader(content))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -35,12 +35,12 @@ func TestConsulRequestsCountInTheHTTPMetrics(t *testing.T) {
 		return string(body)
 	}
 	base := "http://" + consul + "/v1/"
-	send("PUT", base+"session/create", "")
-	send("GET", base+"kv/a/b", "")
-	send("GET", base+"kv/c?index=1&wait=1ms", "")
-	send("GET", base+"catalog/nodes", "")
-	send("GET", base+"kv/a", "null")
-	page := send("GET", node.url+"/metrics", "")
+	send("PUT", base+"session/create", "", `{"TTL":"1h"}`)
+	send("GET", base+"kv/a/b", "", "")
+	send("GET", base+"kv/c?index=1&wait=1ms", "", "")
+	send("GET", base+"catalog/nodes", "", "")
+	send("GET", base+"kv/a", "null", "")
+	page := send("GET", node.url+"/metrics", "", "")
 	for _, want := range []string{
 		`lockd_http_requests_total{code="200",method="PUT",route="/v1/session/create"} 1`,
 		`lockd_http_requests_total{code="404",method="GET",route="/v1/kv/{key}"} 2`,

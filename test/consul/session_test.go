@@ -1,6 +1,7 @@
 package consultest
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -25,10 +26,19 @@ func tryAcquire(t *testing.T, c *api.Client, key, session string) bool {
 	return acquired
 }
 
+func TestSessionWithoutTTLIsRefused(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 1)[0].client(t)
+	id, _, err := c.Session().Create(&api.SessionEntry{Name: "scheduler"}, nil)
+	if err == nil || !strings.Contains(err.Error(), "needs a TTL") {
+		t.Errorf("session %q, error %v", id, err)
+	}
+}
+
 func TestDestroyedSessionLeavesALockDelay(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 1)[0].client(t)
-	next := createSession(t, c, api.SessionEntry{})
+	next := createSession(t, c, api.SessionEntry{TTL: "10m"})
 	for _, behavior := range []string{api.SessionBehaviorRelease, api.SessionBehaviorDelete} {
 		held, released, brief := behavior+"/held", behavior+"/released", behavior+"/brief"
 		delayedSince := time.Now()
