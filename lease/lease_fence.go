@@ -8,10 +8,11 @@ import "lockd/lease/leasepb"
 //
 // To its holder, a fenced lease is gone: keepalives, acquires and replays of both are refused with LEASE_NOT_FOUND,
 // which clients of every release treat as the loss of all their locks. To everybody else it is a silent lease: it
-// keeps its locks until it expires, because its holder may not have noticed yet. Releases work as usual.
+// keeps its locks until it expires, because its holder may not have noticed yet. Releases work as usual. Its
+// tokens do not verify, because it may have lost its locks after the backup, and a later holder may have written.
 //
 // Only the record in the home group is marked. That is enough: a restore leaves no lease registered in another
-// group, and the home group refuses to register or confirm a fenced one (R29).
+// group, the home group refuses to register or confirm a fenced one (R29), and a verify elsewhere queries the home.
 
 // fenceFormat is the first format with fenced leases.
 const fenceFormat = 6

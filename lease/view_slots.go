@@ -2,18 +2,17 @@ package lease
 
 import "lockd/lease/leasepb"
 
-// A resource that checks a fencing token may also need to know which of a semaphore's slots that holder has. So the
-// check reports them (slot.go, R32).
+// The check of a fencing token needs its holder, who may be on any page of the lock: for the slots of a semaphore that
+// it has (slot.go, R32), and for its lease, which may be fenced (lease_fence.go, R26).
 
-// HolderWithSlots returns the holder of a lock that has this token, without its metadata. It returns nil if there is
-// none, or if it has no slots.
-func (s *State) HolderWithSlots(namespace, name string, token uint64) *leasepb.Holder {
+// HolderWithToken returns the holder of a lock that has this token, without its metadata, or nil if there is none.
+func (s *State) HolderWithToken(namespace, name string, token uint64) *leasepb.Holder {
 	l := s.lockRecord(lockName{namespace: namespace, lock: name})
 	if l == nil {
 		return nil
 	}
 	p := l.holders.entryWithNumber(token)
-	if p == nil || p.slots == nil {
+	if p == nil {
 		return nil
 	}
 	return p.holderMessage()

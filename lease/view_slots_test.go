@@ -66,16 +66,19 @@ func TestLargePoolsStayWithinBounds(t *testing.T) {
 	}
 }
 
-func TestHolderWithSlotsFindsNoOtherHolder(t *testing.T) {
+func TestHolderWithTokenFindsNoOtherHolder(t *testing.T) {
 	s := runLines(t, "acquire jobs/pool:pool:1/a+b a oneshot", "acquire jobs/plain b oneshot")
 	token := s.state.Lock("jobs", "pool").Holders[0].Token
 	plainToken := s.state.Lock("jobs", "plain").Holders[0].Token
-	if h := s.state.HolderWithSlots("jobs", "pool", token); !slices.Equal(h.GetResources(), []string{"a"}) {
+	if h := s.state.HolderWithToken("jobs", "pool", token); !slices.Equal(h.GetResources(), []string{"a"}) {
 		t.Errorf("the holder of the pool is %v", h)
 	}
-	for _, lock := range []string{"pool", "plain", "free"} {
-		if h := s.state.HolderWithSlots("jobs", lock, plainToken); h != nil {
-			t.Errorf("the token of a holder without slots finds %v in %s", h, lock)
+	if h := s.state.HolderWithToken("jobs", "plain", plainToken); h.GetToken() != plainToken {
+		t.Errorf("the holder without slots is %v", h)
+	}
+	for _, lock := range []string{"pool", "free"} {
+		if h := s.state.HolderWithToken("jobs", lock, plainToken); h != nil {
+			t.Errorf("the token of another lock finds %v in %s", h, lock)
 		}
 	}
 }

@@ -236,7 +236,7 @@ func restoreAndLook(t *testing.T, archive []byte, kept map[lease.ID][]*leasepb.L
 				t.Errorf("%s/%s is held by %v, not by %v", r.Namespace, r.Lock, v.Holders, id)
 				continue
 			}
-			if token := v.Holders[0].Token; token >= 1<<40 {
+			if token := v.Holders[0].Token; token > least {
 				t.Errorf("token %d has changed", token)
 			}
 		}
@@ -257,6 +257,8 @@ func restoreAndLook(t *testing.T, archive []byte, kept map[lease.ID][]*leasepb.L
 }
 
 func restoreInto(c Config, from io.ReaderAt, size int64, o RestoreOptions) (RestoreSummary, error) {
+	// In a bubble, a cluster can grant its locks at the instant of its creation. Its tokens are then ahead of the clock.
+	time.Sleep(time.Millisecond)
 	var got SurvivorsSummary
 	plan, err := PlanRestore(context.Background(), from, size, o)
 	if err == nil {

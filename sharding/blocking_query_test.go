@@ -81,25 +81,26 @@ func testNodesWithoutAReplica(t *testing.T) {
 		t.Errorf("told %v\n%v\n%v", told[0], told[1], told[2])
 	}
 	// An event from before the watch, also on nodes without a replica.
+	first := greatestFirstCounter(nodes[0].Topology()) + 1
 	for _, n := range nodes {
-		events, err := n.WatchEvents(ctx, api.EventsRead{Namespace: "jobs", After: 1, IdleInterval: time.Minute})
+		events, err := n.WatchEvents(ctx, api.EventsRead{Namespace: "jobs", After: first, IdleInterval: time.Minute})
 		if err != nil {
 			t.Fatal(err)
 		}
 		for e, lost := range events {
-			if lost || e.GetIndex() != 2 {
-				t.Errorf("after 1: %v, lost %v", e, lost)
+			if lost || e.GetIndex() != first+1 {
+				t.Errorf("after %d: %v, lost %v", first, e, lost)
 			}
 			break
 		}
 		// Up to an index, without those of other locks behind it.
-		events, err = n.WatchEvents(ctx, api.EventsRead{Namespace: "jobs", Prefix: "watched/", After: 1, Until: 3})
+		events, err = n.WatchEvents(ctx, api.EventsRead{Namespace: "jobs", Prefix: "watched/", After: first, Until: first + 2})
 		if err != nil {
 			t.Fatal(err)
 		}
 		for e := range events {
-			if e == nil || e.Index > 3 {
-				t.Errorf("up to 3: %v", e)
+			if e == nil || e.Index > first+2 {
+				t.Errorf("up to %d: %v", first+2, e)
 				break
 			}
 		}

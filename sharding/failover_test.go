@@ -236,7 +236,7 @@ func testBlockingReadAnswersWhenTheLockChanges(t *testing.T) {
 		t.Errorf("read %v after %v", next, state)
 	}
 	began := time.Now()
-	if _, _, err := other.ReadLock(t.Context(), api.LockRead{Namespace: "jobs", Lock: "l", AfterIndex: 1 << 40, Wait: 50 * time.Millisecond}); err != nil || time.Since(began) < 50*time.Millisecond {
+	if _, _, err := other.ReadLock(t.Context(), api.LockRead{Namespace: "jobs", Lock: "l", AfterIndex: 1 << 53, Wait: 50 * time.Millisecond}); err != nil || time.Since(began) < 50*time.Millisecond {
 		t.Errorf("without a change: %v after %v", err, time.Since(began))
 	}
 }

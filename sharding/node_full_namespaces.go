@@ -48,12 +48,12 @@ func (reports nodeReports) usedRatio(group uint64) (ratio float64) {
 }
 
 // full returns the namespaces that must not grow: those that have reached their quota, and one that has over half of a
-// crowded group with other namespaces. One that has just moved still counts with its size in the old group, because the
-// new group may not have measured it yet.
+// crowded group. The latter holds even if it is alone there, because a neighbor without a lock is invisible. One that
+// has just moved still counts with its size in the old group, because the new group may not have measured it yet.
 func (sizes namespaceSizes) full(q routing.Quotas) map[string]bool {
 	names := make(map[string]bool)
 	for _, group := range sizes {
-		isCrowded := q.GroupBytes > 0 && group.ratio >= crowdedRatio && len(group.largest) > 1
+		isCrowded := q.GroupBytes > 0 && group.ratio >= crowdedRatio
 		for _, s := range group.largest {
 			hasReachedQuota := q.NamespaceBytes > 0 && s.Bytes >= q.NamespaceBytes
 			if hasReachedQuota || isCrowded && s.Bytes > q.GroupBytes/2 {

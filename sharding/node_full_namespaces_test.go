@@ -185,7 +185,8 @@ func TestLargeNamespaceLeavesTheLastEighthToItsNeighbors(t *testing.T) {
 		"a leak beside a neighbor":      {[]int64{650, 50}, 0.875, []string{"0"}},
 		"a leak beside many small ones": {[]int64{401, 5, 5}, 0.9, []string{"0"}},
 		"room is left":                  {[]int64{640, 50}, 0.87, nil},
-		"alone in its group":            {[]int64{790}, 0.99, nil},
+		"its neighbors hold no lock":    {[]int64{700}, 0.875, []string{"0"}},
+		"alone, and room is left":       {[]int64{690}, 0.87, nil},
 		"nobody has over half":          {[]int64{400, 390}, 0.99, nil},
 	} {
 		totals := &shardpb.GroupTotals{Group: 1, Leases: 1}

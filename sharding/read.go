@@ -47,7 +47,10 @@ func (r *Router) ReadLock(ctx context.Context, read api.LockRead) (*leasepb.Lock
 		read.AfterIndex, read.Wait = 0, 0
 		return r.ReadLock(ctx, read)
 	}
-	// The check of one grant shows no times, and must not wait for other groups.
+	if err == nil && needsFenceCheck(topology, v) {
+		v, err = r.withFenceFromHome(ctx, v)
+	}
+	// The check of one grant shows no times, and must not wait for other groups to get them.
 	isCheck := read.Token != 0 || read.Lease != lease.ID{}
 	if err == nil && !isCheck && !read.Stale {
 		v = r.withHolderTimes(ctx, []*leasepb.LockView{v})[0]

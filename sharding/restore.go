@@ -33,9 +33,9 @@ type RestoreSummary struct {
 	Leases  int
 	Locks   int            // held
 	Tokens  []access.Token // of the source that the restored cluster accepts, also if they were revoked since
-	// DroppedTokens are the admin tokens of the source, which the restored cluster refuses.
+	// DroppedTokens are the privileged tokens of the source, which the restored cluster refuses.
 	DroppedTokens []access.Token
-	// AdminToken is the secret of the token that replaces them. It is empty for an open cluster that had none.
+	// AdminToken is the secret of the only admin token. It is empty for an open cluster without DroppedTokens.
 	AdminToken string
 	// Issuers are those whose JWTs the restored cluster accepts, also if they were removed since.
 	Issuers []access.Issuer
@@ -249,7 +249,7 @@ func (p *RestorePlan) restoreAccess(c systemgroup.Config, got *RestoreSummary) (
 	policy := systemgroup.AccessPolicy(p.access)
 	got.Issuers, got.Grants, got.IsSecured = policy.Issuers, policy.Grants, p.IsSecured()
 	c.Restored.Access = p.access
-	p.replaceAdminTokens(policy.Tokens, got)
+	p.replacePrivilegedTokens(policy.Tokens, got)
 	if !got.IsSecured || c.OwnCertificates {
 		return nil
 	}
@@ -267,11 +267,17 @@ func (p *RestorePlan) restoreAccess(c systemgroup.Config, got *RestoreSummary) (
 	return err
 }
 
-// replaceAdminTokens replaces the admin tokens among the source's tokens by a new one. The source cannot show that one
-// has leaked and was revoked since, and its thief could take over the cluster before the operator revokes it again.
-func (p *RestorePlan) replaceAdminTokens(tokens []access.Token, got *RestoreSummary) {
+// isPrivileged reports whether a rule allows more than using locks and looking at them: taking locks away, changing the
+// cluster or its access, or downloading a backup, which has the key of all leases.
+func isPrivileged(r access.Rule) bool {
+	return r.Verb != access.Read && r.Verb != access.Lock && r.Verb != access.Metrics
+}
+
+// replacePrivilegedTokens replaces the source's tokens that have a privileged rule by one new admin token. The source
+// cannot show that one has leaked and was revoked since, and its thief could use it before the operator revokes it again.
+func (p *RestorePlan) replacePrivilegedTokens(tokens []access.Token, got *RestoreSummary) {
 	for _, t := range tokens {
-		if t.IsAdmin() {
+		if slices.ContainsFunc(t.Rules, isPrivileged) {
 			got.DroppedTokens = append(got.DroppedTokens, t)
 		} else {
 			got.Tokens = append(got.Tokens, t)

@@ -32,7 +32,7 @@ const (
 
 var counterEpoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// clockCounter returns the counter with which a restore, a reset or a secured cluster starts at a time of day. It
+// clockCounter returns the counter with which a restore, a reset or a new cluster starts at a time of day. It
 // fails for a time that cannot be right.
 func clockCounter(now time.Time) (uint64, error) {
 	since := now.Sub(counterEpoch)
@@ -107,22 +107,18 @@ func resetCounter(now time.Time, known uint64) (uint64, error) {
 	return known + lease.CounterJump, nil
 }
 
-// foundingCounter returns the FirstCounter of the system group. A secured cluster starts from the clock, because it may
-// replace one that was lost without a backup, and whose tokens are still in its users' databases. An open cluster is
-// for trying lockd out, and keeps small tokens.
+// foundingCounter returns the FirstCounter of the system group. A cluster starts from the clock, because it may
+// replace one that was lost without a backup, and whose tokens are still in its users' databases.
 //
 // The clock is read only when this node creates the cluster, so a wrong one never stops a restart or a join.
 func foundingCounter(cfg *Config) func() (uint64, bool) {
-	if cfg.Cluster.FirstToken == nil {
-		return nil
-	}
 	var refusal sync.Once
 	return func() (uint64, bool) {
 		now := time.Now()
 		counter, err := clockCounter(now)
 		if err != nil {
 			refusal.Do(func() {
-				cfg.Fatal(fmt.Errorf("cannot create a secured cluster, whose fencing tokens start from the time of "+
+				cfg.Fatal(fmt.Errorf("cannot create a cluster, whose fencing tokens start from the time of "+
 					"day: %w; correct the clock, and start the node again", err))
 			})
 			return 0, false

@@ -38,20 +38,20 @@ func grantedTokens(t *testing.T, n *Node, number int) (tokens []uint64) {
 	return []uint64{v.Locks[0].Token, v.Locks[1].Token}
 }
 
-// R16: a secured cluster may replace one that was lost without a backup.
-func TestOnlyASecuredClusterStartsFromTheClock(t *testing.T) {
+// R16: a new cluster may replace one that was lost without a backup.
+func TestEveryNewClusterStartsFromTheClock(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		for _, isSecured := range []bool{false, true} {
 			c, log := founderConfig(t, isSecured), &logLines{}
 			c.Logger = zerolog.New(log)
 			earlier := mustClockCounter(t, time.Now())
 			for _, token := range grantedTokens(t, openAgain(t, c), 1) {
-				if isSecured && token <= earlier || !isSecured && token > 10 {
+				if token <= earlier {
 					t.Errorf("secured: %v, token %d, the clock was at %d", isSecured, token, earlier)
 				}
 			}
-			if isLogged := log.count(`"clock":"20`) == 1; isLogged != isSecured {
-				t.Errorf("secured: %v, the time is logged: %v", isSecured, isLogged)
+			if count := log.count(`"clock":"20`); count != 1 {
+				t.Errorf("secured: %v, the time is logged %d times", isSecured, count)
 			}
 		}
 	})
@@ -66,7 +66,7 @@ func TestImpossibleClockRefusesOnlyTheFounding(t *testing.T) {
 		time.Sleep(time.Until(clockPasses(maxFirstCounter))) // in virtual time
 
 		fatal := make(chan error, 1)
-		c := founderConfig(t, true)
+		c := founderConfig(t, false)
 		c.Fatal = func(err error) { fatal <- err }
 		refused := openAgain(t, c)
 		time.Sleep(time.Minute)
@@ -77,6 +77,5 @@ func TestImpossibleClockRefusesOnlyTheFounding(t *testing.T) {
 			t.Errorf("the node exits with: %v", err)
 		}
 		grantedTokens(t, openAgain(t, existing), 2)
-		grantedTokens(t, openAgain(t, founderConfig(t, false)), 1)
 	})
 }

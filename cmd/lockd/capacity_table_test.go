@@ -40,10 +40,9 @@ func TestGeneratedCapacityTable(t *testing.T) {
 		for divideFileLimit(files).clientConns < conns {
 			files *= 2
 		}
-		groupLocks := defaultMaxGroupBytes(memory) / (recordBytes + nameBytes)
-		namespaceLocks := groupLocks * 7 / 8 // its neighbors keep the rest
+		namespaceLocks := namespaceShare(defaultMaxGroupBytes(memory)) / (recordBytes + nameBytes)
 		rows = append(rows, []string{
-			formatMemory(memory), withCommas(int64(files)), roughly(groupLocks * int64(c.Cluster.GroupCount)), roughly(namespaceLocks),
+			formatMemory(memory), withCommas(int64(files)), roughly(namespaceLocks * int64(c.Cluster.GroupCount)), roughly(namespaceLocks),
 			roughly(min(namespaceLocks, systemgroup.MaxMovedRecords/recordsPerLock)),
 			roughly(int64(conns)), roughly(int64(c.callerQuotas(conns).AllWaits / placesPerWaiter)),
 		})
@@ -64,11 +63,15 @@ func TestGeneratedTurnoverTable(t *testing.T) {
 		groupBytes, nodeBytes := defaultMaxGroupBytes(memory), defaultConfig().memoryBudget(memory)
 		groupPairs := min(groupBytes/pairBytes, maxKeysPerGroup/2) / retention
 		nodePairs := min(nodeBytes/7*2/pairBytes/retention, groups*groupPairs)
-		closedLocks := nodeBytes / 7 * 4 / closedLockBytes
+		closedLocks := namespaceShare(nodeBytes/7*4) / closedLockBytes
 		rows = append(rows, []string{formatMemory(memory), roughly(nodePairs), roughly(groupPairs), roughly(closedLocks)})
 	}
 	manual.Generated(t, "docs/capacity.md", "turnover", manual.Table(rows...))
 }
+
+// namespaceShare returns how much of the room of groups can be used if each has one namespace. The rest is kept for
+// neighbors.
+func namespaceShare(bytes int64) int64 { return bytes * 7 / 8 }
 
 func formatMemory(bytes int64) string {
 	if bytes < 1<<30 {

@@ -35,15 +35,16 @@ func (r *restoreOptions) reportCA(stdout io.Writer, restored sharding.RestoreSum
 	return nil
 }
 
-// reportAdminToken writes the new admin token, and lists those that it replaces. It runs only after the restore has
+// reportAdminToken writes the new admin token, and lists the dropped tokens. It runs only after the restore has
 // succeeded, because a directory that was refused may have the token of a working cluster.
 func (r *restoreOptions) reportAdminToken(stdout io.Writer, restored sharding.RestoreSummary) error {
 	if restored.AdminToken == "" {
 		return nil
 	}
 	if dropped := describeUnexpiredTokens(restored.DroppedTokens); len(dropped) > 0 {
-		printEntries(stdout, "These admin tokens are dropped, because the data cannot show whether they were revoked "+
-			"since. Give new ones to those who still need them:", dropped)
+		printEntries(stdout, "These tokens are dropped, because they have the rule admin, operate, force or backup, and "+
+			"the data cannot show whether they were revoked since. Give new ones to those who still need them, such "+
+			"as the backup job:", dropped)
 	}
 	if err := datadir.WriteAdminToken(r.config.DataDir, restored.AdminToken); err != nil {
 		return fmt.Errorf("the cluster is restored, but its admin token is not written; restore again into an empty "+

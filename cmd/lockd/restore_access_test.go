@@ -95,9 +95,9 @@ func TestRestoreOfASecuredCluster(t *testing.T) {
 	})
 }
 
-// A restore cannot know that an admin token was revoked after its data ends. The directories have paths that are too
-// long for a socket, so the new token is the operator's only way in.
-func TestRestoreReplacesAllAdminTokens(t *testing.T) {
+// A restore cannot know that a privileged token was revoked after its data ends. The directories have paths that are
+// too long for a socket, so the new token is the operator's only way in.
+func TestRestoreDropsAllPrivilegedTokens(t *testing.T) {
 	t.Parallel()
 	old, backup := filepath.Join(testenv.ShortTempDir(t), "old"), filepath.Join(t.TempDir(), "old.zip")
 	node := start(t, io.Discard, "--data-dir", old, "--secure")
@@ -105,6 +105,9 @@ func TestRestoreReplacesAllAdminTokens(t *testing.T) {
 		return strings.TrimSpace(mustRun(t, append([]string{"access", "token", "--data-dir", old}, args...)...))
 	}
 	first, leaked, reader := readAdminToken(t, old), newToken("ann", "read", "admin"), newToken("bob", "read")
+	worker, scraper := newToken("worker", "lock:jobs"), newToken("scraper", "metrics")
+	forcer, operator := newToken("forcer", "force:jobs/a"), newToken("operator", "operate")
+	backupJob := newToken("backup-host", "backup", "lock:jobs/lockd-backup")
 	mustRun(t, "cluster", "backup", backup, "--addr", node.url, "--cacert", filepath.Join(old, datadir.Authorities),
 		"--token-file", filepath.Join(old, datadir.AdminToken))
 	node.stop()
@@ -123,8 +126,9 @@ func TestRestoreReplacesAllAdminTokens(t *testing.T) {
 		out := mustRun(t, "restore", from, "--data-dir", dir, "--groups=1")
 		admin := readAdminToken(t, dir)
 		dropped, kept, _ := strings.Cut(out, "allows this access")
-		requireTexts(t, dropped, "admin tokens are dropped", "of admin: admin", "of ann: read admin")
-		requireTexts(t, kept, "of bob: read")
+		requireTexts(t, dropped, "tokens are dropped", "of admin: admin", "of ann: read admin",
+			"of forcer: force:jobs/a", "of operator: operate", "of backup-host: backup lock:jobs/lockd-backup")
+		requireTexts(t, kept, "of bob: read", "of worker: lock:jobs", "of scraper: metrics")
 		if strings.Contains(kept, "of ann") || strings.Contains(out, admin) {
 			t.Errorf("%s lists a dropped token as valid, or shows the new one:\n%s", from, out)
 		}
@@ -139,6 +143,9 @@ func TestRestoreReplacesAllAdminTokens(t *testing.T) {
 		}{
 			{"new", admin, http.StatusOK}, {"reader's", reader, http.StatusForbidden},
 			{"first", first, http.StatusUnauthorized}, {"leaked", leaked, http.StatusUnauthorized},
+			{"worker's", worker, http.StatusForbidden}, {"scraper's", scraper, http.StatusForbidden},
+			{"forcer's", forcer, http.StatusUnauthorized}, {"operator's", operator, http.StatusUnauthorized},
+			{"backup job's", backupJob, http.StatusUnauthorized},
 		} {
 			if got := node.statusAs(t, c.token, "GET", "/v1/access"); got != c.want {
 				t.Errorf("%s: the %s token gets %d, want %d", from, c.name, got, c.want)

@@ -7103,7 +7103,7 @@ type LockView struct {
 	// The multi-lock that has reserved the lock, or heads its queue and blocks the waiter; only in lists of waits.
 	Ahead         *Waiter  `protobuf:"bytes,20,opt,name=ahead,proto3" json:"ahead,omitempty"`
 	Pool          []string `protobuf:"bytes,60,rep,name=pool,proto3" json:"pool,omitempty"`                                  // the names of the slots, if the lock has a pool
-	FoundHolder   *Holder  `protobuf:"bytes,69,opt,name=found_holder,json=foundHolder,proto3" json:"found_holder,omitempty"` // the holder with the token that the reader asked about, if it has slots
+	FoundHolder   *Holder  `protobuf:"bytes,69,opt,name=found_holder,json=foundHolder,proto3" json:"found_holder,omitempty"` // the holder with the token that the reader asked about
 	Rank          uint64   `protobuf:"varint,100,opt,name=rank,proto3" json:"rank,omitempty"`                                // the greatest one that the lock remembers, or 0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7319,6 +7319,7 @@ type LeaseView struct {
 	HeardMs           *int64                 `protobuf:"varint,14,opt,name=heard_ms,json=heardMs,proto3,oneof" json:"heard_ms,omitempty"`                            // as in Holder
 	RenewalMark       int64                  `protobuf:"zigzag64,110,opt,name=renewal_mark,json=renewalMark,proto3" json:"renewal_mark,omitempty"`                   // as in Holder
 	HoldsMonitoredJob bool                   `protobuf:"varint,120,opt,name=holds_monitored_job,json=holdsMonitoredJob,proto3" json:"holds_monitored_job,omitempty"` // Holder.job_is_monitored is set for one of its locks in the home group
+	IsFenced          bool                   `protobuf:"varint,121,opt,name=is_fenced,json=isFenced,proto3" json:"is_fenced,omitempty"`                              // as in Holder
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -7468,6 +7469,13 @@ func (x *LeaseView) GetRenewalMark() int64 {
 func (x *LeaseView) GetHoldsMonitoredJob() bool {
 	if x != nil {
 		return x.HoldsMonitoredJob
+	}
+	return false
+}
+
+func (x *LeaseView) GetIsFenced() bool {
+	if x != nil {
+		return x.IsFenced
 	}
 	return false
 }
@@ -8461,7 +8469,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x05ahead\x18\x14 \x01(\v2\x16.lockd.lease.v1.WaiterR\x05ahead\x12\x12\n" +
 	"\x04pool\x18< \x03(\tR\x04pool\x129\n" +
 	"\ffound_holder\x18E \x01(\v2\x16.lockd.lease.v1.HolderR\vfoundHolder\x12\x12\n" +
-	"\x04rank\x18d \x01(\x04R\x04rank\"\xf2\x04\n" +
+	"\x04rank\x18d \x01(\x04R\x04rank\"\x8f\x05\n" +
 	"\tLeaseView\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x14\n" +
@@ -8481,7 +8489,8 @@ const file_lease_proto_rawDesc = "" +
 	"\rmade_with_jwt\x18Z \x01(\bR\vmadeWithJwt\x12\x1e\n" +
 	"\bheard_ms\x18\x0e \x01(\x03H\x00R\aheardMs\x88\x01\x01\x12!\n" +
 	"\frenewal_mark\x18n \x01(\x12R\vrenewalMark\x12.\n" +
-	"\x13holds_monitored_job\x18x \x01(\bR\x11holdsMonitoredJobB\v\n" +
+	"\x13holds_monitored_job\x18x \x01(\bR\x11holdsMonitoredJob\x12\x1b\n" +
+	"\tis_fenced\x18y \x01(\bR\bisFencedB\v\n" +
 	"\t_heard_ms\"\x8a\x03\n" +
 	"\x05Event\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12-\n" +

@@ -29,7 +29,7 @@ func (s *Shard) readLock(now time.Duration, q *shardpb.LockQuery) queryReply {
 		isHeldByLease := len(q.Lease) > 0 && s.State.HoldsLock(lease.IDFromBytes(q.Lease), q.Namespace, q.Lock)
 		v.Found = isHeldByLease || q.Token != 0 && s.State.IsHeldUnderToken(q.Namespace, q.Lock, q.Token)
 		if q.Token != 0 {
-			v.FoundHolder = s.State.HolderWithSlots(q.Namespace, q.Lock, q.Token)
+			v.FoundHolder = s.State.HolderWithToken(q.Namespace, q.Lock, q.Token)
 		}
 		s.leader.fillLockTimes(now, v)
 		if isHeldByLease { // no outcome changes that, and a keepalive must not depend on another lease's home group
@@ -80,7 +80,7 @@ func (s *Shard) readLease(now time.Duration, q *shardpb.LeaseQuery) queryReply {
 	}
 	v.ExpiresInMs, v.HeardMs = s.leader.leaseTimes(now, v.Lease)
 	if tm := s.leader.timers.leaseTimers.find(id); tm != nil {
-		v.RenewalMark = tm.renewalMark()
+		v.RenewalMark, v.IsFenced = tm.renewalMark(), tm.isFenced
 	}
 	return queryReply{message: v}
 }
@@ -211,13 +211,19 @@ func (l *shardLeader) leaseTimes(now time.Duration, raw []byte) (expiresInMillis
 	return l.timers.leaseTimers.remainingTime(now, tm).Milliseconds(), new(max(0, now-heardAt).Milliseconds())
 }
 
+func (l *shardLeader) fillHolderTimes(now time.Duration, h *leasepb.Holder) {
+	h.ExpiresInMs, h.HeardMs = l.leaseTimes(now, h.Lease)
+	if tm := l.timers.leaseTimers.find(lease.IDFromBytes(h.Lease)); tm != nil {
+		h.TtlMs, h.RenewalMark, h.IsFenced = tm.fullDuration.Milliseconds(), tm.renewalMark(), tm.isFenced
+	}
+}
+
 func (l *shardLeader) fillLockTimes(now time.Duration, v *leasepb.LockView) {
 	for _, h := range v.Holders {
-		h.ExpiresInMs, h.HeardMs = l.leaseTimes(now, h.Lease)
-		if tm := l.timers.leaseTimers.find(lease.IDFromBytes(h.Lease)); tm != nil {
-			h.TtlMs, h.RenewalMark = tm.fullDuration.Milliseconds(), tm.renewalMark()
-		}
-		h.IsFenced = l.isFenced(lease.IDFromBytes(h.Lease))
+		l.fillHolderTimes(now, h)
+	}
+	if v.FoundHolder != nil {
+		l.fillHolderTimes(now, v.FoundHolder)
 	}
 	if tm := l.timers.lockDelayTimers.find(lockDelayID{lockName{v.Namespace, v.Lock}, v.LockDelayIndex}); v.InLockDelay && tm != nil {
 		v.LockDelayLeftMs = max(1, l.timers.lockDelayTimers.remainingTime(now, tm).Milliseconds()) // until an entry ends the lock-delay

@@ -110,6 +110,7 @@ var volatile = regexp.MustCompile(`(` + strings.Join([]string{
 	`\.groups\.\d+\.namespaces`,
 	// Random or opaque values. The scripts check most of them by using them in later steps.
 	`\.(lease|id|token_id|request_id|change|next|(\w+_)?tokens?|(\w+_)?index|invitation|authorities)`,
+	`\.nodes\.cluster`,
 	// In audit lines: the client's port, and the id of an access token or a change.
 	`/\w+\.(address|remote)`, `(_token|cancel_change)/\w+\.target`,
 	// What each release changes.

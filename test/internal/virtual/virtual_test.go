@@ -40,7 +40,7 @@ func inBubble(t *testing.T, test func(t *testing.T)) {
 	began := time.Now()
 	var passed time.Duration
 	synctest.Test(t, func(t *testing.T) {
-		// A bubble starts in 2000, and a secured cluster is not created with such a clock.
+		// A bubble starts in 2000, and no cluster is created with such a clock.
 		time.Sleep(time.Until(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)))
 		began := time.Now()
 		test(t)
