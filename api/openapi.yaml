@@ -194,7 +194,9 @@ paths:
       operationId: verify
       x-lockd-needs: read
       summary: Check that a fencing token belongs to a current holder.
-      description: Linearizable. For resources that cannot store the highest token that they have seen.
+      description: |
+        Linearizable. For resources that cannot store the highest token that they have seen. The token of a lease that a
+        restore has fenced is not valid, although the lease still keeps others out.
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/VerifyRequest"}}}}
       responses:
         "200": {$ref: "#/components/responses/Verified"}
@@ -1435,8 +1437,7 @@ paths:
       summary: Replace an access token, keeping its name and rules.
       description: |
         Without `ttl`, the new token inherits the `ttl` with which the old one was created, or gets the default if there
-        was none. The old token never lasts longer than it would have. A cluster that is still being upgraded may not
-        know the old `ttl`, and then responds with 409 to a request without one.
+        was none. The old token never lasts longer than it would have.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/TokenRotationRequest"}}}}
       responses:
@@ -1464,7 +1465,8 @@ paths:
         required: true
         description: |
           The name in a client certificate, `ISSUER:CLAIM` for a JWT, or `anyone`. A trailing `*` matches any suffix, but
-          never `anyone`. A name or rule that can never match is refused.
+          never `anyone`. A name or rule that can never match is refused. So is a pattern for GitHub or gitlab.com that
+          lacks the whole account and, at a node with `secure`, a rule that lets `anyone` acquire every lock.
         schema: {$ref: "#/components/schemas/CallerName"}
     put:
       tags: [access]

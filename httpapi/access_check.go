@@ -62,6 +62,12 @@ func (s *Server) unusedRulesWarnings(p *access.Policy, name string) (warnings []
 		}
 		warnings = append(warnings, warning)
 	}
+	for _, g := range p.GrantsOf(name) {
+		if ignored := g.UnlimitedAnonymousLocks(); s.cfg.IsSecure && len(ignored) > 0 {
+			warnings = append(warnings, fmt.Sprintf("this node has --secure, so it ignores the rule %s of anyone; "+
+				"nodes without --secure follow it until you run: lockd access allow anyone", joinFirst(ignored.Strings())))
+		}
+	}
 	return warnings
 }
 

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"encoding/json/jsontext"
 	"encoding/json/v2"
 	"net/http"
@@ -70,10 +71,20 @@ func (s *Server) putGrant(x *requestContext, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if refusal := checkGrantName(p, name); refusal != nil && len(g.Rules) > 0 { // a stored one can still be removed
+	refusal := cmp.Or(checkGrantName(p, name), s.checkAnonymousRules(g))
+	if refusal != nil && len(g.Rules) > 0 { // a stored one can still be removed
 		_, err = s.refuseUnlessRetry(once, refusal)
 	} else {
 		_, err = s.service.ChangeAccess(once.ctx, access.Change{Grant: &g})
 	}
 	return x.reply(s.describeGrant(p, g), err)
+}
+
+// checkAnonymousRules refuses a rule that this node would ignore.
+func (s *Server) checkAnonymousRules(g access.Grant) error {
+	if unlimited := g.UnlimitedAnonymousLocks(); s.cfg.IsSecure && len(unlimited) > 0 {
+		return invalidFieldf("rules", "cannot include %q, because a node with --secure does not let anyone acquire every lock: "+
+			"give the clients access tokens, or name a namespace, as in lock:jobs", unlimited[0].String())
+	}
+	return nil
 }

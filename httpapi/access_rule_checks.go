@@ -31,12 +31,14 @@ func checkPattern(field, pattern string, check func(field, name string) error) e
 // ASCII there, and package url writes a scheme in lower case.
 var certificateNamePattern = regexp.MustCompile(`^([A-Za-z0-9._-]+|[a-z][a-z0-9+.-]*(:[!-~]*)?)$`)
 
-// checkGrantName returns an error if no caller can have a name that the grant matches.
+// checkGrantName returns an error if no caller can have a name that the grant matches, or if any stranger can.
 func checkGrantName(p *access.Policy, name string) error {
 	issuer := p.IssuerOf(name)
 	switch {
 	case issuer != nil && name == issuer.Name+":":
 		return invalidFieldf("name", "can never match: add the value of the claim %q after the colon", issuer.NameClaim)
+	case issuer != nil && coversStrangers(issuer, name):
+		return refusePatternForStrangers(issuer)
 	case issuer == nil && !certificateNamePattern.MatchString(strings.TrimSuffix(name, "*")):
 		return invalidField("name", "can never match: it must be the URI or DNS name of a client certificate, "+
 			"ISSUER:CLAIM for an issuer that has been added, or anyone")

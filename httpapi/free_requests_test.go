@@ -47,8 +47,12 @@ func newRateFixture(t *testing.T) *rateFixture {
 	return newRealFixture(t, guard.Quotas{RequestsPerSecond: 1}, serve)
 }
 
+// skipToPlausibleDate advances the clock of a bubble, which starts in 2000. No cluster is created with such a date.
+func skipToPlausibleDate() { time.Sleep(time.Until(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC))) }
+
 // newRealFixture is a rateFixture with any quotas and policy.
 func newRealFixture(t *testing.T, quotas guard.Quotas, serve func(*sharding.Node) Service) *rateFixture {
+	skipToPlausibleDate()
 	const peerAddr = "n1:7000"
 	network := virtualnet.New(1)
 	t.Cleanup(network.Close)

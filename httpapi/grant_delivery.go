@@ -115,11 +115,16 @@ func (s *Server) executeAcquire(
 	x.hasWaited = wait > 0 && (err != nil || result.WaitedMs > 0)
 	// The outcome of a keyed wait stays unknown when its client disconnects (R13). That is no failure of the cluster,
 	// unless the response was already overdue.
-	if errors.Is(err, api.ErrOutcomeUnknown) && x.clientContext.Err() != nil && time.Since(x.startedAt) < wait {
+	hasClientLeft := errors.Is(err, api.ErrOutcomeUnknown) && x.clientContext.Err() != nil
+	if hasClientLeft && wait > 0 && time.Since(x.startedAt) < max(wait, minKeyedWait)+refusalAllowance {
 		return nil, context.Canceled
 	}
 	return result, err
 }
+
+// refusalAllowance is how long after the end of a wait its response becomes overdue. A refusal is committed only after
+// the wait, so a client whose own timeout equals its wait always leaves first, however healthy the cluster is.
+const refusalAllowance = time.Second
 
 // noteWaitOutcome counts a refusal for lack of room, or notifies the waitRoom that the client's next request is due.
 func (s *Server) noteWaitOutcome(x *requestContext, wait time.Duration, acquireErr error) {

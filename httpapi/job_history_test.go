@@ -195,6 +195,7 @@ func (c clusterWithPolicy) AccessPolicy(context.Context) (*access.Policy, error)
 
 func TestOnlyCallersThatMayForceSeeWhoDid(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		skipToPlausibleDate() // before the tokens get their expiry
 		ops, opsToken := tokenFor(1, "ops", "force:jobs", "lock:jobs", "read:jobs")
 		reader, readerToken := tokenFor(2, "reader", "read:jobs/nightly", "force:jobs/other")
 		f := newRealFixture(t, guard.Quotas{}, func(n *sharding.Node) Service {

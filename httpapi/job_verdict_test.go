@@ -83,6 +83,7 @@ func TestVerdictNeedsAValidHeader(t *testing.T) {
 
 func TestVerdictHidesWhatTheHistoryHides(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		skipToPlausibleDate() // before the tokens get their expiry
 		ops, opsToken := tokenFor(1, "ops", "force:jobs", "lock:jobs")
 		job, jobToken := tokenFor(2, "job", "lock:jobs/nightly")
 		f := newRealFixture(t, guard.Quotas{}, func(n *sharding.Node) Service {

@@ -132,6 +132,7 @@ func TestJobsAreFilteredAndPagedByName(t *testing.T) {
 
 func TestJobsFollowTheRulesOfTheirReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		skipToPlausibleDate() // before the tokens get their expiry
 		ops, opsToken := tokenFor(1, "ops", "admin")
 		reader, readerToken := tokenFor(2, "reader", "lock:jobs/b", "read:jobs/d*", "force:jobs/d1")
 		f := newRealFixture(t, guard.Quotas{}, func(n *sharding.Node) Service {

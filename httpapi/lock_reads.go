@@ -111,10 +111,18 @@ func (s *Server) verifyToken(x *requestContext, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	holders := view.Holders
+	holder := view.FoundHolder
+	isAsked := func(h *leasepb.Holder) bool { return h.Token == uint64(req.Token) }
+	if i := slices.IndexFunc(view.Holders, isAsked); holder == nil && i >= 0 {
+		holder = view.Holders[i]
+	}
+	// A fenced holder may have lost the lock after the backup, and its successor may have written (R26).
+	isValid := (view.Found || holder != nil) && !holder.GetIsFenced()
 	a := x.response.beginDocument()
-	a.writeBool("valid", view.Found || slices.ContainsFunc(holders, func(h *leasepb.Holder) bool { return h.Token == uint64(req.Token) }))
-	a.writeSlots(view.FoundHolder.GetSlots(), view.FoundHolder.GetResources())
+	a.writeBool("valid", isValid)
+	if isValid {
+		a.writeSlots(view.FoundHolder.GetSlots(), view.FoundHolder.GetResources())
+	}
 	a.beginArray("current_tokens")
 	for _, h := range listedHolders(view) {
 		a.writeUint64Element(h.Token)

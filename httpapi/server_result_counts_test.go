@@ -160,24 +160,38 @@ func TestEachGrantIsCountedOnce(t *testing.T) {
 	}
 }
 
-// LockdAcquiresFail pages for unknown outcomes, so Ctrl-C in a queue must not be one. A client that gives up after its
-// wait has met a node that does not respond.
+// LockdAcquiresFail pages for unknown outcomes, so neither Ctrl-C in a queue nor a timeout that equals the wait may be
+// one. A client that gives up well after its wait has met a node that does not respond.
 func TestClientThatLeavesDuringItsWaitIsNoFailure(t *testing.T) {
-	for leavesAfter, want := range map[time.Duration]string{2 * time.Second: "cancelled", 12 * time.Second: "unknown"} {
+	for _, c := range []struct {
+		wait, leavesAfter time.Duration
+		want              string
+	}{
+		{10 * time.Second, 2 * time.Second, "cancelled"},
+		{10 * time.Second, 10 * time.Second, "cancelled"},
+		{10 * time.Second, 10500 * time.Millisecond, "cancelled"},
+		{10 * time.Second, 12 * time.Second, "unknown"},
+		{200 * time.Millisecond, 200 * time.Millisecond, "cancelled"}, // the node continues until minKeyedWait
+		{200 * time.Millisecond, 3 * time.Second, "unknown"},
+		{0, 100 * time.Millisecond, "unknown"},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			var got string
 			n := prepare(t, &fakeService{do: func(ctx context.Context, _ *leasepb.Command) (*leasepb.Result, error) {
-				<-ctx.Done()
+				select {
+				case <-ctx.Done():
+				case <-time.After(c.wait + 5*time.Second):
+				}
 				return nil, api.ErrOutcomeUnknown
 			}}, func(c *Config) { c.CountResults = func(_ bool, result string, _ int) { got = result } })
 			ctx, cancel := context.WithCancel(t.Context())
-			time.AfterFunc(leavesAfter, cancel)
-			r := localRequest("POST", acquirePath, `{"wait":"10s"}`).WithContext(ctx)
+			time.AfterFunc(c.leavesAfter, cancel)
+			r := localRequest("POST", acquirePath, fmt.Sprintf(`{"wait":%q}`, c.wait)).WithContext(ctx)
 			r.Header.Set(idempotencyHeader, "k")
 			n.server.Handler().ServeHTTP(httptest.NewRecorder(), r)
 			n.stop()
-			if got != want {
-				t.Errorf("leaving after %v counts as %q, want %q", leavesAfter, got, want)
+			if got != c.want {
+				t.Errorf("leaving a wait of %v after %v counts as %q, want %q", c.wait, c.leavesAfter, got, c.want)
 			}
 		})
 	}

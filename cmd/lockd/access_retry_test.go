@@ -100,9 +100,9 @@ func TestAccessChangesTakeEffectOnce(t *testing.T) {
 		t.Errorf("without the old token, the retry gets %s, want %s", got, rotated)
 	}
 
-	c.send(200, "allow", "PUT", "/grants/anyone", `{"rules":["lock"]}`)
+	c.send(200, "allow", "PUT", "/grants/anyone", `{"rules":["lock:jobs"]}`)
 	c.send(200, "deny", "PUT", "/grants/anyone", `{"rules":[]}`)
-	c.send(200, "allow", "PUT", "/grants/anyone", `{"rules":["lock"]}`)
+	c.send(200, "allow", "PUT", "/grants/anyone", `{"rules":["lock:jobs"]}`)
 
 	c.token = newToken(t, rotated).Token
 	p := decodeAccessResponse[api.AccessPolicy](t, c.send(200, "", "GET", "", ""))

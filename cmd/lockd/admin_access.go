@@ -103,7 +103,7 @@ var errNoOwnAuthority = misconfig.Errorf("--secure: this cluster has no authorit
 // checkProtection waits until the node knows its cluster. If that is open, it warns of the
 // listeners that other machines can reach, or returns errOpenCluster for a node with --secure.
 // It deletes the admin token if the cluster does not know it: the cluster existed before,
-// another of its first nodes has created it, or the token has expired. Unless it fails, it then
+// another of its first nodes has created it, or the token has expired. Without --secure, it then
 // follows the policy until ctx ends.
 func checkProtection(ctx context.Context, c Config, token *access.Token, reachable []net.Addr, node *sharding.Node, logger zerolog.Logger) error {
 	p, err := node.AccessPolicy(ctx)
@@ -138,6 +138,8 @@ func checkProtection(ctx context.Context, c Config, token *access.Token, reachab
 					`all locks; secure it with "lockd access enable", or allow only trusted networks`)
 		}
 	}
-	logGrantToAnyone(ctx, node, logger)
+	if !c.Secure {
+		logGrantToAnyone(ctx, node, logger)
+	}
 	return nil
 }

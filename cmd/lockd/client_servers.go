@@ -92,6 +92,7 @@ func newClientServers(
 			AllowedHosts:    c.Addrs.AllowedHosts,
 			RestrictSources: e.restrictsClients(),
 			HasClientCA:     c.TLS.ClientCA != "",
+			IsSecure:        c.Secure,
 			Quotas:          c.callerQuotas(l[0].MaxConns()),
 			CountRefusal:    func(q api.Quota) { m.CountQuotaRefusal(string(q)) },
 			CountKeyFetch:   m.CountKeyFetch,

@@ -23,6 +23,7 @@ import (
 // serves only private networks, and what could take over the cluster only on loopback: see package source.
 type exposure struct {
 	hasInsecureFlag bool
+	hasSecureFlag   bool
 	// anonymousClients are the listeners for clients that serve other machines without a certificate while the
 	// cluster is open.
 	anonymousClients []net.Addr
@@ -31,7 +32,7 @@ type exposure struct {
 }
 
 func (c Config) exposure(clients []net.Addr, peers net.Addr) exposure {
-	e := exposure{hasInsecureFlag: c.Insecure}
+	e := exposure{hasInsecureFlag: c.Insecure, hasSecureFlag: c.Secure}
 	reachable := slices.DeleteFunc(slices.Clone(clients), func(a net.Addr) bool { return !isReachable(a) })
 	if c.TLS.ClientCA == "" {
 		e.anonymousClients = reachable
@@ -58,10 +59,12 @@ func (e exposure) restrictsPeers() bool   { return len(e.plainPeers) > 0 && !e.h
 // cluster in which anyone may take every lock counts on loopback too, because its operator relies on access control.
 func (e exposure) isInsecure(p *access.Policy) bool {
 	lacksEncryption := e.hasInsecureFlag || len(e.plainClients) > 0 || len(e.plainPeers) > 0
-	return lacksEncryption || p.Open && len(e.anonymousClients) > 0 || isSecuredInVain(p)
+	servesAnyone := isSecuredInVain(p) && !e.hasSecureFlag
+	return lacksEncryption || p.Open && len(e.anonymousClients) > 0 || servesAnyone
 }
 
 // isSecuredInVain reports whether a secured cluster lets anyone take every lock, as "lockd access enable" leaves it.
+// Only nodes without --secure serve that access.
 func isSecuredInVain(p *access.Policy) bool { return !p.Open && p.AnyoneMayLockAll() }
 
 // insecurityOf returns isInsecure for the current policy of a node, because a cluster can be secured while it runs. A

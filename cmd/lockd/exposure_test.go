@@ -67,13 +67,15 @@ func policyForAnyone(t *testing.T, rule string) *access.Policy {
 func TestSecuredNodeIsInsecureWhileAnyoneMayLockEverything(t *testing.T) {
 	all := &net.TCPAddr{IP: net.IPv6unspecified}
 	// In a secured cluster, --client-ca does not keep anonymous callers out.
-	for _, c := range []Config{{Secure: true}, {Secure: true, TLS: TLSConfig{Cert: "c", ClientCA: "a"}}} {
-		for rule, want := range map[string]bool{
+	ownTLS, clientCA := TLSConfig{Cert: "c", PeerCert: "p"}, TLSConfig{Cert: "c", PeerCert: "p", ClientCA: "a"}
+	for _, c := range []Config{{TLS: ownTLS}, {TLS: clientCA}, {Secure: true}, {Secure: true, TLS: clientCA}} {
+		for rule, isUnlimited := range map[string]bool{
 			"lock": true, "lock:*": true, "lock:*/*": true, "admin": true,
 			"lock:jobs": false, "lock:*/a*": false, "read": false, "metrics": false,
 		} {
+			want := isUnlimited && !c.Secure
 			if got := c.exposure([]net.Addr{all}, all).isInsecure(policyForAnyone(t, rule)); got != want {
-				t.Errorf("anyone has %s, %+v: insecure is %v", rule, c.TLS, got)
+				t.Errorf("anyone has %s, secure %v, %+v: insecure is %v", rule, c.Secure, c.TLS, got)
 			}
 		}
 	}

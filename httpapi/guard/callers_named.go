@@ -13,6 +13,9 @@ func (g *Guard) AcceptsCertificates() bool { return g.cfg.HasClientCA }
 // CallersNamed returns the callers that Identify would find for the clients with a name: one for each valid token, and
 // one each for a JWT and a certificate. It leaves out the latter if the name has no grant.
 func (g *Guard) CallersNamed(p *access.Policy, name string, now time.Time) (callers []access.Caller) {
+	if g.cfg.IsSecure {
+		p = p.WithoutUnlimitedAnonymousLocks()
+	}
 	switch {
 	case g.RequiresCertificate(p) && name == access.Anyone:
 		return nil

@@ -33,7 +33,9 @@ type Config struct {
 	RestrictSources bool
 	// HasClientCA says that the listeners verify client certificates: see RequiresCertificate.
 	HasClientCA bool
-	Quotas      Quotas
+	// IsSecure is the setting "secure". Such a node ignores the rules that let anyone take every lock.
+	IsSecure bool
+	Quotas   Quotas
 	// CountRefusal is called for each request that exceeds Quotas.
 	CountRefusal func(api.Quota)
 	// NoteTokenUse is called for each request with a valid token, whether or not its rules allow the request.
@@ -72,6 +74,9 @@ type Guard struct {
 
 // New returns a Guard that follows the policy until ctx ends.
 func New(ctx context.Context, cfg Config, policies Policies) *Guard {
+	if cfg.IsSecure {
+		policies = &securePolicies{Policies: policies}
+	}
 	g := &Guard{cfg: cfg, policies: policies, usage: newCallerUsage(cfg.Quotas)}
 	g.retries = newCallerUsage(Quotas{RequestsPerSecond: retriesPerSecond})
 	g.probeFailures = cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Minute})

@@ -1,6 +1,7 @@
 package webui
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -24,5 +25,20 @@ func TestAClosedClusterIsNotHealthy(t *testing.T) {
 		}
 		f.cluster.Groups[0].Leader = ""
 		mustContain(t, pageAt(t, f, "/ui/"), "Cluster unhealthy", end)
+	}
+}
+
+func TestNoLockIsFreeDuringThePauseOfARestore(t *testing.T) {
+	f := newFakeREST(t)
+	f.lock.Held, f.lock.Holders, f.lock.HoldersCount = false, nil, 0
+	f.lock.Queue, f.lock.QueueLength, f.lock.ClosedForMillis = nil, 0, 0
+	path := "/ui/" + strings.TrimPrefix(lockPath(f.lock.LockName), "./")
+	mustContain(t, pageAt(t, f, path), "Nobody holds this lock")
+
+	f.cluster.Closures = []api.Closure{{ClosedForMillis: 60_000}}
+	page := pageAt(t, f, path)
+	mustContain(t, page, "Closed after a restore", "After a restore, no lock is granted until")
+	if strings.Contains(page, "Nobody holds this lock") || strings.Contains(page, "is free") {
+		t.Errorf("the page calls the lock free:\n%s", page)
 	}
 }

@@ -22,6 +22,9 @@ type lockContent struct {
 	History historyPanel
 	Events  []event // newest first; all that were found
 	Notice  *notice // the result of a request to take the lock away
+	// Pause is the time after a restore in which no lock is granted, or nil. PauseProblem says why that is unknown.
+	Pause        *api.Closure
+	PauseProblem string
 }
 
 // holder is a holder of a lock with the state of its lease.
@@ -101,6 +104,7 @@ func (p *pages) renderLock(w http.ResponseWriter, r *http.Request, status int, r
 		}
 		content.Holders = append(content.Holders, h)
 	}
+	content.addRestorePause(rest)
 	content.History = rest.readHistoryPanel(name)
 	content.Result = rest.readResultPanel(&content.LockState, content.History)
 	content.Events, _ = rest.lastEvents(&content.LockState) // without them, the page still has the lock, and the notice
@@ -108,11 +112,28 @@ func (p *pages) renderLock(w http.ResponseWriter, r *http.Request, status int, r
 	p.render(w, r, status, "lock.html", shown)
 }
 
+// addRestorePause reads the cluster, because the state of a lock does not show the pause.
+func (c *lockContent) addRestorePause(rest restCaller) {
+	if len(c.Holders) > 0 && c.Notice == nil {
+		return // the page says neither "free" nor when the next one can have the lock
+	}
+	var cluster api.Cluster
+	if err := rest.get("/v1/cluster", nil, &cluster); err != nil {
+		c.PauseProblem = err.Error()
+		return
+	}
+	for _, closure := range cluster.Closures {
+		if closure.Group == 0 {
+			c.Pause = &closure
+		}
+	}
+}
+
 // FirstEvents returns the events that the page shows.
 func (c *lockContent) FirstEvents() []event { return c.Events[:min(len(c.Events), shownEvents)] }
 
 func (c *lockContent) news() string {
-	if len(c.Holders) == 0 && c.ClosedForMillis > 0 {
+	if len(c.Holders) == 0 && (c.ClosedForMillis > 0 || c.Pause != nil) {
 		return "The lock is closed."
 	}
 	if len(c.Holders) == 0 {

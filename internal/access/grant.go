@@ -1,5 +1,7 @@
 package access
 
+import "slices"
+
 // Matches reports whether the grant's name is name, or a pattern for it. Anyone is not a proven name, so a pattern
 // such as "a*" never matches it.
 func (g Grant) Matches(name string) bool {
@@ -16,3 +18,26 @@ func (p *Policy) GrantsOf(name string) (grants []Grant) {
 	}
 	return grants
 }
+
+// UnlimitedAnonymousLocks returns the rules of the grant that let a caller without credentials take every lock, such
+// as "lock", "lock:*" and "admin".
+func (g Grant) UnlimitedAnonymousLocks() Rules {
+	if g.Name != Anyone {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(g.Rules), func(r Rule) bool { return !r.locksAll() })
+}
+
+// WithoutUnlimitedAnonymousLocks returns a copy of the policy that lacks the rules of Grant.UnlimitedAnonymousLocks.
+func (p *Policy) WithoutUnlimitedAnonymousLocks() *Policy {
+	limited := *p
+	limited.Grants = slices.Clone(p.Grants)
+	for i, g := range limited.Grants {
+		if g.Name == Anyone {
+			limited.Grants[i].Rules = slices.DeleteFunc(slices.Clone(g.Rules), Rule.locksAll)
+		}
+	}
+	return &limited
+}
+
+func (r Rule) locksAll() bool { return r.covers(Need{Verb: Lock}) }
