@@ -61,14 +61,18 @@ type namespaceMetrics struct {
 // released in the groups that this node leads.
 func (m *Metrics) addLockMetrics(namespaces []string) {
 	reg := m.registerer
-	waitBuckets := prometheus.ExponentialBuckets(100e-6, 4, 13) // from 0.1 ms to 28 minutes
-	holdBuckets := prometheus.ExponentialBuckets(1e-3, 4, 14)   // from 1 ms to 19 hours
+	// Prometheus interpolates within a bucket, so a quantile can be wrong by the factor between two bounds. The bound 0
+	// makes it exactly 0 for the grants that did not wait.
+	waitBuckets := append([]float64{0}, prometheus.ExponentialBuckets(100e-6, 2, 30)...) // up to 15 hours
+	holdBuckets := prometheus.ExponentialBuckets(1e-3, 2, 27)                            // from 1 ms to 19 hours
 	acquires := newCounterVec(reg, "lockd_acquires_total",
-		"Acquires served by this node, by outcome: granted, held (by others), cancelled, refused (for any other reason), "+
-			"unavailable (not done) or unknown. A multi-lock counts once, in the namespace of its first lock.",
+		"Acquire requests served by this node, by outcome: granted, held (by others), cancelled, "+
+			"refused (for any other reason), unavailable (not done) or unknown. "+
+			"A multi-lock counts once, in the namespace of its first lock.",
 		"outcome", "namespace")
 	waits := newHistogramVec(reg, "lockd_acquire_wait_duration_seconds",
-		"Time that acquires spent queued before they were granted.", waitBuckets, "namespace")
+		"Time that each grant spent queued, or 0 if it did not wait. A wait of several requests counts once.",
+		waitBuckets, "namespace")
 	releases := newCounterVec(reg, "lockd_releases_total",
 		"Locks given up while this node led their group, by reason: released, expired or forced (taken away).",
 		"reason", "namespace")
@@ -94,15 +98,6 @@ func (m *Metrics) addLockMetrics(namespaces []string) {
 	for outcome, name := range keepaliveOutcomeNames {
 		m.keepaliveCounters[outcome] = keepalives.WithLabelValues(name)
 	}
-	m.batchSizes = newHistogramVec(reg, "lockd_batch_operations",
-		"Acquires and releases in each batch that this node has served, without malformed ones.",
-		prometheus.ExponentialBuckets(1, 2, 9)).WithLabelValues()
-	m.batchFailures = newCounterVec(reg, "lockd_batch_failures_total",
-		"Operations of batches that failed within a response of status 200, by the code of their result.", "op", "code")
-	// The node's own refusals are not in lockd_acquires_total, so alerts need these to be 0 from the start.
-	for _, code := range []string{"forbidden", "unauthenticated", "quota_exceeded"} {
-		m.batchFailures.WithLabelValues("acquire", code)
-	}
 	m.withdrawals = newCounterVec(reg, "lockd_withdrawals_total",
 		"Withdrawals of acquires that this node has confirmed. They do not count as acquires.").WithLabelValues()
 }
@@ -114,14 +109,15 @@ func (m *Metrics) metricsOf(namespace string) *namespaceMetrics {
 	return m.otherNamespaces
 }
 
-// ObserveAcquire records an answered acquire. waited is its time in the queue of the
-// lock.
-func (m *Metrics) ObserveAcquire(namespace string, outcome AcquireOutcome, waited time.Duration) {
-	n := m.metricsOf(namespace)
-	n.acquireCounters[outcome].Inc()
-	if outcome == AcquireGranted && waited > 0 {
-		n.waitDuration.Observe(waited.Seconds())
-	}
+// CountAcquire counts an answered acquire request. A new grant needs ObserveGrant too.
+func (m *Metrics) CountAcquire(namespace string, outcome AcquireOutcome) {
+	m.metricsOf(namespace).acquireCounters[outcome].Inc()
+}
+
+// ObserveGrant records the whole time for which a grant was queued, which is 0 if the lock was free. Call it once for
+// each grant, however many requests receive it.
+func (m *Metrics) ObserveGrant(namespace string, waited time.Duration) {
+	m.metricsOf(namespace).waitDuration.Observe(waited.Seconds())
 }
 
 // ObserveRelease records that a lock was released, held after its grant.
@@ -129,14 +125,6 @@ func (m *Metrics) ObserveRelease(namespace string, reason ReleaseReason, held ti
 	n := m.metricsOf(namespace)
 	n.releaseCounters[reason].Inc()
 	n.holdDuration.Observe(held.Seconds())
-}
-
-// ObserveBatch records the size of a batch. Its acquires need ObserveAcquire too.
-func (m *Metrics) ObserveBatch(operations int) { m.batchSizes.Observe(float64(operations)) }
-
-// CountBatchFailure counts an operation of a batch whose result has an error code.
-func (m *Metrics) CountBatchFailure(op, code string) {
-	m.batchFailures.WithLabelValues(op, code).Inc()
 }
 
 // CountWithdrawal counts a withdrawal that has taken effect.

@@ -11,13 +11,18 @@
 //     namespaces and locks that the operator has named, with a few owners of each lock;
 //  3. values that can be read at scrape time are read then (the Add methods); only events
 //     are counted when they happen. Their labels are resolved in advance, so that a
-//     request builds no string and takes no lock.
+//     request builds no string and takes no lock;
+//  4. a counter is exported as 0 before its first event, because rate() cannot see the
+//     events with which a series begins. Where that would take too many series, as for each
+//     status of each route, a coarser counter keeps the rule, and the dashboard uses that.
 //
 // All methods may be called from any goroutine.
 package metrics
 
 import (
 	"cmp"
+	"path"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -33,6 +38,7 @@ type Metrics struct {
 
 	requestCounters   *prometheus.CounterVec
 	requestDurations  *prometheus.HistogramVec
+	responseCounters  *responseCounters
 	keepaliveCounters [keepaliveOutcomes]prometheus.Counter
 	acquireResults    resultCounters
 	renewalResults    resultCounters
@@ -66,8 +72,10 @@ func New(reg prometheus.Registerer, namespaces ...string) *Metrics {
 		registerer: reg,
 		requestCounters: newCounterVec(reg, "lockd_http_requests_total",
 			"REST requests served, by route, method and status code. Consul requests have routes such as "+
-				"/v1/kv/{key}. A batch is one request with status 200, even if its operations fail.",
+				"/v1/kv/{key}. A batch is one request with status 200, even if its operations fail. "+
+				"A series begins with its first request, which rate() misses: use lockd_http_responses_total for errors.",
 			"route", "method", "code"),
+		responseCounters: newResponseCounters(reg),
 		requestDurations: newHistogramVec(reg, "lockd_http_request_duration_seconds",
 			"Latency of REST requests, excluding requests that waited for a lock or a change.",
 			fastBuckets(), "route", "method"),
@@ -99,6 +107,7 @@ func New(reg prometheus.Registerer, namespaces ...string) *Metrics {
 		m.quotaRefusals.WithLabelValues(name) // so that it is 0 from the start
 	}
 	m.addLockMetrics(namespaces)
+	m.addBatchMetrics()
 	m.addResultMetrics()
 	return m
 }
@@ -138,26 +147,38 @@ func (m *Metrics) CountQuotaRefusal(quota string) {
 	m.quotaRefusals.WithLabelValues(cmp.Or(quota, "fixed")).Inc()
 }
 
-// CountKeyFetch counts an attempt to fetch the keys of a JWT issuer.
+// CountKeyFetch counts an attempt to fetch the keys of a JWT issuer. Issuers are added while the node runs, so the
+// first attempt creates the series of both results.
 func (m *Metrics) CountKeyFetch(issuer string, succeeded bool) {
-	result := "failed"
+	successes, failures := m.keyFetches.WithLabelValues(issuer, "ok"), m.keyFetches.WithLabelValues(issuer, "failed")
 	if succeeded {
-		result = "ok"
+		successes.Inc()
+	} else {
+		failures.Inc()
 	}
-	m.keyFetches.WithLabelValues(issuer, result).Inc()
 }
 
-// Route returns the collectors of one route. The handler of the route should keep them. The
-// route has no metrics before its first request, because most routes of a node are never used.
+// eagerActions are the last path segments of the routes whose latency is exported from the start. A nightly job may
+// send only one such request a day, whereas keepalives recur.
+var eagerActions = []string{"acquire", "release", "batch"}
+
+// Route returns the collectors of one route. The handler of the route should keep them. Except for
+// eagerActions, a route has no series before its first request, because most routes of a node are never used.
 func (m *Metrics) Route(method, route string) *Route {
-	return &Route{
-		requestCounters: m.requestCounters.MustCurryWith(prometheus.Labels{"route": route, "method": method}),
-		requestDuration: sync.OnceValue(func() prometheus.Observer { return m.requestDurations.WithLabelValues(route, method) }),
+	r := &Route{
+		responseCounters: m.responseCounters,
+		requestCounters:  m.requestCounters.MustCurryWith(prometheus.Labels{"route": route, "method": method}),
+		requestDuration:  sync.OnceValue(func() prometheus.Observer { return m.requestDurations.WithLabelValues(route, method) }),
 	}
+	if slices.Contains(eagerActions, path.Base(route)) {
+		r.requestDuration()
+	}
+	return r
 }
 
 // Route counts and measures the requests of one route.
 type Route struct {
+	responseCounters *responseCounters
 	requestCounters  *prometheus.CounterVec
 	requestDuration  func() prometheus.Observer
 	countersByStatus [maxStatus + 1]atomic.Pointer[prometheus.Counter]
@@ -175,6 +196,7 @@ func (r *Route) ObserveRequest(status int, took time.Duration) {
 	if status < 0 || status > maxStatus {
 		status = 0
 	}
+	r.responseCounters[status].Inc()
 	c := r.countersByStatus[status].Load()
 	if c == nil {
 		resolved := r.requestCounters.WithLabelValues(strconv.Itoa(status))

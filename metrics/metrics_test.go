@@ -26,8 +26,9 @@ func everything(tb testing.TB) *prometheus.Registry {
 		}
 	})
 	m.Route("POST", "/v1/leases").ObserveRequest(201, time.Millisecond)
-	m.ObserveAcquire("jobs", AcquireGranted, time.Second)
-	m.ObserveAcquire("deploy", AcquireHeld, 0)
+	m.CountAcquire("jobs", AcquireGranted)
+	m.ObserveGrant("jobs", time.Second)
+	m.CountAcquire("deploy", AcquireHeld)
 	m.ObserveRelease("jobs", ReleasedByExpiry, time.Minute)
 	m.ObserveRelease("deploy", ReleasedByClient, time.Minute)
 	m.CountKeepalive(KeepaliveRenewed)
@@ -195,7 +196,8 @@ func TestRouteCountsByStatus(t *testing.T) {
 	want := `
 # HELP lockd_http_requests_total REST requests served, by route, method and status code. ` +
 		`Consul requests have routes such as /v1/kv/{key}. ` +
-		`A batch is one request with status 200, even if its operations fail.
+		`A batch is one request with status 200, even if its operations fail. ` +
+		`A series begins with its first request, which rate() misses: use lockd_http_responses_total for errors.
 # TYPE lockd_http_requests_total counter
 lockd_http_requests_total{code="0",method="GET",route="/x"} 2
 lockd_http_requests_total{code="200",method="GET",route="/x"} 2
@@ -212,7 +214,8 @@ func TestHotObservationsDoNotAllocate(t *testing.T) {
 	route.ObserveRequest(200, time.Millisecond)
 	for name, observe := range map[string]func(){
 		"request": func() { route.ObserveRequest(200, time.Millisecond) },
-		"acquire": func() { m.ObserveAcquire("jobs", AcquireGranted, time.Millisecond) },
+		"acquire": func() { m.CountAcquire("jobs", AcquireGranted) },
+		"grant":   func() { m.ObserveGrant("jobs", 0) },
 		"release": func() { m.ObserveRelease("jobs", ReleasedByClient, time.Millisecond) },
 		"apply":   func() { applied(time.Millisecond) },
 		"fsync":   func() { m.ObserveFsync(time.Millisecond) },

@@ -13,9 +13,10 @@ type resultCounters map[string]func(float64) // by result; never changed
 
 func (m *Metrics) addResultMetrics() {
 	m.acquireResults = m.newResultCounters("lockd_acquire_results_total",
-		"Acquires by their result for the client, whichever layer has refused them: granted, held (by others), "+
-			"cancelled (given up, superseded or ended by an operator), "+requestResultsHelp+
-			" Each grant counts once. An acquire that a batch tries before it waits also counts as held. "+
+		"Acquire requests by their result for the client, whichever layer has refused them: granted, "+
+			"held (by others), cancelled (given up, superseded or ended by an operator), "+requestResultsHelp+
+			" It counts requests, not calls: a client that waits sends several, so even a wait that succeeds can add "+
+			"several to held. Each grant counts once. "+
 			"lockd_acquires_total omits what is malformed, forbidden or beyond the caller's rate, and counts a "+
 			"replayed grant again.",
 		"granted", "held", "cancelled")

@@ -41,7 +41,10 @@ func (m meteredService) ExecuteCommand(ctx context.Context, cmd *leasepb.Command
 		m.metrics.CountWithdrawal()
 	}
 	if len(locks) > 0 && !isWithdrawal {
-		m.metrics.ObserveAcquire(namespace, acquireOutcome(ctx, err), wholeWait(result))
+		m.metrics.CountAcquire(namespace, acquireOutcome(ctx, err))
+		if err == nil && lease.IsNewGrant(result) {
+			m.metrics.ObserveGrant(namespace, time.Duration(result.GetQueuedMs())*time.Millisecond)
+		}
 	}
 	if errors.Is(err, lease.ErrQuotaExceeded) {
 		m.metrics.CountQuotaRefusal(string(guard.QuotaOf(err)))
@@ -75,21 +78,16 @@ func (m meteredService) ExecuteBatch(ctx context.Context, cmd *leasepb.Command) 
 			continue
 		}
 		if namespace != "" {
-			m.metrics.ObserveAcquire(namespace, acquireOutcome(ctx, result.Err), 0)
+			m.metrics.CountAcquire(namespace, acquireOutcome(ctx, result.Err))
+			if result.Err == nil && !result.Outcome.GetRepeated() {
+				m.metrics.ObserveGrant(namespace, 0) // a batch never waits
+			}
 		}
 		if errors.Is(result.Err, lease.ErrQuotaExceeded) {
 			m.metrics.CountQuotaRefusal(string(guard.QuotaOf(result.Err)))
 		}
 	}
 	return results, err
-}
-
-// wholeWait returns for how long a granted request was queued. It is 0 for all but one of the results of a grant.
-func wholeWait(r *leasepb.Result) time.Duration {
-	if !lease.IsNewGrant(r) {
-		return 0
-	}
-	return time.Duration(r.GetQueuedMs()) * time.Millisecond
 }
 
 func acquireOutcome(ctx context.Context, err error) metrics.AcquireOutcome {

@@ -62,7 +62,7 @@ func TestAcquiresAreCountedByOutcome(t *testing.T) {
 		}
 	}
 	want := `
-# HELP lockd_acquires_total Acquires served by this node, by outcome: granted, held (by others), cancelled, refused (for any other reason), unavailable (not done) or unknown. A multi-lock counts once, in the namespace of its first lock.
+# HELP lockd_acquires_total Acquire requests served by this node, by outcome: granted, held (by others), cancelled, refused (for any other reason), unavailable (not done) or unknown. A multi-lock counts once, in the namespace of its first lock.
 # TYPE lockd_acquires_total counter
 lockd_acquires_total{namespace="",outcome="cancelled"} 3
 lockd_acquires_total{namespace="",outcome="granted"} 1
