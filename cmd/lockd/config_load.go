@@ -61,6 +61,7 @@ type configSetting struct {
 type configSettings map[string]configSetting
 
 func (s configSettings) applyToFlags(flags *pflag.FlagSet) error {
+	cli.AcceptLiterals(flags) // lockd init and lockd join read the file into flags that belong to no command
 	var problems []error
 	for _, name := range slices.Sorted(maps.Keys(s)) {
 		flag := flags.Lookup(name)

@@ -289,7 +289,7 @@ func TestHoldRefusesInputThatNoProgramEnds(t *testing.T) {
 		in.Close()
 		early.Close()
 	}
-	if state := readLockState(t, node, "a"); state.LastToken != 0 {
+	if state := readLockState(t, node, "a"); state.LastToken != readLockState(t, node, "unused").LastToken {
 		t.Errorf("the lock was granted: %+v", state)
 	}
 }

@@ -23,10 +23,15 @@ func TestLinesThatSeemToMeanSomethingElse(t *testing.T) {
 		{"run --limit 1 --limit 4 --permits 3 a b -- true", ""},
 		{"run --limit 1 a --limit 4 --permits 3 -- true", ""},
 		{"run a b --limit 1 --limit 4 -- true", ""},
-		{"run --limit 2 a --limit 2.0 b -- true", "warning: --limit applies to all locks (a, b)"},
+		{"run --limit 2 a --limit 2.0 b -- true", "--limit applies to all locks (a, b)"},
 		{"run a -ns b -- true", "--shared applies to all locks (a, b)"},
-		{"run a --pool p,q b -- true", "--pool applies to all"},
-		{"run --ttl 1h a --ttl 2h b -- true", "the last --ttl applies to all"},
+		{"run a --pool p,q b -- true", "--pool applies to all locks"},
+		{"acquire --ttl 30s a --any b", "--any applies to all locks"},
+		{"hold a -s b", "--shared applies to all locks"},
+		{"run --hold 2h a --hold 1m b -- true", "one --hold applies to all locks"},
+		{"run a -x --ttl 1h b -- true", ""},
+		{"run a b -s -- true", ""},
+		{"run --ttl 1h a --ttl 2h b -- true", "one --ttl applies to all locks"},
 		{"run a -c false -c true", "only the last one counts"},
 		{"run --owner env a env -n web -- true cache", "the locks a, env, web; if env is the command, " +
 			"write: lockd run --owner env a -- env -n web -- true cache\n"},
@@ -51,7 +56,7 @@ func TestLinesThatSeemToMeanSomethingElse(t *testing.T) {
 		cmd.Stderr = &stderr
 		isRefused := errors.As(cmd.Run(), new(*exec.ExitError))
 		// Only the empty text contains "" exactly once.
-		if cmd.ProcessState == nil || isRefused != (tt.message == refusal) ||
+		if cmd.ProcessState == nil || isRefused != strings.Contains(tt.message, "applies to all locks") ||
 			strings.Count(stderr.String(), tt.message) != 1 {
 			t.Errorf("lockd %s: %v, want %q once in\n%s", tt.line, cmd.ProcessState, tt.message, &stderr)
 		}

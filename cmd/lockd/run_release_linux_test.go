@@ -14,6 +14,22 @@ import (
 	"lockd/internal/testing/proc"
 )
 
+// startRevocableRun is startStubbornRunWith for a command that waits. It returns when the innermost supervisor has
+// finished starting that command. The command's output does not show that, and until then a kill does not spare the
+// supervisor, so nobody would release the lock. A forwarded signal does show it.
+func startRevocableRun(t *testing.T, args []string) *stubbornRun {
+	t.Helper()
+	forwarded := filepath.Join(t.TempDir(), "forwarded")
+	r := startStubbornRunWith(t, args, fmt.Sprintf(`trap ': >"%s"' WINCH
+		kill -WINCH $(cut -d" " -f4 /proc/$PPID/stat)
+		wait; wait # the signal can interrupt the first`, forwarded))
+	proc.Eventually(t, hangTimeout, "the forwarded signal", func() bool {
+		_, err := os.Stat(forwarded)
+		return err == nil
+	})
+	return r
+}
+
 // The innermost run has the lock "nightly" for an hour, so only a release can pass it on.
 func TestNestedRunReleasesAfterAKill(t *testing.T) {
 	t.Parallel()
@@ -29,8 +45,8 @@ func TestNestedRunReleasesAfterAKill(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := startStubbornRunWith(t, slices.Concat(strings.Fields("run outer --ttl=6s --grace=100ms --"), tt.between,
-				[]string{os.Args[0]}, strings.Fields("run nightly --ttl=1h --grace=30m")), "wait")
+			r := startRevocableRun(t, slices.Concat(strings.Fields("run outer --ttl=6s --grace=100ms --"), tt.between,
+				[]string{os.Args[0]}, strings.Fields("run nightly --ttl=1h --grace=30m")))
 			tt.kill(r)
 			r.wantGoneAtNextGrant()
 			if got := describeHistory(t, r.node, "nightly"); !strings.HasPrefix(got, "137 stopped because lockd run") {
@@ -45,7 +61,7 @@ func TestNestedRunReleasesAfterAKill(t *testing.T) {
 // away, and stalls before it can kill the command.
 func TestSupervisorReleasesAfterTheWatchdogsKill(t *testing.T) {
 	t.Parallel()
-	r := startStubbornRun(t, "--ttl=1h --grace=30m", "wait")
+	r := startRevocableRun(t, strings.Fields("run nightly --ttl=1h --grace=30m"))
 	signalTo(t, r.supervisor, syscall.SIGSTOP)
 	proc.Eventually(t, hangTimeout, "the stop of the supervisor", func() bool {
 		threads, err := procfs.AllThreads(r.supervisor)

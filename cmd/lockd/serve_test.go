@@ -256,7 +256,7 @@ func TestNodeServesClientsOfConsul(t *testing.T) {
 	addr := proc.FreeAddress(t)
 	node := start(t, io.Discard, "--data-dir", t.TempDir(), "--consul-listen", addr)
 	for host, want := range map[string]int{addr: http.StatusOK, "page.example": http.StatusForbidden} {
-		r, err := http.NewRequest(http.MethodPut, "http://"+addr+"/v1/session/create", nil)
+		r, err := http.NewRequest(http.MethodPut, "http://"+addr+"/v1/session/create", strings.NewReader(`{"TTL":"1h"}`))
 		if err != nil {
 			t.Fatal(err)
 		}

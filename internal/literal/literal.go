@@ -55,10 +55,11 @@ func ParseWhole(text string) (n uint64, ok bool) {
 		n, err := strconv.ParseUint(text, 10, 64)
 		return n, err == nil
 	}
-	if !numberPattern().MatchString(text) {
+	float := strings.Clone(text) // otherwise text would escape, and each token in a request would cost an allocation
+	if !numberPattern().MatchString(float) {
 		return 0, false
 	}
-	exact, ok := new(big.Rat).SetString(text)
+	exact, ok := new(big.Rat).SetString(float)
 	if !ok || !exact.IsInt() || !exact.Num().IsUint64() {
 		return 0, false
 	}

@@ -1,8 +1,9 @@
 package cli
 
 import (
+	"errors"
+	"regexp"
 	"strconv"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -29,17 +30,34 @@ func (v literalValue) Set(text string) error {
 		}
 		return nil
 	}
-	if n, ok := literal.ParseWhole(text); ok && strings.ContainsAny(text, ".eE") {
-		text = strconv.FormatUint(n, 10)
+	number, err := plainDecimal(text)
+	if err != nil {
+		return err
 	}
-	return v.Value.Set(text)
+	return v.Value.Set(number)
 }
 
-// AcceptLiterals makes durations accept days, and integers a fraction of zero. Run does that for all commands.
+// decimalPattern captures the sign of an integer, and its digits without leading zeros.
+var decimalPattern = regexp.MustCompile(`^([+-]?)[0_]*([0-9][0-9_]*)$`)
+
+// plainDecimal returns an integer in a form that pflag reads as decimal. pflag takes the base from a prefix, so the
+// "010" of a script that pads its numbers would be 8.
+func plainDecimal(text string) (string, error) {
+	if n, ok := literal.ParseWhole(text); ok {
+		return strconv.FormatUint(n, 10), nil
+	}
+	if parts := decimalPattern.FindStringSubmatch(text); parts != nil {
+		return parts[1] + parts[2], nil
+	}
+	return "", errors.New("write a whole decimal number, such as 10")
+}
+
+// AcceptLiterals makes durations accept days, and makes integers decimal, with an optional fraction of zero. Run does
+// that for all commands.
 func AcceptLiterals(flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		switch f.Value.Type() {
-		case "duration", "int", "int32", "int64", "uint", "uint32", "uint64":
+		case "duration", "int", "int8", "int16", "int32", "int64", "uint", "uint8", "uint16", "uint32", "uint64":
 			f.Value = literalValue{withoutLiterals(f.Value)}
 		}
 	})

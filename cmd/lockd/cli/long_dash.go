@@ -2,32 +2,18 @@ package cli
 
 import (
 	"fmt"
-	"io"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/spf13/pflag"
-
-	"lockd/cmd/lockd/cmdline"
 )
-
-// OwnWarnings is the annotation of a command that calls WarnOfLongDash itself, because it must first prepare its
-// standard error.
-const OwnWarnings = "own-warnings"
 
 // longDashes are what editors, chats and typeset manuals make of "-" and "--": the hyphens and dashes of typography,
 // the minus sign, and the small and full-width forms.
 const longDashes = "\u2010\u2011\u2012\u2013\u2014\u2015\u2212\ufe58\ufe63\uff0d"
 
-// WarnOfLongDash warns if an argument was probably a flag before it was pasted. It is no error, because a lock may have
-// such a name.
-func WarnOfLongDash(stderr io.Writer, flags *pflag.FlagSet) {
-	if err := checkLongDash(flags); err != nil {
-		cmdline.Warnf(stderr, "%v", err)
-	}
-}
-
-// checkLongDash describes the first argument before -- that begins with a long dash.
+// checkLongDash refuses the first argument before -- that begins with a long dash. It was a flag before it was pasted,
+// and would become the name of a lock, while the command ran without that flag.
 func checkLongDash(flags *pflag.FlagSet) error {
 	args := flags.Args()
 	if end := flags.ArgsLenAtDash(); end >= 0 {
@@ -39,7 +25,8 @@ func checkLongDash(flags *pflag.FlagSet) error {
 			continue
 		}
 		word, _, _ := strings.Cut(arg, "=") // the value may be a secret
-		return fmt.Errorf("%q begins with a long dash (%U), so it is an argument and not a flag; did you mean %s?",
+		return fmt.Errorf("%q begins with a long dash (%U), so it is an argument and not a flag; did you mean %s? "+
+			"If it is the name of a lock, write the namespace and a slash before it",
 			word, first, withHyphens(flags, word))
 	}
 	return nil

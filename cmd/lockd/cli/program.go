@@ -79,13 +79,13 @@ const UsageStatus = "usage-status"
 
 // Run runs a command line, and returns the exit status.
 func Run(ctx context.Context, root *cobra.Command, args []string, stdout, stderr io.Writer) int {
-	started, hasWarned := false, false
-	root.PersistentPreRun = func(cmd *cobra.Command, _ []string) {
+	started := false
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		started = true
-		if cmd.Annotations[OwnWarnings] == "" {
-			WarnOfLongDash(stderr, cmd.Flags())
-			hasWarned = true
+		if err := checkLongDash(cmd.Flags()); err != nil {
+			return UsageError{err}
 		}
+		return nil
 	}
 	root.SetFlagErrorFunc(ExplainFlagError)
 	acceptLiteralsInTree(root)
@@ -97,10 +97,7 @@ func Run(ctx context.Context, root *cobra.Command, args []string, stdout, stderr
 		return ExitOK
 	}
 	if !started {
-		err = UsageError{err}
-	}
-	if !hasWarned && errors.As(err, new(UsageError)) {
-		err = errors.Join(err, checkLongDash(cmd.Flags()))
+		err = UsageError{errors.Join(err, checkLongDash(cmd.Flags()))} // a long dash may be the cause
 	}
 	own, hasStatus := errors.AsType[StatusError](err)
 	if !hasStatus || own.Err != nil {

@@ -61,5 +61,6 @@ func (c *call) writeClusterTroubles(ctx context.Context, out io.Writer) {
 		cmdline.Warnf(c.Stderr, "cannot tell whether the cluster is full: %v", err)
 		return
 	}
+	writeClosures(out, cluster.Closures)
 	writeTroubles(out, cluster.Tables)
 }

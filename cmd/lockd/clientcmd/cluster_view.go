@@ -57,8 +57,8 @@ func writeStatus(out io.Writer, v *api.Cluster) {
 	writeClosures(out, v.Closures)
 	if v.Insecure {
 		fmt.Fprintf(out, "INSECURE: %s serves clients without encryption, or lets anyone acquire every lock\n"+
-			"  without --secure: see that flag in lockd serve --help\n"+
-			"  with it: once all clients have credentials, run: lockd access allow anyone\n\n", v.Node)
+			"  to encrypt, see --secure in lockd serve --help\n"+
+			"  to end the anonymous access that lockd access enable leaves, run: lockd access allow anyone\n\n", v.Node)
 	}
 	for _, n := range v.Nodes {
 		if n.DiskStalled {

@@ -19,11 +19,10 @@ func Commands() []*cobra.Command {
 	run := cli.NewCommand("run [flags] NAME... -- COMMAND [ARG...]", "hold a lock while a command runs",
 		cobra.ArbitraryArgs, runCommand)
 	run.SetFlagErrorFunc(explainRunFlagError)
-	run.Annotations = map[string]string{cli.UsageStatus: strconv.Itoa(exitRunFailed), cli.OwnWarnings: "true"}
+	run.Annotations = map[string]string{cli.UsageStatus: strconv.Itoa(exitRunFailed)}
 	run.Long = runHelp()
 	acquire := cli.NewCommand("acquire --ttl TIME [flags] NAME [NAME...]",
 		"acquire a lock and print its lease, for scripts", cobra.MinimumNArgs(1), acquireCommand)
-	acquire.Annotations = map[string]string{cli.OwnWarnings: "true"}
 	acquire.Long = acquireHelp
 	take := cli.NewCommand("take NAME --reason TEXT [--now]", "take a lock away from its holders",
 		cobra.ExactArgs(1), takeCommand)

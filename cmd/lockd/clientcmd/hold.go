@@ -80,7 +80,7 @@ web server.`
 func newHoldCommand() *cobra.Command {
 	hold := cli.NewCommand("hold [flags] NAME [NAME...]", "hold a lock for a parent program",
 		cobra.MinimumNArgs(1), holdCommand)
-	hold.Annotations = map[string]string{cli.UsageStatus: strconv.Itoa(exitRunFailed), cli.OwnWarnings: "true"}
+	hold.Annotations = map[string]string{cli.UsageStatus: strconv.Itoa(exitRunFailed)}
 	hold.Long = holdHelp
 	return hold
 }

@@ -118,6 +118,7 @@ func (c *jobsCall) showJobs(ctx context.Context) error {
 		return err
 	}
 	out := printable.Writer(c.Stdout)
+	writeRestorePause(out, c.readRestorePause(ctx))
 	if len(monitored.Jobs) > 0 {
 		writeJobs(out, monitored.Jobs, time.Now())
 	} else {

@@ -12,46 +12,49 @@ import (
 // The command lines of lockd run and lockd acquire can be valid, and still mean something else than they seem to: each
 // flag applies to all locks, and each word before -- is a lock.
 
-// checkLimits refuses a line that gives its locks different limits. The last one would apply to all, and admit too
-// many holders. Limits that all stand before the names, or all after them, override each other as other flags do.
+// checkLimits refuses a line that seems to give its locks different limits, modes or times. One value would apply to
+// all, and could admit too many holders. Flags that all stand before the names, or all after them, override each other
+// as usual.
 func checkLimits(line *cli.Call, names []string) error {
 	uses := cmdline.Uses(line.Flags, "limit")
 	if len(names) == 1 || !uses.Differ() || uses[len(uses)-1].ArgsBefore == 0 || uses[0].ArgsBefore == len(names) {
-		return nil
+		return checkFlagsBetween(line, names)
 	}
 	return cli.Usagef("one --limit applies to all locks; for different limits, acquire each lock with its own " +
 		"command, as in: lockd run --limit 1 a -- lockd run --limit 4 b -- COMMAND")
 }
 
+// checkFlagsBetween refuses a flag between two locks that seems to be meant only for the later one. --exclusive is not
+// among them, because it changes nothing for the earlier one.
+func checkFlagsBetween(line *cli.Call, names []string) error {
+	const advice = "put it before them, or acquire each lock with its own command, as in: " +
+		"lockd run a -- lockd run --shared b -- COMMAND"
+	locks := strings.Join(names, ", ")
+	isBetween := func(u cmdline.FlagUse) bool { return u.ArgsBefore > 0 && u.ArgsBefore < len(names) }
+	for _, flag := range []string{"any", "shared", "limit", "permits", "pool"} {
+		if slices.ContainsFunc(cmdline.Uses(line.Flags, flag), isBetween) {
+			return cli.Usagef("--%s applies to all locks (%s); %s", flag, locks, advice)
+		}
+	}
+	for _, flag := range []string{"ttl", "hold", "wait", "owner"} {
+		if uses := cmdline.Uses(line.Flags, flag); uses.Differ() && slices.ContainsFunc(uses, isBetween) {
+			return cli.Usagef("one --%s applies to all locks (%s); %s", flag, locks, advice)
+		}
+	}
+	return nil
+}
+
 // warnOfSlips warns of the parts of a line that were probably meant otherwise.
 func (o *lockOptions) warnOfSlips(line *cli.Call, names []string) {
-	cli.WarnOfLongDash(line.Stderr, line.Flags)
 	cmdline.WarnEmpty(line.Stderr, line.Flags)
 	cmdline.WarnRepeated(line.Stderr, line.Flags, "command")
 	cmdline.WarnRepeated(line.Stderr, line.Flags, "rank")
-	warnOfFlagsBetween(line, names)
 	if hasWarned := warnOfCommandWords(line, names); !hasWarned {
 		o.warnOfSplitName(line, names)
 	}
 	warnOfQuotedList(line, names)
 	o.warnOfOverdueAfter(line, names)
 	o.warnOfMetadataSlips(line, names)
-}
-
-func warnOfFlagsBetween(line *cli.Call, names []string) {
-	isBetween := func(u cmdline.FlagUse) bool { return u.ArgsBefore > 0 && u.ArgsBefore < len(names) }
-	for _, flag := range []string{"any", "shared", "exclusive", "limit", "permits", "pool"} {
-		if slices.ContainsFunc(cmdline.Uses(line.Flags, flag), isBetween) {
-			cmdline.Warnf(line.Stderr,
-				"--%s applies to all locks (%s); put it before them, or acquire each lock with its own command",
-				flag, strings.Join(names, ", "))
-		}
-	}
-	for _, flag := range []string{"ttl", "hold", "wait", "owner"} {
-		if uses := cmdline.Uses(line.Flags, flag); uses.Differ() && slices.ContainsFunc(uses, isBetween) {
-			cmdline.Warnf(line.Stderr, "the last --%s applies to all locks (%s)", flag, strings.Join(names, ", "))
-		}
-	}
 }
 
 // warnOfCommandWords warns if a lock after the first follows the -- of lockd acquire, or has the name of a program.

@@ -56,11 +56,13 @@ func locksCommand(f *pflag.FlagSet) cli.RunFunc {
 			}
 		}
 		return c.print(locks, func(out io.Writer) {
+			pause := c.readRestorePause(ctx)
+			writeRestorePause(out, pause)
 			if len(locks) == 0 {
 				fmt.Fprintln(out, noLocksText(namespace, prefix, *onlyWaiting))
 				return
 			}
-			writeLocks(out, locks)
+			writeLocks(out, locks, pause)
 		})
 	})
 }
@@ -136,10 +138,10 @@ func (c *call) readRemainingHolders(ctx context.Context, l *api.LockState) (page
 	return pages, nil
 }
 
-func writeLocks(out io.Writer, locks []api.LockState) {
+func writeLocks(out io.Writer, locks []api.LockState, pause *api.Closure) {
 	var rows [][]string
 	for _, l := range locks {
-		row := []string{l.Namespace + "/" + l.Lock, lockSummary(&l), "", "", formatNumber(uint64(l.QueueLength))}
+		row := []string{l.Namespace + "/" + l.Lock, lockSummaryDuring(pause, &l), "", "", formatNumber(uint64(l.QueueLength))}
 		if l.Rank != 0 {
 			row[1] += ", rank " + strconv.FormatUint(l.Rank, 10)
 		}
@@ -194,8 +196,9 @@ func elapsedSince(t api.Time) string {
 	return longlease.FormatSpan(max(time.Since(t.Time), 0))
 }
 
-func writeLock(out io.Writer, l *api.LockState) {
-	fmt.Fprintf(out, "%s: %s, last token %d\n", cli.SanitizeText(l.Namespace+"/"+l.Lock), lockSummary(l), l.LastToken)
+func writeLock(out io.Writer, l *api.LockState, pause *api.Closure) {
+	name := cli.SanitizeText(l.Namespace + "/" + l.Lock)
+	fmt.Fprintf(out, "%s: %s, last token %d\n", name, lockSummaryDuring(pause, l), l.LastToken)
 	if slices.ContainsFunc(l.Holders, api.Holder.HasLongLease) {
 		fmt.Fprintln(out, cli.SanitizeText(longlease.HeldBy(time.Now(), l.Holders)))
 	}
@@ -314,7 +317,9 @@ func (c *call) showLock(ctx context.Context, name api.LockName) error {
 		cmdline.Warnf(c.Stderr, "the history cannot be read: %v", err)
 	}
 	table := func(out io.Writer) {
-		writeLock(out, &l)
+		pause := c.readRestorePause(ctx)
+		writeRestorePause(out, pause)
+		writeLock(out, &l, pause)
 		if lastHold != nil {
 			writeLastHold(out, lastHold)
 		}

@@ -55,11 +55,12 @@ func (o *runOptions) bindFlags(f *pflag.FlagSet) {
 	f.DurationVar(&o.every, "every", 0,
 		"for a job that several hosts start by the clock, at least this `time` apart: run it on one host, "+
 			"and monitor it. 1d is short for --hold 2h --overdue-after 26h --max-time 22h, and for -q unless "+
-			"standard error is a terminal. Flags that you give win. From 1d on, a host also skips the job if a run "+
-			"for the same local date and minute has succeeded, as in another time zone")
+			"standard error is a terminal. Flags that you give win. From 1d on, a job runs once in any time zone "+
+			"even with a short --hold")
 	f.DurationVar(&o.hold, "hold", 0,
 		"for a job that several hosts start: keep the lock for at least this `time` after the start, even "+
-			"if the command exits sooner, so that the other hosts skip the job. "+holdWaitHelp+
+			"if the command exits sooner, so that the other hosts skip the job. From 2h on, a host also skips it "+
+			"if a run for the same local date and minute has succeeded, as in another time zone. "+holdWaitHelp+
 			". Also spelled --min-hold")
 	f.BoolVar(&o.retryable, "retryable", false,
 		"if the command fails by itself, free the lock without waiting for the end of --hold, so that any "+
@@ -78,7 +79,7 @@ func (o *runOptions) bindFlags(f *pflag.FlagSet) {
 			"`time`, such as 26h or 8d. To stop monitoring it, give \"never\"")
 	cli.RefuseZero(f, "max-time", "the command could not run; leave the flag out for no limit")
 	o.bindFlockFlags(f)
-	cmdline.RecordUses(f, "exclusive", "hold", "command")
+	cmdline.RecordUses(f, "hold", "command")
 }
 
 // run runs a command line. The process that the user starts is the watchdog, which executes the
@@ -128,7 +129,7 @@ func (o *runOptions) run(_ context.Context, line *cli.Call) error {
 
 // check checks the options, and completes them.
 func (o *runOptions) check(names []string, flags *pflag.FlagSet) error {
-	if err := o.applyEvery(names, flags); err != nil {
+	if err := o.applyEvery(flags); err != nil {
 		return err
 	}
 	if !flags.Changed("grace") {
@@ -149,6 +150,9 @@ func (o *runOptions) check(names []string, flags *pflag.FlagSet) error {
 		return cli.Usagef("--retryable excludes --close, which could leave a failed run working beside the next one")
 	}
 	if err := o.checkMinHold(flags, "hold", o.hold); err != nil {
+		return err
+	}
+	if err := o.addDueTime(names, time.Now()); err != nil {
 		return err
 	}
 	if flags.Changed("overdue-after") {

@@ -5,23 +5,22 @@ import (
 
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/scheduled"
 	"lockd/lease/lockhistory"
 )
 
-// Hosts in different time zones start a daily job hours apart, long after the hold. But they start it at the same local
-// date and minute, so a run sends that time, and the cluster refuses it if that run has been made (R49).
-
-// minDuePeriod is the shortest period of a job that gets a due time. For a more frequent job, the same local time in
-// another zone can be its next start.
+// minDuePeriod is the period from which a job gets a due time even with a short hold.
 const minDuePeriod = 24 * time.Hour
 
-// addDueTime names a run of --every by its local start, unless the user has named it.
+// addDueTime names a job's run by its local start, unless the user has named it (R49). Such a run never waits, because
+// both --hold and --every exclude that.
 func (o *runOptions) addDueTime(names []string, start time.Time) error {
 	_, isSet := o.metadata[lockhistory.DueKey]
-	if isSet || o.every < minDuePeriod || !o.isOneExclusiveLock(names) {
+	isRare := o.hold >= scheduled.MinDueHold || o.every >= minDuePeriod
+	if isSet || !isRare || !o.isOneExclusiveLock(names) {
 		return nil
 	}
-	return o.metadata.Set(lockhistory.DueKey + "=" + start.Format("2006-01-02 15:04"))
+	return o.metadata.Set(lockhistory.DueKey + "=" + scheduled.DueTime(start))
 }
 
 // checkDue refuses a due time that the cluster would ignore, because the job would then silently run again.

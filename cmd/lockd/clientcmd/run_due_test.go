@@ -11,7 +11,7 @@ import (
 	"lockd/lease/lockhistory"
 )
 
-func TestOnlyADailyOrRarerJobGetsADueTime(t *testing.T) {
+func TestOnlyADailyJobOrOneWithALongHoldGetsADueTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // its clock stands still
 		now := time.Now().Format("2006-01-02 15:04")
 		for flags, want := range map[string]string{
@@ -20,8 +20,17 @@ func TestOnlyADailyOrRarerJobGetsADueTime(t *testing.T) {
 			"--every 24h --hold 1m":            now,
 			"--every 24h --hold 0":             now,
 			"--every 24h --again":              now,
-			"--every 23h59m":                   "",
-			"--hold 24h":                       "",
+			"--every 12h":                      now,
+			"--every 4h":                       now,
+			"--hold 2h":                        now,
+			"--hold 2h -n":                     now,
+			"--hold 24h -w 0":                  now,
+			"--every 3h59m":                    "",
+			"--every 23h59m --hold 1h":         "",
+			"--hold 1h59m59s":                  "",
+			"--hold 2h --shared":               "",
+			"--hold 2h --limit 2":              "",
+			"--hold 2h --meta lockd_due=mon":   "mon",
 			"--every 24h --limit 2":            "",
 			"--every 24h --meta lockd_due=mon": "mon",
 			"--every 1h --meta lockd_due=mon":  "mon",

@@ -39,7 +39,7 @@ func timesForPeriod(period time.Duration) jobTimes {
 
 // applyEvery sets the flags that --every stands for, unless the user has given them. They are then checked like the
 // user's own.
-func (o *runOptions) applyEvery(names []string, flags *pflag.FlagSet) error {
+func (o *runOptions) applyEvery(flags *pflag.FlagSet) error {
 	if !flags.Changed("every") {
 		return nil
 	}
@@ -72,7 +72,7 @@ func (o *runOptions) applyEvery(names []string, flags *pflag.FlagSet) error {
 			return err
 		}
 	}
-	return o.addDueTime(names, time.Now())
+	return nil
 }
 
 // formatExactly returns a time as people write it in a flag: 26h, not 26h0m0s.

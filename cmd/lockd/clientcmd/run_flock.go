@@ -46,7 +46,7 @@ func (o *runOptions) bindFlockFlags(f *pflag.FlagSet) {
 	})
 }
 
-// splitArgs returns the locks and the command of a command line.
+// splitArgs returns the locks and the command of a command line. It refuses a command that could not be stopped.
 func (o *runOptions) splitArgs(line *cli.Call) (names, command []string, err error) {
 	names = line.Args
 	if dash := line.Flags.ArgsLenAtDash(); dash >= 0 {
@@ -69,7 +69,7 @@ func (o *runOptions) splitArgs(line *cli.Call) (names, command []string, err err
 	if len(names) == 0 || len(command) == 0 {
 		return nil, nil, cli.Usagef(adviceDash)
 	}
-	return names, command, nil
+	return names, command, checkSameUser(line, command, os.Geteuid())
 }
 
 // explainRunFlagError shows the form that works for a flag that is flock's, or was meant for the command.

@@ -18,7 +18,7 @@ func TestStatusOfAPool(t *testing.T) {
 			{Owner: "al", LeaseID: "1", Token: 4, Permits: 2, Slots: []int{0, 2}, Resources: []string{"x", "z"}},
 		},
 		Queue: []api.Waiter{{Owner: "bo", LeaseID: "2", Position: 1, Mode: api.Permit, Supersede: true}},
-	})
+	}, nil)
 	want := `lab/phones: 2 of 3 resources, last token 4
 pool: x,y,z
 

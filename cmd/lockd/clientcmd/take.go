@@ -34,6 +34,7 @@ type takeCall struct {
 	reason string
 	now    bool
 	token  uint64
+	pause  *api.Closure // after a restore, or nil
 }
 
 // takeCommand is lockd take: it takes a lock away from its holders. Others get the lock
@@ -59,7 +60,7 @@ func (c *takeCall) takeLock(ctx context.Context) error {
 		return cli.UsageError{Err: err}
 	}
 	cmdline.WarnRepeated(c.Stderr, c.Flags, "token")
-	c.lock = name
+	c.lock, c.pause = name, c.readRestorePause(ctx)
 	var l api.LockState
 	if _, err := c.ask(ctx, client.Request{Lock: name}, &l); err != nil {
 		return err
@@ -103,6 +104,9 @@ func (c *takeCall) takeLock(ctx context.Context) error {
 	switch {
 	case taken > 0:
 		return nil
+	case c.pause != nil && !l.Held:
+		return fmt.Errorf("%s has no known holder, but is %s; nothing ends that earlier",
+			fullName(name), describePause(c.pause))
 	case isClosed && c.token != 0:
 		// Even the lock's last token proves nothing: an earlier holder of a shared lock can have a delay too.
 		return fmt.Errorf("%s has no such holder, and its lock-delay may protect another one; "+
@@ -122,7 +126,11 @@ func (c *takeCall) openLock(ctx context.Context, holders []api.Holder) error {
 		return err
 	}
 	if len(holders) == 0 {
-		return c.print(takenLock{LockDelay: "0s"}, func(out io.Writer) { fmt.Fprintln(out, "the lock is free now") })
+		text := "the lock is free now"
+		if c.pause != nil {
+			text = "the lock-delay is over, but the lock is " + describePause(c.pause)
+		}
+		return c.print(takenLock{LockDelay: "0s"}, func(out io.Writer) { fmt.Fprintln(out, text) })
 	}
 	for _, h := range holders {
 		if err := c.printTaken(&h, 0); err != nil {
@@ -135,7 +143,7 @@ func (c *takeCall) openLock(ctx context.Context, holders []api.Holder) error {
 func (c *takeCall) printTaken(h *api.Holder, lockDelay time.Duration) error {
 	taken := takenLock{LeaseID: h.LeaseID, Owner: h.Owner, Token: h.Token, LockDelay: lockDelay.String()}
 	return c.print(taken, func(out io.Writer) {
-		fmt.Fprintf(out, "taken from %s; %s\n", describeHolder(h), describeLockDelay(lockDelay))
+		fmt.Fprintf(out, "taken from %s; %s\n", describeHolder(h), c.describeOpening(lockDelay))
 	})
 }
 
@@ -154,6 +162,14 @@ type takenLock struct {
 	Owner     string `json:"owner,omitzero"`
 	Token     uint64 `json:"token,omitzero"`
 	LockDelay string `json:"lock_delay"` // after which others can have the lock
+}
+
+// describeOpening says when others can have the lock.
+func (c *takeCall) describeOpening(lockDelay time.Duration) string {
+	if c.pause != nil && c.pause.ClosedForMillis > lockDelay.Milliseconds() {
+		return "the lock stays " + describePause(c.pause)
+	}
+	return describeLockDelay(lockDelay)
 }
 
 func describeLockDelay(lockDelay time.Duration) string {

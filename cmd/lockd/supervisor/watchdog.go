@@ -23,6 +23,11 @@ const (
 	supervisorFormat   = "%d,%d,%d,%d"
 )
 
+// supervisorName is the supervisor's name in lists of processes. It must not contain "lockd": somebody who kills a hung
+// node with "pkill -9 lockd" would kill both processes, and leave the command running without its lock. Linux keeps 15
+// bytes of a name.
+const supervisorName = "run-supervisor"
+
 // ErrSupervisorDied is returned by Watch if the supervisor was killed or has crashed.
 var ErrSupervisorDied = errors.New("the process that renews the lock has died, so the command was ended")
 
@@ -126,7 +131,7 @@ func startSupervisor(locks string, report func(string)) (*watchdog, error) {
 		return nil, err
 	}
 	cmd := exec.Command(path, os.Args[1:]...)
-	cmd.Args[0] = os.Args[0]
+	cmd.Args[0] = supervisorName
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	// Not as ExtraFiles, which would replace files that the command inherits, such as that
 	// of "exec 3>log" in a shell.
