@@ -404,7 +404,7 @@ func leakLocks(l *alertLab) {
 	c := l.bulkyClient()
 	leaked := 0
 	for len(l.prometheus.query(`lockd_table_usage_ratio{table="locks"} >= 0.8`)) == 0 {
-		for range 15 { // at most an eighth of the group
+		for range 8 { // too few to get from 80% to seven eighths of the group, where the leak is refused
 			leaked++
 			if _, err := c.TryLock(l.t.Context(), lockclient.Exclusive(fmt.Sprint("leak/first-", leaked))); err != nil {
 				l.t.Fatal(err)

@@ -327,7 +327,8 @@ func TestShellScriptExample(t *testing.T) {
 		for _, name := range []string{"su", "sudo", "doas", "runuser", "pkexec", "run0"} {
 			s.write(name, "#!/bin/sh\necho 1 >>log\n")
 			for _, command := range []string{name, "$SITE/" + name, "env A=b nice " + name} {
-				s.start(withLock+command+" true").wantFailure(125, "put "+name+" in front")
+				s.start(withLock+command+" true").wantFailure(125,
+					"put "+name+" in front of with-lock, as in: sudo --preserve-env=LOCKD_CLIENT_DIR ")
 			}
 		}
 		s.wantHolders(0)

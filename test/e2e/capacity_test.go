@@ -72,15 +72,26 @@ func TestFullTablesAreShownEverywhere(t *testing.T) {
 	leaker.TTL, leaker.Metadata = time.Hour, map[string]string{"job": strings.Repeat("x", 900)}
 	group := proc.GetJSON(first.URL, "/v1/cluster/ring?namespace=leak").NumberField("group")
 	locksUsage := fmt.Sprintf(`lockd_table_usage_ratio{group="%d",table="locks"}`, group)
+	// A namespace with over half of the group would be stopped before the group is full. "leak" gets two fifths.
+	namespaces := []string{"leak", "leak"}
+	for i := 0; len(namespaces) < 5; i++ {
+		name := fmt.Sprint("drip-", i)
+		if proc.GetJSON(first.URL, "/v1/cluster/ring?namespace="+name).NumberField("group") == group {
+			namespaces = append(namespaces, name)
+		}
+	}
 	var leaked []*client.Lock
+	locksIn := make(map[string]int64)
 	for {
-		l, err := leaker.TryLock(t.Context(), client.Exclusive(fmt.Sprint("leak/", len(leaked))))
+		namespace := namespaces[len(leaked)%len(namespaces)]
+		l, err := leaker.TryLock(t.Context(), client.Exclusive(fmt.Sprint(namespace, "/", len(leaked))))
 		if problem, ok := errors.AsType[*client.Error](err); ok && problem.Code == api.QuotaExceeded {
 			break
 		} else if err != nil {
 			t.Fatal(err)
 		}
 		leaked = append(leaked, l)
+		locksIn[namespace]++
 	}
 
 	ctx, stopWaiting := context.WithCancel(t.Context())
@@ -106,7 +117,7 @@ func TestFullTablesAreShownEverywhere(t *testing.T) {
 	for _, n := range c.Nodes {
 		proc.Eventually(t, proc.Patience, n.Name+" shows and logs the leak", func() bool {
 			largest := readClusterStatus(t, n).LargestNamespaces
-			return len(largest) > 0 && largest[0].Namespace == "leak" && largest[0].Locks == int64(len(leaked)) &&
+			return len(largest) > 0 && largest[0].Namespace == "leak" && largest[0].Locks == locksIn["leak"] &&
 				highestSample(t, locksUsage, n) == 1 && len(n.OutputLines(fullGroup)) > 0
 		})
 	}

@@ -107,6 +107,9 @@ func TestOpenClusterIsSecured(t *testing.T) {
 			return ok && strings.Contains(output, "exclusive")
 		})
 	}
+	if output, ok := lockd(ask(first, "access", "allow", "anyone", "lock")...); ok || !strings.Contains(output, "--secure") {
+		t.Errorf("a node with --secure lets anyone take every lock again: %s", output)
+	}
 	cmd := exec.Command(proc.BuildBinary(t), ask(c.Nodes[1], "release")...)
 	cmd.Env = append(cmd.Environ(), "LOCKD_LEASE="+lease)
 	if output, err := cmd.CombinedOutput(); err != nil {

@@ -82,7 +82,7 @@ func TestExhaustion(t *testing.T) {
 		return proc.SendRequest(ctx, method, url, path, body, rand.Text())
 	}
 	held := send("POST", crowded.URL, acquirePath("jobs", "held"), m{"ttl": "10m"}).RequireStatus(t, 200)
-	session := send("PUT", "http://"+consul, "/v1/session/create", nil).RequireStatus(t, 200)
+	session := send("PUT", "http://"+consul, "/v1/session/create", m{"TTL": "24h"}).RequireStatus(t, 200)
 
 	metadata := m{"text": strings.Repeat("x", 4000)}
 	inParallel := func(do func(client int)) {
@@ -123,10 +123,10 @@ func TestExhaustion(t *testing.T) {
 	send("POST", crowded.URL, acquirePath("jobs", "new"), nil).RequireStatus(t, 429)
 	// Consul's namespace is small, and grows until it has used its share of the reserve.
 	var extraSessions []string
-	created := send("PUT", "http://"+consul, "/v1/session/create", nil).RequireStatus(t, 200)
+	created := send("PUT", "http://"+consul, "/v1/session/create", m{"TTL": "24h"}).RequireStatus(t, 200)
 	for created.StatusCode == 200 && len(extraSessions) < 100 {
 		extraSessions = append(extraSessions, created.StringField("ID"))
-		created = send("PUT", "http://"+consul, "/v1/session/create", nil)
+		created = send("PUT", "http://"+consul, "/v1/session/create", m{"TTL": "24h"})
 	}
 	created.RequireStatus(t, 500)
 	for _, id := range extraSessions {

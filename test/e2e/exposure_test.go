@@ -119,9 +119,9 @@ func TestExposedClusterIsRestricted(t *testing.T) {
 
 		private, public, flags := "http://"+privateIP, "http://"+publicIP, []string{"--secure", "--insecure"}
 		wantResponse(t, "POST", private+":8081"+acquirePath("jobs", "a"), "{}", 200)
-		wantResponse(t, "PUT", private+":8501/v1/session/create", "", 200)
+		wantResponse(t, "PUT", private+":8501/v1/session/create", `{"TTL":"1h"}`, 200)
 		wantResponse(t, "POST", public+":8081"+acquirePath("jobs", "b"), "{}", 403, flags...)
-		wantResponse(t, "PUT", public+":8501/v1/session/create", "", 403, flags...)
+		wantResponse(t, "PUT", public+":8501/v1/session/create", `{"TTL":"1h"}`, 403, flags...)
 		wantResponse(t, "GET", private+":8081/v1/cluster/backup", "", 403, flags...)
 		wantResponse(t, "GET", c.Nodes[0].URL+"/v1/cluster/backup", "", 200)
 		// Two of the nodes forward the change to the leader, through its restricted peer listener.
@@ -161,7 +161,7 @@ func TestExposedClusterWithInsecureServesEverybody(t *testing.T) {
 		awaitOutput(t, c.Nodes[0], "--insecure: everybody")
 		wantInsecureNotices(t)
 		wantResponse(t, "GET", "http://"+publicIP+":8081/v1/cluster/backup", "", 200)
-		wantResponse(t, "PUT", "http://"+publicIP+":8501/v1/session/create", "", 200)
+		wantResponse(t, "PUT", "http://"+publicIP+":8501/v1/session/create", `{"TTL":"1h"}`, 200)
 		startJoiner(t, "n3", publicIP+":7081").AwaitReady(time.Minute)
 	})
 }

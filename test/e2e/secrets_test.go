@@ -229,7 +229,7 @@ func (r *secretRun) useLocks(n *proc.Node, token string) {
 	ask(post(releasePath("jobs", "one"), m{"lease": taken["lease"]}))
 
 	consul := r.consulURLs[n.Name]
-	r.ask(token, consul, lockclient.Request{Method: "PUT", Path: "/v1/session/create"})
+	r.ask(token, consul, lockclient.Request{Method: "PUT", Path: "/v1/session/create", Body: m{"TTL": "1h"}})
 	r.ask(token, consul, get("/v1/session/info/"+lease))
 	r.ask(token+"0", consul, get("/v1/agent/self?token="+token))
 }

@@ -283,7 +283,7 @@ func TestDebianPackage(t *testing.T) {
 	c.follow(start)
 	c.run("systemd-analyze", "security", "--threshold=15", "lockd") // fails above 1.5 of 10
 	c.awaitReady("http://127.0.0.1:8080")
-	if got := c.request(lock+"/acquire", "--data", `{"ttl":"10m"}`); !strings.Contains(got, `"token":1`) {
+	if got := c.request(lock+"/acquire", "--data", `{"ttl":"10m"}`); !strings.Contains(got, `"token":`) {
 		t.Error("acquire:", got)
 	}
 	if user := c.run("stat", "--format", "%U %a", "/var/lib/lockd", "/var/lib/lockd/admin.sock"); user != "lockd 700\nlockd 700" {

@@ -386,4 +386,6 @@ func (s *site) restore(t *testing.T) {
 	if restores != 2 {
 		t.Errorf("the pages have %d restores, want one from a backup and one from a directory", restores)
 	}
+	s.n1.enter(manual.Blocks(t, "docs/backups.md", "After the restore")[0])
+	s.n1.run("sh", "-ec", "cd; LOCKD_CLIENT_DIR=$PWD/new-backup lockd cluster backup restored.zip; test -s restored.zip")
 }
