@@ -58,6 +58,8 @@ type Config struct {
 	// Insecure lifts the restrictions of listeners without encryption: see exposure.
 	Insecure bool
 	TLS      TLSConfig
+	// AccessFile declares the issuers, the rules of names and additional access tokens. It may be empty.
+	AccessFile string
 	// AuditLog is the file of the audit log. If it is empty, audit lines go to the log of the
 	// process.
 	AuditLog string
@@ -108,6 +110,8 @@ type ClusterConfig struct {
 	Nodes PeerAddrs
 	// AwaitAllNodes creates the cluster only when all of Nodes are connected, instead of a majority (R34).
 	AwaitAllNodes bool
+	// CreateUntil is the date or time until which empty nodes may create a cluster that clients would trust (R51).
+	CreateUntil string
 	// JoinAddrs are peer addresses of a running cluster that this node joins. It excludes Nodes.
 	JoinAddrs []string
 	// Invitation lets this node join a secured cluster.
@@ -139,6 +143,8 @@ type TLSConfig struct {
 	// PeerCert, PeerKey and PeerCA are for TLS between nodes. Without all three, these
 	// connections are not encrypted.
 	PeerCert, PeerKey, PeerCA string
+	// PeerCAKey replaces PeerCert and PeerKey: the node signs its own certificate, for peers and for clients.
+	PeerCAKey string
 	// PeerNames are the patterns of names in certificates that stand for nodes, as in
 	// transport.CertificateConfig.
 	PeerNames []string
@@ -194,6 +200,10 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 	f.BoolVar(&c.Cluster.AwaitAllNodes, "await-all-nodes", c.Cluster.AwaitAllNodes,
 		"create a cluster only when all nodes of --cluster are connected; with false a majority is enough, so "+
 			"nodes that have lost their disks can create a second one")
+	f.StringVar(&c.Cluster.CreateUntil, "create-until", c.Cluster.CreateUntil,
+		"with --peer-ca or --access-file, empty nodes create a cluster only until this `time`, such as "+
+			"2027-01-08T17:00:00Z, and otherwise wait; a date means the end of that day in UTC; a time that is "+
+			"more than a day ahead permits nothing")
 	f.StringSliceVar(&c.Cluster.JoinAddrs, "join", c.Cluster.JoinAddrs,
 		"join the running cluster that has nodes at these peer `addresses`, as host:port,…; one reachable "+
 			"node is enough, and every address of a DNS name is tried")
@@ -262,6 +272,9 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 		"PEM `file` with this node's certificate for TLS between nodes; requires --peer-key and --peer-ca")
 	f.StringVar(&c.TLS.PeerKey, "peer-key", c.TLS.PeerKey, "PEM `file` with the private key of --peer-cert")
 	f.StringVar(&c.TLS.PeerCA, "peer-ca", c.TLS.PeerCA, "PEM `file` with the CAs that sign the nodes' certificates")
+	f.StringVar(&c.TLS.PeerCAKey, "peer-ca-key", c.TLS.PeerCAKey,
+		"PEM `file` with the private key of a CA in --peer-ca, with which this node signs its own certificate, "+
+			"for other nodes and for clients; replaces --peer-cert and --peer-key; reloaded when it changes")
 	f.StringSliceVar(&c.TLS.PeerNames, "peer-names", c.TLS.PeerNames,
 		"`patterns` for the DNS names or URIs in the nodes' certificates, such as spiffe://prod/lockd/*, where * "+
 			"is the node's name; default: *")
@@ -271,6 +284,9 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 	f.StringVar(&c.TLS.ClientCA, "client-ca", c.TLS.ClientCA,
 		"PEM `file` with the CAs for client certificates; a cluster without access control then requires a "+
 			"certificate from every client")
+	f.StringVar(&c.AccessFile, "access-file", c.AccessFile,
+		"YAML `file` with the issuers of JWTs and the rules of names, which replace those that the cluster "+
+			"stores, and with additional access tokens; reloaded when it changes")
 	f.StringVar(&c.AuditLog, "audit-log", c.AuditLog,
 		"`file` that records forced releases, cluster changes, backups and denied requests; default: the node's "+
 			"log, with at most 10 denied requests a minute")
