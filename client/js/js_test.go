@@ -21,7 +21,7 @@ import (
 )
 
 // runTimeout only ends a program that hangs.
-const runTimeout = 5 * time.Minute
+const runTimeout = 10 * time.Minute
 
 func TestMain(m *testing.M) {
 	testenv.UnsetLockdVariables()

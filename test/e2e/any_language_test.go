@@ -111,9 +111,9 @@ func TestThreeRequests(t *testing.T) {
 	runAgainstNewNode(t, manual.Blocks(t, "docs/any-language.md", "Three requests"))
 }
 
-// All examples run side by side on one cluster, because each has to outlast a TTL.
+// All examples run side by side on one cluster, because each has to outlast a TTL. Together they keep two cores busy,
+// and their TTLs are short, so no other test runs beside this one.
 func TestAnyLanguageExamples(t *testing.T) {
-	t.Parallel()
 	c := startExampleCluster(t)
 	script := scriptExample(t)
 	common := append(holdExamples(t), script)

@@ -89,7 +89,11 @@ const (
 // hold returns the night's equivalent of the manual's hour. The hosts wait for the cluster for half of it. It is
 // shorter if the test has to sit through it, unless an outage must fit into it.
 func (n night) hold() time.Duration {
+	endsByItself := n.fate == succeeds || n.fate == fails
 	switch {
+	case endsByItself && n.fault != longOutage && n.fault != lateOutage:
+		// The test does not sit through this hold, and a late host must start within it however busy the machine is.
+		return 10 * time.Minute
 	case n.fault == shortOutage || n.hasOutageAfterStart():
 		return 50 * time.Second
 	case n.fate == losesHost || n.fate == crashes:

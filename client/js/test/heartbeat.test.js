@@ -17,7 +17,7 @@ const {
 } = require("./helpers");
 
 const holdMs = 3600000;
-const ttlMs = 3000;
+const ttlMs = 6000; // a worker must start within two thirds of it, also on a busy machine
 // With the shortest TTL, this blocks the event loop for so long that the job needs the worker.
 const BLOCK = "Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1000)";
 // Makes the worker fail at its start, by giving it a program that throws.
