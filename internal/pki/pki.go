@@ -1,5 +1,6 @@
 // Package pki is the certificate authority of a cluster. It signs the certificates with which
-// the nodes prove who they are to each other and to clients.
+// the nodes prove who they are to each other and to clients. The CA is either the cluster's own (Authority), or one
+// that the operator gives to every node (SharedCA).
 package pki
 
 import (
