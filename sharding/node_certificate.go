@@ -63,6 +63,7 @@ type certificateKeeper struct {
 func openCertificateKeeper(cfg *Config, certificates *transport.Certificates) (*certificateKeeper, error) {
 	k := &certificateKeeper{config: cfg.Certificate, certificates: certificates, store: cfg.Store, issued: make(chan struct{}, 1)}
 	if certificates.ProveNames() {
+		k.isReady.Store(certificates.SharedCA() != nil)
 		return k, nil // the node uses the operator's own, whatever it has used before
 	}
 	k.config.Lifetime = cmp.Or(k.config.Lifetime, pki.NodeLifetime)
@@ -278,8 +279,8 @@ func (n *Node) keepCertificate(ctx context.Context) {
 // Certificates returns those for connections between nodes.
 func (n *Node) Certificates() *transport.Certificates { return n.certificateKeeper.certificates }
 
-// ServedCertificate returns the certificate of the cluster's authority for clients. The error
-// says that the node does not have one with the names of CertificateConfig.Hosts yet.
+// ServedCertificate returns the certificate for clients that the cluster's authority or a shared CA has signed. The
+// error says that the node does not have one with the names of CertificateConfig.Hosts yet.
 func (n *Node) ServedCertificate() (tls.Certificate, error) {
 	if own, ok := n.Certificates().Own(); ok && n.certificateKeeper.isReady.Load() {
 		return own, nil

@@ -159,7 +159,7 @@ func membersOf(nodes []*shardpb.Node) []routing.Member {
 
 // errSeveralFounders: the first node makes the CA for the certificates of the others.
 var errSeveralFounders = misconfig.Errorf("a node without data cannot use --cluster with --secure, unless all nodes " +
-	"have certificates of your own (--peer-cert). To add it to a running cluster, replace --cluster with --join and " +
+	"have a CA of your own (--peer-ca). To add it to a running cluster, replace --cluster with --join and " +
 	"LOCKD_INVITATION (lockd access invite). To create a cluster, start one node without --cluster, and invite " +
 	"the others")
 

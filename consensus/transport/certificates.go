@@ -34,8 +34,8 @@ type CertificateConfig struct {
 }
 
 // Certificates has the certificate of this node, and checks those of other nodes. It comes
-// from files (LoadCertificates), or from the cluster's own authority (NewIssuedCertificates).
-// New connections use the newest one. Its methods may be called from any goroutine.
+// from files (LoadCertificates), from the operator's CA (LoadSharedCA), or from the cluster's own authority
+// (NewIssuedCertificates). New connections use the newest one. Its methods may be called from any goroutine.
 type Certificates struct {
 	cfg      CertificateConfig
 	isIssued bool // by the cluster's authority
@@ -51,6 +51,7 @@ type Certificates struct {
 type certificateSet struct {
 	own         tls.Certificate
 	authorities *x509.CertPool
+	sharedCA    *pki.SharedCA // that has signed own, or nil
 }
 
 // LoadCertificates reads the files, and returns an error if the node could not prove its
@@ -116,6 +117,9 @@ func (c *Certificates) use(files [][]byte) error {
 // verify returns an error unless an authority of the set has signed a certificate for a
 // use at a time.
 func (s *certificateSet) verify(cert *x509.Certificate, intermediates []*x509.Certificate, use x509.ExtKeyUsage, at time.Time) error {
+	if s.sharedCA != nil {
+		intermediates = nil // a CA below a signing one may sign for clients, and neither file need show that
+	}
 	_, err := cert.Verify(x509.VerifyOptions{Roots: s.authorities, Intermediates: poolOf(intermediates), KeyUsages: []x509.ExtKeyUsage{use}, CurrentTime: at})
 	return err
 }
@@ -142,8 +146,11 @@ func (c *Certificates) accepts(s *certificateSet, conn *inboundConnection) bool 
 	case len(conn.certificates) == 0:
 		return c.isIssued // a process that joins
 	}
-	// A connection may outlive its certificate, which the node has renewed.
-	return s.verify(conn.certificates[0], conn.certificates[1:], x509.ExtKeyUsageClientAuth, conn.openedAt) == nil
+	isValidAt := func(at time.Time) bool {
+		return s.verify(conn.certificates[0], conn.certificates[1:], x509.ExtKeyUsageClientAuth, at) == nil
+	}
+	// A connection may outlive its certificate, which the node has renewed. It may also be older than a renewed CA.
+	return isValidAt(conn.openedAt) || isValidAt(time.Now())
 }
 
 var (
@@ -175,7 +182,13 @@ func (c *Certificates) serverConfig() *tls.Config {
 				if len(state.PeerCertificates) == 0 {
 					return nil
 				}
-				return c.identityOf(state.PeerCertificates[0]).checkAnyNode()
+				leaf := state.PeerCertificates[0]
+				if s.sharedCA != nil { // crypto/tls has allowed intermediates
+					if err := s.verify(leaf, nil, x509.ExtKeyUsageClientAuth, time.Now()); err != nil {
+						return err
+					}
+				}
+				return c.identityOf(leaf).checkAnyNode()
 			},
 		}
 		if c.isIssued {
@@ -269,6 +282,9 @@ func (c *Certificates) Own() (cert tls.Certificate, ok bool) {
 // AuthorityExpiresAt returns the end of the validity of the authority that has issued this
 // node's certificate, or the zero time if it has none.
 func (c *Certificates) AuthorityExpiresAt() time.Time {
+	if ca := c.SharedCA(); ca != nil {
+		return ca.ExpiresAt()
+	}
 	own, _ := c.Own()
 	if len(own.Certificate) < 2 {
 		return time.Time{}
