@@ -17,6 +17,7 @@ import (
 	"lockd/api"
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
+	"lockd/internal/pki"
 )
 
 // clientRoute is how a client reaches the nodes, and verifies them. The caller of --save is often root on a node, whose
@@ -67,8 +68,8 @@ func (c *accessCall) findClientRoute(ctx context.Context) (*clientRoute, error) 
 	return route, nil
 }
 
-// readCallersCA returns the CA file that this command trusts, or nil. The cluster's own CA would be wrong behind a
-// proxy, or with the operator's certificates.
+// readCallersCA returns the certificates in the CA file that this command trusts, or nil. The cluster's own CA would be
+// wrong behind a proxy, or with the operator's certificates.
 func (c *accessCall) readCallersCA() ([]byte, error) {
 	path := c.nodes.credentials.CACertFile
 	if c.dataDir != "" {
@@ -77,7 +78,15 @@ func (c *accessCall) readCallersCA() ([]byte, error) {
 	if path == "" {
 		return nil, nil
 	}
-	return os.ReadFile(path)
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	certificates := pki.ReadableCertificates(text) // the file may also have the CA's key, which no client must get
+	if len(certificates) == 0 {
+		return nil, fmt.Errorf("%s has no certificate in PEM (read as UTF-8)", path)
+	}
+	return pki.EncodeCertificates(certificates...), nil
 }
 
 // findIssuingCA returns the cluster's own CA if the nodes present its certificates, or else nil. After lockd access
