@@ -98,7 +98,7 @@ var errOpenCluster = misconfig.Errorf("--secure: the cluster exists, and is open
 
 // errNoOwnAuthority is returned for a secured cluster that began with certificates of the operator.
 var errNoOwnAuthority = misconfig.Errorf("--secure: this cluster has no authority of its own, because it began " +
-	"with certificates of yours: name them with --peer-cert, --peer-key and --peer-ca")
+	"with certificates of yours: name them with --peer-ca, and either --peer-ca-key or --peer-cert and --peer-key")
 
 // checkProtection waits until the node knows its cluster. If that is open, it warns of the
 // listeners that other machines can reach, or returns errOpenCluster for a node with --secure.
@@ -124,7 +124,7 @@ func checkProtection(ctx context.Context, c Config, token *access.Token, reachab
 	switch {
 	case p.Open && c.Secure:
 		return errOpenCluster
-	case !p.Open && c.servesIssuedCertificate() && len(p.Authorities) == 0:
+	case !p.Open && c.servesIssuedCertificate() && c.TLS.PeerCAKey == "" && len(p.Authorities) == 0:
 		return errNoOwnAuthority
 	case !p.Open:
 		if !c.Secure && c.TLS.Cert == "" {

@@ -22,8 +22,8 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// servesIssuedCertificate reports whether clients get the certificate that the cluster's own
-// authority has issued.
+// servesIssuedCertificate reports whether clients get a certificate that lockd has issued, with the cluster's own
+// authority or with --peer-ca-key.
 func (c Config) servesIssuedCertificate() bool {
 	return c.Secure && c.TLS.Cert == "" && c.TLS.PeerCert == ""
 }
@@ -36,7 +36,7 @@ func (c Config) certificateHosts(listen string) []string {
 		hosts = append(hosts, name)
 	}
 	hosts = append(hosts, "localhost", "127.0.0.1", "::1")
-	hosts = slices.DeleteFunc(hosts, func(host string) bool { return isWildcard(host) || !isASCII(host) })
+	hosts = slices.DeleteFunc(hosts, isUncertifiable)
 	for i, host := range hosts {
 		if ip := net.ParseIP(host); ip != nil {
 			hosts[i] = ip.String() // as certificates show it
@@ -46,16 +46,14 @@ func (c Config) certificateHosts(listen string) []string {
 	return slices.Compact(hosts)
 }
 
+func isUncertifiable(host string) bool { return isWildcard(host) || !isASCII(host) }
+
 // observeCertificate returns a function for sharding.CertificateConfig.OnChange. It keeps the file for
 // clients on this machine up to date, and adds the metrics of the certificates.
 func observeCertificate(c Config, logger zerolog.Logger, m *metrics.Metrics) func(*transport.Certificates, []byte) {
 	var addMetrics sync.Once
 	return func(issued *transport.Certificates, authorities []byte) {
-		if c.servesIssuedCertificate() {
-			if err := datadir.ReplaceFile(filepath.Join(c.DataDir, datadir.Authorities), authorities); err != nil {
-				logger.Warn().Err(err).Msg("cannot write the certificate of the cluster's authority for clients on this machine")
-			}
-		}
+		c.writeAuthorities(authorities, logger)
 		addMetrics.Do(func() {
 			m.AddCertificate("peer", issued.ExpiresAt)
 			m.AddCertificate("ca", issued.AuthorityExpiresAt)
@@ -90,6 +88,16 @@ func awaitServedCertificate(ctx context.Context, failed <-chan struct{}, c Confi
 	}
 }
 
+// writeAuthorities replaces the file for clients on this machine, if they get a certificate of these CAs.
+func (c Config) writeAuthorities(authorities []byte, logger zerolog.Logger) {
+	if !c.servesIssuedCertificate() {
+		return
+	}
+	if err := datadir.ReplaceFile(filepath.Join(c.DataDir, datadir.Authorities), authorities); err != nil {
+		logger.Warn().Err(err).Msg("cannot write the certificate of the cluster's authority for clients on this machine")
+	}
+}
+
 // removeAuthorities deletes the file for clients on this machine if they get no certificate of
 // the cluster's authority.
 func (c Config) removeAuthorities() error {
@@ -109,10 +117,15 @@ func isASCII(name string) bool {
 
 // checkPeerCertificate reports the faults in the settings of TLS between nodes.
 func (c Config) checkPeerCertificate(report reportFunc) {
+	if c.TLS.PeerCAKey != "" {
+		c.checkSharedCA(report)
+		return
+	}
 	usesTLS := c.TLS.PeerCert+c.TLS.PeerKey+c.TLS.PeerCA != "" || len(c.TLS.PeerNames) > 0
 	for _, file := range []struct{ setting, path string }{{"peer-cert", c.TLS.PeerCert}, {"peer-key", c.TLS.PeerKey}, {"peer-ca", c.TLS.PeerCA}} {
 		if usesTLS && file.path == "" {
-			report(file.setting, "no file; TLS between nodes needs peer-cert, peer-key and peer-ca")
+			report(file.setting, "no file; TLS between nodes needs peer-cert, peer-key and peer-ca, or peer-ca and "+
+				"peer-ca-key")
 		}
 	}
 	for _, pattern := range c.TLS.PeerNames {
@@ -122,8 +135,7 @@ func (c Config) checkPeerCertificate(report reportFunc) {
 	}
 }
 
-// openPeerCertificates returns the certificates for connections between nodes, or nil if
-// these are not encrypted.
+// openPeerCertificates returns the certificates for connections between nodes, or nil without --peer-cert.
 func openPeerCertificates(c Config, logger zerolog.Logger, m *metrics.Metrics) (*transport.Certificates, error) {
 	if c.TLS.PeerCert == "" {
 		return nil, nil

@@ -141,6 +141,7 @@ func (r setupRequest) checkWritten(c Config, written configSettings) error {
 		exists    bool
 		key, text string
 	}{
+		{c.TLS.PeerCAKey != "", "peer-ca-key", "lets nodes create and join a cluster without this command: " + byHand},
 		{len(c.Cluster.Nodes) > 0, "cluster", "lists the nodes already: " + byHand},
 		{c.TLS.PeerCert != "", "peer-cert", "replaces the cluster's CA and its invitations: " + byHand},
 		{!r.joins() && len(c.Cluster.JoinAddrs) > 0, "join", "is set, " + useJoin},

@@ -61,6 +61,8 @@ func TestPlanSetup(t *testing.T) {
 		"invalid value":  {file: "\ngroups: 0", wantErr: "line 2: groups"},
 		"list":           {request: join, file: "cluster: {a: 10.0.0.1:7080}", wantErr: "by hand"},
 		"own CA":         {file: "peer-cert: /a.pem", wantErr: "by hand"},
+		"shared CA":      {file: "cluster: {a: 10.0.0.1:7080}\npeer-ca-key: /a.key", wantErr: "line 2: peer-ca-key lets"},
+		"join with a CA": {request: join, file: "peer-ca-key: /a.key", wantErr: "line 1: peer-ca-key lets"},
 		"init with join": {file: "join: [10.0.0.1:7080]", wantErr: `use "lockd join"`},
 		"init, invited":  {file: "invitation: lockdj_x", wantErr: `use "lockd join"`},
 		"empty join":     {request: join, file: "join: []", wantErr: "join is empty"},

@@ -28,6 +28,7 @@ type clientCAs struct {
 	logger     zerolog.Logger
 	current    atomic.Pointer[x509.CertPool]
 	conns      certifiedConns
+	separation pki.Separation
 }
 
 // loadClientCAs returns nil without --client-ca.
@@ -42,19 +43,27 @@ func loadClientCAs(path string, logger zerolog.Logger) (*clientCAs, error) {
 }
 
 func (cas *clientCAs) use(files [][]byte) error {
-	pool, isFirst := x509.NewCertPool(), cas.current.Load() == nil
+	certificates, isFirst := pki.ReadableCertificates(files[0]), cas.current.Load() == nil
 	switch {
 	case len(bytes.TrimSpace(files[0])) == 0:
 		if !isFirst && cas.mayBeHalfWritten() {
 			return errors.New("client-ca: the file is empty; if it stays so, the node will trust no CA")
 		}
 		cas.logger.Warn().Msg("client-ca is empty: the node refuses all client certificates")
-	case !pool.AppendCertsFromPEM(files[0]):
+	case len(certificates) == 0:
 		return errors.New("client-ca: the file has no certificate")
-	case !isFirst:
-		cas.logger.Info().Msg("the node uses the new client-ca")
+	}
+	if err := cas.separation.AdmitClientCAs(certificates); err != nil {
+		return err
+	}
+	pool := x509.NewCertPool()
+	for _, c := range certificates {
+		pool.AddCert(c)
 	}
 	cas.current.Store(pool)
+	if !isFirst && len(certificates) > 0 {
+		cas.logger.Info().Msg("the node uses the new client-ca")
+	}
 	return nil
 }
 

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"lockd/internal/pki"
 )
 
 // TLSFiles are the current contents of --tls-cert, --tls-key and --client-ca.
@@ -25,6 +27,15 @@ func LoadTLSFiles(cert, key, clientCA string, logger zerolog.Logger) (*TLSFiles,
 		return nil, err
 	}
 	return &TLSFiles{own: own, cas: cas}, nil
+}
+
+// AdmitNodeCA returns an error if the CA that is to sign the nodes' certificates is related to one of --client-ca.
+// Otherwise later contents of --client-ca are checked against it.
+func (f *TLSFiles) AdmitNodeCA(ca *pki.SharedCA) error {
+	if f.cas == nil {
+		return nil
+	}
+	return f.cas.separation.AdmitNodeCA(ca)
 }
 
 // ExpiresAt returns when the node's certificate in the files expires, or the zero time without one.
