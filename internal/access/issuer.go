@@ -28,6 +28,9 @@ type Issuer struct {
 	// RenewBySecret lets a lease of its callers be renewed and released by the lease's secret alone, for as long as
 	// the caller has a grant.
 	RenewBySecret bool
+	// InCluster marks the issuer of the Kubernetes cluster in which a node runs. URL, JWKS and CA are then empty: each
+	// node asks its API server for the URL and the keys. Only an access file declares it, so it is never in the log.
+	InCluster bool
 }
 
 // RenewBySecretFormat is the first format with Issuer.RenewBySecret.
