@@ -12,36 +12,35 @@ import (
 	"net/netip"
 	"net/url"
 	"strings"
-	"time"
 
 	"lockd/internal/access"
 )
 
 const (
 	discoveryPath    = "/.well-known/openid-configuration"
-	discoveryTimeout = 20 * time.Second // for both documents
 	maxDocumentBytes = 1 << 20
 	maxHeaderBytes   = 64 << 10
 	maxRedirects     = 3
 )
 
+// discoveryDocument has the members of an issuer's discovery document that a node uses.
+type discoveryDocument struct {
+	Issuer  string `json:"issuer"`
+	JWKSURI string `json:"jwks_uri"`
+}
+
 // discoverKeys fetches an issuer's discovery document, and then the JWKS that it names.
 func discoverKeys(ctx context.Context, issuer *access.Issuer) (*keySet, error) {
-	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
-	defer cancel()
 	client, err := newClient(issuer)
 	if err != nil {
 		return nil, err
 	}
 	address := strings.TrimSuffix(issuer.URL, "/") + discoveryPath
-	document, err := getDocument(ctx, client, nil, address)
+	document, err := client.get(ctx, nil, address)
 	if err != nil {
 		return nil, err
 	}
-	var discovery struct {
-		Issuer  string `json:"issuer"`
-		JWKSURI string `json:"jwks_uri"`
-	}
+	var discovery discoveryDocument
 	switch err := json.Unmarshal(document.body, &discovery); {
 	case err != nil:
 		return nil, fmt.Errorf("%s is not a discovery document: %w", address, err)
@@ -51,22 +50,26 @@ func discoverKeys(ctx context.Context, issuer *access.Issuer) (*keySet, error) {
 	case discovery.JWKSURI == "":
 		return nil, fmt.Errorf("%s has no jwks_uri", address)
 	}
-	if document, err = getDocument(ctx, client, document.url, discovery.JWKSURI); err != nil {
-		return nil, err
-	}
-	keys, err := parseKeySet(document.body)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", quote(discovery.JWKSURI), err)
-	}
-	return keys, nil
+	return client.getKeys(ctx, document.url, discovery.JWKSURI)
 }
 
-func newClient(issuer *access.Issuer) (*http.Client, error) {
-	transport := &http.Transport{
-		Proxy:                  http.ProxyFromEnvironment,
+// documentClient fetches the documents of one issuer.
+type documentClient struct {
+	http   *http.Client
+	token  string         // is sent with every request, unless it is empty
+	advice map[int]string // what the operator can do about a status
+}
+
+func newTransport() *http.Transport {
+	return &http.Transport{
 		DisableKeepAlives:      true, // fetches are minutes apart
 		MaxResponseHeaderBytes: maxHeaderBytes,
 	}
+}
+
+func newClient(issuer *access.Issuer) (*documentClient, error) {
+	transport := newTransport()
+	transport.Proxy = http.ProxyFromEnvironment
 	if len(issuer.CA) > 0 {
 		roots := x509.NewCertPool()
 		if !roots.AppendCertsFromPEM(issuer.CA) {
@@ -80,7 +83,11 @@ func newClient(issuer *access.Issuer) (*http.Client, error) {
 		}
 		return checkURL(earlier[len(earlier)-1].URL, next.URL)
 	}
-	return &http.Client{Transport: transport, CheckRedirect: checkRedirect}, nil
+	const needsLogin = "make it public, or add the issuer with --jwks-file"
+	return &documentClient{
+		http:   &http.Client{Transport: transport, CheckRedirect: checkRedirect},
+		advice: map[int]string{http.StatusUnauthorized: needsLogin, http.StatusForbidden: needsLogin},
+	}, nil
 }
 
 // checkURL returns an error if someone on the network could replace the document at target. referrer is the URL that
@@ -103,7 +110,19 @@ type response struct {
 	body []byte
 }
 
-func getDocument(ctx context.Context, client *http.Client, referrer *url.URL, address string) (*response, error) {
+func (c *documentClient) getKeys(ctx context.Context, referrer *url.URL, address string) (*keySet, error) {
+	document, err := c.get(ctx, referrer, address)
+	if err != nil {
+		return nil, err
+	}
+	keys, err := parseKeySet(document.body)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", quote(address), err)
+	}
+	return keys, nil
+}
+
+func (c *documentClient) get(ctx context.Context, referrer *url.URL, address string) (*response, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
 		return nil, err
@@ -113,17 +132,18 @@ func getDocument(ctx context.Context, client *http.Client, referrer *url.URL, ad
 	}
 	req.Header.Set("Accept", "application/json, application/jwk-set+json")
 	req.Header.Set("User-Agent", "lockd")
-	resp, err := client.Do(req)
+	if c.token != "" {
+		req.Header.Set("Authorization", "Bearer "+c.token)
+	}
+	resp, err := c.http.Do(req)
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
-	switch resp.StatusCode {
-	case http.StatusOK:
-	case http.StatusUnauthorized, http.StatusForbidden:
-		return nil, fmt.Errorf("%s responds with %d: make it public, or add the issuer with --jwks-file",
-			quote(address), resp.StatusCode)
-	default:
+	if advice := c.advice[resp.StatusCode]; advice != "" {
+		return nil, fmt.Errorf("%s responds with %d: %s", quote(address), resp.StatusCode, advice)
+	}
+	if resp.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("%s responds with %d", quote(address), resp.StatusCode)
 	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxDocumentBytes+1))

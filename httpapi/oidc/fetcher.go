@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"lockd/internal/access"
 )
 
 const (
@@ -11,6 +13,8 @@ const (
 	minFetchInterval = 2 * time.Second
 	// maxKeyWait is how long a request waits for keys. The fetch continues, so a retry may find them.
 	maxKeyWait = 5 * time.Second
+	// fetchTimeout is for the discovery document and the keys together.
+	fetchTimeout = 20 * time.Second
 )
 
 // fetcher owns the goroutines that fetch keys. They do not end with the request that has caused them.
@@ -18,6 +22,7 @@ type fetcher struct {
 	cfg         Config
 	minInterval time.Duration
 	maxWait     time.Duration
+	account     serviceAccount
 
 	mu      sync.Mutex // orders start and close
 	ctx     context.Context
@@ -26,7 +31,7 @@ type fetcher struct {
 }
 
 func newFetcher(cfg Config) *fetcher {
-	f := &fetcher{cfg: cfg, minInterval: minFetchInterval, maxWait: maxKeyWait}
+	f := &fetcher{cfg: cfg, minInterval: minFetchInterval, maxWait: maxKeyWait, account: podServiceAccount}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	return f
 }
@@ -40,6 +45,15 @@ func (f *fetcher) start(fetch func(context.Context)) error {
 	}
 	f.running.Go(func() { fetch(f.ctx) })
 	return nil
+}
+
+func (f *fetcher) fetchKeys(ctx context.Context, issuer *access.Issuer) (*keySet, error) {
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+	if issuer.InCluster {
+		return f.account.fetchClusterKeys(ctx)
+	}
+	return discoverKeys(ctx, issuer)
 }
 
 func (f *fetcher) close() {

@@ -62,14 +62,18 @@ func parseJWT(text string) (*parsedJWT, error) {
 	return t, nil
 }
 
-// findIssuer returns the one issuer that has the JWT's URL and one of its audiences.
-func (t *parsedJWT) findIssuer(p *access.Policy) (*access.Issuer, error) {
+func (t *parsedJWT) hasAudienceOf(issuer *access.Issuer) bool {
+	return t.claims.Audience.Contains(issuer.Audience)
+}
+
+// selectIssuer returns the one candidate that has one of the JWT's audiences.
+func (t *parsedJWT) selectIssuer(candidates []*access.Issuer) (*access.Issuer, error) {
 	var found *access.Issuer
 	var audiences []string
-	for _, issuer := range p.IssuersWithURL(t.claims.Issuer) {
+	for _, issuer := range candidates {
 		audiences = append(audiences, quote(issuer.Audience))
 		switch {
-		case !t.claims.Audience.Contains(issuer.Audience):
+		case !t.hasAudienceOf(issuer):
 		case found != nil:
 			return nil, refuse("the JWT has the audiences of the issuers %s and %s: request one for only one of them",
 				found.Name, issuer.Name)
@@ -79,13 +83,17 @@ func (t *parsedJWT) findIssuer(p *access.Policy) (*access.Issuer, error) {
 	}
 	switch {
 	case len(audiences) == 0:
-		return nil, refuseForeign("the JWT's issuer %s is unknown: lockd access issuer list shows the known ones",
-			quote(t.claims.Issuer))
+		return nil, t.refuseIssuer()
 	case found == nil:
 		return nil, refuseForeign("the JWT's audience is %s: request one for the audience %s",
 			quote(strings.Join(t.claims.Audience, ", ")), strings.Join(audiences, " or "))
 	}
 	return found, nil
+}
+
+func (t *parsedJWT) refuseIssuer() error {
+	return refuseForeign("the JWT's issuer %s is unknown: lockd access issuer list shows the known ones",
+		quote(t.claims.Issuer))
 }
 
 // maxIDBytes bounds the id of a JWT or a key in a log.

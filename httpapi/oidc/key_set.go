@@ -23,6 +23,8 @@ type keySet struct {
 	document []byte
 	keys     []jose.JSONWebKey
 	ignored  []string // why each other signing key is unusable
+	// issuerURL is the claim iss of the JWTs that the keys verify. It is empty if the policy has the issuer's URL.
+	issuerURL string
 }
 
 // parseKeySet ignores the keys that it cannot use, as RFC 7517 recommends, so that an issuer can add new kinds.
@@ -62,8 +64,20 @@ func canVerify(key *jose.JSONWebKey) bool {
 	return key.IsPublic() && key.Valid() && (key.Use == "" || key.Use == "sig")
 }
 
-// verifies reports whether one of the keys has signed a JWT.
+func (s *keySet) equal(other *keySet) bool {
+	return bytes.Equal(s.document, other.document) && s.issuerURL == other.issuerURL
+}
+
+// isOfOtherIssuer reports whether a JWT names another issuer than the one that has come with the keys.
+func (s *keySet) isOfOtherIssuer(t *parsedJWT) bool {
+	return s.issuerURL != "" && s.issuerURL != t.claims.Issuer
+}
+
+// verifies reports whether one of the keys has signed a JWT of their issuer.
 func (s *keySet) verifies(t *parsedJWT) bool {
+	if s.isOfOtherIssuer(t) { // two clusters can share a key
+		return false
+	}
 	return slices.ContainsFunc(s.keys, func(key jose.JSONWebKey) bool {
 		hasOtherID := t.keyID != "" && key.KeyID != "" && key.KeyID != t.keyID
 		hasOtherAlgorithm := key.Algorithm != "" && key.Algorithm != t.algorithm

@@ -1,7 +1,6 @@
 package oidc
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"sync"
@@ -23,7 +22,7 @@ var errNoKeys = errors.New("the issuer publishes no usable key")
 type keySource struct {
 	issuer   access.Issuer
 	fetcher  *fetcher
-	keys     atomic.Pointer[keySet] // never nil; replaced only if the document changes
+	keys     atomic.Pointer[keySet] // never nil; replaced only by a set that differs
 	warnings rate.Sometimes
 
 	mu        sync.Mutex
@@ -73,6 +72,9 @@ func (s *keySource) verify(ctx context.Context, t *parsedJWT, signatures *signat
 			return nil, err
 		case isValid:
 			return keys, nil
+		case keys.isOfOtherIssuer(t) && isUpToDate:
+			return nil, t.refuseIssuer()
+		case keys.isOfOtherIssuer(t): // the cluster's issuer may have a new URL
 		case keys.hasKeyOf(t), isUpToDate && t.keyID == "":
 			return nil, refuse("the JWT's signature is not valid")
 		case isUpToDate:
@@ -130,7 +132,7 @@ func (s *keySource) fetch(ctx context.Context, attempt *fetchAttempt, notBefore 
 	}
 	attempt.began = time.Now()
 	var keys *keySet
-	keys, attempt.err = discoverKeys(ctx, &s.issuer)
+	keys, attempt.err = s.fetcher.fetchKeys(ctx, &s.issuer)
 
 	s.mu.Lock()
 	s.pending = nil
@@ -139,7 +141,7 @@ func (s *keySource) fetch(ctx context.Context, attempt *fetchAttempt, notBefore 
 	s.fault = attempt.err
 	if attempt.err == nil {
 		s.fetchedAt = attempt.began
-		if !bytes.Equal(keys.document, before.document) {
+		if !keys.equal(before) {
 			s.keys.Store(keys)
 		}
 		if len(keys.keys) == 0 {

@@ -13,6 +13,7 @@ type KeyStatus struct {
 	IsPending bool      // no fetch has completed yet
 	Fault     error     // of the last fetch
 	FetchedAt time.Time // when the issuer last delivered a set, or zero
+	IssuerURL string    // that the API server has named; empty without InCluster, and until a fetch succeeds
 }
 
 // Status describes the keys of an issuer without waiting.
@@ -36,8 +37,9 @@ func (v *Verifier) Fetch(ctx context.Context, issuer *access.Issuer) KeyStatus {
 func (s *keySource) status() KeyStatus {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	keys := s.keys.Load()
 	return KeyStatus{
-		Keys: len(s.keys.Load().keys), IsPending: s.usesDiscovery() && s.lastBegan.IsZero(),
-		Fault: s.fault, FetchedAt: s.fetchedAt,
+		Keys: len(keys.keys), IsPending: s.usesDiscovery() && s.lastBegan.IsZero(),
+		Fault: s.fault, FetchedAt: s.fetchedAt, IssuerURL: keys.issuerURL,
 	}
 }

@@ -78,7 +78,7 @@ func (v *Verifier) verifyUncached(
 	if err != nil {
 		return nil, err
 	}
-	issuer, err := t.findIssuer(p)
+	issuer, err := v.findIssuer(p, t)
 	if err != nil {
 		return nil, err
 	}
@@ -101,6 +101,29 @@ func (v *Verifier) verifyUncached(
 	return &verifiedJWT{text: text, caller: c, source: source, keys: keys}, nil
 }
 
+// findIssuer returns the issuer whose keys must verify a JWT.
+//
+// The URL of an issuer with InCluster is unknown until the API server has responded, and can change. Refusing a JWT for
+// its URL would then make a holder give up its locks. So such an issuer gets each JWT for its audience that no other
+// issuer claims, and its keySource compares the URL.
+func (v *Verifier) findIssuer(p *access.Policy, t *parsedJWT) (*access.Issuer, error) {
+	candidates := p.IssuersWithURL(t.claims.Issuer)
+	if slices.ContainsFunc(candidates, t.hasAudienceOf) {
+		return t.selectIssuer(candidates)
+	}
+	for i := range p.Issuers {
+		issuer := &p.Issuers[i]
+		if !issuer.InCluster {
+			continue
+		}
+		// With the right URL alone, the refusal says which audience the pod must request.
+		if t.hasAudienceOf(issuer) || v.sourceOf(issuer).keys.Load().issuerURL == t.claims.Issuer {
+			candidates = append(candidates, issuer)
+		}
+	}
+	return t.selectIssuer(candidates)
+}
+
 // FormerName returns the caller's name in a JWT that a known key has signed, even if it has expired, or "". It never
 // waits. The name gives no rights.
 func (v *Verifier) FormerName(p *access.Policy, text string) string {
@@ -108,7 +131,7 @@ func (v *Verifier) FormerName(p *access.Policy, text string) string {
 	if err != nil {
 		return ""
 	}
-	issuer, err := t.findIssuer(p)
+	issuer, err := v.findIssuer(p, t)
 	if err != nil {
 		return ""
 	}

@@ -45,7 +45,7 @@ func (i *Issuer) Equal(other *Issuer) bool {
 // HasSameKeys reports whether two configurations of one issuer get their keys in the same way. other may be nil.
 func (i *Issuer) HasSameKeys(other *Issuer) bool {
 	return other != nil && i.Name == other.Name && i.URL == other.URL && bytes.Equal(i.JWKS, other.JWKS) &&
-		bytes.Equal(i.CA, other.CA)
+		bytes.Equal(i.CA, other.CA) && i.InCluster == other.InCluster
 }
 
 // BelongsToIssuer reports whether the name of a grant or caller begins with the literal "ISSUER:".
@@ -59,10 +59,11 @@ func (p *Policy) FindIssuer(name string) *Issuer {
 	return p.findIssuer(func(i Issuer) bool { return i.Name == name })
 }
 
-// IssuersWithURL returns the issuers of JWTs whose claim "iss" is exactly url.
+// IssuersWithURL returns the issuers of JWTs whose claim "iss" is exactly url. It leaves out those with InCluster,
+// whose URL the policy does not know.
 func (p *Policy) IssuersWithURL(url string) (issuers []*Issuer) {
 	for i := range p.Issuers {
-		if p.Issuers[i].URL == url {
+		if p.Issuers[i].URL == url && !p.Issuers[i].InCluster {
 			issuers = append(issuers, &p.Issuers[i])
 		}
 	}

@@ -54,6 +54,13 @@ func TestGrantsOfAnIssuerMatchOnlyItsJWTs(t *testing.T) {
 	}
 }
 
+func TestIssuerInClusterHasNoURL(t *testing.T) {
+	p := Policy{Issuers: []Issuer{{Name: "k8s", InCluster: true}}}
+	if found := p.IssuersWithURL(""); found != nil {
+		t.Errorf("a JWT without the claim iss finds %v", found)
+	}
+}
+
 func TestRefreshOfACallerWithAJWT(t *testing.T) {
 	expiry := time.Unix(100, 0)
 	before := policyWithIssuers("git:job")
