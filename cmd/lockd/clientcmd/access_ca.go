@@ -1,0 +1,63 @@
+package clientcmd
+
+import (
+	"context"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"lockd/api"
+	"lockd/client"
+)
+
+var errUnknownCA = errors.New("the cluster has no CA of its own: its clients need the certificate of the CA that has " +
+	"signed the nodes' certificates; if you have that file, name it in LOCKD_CACERT")
+
+// printCA is lockd access ca.
+func (c *accessCall) printCA(ctx context.Context) error {
+	var policy api.AccessPolicy
+	response, err := c.ask(ctx, client.Request{Path: "/v1/access"}, &policy)
+	if err != nil {
+		return err
+	}
+	writeCA := func(out io.Writer) { io.WriteString(out, policy.Authorities) }
+	if policy.Authorities != "" {
+		return c.print(response, writeCA)
+	}
+	if policy.Authorities, err = c.findOperatorsCA(ctx); err != nil {
+		return err
+	}
+	return c.print(&policy, writeCA)
+}
+
+// findOperatorsCA returns the certificates with which this command verifies the nodes, as PEM.
+func (c *accessCall) findOperatorsCA(ctx context.Context) (string, error) {
+	ca, err := c.readCallersCA()
+	if err != nil {
+		return "", err
+	}
+	var certificates []byte
+	for block, rest := pem.Decode(ca); block != nil; block, rest = pem.Decode(rest) {
+		if block.Type == "CERTIFICATE" { // the file may also have the CA's key
+			certificates = append(certificates, pem.EncodeToMemory(block)...)
+		}
+	}
+	if certificates == nil {
+		return "", errUnknownCA
+	}
+	// A response through the admin socket does not prove that the file belongs to this cluster.
+	lacksTLS := func(addr string) bool { return !isHTTPS(addr) }
+	if slices.ContainsFunc(c.nodes.addrs, lacksTLS) {
+		route, err := c.findClientRoute(ctx)
+		if err != nil {
+			return "", err
+		}
+		if route.doubt != nil {
+			return "", fmt.Errorf("the cluster has no CA of its own, and the CA that this command trusts verifies "+
+				"no node: %w", route.doubt)
+		}
+	}
+	return string(certificates), nil
+}
