@@ -148,13 +148,13 @@ func TestRecipesStop(t *testing.T) {
 		{recipes, "A rate limit", `(lockd run .*)`, ctrlC, ""},
 		{logins, "GitHub Actions", step, githubRunner, "production"},
 		{logins, "GitLab CI", `script: (.*)`, gitlabRunner, "production"},
-		{logins, "Kubernetes", `command: \[(.*)\]`, serviceManager, "jobs/import"},
+		{leaders, "On Kubernetes", `command: \[(.*)\]`, serviceManager, "leader"},
 	} {
 		t.Run(tt.heading, func(t *testing.T) {
 			h := newRecipeHost(t)
 			script := findInBlocks(t, tt.page, tt.heading, tt.pattern)
 			script = strings.ReplaceAll(h.withOwnPrograms(script), ", ", " ")
-			for name := range strings.FieldsSeq("report deploy terraform server backup test send-sms import") {
+			for name := range strings.FieldsSeq("report deploy terraform server backup test send-sms") {
 				h.writeFile(name, stoppableProgram)
 			}
 			if tt.lock != "" {

@@ -111,10 +111,10 @@ func TestJWTPageKubernetes(t *testing.T) {
 }`, issuer.URL, issuer.JWKS()))
 	shell.Run(blocks[0])
 
-	claims := testissuer.Claims{"sub": "system:serviceaccount:shop:worker", "aud": []string{"lockd"}}
+	claims := testissuer.Claims{"sub": "system:serviceaccount:reports:nightly", "aud": []string{"lockd"}}
 	writeRecipeFile(t, shell, "token", issuer.Sign(claims))
-	output, _ := shell.Script("LOCKD_TOKEN_FILE=token lockd run jobs/import -- lockd access whoami")
-	wantInOutput(t, output, "k8s:system:serviceaccount:shop:worker")
+	output, _ := shell.Script("LOCKD_TOKEN_FILE=token lockd run reports/sales -- lockd access whoami")
+	wantInOutput(t, output, "k8s:system:serviceaccount:reports:nightly")
 	if n := issuer.Requests(); n > 0 {
 		t.Errorf("the node has sent %d requests to an issuer whose keys it has", n)
 	}

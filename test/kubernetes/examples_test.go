@@ -34,14 +34,15 @@ func TestCronJobStartsNoLatePod(t *testing.T) {
 	}
 }
 
-// A standby fails every probe of the server.
+// A standby fails every probe of the server. It would be restarted, or keep the Deployment from becoming available.
 func TestLeadersDeploymentAllowsForStandbys(t *testing.T) {
 	var deployment apps.Deployment
 	decodeExample(t, "leaders.md", "On Kubernetes", &deployment)
-	if deployment.Spec.Strategy.Type != apps.RecreateDeploymentStrategyType {
-		t.Error("an update waits for a standby to become ready")
-	}
-	if c := deployment.Spec.Template.Spec.Containers[0]; c.LivenessProbe != nil || c.StartupProbe != nil {
+	c := deployment.Spec.Template.Spec.Containers[0]
+	if c.LivenessProbe != nil || c.StartupProbe != nil {
 		t.Error("a probe restarts the standbys")
+	}
+	if c.ReadinessProbe != nil {
+		t.Error("the standbys never become ready")
 	}
 }
