@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -49,18 +50,18 @@ func runOutside(t testing.TB, name string, args ...string) string {
 }
 
 // archive keeps the containers of one run from each making their own.
-var archive struct {
+var archive = struct {
 	sync.Mutex
-	isNew bool
-}
+	isNew map[string]bool // by path
+}{isNew: make(map[string]bool)}
 
 // debianArchive returns the path of a tar file with a minimal Debian. It stays in the user's cache directory, because
-// making it takes a minute and needs the network. The soak makes a new one, with Debian's latest updates.
-func debianArchive(t testing.TB) string {
+// making it takes a minute and needs the network. The soak makes a new one, with Debian's latest updates. image has
+// further options for mmdebstrap.
+func debianArchive(t testing.TB, image ...string) string {
 	t.Helper()
-	args := []string{
-		"--quiet", "--variant=essential", "--include=systemd-sysv,ca-certificates", "--format=tar", "bookworm",
-	}
+	minimal := []string{"--quiet", "--variant=essential", "--include=systemd-sysv,ca-certificates", "--format=tar"}
+	args := slices.Concat(minimal, image, []string{"bookworm"})
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		t.Fatal(err)
@@ -69,10 +70,10 @@ func debianArchive(t testing.TB) string {
 	path := filepath.Join(cache, "lockd-test", fmt.Sprintf("debian-%x.tar", key[:8]))
 	archive.Lock()
 	defer archive.Unlock()
-	if _, err := os.Stat(path); err == nil && (!soak.Enabled() || archive.isNew) {
+	if _, err := os.Stat(path); err == nil && (!soak.Enabled() || archive.isNew[path]) {
 		return path
 	}
-	archive.isNew = true
+	archive.isNew[path] = true
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -123,8 +124,9 @@ func buildRelease(t testing.TB, architecture string) string {
 	return dist
 }
 
-// bootDebian starts a container that has a release for this machine in /src/dist, and deploy in /src/deploy.
-func bootDebian(t testing.TB) *container {
+// bootDebian starts a container that has a release for this machine in /src/dist, and deploy in /src/deploy. image is
+// as for debianArchive.
+func bootDebian(t testing.TB, image ...string) *container {
 	t.Helper()
 	dir := t.TempDir()
 	root := filepath.Join(dir, fmt.Sprint("lockd-", os.Getpid(), "-", containerCount.Add(1))) // names the machine
@@ -133,7 +135,7 @@ func bootDebian(t testing.TB) *container {
 	if err := os.MkdirAll(source, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	runOutside(t, "tar", "--extract", "--numeric-owner", "--file", debianArchive(t), "--directory", root)
+	runOutside(t, "tar", "--extract", "--numeric-owner", "--file", debianArchive(t, image...), "--directory", root)
 	runOutside(t, "cp", "--recursive", "../../deploy", buildRelease(t, architecture), source)
 
 	console, err := os.Create(filepath.Join(dir, "console"))

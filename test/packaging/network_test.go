@@ -81,8 +81,8 @@ func startProcess(t testing.TB, cmd *exec.Cmd) string {
 }
 
 // bootNetwork starts containers with the addresses 10.0.0.1, 10.0.0.2 and so on. Their bridge is in a network
-// namespace of its own, so they reach only each other.
-func bootNetwork(t testing.TB, count int) (containers []*container) {
+// namespace of its own, so they reach only each other. image is as for debianArchive.
+func bootNetwork(t testing.TB, count int, image ...string) (containers []*container) {
 	t.Helper()
 	bridge := startProcess(t, exec.Command("unshare", "--net", "sleep", "infinity"))
 	proc.Eventually(t, patience, "the bridge has its namespace", func() bool {
@@ -95,7 +95,7 @@ func bootNetwork(t testing.TB, count int) (containers []*container) {
 	}
 	ip(bridge, "link add br0 up type bridge")
 	for i := 1; i <= count; i++ {
-		c := bootDebian(t)
+		c := bootDebian(t, image...)
 		ip(bridge, fmt.Sprintf("link add port%d up master br0 type veth peer name eth0 netns %s", i, c.firstProcess))
 		ip(c.firstProcess, fmt.Sprintf("address add 10.0.0.%d/24 dev eth0", i))
 		ip(c.firstProcess, "link set eth0 up")
