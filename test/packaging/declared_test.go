@@ -212,7 +212,8 @@ func (s *declaredSite) loseAllDisks(t *testing.T) {
 		})
 	}
 	waiting := processes()
-	s.jobHost.refuse(asJob + "lockd run -w 1s --every 1d jobs/nightly -- true")
+	const job = asJob + "lockd run -w 1s jobs/nightly -- true"
+	s.jobHost.refuse(job)
 
 	permit := manual.Blocks(t, "docs/declared.md", "When a cluster is created")[0]
 	for _, node := range listed {
@@ -222,5 +223,5 @@ func (s *declaredSite) loseAllDisks(t *testing.T) {
 	if now := processes(); !slices.Equal(now, waiting) {
 		t.Errorf("the waiting processes were %v, and are now %v", waiting, now)
 	}
-	s.jobHost.run("sh", "-c", asJob+"lockd run --every 1d jobs/nightly -- true")
+	s.jobHost.run("sh", "-c", strings.Replace(job, "1s", "2m", 1))
 }
