@@ -149,7 +149,7 @@ func (r *Router) queryNode(
 
 // newAdopted returns the answer to an AdoptedQuery. replica is that of the group, or nil.
 func (c *Core) newAdopted(replica routing.GroupClient, query *shardpb.AdoptedQuery) *shardpb.Adopted {
-	a := &shardpb.Adopted{}
+	a := &shardpb.Adopted{AccessDigest: c.declared.digest.Load()}
 	if query.GetTokenUses() {
 		a.TokenUses = c.tokenUses.report()
 	}

@@ -71,7 +71,7 @@ func (u *tokenUseTable) report() *shardpb.TokenUses {
 // NoteTokenUse records that this node has accepted a token.
 func (r *Router) NoteTokenUse(id access.TokenID) {
 	if t := r.Topology(); t != nil {
-		r.core.tokenUses.note(id, time.Now(), t.AccessPolicy)
+		r.core.tokenUses.note(id, time.Now(), r.core.declared.over(t.AccessPolicy))
 	}
 }
 

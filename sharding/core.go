@@ -48,6 +48,7 @@ type Core struct {
 	shards      atomic.Pointer[map[consensus.GroupID]*datagroup.Shard] // the map is replaced, never changed
 	deadlocks   atomic.Pointer[[]*shardpb.Deadlock]                    // nil unless this node leads the system group
 	tokenUses   tokenUseTable
+	declared    declaredAccess
 	activity    atomic.Pointer[ActivityMonitor] // nil if the process has none
 }
 

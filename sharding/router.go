@@ -119,17 +119,18 @@ func (r *Router) awaitNewestTopology(ctx context.Context) (*routing.Topology, er
 }
 
 // AccessPolicy returns the tokens and rights by which requests are authorized. They come from the adopted topology:
-// while a node replays the system group's log, it must not accept a token that was revoked later.
+// while a node replays the system group's log, it must not accept a token that was revoked later. See also
+// DeclareAccess.
 func (r *Router) AccessPolicy(ctx context.Context) (*access.Policy, error) {
 	t, err := r.awaitTopology(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return t.AccessPolicy, nil
+	return r.core.declared.over(t.AccessPolicy), nil
 }
 
-// AccessChanged returns a channel that is closed when this node adopts another topology, and so perhaps another
-// AccessPolicy.
+// AccessChanged returns a channel that is closed when this node adopts another topology or access file, and so perhaps
+// another AccessPolicy.
 func (r *Router) AccessChanged() <-chan struct{} {
 	_, changed := r.core.AdoptedTopology.Watch()
 	return changed

@@ -28,6 +28,8 @@ type Token struct {
 	MadeBy    string // the name of the caller that made it
 	// TTL is what its maker chose, and what its successors inherit. It is 0 for the default: see SetExpiry.
 	TTL time.Duration
+	// IsDeclared marks a token of a node's access file, which the cluster does not store.
+	IsDeclared bool
 }
 
 // Grant gives rules to a name that callers prove without a token, such as that of a client
@@ -51,6 +53,9 @@ type Policy struct {
 	// Authorities are the certificates of the cluster's own authorities, as PEM. The first one
 	// signs new certificates. It is empty if the cluster has none.
 	Authorities []byte
+	// Declared and Stored are the two parts of a result of WithDeclaration. Both are nil without an access file.
+	Declared *Declaration
+	Stored   *Policy
 }
 
 // Change is a change of a cluster's policy. Its parts are independent and optional.
@@ -134,7 +139,7 @@ func (p *Policy) FindToken(id TokenID) *Token {
 // CallerWithToken returns the caller that has a token. ok is false if the token is unknown,
 // was revoked or has expired: such a request must be refused, and never counts as Anyone.
 func (p *Policy) CallerWithToken(text string, now time.Time) (c Caller, ok bool) {
-	id, hash, valid := ParseToken(text)
+	id, hash, valid := parseAnyToken(text)
 	t := p.FindToken(id)
 	if !valid || t == nil || subtle.ConstantTimeCompare(t.Hash[:], hash[:]) == 0 {
 		return Caller{}, false

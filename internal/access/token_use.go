@@ -15,12 +15,19 @@ type TokenUses struct {
 	MissingNodes []string
 }
 
-var tokenIDPattern = regexp.MustCompile(tokenPrefix + `([0-9a-v]{8})_`)
+var (
+	tokenIDPattern        = regexp.MustCompile(tokenPrefix + `([0-9a-v]{8})_`)
+	declaredSecretPattern = regexp.MustCompile(tokenPrefix + `[0-9A-Za-z]+`)
+)
 
-// FindTokenID returns the id of the first token in a text, or "". The token's secret may be damaged or cut off.
+// FindTokenID returns the id of the first token in a text, or "". The secret of a stored token may be damaged or cut
+// off, but a declared one then has another id or none.
 func FindTokenID(text string) TokenID {
 	if match := tokenIDPattern.FindStringSubmatch(text); match != nil {
 		return TokenID(strings.Clone(match[1])) // without keeping the secret in memory
+	}
+	if id, _, err := ParseDeclaredSecret(declaredSecretPattern.FindString(text)); err == nil {
+		return id
 	}
 	return ""
 }

@@ -150,6 +150,17 @@ func (a *TopologyCache) Publish(t *Topology) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.published.Store(t)
+	a.wakeLocked()
+}
+
+// Wake closes the channels of Watch although the Topology stays, for watchers that derive something from it.
+func (a *TopologyCache) Wake() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.wakeLocked()
+}
+
+func (a *TopologyCache) wakeLocked() {
 	close(a.changed)
 	a.changed = make(chan struct{})
 }

@@ -1381,6 +1381,7 @@ type Adopted struct {
 	Voters        []uint64               `protobuf:"varint,2,rep,packed,name=voters,proto3" json:"voters,omitempty"` // of the request's group, as the replica of the node knows them
 	TokenUses     *TokenUses             `protobuf:"bytes,40,opt,name=token_uses,json=tokenUses,proto3" json:"token_uses,omitempty"`
 	Report        *NodeReport            `protobuf:"bytes,41,opt,name=report,proto3" json:"report,omitempty"`
+	AccessDigest  uint64                 `protobuf:"varint,50,opt,name=access_digest,json=accessDigest,proto3" json:"access_digest,omitempty"` // of what the node has loaded from its access file; 0: it has none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1441,6 +1442,13 @@ func (x *Adopted) GetReport() *NodeReport {
 		return x.Report
 	}
 	return nil
+}
+
+func (x *Adopted) GetAccessDigest() uint64 {
+	if x != nil {
+		return x.AccessDigest
+	}
+	return 0
 }
 
 // NodeReport says how busy a node is, and describes its disk. It is never stored.
@@ -9120,13 +9128,14 @@ const file_shard_proto_rawDesc = "" +
 	"\fAdoptedQuery\x12\x1d\n" +
 	"\n" +
 	"token_uses\x18( \x01(\bR\ttokenUses\x12\x16\n" +
-	"\x06report\x18) \x01(\bR\x06report\"\xab\x01\n" +
+	"\x06report\x18) \x01(\bR\x06report\"\xd0\x01\n" +
 	"\aAdopted\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n" +
 	"\x06voters\x18\x02 \x03(\x04R\x06voters\x12;\n" +
 	"\n" +
 	"token_uses\x18( \x01(\v2\x1c.lockd.sharding.v1.TokenUsesR\ttokenUses\x125\n" +
-	"\x06report\x18) \x01(\v2\x1d.lockd.sharding.v1.NodeReportR\x06report\"\xd6\x02\n" +
+	"\x06report\x18) \x01(\v2\x1d.lockd.sharding.v1.NodeReportR\x06report\x12#\n" +
+	"\raccess_digest\x182 \x01(\x04R\faccessDigest\"\xd6\x02\n" +
 	"\n" +
 	"NodeReport\x12&\n" +
 	"\x0fstarted_unix_ms\x18\x01 \x01(\x03R\rstartedUnixMs\x12\x16\n" +

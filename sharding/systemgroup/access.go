@@ -36,6 +36,9 @@ func EncodeAccessChange(c access.Change) *shardpb.ChangeAccess {
 
 const maxTokens = 10_000 // also the maximum of grants
 
+// MaxDeclaredNames bounds the grants of an access file, and its tokens, like the stored ones.
+const MaxDeclaredNames = maxTokens
+
 func encodeToken(t *access.Token) *shardpb.AccessToken {
 	return &shardpb.AccessToken{
 		Id: string(t.ID), Name: t.Name, Rules: t.Rules.Strings(), Hash: t.Hash[:], MadeBy: t.MadeBy,

@@ -8,6 +8,7 @@ import (
 
 	"lockd/api"
 	"lockd/internal/access"
+	"lockd/lease"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
@@ -103,6 +104,18 @@ func (s *StateMachine) changeIssuers(a *shardpb.Access, c *shardpb.ChangeAccess)
 		return refusedResult(routing.RefusalQuotaExceeded, "there are %d issuers: remove some", len(a.Issuers))
 	default:
 		a.Issuers = slices.Insert(a.Issuers, i, next)
+	}
+	return nil
+}
+
+// CheckNewIssuer returns why a cluster of the current format with the issuers would refuse one with a new name.
+func CheckNewIssuer(issuers []access.Issuer, next *access.Issuer) error {
+	s, a := &StateMachine{State: &shardpb.SystemState{Format: lease.Format}}, new(shardpb.Access)
+	for i := range issuers {
+		a.Issuers = append(a.Issuers, encodeIssuer(&issuers[i]))
+	}
+	if refused := s.changeIssuers(a, &shardpb.ChangeAccess{Issuer: encodeIssuer(next)}); refused != nil {
+		return errors.New(refused.Refused)
 	}
 	return nil
 }
