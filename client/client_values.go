@@ -118,4 +118,4 @@ func isAddr(addr string) bool {
 // secretPattern matches whole access tokens, invitations, leases and JWTs. It is stricter than redact.Secrets, because
 // a false match would refuse a valid host name.
 var secretPattern = regexp.MustCompile(
-	`lockdj?_[0-9a-v]+_[0-9a-v]{16,}|[0-9a-v]{32}\.[\w-]{22}\b|eyJ[\w-]{8,}\.e[wy][\w.-]+`)
+	`lockdj?_[0-9a-v]+_[0-9a-v]{16,}|lockd_[0-9A-Za-z]{32,}|[0-9a-v]{32}\.[\w-]{22}\b|eyJ[\w-]{8,}\.e[wy][\w.-]+`)

@@ -97,6 +97,7 @@ func TestParseAddrs(t *testing.T) {
 	for _, list := range []string{
 		`"hunter:80`, "hunter:80 b:80", "ftp://hunter", "http://", "hunter:http", "a,http://u:hunter%@b",
 		"http://u:1/hunter@b", "http://u:1#hunter@b", "http://u:hunter,2@b", "lockd_abc_hunter0123456789abcdef",
+		"lockd_hunter0123456789ABCDEF0123456789",
 	} {
 		t.Setenv("LOCKD_ADDR", list)
 		c := New()

@@ -1594,7 +1594,7 @@ def _is_name(host: str) -> bool:
 # ---- directory.py: LOCKD_CLIENT_DIR, whose files stand for LOCKD_ADDR, LOCKD_CACERT and LOCKD_TOKEN_FILE.
 
 # An access token, an invitation or a JWT, which somebody may have pasted in place of the directory.
-_SECRET = re.compile(r"lockdj?_[0-9a-v]*_[0-9a-v]+|e[wy][\w-]{8,}\.e[wy][\w.-]+")
+_SECRET = re.compile(r"lockdj?_[0-9a-v]*_[0-9a-v]+|lockd_[0-9A-Za-z]{16,}|e[wy][\w-]{8,}\.e[wy][\w.-]+")
 
 
 def _directory_file(name: str, is_optional: bool = True) -> "tuple[str, str]":

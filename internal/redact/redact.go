@@ -15,6 +15,8 @@ var secretKinds = []struct {
 	{regexp.MustCompile(`e(?:y[JA]|w[ok0])[\w-]{8,}\.e(?:y[JA]|w[ok0])[\w-]+(?:\.[\w-]*)?`), "(secret)"},
 	// An access token or an invitation.
 	{regexp.MustCompile(`lockdj?_[0-9a-v]*_[0-9a-v]+`), "(secret)"},
+	// A declared token, whose secret has at least 32 characters. No word of lockd's own has 16 after the prefix.
+	{regexp.MustCompile(`lockd_[0-9A-Za-z]{16,}`), "(secret)"},
 	// The secret of a lease. Its id is public, and stays.
 	{regexp.MustCompile(`([0-9a-v]{32})\.[\w-]{16,}`), "$1.(secret)"},
 	// The password in a URL.

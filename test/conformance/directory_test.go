@@ -196,7 +196,8 @@ func directoryErrors(s *scene) {
 			s.t.Fatalf("%s: the error must show %s: %s", situation, path, text)
 		}
 	}
-	for _, secret := range []string{s.cluster.token, s.stranger.issuer.JWT(jwtSubject, lastingJWT)} {
+	declared := "lockd_" + strings.Repeat("Zq7x", 8)
+	for _, secret := range []string{s.cluster.token, declared, s.stranger.issuer.JWT(jwtSubject, lastingJWT)} {
 		for _, addrs := range []string{"", s.proxy.addrs[0]} {
 			text := s.requireRefusal("a secret for a directory", inDirectory(secret), "LOCKD_ADDR="+addrs)
 			if !strings.Contains(text, "(secret)") || strings.Contains(text+s.stderr.String(), secret[len(secret)-16:]) {

@@ -13,7 +13,7 @@ const { TextDecoder } = require("node:util");
 
 const DIRECTORY_VARIABLE = "LOCKD_CLIENT_DIR";
 // An access token, an invitation or a JWT, which somebody may have pasted in place of a path.
-const SECRET = /lockdj?_[0-9a-v]*_[0-9a-v]+|e[wy][\w-]{8,}\.e[wy][\w.-]+/g;
+const SECRET = /lockdj?_[0-9a-v]*_[0-9a-v]+|lockd_[0-9A-Za-z]{16,}|e[wy][\w-]{8,}\.e[wy][\w.-]+/g;
 
 /**
  * Removes white space, which includes a BOM, and one pair of quotes.

@@ -10,7 +10,7 @@ from .environment import _clean, _path_from_environment, _read_text
 from .errors import LockdError
 
 # An access token, an invitation or a JWT, which somebody may have pasted in place of the directory.
-_SECRET = re.compile(r"lockdj?_[0-9a-v]*_[0-9a-v]+|e[wy][\w-]{8,}\.e[wy][\w.-]+")
+_SECRET = re.compile(r"lockdj?_[0-9a-v]*_[0-9a-v]+|lockd_[0-9A-Za-z]{16,}|e[wy][\w-]{8,}\.e[wy][\w.-]+")
 
 
 def _directory_file(name: str, is_optional: bool = True) -> "tuple[str, str]":

@@ -13,7 +13,8 @@ final class Settings {
     private static final int MAX_FILE_BYTES = 4 << 20;
     private static final Pattern QUOTED = Pattern.compile("([\"'])(.*)\\1", Pattern.DOTALL);
     /** An access token, an invitation or a JWT, which somebody may have pasted in place of a path. */
-    private static final String SECRET = "lockdj?_[0-9a-v]*_[0-9a-v]+|e[wy][\\w-]{8,}\\.e[wy][\\w.-]+";
+    private static final String SECRET =
+            "lockdj?_[0-9a-v]*_[0-9a-v]+|lockd_[0-9A-Za-z]{16,}|e[wy][\\w-]{8,}\\.e[wy][\\w.-]+";
 
     private Settings() {
     }
