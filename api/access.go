@@ -17,6 +17,24 @@ type AccessPolicy struct {
 	// except those at LastUsedMissingNodes, which have not reported.
 	LastUsedSince        Time     `json:"last_used_since,omitzero"`
 	LastUsedMissingNodes []string `json:"last_used_missing_nodes,omitzero"`
+	// AccessFile is set if Issuers and Grants come from the access file of the responding node.
+	AccessFile *AccessFile `json:"access_file,omitzero"`
+	// AccessFileDiffersAt has the nodes that follow another access file than the responding one. Having none differs
+	// from having any.
+	AccessFileDiffersAt []string `json:"access_file_differs_at,omitzero"`
+}
+
+// AccessFile describes the access file of a node.
+type AccessFile struct {
+	Path string `json:"path"`
+	// Error is why the node cannot use the file as it is now. It then follows the last valid version.
+	Error    string   `json:"error,omitzero"`
+	Warnings []string `json:"warnings,omitzero"` // for people
+	// MissingNodes have not reported which file they follow.
+	MissingNodes []string `json:"missing_nodes,omitzero"`
+	// StoredIssuers and StoredGrants are those that the file replaces. A node without a file follows them.
+	StoredIssuers []AccessIssuer `json:"stored_issuers,omitzero"`
+	StoredGrants  []AccessGrant  `json:"stored_grants"`
 }
 
 // Invitation is the answer of POST /v1/access/invitations. It is the only one with the text.
@@ -60,6 +78,8 @@ type AccessToken struct {
 	// LastUsedAt is when a node last accepted the token, to the second. It is zero if no node remembers a use: see
 	// AccessPolicy.LastUsedSince.
 	LastUsedAt Time `json:"last_used_at,omitzero"`
+	// Declared marks a token of the responding node's access file. It has no MadeBy.
+	Declared bool `json:"declared,omitzero"`
 }
 
 // NewAccessToken is the answer of POST /v1/access/tokens. It is the only one with the secret.

@@ -20,6 +20,8 @@ type IssuerRequest struct {
 type AccessIssuer struct {
 	Name string `json:"name"`
 	IssuerRequest
+	// Kubernetes marks the issuer of the cluster in which the nodes run. It has no URL, and only an access file has it.
+	Kubernetes bool `json:"kubernetes,omitzero"`
 	// KeyFetch is the result of the responding node's last fetch: "ok", "failed" or, before the first, "pending". It is
 	// empty for an issuer with JWKS.
 	KeyFetch      string `json:"key_fetch,omitzero"`

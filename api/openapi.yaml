@@ -1420,6 +1420,7 @@ paths:
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "404": {$ref: "#/components/responses/NotFound"}
+        "409": {$ref: "#/components/responses/Refused"}
         "413": {$ref: "#/components/responses/TooLarge"}
         "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
@@ -1482,6 +1483,7 @@ paths:
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "409": {$ref: "#/components/responses/Refused"}
         "413": {$ref: "#/components/responses/TooLarge"}
         "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
@@ -1576,6 +1578,7 @@ paths:
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "404": {$ref: "#/components/responses/NotFound"}
+        "409": {$ref: "#/components/responses/Refused"}
         "413": {$ref: "#/components/responses/TooLarge"}
         "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
@@ -1921,7 +1924,7 @@ components:
       type: http
       scheme: bearer
       description: |
-        An access token from `lockd access token`, or the one in `admin.token`. It can also be a JWT of one of
+        An access token from `lockd access token`, `admin.token` or the nodes' access file. It can also be a JWT of one of
         `/v1/access/issuers`. When either expires, its waiting requests and event streams are closed.
     clientCertificate:
       type: mutualTLS
@@ -2070,7 +2073,8 @@ components:
         The cluster's current state does not allow the request. `would_lose_quorum`: a group would be left without a
         majority of replicas that are up. `too_few_nodes`: replicas would have no node to go to. `last_group`: namespaces
         need at least one. `change_conflict`: a change that is queued or runs is the same or does the opposite, or
-        the token or invitation that the Idempotency-Key created is no longer valid, or the cluster has no CA of its own.
+        the token or invitation that the Idempotency-Key created is no longer valid, or the cluster has no CA of its own,
+        or the node's access file decides what the request would change.
         `not_cancellable`: the change has ended, or cannot be undone safely any more. `cannot_lead`: the node has no replica
         of the group that could lead now. `still_up`: a group to be reset, or one of its lost nodes, is up.
         `would_lose_locks`: a namespace is too large to move without `force`. `detail` has the numbers.
@@ -3344,6 +3348,7 @@ components:
         last_used_at:
           $ref: "#/components/schemas/Time"
           description: When a node last accepted the token, to the second; absent if no node remembers a use.
+        declared: {type: boolean, description: "It comes from the responding node's access file, and `made_by` is empty."}
     NewToken:
       type: object
       required: [token, id, name, rules, expires_at, made_by]
@@ -3377,6 +3382,22 @@ components:
           description: Nodes that have not reported their uses of tokens.
         issuers: {type: array, items: {$ref: "#/components/schemas/AccessIssuer"}, description: Absent without issuers.}
         authorities: {type: string, description: "Certificates by which clients trust the nodes, as PEM; absent if the cluster has no CA of its own."}
+        access_file: {$ref: "#/components/schemas/AccessFile"}
+        access_file_differs_at:
+          type: array
+          items: {type: string}
+          description: Nodes that follow another access file than the responding one. Having none differs from having any.
+    AccessFile:
+      type: object
+      description: The responding node's access file, from which `issuers` and `grants` come. Absent without one.
+      required: [path, stored_grants]
+      properties:
+        path: {type: string}
+        error: {type: string, description: Why the node cannot use the file. It then follows the last valid version.}
+        warnings: {type: array, items: {type: string}, description: "Risky or ineffective entries, for people."}
+        missing_nodes: {type: array, items: {type: string}, description: Nodes that have not reported their file.}
+        stored_issuers: {type: array, items: {$ref: "#/components/schemas/AccessIssuer"}, description: The file replaces them.}
+        stored_grants: {type: array, items: {$ref: "#/components/schemas/AccessGrant"}, description: The file replaces them.}
     IssuerName:
       type: string
       pattern: "^[A-Za-z][A-Za-z0-9._-]{0,62}$"
@@ -3415,6 +3436,7 @@ components:
         jwks: {$ref: "#/components/schemas/JWKS"}
         ca: {type: string}
         renew_by_secret: {type: boolean, description: Whether the leases of its callers need no valid JWT.}
+        kubernetes: {type: boolean, description: "An access file has declared it as the nodes' own cluster, and `url` is empty."}
         key_fetch:
           type: string
           enum: [ok, failed, pending]

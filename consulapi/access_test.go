@@ -171,3 +171,13 @@ func TestSessionOfAJWTIsRenewedOnlyWithALockRule(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusalIsTemporaryWhileAccessFilesDiffer(t *testing.T) {
+	for differs, want := range map[bool]int{false: http.StatusForbidden, true: http.StatusInternalServerError} {
+		s := New(Config{Namespace: "old", AccessFilesDiffer: func() bool { return differs }}, new(fakeService))
+		response := sendAs(t, s, access.Caller{Name: "ci"}, "PUT /v1/session/renew/"+testSession, "")
+		if isClosed := response.Header.Get("Connection") == "close"; response.StatusCode != want || isClosed != differs {
+			t.Errorf("files differ %v: %d, closed %v", differs, response.StatusCode, isClosed)
+		}
+	}
+}

@@ -63,6 +63,9 @@ type Config struct {
 	// called for requests with which programs keep their locks or give them back. Among
 	// them are reads: a program that cannot read its key gives the lock up.
 	CountRequest func(*access.Caller) error
+	// AccessFilesDiffer, if set, reports whether another node may admit a caller whom this one refuses. The refusal
+	// then has the status of a temporary error.
+	AccessFilesDiffer func() bool
 	// Links, if set, is sharding.Node.Links. A node that is cut off closes the connections of failed requests.
 	Links *links.Monitor
 }
@@ -242,6 +245,9 @@ var (
 	errWrongMethod      = &requestError{http.StatusMethodNotAllowed, "this path has no such method"}
 )
 
+var errAccessFilesDiffer = errors.New(
+	"the nodes' access files differ, so try another node; this one has no rule for the request")
+
 // temporaryErrors are the errors of the Service after which a client may try again, besides
 // *api.UnavailableError.
 var temporaryErrors = []error{api.ErrOutcomeUnknown, lease.ErrReserved, lease.ErrUnavailable, lease.ErrQuotaExceeded, context.Canceled, context.DeadlineExceeded}
@@ -267,6 +273,10 @@ func (s *Server) replyError(w http.ResponseWriter, r *http.Request, err error) {
 				Caller: c.Name, TokenID: string(c.TokenID), Address: r.RemoteAddr,
 				Action: "request", Outcome: "forbidden", Reason: err.Error(),
 			})
+		}
+		if err == errPermissionDenied && s.cfg.AccessFilesDiffer != nil && s.cfg.AccessFilesDiffer() {
+			w.Header().Set("Connection", "close")
+			status, err = http.StatusInternalServerError, errAccessFilesDiffer
 		}
 	case !isTemporary(err):
 		path := redact.Secrets(r.URL.Path)

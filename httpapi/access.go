@@ -3,6 +3,7 @@ package httpapi
 import (
 	"errors"
 	"net/http"
+	"sync"
 	"time"
 
 	"lockd/api"
@@ -37,15 +38,16 @@ func (s *Server) getAccess(x *requestContext, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	shown := api.AccessPolicy{Secured: !p.Open, Tokens: []api.AccessToken{}, Grants: []api.AccessGrant{}, Authorities: string(p.Authorities)}
+	shown := api.AccessPolicy{Secured: !p.Open, Tokens: []api.AccessToken{}, Authorities: string(p.Authorities)}
 	for i := range p.Tokens {
 		shown.Tokens = append(shown.Tokens, tokenView(&p.Tokens[i]))
 	}
-	shown.Issuers = s.issuerViews(p)
-	for _, g := range p.Grants {
-		shown.Grants = append(shown.Grants, api.AccessGrant{Name: g.Name, Rules: g.Rules.Strings()})
-	}
-	if err := s.addTokenUses(r.Context(), &shown); err != nil {
+	shown.Issuers, shown.Grants = s.issuerViews(p), grantViews(p)
+	var comparing sync.WaitGroup // a silent node delays each of the two queries
+	comparing.Go(func() { s.describeAccessFiles(p, &shown) })
+	err = s.addTokenUses(r.Context(), &shown)
+	comparing.Wait()
+	if err != nil {
 		return err
 	}
 	shown.Invitations = pendingInvitations(p, time.Now())

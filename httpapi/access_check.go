@@ -47,6 +47,7 @@ func (s *Server) checkAccess(x *requestContext, r *http.Request) error {
 	if len(result.Callers) == 0 && len(result.Warnings) == 0 {
 		result.Warnings = []string{"no valid token has this name, and no grant matches it"}
 	}
+	result.Warnings = append(result.Warnings, s.differentFileWarnings(p)...)
 	return x.replyJSON(http.StatusOK, &result)
 }
 
@@ -56,11 +57,7 @@ func (s *Server) unusedRulesWarnings(p *access.Policy, name string) (warnings []
 		warnings = append(warnings, "the cluster is open, so rules have no effect until lockd access enable")
 	}
 	if grantProof(p, name) == access.CertificateProof && !s.guard.AcceptsCertificates() && len(p.GrantsOf(name)) > 0 {
-		warning := "the grants for this name apply only to client certificates, and this node has no --client-ca"
-		if prefix, rest, hasColon := strings.Cut(name, ":"); hasColon && !strings.HasPrefix(rest, "//") {
-			warning += fmt.Sprintf("; for JWTs, add the issuer %q, or begin with the name of another", prefix)
-		}
-		warnings = append(warnings, warning)
+		warnings = append(warnings, noClientCAWarning(name))
 	}
 	for _, g := range p.GrantsOf(name) {
 		if ignored := g.UnlimitedAnonymousLocks(); s.cfg.IsSecure && len(ignored) > 0 {
@@ -69,6 +66,14 @@ func (s *Server) unusedRulesWarnings(p *access.Policy, name string) (warnings []
 		}
 	}
 	return warnings
+}
+
+func noClientCAWarning(name string) string {
+	warning := "the grants for this name apply only to client certificates, and this node has no --client-ca"
+	if prefix, rest, hasColon := strings.Cut(name, ":"); hasColon && !strings.HasPrefix(rest, "//") {
+		warning += fmt.Sprintf("; for JWTs, add the issuer %q, or begin with the name of another", prefix)
+	}
+	return warning
 }
 
 // grantProof returns how callers must prove a name to get the rules of its grants.
@@ -100,7 +105,7 @@ func (s *Server) describeGrant(p *access.Policy, g access.Grant) *api.AccessGran
 		after.Grants = append(after.Grants, g)
 	}
 	warnings := s.unusedRulesWarnings(after, g.Name)
-	warnings = slices.Concat(warnings, widePatternWarnings(p, g), replacedGrantWarnings(p, g))
+	warnings = slices.Concat(warnings, widePatternWarnings(p, g), replacedGrantWarnings(p, g), s.differentFileWarnings(p))
 	if len(patterns) > 0 {
 		warnings = append(warnings, "these callers also have the rules of "+joinFirst(patterns))
 	}

@@ -17,6 +17,9 @@ func widePatternWarnings(p *access.Policy, g access.Grant) []string {
 	}
 	// The subjects of GitHub and GitLab begin with their kind, such as "repo:", which is the same for every customer.
 	claim := strings.TrimPrefix(prefix, issuer.Name+":")
+	if issuer.InCluster && (claim == "" || claim == "system:" || claim == "system:serviceaccount:") {
+		return []string{"every pod of the Kubernetes cluster has these rules, in whichever namespace it runs"}
+	}
 	if claim == "" || claim == "repo:" || claim == "project_path:" {
 		return []string{fmt.Sprintf("everybody who can get a JWT from %s has these rules; if that issuer "+
 			"is public, so is this cluster: name your own callers after %q", issuer.URL, prefix)}

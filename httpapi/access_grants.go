@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strings"
 
+	"lockd/api"
 	"lockd/httpapi/guard"
 	"lockd/internal/access"
 )
@@ -20,20 +21,39 @@ func (rs *callerRules) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	if err := json.UnmarshalDecode(d, &texts); err != nil || texts == nil {
 		return err
 	}
+	rules, err := parseCallerRules("", texts)
+	*rs = callerRules(rules)
+	return err
+}
+
+func parseCallerRules(field string, texts []string) (access.Rules, error) {
 	rules, err := access.ParseRules(texts)
 	if err != nil {
-		return invalidField("", "has a text that is no rule: "+err.Error())
+		return nil, invalidField(field, "has a text that is no rule: "+err.Error())
 	}
 	if len(rules) > maxRules {
-		return invalidFieldf("", "must be at most %d", maxRules)
+		return nil, invalidFieldf(field, "must be at most %d", maxRules)
 	}
 	for _, rule := range rules {
 		if err := checkRuleNames(rule); err != nil {
-			return invalidFieldf("", "has the rule %q, which can never match: %v", guard.ShortenForError(rule.String()), err)
+			shown := guard.ShortenForError(rule.String())
+			return nil, invalidFieldf(field, "has the rule %q, which can never match: %v", shown, err)
 		}
 	}
-	*rs = callerRules(rules)
-	return nil
+	return rules, nil
+}
+
+func grantViews(p *access.Policy) []api.AccessGrant {
+	views := make([]api.AccessGrant, len(p.Grants))
+	for i, g := range p.Grants {
+		views[i] = api.AccessGrant{Name: g.Name, Rules: g.Rules.Strings()}
+	}
+	return views
+}
+
+// checkGrantPattern is checkCallerName for the name of a grant, which may end with "*".
+func checkGrantPattern(name string) error {
+	return checkCallerName("name", strings.TrimSuffix(name, "*"))
 }
 
 func checkCallerName(field, name string) error {
@@ -50,7 +70,7 @@ func checkCallerName(field, name string) error {
 // access.Anyone.
 func (s *Server) putGrant(x *requestContext, r *http.Request) error {
 	name := x.pathVars[0]
-	if err := checkCallerName("name", strings.TrimSuffix(name, "*")); err != nil {
+	if err := cmp.Or(s.refuseIfDeclared(r.Context()), checkGrantPattern(name)); err != nil {
 		return err
 	}
 	var req struct {
@@ -71,7 +91,7 @@ func (s *Server) putGrant(x *requestContext, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	refusal := cmp.Or(checkGrantName(p, name), s.checkAnonymousRules(g))
+	refusal := checkNewGrant(p, g, s.cfg.IsSecure)
 	if refusal != nil && len(g.Rules) > 0 { // a stored one can still be removed
 		_, err = s.refuseUnlessRetry(once, refusal)
 	} else {
@@ -80,9 +100,12 @@ func (s *Server) putGrant(x *requestContext, r *http.Request) error {
 	return x.reply(s.describeGrant(p, g), err)
 }
 
-// checkAnonymousRules refuses a rule that this node would ignore.
-func (s *Server) checkAnonymousRules(g access.Grant) error {
-	if unlimited := g.UnlimitedAnonymousLocks(); s.cfg.IsSecure && len(unlimited) > 0 {
+// checkNewGrant refuses what checkGrantName refuses, and a rule that this node would ignore.
+func checkNewGrant(p *access.Policy, g access.Grant, isSecure bool) error {
+	if err := checkGrantName(p, g.Name); err != nil {
+		return err
+	}
+	if unlimited := g.UnlimitedAnonymousLocks(); isSecure && len(unlimited) > 0 {
 		return invalidFieldf("rules", "cannot include %q, because a node with --secure does not let anyone acquire every lock: "+
 			"give the clients access tokens, or name a namespace, as in lock:jobs", unlimited[0].String())
 	}

@@ -45,7 +45,7 @@ func (s *Server) createInvitation(x *requestContext, r *http.Request, req *invit
 		return err
 	}
 	text, err := s.invitationText(once)
-	if err != nil {
+	if err := cmp.Or(err, s.checkInvitationMaker(x, r)); err != nil {
 		return err
 	}
 	i.Hash = access.HashInvitation(text)

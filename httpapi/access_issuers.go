@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"net/http"
 	"strconv"
 	"strings"
@@ -13,7 +14,7 @@ import (
 const issuersPath = "/v1/access/issuers"
 
 func issuerView(i *access.Issuer) api.AccessIssuer {
-	return api.AccessIssuer{Name: i.Name, IssuerRequest: api.IssuerRequest{
+	return api.AccessIssuer{Name: i.Name, Kubernetes: i.InCluster, IssuerRequest: api.IssuerRequest{
 		URL: i.URL, Audience: i.Audience, NameClaim: i.NameClaim, JWKS: i.JWKS, CA: string(i.CA),
 		RenewBySecret: new(i.RenewBySecret),
 	}}
@@ -54,6 +55,9 @@ func (s *Server) getIssuers(x *requestContext, r *http.Request) error {
 // putIssuer adds an issuer, or replaces the one with its name. A failed fetch of its keys is only reported, so an
 // issuer can be added while it is down.
 func (s *Server) putIssuer(x *requestContext, r *http.Request, req *api.IssuerRequest) error {
+	if err := s.refuseIfDeclared(r.Context()); err != nil {
+		return err
+	}
 	i, err := parseIssuer(x.pathVars[0], req)
 	if err != nil {
 		return err
@@ -84,10 +88,15 @@ func (s *Server) putIssuer(x *requestContext, r *http.Request, req *api.IssuerRe
 		audited.RenewBySecret = new(stored.RenewBySecret)
 	}
 	view := issuerViewWithKeys(i, s.guard.JWTVerifier().Fetch(x.clientContext, i))
-	if i.NameClaim == "email" {
-		view.Warnings = []string{emailWarning}
-	}
+	view.Warnings = append(issuerWarnings(i), s.differentFileWarnings(p)...)
 	return x.replyJSON(http.StatusOK, &view)
+}
+
+func issuerWarnings(i *access.Issuer) []string {
+	if i.NameClaim == "email" {
+		return []string{emailWarning}
+	}
+	return nil
 }
 
 const emailWarning = "an email address can pass to another person, and some issuers let users enter any address " +
@@ -96,7 +105,7 @@ const emailWarning = "an email address can pass to another person, and some issu
 // removeIssuer removes an issuer and its grants.
 func (s *Server) removeIssuer(x *requestContext, r *http.Request, _ *noBody) error {
 	name := x.pathVars[0]
-	if err := checkIssuerName(name); err != nil {
+	if err := cmp.Or(s.refuseIfDeclared(r.Context()), checkIssuerName(name)); err != nil {
 		return err
 	}
 	once, err := x.newAccessRequest(r)
@@ -104,5 +113,5 @@ func (s *Server) removeIssuer(x *requestContext, r *http.Request, _ *noBody) err
 		return err
 	}
 	nodes, err := s.service.ChangeAccess(once.ctx, access.Change{RemovedIssuer: name})
-	return x.reply(&api.IssuerRemoval{Name: name, Nodes: nodes}, err)
+	return x.reply(&api.IssuerRemoval{Name: name, Nodes: s.withoutDeclaredNodes(nodes)}, err)
 }

@@ -42,8 +42,7 @@ func parseIssuer(name string, req *api.IssuerRequest) (*access.Issuer, error) {
 		checkIssuerName(name),
 		checkIssuerText("url", i.URL, "https://token.actions.githubusercontent.com"),
 		checkIssuerURL(i.URL),
-		checkIssuerText("audience", i.Audience, "lockd"),
-		checkIssuerText("name_claim", i.NameClaim, defaultNameClaim),
+		checkIssuerClaims(i),
 	)
 	// Generated clients send {} for a map that is not set. A set without keys, {"keys":[]}, is refused.
 	hasJWKS := len(req.JWKS) > 0 && string(req.JWKS) != "null" && !isEmpty(req.JWKS, "{}")
@@ -59,6 +58,13 @@ func parseIssuer(name string, req *api.IssuerRequest) (*access.Issuer, error) {
 		i.JWKS, err = parseIssuerKeys(req.JWKS)
 	}
 	return i, err
+}
+
+func checkIssuerClaims(i *access.Issuer) error {
+	return cmp.Or(
+		checkIssuerText("audience", i.Audience, "lockd"),
+		checkIssuerText("name_claim", i.NameClaim, defaultNameClaim),
+	)
 }
 
 func checkIssuerName(name string) error {

@@ -12,7 +12,10 @@ import (
 )
 
 func tokenView(t *access.Token) api.AccessToken {
-	return api.AccessToken{ID: string(t.ID), Name: t.Name, Rules: t.Rules.Strings(), ExpiresAt: api.Time{Time: t.ExpiresAt}, MadeBy: t.MadeBy}
+	return api.AccessToken{
+		ID: string(t.ID), Name: t.Name, Rules: t.Rules.Strings(), ExpiresAt: api.Time{Time: t.ExpiresAt},
+		MadeBy: t.MadeBy, Declared: t.IsDeclared,
+	}
 }
 
 type createTokenRequest struct {
@@ -21,14 +24,21 @@ type createTokenRequest struct {
 	TTL   tokenTTL    `json:"ttl"`
 }
 
-func (s *Server) createToken(x *requestContext, r *http.Request, req *createTokenRequest) error {
-	switch err := checkCallerName("name", req.Name); {
+func checkNewToken(name string, rules access.Rules) error {
+	switch err := checkCallerName("name", name); {
 	case err != nil:
 		return err
-	case req.Name == access.Anyone:
+	case name == access.Anyone:
 		return invalidField("name", "is that of callers without a token")
-	case len(req.Rules) == 0:
+	case len(rules) == 0:
 		return invalidField("rules", "is needed, with one rule at least")
+	}
+	return nil
+}
+
+func (s *Server) createToken(x *requestContext, r *http.Request, req *createTokenRequest) error {
+	if err := checkNewToken(req.Name, access.Rules(req.Rules)); err != nil {
+		return err
 	}
 	t := &access.Token{Name: req.Name, Rules: access.Rules(req.Rules), TTL: time.Duration(req.TTL)}
 	// The hash of a request is stored, and a retry may reach a node of the last release, which fills in this TTL.
@@ -70,13 +80,17 @@ var errNoSuchToken error = &api.NotFoundError{
 		`and "lockd access list" shows it as TOKEN`,
 }
 
-// pathToken returns the token of a path, or nil if there is none.
+// pathToken returns the token of a path, or nil if there is none. It refuses a declared one, which no route can change.
 func (s *Server) pathToken(x *requestContext, r *http.Request) (*access.Token, error) {
 	p, err := s.service.AccessPolicy(r.Context())
 	if err != nil {
 		return nil, err
 	}
-	return p.FindToken(access.TokenID(x.pathVars[0])), nil
+	t := p.FindToken(access.TokenID(x.pathVars[0]))
+	if t != nil && t.IsDeclared {
+		return nil, declaredError(p.Declared, "this token comes")
+	}
+	return t, nil
 }
 
 type rotateTokenRequest struct {

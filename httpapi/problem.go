@@ -101,6 +101,10 @@ func (x *requestContext) replyError(err error) {
 	err = x.filterError(err)
 	p := problemFor(err)
 	x.server.countRefusal(&x.caller.Caller, x.clientAddress, x.requestID, err, p)
+	if x.matchedRoute != nil && x.matchedRoute.secretSuffices { // the requests that keep a lock or give it back
+		err = x.server.softenRefusal(err)
+		p = problemFor(err)
+	}
 	if p.statusCode == http.StatusInternalServerError && err != errInternal {
 		x.logUnexpected(err)
 		err = errInternal
@@ -154,7 +158,7 @@ const reservedRetryDelay = 100 * time.Millisecond
 // needsOtherNode reports whether this node would refuse a retry too, although another node may serve it.
 func needsOtherNode(err error) bool {
 	return matchesType[*wrongClusterError](err) || matchesType[founding.StoppedError](err) ||
-		errors.Is(err, guard.ErrWrongClock)
+		errors.Is(err, guard.ErrWrongClock) || matchesType[*filesDifferError](err)
 }
 
 // writeErrorDetails writes the members and headers that only some kinds of errors have.

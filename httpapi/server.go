@@ -72,6 +72,8 @@ type Config struct {
 	AuditLog *audit.Log
 	// TokenUses returns what all nodes have recorded with NoteTokenUse, for the list of tokens.
 	TokenUses func(context.Context) (*access.TokenUses, error)
+	// CompareAccessFiles is sharding.Node.CompareAccessFiles. If it is nil, no node differs.
+	CompareAccessFiles func() access.FileComparison
 	// Activity returns the totals and recent history of the cluster. If it is nil, its route responds with 503.
 	Activity func(context.Context) (api.Activity, error)
 	// RouteObserver is called once for each route, with its method and path pattern. It
@@ -172,10 +174,14 @@ func (s *Server) NewConsulServer(consul http.Handler) *http.Server {
 	return s.guard.NewServer(s.guard.ProtectConsul(consul, func(w http.ResponseWriter, r *http.Request, c *guard.Caller, err error) {
 		p := problemFor(err)
 		s.countRefusal(&c.Caller, r.RemoteAddr, "", err, p)
+		status := p.statusCode
+		if err = s.softenRefusal(err); matchesType[*filesDifferError](err) {
+			status = http.StatusInternalServerError // the only status after which Consul's clients read a key again
+		}
 		if needsOtherNode(err) {
 			w.Header().Set("Connection", "close") // so that a TCP balancer sends the retry to another node
 		}
-		http.Error(w, err.Error(), p.statusCode)
+		http.Error(w, err.Error(), status)
 	}))
 }
 
