@@ -583,6 +583,36 @@ tests:
               description: A caller's last token has expired. lockd access list shows which.
               runbook_url: /user/runbook.html#lockdtokenexpires
 
+  - name: access files that are invalid for good, and for two minutes
+    interval: 1m
+    input_series:
+      - *target
+      - {series: 'lockd_access_file_invalid{job="lockd",instance="n1"}', values: "0 1x10"}
+      - {series: 'lockd_access_file_invalid{job="lockd",instance="n2"}', values: "0 1 1 0x8"}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 5m
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 7m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="LockdAccessFileInvalid",alertstate="firing",instance="n1",severity="ticket",job="lockd"}', value: 1}
+
+  - name: a first access file that spreads in ten minutes, and a change that reaches only one node
+    interval: 1m
+    input_series:
+      - *target
+      - {series: 'lockd_access_file_digest{job="lockd",instance="n1"}', values: "281474976710654x44 281474976710655x40"}
+      - {series: 'lockd_access_file_digest{job="lockd",instance="n2"}', values: "0x9 281474976710654x75"}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 40m
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 70m
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 80m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="LockdAccessFilesDiffer",alertstate="firing",severity="ticket",job="lockd"}', value: 1}
+
   - name: disks with 1 GB and 10 GB left
     interval: 15s
     input_series:

@@ -48,6 +48,8 @@ func healthyScrapes(now float64) scrapes {
 			`lockd_clock_offset_seconds`:           0,
 			`lockd_node_budget_full`:               0,
 			`lockd_store_free_bytes`:               1e11,
+			`lockd_access_file_invalid`:            0,
+			`lockd_access_file_digest`:             7,
 
 			`lockd_last_backup_timestamp_seconds`:               now,
 			`lockd_access_token_expires_seconds`:                year,
@@ -209,6 +211,14 @@ var troubles = map[string]struct{ cause, worse change }{
 		s["n1"][`lockd_jobs_left_out{group="1"}`] = 1
 		s["n1"][`lockd_jobs_evicted_total{group="1"}`] = 0
 	}},
+	"LockdAccessFileInvalid": {
+		cause: setOnN1(`lockd_access_file_invalid`, 1),
+		worse: func(s scrapes, _ float64) { s.stop("n1") },
+	},
+	"LockdAccessFilesDiffer": {
+		cause: setOnN1(`lockd_access_file_digest`, 8),
+		worse: func(s scrapes, _ float64) { s.stop("n1") },
+	},
 	"LockdTokenExpires": {
 		cause: func(s scrapes, _ float64) { s.setAll(`lockd_access_token_expires_seconds`, 86400) },
 	},

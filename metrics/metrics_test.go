@@ -39,6 +39,7 @@ func everything(tb testing.TB) *prometheus.Registry {
 	m.AddPeerMetrics(func() []PeerSample { return []PeerSample{{Node: "n2", Connected: true, SentMessages: 5}} })
 	m.AddCertificate("peer", func() time.Time { return time.Now().Add(time.Hour) })
 	m.AddAccessTokens(func() time.Time { return time.Now().Add(time.Hour) })
+	m.AddAccessFile(func() (uint64, bool) { return 7, false })
 	m.AddMemoryMetrics(func() MemorySample { return MemorySample{Budget: 1 << 30, Records: 1 << 20} })
 	m.AddTableUsage(func() []TableSample {
 		return []TableSample{{Table: "locks", Group: 1, Ratio: 0.5}, {Table: "memory", Ratio: 0.25}}

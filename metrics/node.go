@@ -112,4 +112,19 @@ func (m *Metrics) AddAccessTokens(firstExpiry func() time.Time) {
 		})
 }
 
+// AddAccessFile adds the state of the node's access file, which is read at scrape time. Call it once.
+func (m *Metrics) AddAccessFile(read func() (digest uint64, isInvalid bool)) {
+	m.addGauge("lockd_access_file_invalid",
+		"1 if the node cannot use its access file, and follows an earlier version, else 0.", nil, func() float64 {
+			_, isInvalid := read()
+			return boolToFloat(isInvalid)
+		})
+	m.addGauge("lockd_access_file_digest",
+		"A number that is the same on nodes that follow the same access file and secrets; 0 without a file.", nil,
+		func() float64 {
+			digest, _ := read()
+			return float64(digest)
+		})
+}
+
 func unixSeconds(t time.Time) float64 { return float64(t.UnixMilli()) / 1000 }
