@@ -84,6 +84,7 @@ var verbCases = map[string]verbCase{
 
 	"access":                  {},
 	"access list":             {},
+	"access export":           {},
 	"access whoami":           {verbs: everyVerb},
 	"access token":            {args: "ci read"},
 	"access revoke":           {args: "$token"},

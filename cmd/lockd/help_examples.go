@@ -171,6 +171,7 @@ lockd access allow 'github:repo:acme/shop:*' lock:deploy`,
 lockd access allow 'spiffe://prod/ns/ci/*' lock:jobs
 # End anonymous access: without a rule, this removes all rules of "anyone".
 lockd access allow anyone`,
+	"lockd access export": "lockd access export > access.yaml",
 	"lockd access whoami": "lockd access whoami",
 	"lockd access can": `
 lockd access can ci lock jobs/deploy-web

@@ -12,8 +12,8 @@ import (
 	"lockd/internal/pki"
 )
 
-// reloadOnHangup returns a context whose followers of certificate files read them immediately at each SIGHUP, until ctx
-// is done. SIGHUP stays caught after that, so that it cannot kill a node that is handing over its leaderships.
+// reloadOnHangup returns a context whose followers of files read them immediately at each SIGHUP, until ctx is done.
+// SIGHUP stays caught after that, so that it cannot kill a node that is handing over its leaderships.
 func reloadOnHangup(ctx context.Context, background *sync.WaitGroup, logger zerolog.Logger) context.Context {
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
@@ -22,7 +22,7 @@ func reloadOnHangup(ctx context.Context, background *sync.WaitGroup, logger zero
 		for {
 			select {
 			case <-hangups:
-				logger.Info().Msg("SIGHUP: reloading certificate files; other settings need a restart")
+				logger.Info().Msg("SIGHUP: reloading certificates and the access file; other settings need a restart")
 				reload()
 			case <-ctx.Done():
 				return

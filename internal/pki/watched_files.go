@@ -54,6 +54,15 @@ func (w *WatchedFiles) Reload() (changed bool, err error) {
 // Follow looks for changed files until ctx ends, at intervals and when WithReload requests it. It calls failed once for
 // files that cannot be used, and again at each request.
 func (w *WatchedFiles) Follow(ctx context.Context, failed func(error)) {
+	Poll(ctx, func(isRequested bool) {
+		if changed, err := w.Reload(); err != nil && (changed || isRequested) {
+			failed(err)
+		}
+	})
+}
+
+// Poll calls look until ctx ends, at intervals and when WithReload requests it.
+func Poll(ctx context.Context, look func(isRequested bool)) {
 	requests := subscribeToReloads(ctx)
 	for {
 		isRequested := false
@@ -64,9 +73,7 @@ func (w *WatchedFiles) Follow(ctx context.Context, failed func(error)) {
 			isRequested = true
 		case <-time.After(filesCheckInterval):
 		}
-		if changed, err := w.Reload(); err != nil && (changed || isRequested) {
-			failed(err)
-		}
+		look(isRequested)
 	}
 }
 

@@ -78,7 +78,9 @@ a --ttl, so that it ends even if nobody remembers to revoke it.` + saveHelp
 
 The new token has the same name, rules and --ttl. Without a --ttl here or on the old token, it lasts
 until it is revoked, or for 90 days if it has the rule admin.` + rotateSaveHelp
-	cmd.AddCommand(recoverToken, enable,
+	export := c.verb("export", "print the stored issuers and rules as an access file", cli.NoArgs, c.exportAccess)
+	export.Long = exportHelp
+	cmd.AddCommand(recoverToken, enable, export,
 		c.verb("list", "list access tokens and rules (the default)", cli.NoArgs, c.listAccess),
 		token,
 		c.verb("revoke ID", "revoke an invitation or an access token", cobra.ExactArgs(1), c.revoke),

@@ -172,6 +172,8 @@ func issuerRows(issuers []api.AccessIssuer) (rows [][]string) {
 	for _, i := range issuers {
 		keys := "discovery"
 		switch {
+		case i.Kubernetes:
+			i.URL, keys = "(this Kubernetes cluster)", "API server"
 		case len(i.JWKS) > 0:
 			keys = "stored"
 		case i.CA != "":

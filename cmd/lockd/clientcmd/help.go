@@ -71,7 +71,9 @@ const allowHelp = `Set the rules for callers that have no access token. NAME is 
 JWT, or "anyone" for callers without credentials. Messages call these rules an access grant.
 
 The rules that you give replace all earlier rules of NAME. If you give none, its rules are removed.
-So "lockd access allow anyone" ends anonymous access, although it reads as the opposite.`
+So "lockd access allow anyone" ends anonymous access, although it reads as the opposite.
+
+A node with the setting access-file refuses this command. Change that file instead.`
 
 const clearRankHelp = `Make a lock forget the greatest --rank that it has seen. A lock turns smaller ranks away for 24
 hours, so use this if your numbers have started again, as after a CI workflow was renamed.
