@@ -10,8 +10,8 @@ type AccessPolicy struct {
 	Invitations []PendingInvitation `json:"invitations"`
 	// Issuers are those whose JWTs are accepted, in order of name.
 	Issuers []AccessIssuer `json:"issuers,omitempty"`
-	// Authorities are the certificates of the cluster's own authorities, as PEM. Clients trust
-	// the nodes by them.
+	// Authorities are the certificates of the cluster's own authorities, or those of --peer-ca with --peer-ca-key, as
+	// PEM. Clients trust the nodes by them.
 	Authorities string `json:"authorities,omitzero"`
 	// Nodes forget the uses of tokens when they restart. The LastUsedAt of Tokens covers all uses after LastUsedSince,
 	// except those at LastUsedMissingNodes, which have not reported.

@@ -3381,7 +3381,7 @@ components:
           items: {type: string}
           description: Nodes that have not reported their uses of tokens.
         issuers: {type: array, items: {$ref: "#/components/schemas/AccessIssuer"}, description: Absent without issuers.}
-        authorities: {type: string, description: "Certificates by which clients trust the nodes, as PEM; absent if the cluster has no CA of its own."}
+        authorities: {type: string, description: "Certificates by which clients trust the nodes, as PEM; absent unless the nodes sign their own."}
         access_file: {$ref: "#/components/schemas/AccessFile"}
         access_file_differs_at:
           type: array

@@ -51,6 +51,10 @@ func (s *Server) getAccess(x *requestContext, r *http.Request) error {
 		return err
 	}
 	shown.Invitations = pendingInvitations(p, time.Now())
+	// The response to a change shows only a stored CA, because "lockd access enable" then rotates it.
+	if s.cfg.OperatorCAs != nil && r.Method == http.MethodGet {
+		shown.Authorities = string(s.cfg.OperatorCAs())
+	}
 	return x.replyJSON(http.StatusOK, &shown)
 }
 

@@ -23,6 +23,7 @@ func issuerView(i *access.Issuer) api.AccessIssuer {
 // issuerViewWithKeys adds what this node knows of the keys. Only admins see it: a fault may describe the network.
 func issuerViewWithKeys(i *access.Issuer, keys oidc.KeyStatus) api.AccessIssuer {
 	view := issuerView(i)
+	view.URL = cmp.Or(view.URL, keys.IssuerURL)
 	view.KeyCount, view.KeysFetchedAt = keys.Keys, api.Time{Time: keys.FetchedAt}
 	switch {
 	case len(i.JWKS) > 0:

@@ -74,6 +74,9 @@ type Config struct {
 	TokenUses func(context.Context) (*access.TokenUses, error)
 	// CompareAccessFiles is sharding.Node.CompareAccessFiles. If it is nil, no node differs.
 	CompareAccessFiles func() access.FileComparison
+	// OperatorCAs is set if the node uses the operator's certificates, whatever CA the cluster stores. It returns the PEM
+	// by which clients can verify the node, or nil if the node does not know it.
+	OperatorCAs func() []byte
 	// Activity returns the totals and recent history of the cluster. If it is nil, its route responds with 503.
 	Activity func(context.Context) (api.Activity, error)
 	// RouteObserver is called once for each route, with its method and path pattern. It

@@ -82,6 +82,9 @@ func newClientServers(
 		RouteObserver: func(method, route string) httpapi.Observer {
 			return m.Route(method, route).ObserveRequest
 		},
+		CompareAccessFiles: node.CompareAccessFiles,
+		OperatorCAs:        c.operatorCAs(node.Certificates()),
+
 		CountBatchFailure: m.CountBatchFailure,
 		CountResults:      m.CountResults,
 		MetricsPage:       promhttp.HandlerFor(registry, promhttp.HandlerOpts{}),
@@ -107,7 +110,7 @@ func newClientServers(
 		consul := consulapi.New(consulapi.Config{
 			Namespace: c.ConsulNamespace, Datacenter: c.ConsulDatacenter, NodeName: c.Name, Version: version,
 			Logger: logger.With().Str("part", "consul").Logger(), AuditLog: auditLog, CountRequest: rest.CountRequest,
-			Links: node.Links(),
+			Links: node.Links(), AccessFilesDiffer: rest.AccessFilesDiffer,
 		}, countedConsulService{service, m.CountResults})
 		server := rest.NewConsulServer(limitConsulWaits(consul, listener.MaxWaits(l[1].MaxConns())))
 		server.Handler = meterConsul(server.Handler, m)

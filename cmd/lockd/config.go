@@ -105,8 +105,8 @@ type AddrConfig struct {
 // ClusterConfig says of which cluster a node without data becomes a part. All of it is ignored
 // once the node has data.
 type ClusterConfig struct {
-	// Nodes has the first nodes of a new cluster, including this one. If it is empty, the new
-	// cluster has one node.
+	// Nodes has the first nodes of a new cluster. If it is empty, the new cluster has one node. If it lacks this node,
+	// see joiningIfUnlisted.
 	Nodes PeerAddrs
 	// AwaitAllNodes creates the cluster only when all of Nodes are connected, instead of a majority (R34).
 	AwaitAllNodes bool
@@ -196,7 +196,8 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 			"--peer-listen")
 	f.Var(&c.Cluster.Nodes, "cluster",
 		"the `nodes` that form a new cluster, with their peer addresses, as n1=host:port,n2=…; if they have "+
-			"formed it already, a node without data joins it; default: this node alone")
+			"formed it already, a node without data joins it; with --peer-ca, so does a node that is not listed; "+
+			"default: this node alone")
 	f.BoolVar(&c.Cluster.AwaitAllNodes, "await-all-nodes", c.Cluster.AwaitAllNodes,
 		"create a cluster only when all nodes of --cluster are connected; with false a majority is enough, so "+
 			"nodes that have lost their disks can create a second one")
@@ -359,6 +360,7 @@ func (c Config) Validate() error {
 	}
 	c.checkCluster(report)
 	c.checkJoin(report)
+	c.checkAccessFile(report)
 	if c.confirmedCluster != "" && !clusterIDPattern.MatchString(c.confirmedCluster) {
 		report("confirm-new-cluster", "%q is not a cluster's id; copy it from this node's log", c.confirmedCluster)
 	}
@@ -471,7 +473,7 @@ func (c Config) checkCluster(report reportFunc) {
 	}
 	own, listed := c.Cluster.Nodes[c.Name]
 	if !listed {
-		report("cluster", "this node, %s, is not among %s", c.Name, strings.Join(c.Cluster.Nodes.NodeNames(), ", "))
+		c.checkUnlisted(report)
 		return
 	}
 	// The common mistake in a cluster on one machine is to forget --peer-listen.

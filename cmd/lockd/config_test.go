@@ -104,7 +104,7 @@ func TestEverySourceSetsEveryValue(t *testing.T) {
 		"secure": "true", "insecure": "true", "invitation": testInvitation, "peer-cert": "/c", "peer-key": "/k", "peer-ca": "/a", "peer-names": "spiffe://a/*,*.b",
 		"tls-cert": "cert.pem", "tls-key": "key.pem", "client-ca": "ca.pem", "audit-log": "audit.json", "metrics-namespaces": "jobs,deploy", "timer-slack": "false", "log-level": "debug", "log-format": "json",
 		"metrics-locks": "jobs/a,b", "zone": "west-1a", "remove-after": "2h", "rejoin-if-empty": "true",
-		"max-namespace-bytes": "2MiB",
+		"max-namespace-bytes": "2MiB", "peer-ca-key": "/s",
 	}
 	want := Config{
 		Name:              "n2",
@@ -138,15 +138,18 @@ func TestEverySourceSetsEveryValue(t *testing.T) {
 	want.Cluster.RejoinIfEmpty = true
 	joining := want
 	joining.Cluster.Nodes, joining.Cluster.JoinAddrs = nil, []string{"a:1", "b:2"}
-	// cluster and join exclude each other.
-	t.Run("cluster", func(t *testing.T) { fromEveryPlace(t, values, "join", want) })
-	t.Run("join", func(t *testing.T) { fromEveryPlace(t, values, "cluster", joining) })
+	joining.TLS.PeerCert, joining.TLS.PeerKey, joining.TLS.PeerNames, joining.TLS.PeerCAKey = "", "", nil, "/s"
+	// cluster and join exclude each other, and so do peer-ca-key and the settings of a node's own certificate.
+	t.Run("cluster", func(t *testing.T) { fromEveryPlace(t, values, want, "join", "peer-ca-key") })
+	t.Run("join", func(t *testing.T) {
+		fromEveryPlace(t, values, joining, "cluster", "peer-cert", "peer-key", "peer-names")
+	})
 }
 
 var testInvitation = access.NewInvitation([32]byte{1}, [access.InvitationRandomBytes]byte{2})
 
-// fromEveryPlace loads all values but one from each source.
-func fromEveryPlace(t *testing.T, values map[string]string, but string, want Config) {
+// fromEveryPlace loads all values but some from each source.
+func fromEveryPlace(t *testing.T, values map[string]string, want Config, but ...string) {
 	var args, environ []string
 	var file, other strings.Builder
 	others := map[string]string{
@@ -157,7 +160,7 @@ func fromEveryPlace(t *testing.T, values map[string]string, but string, want Con
 		if !listed {
 			t.Errorf("this test does not set %s", f.Name)
 		}
-		if f.Name == but {
+		if slices.Contains(but, f.Name) {
 			return
 		}
 		args = append(args, "--"+f.Name+"="+value)
@@ -169,7 +172,7 @@ func fromEveryPlace(t *testing.T, values map[string]string, but string, want Con
 	})
 	path, otherPath := writeFile(t, file.String()), writeFile(t, other.String())
 	otherList := []string{"LOCKD_ALLOWED_HOSTS=c.example", "LOCKD_CLUSTER=n2=z:9"}
-	if but == "cluster" {
+	if slices.Contains(but, "cluster") {
 		otherList[1] = "LOCKD_JOIN=z:9"
 	}
 	for name, tt := range map[string]struct{ args, environ []string }{
@@ -261,7 +264,7 @@ func TestValidateReportsEveryProblem(t *testing.T) {
 		Quotas: QuotaConfig{
 			GroupBytes: 1, NodeBytes: 1, NamespaceBytes: 1, CallerLeases: -1, CallerWaits: -1, CallerRate: -1,
 		},
-		TLS:               TLSConfig{PeerNames: []string{"n1"}, ClientCA: "ca.pem"},
+		TLS:               TLSConfig{PeerCAKey: "k", PeerCert: "c", PeerKey: "k", PeerNames: []string{"n1"}, ClientCA: "ca.pem"},
 		AuditLog:          "/var/log/",
 		MetricsNamespaces: []string{"a/b"},
 		MetricsLocks:      lockList{"a/"},

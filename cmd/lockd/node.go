@@ -46,6 +46,7 @@ func (r *nodeRun) openNode(ctx context.Context) error {
 	if err != nil {
 		return markWrongSetting(explainStall(err))
 	}
+	r.followSharedCA(ctx)
 	if err := c.prepareFounder(store); err != nil {
 		return errors.Join(err, store.Close())
 	}

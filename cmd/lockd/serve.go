@@ -66,6 +66,7 @@ func withConfig(
 // serveNode runs a node until ctx is cancelled, the node is removed from the cluster, or a fatal error occurs. A node
 // that was about to found a cluster, and finds that one exists, is started a second time.
 func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
+	c = c.joiningIfUnlisted()
 	err := runNode(ctx, c, stdout, stderr)
 	refused, isRefused := errors.AsType[refusedFoundingError](err)
 	if !isRefused {
@@ -105,6 +106,8 @@ type nodeRun struct {
 	peers    *listener.Listener
 	exposure exposure
 
+	accessFile *accessFile // nil without --access-file
+
 	node    *sharding.Node
 	servers clientServers
 
@@ -143,10 +146,16 @@ func runNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	if err := r.loadPeerCertificates(ctx); err != nil {
 		return err
 	}
+	if err := r.loadAccessFile(); err != nil {
+		return err
+	}
 	if err := r.openListeners(ctx); err != nil {
 		return err
 	}
 	defer r.closeListeners()
+	if err := r.loadSharedCA(); err != nil {
+		return err
+	}
 	if err := r.config.removeAuthorities(); err != nil {
 		return markWrongSetting(err)
 	}
@@ -162,6 +171,7 @@ func runNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 		return err
 	}
 
+	r.followAccessFile(ctx)
 	restAPI := r.buildServers(ctx)
 	r.serveClients()
 	admin := r.serveAdminSocket(restAPI)
@@ -465,7 +475,7 @@ func exampleCommand(c Config, url string) string {
 	pipe, header := "", ""
 	if c.Secure { // the token goes through a pipe, because every user of the machine can see curl's arguments
 		pipe, header = `echo "Authorization: Bearer $LOCKD_TOKEN" | `, "-H @- "
-		if len(c.Cluster.JoinAddrs) == 0 {
+		if len(c.Cluster.JoinAddrs) == 0 && len(c.Cluster.Nodes) <= 1 { // of several founders, only one has the file
 			pipe = "sed 's/^/Authorization: Bearer /' " + dataFile(datadir.AdminToken) + " | "
 		}
 	}

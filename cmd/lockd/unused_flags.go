@@ -11,7 +11,9 @@ import (
 // lockd health and lockd restore accept all settings of a node, so that they can share its configuration. These are the
 // ones that they use, or that Validate requires beside those.
 var (
-	healthSettings  = []string{configFlag, "listen", "secure", "tls-cert", "tls-key", "peer-cert", "peer-key", "peer-ca"}
+	healthSettings = []string{
+		configFlag, "listen", "secure", "tls-cert", "tls-key", "peer-cert", "peer-key", "peer-ca", "peer-ca-key",
+	}
 	restoreSettings = append([]string{
 		"name", "data-dir", "peer-listen", "advertise-peer", "cluster", "join", "groups", "replicas",
 		"log-level", "log-format",

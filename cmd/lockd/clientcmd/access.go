@@ -3,7 +3,6 @@ package clientcmd
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -93,7 +92,7 @@ until it is revoked, or for 90 days if it has the rule admin.` + rotateSaveHelp
 		c.issuerCommand(),
 		c.verb("invite NODE", "print the command that lets a new node join a secured cluster",
 			cobra.ExactArgs(1), c.inviteNode),
-		c.verb("ca", "print the cluster's CA certificate, for clients", cli.NoArgs, c.printAuthorities),
+		c.verb("ca", "print the cluster's CA certificate, for clients", cli.NoArgs, c.printCA),
 		c.verb("rotate-authority", "replace the CA that signs the nodes' certificates", cli.NoArgs, c.rotateAuthority))
 	c.checkFlagsFirst(cmd)
 	return cmd
@@ -135,18 +134,6 @@ func (c *accessCall) rotateLeaseKey(ctx context.Context) error {
 func (c *accessCall) warnOfLongLeases() {
 	fmt.Fprintf(c.Stderr, "Warning: any long lease keeps its locks, but after %v only force ends one that has not "+
 		"fetched its new secret with lockd keepalive --print-lease.\n", c.grace)
-}
-
-func (c *accessCall) printAuthorities(ctx context.Context) error {
-	var p api.AccessPolicy
-	answer, err := c.ask(ctx, client.Request{Path: "/v1/access"}, &p)
-	if err == nil && p.Authorities == "" {
-		err = errors.New("the cluster has no authority of its own")
-	}
-	if err != nil {
-		return err
-	}
-	return c.print(answer, func(out io.Writer) { io.WriteString(out, p.Authorities) })
 }
 
 func (c *accessCall) rotateAuthority(ctx context.Context) error {

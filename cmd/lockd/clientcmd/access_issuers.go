@@ -173,7 +173,7 @@ func issuerRows(issuers []api.AccessIssuer) (rows [][]string) {
 		keys := "discovery"
 		switch {
 		case i.Kubernetes:
-			i.URL, keys = "(this Kubernetes cluster)", "API server"
+			i.URL, keys = cmp.Or(i.URL, "(this Kubernetes cluster)"), "API server"
 		case len(i.JWKS) > 0:
 			keys = "stored"
 		case i.CA != "":
