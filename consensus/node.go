@@ -94,6 +94,8 @@ type Config struct {
 	ServeJoinRequest func(ctx context.Context, from transport.PeerIdentity, payload []byte) ([]byte, error)
 	// OnCallOfMember is as in transport.Config.
 	OnCallOfMember func(transport.Hello)
+	// IsIsolated makes the node neither dial nor accept a peer until EndIsolation. No peer then gets to know its store.
+	IsIsolated bool
 	// HearsOfNewMembers, if set, reports whether SetMembers would be called soon for a node that has joined. It must not
 	// block.
 	HearsOfNewMembers func() bool
@@ -146,6 +148,7 @@ type Node struct {
 	mu           sync.Mutex
 	peerRegistry *PeerRegistry
 	formats      peerFormats
+	isIsolated   bool
 
 	backgroundLoops    sync.WaitGroup
 	standstillDetector *StandstillDetector
@@ -177,6 +180,9 @@ func Open(cfg Config, store storage.Store) (*Node, error) {
 	peers := map[uint64]string{}
 	for id, p := range cfg.Members {
 		peers[uint64(id)] = p.Addr
+	}
+	if n.isIsolated = cfg.IsIsolated; n.isIsolated {
+		clear(peers)
 	}
 	self, me := cfg.Hello, registry.identity
 	self.ClusterID, self.Name, self.Node, self.StoreID, self.Boot = me.ClusterID, me.Name, uint64(me.Node), me.StoreID, cfg.Boot

@@ -1,6 +1,10 @@
 package consensus
 
-import "lockd/consensus/transport"
+import (
+	"fmt"
+
+	"lockd/consensus/transport"
+)
 
 // Peer is the name and the address of a cluster member. Addr is empty if this node cannot
 // dial the member yet; the member may still connect to this node.
@@ -32,11 +36,26 @@ func (n *Node) SetMembers(members map[NodeID]Peer, removed map[NodeID]string) {
 	}
 }
 
+// EndIsolation opens the links of a node that was opened with Config.IsIsolated.
+func (n *Node) EndIsolation() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.isIsolated = false
+	for id, p := range n.peerRegistry.Members() {
+		if id != n.cfg.ID && p.Addr != "" {
+			n.transport.SetPeerAddr(uint64(id), p.Addr)
+		}
+	}
+}
+
 // acceptPeer refuses processes without a common data format, and leaves the others to
 // PeerRegistry.AcceptPeer.
 func (n *Node) acceptPeer(h transport.Hello) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if n.isIsolated {
+		return fmt.Errorf("node %q has no data, and waits for a cluster: %w", n.cfg.Name, transport.ErrNotKnownYet)
+	}
 	if err := n.formats.check(h); err != nil {
 		return err
 	}

@@ -97,6 +97,16 @@ func (g *Guard) NoteCall(call *Call) {
 	}
 }
 
+// NoteLateFounding lets the time in which a call stops the node begin now, because the node has waited for a permission
+// since Begin (R51). It must precede Watch.
+func (g *Guard) NoteLateFounding() error {
+	if g.record.FoundedAt.IsZero() {
+		return nil
+	}
+	g.record.FoundedAt = time.Now()
+	return storage.SaveRecord(g.store, recordKey, g.record)
+}
+
 // Watch returns when the node has stopped, when no call can stop it any more, or when ctx is cancelled. It runs once,
 // from the moment at which the node knows its cluster and can thus recognize another one. isAlone reports whether the
 // node is still the only member.

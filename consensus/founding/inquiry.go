@@ -15,6 +15,8 @@ type Inquiry struct {
 	From, To string // names of nodes
 	// Nonce is that of an earlier request to join, if the sender has made one.
 	Nonce []byte
+	// WantsWaiting asks for Response.Waiting. A release that does not know it responds with a Standing alone.
+	WantsWaiting bool `json:",omitzero"`
 }
 
 // inquiryPrefix cannot begin a protobuf message, so a release without inquiries refuses one, and admits nobody.
@@ -37,7 +39,34 @@ func DecodeInquiry(payload []byte) (q Inquiry, err error) {
 	return q, nil
 }
 
-// Standing is the response to an Inquiry: what the receiver's cluster knows about the sender's name. It may be stale.
+// Response is the response to an Inquiry.
+type Response struct {
+	Standing Standing
+	// Waiting is set if the inquiry wants it, and the receiver waits for a cluster. Its Standing is then Unknown.
+	Waiting *Waiting
+}
+
+// Encode returns Waiting as a JSON object if it is set, and otherwise the text of the Standing.
+func (r Response) Encode() ([]byte, error) {
+	if r.Waiting == nil {
+		return []byte(r.Standing), nil
+	}
+	return json.Marshal(r.Waiting)
+}
+
+// DecodeResponse is the inverse of Response.Encode.
+func DecodeResponse(payload []byte) (Response, error) {
+	if !bytes.HasPrefix(payload, []byte("{")) {
+		return Response{Standing: Standing(payload)}, nil
+	}
+	var waiting Waiting
+	if err := json.Unmarshal(payload, &waiting); err != nil {
+		return Response{Standing: Unknown}, fmt.Errorf("malformed response to an inquiry: %w", err)
+	}
+	return Response{Standing: Unknown, Waiting: &waiting}, nil
+}
+
+// Standing is what the receiver's cluster knows about the sender's name. It may be stale.
 type Standing string
 
 const (

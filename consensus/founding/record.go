@@ -1,4 +1,5 @@
-// Package founding stops a node that has created a second cluster by mistake (R34).
+// Package founding stops a node that has created a second cluster by mistake (R34), and keeps nodes from creating
+// one without the operator's permission (R51).
 //
 // A node without data and without peers founds a cluster. It cannot tell its very first start from a restart in the
 // wrong folder or on an empty volume. In the second case, clients that list it beside its former peers would get the

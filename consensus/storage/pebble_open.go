@@ -101,11 +101,14 @@ func (s *PebbleStore) lockDataDir(cfg PebbleConfig) error {
 		return fmt.Errorf("data directory %s: %w", cfg.Dir, withOwnerAdvice(err))
 	// vfs.Default reports a lock of the same process only by this text.
 	case platform.IsLockedByOther(err), err.Error() == "lock held by current process":
-		return fmt.Errorf("data directory %s is in use by another lockd", cfg.Dir)
+		return fmt.Errorf("data directory %s %w", cfg.Dir, ErrInUse)
 	default:
 		return fmt.Errorf("lock data directory %s: %w", cfg.Dir, err)
 	}
 }
+
+// ErrInUse means that another store has locked the data directory.
+var ErrInUse = errors.New("is in use by another lockd")
 
 // withOwnerAdvice says what to do about a file that this process may not open. It returns other errors unchanged.
 func withOwnerAdvice(err error) error {

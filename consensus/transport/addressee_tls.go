@@ -11,7 +11,8 @@ import (
 // handshake before they can name their addressee in a stream. So they name it in the handshake too, as an application
 // protocol (ALPN) that no server selects. That tells their calls from a port scan, curl or a wrong invitation.
 //
-// Nothing proves such a claim. Its only effect is to stop a founder that is new and alone (R34).
+// Nothing proves such a claim. Its only effect is to stop a founder that is new and alone (R34), or to
+// delay one that waits for a permission (R51).
 const addresseeProtocolPrefix = "lockd-to/"
 
 // offeredProtocols returns the application protocols of a handshake with a, or nil for gRPC's default.
@@ -35,10 +36,11 @@ func addresseeAmong(protocols []string) addressee {
 }
 
 // callBehindFailedHandshake returns the call of another cluster's member that a failed handshake stands for, or nil.
+// The call's Cluster is empty if this node has none yet.
 // A node with the operator's certificates keeps them when it loses its data, so it can insist on proof.
 func (t *Transport) callBehindFailedHandshake(from net.Addr, to addressee) *founding.Call {
 	own := t.currentHello()
-	isOfOtherCluster := to.cluster != "" && own.ClusterID != "" && to.cluster != own.ClusterID
+	isOfOtherCluster := to.cluster != "" && to.cluster != own.ClusterID
 	if !isOfOtherCluster || to.name != own.Name || t.cfg.Certificates.ProveNames() {
 		return nil
 	}

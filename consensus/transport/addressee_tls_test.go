@@ -17,12 +17,12 @@ import (
 type refusalCounts struct{ all, calls atomic.Int64 }
 
 func countRefusals(t *testing.T, cfg *Config) *refusalCounts {
-	counts := new(refusalCounts)
+	counts, cluster := new(refusalCounts), cfg.LocalHello.ClusterID
 	cfg.OnRefusal = func(from string, reason error) {
 		counts.all.Add(1)
 		if call, ok := errors.AsType[*founding.Call](reason); ok {
 			counts.calls.Add(1)
-			if want := (founding.Call{Name: "n2", Cluster: "new", CallerCluster: "c", Source: from}); *call != want {
+			if want := (founding.Call{Name: "n2", Cluster: cluster, CallerCluster: "c", Source: from}); *call != want {
 				t.Errorf("the call is %#v, want %#v", *call, want)
 			}
 		}
@@ -46,7 +46,7 @@ func TestR34FormerPeersStopAFounderWithAnotherCA(t *testing.T) {
 		"open founder":       {func(_ *testing.T, c *Config) { c.Certificates = NewIssuedCertificates() }, true},
 		"other name":         {func(_ *testing.T, c *Config) { c.LocalHello.Name = "other" }, false},
 		"member of the same": {func(_ *testing.T, c *Config) { c.LocalHello.ClusterID = "c" }, false},
-		"no cluster yet":     {func(_ *testing.T, c *Config) { c.LocalHello.ClusterID = "" }, false},
+		"no cluster yet":     {func(_ *testing.T, c *Config) { c.LocalHello.ClusterID = "" }, true}, // for R51
 		"refused source": {func(_ *testing.T, c *Config) {
 			c.Listener = checkedListener{Listener: c.Listener}
 		}, false},
