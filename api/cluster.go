@@ -20,6 +20,9 @@ type Cluster struct {
 	// Insecure: the node that answered accepts other machines without encryption or without access control, or
 	// its cluster is secured but lets anyone take every lock.
 	Insecure bool `json:"insecure,omitzero"`
+	// CreateUntil is set while the responding node's create-until lasts. If the nodes lose their data before that time,
+	// they create a second cluster.
+	CreateUntil Time `json:"create_until,omitzero"`
 	// Closures say where no lock is granted now, and until when.
 	Closures []Closure `json:"closures,omitempty"`
 	// TTLBoundMillis is for how long a reset closes a group by default: the longest TTL ever used, rounded up.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math"
-	"slices"
 	"strings"
 	"time"
 
@@ -21,12 +20,15 @@ const (
 	awaitedReminder = time.Minute
 )
 
-// observeForeignCalls returns an observer that also passes the calls of other clusters to the guard.
-func observeForeignCalls(observer consensus.Observer, guard *founding.Guard) consensus.Observer {
+// observeForeignCalls returns an observer that also passes the calls of other clusters to the guard, or to the
+// gate while this node has no cluster.
+func observeForeignCalls(observer consensus.Observer, guard *founding.Guard, gate *creationGate) consensus.Observer {
 	next := observer.OnRefusal
 	observer.OnRefusal = func(from string, reason error) {
-		if call, ok := errors.AsType[*founding.Call](reason); ok {
+		if call, ok := errors.AsType[*founding.Call](reason); ok && call.Cluster != "" {
 			guard.NoteCall(call)
+		} else if ok {
+			gate.noteCall("a node with another CA")
 		}
 		if next != nil {
 			next(from, reason)
@@ -43,6 +45,12 @@ func (n *Node) watchForEarlierCluster(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
+	if n.gate != nil {
+		if err := n.founder.NoteLateFounding(); err != nil {
+			n.cfg.Fatal(err)
+			return
+		}
+	}
 	isStopped, err := n.founder.Watch(ctx, func() bool { return len(n.Topology().Nodes) == 1 })
 	if isStopped {
 		n.signalStopping() // a queued request would get its lock when the holder's lease expires
@@ -56,21 +64,30 @@ func (n *Node) watchForEarlierCluster(ctx context.Context) {
 // IsFounding reports whether this node is one of the first nodes of a cluster that it does not know to exist yet.
 func (n *Node) IsFounding() bool { return n.mayFound && n.core.AdoptedTopology.Current() == nil }
 
-// awaitedMembers returns the members for which this node waits before it creates a cluster (R34).
-func (r *Router) awaitedMembers() []routing.Member {
+// describeWait returns why this founder creates no cluster now, or "". missing are the members for which it waits.
+// Callers cannot be authenticated yet, so the reason has no addresses.
+func (r *Router) describeWait() (reason string, missing []routing.Member) {
 	if !r.mayFound || r.core.AdoptedTopology.Current() != nil {
-		return nil
+		return "", nil
 	}
-	return r.core.system.AwaitedMembers(r.core.Requests)
+	if r.gate != nil {
+		if reason, missing = r.gate.describeWait(); reason != "" || r.gate.isClosed() {
+			return reason, missing
+		}
+	}
+	if missing = r.core.system.AwaitedMembers(r.core.Requests); len(missing) == 0 {
+		return "", nil
+	}
+	return describeAwaited(missing), missing
 }
 
-// noClusterError says why this node has no topology. Callers cannot be authenticated yet, so it has no addresses.
+// noClusterError says why this node has no topology.
 func (r *Router) noClusterError() *api.UnavailableError {
-	awaited := r.awaitedMembers()
-	if len(awaited) == 0 {
+	reason, _ := r.describeWait()
+	if reason == "" {
 		return routing.ErrNoCluster
 	}
-	return &api.UnavailableError{RetryAfter: routing.ErrNoCluster.RetryAfter, Reason: describeAwaited(awaited)}
+	return &api.UnavailableError{RetryAfter: routing.ErrNoCluster.RetryAfter, Reason: reason}
 }
 
 func describeAwaited(awaited []routing.Member) string {
@@ -78,21 +95,25 @@ func describeAwaited(awaited []routing.Member) string {
 		memberNames(awaited)
 }
 
-// reportAwaitedMembers logs the missing members whenever they change, until the node has a cluster.
-func (n *Node) reportAwaitedMembers(ctx context.Context) {
-	var reported []routing.Member
+// reportWait logs why a founder waits whenever that changes, until the node has a cluster.
+func (n *Node) reportWait(ctx context.Context) {
+	var reported string
 	var reportedAt time.Duration
 	for n.core.AdoptedTopology.Current() == nil && pause(ctx, nil, awaitedPoll) {
-		awaited := n.awaitedMembers()
-		isReported := slices.Equal(awaited, reported) && n.core.Now() < reportedAt+awaitedReminder
-		if len(awaited) == 0 || isReported {
+		reason, missing := n.describeWait()
+		isReported := reason == reported && n.core.Now() < reportedAt+awaitedReminder
+		if reason == "" || isReported {
 			continue
 		}
-		reported, reportedAt = awaited, n.core.Now()
-		var addrs []string
-		for _, m := range withGivenAddresses(awaited, n.cfg.Cluster.InitialMembers) {
-			addrs = append(addrs, m.Name+"="+m.PeerAddr)
+		reported, reportedAt = reason, n.core.Now()
+		line := n.cfg.Logger.Warn()
+		if len(missing) > 0 {
+			var addrs []string
+			for _, m := range withGivenAddresses(missing, n.cfg.Cluster.InitialMembers) {
+				addrs = append(addrs, m.Name+"="+m.PeerAddr)
+			}
+			line = line.Str("missing", strings.Join(addrs, ",")).AnErr("error", n.gate.lastFailure())
 		}
-		n.cfg.Logger.Warn().Str("missing", strings.Join(addrs, ",")).Msg(describeAwaited(awaited))
+		line.Msg(reason)
 	}
 }

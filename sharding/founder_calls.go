@@ -27,8 +27,8 @@ const foundersListenTime = 2 * time.Second
 type RunningClusterError struct{ Caller routing.Member }
 
 func (e *RunningClusterError) Error() string {
-	return fmt.Sprintf("node %q at %s is a member of a running cluster that counts on this node, which therefore "+
-		"creates none", e.Caller.Name, e.Caller.PeerAddr)
+	return fmt.Sprintf("node %q at %s is a member of a running cluster, so this node creates none",
+		e.Caller.Name, e.Caller.PeerAddr)
 }
 
 // memberCalls collects the calls that a founder gets from members of a cluster.
@@ -126,7 +126,10 @@ func (n *Node) mustGiveWay(ctx context.Context, caller routing.Member, calls *me
 	if err != nil {
 		log.Warn().Err(err).Str("peer", caller.Name).Str("addr", caller.PeerAddr).
 			Msg("a member of a cluster calls this node, which therefore creates none, but cannot query that member")
-		return isUrgent(caller, &n.cfg)
+		return isUrgent(caller, &n.cfg) && !n.gate.isClosed() // without links, it helps no leader to create a cluster
+	}
+	if standing == founding.Unknown && n.gate.isClosed() {
+		n.openGate() // the cluster was created with this node's name, so the node needs no permission (R51)
 	}
 	return standing == founding.Taken || standing == founding.Vacant
 }
@@ -139,5 +142,6 @@ func (n *Node) queryCaller(ctx context.Context, caller routing.Member, calls *me
 		defer cancel()
 		ctx = limited
 	}
-	return inquire(ctx, &n.cfg, caller.PeerAddr, founding.Inquiry{From: n.cfg.Name, To: caller.Name})
+	response, err := inquire(ctx, &n.cfg, caller.PeerAddr, founding.Inquiry{From: n.cfg.Name, To: caller.Name})
+	return response.Standing, err
 }

@@ -24,8 +24,7 @@ import (
 // answerJoinRequest is consensus.Config.ServeJoinRequest.
 func (n *Node) answerJoinRequest(ctx context.Context, from transport.PeerIdentity, payload []byte) ([]byte, error) {
 	if founding.IsInquiry(payload) {
-		standing, err := n.respondToInquiry(ctx, from, payload)
-		return []byte(standing), err
+		return n.respondToInquiry(ctx, from, payload)
 	}
 	t, err := n.awaitFormat(ctx)
 	if err != nil {

@@ -94,10 +94,10 @@ func FindRunningCluster(ctx context.Context, cfg Config) (joinAddrs []string, er
 	for i, peer := range peers {
 		addrs[i] = peer.PeerAddr
 		inquiries.Go(func() {
-			var err error
-			standings[i], err = inquire(ctx, &cfg, peer.PeerAddr, founding.Inquiry{
+			response, err := inquire(ctx, &cfg, peer.PeerAddr, founding.Inquiry{
 				From: cfg.Name, To: peer.Name, Nonce: nonce,
 			})
+			standings[i] = response.Standing
 			if err != nil { // as is usual while a new cluster starts
 				cfg.Logger.Debug().Err(err).Str("peer", peer.Name).Msg("cannot query a peer for its cluster")
 			}
@@ -127,52 +127,56 @@ func HasUnfinishedFounding(store storage.Reader) (bool, error) {
 	if _, err := storage.LoadRecord(store, membersKey, &members); err != nil || len(members) < 2 {
 		return false, err
 	}
-	for _, key := range []string{adoptedKey, joinedClusterKey, retiredKey, restoringKey} {
-		if record, err := store.NodeRecord(key); err != nil || record != nil {
-			return false, err
-		}
-	}
-	groups, err := store.GroupStates()
-	isDataGroup := func(g storage.GroupState) bool { return g.Group != uint64(routing.SystemGroup) }
-	return err == nil && !slices.ContainsFunc(groups, isDataGroup), err
+	return hasNoCluster(store)
 }
 
-func inquire(ctx context.Context, cfg *Config, addr string, q founding.Inquiry) (founding.Standing, error) {
+func inquire(ctx context.Context, cfg *Config, addr string, q founding.Inquiry) (founding.Response, error) {
+	unknown := founding.Response{Standing: founding.Unknown}
 	payload, err := q.Encode()
 	if err != nil {
-		return founding.Unknown, err
+		return unknown, err
 	}
 	timeouts := routing.Config{ElectionTimeout: cfg.ElectionTimeout}
 	ctx, cancel := context.WithTimeout(ctx, timeouts.ScaleTimeout(inquiryTimeout))
 	defer cancel()
 	response, err := transport.SendJoinRequest(ctx, cfg.Dialer, cfg.Certificates, addr, payload)
 	if err == nil {
-		return founding.Standing(response), nil
+		return founding.DecodeResponse(response)
 	}
 	if cfg.Certificates != nil {
-		return founding.Unknown, err
+		return unknown, err
 	}
 	// A cluster that was secured after its founding drops plain connections, which must not pass for silence.
 	isSecured, probeErr := transport.HasCertificate(ctx, cfg.Dialer, addr)
 	if isSecured {
-		return founding.Secured, nil
+		return founding.Response{Standing: founding.Secured}, nil
 	}
-	return founding.Unknown, errors.Join(err, probeErr)
+	return unknown, errors.Join(err, probeErr)
 }
 
-// respondToInquiry needs no majority: a lone survivor must keep two empty nodes from founding a second cluster.
-func (n *Node) respondToInquiry(
-	ctx context.Context, from transport.PeerIdentity, payload []byte,
-) (founding.Standing, error) {
+// respondToInquiry returns an encoded founding.Response.
+func (n *Node) respondToInquiry(ctx context.Context, from transport.PeerIdentity, payload []byte) ([]byte, error) {
 	q, err := founding.DecodeInquiry(payload)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	if n.core.system.OwnCertificates {
 		if err := from.CheckNode(q.From, 0); err != nil {
-			return "", err
+			return nil, err
 		}
 	}
+	var response founding.Response
+	if response.Standing, err = n.findStanding(ctx, q); err != nil {
+		return nil, err
+	}
+	if q.WantsWaiting && q.To == n.cfg.Name && n.isWaiting() {
+		response.Waiting = new(n.gate.state())
+	}
+	return response.Encode()
+}
+
+// findStanding needs no majority: a lone survivor must keep two empty nodes from founding a second cluster.
+func (n *Node) findStanding(ctx context.Context, q founding.Inquiry) (founding.Standing, error) {
 	adopted, err := LoadAdoptedIndex(n.cfg.Store)
 	if err != nil || adopted == 0 || q.To != n.cfg.Name {
 		return founding.Unknown, err

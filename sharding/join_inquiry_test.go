@@ -157,8 +157,8 @@ func TestInquiryTellsAStrangerNothing(t *testing.T) {
 		authority := pki.HashKey(first.Topology().Authorities[0].Certificate)
 		c := Config{Dialer: dialer(t), Certificates: transport.CertificatesToJoin(authority)}
 		got, err := inquire(t.Context(), &c, first.cfg.Hello.PeerListen, founding.Inquiry{From: "n1", To: "n1"})
-		if got != founding.Unknown || err != nil {
-			t.Errorf("got %s and %v", got, err)
+		if got != (founding.Response{Standing: founding.Unknown}) || err != nil {
+			t.Errorf("got %v and %v", got, err)
 		}
 	})
 }

@@ -54,6 +54,9 @@ type Config struct {
 	Cluster systemgroup.Config
 	// Join, if it has addresses, makes the node join a cluster instead of creating one.
 	Join JoinConfig
+	// Permission, if set, returns the permission without which the node creates no cluster (R51). Any goroutine may
+	// call it, and it must not block.
+	Permission func() founding.Permission
 
 	// Certificates, if set, are those of the operator's own authority. Otherwise the node uses
 	// those of the cluster's authority as soon as it has one.
@@ -117,6 +120,10 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err := checkSecuredFounder(&cfg); err != nil {
 		return nil, err
 	}
+	gate, err := newCreationGate(&cfg)
+	if err != nil {
+		return nil, err
+	}
 	cluster, members, err := loadOrJoinCluster(ctx, &cfg)
 	if err != nil {
 		return nil, err
@@ -166,6 +173,9 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	systemGroup.InitialMembers, systemGroup.OwnCertificates = members, certificates.ProveNames()
 	systemGroup.BalanceAfter, systemGroup.Logger = systemgroup.DefaultBalanceAfter, cfg.Logger
 	systemGroup.MayCreate, systemGroup.ListenTime = calls.mayCreateCluster, calls.listenTime(&cfg)
+	if gate != nil {
+		systemGroup.MayCreate = gate.mayCreateCluster
+	}
 	systemGroup.FirstCounter = foundingCounter(&cfg)
 	dataGroups.ElectionTimeout = cfg.ElectionTimeout
 	hello.ClusterID, hello.NewestFormat, hello.OldestFormat = cluster, lease.Format, formats.Oldest
@@ -192,8 +202,12 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 			}
 			return n.answerJoinRequest(ctx, from, payload)
 		},
-		OnCallOfMember: calls.note, HearsOfNewMembers: func() bool { return hearsSystemLeader(started.Load(), &cfg) },
-		Fatal: cfg.Fatal, Observer: observeForeignCalls(cfg.Observer, founder), Logger: cfg.Logger,
+		OnCallOfMember: func(caller transport.Hello) {
+			gate.noteCall(caller.Name)
+			calls.note(caller)
+		},
+		IsIsolated: gate.isClosed(), HearsOfNewMembers: func() bool { return hearsSystemLeader(started.Load(), &cfg) },
+		Fatal: cfg.Fatal, Observer: observeForeignCalls(cfg.Observer, founder, gate), Logger: cfg.Logger,
 	}, cfg.Store)
 	if err != nil {
 		return nil, err
@@ -202,7 +216,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	core.Peers = n.raftNode
 	n.Router = newRouter(core, cfg.Logger)
 	n.clockOffset = n.ClockOffset
-	n.founder, n.mayFound = founder, adopted == 0 && cluster == ""
+	n.founder, n.gate, n.mayFound = founder, gate, adopted == 0 && cluster == ""
 	core.dataGroups.Host = n.load
 	if err := CommitAdoptedEntries(cfg.Store, adopted); err != nil {
 		n.raftNode.Close()
@@ -223,7 +237,8 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	n.backgroundWork.Go(func() { n.followTopology(ctx) })
 	n.backgroundWork.Go(func() { n.watchForEarlierCluster(ctx) })
 	n.backgroundWork.Go(func() { n.giveWayToCallers(ctx, calls) })
-	n.backgroundWork.Go(func() { n.reportAwaitedMembers(ctx) })
+	n.backgroundWork.Go(func() { n.keepGate(ctx) })
+	n.backgroundWork.Go(func() { n.reportWait(ctx) })
 	n.backgroundWork.Go(func() { n.reportClosures(ctx) })
 	n.backgroundWork.Go(func() { n.introduce(ctx) })
 	n.backgroundWork.Go(func() { n.countEarlierTTLs(ctx) })

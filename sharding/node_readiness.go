@@ -183,8 +183,8 @@ func (n *Node) leaderlessAdvice(g *consensus.Group) string {
 	if n.knownLeader(st) != 0 || since < leaderlessPatience || !routing.IsMember(n.core.Self, st) {
 		return ""
 	}
-	if len(n.awaitedMembers()) > 0 {
-		return "" // there is nothing to restore yet, and reportAwaitedMembers names them
+	if reason, _ := n.describeWait(); reason != "" {
+		return "" // there is nothing to restore from, and reportWait says why
 	}
 	up, t := n.connectedNodes(), n.core.Topology()
 	var missing []string

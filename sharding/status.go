@@ -33,6 +33,11 @@ func (n *Node) DescribeCluster(ctx context.Context) (api.Cluster, error) {
 	noteLostMajorities(&c)
 	c.Tolerance = new(c.ToleratedFailures())
 	c.Moves, c.Closures = moveViews(t.ActiveMoves), n.core.closures(t)
+	if n.cfg.Permission != nil {
+		if p := n.cfg.Permission(); p.Check(time.Now()) == nil {
+			c.CreateUntil = api.Time{Time: p.Until}
+		}
+	}
 	c.TTLBoundMillis = longestPossibleTTL(t).Milliseconds()
 	if monitor := n.core.activity.Load(); monitor != nil {
 		monitor.describeCapacity(&c, t)
