@@ -103,8 +103,8 @@ func program() *cobra.Command {
 	root.AddCommand(setupCommands()...)
 	root.AddCommand(clientcmd.Commands()...)
 	root.AddCommand(
-		cli.NewCommand("restore [flags]", "create a new cluster from a backup or from surviving data directories",
-			cli.NoArgs, restoreCommand),
+		cli.NewCommand("restore [flags] [FILE]", "create a new cluster from a backup or from surviving data directories",
+			cobra.MaximumNArgs(1), restoreCommand),
 		cli.NewCommand("health [flags]", "exit 0 if the node with this configuration is ready",
 			cli.NoArgs, healthCommand),
 		&cobra.Command{

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"slices"
 	"strconv"
@@ -37,6 +38,9 @@ type restoreOptions struct {
 	// hasGroups and hasReplicas report whether a flag, a variable or the file has set them.
 	hasGroups, hasReplicas bool
 	wantsSecured           bool // the command line has --secure
+
+	hasNode bool     // a node has accepted a connection on the data directory's admin socket
+	loan    net.Conn // set once that node has lent the directory
 }
 
 const (
@@ -47,10 +51,11 @@ const (
 
 // restoreCommand is lockd restore: it fills an empty data directory from a backup, or from
 // those of an earlier cluster. The directory belongs to the first node of a new cluster, which
-// other nodes can join.
+// other nodes can join. That node is stopped, or it waits for a cluster and lends its directory.
 func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 	r := &restoreOptions{config: defaultConfig()}
-	f.StringVar(&r.backupPath, fromFlag, "", "backup `file` written by lockd cluster backup, or - for standard input")
+	f.StringVar(&r.backupPath, fromFlag, "",
+		"backup `file` written by lockd cluster backup, or - for standard input; the same as the argument FILE")
 	f.StringSliceVar(&r.dataDirs, fromDataDirFlag, nil,
 		"instead of a backup, the data `directory` of a node that survived the loss of a majority; repeat for "+
 			"each survivor")
@@ -76,13 +81,26 @@ func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 		if err := r.config.load(line.Flags, os.Environ()); err != nil {
 			return err
 		}
-		if err := cmp.Or(r.checkSource(), r.chooseProtection(line.Flags)); err != nil {
+		if err := cmp.Or(r.takeOperand(line), r.checkSource(), r.chooseProtection(line.Flags)); err != nil {
 			return cli.UsageError{Err: err}
 		}
 		warnOfOtherSettings(line, restoreSettings)
 		r.wantsSecured = r.config.Secure && line.Flags.Changed("secure")
 		return r.restoreCluster(ctx, line.Stdout, line.Stderr)
 	}
+}
+
+// takeOperand takes the argument of the command for --from.
+func (r *restoreOptions) takeOperand(line *cli.Call) error {
+	if len(line.Args) == 0 {
+		return nil
+	}
+	if line.Flags.Changed(fromFlag) || len(r.dataDirs) > 0 {
+		return fmt.Errorf("unexpected argument %q: a flag has named the source already", line.Args[0])
+	}
+	path, _, err := datadir.ResolvePath(line.Args[0])
+	r.backupPath = path
+	return err
 }
 
 // chooseProtection sets the pause and the treatment of the leases from their flags.
@@ -122,8 +140,13 @@ func (r *restoreOptions) restoreCluster(ctx context.Context, stdout, stderr io.W
 	defer logs.Close()
 	logger = logger.Level(max(logger.GetLevel(), zerolog.WarnLevel))
 	r.config.logIgnoredVariables(logger)
+	// This precedes the plan, whose fencing tokens must follow from a time at which the old cluster has stopped.
+	if err := r.awaitWaitingNode(ctx, stderr); err != nil {
+		return err
+	}
+	defer r.returnDirectory() // only after the admin token is written, which the node reads at its start
 	progress := cli.StartProgress(stderr)
-	restored, err := r.restore(ctx, progress, logger)
+	restored, err := r.restore(ctx, progress, stderr, logger)
 	progress.Close()
 	if err != nil {
 		return err
@@ -205,7 +228,7 @@ func (r *restoreOptions) checkSource() error {
 			"the other nodes join it, with empty directories")
 	}
 	// If each node of --cluster could be restored, they would become separate clusters that grant the same locks.
-	if names := r.config.Cluster.Nodes.NodeNames(); len(names) > 1 && r.config.Name != slices.Min(names) {
+	if names := r.config.Cluster.Nodes.NodeNames(); len(names) > 0 && r.config.Name != slices.Min(names) {
 		return fmt.Errorf("a restore makes a cluster of one node alone: restore only %s, or leave out cluster, here "+
 			"and when it is served; the other nodes join it, with empty directories", slices.Min(names))
 	}
@@ -214,7 +237,7 @@ func (r *restoreOptions) checkSource() error {
 
 // restore reads the whole source before it creates the data directory, so that a refusal leaves nothing behind.
 func (r *restoreOptions) restore(
-	ctx context.Context, progress *cli.Progress, logger zerolog.Logger,
+	ctx context.Context, progress *cli.Progress, stderr io.Writer, logger zerolog.Logger,
 ) (sharding.SurvivorsSummary, error) {
 	r.Progress, r.MaxBackupBytes = progress, maxBackupBytes()
 	var restored sharding.SurvivorsSummary // after a failure of the store, Write may still set it
@@ -232,7 +255,14 @@ func (r *restoreOptions) restore(
 		return restored, cli.Usagef("--secure would have no effect: the data is from an open cluster; " +
 			`restore it without the flag, serve it on loopback, and run "lockd access enable"`)
 	}
+	if r.hasNode && r.config.Secure && !plan.IsSecured() {
+		return restored, errors.New("nothing was restored: the data is from an open cluster, which the waiting node " +
+			`would refuse to serve; start the nodes without secure, restore again, and run "lockd access enable"`)
+	}
 	r.inheritLayout(plan.SourceLayout())
+	if err := r.borrowDirectory(ctx, stderr); err != nil {
+		return restored, err
+	}
 	rootFiles, err := datadir.ListRootFiles(r.config.DataDir)
 	if err != nil {
 		return restored, fmt.Errorf("restore into %s: %w", r.config.DataDir, err)
@@ -320,13 +350,27 @@ func printDecisions(stdout io.Writer, s *sharding.SurvivorsSummary) {
 func (r *restoreOptions) withStore(logger zerolog.Logger, restore func(storage.Store, systemgroup.Config) error) error {
 	ended := make(chan error, 2)
 	store, err := openStore(r.config.DataDir, logger, func(err error) { ended <- err })
+	if errors.Is(err, storage.ErrInUse) {
+		return fmt.Errorf("%w. If that is a node, it is starting, or it joins a cluster that another node still has: "+
+			"see its log, and repeat this command when it waits", err)
+	}
 	if err != nil {
 		return err
 	}
 	_, peerListen := r.config.advertisedAddrs(r.config.Addrs.Listen, r.config.Addrs.PeerListen)
 	cluster := systemgroup.Config{
 		InitialMembers: []routing.Member{{Name: r.config.Name, PeerAddr: peerListen}}, GroupCount: r.config.Cluster.GroupCount, ReplicationFactor: r.config.Cluster.ReplicationFactor,
+		OwnCertificates: r.config.TLS.PeerCA != "",
 	}
-	go func() { ended <- errors.Join(restore(store, cluster), store.Close()) }()
+	write := func() error {
+		if r.loan != nil {
+			return sharding.ReplaceWaiting(store, func() error { return restore(store, cluster) })
+		}
+		if err := sharding.DiscardWaiting(store); err != nil {
+			return err
+		}
+		return restore(store, cluster)
+	}
+	go func() { ended <- errors.Join(write(), store.Close()) }()
 	return <-ended
 }

@@ -15,7 +15,7 @@ import (
 
 // reportCA writes the CA certificate of a restored secured cluster, and says whether clients need it.
 func (r *restoreOptions) reportCA(stdout io.Writer, restored sharding.RestoreSummary) error {
-	if !restored.IsSecured || r.config.TLS.Cert != "" || r.config.TLS.PeerCert != "" {
+	if !restored.IsSecured || r.config.TLS.Cert != "" || r.config.TLS.PeerCA != "" {
 		return nil // clients get no certificate of the cluster's CA
 	}
 	path := filepath.Join(r.config.DataDir, datadir.Authorities)
@@ -76,6 +76,15 @@ func printEntries(stdout io.Writer, heading string, entries []string) {
 // written, so only the operator can tell which entries must go again.
 func (r *restoreOptions) printRestoredAccess(stdout io.Writer, restored sharding.RestoreSummary) {
 	entries := describeUnexpiredTokens(restored.Tokens)
+	if r.config.AccessFile != "" {
+		fmt.Fprintf(stdout, "The issuers, the rules of names and the declared access tokens come from %s.\n",
+			r.config.AccessFile)
+		if len(entries) > 0 {
+			printEntries(stdout, "These stored tokens work again. If you have since revoked one, do so again with "+
+				`"lockd access revoke ID":`, entries)
+		}
+		return
+	}
 	for _, i := range restored.Issuers {
 		entries = append(entries, fmt.Sprintf("issuer %s: %s", i.Name, i.URL))
 	}
@@ -94,22 +103,32 @@ func (r *restoreOptions) printRestoredAccess(stdout io.Writer, restored sharding
 
 // printNextSteps prints the commands that serve the restored cluster and add nodes to it.
 func (r *restoreOptions) printNextSteps(stdout io.Writer, restored sharding.RestoreSummary) {
-	serve, join := "lockd serve", "lockd help serve, --join"
-	if restored.IsSecured {
-		serve += " --secure"
-	}
-	if restored.IsSecured && r.config.TLS.PeerCert == "" {
-		join = "lockd access invite NODE"
-	}
 	c := r.config
-	fmt.Fprintf(stdout, "Leases begin with their full TTL when it is served: "+
-		"%s --name %s --data-dir %s --listen %s --peer-listen %s\n",
-		serve, c.Name, cli.QuoteWord(c.DataDir), cli.QuoteWord(c.Addrs.Listen), cli.QuoteWord(c.Addrs.PeerListen))
-	isJoinedByName := len(c.Cluster.Nodes) > 1 && (!restored.IsSecured || c.TLS.PeerCert != "")
-	if isJoinedByName {
+	switch {
+	case r.loan != nil:
+		fmt.Fprintln(stdout, "The node now starts with the restored data, and its leases begin with their full TTL. "+
+			"To restore again, first empty the data directories of all nodes.")
+	case c.needsPermission(): // the command below would lack the CA or the rules
+		fmt.Fprintln(stdout, "Leases begin with their full TTL when it is served: start the node with the settings "+
+			"that you gave to this command. It needs no create-until.")
+	default:
+		serve := "lockd serve"
+		if restored.IsSecured {
+			serve += " --secure"
+		}
+		fmt.Fprintf(stdout, "Leases begin with their full TTL when it is served: "+
+			"%s --name %s --data-dir %s --listen %s --peer-listen %s\n",
+			serve, c.Name, cli.QuoteWord(c.DataDir), cli.QuoteWord(c.Addrs.Listen), cli.QuoteWord(c.Addrs.PeerListen))
+	}
+	switch {
+	case restored.IsSecured && c.TLS.PeerCA == "":
+		fmt.Fprintln(stdout, "Other nodes join it, with empty directories: lockd access invite NODE")
+	case len(c.Cluster.Nodes) <= 1:
+		fmt.Fprintln(stdout, "Other nodes join it, with empty directories: lockd help serve, --join")
+	case r.loan != nil:
+		fmt.Fprintln(stdout, "The other nodes join it by themselves. This shows when they have: lockd cluster status")
+	default:
 		fmt.Fprintln(stdout, "When it is ready, start the other nodes of --cluster with empty directories. "+
 			"They join it.")
-		return
 	}
-	fmt.Fprintf(stdout, "Other nodes join it, with empty directories: %s\n", join)
 }

@@ -109,7 +109,7 @@ func (s *setup) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := s.finishJoin(); err != nil {
+	if err := errors.Join(s.finishJoin(), s.config.withdrawPermission()); err != nil {
 		return err
 	}
 	return clientcmd.ReportNewNode(ctx, s.Call, s.config.DataDir, !s.joins())
@@ -185,6 +185,11 @@ func (s *setup) createNode(ctx context.Context) error {
 
 // startNode starts the service, and waits until the node is ready.
 func (s *setup) startNode(ctx context.Context) error {
+	if !s.joins() && s.config.needsPermission() {
+		if err := s.config.permitCreation(); err != nil {
+			return fmt.Errorf("cannot permit the node to create a cluster: %w", err)
+		}
+	}
 	clientAddr, peerAddr := s.config.advertisedAddrs(s.config.Addrs.Listen, s.config.Addrs.PeerListen)
 	s.printNode(s.config.Name, clientAddr, peerAddr)
 	progress := cli.StartProgress(s.Stderr)

@@ -38,7 +38,8 @@ func (s *setup) hasData() (hasData bool, err error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return false, fmt.Errorf("data-dir: %w", err)
 	}
-	if !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "lost+found" }) {
+	isOfNode := func(e fs.DirEntry) bool { return e.Name() != "lost+found" && e.Name() != datadir.InitPermission }
+	if !slices.ContainsFunc(entries, isOfNode) {
 		return false, s.service.GiveDir(dir)
 	}
 	if datadir.MayBeInUse(dir) {

@@ -55,6 +55,11 @@ func writeStatus(out io.Writer, v *api.Cluster) {
 	}
 	fmt.Fprintln(out)
 	writeClosures(out, v.Closures)
+	if !v.CreateUntil.IsZero() {
+		fmt.Fprintf(out, "MAY CREATE until %s: if the nodes lose their data before then, they create a second cluster\n"+
+			"  to end that sooner, remove the setting create-until from all nodes\n\n",
+			v.CreateUntil.UTC().Format("2006-01-02 15:04:05 UTC"))
+	}
 	if v.Insecure {
 		fmt.Fprintf(out, "INSECURE: %s serves clients without encryption, or lets anyone acquire every lock\n"+
 			"  to encrypt, see --secure in lockd serve --help\n"+

@@ -26,6 +26,8 @@ const (
 	Authorities = "ca.pem"
 	// JoinedWith has the id of the invitation with which lockd join has set up the node, until it sees it ready.
 	JoinedWith = "joined-with"
+	// InitPermission has the time until which lockd init lets the node create a cluster, until it sees it ready.
+	InitPermission = "create-until"
 )
 
 // Find returns the data directory of a node that was started with the same environment in the
