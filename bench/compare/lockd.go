@@ -59,6 +59,8 @@ func (s *measuredServer) secureNodes(h *harness) {
 		files := s.ca.issue(h, filepath.Dir(n.DataDir), n.Name)
 		n.Args = append(n.Args, "--secure", "--tls-cert", files.certificate, "--tls-key", files.key,
 			"--peer-cert", files.certificate, "--peer-key", files.key, "--peer-ca", files.ca)
+		// The baseline may be a release that ignores this variable, but would refuse the flag.
+		n.Env = append(n.Env, "LOCKD_CREATE_UNTIL="+proc.CreateUntil())
 		n.URL, s.caFile = s.ca.url(strings.TrimPrefix(n.URL, "http://")), files.ca
 	}
 }

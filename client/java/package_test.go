@@ -123,7 +123,7 @@ func startSecuredCluster(t *testing.T, ca *testca.Authority) (env []string, toke
 		return []string{
 			"--secure", "--tls-cert", f.Certificate, "--tls-key", f.Key, "--client-ca", f.Authorities,
 			"--peer-cert", f.Certificate, "--peer-key", f.Key, "--peer-ca", f.Authorities,
-			"--peer-names", peerName + "/*",
+			"--peer-names", peerName + "/*", "--create-until", proc.CreateUntil(),
 		}
 	}})
 	var random [access.TokenRandomBytes]byte

@@ -64,6 +64,7 @@ func startEncryptedCluster(t *testing.T) *cluster {
 		return []string{
 			"--groups", "1", "--secure", "--tls-cert", rest.Certificate, "--tls-key", rest.Key, "--peer-ca", peer.Authorities,
 			"--peer-cert", peer.Certificate, "--peer-key", peer.Key, "--peer-names", "spiffe://test/*",
+			"--create-until", proc.CreateUntil(),
 		}
 	}})
 	for _, n := range nodes.Nodes {

@@ -251,7 +251,8 @@ func neglectChores(l *alertLab) {
 		return testca.WriteFiles(l.t, dir, ca.Issue(testca.Request{DNSNames: []string{"n1"}, Lifetime: lifetime}), ca)
 	}
 	files := issue(13 * 24 * time.Hour)
-	n := l.startNode("--peer-cert", files.Certificate, "--peer-key", files.Key, "--peer-ca", files.Authorities)
+	n := l.startNode("--peer-cert", files.Certificate, "--peer-key", files.Key, "--peer-ca", files.Authorities,
+		"--create-until", proc.CreateUntil())
 	l.enableAccessControl()
 	l.requireAbsent("lockd_access_token_expires_seconds", "LockdTokenExpires")
 	token := l.lockd("access", "token", "--ttl", "13d", "nightly", "lock:jobs")

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"lockd/internal/testing/proc"
 	"lockd/internal/testing/testca"
 )
 
@@ -30,5 +31,8 @@ func (c *certifiedNodes) write(nodes []string, signer *testca.Authority, lifetim
 // args returns the flags of a node.
 func (c *certifiedNodes) args(node string) []string {
 	f := testca.FilesIn(c.dirOf(node))
-	return []string{"--peer-cert", f.Certificate, "--peer-key", f.Key, "--peer-ca", f.Authorities, "--peer-names", "spiffe://test/lockd/*"}
+	return []string{
+		"--peer-cert", f.Certificate, "--peer-key", f.Key, "--peer-ca", f.Authorities,
+		"--peer-names", "spiffe://test/lockd/*", "--create-until", proc.CreateUntil(),
+	}
 }

@@ -41,7 +41,8 @@ func startCluster(t *testing.T) *cluster {
 		must(t, os.WriteFile(filepath.Join(n.DataDir, "admin.token"), []byte(adminToken+"\n"), 0o600))
 		files := testca.WriteFiles(t, t.TempDir(), ca.Issue(testca.Request{DNSNames: []string{n.Name}}), ca)
 		n.Args = append(n.Args, "--secure", "--tls-cert", files.Certificate, "--tls-key", files.Key,
-			"--peer-cert", files.Certificate, "--peer-key", files.Key, "--peer-ca", files.Authorities)
+			"--peer-cert", files.Certificate, "--peer-key", files.Key, "--peer-ca", files.Authorities,
+			"--create-until", proc.CreateUntil())
 		n.URL = strings.Replace(n.URL, "http:", "https:", 1)
 		n.Start()
 		c.groups = append(c.groups, cgroup.Prefer(t, n.ProcessID()))
