@@ -73,7 +73,7 @@ install_tools() {
     javac:default-jdk-headless prometheus-alertmanager:prometheus-alertmanager unzip:unzip busybox:busybox \
     mvn:maven checkstyle:checkstyle ssh:openssh-client /usr/sbin/sshd:openssh-server ksh:ksh mksh:mksh \
     /usr/sbin/pgbouncer:pgbouncer /usr/sbin/mariadbd:mariadb-server mariadb:mariadb-client less:less git:git \
-    /usr/bin/esbuild:esbuild; do
+    /usr/bin/esbuild:esbuild envsubst:gettext-base; do
     command -v "${tool%:*}" >/dev/null || missing+=("${tool#*:}")
   done
   for tool in consul tooz gevent fastapi uvicorn celery django pytest aiosqlite pymysql; do

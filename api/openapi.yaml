@@ -3084,6 +3084,11 @@ components:
               applied: {type: integer, format: int64, minimum: 0}
               namespaces: {type: integer, format: int64, minimum: 0, description: How many have locks or leases.}
               weight: {type: integer, format: int64, minimum: 0, description: "Its share of the ring, compared with the others'; 0 of the system's group."}
+        create_until:
+          $ref: "#/components/schemas/Time"
+          description: >-
+            The end of the responding node's permission to create a cluster. If the nodes lose their data before that
+            time, they create a second cluster. Missing unless the setting `create-until` permits that now.
         epoch: {type: integer, format: int64, minimum: 0, description: The version of the ring.}
         moves: {type: array, items: {$ref: "#/components/schemas/Move"}, description: "Moves of namespaces under way, as this node knows."}
         insecure: {type: boolean, description: "Whether the responding node accepts other machines without encryption or without access control, or `anyone` may acquire every lock of a secured cluster. Missing if not."}

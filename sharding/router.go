@@ -42,6 +42,8 @@ type Router struct {
 	clockOffset func() (offset time.Duration, ok bool)
 	// mayFound is set if the node may found a cluster: it had none at its start, and has not joined one.
 	mayFound bool
+	// gate is nil unless the node needs a permission for that.
+	gate *creationGate
 }
 
 func newRouter(c *Core, log zerolog.Logger) *Router {

@@ -80,6 +80,10 @@ type Config struct {
 	confirmedCluster string
 	// callers are members of a running cluster that have called an earlier start of this node.
 	callers []routing.Member
+	// startPause delays a start that follows a refusal.
+	startPause time.Duration
+	// permissionFile is the result of findPermissionFile.
+	permissionFile string
 	// isPeerListenSet distinguishes a peer address that the operator has chosen from the default.
 	isPeerListenSet bool
 	// ignoredVariables are the names of the LOCKD_ variables that are not settings.
@@ -204,7 +208,7 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 	f.StringVar(&c.Cluster.CreateUntil, "create-until", c.Cluster.CreateUntil,
 		"with --peer-ca or --access-file, empty nodes create a cluster only until this `time`, such as "+
 			"2027-01-08T17:00:00Z, and otherwise wait; a date means the end of that day in UTC; a time that is "+
-			"more than a day ahead permits nothing")
+			"more than a day ahead permits nothing; reloaded when it changes in the configuration file")
 	f.StringSliceVar(&c.Cluster.JoinAddrs, "join", c.Cluster.JoinAddrs,
 		"join the running cluster that has nodes at these peer `addresses`, as host:port,…; one reachable "+
 			"node is enough, and every address of a DNS name is tried")
@@ -361,6 +365,7 @@ func (c Config) Validate() error {
 	c.checkCluster(report)
 	c.checkJoin(report)
 	c.checkAccessFile(report)
+	c.checkCreateUntil(report)
 	if c.confirmedCluster != "" && !clusterIDPattern.MatchString(c.confirmedCluster) {
 		report("confirm-new-cluster", "%q is not a cluster's id; copy it from this node's log", c.confirmedCluster)
 	}

@@ -104,7 +104,7 @@ func TestEverySourceSetsEveryValue(t *testing.T) {
 		"secure": "true", "insecure": "true", "invitation": testInvitation, "peer-cert": "/c", "peer-key": "/k", "peer-ca": "/a", "peer-names": "spiffe://a/*,*.b",
 		"tls-cert": "cert.pem", "tls-key": "key.pem", "client-ca": "ca.pem", "audit-log": "audit.json", "metrics-namespaces": "jobs,deploy", "timer-slack": "false", "log-level": "debug", "log-format": "json",
 		"metrics-locks": "jobs/a,b", "zone": "west-1a", "remove-after": "2h", "rejoin-if-empty": "true",
-		"max-namespace-bytes": "2MiB", "peer-ca-key": "/s",
+		"max-namespace-bytes": "2MiB", "peer-ca-key": "/s", "access-file": "/f", "create-until": "2027-01-08T17:00:00Z",
 	}
 	want := Config{
 		Name:              "n2",
@@ -135,7 +135,7 @@ func TestEverySourceSetsEveryValue(t *testing.T) {
 		confirmedCluster:  strings.Repeat("A", 24),
 		isPeerListenSet:   true,
 	}
-	want.Cluster.RejoinIfEmpty = true
+	want.Cluster.RejoinIfEmpty, want.Cluster.CreateUntil, want.AccessFile = true, "2027-01-08T17:00:00Z", "/f"
 	joining := want
 	joining.Cluster.Nodes, joining.Cluster.JoinAddrs = nil, []string{"a:1", "b:2"}
 	joining.TLS.PeerCert, joining.TLS.PeerKey, joining.TLS.PeerNames, joining.TLS.PeerCAKey = "", "", nil, "/s"
@@ -272,6 +272,7 @@ func TestValidateReportsEveryProblem(t *testing.T) {
 		LogFormat:         "xml",
 		confirmedCluster:  "yes",
 	}
+	c.Cluster.CreateUntil, c.AccessFile = "soon", "access.yaml"
 	err := c.Validate()
 	if err == nil {
 		t.Fatal("no error")

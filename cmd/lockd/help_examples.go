@@ -199,6 +199,8 @@ lockd health --config lockd.yaml`,
 	"lockd restore": `
 # Stop the old cluster first.
 lockd restore --from lockd.zip --name new1 --data-dir data/new1
+# A node that waits for a cluster takes the backup while it runs.
+lockd restore --config lockd.yaml lockd.zip
 # If most nodes are lost for good, restore from the data directory of a surviving node.
 lockd restore --from-data-dir data/n1 --name new1 --data-dir data/new1`,
 

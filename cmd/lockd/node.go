@@ -47,6 +47,9 @@ func (r *nodeRun) openNode(ctx context.Context) error {
 		return markWrongSetting(explainStall(err))
 	}
 	r.followSharedCA(ctx)
+	if err := c.prepareStore(ctx, store); err != nil {
+		return errors.Join(err, store.Close())
+	}
 	if err := c.prepareFounder(store); err != nil {
 		return errors.Join(err, store.Close())
 	}
@@ -54,12 +57,16 @@ func (r *nodeRun) openNode(ctx context.Context) error {
 		return errors.Join(err, store.Close())
 	}
 	config := r.shardingConfig(store)
+	if config.Permission, err = r.followPermission(ctx); err != nil {
+		return errors.Join(err, store.Close())
+	}
 	if config.Join.Addrs, err = queryPeers(ctx, config, store); err != nil {
 		return errors.Join(err, store.Close())
 	}
-	if r.node, err = sharding.Open(ctx, config); err != nil {
+	if r.node, err = r.openOrJoin(ctx, config); err != nil {
 		return errors.Join(err, store.Close())
 	}
+	r.background.Go(func() { r.followInitPermission(ctx) })
 	return nil
 }
 

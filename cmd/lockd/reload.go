@@ -22,7 +22,8 @@ func reloadOnHangup(ctx context.Context, background *sync.WaitGroup, logger zero
 		for {
 			select {
 			case <-hangups:
-				logger.Info().Msg("SIGHUP: reloading certificates and the access file; other settings need a restart")
+				logger.Info().Msg("SIGHUP: reloading certificates, the access file and create-until; " +
+					"other settings need a restart")
 				reload()
 			case <-ctx.Done():
 				return

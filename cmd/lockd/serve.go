@@ -23,7 +23,6 @@ import (
 	"lockd/cmd/lockd/cmdline"
 	"lockd/cmd/lockd/datadir"
 	"lockd/cmd/lockd/listener"
-	"lockd/consensus"
 	"lockd/httpapi"
 	"lockd/internal/access"
 	"lockd/internal/audit"
@@ -58,35 +57,18 @@ func withConfig(
 			if err := c.load(line.Flags, os.Environ()); err != nil {
 				return err
 			}
+			var err error
+			if c.permissionFile, err = findPermissionFile(line.Flags, os.Environ()); err != nil {
+				return err
+			}
 			return run(ctx, c, line.Stdout, line.Stderr)
 		}
 	}
 }
 
-// serveNode runs a node until ctx is cancelled, the node is removed from the cluster, or a fatal error occurs. A node
-// that was about to found a cluster, and finds that one exists, is started a second time.
+// serveNode runs a node until ctx is cancelled, the node is removed from the cluster, or a fatal error occurs.
 func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
-	c = c.joiningIfUnlisted()
-	err := runNode(ctx, c, stdout, stderr)
-	refused, isRefused := errors.AsType[refusedFoundingError](err)
-	if !isRefused {
-		return err
-	}
-	if running, ok := errors.AsType[*sharding.RunningClusterError](refused.error); ok {
-		c.callers = append(c.callers, running.Caller)
-	}
-	return runNode(ctx, c, stdout, stderr)
-}
-
-// refusedFoundingError means that a node was waiting to found a cluster when it met a peer that probably has one. The
-// node has been closed, and joins that cluster at its next start.
-type refusedFoundingError struct{ error }
-
-// hasMetCluster reports whether a founder has failed because a peer knows it with other data, or not at all. The error
-// depends on who connects first: the peer refuses the node's call, or calls the node itself.
-func hasMetCluster(err error) bool {
-	return errors.Is(err, consensus.ErrRefusedByPeer) || errors.As(err, new(*consensus.LostCommitsError)) ||
-		errors.As(err, new(*sharding.RunningClusterError))
+	return runNodeRepeatedly(ctx, c.joiningIfUnlisted(), stdout, stderr)
 }
 
 // nodeRun is one run of a node, from its start to its shutdown. runNode calls its methods in order, and each of them
@@ -106,7 +88,9 @@ type nodeRun struct {
 	peers    *listener.Listener
 	exposure exposure
 
-	accessFile *accessFile // nil without --access-file
+	accessFile  *accessFile // nil without --access-file
+	permissions permissions
+	loans       chan *directoryLoan
 
 	node    *sharding.Node
 	servers clientServers
@@ -123,6 +107,7 @@ func runNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	// If stderr or stdout is a pipe and its reader exits, a write must fail instead of killing the process.
 	signal.Ignore(syscall.SIGPIPE)
 	r := &nodeRun{config: c, stdout: stdout, registry: prometheus.NewRegistry(), retired: make(chan struct{})}
+	r.loans = make(chan *directoryLoan)
 	r.metrics = metrics.New(r.registry, c.MetricsNamespaces...)
 	logger, logs := newLogger(c, stderr, r.metrics.CountDroppedLine)
 	defer logs.Close()
@@ -280,13 +265,14 @@ func (r *nodeRun) serveClients() {
 	default:
 		allowsPlain = true
 	}
-	r.servers.startAll(listener.NewTLS(r.tlsFiles, r.node.ServedCertificate, allowsPlain), r.fatal)
+	r.servers.startAll(listener.NewTLS(r.tlsFiles, r.servedCertificate, allowsPlain), r.fatal)
 }
 
 // serveAdminSocket serves the REST API on a socket in the data directory. Whoever can open it has all rights. The
 // caller must close the server.
 func (r *nodeRun) serveAdminSocket(restAPI *httpapi.Server) io.Closer {
 	admin := httpapi.NewHTTPServer(restAPI)
+	admin.Handler = r.withLoans(admin.Handler)
 	admin.BaseContext = func(net.Listener) context.Context {
 		return access.WithCaller(context.Background(), access.Operator(datadir.AdminSocket))
 	}
@@ -307,7 +293,9 @@ func (r *nodeRun) failIfUnprotected(ctx context.Context) {
 // announce reports the start to systemd and on stdout. It first waits for the node's certificate, because a script
 // may connect as soon as it sees either.
 func (r *nodeRun) announce(ctx context.Context) {
-	awaitServedCertificate(ctx, r.failure.Done(), r.config, r.node)
+	if !r.node.LacksPermission() {
+		awaitServedCertificate(ctx, r.failure.Done(), r.config, r.node)
+	}
 	if r.failure.Err() == nil {
 		r.background.Go(func() { notifySystemdWhenJoined(ctx, r.node, r.logger) })
 	}
@@ -330,6 +318,8 @@ func (r *nodeRun) awaitShutdown(ctx context.Context) error {
 		fmt.Fprintf(r.stdout, "lockd %s was removed from the cluster: its data directory %s is no longer used\n",
 			r.config.Name, r.config.DataDir)
 		return nil
+	case loan := <-r.loans:
+		return r.lend(loan)
 	case <-r.failure.Done():
 		return r.abort(context.Cause(r.failure))
 	}

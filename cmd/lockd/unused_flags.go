@@ -16,7 +16,7 @@ var (
 	}
 	restoreSettings = append([]string{
 		"name", "data-dir", "peer-listen", "advertise-peer", "cluster", "join", "groups", "replicas",
-		"log-level", "log-format",
+		"log-level", "log-format", "access-file",
 	}, healthSettings...)
 )
 

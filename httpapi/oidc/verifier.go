@@ -94,8 +94,8 @@ func (v *Verifier) verifyUncached(
 	}
 	c, ok := p.CallerWithJWT(issuer, subject, t.claims.Expiry.Time())
 	if !ok {
-		return nil, refuse("the JWT is valid, but no grant covers its name %s: lockd access allow adds one",
-			quote(issuer.Name+":"+subject))
+		return nil, refuse("the JWT is valid, but no grant covers its name %s: lockd access allow adds one, or "+
+			"the access file does", quote(issuer.Name+":"+subject))
 	}
 	c.JWTID = t.id()
 	return &verifiedJWT{text: text, caller: c, source: source, keys: keys}, nil

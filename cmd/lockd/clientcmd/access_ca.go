@@ -2,7 +2,6 @@ package clientcmd
 
 import (
 	"context"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
@@ -34,17 +33,11 @@ func (c *accessCall) printCA(ctx context.Context) error {
 
 // findOperatorsCA returns the certificates with which this command verifies the nodes, as PEM.
 func (c *accessCall) findOperatorsCA(ctx context.Context) (string, error) {
-	ca, err := c.readCallersCA()
+	certificates, err := c.readCallersCA()
 	if err != nil {
 		return "", err
 	}
-	var certificates []byte
-	for block, rest := pem.Decode(ca); block != nil; block, rest = pem.Decode(rest) {
-		if block.Type == "CERTIFICATE" { // the file may also have the CA's key
-			certificates = append(certificates, pem.EncodeToMemory(block)...)
-		}
-	}
-	if certificates == nil {
+	if len(certificates) == 0 {
 		return "", errUnknownCA
 	}
 	// A response through the admin socket does not prove that the file belongs to this cluster.
