@@ -23,10 +23,12 @@ generate:
 	GOBIN=$(BIN) go install tool
 	PATH="$(BIN):$$PATH" go generate ./...
 
-# Writes the generated tables of the manual. One package at a time, because several can write to one page.
+# Writes the generated tables of the manual, the chart's alerts and deploy/kubernetes. One package at a time, because
+# several can write to one page, and in the order of their names, because test/kubernetes reads what test/docs writes.
 docs:
-	UPDATE_DOCS=1 go test -p 1 -count=1 -run ^TestGenerated $$(grep -rl --include='*_test.go' '^func TestGenerated' . | \
-		xargs dirname | sort -u)
+	for package in $$(grep -rl --include='*_test.go' '^func TestGenerated' . | xargs dirname | sort -u); do \
+		UPDATE_DOCS=1 go test -C $$package -count=1 -run ^TestGenerated || exit 1; \
+	done
 
 lint: lint-windows
 	@files=$$(gofmt -l .) && test -z "$$files" || { echo "not formatted: $$files"; exit 1; }

@@ -1,10 +1,13 @@
+# "make docs" generates this file from deploy/helm/lockd.
+#
 # Makes the Prometheus Operator scrape each node once. A ServiceMonitor would find each pod behind two Services, and
-# double all sums. docs/kubernetes.md has the commands for the token.
+# double all sums.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: lockd
-  labels: {app.kubernetes.io/name: lockd}
+  labels:
+    app.kubernetes.io/name: lockd
 spec:
   selector:
     matchLabels: {app.kubernetes.io/name: lockd}
@@ -13,11 +16,11 @@ spec:
       scheme: https
       honorLabels: true # lockd's label "namespace" is not that of Kubernetes
       authorization:
-        credentials: {name: lockd-metrics, key: token}
+        credentials: {name: "lockd-metrics", key: token} # from "lockd access token prometheus metrics"
       tlsConfig:
         serverName: lockd # the certificates do not have the addresses of the pods
-        ca:
-          secret: {name: lockd-metrics, key: ca.crt}
+        ca: # the Operator gives Prometheus only this entry of the Secret, and not the CA's key
+          secret: {name: "lockd-ca", key: tls.crt}
       relabelings:
         # A replaced pod keeps its name, but not its address.
         - {sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}

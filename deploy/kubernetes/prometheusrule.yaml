@@ -1,16 +1,19 @@
-# "make docs" generates this file from deploy/lockd.rules.yml.
+# "make docs" generates this file from deploy/helm/lockd.
 #
-# It needs the Prometheus Operator. Apply it once for each Prometheus, however many lockd clusters that scrapes: a
-# second copy would record the same time series. docs/kubernetes.md names the label that Prometheus may select it by.
+# Apply this once for each Prometheus, however many lockd clusters that scrapes: a second copy would record the same
+# time series. docs/kubernetes.md names the label that Prometheus may select it by.
 #
 # An AlertmanagerConfig gets only the alerts of its own namespace. So alerts take that label from their job, which
-# podmonitor.yaml names NAMESPACE/lockd. LockdHoldersDie and the alerts of single jobs keep lockd's namespace.
+# the PodMonitor names NAMESPACE/lockd. LockdHoldersDie and the alerts of single jobs keep lockd's namespace.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: lockd
-  labels: {app.kubernetes.io/name: lockd}
+  labels:
+    app.kubernetes.io/name: lockd
 spec:
+  # "make docs" generates these rules from deploy/lockd.rules.yml.
+  #
   # Alerts for the nodes that Prometheus scrapes as the job "lockd" or "PREFIX/lockd". If there are several clusters, give
   # each its own prefix, or its targets the label cluster. Every rule keeps job and cluster apart.
   #

@@ -10,20 +10,7 @@ import (
 	"lockd/internal/testing/manual"
 )
 
-const prometheusRuleHead = `# "make docs" generates this file from deploy/lockd.rules.yml.
-#
-# It needs the Prometheus Operator. Apply it once for each Prometheus, however many lockd clusters that scrapes: a
-# second copy would record the same time series. docs/kubernetes.md names the label that Prometheus may select it by.
-#
-# An AlertmanagerConfig gets only the alerts of its own namespace. So alerts take that label from their job, which
-# podmonitor.yaml names NAMESPACE/lockd. LockdHoldersDie and the alerts of single jobs keep lockd's namespace.
-apiVersion: monitoring.coreos.com/v1
-kind: PrometheusRule
-metadata:
-  name: lockd
-  labels: {app.kubernetes.io/name: lockd}
-spec:
-`
+const chartRulesHead = "# \"make docs\" generates these rules from deploy/lockd.rules.yml.\n#\n"
 
 var alertLabels = regexp.MustCompile(`(?m)^( +)labels: \{(severity: \w+)\}$`)
 
@@ -43,22 +30,16 @@ func addNamespaces(rules string) string {
 	return strings.Join(alerts, "")
 }
 
-func TestGeneratedPrometheusRule(t *testing.T) {
-	const file = "deploy/kubernetes/prometheusrule.yaml"
-	var want strings.Builder
-	want.WriteString(prometheusRuleHead)
-	for line := range strings.Lines(addNamespaces(manual.Read(t, "deploy/lockd.rules.yml"))) {
-		if line != "\n" {
-			want.WriteString("  ")
-		}
-		want.WriteString(line)
-	}
+// A chart cannot read files outside its directory, so it has a copy of the rules for its PrometheusRule.
+func TestGeneratedRulesOfTheChart(t *testing.T) {
+	const file = "deploy/helm/lockd/files/rules.yml"
+	want := chartRulesHead + addNamespaces(manual.Read(t, "deploy/lockd.rules.yml"))
 	if os.Getenv("UPDATE_DOCS") != "" {
-		if err := os.WriteFile(filepath.Join(manual.Root(t), file), []byte(want.String()), 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(manual.Root(t), file), []byte(want), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if manual.Read(t, file) != want.String() {
+	if manual.Read(t, file) != want {
 		t.Errorf("%s is not current; run: make docs", file)
 	}
 }

@@ -3,6 +3,7 @@ package kubernetestest
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -49,5 +50,30 @@ func TestKustomizationSetsNamespaceAndImage(t *testing.T) {
 				t.Errorf("an address has a fixed namespace:\n%s", text)
 			}
 		})
+	}
+}
+
+func TestKustomizationsPatchDeclaresACluster(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS(manifests)); err != nil {
+		t.Fatal(err)
+	}
+	uncommented := regexp.MustCompile(`(?m)^# (patches:|  )`).ReplaceAll(readFile(t, "kustomization.yaml"), []byte("$1"))
+	if err := os.WriteFile(filepath.Join(dir, "kustomization.yaml"), uncommented, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	built, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(filesys.MakeFsOnDisk(), dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	manifest, err := built.AsYaml()
+	if err != nil {
+		t.Fatal(err)
+	}
+	o := decodeObjects(t, string(manifest))
+	config := decodePart[map[string]string](t, o.configFile(t, variable(o.node(), "LOCKD_CONFIG").Value))
+	access := decodePart[accessFile](t, o.configFile(t, config["access-file"]))
+	if config["create-until"] == "" || len(access.Allow) == 0 || o.config.Data["LOCKD_CLUSTER"] == "" {
+		t.Errorf("the ConfigMap has %v", o.config.Data)
 	}
 }

@@ -1,54 +1,70 @@
 package kubernetestest
 
 import (
-	"bytes"
-	"reflect"
-	"slices"
+	"os/exec"
 	"strings"
 	"testing"
-
-	apps "k8s.io/api/apps/v1"
-	core "k8s.io/api/core/v1"
+	"time"
 )
 
-func TestRestoreWritesWhatTheFirstPodReads(t *testing.T) {
-	var (
-		set   apps.StatefulSet
-		claim core.PersistentVolumeClaim
-		pod   core.Pod
-	)
-	document, _, _ := bytes.Cut(readFile(t, "lockd.yaml"), []byte("\n---\n"))
-	decodeStrictly(t, document, &set)
-	first, second, _ := bytes.Cut(readFile(t, "restore.yaml"), []byte("\n---\n"))
-	decodeStrictly(t, first, &claim)
-	decodeStrictly(t, second, &pod)
+// restoreStandIns replace the commands of the restore's first block. It is noon on 8 January 2027.
+const restoreStandIns = `
+unzip() { [ "$broken" != backup ]; }
+date() { [ "$*" = '-u +%FT%TZ' ] && echo 2027-01-08T12:00:00Z; }
+kubectl() {
+  case "$*" in
+  'get configmap lockd -o jsonpath={.data.lockd\.yaml}') [ "$broken" != kubectl ] && printf %s "$config" ;;
+  'delete '*) echo "$*" ;;
+  *) false ;;
+  esac
+}
+`
 
-	firstPod, template := set.Name+"-0", set.Spec.VolumeClaimTemplates[0]
-	node, restore := set.Spec.Template.Spec.Containers[0], pod.Spec.Containers[0]
-	for what, pair := range map[string][2]any{
-		"name of the claim":         {claim.Name, template.Name + "-" + firstPod},
-		"labels of the claim":       {claim.Labels, set.Spec.Selector.MatchLabels}, // a later restore deletes by them
-		"list of the nodes":         {findSource(t, restore, "LOCKD_CLUSTER"), findSource(t, node, "LOCKD_CLUSTER")},
-		"claim":                     {claim.Spec, template.Spec},
-		"security of the pod":       {pod.Spec.SecurityContext, set.Spec.Template.Spec.SecurityContext},
-		"security of the container": {restore.SecurityContext, node.SecurityContext},
-		"mounts":                    {restore.VolumeMounts, node.VolumeMounts},
+// Pods that are emptied while createUntil lasts would create a second cluster, without the pause of a restore.
+func TestRestoreDeletesNothingWhileThePermissionLasts(t *testing.T) {
+	configOf := func(createUntil string) string {
+		return install(t, "createUntil: "+createUntil).config.Data["lockd.yaml"]
+	}
+	for _, c := range []struct {
+		config, broken string
+		deletes        bool
+	}{
+		{configOf(`""`), "", true},
+		{configOf("2027-01-08T11:59:59Z"), "", true},
+		{configOf("2027-01-07"), "", true},
+		{configOf("2026-12-31T23:00:00Z"), "", true},
+		{configOf("2027-01-08T12:00:00Z"), "", false},
+		{configOf("2027-01-08T12:00:01Z"), "", false},
+		{configOf("2027-01-08"), "", false},
+		{configOf("2027-02-01T00:00:00Z"), "", false}, // it permits nothing yet, but will
+		{configOf(`""`), "backup", false},
+		{configOf(`""`), "kubectl", false},
+		// As people write it into a kustomization:
+		{`create-until: "2027-01-08"`, "", false},
+		{"create-until:  '2027-01-08T13:00:00Z' # an hour ahead\r\n", "", false},
+		{"create-until: 2027-01-07 # the installation", "", true},
 	} {
-		if !reflect.DeepEqual(pair[0], pair[1]) {
-			t.Errorf("%s: %v, but the StatefulSet has %v", what, pair[0], pair[1])
+		block := exec.Command("bash", "-c", restoreStandIns+blockOfPage(t, "Restore a backup", "sh"))
+		block.Env = append(block.Environ(), "config="+c.config, "broken="+c.broken)
+		output, err := block.CombinedOutput()
+		if strings.Contains(string(output), "delete pvc") != c.deletes || (err == nil) != c.deletes {
+			t.Errorf("%+v: %v: %s", c, err, output)
 		}
 	}
-	if !slices.Equal(restore.Args, []string{"restore", "--from=-"}) {
-		t.Errorf("%q must leave the pause to lockd restore, which knows the longest hold in the backup", restore.Args)
+}
+
+// The command calculates with a time zone, because the date of macOS has no -d.
+func TestInstallPermitsAnHour(t *testing.T) {
+	_, rest, _ := strings.Cut(blockOfPage(t, "Install", "sh"), `createUntil="$(`)
+	command, _, _ := strings.Cut(rest, `)"`)
+	earliest := time.Now().Add(time.Hour - 2*time.Second) // date prints whole seconds, of a coarser clock
+	output, err := exec.Command("sh", "-c", command).Output()
+	if err != nil {
+		t.Fatal(err)
 	}
-	want := make(map[string]string)
-	for _, v := range node.Env {
-		want[v.Name] = strings.ReplaceAll(v.Value, "$(LOCKD_NAME)", firstPod)
+	got, err := time.Parse(time.RFC3339, strings.TrimSpace(string(output)))
+	if err != nil || got.Before(earliest) || got.After(time.Now().Add(time.Hour)) {
+		t.Errorf("%s prints %s: %v", command, output, err)
 	}
-	want["LOCKD_NAME"] = firstPod
-	for _, v := range restore.Env {
-		if v.Value != want[v.Name] {
-			t.Errorf("%s is %q, want %q", v.Name, v.Value, want[v.Name])
-		}
-	}
+	render(t, "createUntil: "+string(output))
 }
