@@ -144,11 +144,11 @@ func TestBadValuesAreRefused(t *testing.T) {
 		"settings: {create_until: 2027-01-08}":   "create_until",
 		"storage: {size: 10}":                    "/storage/size",
 
-		"access: {tokens: {}}":                                    "allow",
-		"access: {allow: {}, alow: {}}":                           "alow",
-		"access: {allow: {ci: lock}}":                             "/access/allow/ci",
-		"access: {allow: {}, issuers: {k8s: {kubernetes: true}}}": "audience",
-		"access: {allow: {}, tokens: {a: {rules: [read]}}}":       "secret_files",
+		"access: {tokens: {}}":                                   "allow",
+		"access: {allow: {}, alow: {}}":                          "alow",
+		"access: {allow: {ci: lock}}":                            "/access/allow/ci",
+		"access: {allow: {}, issuers: {ci: {url: example.com}}}": "audience",
+		"access: {allow: {}, tokens: {a: {rules: [read]}}}":      "secret_files",
 
 		// The chart's own clients must not replace the stored rules with a file that has only theirs.
 		"podMonitor: {enabled: true}":  "declare access",

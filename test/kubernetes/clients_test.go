@@ -1,6 +1,7 @@
 package kubernetestest
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"testing"
@@ -18,7 +19,8 @@ func rulesOfJob(t *testing.T, access accessFile, job batch.CronJob, tokenFile st
 	for _, source := range volume.Projected.Sources {
 		token := source.ServiceAccountToken
 		for name, issuer := range access.Issuers {
-			if token != nil && token.Path == path && issuer.Kubernetes && issuer.Audience == token.Audience {
+			audience := cmp.Or(issuer.Audience, "lockd")
+			if token != nil && token.Path == path && issuer.Kubernetes && audience == token.Audience {
 				caller := fmt.Sprintf("%s:system:serviceaccount:%s:%s", name, job.Namespace, pod.ServiceAccountName)
 				rules = append(rules, access.Allow[caller]...)
 			}
@@ -41,8 +43,13 @@ func TestManualsCronJobLogsInWithItsServiceAccount(t *testing.T) {
 }
 
 func TestBackupJobMayOnlyBackUp(t *testing.T) {
-	for _, name := range []string{"manual", "all"} {
-		o := install(t, sampleValues(t)[name])
+	samples := sampleValues(t)
+	for name, values := range map[string]string{
+		"manual": samples["manual"],
+		"all":    samples["all"],
+		"least":  "access: {allow: {}, issuers: {k8s: {kubernetes: true}}}\nbackup: {enabled: true, upload: {image: a}}",
+	} {
+		o := install(t, values)
 		o.cronJob.Namespace = namespace
 		template := o.cronJob.Spec.JobTemplate.Spec.Template
 		pod, save := template.Spec, template.Spec.InitContainers[0]

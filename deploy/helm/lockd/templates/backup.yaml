@@ -58,7 +58,7 @@ spec:
             - name: lockd
               projected:
                 sources:
-                  - serviceAccountToken: {audience: {{ quote $issuer.audience }}, expirationSeconds: 3600, path: token}
+                  - serviceAccountToken: {audience: {{ $issuer.audience | default "lockd" | quote }}, expirationSeconds: 3600, path: token}
                   - secret: # without the CA's key
                       name: {{ quote .Values.ca.secretName }}
                       items: [{key: tls.crt, path: ca.pem}]
