@@ -3,72 +3,47 @@
 package compose
 
 import (
+	"encoding/json"
 	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
-	"go.yaml.in/yaml/v4"
-
 	"lockd/api"
 	"lockd/internal/testing/manual"
 	"lockd/internal/testing/proc"
 )
 
-// scrapePod reads the metrics of a pod with the settings of deploy/kubernetes/podmonitor.yaml.
-func scrapePod(t *testing.T, dir, pod string) string {
-	t.Helper()
-	type secretKey struct{ Name, Key string }
-	var monitor struct {
-		Spec struct {
-			Endpoints []struct {
-				Port, Scheme  string
-				Authorization struct{ Credentials secretKey }
-				TLS           struct {
-					ServerName string `yaml:"serverName"`
-					CA         struct{ Secret secretKey }
-				} `yaml:"tlsConfig"`
-			} `yaml:"podMetricsEndpoints"`
-		}
-	}
-	if err := yaml.Unmarshal([]byte(manual.Read(t, "deploy/kubernetes/podmonitor.yaml")), &monitor); err != nil {
-		t.Fatal(err)
-	}
-	if endpoints := monitor.Spec.Endpoints; len(endpoints) != 1 || endpoints[0].Port != "rest" {
-		t.Fatalf("each pod must be scraped once, at its port rest: %+v", endpoints)
-	}
-	e := monitor.Spec.Endpoints[0]
-	file := func(s secretKey) string { return filepath.Join(dir, "secrets", s.Name, s.Key) }
-	return run(t, "curl", "-fsS", "--noproxy", "*", "--connect-to", "::"+run(t, "docker", "port", pod, "8080"),
-		"--cacert", file(e.TLS.CA.Secret), "--oauth2-bearer", run(t, "cat", file(e.Authorization.Credentials)),
-		e.Scheme+"://"+e.TLS.ServerName+":8080/metrics")
-}
-
 // installation is a cluster that a reader of docs/kubernetes.md operates.
 type installation struct {
 	kubernetes
 	// The blocks of the manual:
-	createCA, issueCertificates, apply, backUp, connect, monitor string
-	replaceVolume, shrink, restore, upgradeBesideBrokenPod       string
-	awaitTolerance                                               string
+	createCAAndInstall, apply, connect, backUp, createMetricsToken, monitorValues string
+	taint, replaceVolume, removeNodes, deleteVolumes, emptyPods, restore          string
+	upgradeBesideBrokenPod, takeOver, awaitTolerance                              string
 }
 
-// There is no Kubernetes on CI. Docker runs the pods with the same environment, names, user and
-// certificates, which the commands of docs/kubernetes.md make.
+// There is no Kubernetes on CI. Docker runs the chart's pods with the same environment, files, names and user.
 func TestPodsOfKubernetes(t *testing.T) {
-	install := manual.Blocks(t, "docs/kubernetes.md", "Install")
+	monitor := manual.Blocks(t, "docs/kubernetes.md", "Monitor the cluster")
+	shrink := manual.Blocks(t, "docs/kubernetes.md", "Shrink")
+	restore := manual.Blocks(t, "docs/kubernetes.md", "Restore a backup")
 	k := installation{
-		createCA:               install[0].Text(),
-		issueCertificates:      install[1].Text(),
-		apply:                  install[2].Text(),
-		backUp:                 install[3].Text(),
+		createCAAndInstall:     manual.Blocks(t, "docs/kubernetes.md", "Install")[1].Text(),
+		apply:                  manual.Blocks(t, "docs/kubernetes.md", "Change the values")[0].Text(),
 		connect:                manual.Blocks(t, "docs/kubernetes.md", "Connect your pods")[0].Text(),
-		monitor:                manual.Blocks(t, "docs/kubernetes.md", "Monitor the cluster")[0].Text(),
+		backUp:                 manual.Blocks(t, "docs/kubernetes.md", "Back up")[0].Text(),
+		createMetricsToken:     monitor[0].Text(),
+		monitorValues:          monitor[1].Text(),
+		taint:                  manual.Blocks(t, "docs/kubernetes.md", "When a machine dies")[0].Text(),
 		replaceVolume:          manual.Blocks(t, "docs/kubernetes.md", "Replace a lost volume")[0].Text(),
-		shrink:                 manual.Blocks(t, "docs/kubernetes.md", "Shrink")[0].Text(),
-		restore:                manual.Blocks(t, "docs/kubernetes.md", "Restore a backup")[0].Text(),
+		removeNodes:            shrink[0].Text(),
+		deleteVolumes:          shrink[1].Text(),
+		emptyPods:              restore[0].Text(),
+		restore:                restore[1].Text(),
 		upgradeBesideBrokenPod: manual.Blocks(t, "docs/kubernetes.md", "Upgrade")[0].Text(),
+		takeOver:               manual.Blocks(t, "docs/kubernetes.md", "Let Helm take over")[0].Text(),
 	}
 	// Only the loop applies to pods. test/packaging runs the other steps of an upgrade.
 	for _, step := range manual.Parse("docs/upgrade.md", manual.Read(t, "docs/upgrade.md")) {
@@ -91,6 +66,12 @@ func TestPodsOfKubernetes(t *testing.T) {
 	k.checkMonitoring()
 }
 
+// setValues writes values.yaml. Docker has no API server, so the values lack the manual's issuer. test/kubernetes
+// checks that the manual's rule fits its CronJob.
+func (k installation) setValues(more ...string) {
+	k.writeFile("values.yaml", "access: {allow: {}}\n"+strings.Join(more, "\n"))
+}
+
 // requireRecovery waits for all pods, and checks the cluster through one of them.
 func (k installation) requireRecovery(pod string) {
 	k.t.Helper()
@@ -105,25 +86,38 @@ func (k installation) requireRecovery(pod string) {
 	}
 }
 
+// zoneOf returns the zone that restartPods gives to a pod.
+func zoneOf(pod string) string { return fmt.Sprint("zone-", slices.Index(allPods, pod)%3) }
+
 func (k installation) awaitZones() {
 	k.t.Helper()
-	proc.Eventually(k.t, patience, fmt.Sprint("the nodes have the zones ", k.zones), func() bool {
-		return !slices.ContainsFunc(k.cluster("lockd-0").Nodes, func(n api.Node) bool { return n.Zone != k.zones[n.Name] })
+	proc.Eventually(k.t, patience, "the nodes have their zones", func() bool {
+		return !slices.ContainsFunc(k.cluster("lockd-0").Nodes, func(n api.Node) bool { return n.Zone != zoneOf(n.Name) })
 	})
 }
 
 func (k installation) install() {
-	k.shell(k.createCA)
-	k.shell(k.issueCertificates)
-	k.fail(k.createCA, "certificates") // a second CA would lock the clients out at the next renewal
-	k.shell(k.apply)
+	k.setValues()
+	k.shell(k.createCAAndInstall)
+	ca := k.shell("cksum lockd-ca/* secrets/lockd-ca/*")
+	k.fail(k.createCAAndInstall, "lockd-ca")
+	if k.shell("cksum lockd-ca/* secrets/lockd-ca/*") != ca {
+		k.t.Fatal("the repeated commands have replaced the CA")
+	}
 	k.checkBackup()
+	k.fail(k.emptyPods, "createUntil has not passed")
+	k.requirePods(3)
 	k.shell(k.connect)
-	k.checkClientSecret()
-	k.shell(k.monitor)
+	k.checkClientDirectory()
 	k.shell(`token=$(kubectl exec lockd-0 -- /lockd access token survivor lock:jobs/nightly)
 docker exec --env LOCKD_TOKEN="$token" lockd-0 /lockd acquire --ttl 1h --owner survivor jobs/nightly`)
-	k.awaitZones() // none
+
+	k.shell(k.createMetricsToken)
+	k.setValues(k.monitorValues)
+	k.shell(k.apply) // also ends the permission to create a cluster
+	proc.Eventually(k.t, patience, "the running node has the declared token", func() bool {
+		return strings.Contains(k.lockd("lockd-0", "access list"), "prometheus")
+	})
 }
 
 // checkBackup also lets kubectl drop the end of its output and exit with 0, as the real one can on a slow network.
@@ -133,34 +127,39 @@ func (k installation) checkBackup() {
 	k.shell("unzip -tq lockd.zip")
 }
 
-// checkClientSecret runs a client that has nothing but the Secret. lockd-0 stands for the Service.
-func (k installation) checkClientSecret() {
+// checkClientDirectory runs a client that has nothing but the manual's ConfigMap, and an access token in the place of
+// its JWT. lockd-0 stands for the Service.
+func (k installation) checkClientDirectory() {
+	k.shell(`token=$(kubectl exec lockd-0 -- /lockd access token reports 'lock:reports/*')
+store configmaps/lockd-client token <<<"$token"`)
 	ip := run(k.t, "docker", "inspect", "--format", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", "lockd-0")
 	run(k.t, "docker", "run", "--rm", "--network", project, "--add-host", "lockd.default.svc:"+ip,
-		"--volume", filepath.Join(k.dir, "secrets", "lockd-reports")+":/var/run/lockd:ro",
+		"--volume", filepath.Join(k.dir, "configmaps", "lockd-client")+":/var/run/lockd:ro",
 		"--env", "LOCKD_CLIENT_DIR=/var/run/lockd", lockdImage, "status", "reports/sales")
 }
 
 func (k installation) restartPods() {
-	for i, pod := range allPods { // as after an upgrade of Kubernetes
-		k.zones[pod] = fmt.Sprint("zone-", i%3)
+	for _, pod := range allPods { // as after an upgrade of Kubernetes
+		k.writeFile(pod+".zone", zoneOf(pod))
 	}
-	k.setManifest()
-	k.shell(k.apply)
+	k.shell(k.takeOver)
 	for _, pod := range slices.Backward(allPods[:3]) { // a rolling update
 		k.shell("kubectl delete pod/" + pod)
 		k.requireRecovery(pod)
 	}
 	k.awaitZones()
 
-	k.shell("kubectl scale statefulset lockd --replicas 0")
-	k.shell("for n in 2 1 0; do start_node lockd-$n; done") // in this order, pods get each other's addresses
-	k.shell(k.apply)
+	// In this order, the pods get each other's addresses.
+	k.shell("for n in 0 1 2; do delete_pod lockd-$n; done; for n in 2 1 0; do start_pod lockd-$n; done")
 	k.requireRecovery("lockd-0")
 
 	run(k.t, "docker", "stop", "lockd-0")
 	k.shell(k.upgradeBesideBrokenPod)
 	k.requireRecovery("lockd-0")
+
+	run(k.t, "docker", "kill", "lockd-2")
+	k.shell(strings.Replace(k.taint, "MACHINE", "lockd-2", 1))
+	k.requireRecovery("lockd-2")
 }
 
 func (k installation) healVolumes() {
@@ -174,7 +173,7 @@ func (k installation) healVolumes() {
 	k.awaitLog("lockd-1", "majority without")
 	k.awaitLog("lockd-2", "majority without")
 	run(k.t, "docker", "restart", "lockd-1")
-	k.shell("delete_pod lockd-2; rm -r data-lockd-2; mv lost-lockd-2 data-lockd-2; start_node lockd-2")
+	k.shell("delete_pod lockd-2; rm -r data-lockd-2; mv lost-lockd-2 data-lockd-2; start_pod lockd-2")
 	k.requireRecovery("lockd-1")
 	k.shell("kubectl delete pod/lockd-1")
 	k.requireRecovery("lockd-1")
@@ -182,23 +181,7 @@ func (k installation) healVolumes() {
 }
 
 func (k installation) growToFive() {
-	issue := strings.Replace(k.issueCertificates, "lockd-2;", "lockd-2 lockd-3 lockd-4;", 1)
-	secret := k.shell("cksum secrets/lockd-certificates/*")
-	k.shell("mv ca.key elsewhere")
-	k.fail(issue, "ca.key")
-	if k.shell("cksum secrets/lockd-certificates/*") != secret {
-		k.t.Fatal("the Secret has changed, although no certificate was issued")
-	}
-	k.shell("mv elsewhere ca.key")
-	k.shell(issue)
-
-	k.shell("kubectl scale statefulset lockd --replicas 4")
-	k.awaitLog("lockd-3", "is not among")
-	k.shell("delete_pod lockd-3") // unlike the kubelet, Docker would restart it with the old list
-
-	const last = "lockd-2=lockd-2.lockd-nodes:7080"
-	k.setManifest("replicas: 3", "replicas: 5",
-		last, last+",lockd-3=lockd-3.lockd-nodes:7080,lockd-4=lockd-4.lockd-nodes:7080")
+	k.setValues(k.monitorValues, "replicas: 5")
 	k.shell(k.apply)
 	k.requirePods(5)
 	k.requireRecovery("lockd-4")
@@ -207,15 +190,19 @@ func (k installation) growToFive() {
 
 func (k installation) restoreFive() {
 	k.shell("kubectl exec lockd-4 -- /lockd cluster backup - >whole.zip; head -c -100 whole.zip >lockd.zip")
-	k.fail(k.restore, "lockd.zip")
+	k.fail(k.emptyPods, "lockd.zip")
 	k.requirePods(5)
+	k.shell("mv whole.zip lockd.zip")
 
 	// lockd-3 and lockd-4 keep their volumes, and must not return with them.
 	old := k.cluster("lockd-0").ID
 	k.loseVolumes("lockd-0", "lockd-1", "lockd-2")
-	k.shell("echo none >other; python3 -m zipfile -c lockd.zip other")
-	k.fail(k.restore, "lockd restore") // leaves its pod and its volume behind
-	k.shell("mv whole.zip lockd.zip")
+	k.fail(k.restore, "lockd restore")
+	k.shell(k.emptyPods)
+	k.shell("helm upgrade lockd deploy/helm/lockd -f values.yaml") // as a controller would
+	for _, pod := range allPods {
+		k.awaitLog(pod, "create-until")
+	}
 	k.shell(k.restore)
 	for _, pod := range allPods {
 		k.requireRecovery(pod)
@@ -228,44 +215,50 @@ func (k installation) restoreFive() {
 }
 
 func (k installation) shrinkToThree() {
-	// Without lockd-1, only one pod can go.
-	run(k.t, "docker", "stop", "lockd-1")
-	k.fail(k.shrink, "lockd-1 is down")
-	k.requirePods(4)
-	run(k.t, "docker", "start", "lockd-1")
-	k.requireRecovery("lockd-0")
-	k.shell(k.shrink)
-	k.requirePods(3)
-
-	k.shell(k.apply) // the manifest still has five pods, and nothing is left that keeps them out
-	k.requirePods(5)
-
 	// A removed pod stays out although it restarts, and returns with an empty volume.
 	k.lockd("lockd-0", "cluster remove lockd-4")
 	k.awaitLog("lockd-4", "this node was removed from the cluster")
 	k.shell(strings.ReplaceAll(k.replaceVolume, "lockd-1", "lockd-4"))
 	k.requireRecovery("lockd-4")
-	k.shell(k.shrink)
+	k.requirePods(5)
 
-	k.setManifest()
+	k.shell(k.removeNodes)
+	k.setValues(k.monitorValues)
 	k.shell(k.apply)
+	k.shell(k.deleteVolumes)
+	k.requirePods(3)
 	k.shell("kubectl delete pod/lockd-0") // it gets the shorter list
 	k.requireRecovery("lockd-0")
-	k.fail(strings.Replace(k.shrink, "keep=3", "keep=2", 1), "each group is to have 3 replicas")
-	k.requirePods(3)
 }
 
+// checkMonitoring reads the metrics with the settings of the PodMonitor, whose token the restore must have kept.
 func (k installation) checkMonitoring() {
-	t, dir := k.t, k.dir
-	for _, name := range []string{"lockd", "lockd.default", "lockd.default.svc", "lockd.default.svc.cluster.local"} {
-		run(t, "curl", "-fsS", "--noproxy", "*", "--connect-to", "::"+run(t, "docker", "port", "lockd-0", "8080"),
-			"--cacert", filepath.Join(dir, "certificates", "ca.crt"),
-			"--oauth2-bearer", run(t, "cat", filepath.Join(dir, "secrets", "lockd-metrics", "token")),
-			"https://"+name+":8080/metrics")
+	type secretKey struct{ Name, Key string }
+	var endpoints []struct {
+		Port, Scheme  string
+		Authorization struct{ Credentials secretKey }
+		TLSConfig     struct {
+			ServerName string
+			CA         struct{ Secret secretKey }
+		}
 	}
+	if err := json.Unmarshal([]byte(k.shell("object PodMonitor | jq .spec.podMetricsEndpoints")), &endpoints); err != nil {
+		k.t.Fatal(err)
+	}
+	if len(endpoints) != 1 || endpoints[0].Port != "rest" {
+		k.t.Fatalf("each pod must be scraped once, at its port rest: %+v", endpoints)
+	}
+	e := endpoints[0]
+	file := func(s secretKey) string { return filepath.Join(k.dir, "secrets", s.Name, s.Key) }
+	names := []string{e.TLSConfig.ServerName, "lockd.default", "lockd.default.svc", "lockd.default.svc.cluster.local"}
 	for _, pod := range allPods[:3] {
-		if want := fmt.Sprintf("lockd_node_info{node=%q} 1", pod); !strings.Contains(scrapePod(t, dir, pod), want) {
-			t.Errorf("no %s in the metrics of %s", want, pod)
+		for _, name := range names {
+			metrics := run(k.t, "curl", "-fsS", "--noproxy", "*", "--connect-to", "::"+run(k.t, "docker", "port", pod, "8080"),
+				"--cacert", file(e.TLSConfig.CA.Secret), "--oauth2-bearer", run(k.t, "cat", file(e.Authorization.Credentials)),
+				e.Scheme+"://"+name+":8080/metrics")
+			if want := fmt.Sprintf("lockd_node_info{node=%q} 1", pod); !strings.Contains(metrics, want) {
+				k.t.Errorf("no %s in the metrics of %s", want, pod)
+			}
 		}
 	}
 }
