@@ -543,6 +543,38 @@ spec:
             description: "A caller's last token {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}. lockd access list shows which."
             runbook_url: "{{ $externalURL }}/user/runbook.html#lockdtokenexpires"
 
+        # A node with an invalid file does not start again.
+        - record: instance:lockd_access_file_invalid:invalid
+          expr: |
+            lockd_access_file_invalid == 1
+            or instance:lockd_access_file_invalid:invalid and on (job, cluster, instance) instance:up:silent
+        - alert: LockdAccessFileInvalid
+          expr: instance:lockd_access_file_invalid:invalid
+          for: 5m
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
+          annotations:
+            summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}lockd node {{ $labels.instance }} cannot use its access file"
+            description: "{{ $labels.instance }} follows an earlier version of the file, and would not start again. Its log has the error."
+            runbook_url: "{{ $externalURL }}/user/runbook.html#lockdaccessfileinvalid"
+
+        # The delay outlasts the rolling restart that gives the nodes their first file.
+        - record: cluster:lockd_access_file_digest:versions
+          expr: |
+            count by (job, cluster) (count_values by (job, cluster) ("digest", lockd_access_file_digest)) > 1
+            or cluster:lockd_access_file_digest:versions and on (job, cluster) instance:up:silent
+        - alert: LockdAccessFilesDiffer
+          expr: cluster:lockd_access_file_digest:versions
+          for: 30m
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
+          annotations:
+            summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}The lockd nodes have different access files"
+            description: "The nodes follow {{ $value }} versions of the access rules, so some admit callers whom others refuse."
+            runbook_url: "{{ $externalURL }}/user/runbook.html#lockdaccessfilesdiffer"
+
         # The gauge is NaN while the disk fails or stalls, and every comparison with NaN is false.
         - record: instance:lockd_store_free_bytes:low
           expr: |
