@@ -218,3 +218,16 @@ func TestRestoreListsAllAccessWithOneAdvice(t *testing.T) {
 		t.Errorf("want only valid tokens, each on one line, and one piece of advice:\n%s", got)
 	}
 }
+
+func TestRestoreNamesTheAccessFileOnceInPlaceOfTheStoredRules(t *testing.T) {
+	var out strings.Builder
+	r := restoreOptions{config: Config{AccessFile: "access.yaml"}}
+	r.printRestoredAccess(&out, sharding.RestoreSummary{
+		Tokens: []access.Token{{ID: "valid000", ExpiresAt: time.Now().Add(time.Hour)}},
+		Grants: []access.Grant{{Name: "spiffe://ci"}},
+	})
+	got := out.String()
+	if strings.Count(got, "access.yaml") != 1 || !strings.Contains(got, "valid000") || strings.Contains(got, "spiffe") {
+		t.Errorf("want the file once, and the stored tokens without the stored rules:\n%s", got)
+	}
+}

@@ -75,11 +75,6 @@ func printEntries(stdout io.Writer, heading string, entries []string) {
 // printRestoredAccess lists everything that lets a caller in. The source cannot show what was revoked after it was
 // written, so only the operator can tell which entries must go again.
 func (r *restoreOptions) printRestoredAccess(stdout io.Writer, restored sharding.RestoreSummary) {
-	if r.config.AccessFile != "" {
-		fmt.Fprintf(stdout, "Issuers and the rules of names come from %s, and not from the restored data.\n",
-			r.config.AccessFile)
-		restored.Issuers, restored.Grants = nil, nil
-	}
 	entries := describeUnexpiredTokens(restored.Tokens)
 	if r.config.AccessFile != "" {
 		fmt.Fprintf(stdout, "The issuers, the rules of names and the declared access tokens come from %s.\n",
