@@ -197,13 +197,18 @@ func (n *Node) otherFounders() []routing.Member {
 
 // queryFounders returns one report for each of otherFounders.
 func (n *Node) queryFounders(ctx context.Context) []founding.Report {
-	peers := n.otherFounders()
+	return QueryFounders(ctx, &n.cfg, n.otherFounders())
+}
+
+// QueryFounders returns one report for each of peers. It needs no open node, and of cfg only the name and the settings
+// for connections.
+func QueryFounders(ctx context.Context, cfg *Config, peers []routing.Member) []founding.Report {
 	reports := make([]founding.Report, len(peers))
 	var inquiries sync.WaitGroup
 	for i, peer := range peers {
 		inquiries.Go(func() {
-			q := founding.Inquiry{From: n.cfg.Name, To: peer.Name, WantsWaiting: true}
-			response, err := inquire(ctx, &n.cfg, peer.PeerAddr, q)
+			q := founding.Inquiry{From: cfg.Name, To: peer.Name, WantsWaiting: true}
+			response, err := inquire(ctx, cfg, peer.PeerAddr, q)
 			reports[i] = founding.Report{Name: peer.Name, Response: response, Err: err}
 		})
 	}

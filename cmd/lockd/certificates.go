@@ -140,12 +140,17 @@ func openPeerCertificates(c Config, logger zerolog.Logger, m *metrics.Metrics) (
 	if c.TLS.PeerCert == "" {
 		return nil, nil
 	}
-	certificates, err := transport.LoadCertificates(transport.CertificateConfig{
-		NodeName: c.Name, CertificateFile: c.TLS.PeerCert, KeyFile: c.TLS.PeerKey, AuthorityFile: c.TLS.PeerCA, NamePatterns: c.TLS.PeerNames, Logger: logger,
-	})
+	certificates, err := transport.LoadCertificates(c.peerCertificateConfig(logger))
 	if err != nil {
 		return nil, fmt.Errorf("certificate for connections between nodes: %w", err)
 	}
 	m.AddCertificate("peer", certificates.ExpiresAt)
 	return certificates, nil
+}
+
+func (c Config) peerCertificateConfig(logger zerolog.Logger) transport.CertificateConfig {
+	return transport.CertificateConfig{
+		NodeName: c.Name, CertificateFile: c.TLS.PeerCert, KeyFile: c.TLS.PeerKey, AuthorityFile: c.TLS.PeerCA,
+		NamePatterns: c.TLS.PeerNames, Logger: logger,
+	}
 }

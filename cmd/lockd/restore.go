@@ -263,6 +263,11 @@ func (r *restoreOptions) restore(
 	if err := r.borrowDirectory(ctx, stderr); err != nil {
 		return restored, err
 	}
+	if r.loan == nil {
+		if err := r.config.checkPeersStopped(ctx, logger); err != nil {
+			return restored, fmt.Errorf("nothing was restored: %w", err)
+		}
+	}
 	rootFiles, err := datadir.ListRootFiles(r.config.DataDir)
 	if err != nil {
 		return restored, fmt.Errorf("restore into %s: %w", r.config.DataDir, err)

@@ -141,9 +141,9 @@ func TestR51InterruptedRestoreLeavesTheNodeWaiting(t *testing.T) {
 	n.awaitHealth("create-until is not set")
 
 	command := &restoreOptions{config: n.config}
-	if err := command.borrowDirectory(t.Context(), io.Discard); err != nil || command.loan == nil {
-		t.Fatalf("the node has not lent its directory: %v", err)
-	}
+	proc.Eventually(t, proc.Patience, "the node lends its directory", func() bool { // its admin socket opens last
+		return command.borrowDirectory(t.Context(), io.Discard) == nil && command.loan != nil
+	})
 	n.awaitRefusal("another lockd restore", backup)
 	store, err := openStore(n.config.DataDir, zerolog.Nop(), func(err error) { t.Error(err) })
 	if err != nil {
@@ -166,4 +166,30 @@ func TestR51InterruptedRestoreLeavesTheNodeWaiting(t *testing.T) {
 	}
 	n.start()
 	n.awaitRestoredLock()
+}
+
+// An emptied node exits beside its old peers. No node can then refuse the restore, and systemd would serve the result.
+func TestR51StoppedNodeTakesNoBackupBesideAMember(t *testing.T) {
+	t.Parallel()
+	backup, nodes := writeFile(t, backupWithALock(t)), newDeclaredNodes(t, 2)
+	first, second := nodes[0], nodes[1]
+	if status, output := first.restore(backup); status != cli.ExitOK {
+		t.Fatalf("beside a stopped peer, the status is %d: %s", status, output)
+	}
+	first.start()
+	second.start()
+	second.awaitRestoredLock()
+	first.stop()
+
+	// A peer that is slow to respond counts as stopped.
+	proc.Eventually(t, proc.Patience, "a restore is refused", func() bool {
+		if err := os.RemoveAll(first.config.DataDir); err != nil {
+			t.Fatal(err)
+		}
+		status, output := first.restore(backup)
+		return status == cli.ExitFailed && strings.Contains(output, "a cluster is still running on n2")
+	})
+	if _, err := os.Stat(first.config.DataDir); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the refused restore has left a data directory: %v", err)
+	}
 }
