@@ -65,11 +65,17 @@ func checkIsCA(c *x509.Certificate) error {
 	return nil
 }
 
-// hasIssued reports whether one CA has signed the certificate of another key. Unlike CheckSignatureFrom, it counts a
-// signature with SHA-1, whose issuer would otherwise pass for a signing CA.
+// hasIssued reports whether one CA has signed the certificate of another key. An issuer that it missed would pass for a
+// signing CA. So unlike CheckSignatureFrom, it accepts SHA-1, and goes by the names if Go cannot check the signature.
 func hasIssued(issuer, c *x509.Certificate) bool {
-	return bytes.Equal(issuer.RawSubject, c.RawIssuer) && !haveSameKey(issuer, c) &&
-		issuer.CheckSignature(c.SignatureAlgorithm, c.RawTBSCertificate, c.Signature) == nil
+	if haveSameKey(issuer, c) {
+		return false
+	}
+	err := issuer.CheckSignature(c.SignatureAlgorithm, c.RawTBSCertificate, c.Signature)
+	if errors.Is(err, x509.ErrUnsupportedAlgorithm) || errors.As(err, new(x509.InsecureAlgorithmError)) {
+		return bytes.Equal(issuer.RawSubject, c.RawIssuer)
+	}
+	return err == nil
 }
 
 func haveSameKey(a, b *x509.Certificate) bool { return HashKey(a) == HashKey(b) }

@@ -145,6 +145,24 @@ func TestSigningCAsAreThoseThatHaveIssuedNoOther(t *testing.T) {
 	}
 }
 
+func TestIssuerIsNeverASigningCA(t *testing.T) {
+	root := newCA(t, "root", nil)
+	// The OIDs of ECDSA with SHA-256 and with SHA-224, which Go lacks, as it lacks OpenSSL's default for RSA-PSS.
+	const known, unknown = "\x2a\x86\x48\xce\x3d\x04\x03\x02", "\x2a\x86\x48\xce\x3d\x04\x03\x01"
+	own := newCA(t, "own", root)
+	// To OpenSSL, names that differ in case are equal.
+	respelled := testca.NewCA(t, testca.CARequest{Name: "ROOT", Key: root.Key})
+	for name, file := range map[string]string{
+		"an unknown algorithm": testca.PEM(root) +
+			block("CERTIFICATE", []byte(strings.ReplaceAll(string(own.Certificate.Raw), known, unknown))),
+		"another spelling": testca.PEM(respelled, own),
+	} {
+		if signers := parse(t, file, own.KeyPEM(t)).Signers(); len(signers) != 1 {
+			t.Errorf("with %s, the nodes trust %s", name, signers[0].Subject)
+		}
+	}
+}
+
 func TestSharedCAExpiresWithItsChain(t *testing.T) {
 	root := editedCA(t, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(2 * time.Hour) })
 	old := testca.NewCA(t, testca.CARequest{Name: "ca", Issuer: root, Edit: func(c *x509.Certificate) {
