@@ -10,6 +10,7 @@ import (
 
 	"lockd/api"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/testing/proc"
 	"lockd/internal/testing/testca"
 )
 
@@ -17,7 +18,8 @@ func TestAccessCAWithTheOperatorsCertificates(t *testing.T) {
 	authority, dir := testca.New(t), t.TempDir()
 	files := testca.WriteFiles(t, t.TempDir(), authority.Issue(testca.Request{DNSNames: []string{"n1"}}), authority)
 	node := start(t, io.Discard, "--data-dir", dir, "--secure", "--tls-cert", files.Certificate, "--tls-key", files.Key,
-		"--peer-cert", files.Certificate, "--peer-key", files.Key, "--peer-ca", files.Authorities)
+		"--peer-cert", files.Certificate, "--peer-key", files.Key, "--peer-ca", files.Authorities,
+		"--create-until", proc.CreateUntil())
 	defer node.stop()
 	read := func(path string) string {
 		text, err := os.ReadFile(path)

@@ -75,6 +75,11 @@ func addEach(section *yamlEntry, add func(*yamlEntry) error) error {
 		return section.errorf("has more than %d names", systemgroup.MaxDeclaredNames)
 	}
 	for _, e := range entries {
+		// Names are public: each lease stores that of its maker.
+		if _, _, err := access.ParseDeclaredSecret(e.key); err == nil {
+			return fmt.Errorf("line %d: a secret stands in place of a name: put it into a file, and name that in a "+
+				"token's secret_files", e.line)
+		}
 		if err := add(e); err != nil {
 			return err
 		}

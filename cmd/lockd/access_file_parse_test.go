@@ -93,6 +93,8 @@ func TestAccessFileErrorsNameTheirLine(t *testing.T) {
 		{tokens("a:", "  secret_files: [one]", "  rules: [write]"), "line 5: tokens: a: rules: has a text that is no rule"},
 		{tokens("a: {rules: [read]}"), "line 3: tokens: a: a token needs secret_files"},
 		{tokens("a: {rules: [read], secret: " + testSecret(1) + "}"), "line 3: tokens: a: secret: unknown key"},
+		{tokens(testSecret(1) + ": {rules: [read], secret_files: [one]}"), "line 3: a secret stands in place of a name"},
+		{"allow:\n  " + testSecret(1) + ": [read]", "line 2: a secret stands in place of a name"},
 		{secrets("[one, copy, /run/two]"), "line 3: tokens: a: secret_files: a token needs"},
 		{secrets("[one, " + testSecret(2) + "]"), "line 3: tokens: a: secret_files: has a secret in place of a path"},
 		{secrets("[none]"), "line 3: tokens: a: secret_files: open /etc/none"},

@@ -67,7 +67,7 @@ func TestAccessFileIsReloadedWhenAnyOfItsFilesChanges(t *testing.T) {
 		{"access.yaml", "# a comment\n" + text, 0, ""},
 		{"new", testSecret(2), 2, ""},
 		{"ca", ca + ca, 2, ""},
-		{"access.yaml", "allow:\n  " + testSecret(1) + ": 1", 2, "line 2: allow: (secret): must be a list"},
+		{"access.yaml", "allow: {}\n" + testSecret(1) + ": 1", 2, "line 2: (secret): unknown key"},
 		{"unrelated", "a", 0, ""},
 		{"access.yaml", "", 2, "no such file"},
 		{"access.yaml", text, 2, ""},
@@ -119,7 +119,7 @@ func TestNodeFollowsItsAccessFile(t *testing.T) {
 	projectFiles(t, settings, map[string]string{"access.yaml": withJWTs, "old": testSecret(1)})
 	path, auditPath := filepath.Join(settings, "access.yaml"), filepath.Join(t.TempDir(), "audit.json")
 	node := start(t, io.Discard, "--data-dir", dir, "--secure", "--access-file", path, "--audit-log", auditPath,
-		"--create-until", time.Now().Add(time.Hour).UTC().Format(time.RFC3339))
+		"--create-until", proc.CreateUntil())
 	defer node.stop()
 	node.authorities = filepath.Join(dir, datadir.Authorities)
 	as := func(token string) *client.Client {

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"crypto/ecdsa"
 	"crypto/x509"
+	"encoding/base64"
 	"fmt"
 	"io"
 	"os"
@@ -21,14 +22,14 @@ import (
 	"lockd/cmd/lockd/datadir"
 	"lockd/cmd/lockd/listener"
 	"lockd/internal/pki"
+	"lockd/internal/testing/proc"
 	"lockd/internal/testing/testca"
 	"lockd/internal/testing/testenv"
 )
 
 // sharedCAFlags returns the flags of a node that may create a cluster. One file has the CAs and the key.
 func sharedCAFlags(file string) []string {
-	until := time.Now().Add(time.Hour).UTC().Format(time.RFC3339)
-	return []string{"--secure", "--peer-ca", file, "--peer-ca-key", file, "--create-until", until}
+	return []string{"--secure", "--peer-ca", file, "--peer-ca-key", file, "--create-until", proc.CreateUntil()}
 }
 
 func wantFile(t *testing.T, path, want string) {
@@ -148,6 +149,21 @@ func TestWrongSharedCAStopsTheStart(t *testing.T) {
 		wantExit(t, tt.status, tt.want, slices.Concat(serve, tt.args)...)
 		if _, err := os.Stat(dir); err == nil {
 			t.Errorf("%s: the data directory was created", tt.want)
+		}
+	}
+}
+
+func TestKeyInPlaceOfAPathIsNotPrinted(t *testing.T) {
+	ca := testca.NewCA(t, testca.CARequest{Name: "lockd"})
+	key, certificate := ca.KeyPEM(t), writeFile(t, testca.PEM(ca))
+	encoded := base64.StdEncoding.EncodeToString([]byte(key)) // as in the manifest of a Secret
+	for _, value := range []string{key, "Bag Attributes\n" + key, encoded} {
+		t.Setenv("LOCKD_PEER_CA_KEY", value)
+		status, _, stderr := lockd(t, "serve", "--listen=127.0.0.1:0", "--peer-listen=127.0.0.1:0", "--secure",
+			"--data-dir", t.TempDir(), "--peer-ca", certificate)
+		isLeaked := strings.Contains(stderr, strings.Split(key, "\n")[2]) || strings.Contains(stderr, encoded[100:140])
+		if status == cli.ExitOK || isLeaked || !strings.Contains(stderr, "peer-ca-key: has PEM in place of a path") {
+			t.Errorf("status %d: %s", status, stderr)
 		}
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
-	"time"
 
 	"lockd/internal/testing/proc"
 	"lockd/internal/testing/testca"
@@ -39,7 +38,7 @@ func breakAccessFile(l *alertLab) {
 		return []string{
 			"--secure", "--peer-cert", files.Certificate, "--peer-key", files.Key, "--peer-ca", files.Authorities,
 			"--access-file", write(node, "metrics"),
-			"--create-until", time.Now().Add(time.Hour).UTC().Format(time.RFC3339),
+			"--create-until", proc.CreateUntil(),
 		}
 	}})
 	alerts := []string{"LockdAccessFileInvalid", "LockdAccessFilesDiffer"}

@@ -17,6 +17,9 @@ import (
 // A node may already have its data under the literal name, such as "~/x" in its working directory. If it started empty
 // elsewhere, it would grant held locks again. So a literal name that is in use stays in use, and warning says so.
 func ResolvePath(written string) (path, warning string, err error) {
+	if pemStart.MatchString(written) { // it may be a key, so no error must quote it
+		return "", "", errors.New("has PEM in place of a path: put it into a file, and name that")
+	}
 	meant, err := intendedPath(written)
 	switch {
 	case err == nil && meant == written:
@@ -33,6 +36,9 @@ func ResolvePath(written string) (path, warning string, err error) {
 	}
 	return written, fmt.Sprintf("%q is taken literally, because %q exists; write its full path", written, literal), nil
 }
+
+// pemStart matches the start of a PEM block, also in the base64 of a Secret of Kubernetes.
+var pemStart = regexp.MustCompile(`-----BEGIN |LS0tLS1CRUdJTi`)
 
 // variable matches $NAME, ${NAME}, $(NAME) and %NAME% at the start of a path element.
 var variable = regexp.MustCompile(`(^|/)(\$[{(A-Za-z_]|%\w+%)`)
