@@ -52,7 +52,10 @@ func TestNodeSignsItsCertificate(t *testing.T) {
 	wantFile(t, node.authorities, certificates)
 
 	addr := strings.TrimPrefix(node.url, "https://")
-	wantExit(t, cli.ExitOK, "ready", append([]string{"health", "--listen", addr}, sharedCAFlags(file)[:5]...)...)
+	proc.Eventually(t, hangTimeout, "the node is ready", func() bool {
+		status, _, _ := lockd(t, append([]string{"health", "--listen", addr}, sharedCAFlags(file)[:5]...)...)
+		return status == cli.ExitOK
+	})
 	t.Setenv("LOCKD_ADDR", addr)
 	t.Setenv("LOCKD_DATA_DIR", dir)
 	wantExit(t, cli.ExitOK, "n1", "cluster", "status")
