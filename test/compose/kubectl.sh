@@ -152,7 +152,7 @@ kubectl() {
   "create secret generic "*) create "secrets/$4" "${@:5}" ;;
   "create configmap $3 --namespace "*) create "configmaps/$3" "${@:6}" ;;
   'get configmap lockd -o jsonpath={.data.lockd\.yaml}') cat configmaps/lockd/lockd.yaml ;;
-  "apply --server-side --field-manager helm --force-conflicts -f -") apply_objects ;;
+  "apply -f -" | "apply --server-side --field-manager helm --force-conflicts -f -") apply_objects ;;
   "exec -i $3 -- "*) docker exec -i "$3" "${@:5}" ;;
   "exec $2 -- "*) docker exec "$2" "${@:4}" ;;
   "delete pvc,pod -l $4 --now") delete_by_label "$4" ;;

@@ -21,7 +21,7 @@ type installation struct {
 	// The blocks of the manual:
 	createCAAndInstall, apply, connect, backUp, createMetricsToken, monitorValues string
 	taint, replaceVolume, removeNodes, deleteVolumes, emptyPods, restore          string
-	upgradeBesideBrokenPod, takeOver, awaitTolerance                              string
+	upgradeBesideBrokenPod, applyChart, takeOver, awaitTolerance                  string
 }
 
 // There is no Kubernetes on CI. Docker runs the chart's pods with the same environment, files, names and user.
@@ -29,6 +29,7 @@ func TestPodsOfKubernetes(t *testing.T) {
 	monitor := manual.Blocks(t, "docs/kubernetes.md", "Monitor the cluster")
 	shrink := manual.Blocks(t, "docs/kubernetes.md", "Shrink")
 	restore := manual.Blocks(t, "docs/kubernetes.md", "Restore a backup")
+	takeOver := manual.Blocks(t, "docs/kubernetes.md", "Let Helm take over")
 	k := installation{
 		createCAAndInstall:     manual.Blocks(t, "docs/kubernetes.md", "Install")[1].Text(),
 		apply:                  manual.Blocks(t, "docs/kubernetes.md", "Change the values")[0].Text(),
@@ -43,7 +44,8 @@ func TestPodsOfKubernetes(t *testing.T) {
 		emptyPods:              restore[0].Text(),
 		restore:                restore[1].Text(),
 		upgradeBesideBrokenPod: manual.Blocks(t, "docs/kubernetes.md", "Upgrade")[0].Text(),
-		takeOver:               manual.Blocks(t, "docs/kubernetes.md", "Let Helm take over")[0].Text(),
+		applyChart:             takeOver[0].Text(),
+		takeOver:               takeOver[1].Text(),
 	}
 	// Only the loop applies to pods. test/packaging runs the other steps of an upgrade.
 	for _, step := range manual.Parse("docs/upgrade.md", manual.Read(t, "docs/upgrade.md")) {
@@ -142,6 +144,7 @@ func (k installation) restartPods() {
 	for _, pod := range allPods { // as after an upgrade of Kubernetes
 		k.writeFile(pod+".zone", zoneOf(pod))
 	}
+	k.shell(k.applyChart)
 	k.shell(k.takeOver)
 	for _, pod := range slices.Backward(allPods[:3]) { // a rolling update
 		k.shell("kubectl delete pod/" + pod)
