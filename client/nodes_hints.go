@@ -106,6 +106,9 @@ var errOtherCluster = errors.New("the response is not from this cluster")
 type hintError struct{ cause error }
 
 func (e hintError) Error() string {
+	if codeOf(e.cause) != "" && isRetryable(e.cause) && !isForeign(e.cause) {
+		return e.cause.Error() // a node of the cluster has responded, so the address is not at fault
+	}
 	return fmt.Sprintf("the leader's address is of no use: %v", e.cause)
 }
 

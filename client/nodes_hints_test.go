@@ -239,3 +239,17 @@ func TestCloseDoesNotWaitForAProbe(t *testing.T) {
 		}
 	})
 }
+
+func TestHintErrorBlamesTheAddressOnlyIfItIsUnusable(t *testing.T) {
+	paused := &Error{*problem(http.StatusServiceUnavailable, api.Unavailable)}
+	if got := (hintError{paused}).Error(); got != paused.Error() {
+		t.Errorf("the leader has responded, but the error is %q", got)
+	}
+	for _, cause := range []error{
+		errSilentNode, newError(http.StatusBadGateway, nil), &Error{*problem(http.StatusUnauthorized, "unauthenticated")},
+	} {
+		if got := (hintError{cause}).Error(); got != "the leader's address is of no use: "+cause.Error() {
+			t.Errorf("got %q", got)
+		}
+	}
+}

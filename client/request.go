@@ -81,7 +81,11 @@ func (c *Client) Do(ctx context.Context, r Request, answer any) error {
 			hadStaleToken = hadStaleToken || isStaleToken(err)
 		}
 		nodes := len(known)
-		failures = append(failures[max(len(failures)-nodes+1, 0):], err)
+		// If ctx has ended this attempt, only the node's previous failure says why the request has not succeeded.
+		if ctx.Err() == nil || codeOf(err) != "" {
+			failures = failures[max(len(failures)-nodes+1, 0):]
+		}
+		failures = append(failures, err)
 		nodeErrs.add(err)
 		if c.areAllForeign(nodeErrs) {
 			if mayBeDone || hadStaleToken {
