@@ -26,6 +26,7 @@ func sampleArguments(ctx context.Context) map[reflect.Type]reflect.Value {
 		&leasepb.Command{Op: &leasepb.Command_CreateLease{CreateLease: create}},
 		&leasepb.IdempotencyKey{Hash: make([]byte, 16), BodyHash: make([]byte, 16)},
 		access.Change{EndedToken: "unknown"},
+		&access.Declaration{},
 		api.ChangeRequest{Kind: api.RemoveNode, Node: "n9"},
 		api.GroupReset{Group: 1, Lost: []string{"n9"}},
 		api.LockRead{Namespace: "jobs", Lock: "a", Stale: true},

@@ -93,10 +93,10 @@ func TestMessagesNameOnlyCommandsAndFlagsThatExist(t *testing.T) {
 	}
 	// These have no messages of lockd, or name the flags of other programs. The examples have their own test.
 	skipped := []string{".git", "test", "testing", "testdata", "bench", "run_flock.go", "help_examples.go"}
-	// A common slip, and flags of cobra, curl, dpkg, systemd and sudo.
+	// A common slip, and flags of cobra, curl, dpkg, systemd, sudo and kube-apiserver.
 	allowed := []string{
 		"--json", "--version", "--cert", "--key", "--purge", "--sync", "--identifier", "--since", "--lines", "--value",
-		"--property", "--preserve-env",
+		"--property", "--preserve-env", "--service-account-issuer",
 	}
 	advised := 0
 	err := filepath.WalkDir("../..", func(path string, entry fs.DirEntry, err error) error {
