@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"lockd/api"
 	"lockd/consensus/founding"
 	"lockd/sharding/routing"
 )
@@ -93,7 +94,7 @@ func (g *creationGate) mayCreateCluster() bool { return g.isOpen.Load() && g.isP
 // describeWait returns why the node creates no cluster, or "" if the gate is not the cause. silent are the founders
 // whose response it lacks.
 func (g *creationGate) describeWait() (reason string, silent []routing.Member) {
-	const prefix = "this node has no cluster yet, and creates none, because "
+	const prefix = api.WaitingNodeReason
 	if w := g.state(); w.IsCalled() {
 		if g.isOpen.Load() {
 			return "", nil // the caller's cluster may be the one that this node has helped to create

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -28,15 +29,21 @@ const adminSocketURL = "http://localhost"
 // whoamiTimeout is how long the local node may take to identify a caller. After that, the command keeps to its token.
 const whoamiTimeout = 3 * time.Second
 
-// fallBackToAdminSocket selects the admin socket if the user addresses a secured node on this machine without naming
-// credentials, and the node's admin token is missing or of no use.
-func (c *call) fallBackToAdminSocket(ctx context.Context) {
-	dir := c.nodes.localDir
-	if dir == "" || c.dataDir != "" || c.hasLease || c.needsToken {
-		return
+// approachLocalNode selects the admin socket if the user addresses a secured node on this machine without naming
+// credentials, and the node's admin token is missing or of no use. Its only error is that of checkNotWaiting.
+func (c *call) approachLocalNode(ctx context.Context) error {
+	if c.dataDir != "" {
+		_, _, err := whoami(ctx, c.client, adminSocketURL)
+		return c.checkNotWaiting(err)
 	}
-	if c.nodes.hasToken() && !c.isAdminTokenUseless(ctx) {
-		return
+	dir := c.nodes.localDir
+	if dir == "" || c.hasLease || c.needsToken {
+		return nil
+	}
+	if c.nodes.hasToken() { // other routes than whoami may be open to anyone
+		if _, _, err := whoami(ctx, c.client, c.nodes.addrs[0]); !c.isAdminTokenUseless(err) {
+			return c.checkNotWaiting(err)
+		}
 	}
 	socket := client.New(adminSocketURL)
 	socket.Credentials, socket.HTTPClient = client.Credentials{}, adminHTTPClient(dir)
@@ -46,13 +53,28 @@ func (c *call) fallBackToAdminSocket(ctx context.Context) {
 	caller, listenAddr, err := whoami(ctx, socket, adminSocketURL)
 	// Any other address that the user has named may be a tunnel to another cluster, whether or not it responds now.
 	meansLocalNode := !c.nodes.namesAddrs() || reachesListener(c.nodes.addrs[0], listenAddr)
-	if err != nil || !caller.Secured || !meansLocalNode {
+	if !meansLocalNode {
 		socket.Close()
-		return
+		return nil
+	}
+	if err != nil || !caller.Secured {
+		socket.Close()
+		return c.checkNotWaiting(err)
 	}
 	socket.ObserveCall, socket.ObserveWarning = c.client.ObserveCall, c.client.ObserveWarning
 	c.client.Close()
 	c.client, c.dataDir, c.nodes.addrs = socket, dir, []string{adminSocketURL}
+	return nil
+}
+
+// checkNotWaiting takes the error of whoami at the local node, and returns an error only if that node waits for an
+// operator (R51). Retries would only delay its advice. The command's own request reports all other failures.
+func (c *call) checkNotWaiting(err error) error {
+	problem, isProblem := errors.AsType[*client.Error](err)
+	if c.maxWait > 0 || !isProblem || !strings.Contains(problem.Detail, api.WaitingNodeReason) {
+		return nil
+	}
+	return fmt.Errorf("the node on this machine serves no requests: %w", problem)
 }
 
 // reachesListener reports whether a loopback address or URL leads to the listener at listenAddr.
@@ -74,10 +96,9 @@ func reachesListener(addr, listenAddr string) bool {
 	return isSameHost && port == strconv.Itoa(int(listener.Port()))
 }
 
-// isAdminTokenUseless reports whether the local node refuses its admin token, or cannot be sent it. It asks for the
-// caller, because other routes may be open to anyone.
-func (c *call) isAdminTokenUseless(ctx context.Context) bool {
-	_, _, err := whoami(ctx, c.client, c.nodes.addrs[0])
+// isAdminTokenUseless reports whether an error of whoami means that the local node refuses its admin token, or cannot
+// be sent it.
+func (c *call) isAdminTokenUseless(err error) bool {
 	if err == nil || errors.Is(err, context.DeadlineExceeded) {
 		return false
 	}

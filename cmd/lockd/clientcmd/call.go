@@ -90,7 +90,9 @@ func (c *call) runnable(run func(context.Context) error) cli.RunFunc {
 		if err := c.nodes.checkClient(c.client); err != nil && !c.dropBrokenTokenFile(err) {
 			return err
 		}
-		c.fallBackToAdminSocket(ctx)
+		if err := c.approachLocalNode(ctx); err != nil {
+			return err
+		}
 		defer c.nodes.github.close()
 		if !c.hasLease {
 			if err := c.nodes.github.start(ctx, c.maxWait); err != nil {
