@@ -246,7 +246,8 @@ func TestHintErrorBlamesTheAddressOnlyIfItIsUnusable(t *testing.T) {
 		t.Errorf("the leader has responded, but the error is %q", got)
 	}
 	for _, cause := range []error{
-		errSilentNode, newError(http.StatusBadGateway, nil), &Error{*problem(http.StatusUnauthorized, "unauthenticated")},
+		errSilentNode, newError(http.StatusBadGateway, nil),
+		&Error{*problem(http.StatusUnauthorized, "unauthenticated")},
 	} {
 		if got := (hintError{cause}).Error(); got != "the leader's address is of no use: "+cause.Error() {
 			t.Errorf("got %q", got)
