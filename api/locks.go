@@ -37,6 +37,7 @@ type RequestedLock struct {
 type AcquireOptions struct {
 	Lease    string            `json:"lease,omitzero"` // "": a new one-shot lease
 	TTL      string            `json:"ttl,omitzero"`   // of the new lease
+	Hold     string            `json:"hold,omitzero"`  // the minimum hold of the new lease's locks
 	Owner    string            `json:"owner,omitzero"`
 	Wait     string            `json:"wait,omitzero"`
 	Metadata map[string]string `json:"metadata,omitempty"`

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -30,13 +31,18 @@ func readJobQuery(r *http.Request) (*jobverdict.Query, error) {
 // jobQuery is readJobQuery for an acquire.
 func (t *acquireOptions) jobQuery(r *http.Request) (*jobverdict.Query, error) {
 	q, err := readJobQuery(r)
+	if q == nil && err == nil && t.Hold > 0 && t.Wait == 0 && !t.wantsAny {
+		q = &jobverdict.Query{Hold: time.Duration(t.Hold)}
+	}
 	if q == nil {
 		return nil, err
 	}
 	if t.wantsAny {
 		return nil, invalidField(api.JobHeader, `must be absent with "any", whose holders are unrelated jobs`)
 	}
-	q.TTL = time.Duration(t.TTL)
+	if t.Lease == nil {
+		q.TTL = time.Duration(cmp.Or(t.TTL, defaultTTL))
+	}
 	return q, nil
 }
 

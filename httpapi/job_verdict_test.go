@@ -134,7 +134,7 @@ func TestOneJudgeOfAHolder(t *testing.T) {
 				t.Errorf("%s: the lease is %+v", lock, held)
 			}
 			want := api.VerdictBusy
-			if test.isFreeze {
+			if test.isFreeze || test.mark == "unattended" { // only a refused job knows that the lock is a job's
 				want = api.VerdictNoRun
 			}
 			for _, path := range paths {

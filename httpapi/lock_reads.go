@@ -295,6 +295,9 @@ func (a *jsonWriter) writeHolders(v *leasepb.LockView) {
 		if h.TtlMs > 0 {
 			a.writeInt64("ttl_ms", h.TtlMs)
 		}
+		if h.HoldMs > 0 {
+			a.writeInt64("hold_ms", h.HoldMs)
+		}
 		if lease.IsFreezeHolder(h) {
 			a.writeBool("freeze", true)
 		}

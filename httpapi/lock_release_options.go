@@ -65,10 +65,10 @@ func (o *releaseOptions) lockDelayMs() int64 {
 
 // ending returns the holder's report, or nil if there is none.
 func (o *releaseOptions) ending() *leasepb.Ending {
-	if o.ExitStatus == nil && o.Reason == nil {
+	if o.ExitStatus == nil && o.Reason == nil && o.LockDelay == nil {
 		return nil
 	}
-	e := new(leasepb.Ending)
+	e := &leasepb.Ending{EndsHold: o.LockDelay != nil}
 	if o.ExitStatus != nil {
 		e.ExitStatus = new(uint32(*o.ExitStatus))
 	}

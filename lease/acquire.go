@@ -269,6 +269,7 @@ type acquireContext struct {
 	transactionID TransactionID
 	leaseStays    bool // see leasepb.Prepare
 	leaseIsLong   bool
+	holdMillis    int64
 }
 
 // findHeldLocks fills applyScratch.requestedLocks and finds the locks that the lease
@@ -374,7 +375,7 @@ func (s *State) leaseForAcquire(a *acquireContext) *lease {
 		return s.mutableLease(a.lease)
 	case a.transactionID != (TransactionID{}):
 		l := s.createRemoteLease(a.id)
-		l.staysIdle = a.leaseStays
+		l.staysIdle, l.holdMillis = a.leaseStays, a.holdMillis
 		s.noteLongAtHome(l, a.leaseIsLong)
 		return l
 	}

@@ -57,7 +57,9 @@ func obstacleToRepeat(l *lockRecord, past *lockhistory.Lock) string {
 	}
 	// A lock-delay has the index of the event that has ended its holder. That of another holder may protect its work.
 	isLastHold := run == past.Holds[len(past.Holds)-1]
-	if !isLastHold || len(l.lockDelays) > 1 || l.lockDelays[0].index != past.LastIndex {
+	// A minimum hold has the token of its holder instead.
+	index := l.lockDelays[0].index
+	if !isLastHold || len(l.lockDelays) > 1 || index != past.LastIndex && index != run.Token {
 		return "its lock is closed after another holder than the failed run"
 	}
 	return ""

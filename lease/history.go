@@ -36,6 +36,7 @@ type endReport struct {
 	forcedBy   string
 	// isTakenBack: the client never learned of the grant (R13), so there was no hold.
 	isTakenBack bool
+	endsHold    bool // see settleHold; it is not recorded
 }
 
 // commandReport returns the report of the current command. A malformed one is dropped, because it must not fail a
@@ -51,7 +52,7 @@ func (s *State) reportOf(e *leasepb.Ending) endReport {
 	}
 	return endReport{
 		hasStatus: e.ExitStatus != nil, exitStatus: uint8(e.GetExitStatus()), reason: e.Reason, forcedBy: e.ForcedBy,
-		isTakenBack: e.IsTakenBack,
+		isTakenBack: e.IsTakenBack, endsHold: e.EndsHold,
 	}
 }
 

@@ -89,6 +89,7 @@ type lease struct {
 	// has arrived since (R25).
 	remainingMillis int64
 	lockDelayMillis int64 // 0 for none
+	holdMillis      int64 // the minimum hold of its locks, or 0 (lock_hold.go); a remote lease knows it too
 	metadata        []metadataPair
 	// isOneShot is set if an acquire created the lease, which then ends with its last
 	// lock.
@@ -164,14 +165,15 @@ func (l *lease) expiryTimer() TimerChange {
 	return TimerChange{
 		ID:       TimerID{Kind: TimerLease, Lease: l.id},
 		Duration: milliseconds(l.ttlMillis), Promised: milliseconds(l.promisedMillis), Remaining: milliseconds(l.remainingMillis),
-		IsFenced: l.isFenced,
+		RenewsFor: milliseconds(l.outageMillis()), IsFenced: l.isFenced,
 	}
 }
 
 // HasPromise reports whether the holder of a lease may rely on it for longer than its TTL, because the TTL was shortened.
+// The least promise of a minimum hold does not count, because it needs no checkpoints.
 func (s *State) HasPromise(id ID) bool {
 	l := s.liveLease(id)
-	return l != nil && l.promisedMillis > 0
+	return l != nil && l.promisedMillis > l.outageMillis()
 }
 
 // lowerPromise records that at most remainingMillis are left of what the holder was promised under a longer TTL.
@@ -180,6 +182,7 @@ func (l *lease) lowerPromise(remainingMillis int64) {
 	if l.promisedMillis <= l.ttlMillis {
 		l.promisedMillis = 0
 	}
+	l.setPromise(l.promisedMillis)
 }
 
 // forcedDelay returns the lock-delay after a lock is taken from l by force with a delay of requestedMillis.
@@ -256,6 +259,7 @@ func (s *State) createLease(id ID, home string, of *leasepb.NewLease) *lease {
 		madeBy:          of.GetMadeBy(),
 		ttlMillis:       of.GetTtlMs(),
 		lockDelayMillis: of.GetLockDelayMs(),
+		holdMillis:      s.knownHold(of.GetHoldMs()),
 		metadata:        newMetadataPairs(of.GetMetadata()),
 		generation:      s.generation,
 
@@ -273,6 +277,9 @@ func (s *State) createLease(id ID, home string, of *leasepb.NewLease) *lease {
 func (s *State) startLeaseTTL(l *lease) {
 	if !l.ttlStarted {
 		l.ttlStarted = true
+		if l.holdMillis > l.ttlMillis {
+			l.promisedMillis = l.holdMillis
+		}
 		s.startTimer(l.expiryTimer())
 	}
 }
@@ -304,7 +311,8 @@ func (cmd changeLease) apply(s *State) *leasepb.Result {
 	if cmd.TtlMs > l.ttlMillis && !s.followsOldRule(oldNoRaisedTTLs) {
 		l.raisedFromMillis = l.shortestTTLMillis()
 	}
-	l.ttlMillis, l.promisedMillis, l.remainingMillis = cmd.TtlMs, cmd.PromisedMs, 0
+	l.ttlMillis, l.remainingMillis = cmd.TtlMs, 0
+	l.setPromise(cmd.PromisedMs)
 	s.indexLongLease(l, indexed)
 	if l.ttlStarted {
 		s.startTimer(l.expiryTimer())

@@ -49,7 +49,11 @@ func lessLockDelay(a, b *lockDelay) bool {
 // startLockDelay keeps the part of a holder or intent taken, under the last number of the
 // counter.
 func (s *State) startLockDelay(l *lockRecord, p *lockEntry, delayMillis int64) {
-	c := &lockDelay{index: s.counter, name: l.name, delayMillis: delayMillis, mode: p.mode}
+	s.addLockDelayAt(s.counter, l, p, delayMillis)
+}
+
+func (s *State) addLockDelayAt(index uint64, l *lockRecord, p *lockEntry, delayMillis int64) {
+	c := &lockDelay{index: index, name: l.name, delayMillis: delayMillis, mode: p.mode}
 	limit := maxLockDelays
 	if s.followsOldRule(oldSingleLockDelay) {
 		c.mode, limit = modeExclusive, 1

@@ -146,6 +146,9 @@ func (s *State) addHolder(le *lease, l *lockRecord, p *lockEntry) {
 	s.derived.recordBytes += p.sizeBytes()
 	s.indexLockEntry(p, indexed)
 	s.recordEvent(leasepb.EventType_EVENT_ACQUIRED, p, "")
+	if le.holdMillis > 0 {
+		s.startHold(l, p, le.holdMillis)
+	}
 }
 
 // removeHolder releases a lock, and cancels the queued requests of the lease that depend
@@ -165,7 +168,14 @@ func (s *State) removeHolder(le *lease, p *lockEntry, how endCause) {
 	s.countTouchedRecords(1)
 	s.derived.recordBytes -= p.sizeBytes()
 	s.indexLockEntry(p, unindexed)
-	s.recordEnd(le, p, how)
+	recorded := how
+	recorded.report.endsHold = false
+	if le.holdMillis > 0 {
+		if hold := s.settleHold(l, p, how); hold != nil {
+			recorded.lockDelayMillis = hold.delayMillis // the history keeps the last run of a closed lock
+		}
+	}
+	s.recordEnd(le, p, recorded)
 	s.scheduleRecheck(l)
 	s.noteRemoteRelease(le, p.lock.namespace)
 	if s.derived.holdDependencies.Len() > 0 {

@@ -251,6 +251,7 @@ func (c *moveSplit) moveHomeLeases() {
 			l = &moved
 			stays.generation, stays.staysIdle = from.generation, from.mayStayIdle(l)
 			from.noteLongAtHome(stays, l.isLong())
+			stays.holdMillis = l.holdMillis
 			from.leases.Set(stays)
 			from.indexLease(stays, indexed)
 		}
@@ -286,6 +287,7 @@ func (c *moveSplit) createRemoteLeases() {
 		goes.copyRegistration(l)
 		goes.staysIdle = c.stayingState.mayStayIdle(l)
 		c.movingState.noteLongAtHome(goes, l.isLong())
+		goes.holdMillis = l.holdMillis
 		c.movingState.leases.Set(goes)
 		c.movingState.indexLease(goes, indexed)
 	}

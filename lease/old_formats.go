@@ -227,6 +227,12 @@ const (
 	oldShortPausesAreRuns oldRule = 14
 )
 
+// The rules that ended with format 15.
+const (
+	// oldNoHolds: a lease has no minimum hold.
+	oldNoHolds oldRule = 15
+)
+
 // followsOldRule reports whether the group's format is old enough for the rule to apply.
 func (s *replicatedState) followsOldRule(r oldRule) bool { return s.format <= uint64(r) }
 

@@ -55,8 +55,15 @@ func TestR44RandomScriptsWithEarlyRounds(t *testing.T) {
 	}
 }
 
+func TestRandomScriptsWithHolds(t *testing.T) {
+	first, count := soak.Seed(1), uint64(soak.Size(randomScriptCount, 1000))
+	with := scriptExtras{slots: true, alternatives: true, holds: true}
+	for seed := first; seed != first+count && runRandomScript(t, seed, with); seed++ {
+	}
+}
+
 // scriptExtras are the kinds of requests that only some random scripts have.
-type scriptExtras struct{ slots, alternatives, places, earlyRounds bool }
+type scriptExtras struct{ slots, alternatives, places, earlyRounds, holds bool }
 
 func runRandomScript(t *testing.T, seed uint64, with scriptExtras) (ok bool) {
 	r := rand.New(rand.NewPCG(seed, 7))
@@ -100,6 +107,9 @@ func runRandomScript(t *testing.T, seed uint64, with scriptExtras) (ok bool) {
 			wait = fmt.Sprintf(" attempt=1/%d", attempt)
 		}
 		wait += pick("", "", " owner=ann", " owner=robert") + pick("", "", " meta=1", " meta=longer")
+		if with.holds {
+			wait += pick("", " hold=1h", " hold=10s")
+		}
 		resize := pick("", " resize")
 		delay := pick("", " delay=0s", " delay=1m")
 		key := pick("", "", fmt.Sprintf(" key=k%d", r.IntN(4)), fmt.Sprintf(" numbered attempt=2/%d try=%d heard=%d", r.IntN(6), r.IntN(4), r.IntN(12)))

@@ -849,6 +849,7 @@ func (s *script) buildTransaction(c call, cmd *leasepb.Command) {
 		}
 		a.Metadata = c.metadata()
 		cmd.Op = &leasepb.Command_Prepare{Prepare: &leasepb.Prepare{Transaction: transaction(0), Acquire: a, LeaseStays: c.has("stays")}}
+		cmd.GetPrepare().HoldMs = c.milliseconds("hold", 0)
 		cmd.GetPrepare().LeaseIsLong = c.has("long")
 	case "decide":
 		cmd.Term = c.number("term", 1)
@@ -1026,6 +1027,7 @@ func (c call) newLease() *leasepb.NewLease {
 		Owner:       c.option("owner", ""),
 		TtlMs:       c.milliseconds("ttl", 30*time.Second),
 		LockDelayMs: c.milliseconds("delay", 0),
+		HoldMs:      c.milliseconds("hold", 0),
 	}
 }
 

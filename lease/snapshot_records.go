@@ -179,6 +179,9 @@ func (l *lease) code(c *snapshotCodec) {
 	if !c.followsOldRule(oldNoRaisedTTLs) {
 		c.codeNumber(&l.raisedFromMillis)
 	}
+	if !c.followsOldRule(oldNoHolds) {
+		c.codeNumber(&l.holdMillis)
+	}
 	c.endRecord()
 	if c.hasRecord(recordLongAtHome, l.isLongAtHome) {
 		if c.isReading {

@@ -131,6 +131,7 @@ func (c *stateChecker) checkLease(l *lease) {
 	}
 	c.require(l.isRemote || !l.staysIdle && !l.isRegistered && !l.isLongAtHome,
 		"lease %v has its home here, and a flag of remote leases", l.id)
+	c.require(l.holdMillis == s.knownHold(l.holdMillis), "lease %v has a malformed minimum hold", l.id)
 	c.require(!l.isFenced || !l.isRemote, "remote lease %v is fenced", l.id)
 	if l.isRemote {
 		c.require(uses.total() > 0 || l.staysIdle && l.remoteNamespaces.len() > 0, "remote lease %v has no locks", l.id)
@@ -184,7 +185,7 @@ func (c *stateChecker) checkLock(l *lockRecord) {
 	}
 	for i, d := range l.lockDelays {
 		ok(d.name == l.name && (i == 0 || l.lockDelays[i-1].index < d.index), "its lock-delays are not listed in order")
-		ok(d.index <= s.counter && isValidDelay(d.delayMillis) && isValidDelay(d.remainingMillis) && (d.permits > 0) == (d.mode == modePermit), "has a malformed lock-delay")
+		ok(d.index <= s.counter && isValidDelay(d.delayMillis) && isValidDelay(d.remainingMillis) && (d.permits > 0) == (d.mode == modePermit && !l.isBesideHolder(d)), "has a malformed lock-delay")
 		if d.mode == modePermit {
 			used += int64(d.permits)
 			permits++

@@ -50,6 +50,8 @@ type TimerChange struct {
 	// Promised is the time that a new leader gives the lease at least, because of answers
 	// that its holder got under a longer TTL.
 	Promised time.Duration
+	// RenewsFor is the time that each keepalive gives the lease, if that is more than Duration.
+	RenewsFor time.Duration
 	// Remaining is the last checkpoint, from which a new leader starts the timer; 0: it
 	// starts the timer in full.
 	Remaining time.Duration

@@ -258,6 +258,7 @@ type Transaction struct {
 	OwnerOfLease, OneShot bool
 	// LeaseIsLong is for the field of the same name in a Prepare.
 	LeaseIsLong bool
+	HoldMs      int64 // of the lease
 	// NamesOwner reports that a client has named Owner.
 	NamesOwner bool
 	// MayWaitForLocks reports whether the transaction may wait for locks that others
@@ -296,7 +297,7 @@ func (s *State) Transaction(id TransactionID) *Transaction {
 		v.Tokens = make([]uint64, len(t.requestedLocks))
 		v.OneShot, v.NamesOwner = s.leaseRecord(t.lease).isOneShot, t.namesOwner
 		v.LeaseIsLong = s.announcesLongLease(s.leaseRecord(t.lease).ttlMillis)
-		v.Round = t.round
+		v.Round, v.HoldMs = t.round, s.leaseRecord(t.lease).holdMillis
 	}
 	for i, w := range t.requestedLocks {
 		v.Locks = append(v.Locks, w.message())

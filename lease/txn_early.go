@@ -73,7 +73,7 @@ func (s *State) PlanEarlyRound(a *leasepb.Acquire, random uint64) (*leasepb.Earl
 		ID: TransactionID{HomeHash: id.HomeHash(), Number: round.Number}, Lease: id, OneShot: true,
 		Owner: owner, OwnerOfLease: owner == a.OneShot.Owner, NamesOwner: namesOwner(a), Metadata: a.Metadata,
 		MayWaitForLocks: a.WaitMs > 0, Locks: a.Locks, Tokens: make([]uint64, len(a.Locks)),
-		LeaseIsLong: s.announcesLongLease(a.OneShot.TtlMs),
+		LeaseIsLong: s.announcesLongLease(a.OneShot.TtlMs), HoldMs: a.OneShot.HoldMs,
 	}
 	for _, r := range a.Locks {
 		t.IsLocal = append(t.IsLocal, s.ownsNamespace(r.Namespace))

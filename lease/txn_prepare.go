@@ -169,7 +169,7 @@ func (cmd prepare) ownership(s *State) ownership {
 func (cmd prepare) apply(s *State) *leasepb.Result {
 	a := acquireContext{
 		cmd: cmd.Acquire, id: IDFromBytes(cmd.Acquire.Lease), transactionID: TransactionIDOf(cmd.Transaction),
-		leaseStays: cmd.LeaseStays, leaseIsLong: cmd.LeaseIsLong,
+		leaseStays: cmd.LeaseStays, leaseIsLong: cmd.LeaseIsLong, holdMillis: s.knownHold(cmd.HoldMs),
 	}
 	a.lease = s.liveLease(a.id)
 	if s.OwnsHash(a.id.HomeHash()) {

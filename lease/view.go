@@ -53,16 +53,13 @@ func (s *State) buildLockHeader(l *lockRecord) *leasepb.LockView {
 		QueueLength: int64(l.queue.len()),
 		LastToken:   l.lastToken,
 		Index:       s.LockIndex(l.name.namespace, l.name.lock),
-		InLockDelay: len(l.lockDelays) > 0,
 		Reserved:    l.intent != nil && !l.intent.alreadyHeld || l.barrier != nil,
 
 		HoldersCount: int64(l.holders.len()),
 		Permits:      int64(l.usedPermits),
 		Rank:         l.rankNumber(),
 	}
-	if v.InLockDelay {
-		v.LockDelayLeftMs, v.LockDelayIndex = unknownMillis, l.lockDelays[0].index
-	}
+	l.showLockDelay(v)
 	switch {
 	case l.holders.len() > 0:
 		v.Mode = l.holders.firstEntry().mode

@@ -17,6 +17,9 @@ import (
 // KindOfHolder returns the kind of a holder in a view. job has what the caller knows beyond the view.
 func KindOfHolder(h *leasepb.Holder, job holderkind.Job) holderkind.Kind {
 	job.IsMonitored = h.JobIsMonitored
+	if h.HoldMs > 0 && !job.HasOtherMode && !IsLongTTL(h.TtlMs) {
+		return holderkind.Run // it says so
+	}
 	return holderkind.Of(holderkind.Holder{Owner: h.Owner, TTL: milliseconds(h.TtlMs), Marks: marksOf(h.Metadata)}, job)
 }
 
@@ -57,6 +60,7 @@ func (s *State) isMarkedOnMonitoredJob(p *lockEntry) bool {
 func (s *State) fullHolderMessage(p *lockEntry) *leasepb.Holder {
 	h := p.holderMessage()
 	h.Metadata, h.JobIsMonitored = metadataMessages(p.metadata), s.isMarkedOnMonitoredJob(p)
+	h.HoldMs = s.leaseRecord(p.lease).holdMillis
 	return h
 }
 

@@ -169,8 +169,8 @@ func (s *State) buildJobHolders(name lockName) *leasepb.LockView {
 
 // addLockDelay adds a lock's oldest lock-delay to its view, if there is one.
 func (s *State) addLockDelay(v *leasepb.LockView, name lockName) {
-	if l := s.lockRecord(name); l != nil && len(l.lockDelays) > 0 {
-		v.InLockDelay, v.LockDelayLeftMs, v.LockDelayIndex = true, unknownMillis, l.lockDelays[0].index
+	if l := s.lockRecord(name); l != nil {
+		l.showLockDelay(v)
 	}
 }
 

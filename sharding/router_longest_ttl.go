@@ -23,7 +23,7 @@ func countedTTL(ttlMillis, lockDelayMillis int64) time.Duration {
 func newTTL(cmd *leasepb.Command) time.Duration {
 	created := cmp.Or(cmd.GetCreateLease().GetNew(), cmd.GetAcquire().GetOneShot())
 	delayMillis := max(cmd.GetRelease().GetLockDelayMs(), cmd.GetForceRelease().GetLockDelayMs(),
-		cmd.GetEndLease().GetLockDelayMs())
+		cmd.GetEndLease().GetLockDelayMs(), created.GetHoldMs())
 	return max(countedTTL(created.GetTtlMs(), created.GetLockDelayMs()), time.Duration(delayMillis)*time.Millisecond)
 }
 

@@ -89,6 +89,8 @@ func (l *lockCase) kindOf(h *leasepb.Holder) holderkind.Kind {
 	return lease.KindOfHolder(h, holderkind.Job{
 		HasOtherMode:  h.Mode != l.query.Mode,
 		MayAskForADay: max(l.query.Hold, l.query.TTL) >= api.MaxOrdinaryTTL,
+		IsRefused:     l.query.isScheduled(),
+		LongestRunTTL: l.query.longestRunTTL(),
 	})
 }
 

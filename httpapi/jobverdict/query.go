@@ -70,4 +70,13 @@ func (q Query) String() string {
 		q.Hold.Milliseconds(), q.TTL.Milliseconds(), q.Mode, q.token, q.renewal, q.rechecks)
 }
 
+// longestRunTTL returns the TTL above which a holder is no run of this job, or 0 if the caller's own is unknown. The
+// other hosts ask for the same times. A shorter lease than maxFollowedTTL shows by itself whether it is alive.
+func (q Query) longestRunTTL() time.Duration {
+	if q.TTL == 0 {
+		return 0
+	}
+	return max(q.TTL, q.Hold, maxFollowedTTL) + time.Second // a recheck has rounded times
+}
+
 func (q Query) isScheduled() bool { return q.Hold > 0 }

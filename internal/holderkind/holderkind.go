@@ -49,6 +49,10 @@ type Job struct {
 	// MayAskForADay is set if the job's own runs may have a TTL of a day, which is otherwise that of a freeze. Only a
 	// refused job knows that. Other callers set it for a holder with overdue_after.
 	MayAskForADay bool
+	// IsRefused is set if a scheduled job asks whether the holder stands for it. LongestRunTTL is then the longest TTL
+	// that its runs can have, or 0 if that is unknown. The history sets neither, so they are outside the data format.
+	IsRefused     bool
+	LongestRunTTL time.Duration
 }
 
 // Of returns the kind of a holder. A hold that ends with an exit status is a run, whatever it was until then.
@@ -68,13 +72,14 @@ func Of(h Holder, job Job) Kind {
 }
 
 func isFreeze(h Holder, job Job) bool {
-	isMarkedUnattended := h.mark == unattended || h.mark == unattendedDay
-	mayBePause := isMarkedUnattended && !h.hasOverdueAfter // a pause and a script's lockd acquire look alike
+	mayBePause := h.isUnattended() && !h.hasOverdueAfter // a pause and a script's lockd acquire look alike
 	switch {
 	case h.IsLong || h.TTL > day:
 		return true
 	case h.mark == process:
 		return false
+	case job.IsRefused && !h.hasOverdueAfter && (mayBePause || job.LongestRunTTL > 0 && h.TTL > job.LongestRunTTL):
+		return true // a false alarm is noticed, and a job that is silently skipped is not
 	case !mayBePause:
 		return h.TTL == day && !job.MayAskForADay
 	case h.TTL == 0: // only the home group knows the TTL, so the mark stands for it

@@ -36,6 +36,8 @@ func (m *Marks) Add(key, value string) {
 // HasOverdueAfter reports whether the holder says that it is a run of a job.
 func (m Marks) HasOverdueAfter() bool { return m.hasOverdueAfter }
 
+func (m Marks) isUnattended() bool { return m.mark == unattended || m.mark == unattendedDay }
+
 // WithoutHolderMark returns the marks as if the metadata lacked MarkKey.
 func (m Marks) WithoutHolderMark() Marks { return Marks{hasOverdueAfter: m.hasOverdueAfter} }
 

@@ -1525,6 +1525,7 @@ type Ending struct {
 	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`                                  // Release
 	ForcedBy      string                 `protobuf:"bytes,3,opt,name=forced_by,json=forcedBy,proto3" json:"forced_by,omitempty"`              // ForceRelease, forced EndLease: the name of the caller
 	IsTakenBack   bool                   `protobuf:"varint,4,opt,name=is_taken_back,json=isTakenBack,proto3" json:"is_taken_back,omitempty"`  // EndLease: the client was never told of the lease's grant
+	EndsHold      bool                   `protobuf:"varint,5,opt,name=ends_hold,json=endsHold,proto3" json:"ends_hold,omitempty"`             // Release: it names a lock-delay, which replaces a minimum hold; since format 16
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1583,6 +1584,13 @@ func (x *Ending) GetForcedBy() string {
 func (x *Ending) GetIsTakenBack() bool {
 	if x != nil {
 		return x.IsTakenBack
+	}
+	return false
+}
+
+func (x *Ending) GetEndsHold() bool {
+	if x != nil {
+		return x.EndsHold
 	}
 	return false
 }
@@ -1881,6 +1889,7 @@ type NewLease struct {
 	LockDelayMs   int64                  `protobuf:"varint,4,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"`
 	MadeBy        string                 `protobuf:"bytes,5,opt,name=made_by,json=madeBy,proto3" json:"made_by,omitempty"`                    // the caller's name in a secured cluster; since format 3
 	MadeWithJwt   bool                   `protobuf:"varint,90,opt,name=made_with_jwt,json=madeWithJwt,proto3" json:"made_with_jwt,omitempty"` // the caller proved made_by with a JWT, so that name begins with its issuer; since format 7
+	HoldMs        int64                  `protobuf:"varint,100,opt,name=hold_ms,json=holdMs,proto3" json:"hold_ms,omitempty"`                 // the minimum hold of its locks; since format 16
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1955,6 +1964,13 @@ func (x *NewLease) GetMadeWithJwt() bool {
 		return x.MadeWithJwt
 	}
 	return false
+}
+
+func (x *NewLease) GetHoldMs() int64 {
+	if x != nil {
+		return x.HoldMs
+	}
+	return 0
 }
 
 type CreateLease struct {
@@ -3659,8 +3675,9 @@ type Prepare struct {
 	// refusing.
 	WaitForIntents bool `protobuf:"varint,3,opt,name=wait_for_intents,json=waitForIntents,proto3" json:"wait_for_intents,omitempty"`
 	// The group keeps the remote lease when it has no locks left; since format 4.
-	LeaseStays    bool `protobuf:"varint,4,opt,name=lease_stays,json=leaseStays,proto3" json:"lease_stays,omitempty"`
-	LeaseIsLong   bool `protobuf:"varint,5,opt,name=lease_is_long,json=leaseIsLong,proto3" json:"lease_is_long,omitempty"` // since format 11
+	LeaseStays    bool  `protobuf:"varint,4,opt,name=lease_stays,json=leaseStays,proto3" json:"lease_stays,omitempty"`
+	LeaseIsLong   bool  `protobuf:"varint,5,opt,name=lease_is_long,json=leaseIsLong,proto3" json:"lease_is_long,omitempty"` // since format 11
+	HoldMs        int64 `protobuf:"varint,6,opt,name=hold_ms,json=holdMs,proto3" json:"hold_ms,omitempty"`                  // of the lease; since format 16
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3728,6 +3745,13 @@ func (x *Prepare) GetLeaseIsLong() bool {
 		return x.LeaseIsLong
 	}
 	return false
+}
+
+func (x *Prepare) GetHoldMs() int64 {
+	if x != nil {
+		return x.HoldMs
+	}
+	return 0
 }
 
 // PreparedLock is a lock of a transaction, with the token from the vote.
@@ -6799,6 +6823,7 @@ type Holder struct {
 	// Changes with each renewal, but unlike heard_ms not with an election; see lease.RenewalUnknown.
 	RenewalMark    int64 `protobuf:"zigzag64,110,opt,name=renewal_mark,json=renewalMark,proto3" json:"renewal_mark,omitempty"`
 	JobIsMonitored bool  `protobuf:"varint,120,opt,name=job_is_monitored,json=jobIsMonitored,proto3" json:"job_is_monitored,omitempty"` // set only for a holder with holderkind.MarkKey
+	HoldMs         int64 `protobuf:"varint,130,opt,name=hold_ms,json=holdMs,proto3" json:"hold_ms,omitempty"`                           // the minimum hold of its lease, or 0
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -6936,6 +6961,13 @@ func (x *Holder) GetJobIsMonitored() bool {
 		return x.JobIsMonitored
 	}
 	return false
+}
+
+func (x *Holder) GetHoldMs() int64 {
+	if x != nil {
+		return x.HoldMs
+	}
+	return 0
 }
 
 type Waiter struct {
@@ -7965,13 +7997,14 @@ const file_lease_proto_rawDesc = "" +
 	"\fcopy_records\x18Q \x01(\v2\x1b.lockd.lease.v1.CopyRecordsH\x00R\vcopyRecords\x12:\n" +
 	"\n" +
 	"clear_rank\x18d \x01(\v2\x19.lockd.lease.v1.ClearRankH\x00R\tclearRankB\x04\n" +
-	"\x02op\"\x97\x01\n" +
+	"\x02op\"\xb4\x01\n" +
 	"\x06Ending\x12$\n" +
 	"\vexit_status\x18\x01 \x01(\rH\x00R\n" +
 	"exitStatus\x88\x01\x01\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1b\n" +
 	"\tforced_by\x18\x03 \x01(\tR\bforcedBy\x12\"\n" +
-	"\ris_taken_back\x18\x04 \x01(\bR\visTakenBackB\x0e\n" +
+	"\ris_taken_back\x18\x04 \x01(\bR\visTakenBack\x12\x1b\n" +
+	"\tends_hold\x18\x05 \x01(\bR\bendsHoldB\x0e\n" +
 	"\f_exit_status\"\x98\x01\n" +
 	"\x0eIdempotencyKey\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x1b\n" +
@@ -7989,14 +8022,15 @@ const file_lease_proto_rawDesc = "" +
 	"\acounter\x18\x02 \x01(\x04R\acounter\"f\n" +
 	"\rEndLostLeases\x121\n" +
 	"\x06ranges\x18\x01 \x03(\v2\x19.lockd.lease.v1.HashRangeR\x06ranges\x12\"\n" +
-	"\rlock_delay_ms\x18\x02 \x01(\x03R\vlockDelayMs\"\xd2\x01\n" +
+	"\rlock_delay_ms\x18\x02 \x01(\x03R\vlockDelayMs\"\xeb\x01\n" +
 	"\bNewLease\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x15\n" +
 	"\x06ttl_ms\x18\x02 \x01(\x03R\x05ttlMs\x128\n" +
 	"\bmetadata\x18\x03 \x03(\v2\x1c.lockd.lease.v1.MetadataPairR\bmetadata\x12\"\n" +
 	"\rlock_delay_ms\x18\x04 \x01(\x03R\vlockDelayMs\x12\x17\n" +
 	"\amade_by\x18\x05 \x01(\tR\x06madeBy\x12\"\n" +
-	"\rmade_with_jwt\x18Z \x01(\bR\vmadeWithJwt\"m\n" +
+	"\rmade_with_jwt\x18Z \x01(\bR\vmadeWithJwt\x12\x17\n" +
+	"\ahold_ms\x18d \x01(\x03R\x06holdMs\"m\n" +
 	"\vCreateLease\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12*\n" +
@@ -8142,14 +8176,15 @@ const file_lease_proto_rawDesc = "" +
 	"\x0eends_something\x18\f \x01(\bR\rendsSomething\"D\n" +
 	"\rTransactionID\x12\x1b\n" +
 	"\thome_hash\x18\x01 \x01(\x06R\bhomeHash\x12\x16\n" +
-	"\x06number\x18\x02 \x01(\x04R\x06number\"\xec\x01\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\"\x85\x02\n" +
 	"\aPrepare\x12?\n" +
 	"\vtransaction\x18\x01 \x01(\v2\x1d.lockd.lease.v1.TransactionIDR\vtransaction\x121\n" +
 	"\aacquire\x18\x02 \x01(\v2\x17.lockd.lease.v1.AcquireR\aacquire\x12(\n" +
 	"\x10wait_for_intents\x18\x03 \x01(\bR\x0ewaitForIntents\x12\x1f\n" +
 	"\vlease_stays\x18\x04 \x01(\bR\n" +
 	"leaseStays\x12\"\n" +
-	"\rlease_is_long\x18\x05 \x01(\bR\vleaseIsLong\"\xa0\x01\n" +
+	"\rlease_is_long\x18\x05 \x01(\bR\vleaseIsLong\x12\x17\n" +
+	"\ahold_ms\x18\x06 \x01(\x03R\x06holdMs\"\xa0\x01\n" +
 	"\fPreparedLock\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04lock\x18\x02 \x01(\tR\x04lock\x12\x14\n" +
@@ -8407,7 +8442,7 @@ const file_lease_proto_rawDesc = "" +
 	"\n" +
 	"at_unix_ms\x18\b \x01(\x03R\batUnixMs\x12\x14\n" +
 	"\x05slots\x18< \x03(\x05R\x05slots\x12\x1c\n" +
-	"\tresources\x18= \x03(\tR\tresources\"\xec\x03\n" +
+	"\tresources\x18= \x03(\tR\tresources\"\x86\x04\n" +
 	"\x06Holder\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12(\n" +
@@ -8425,7 +8460,8 @@ const file_lease_proto_rawDesc = "" +
 	"\tresources\x18= \x03(\tR\tresources\x12\x15\n" +
 	"\x06ttl_ms\x18d \x01(\x03R\x05ttlMs\x12!\n" +
 	"\frenewal_mark\x18n \x01(\x12R\vrenewalMark\x12(\n" +
-	"\x10job_is_monitored\x18x \x01(\bR\x0ejobIsMonitoredB\v\n" +
+	"\x10job_is_monitored\x18x \x01(\bR\x0ejobIsMonitored\x12\x18\n" +
+	"\ahold_ms\x18\x82\x01 \x01(\x03R\x06holdMsB\v\n" +
 	"\t_heard_ms\"\xa7\x03\n" +
 	"\x06Waiter\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x14\n" +

@@ -124,6 +124,7 @@ func (t *leaderTimers) setResumedAt(at time.Duration) {
 type leaderTimer[K comparable] struct {
 	id           K
 	fullDuration time.Duration
+	renewsFor    time.Duration // see lease.TimerChange
 	// expiresAt is the end of the timer that clients may rely on. The heap is ordered by
 	// nextCheckAt. A keepalive usually changes only expiresAt; fireExpired corrects the heap when
 	// nextCheckAt has come. nextCheckAt is later than expiresAt while the timer is postponed.
@@ -197,7 +198,7 @@ func (t *timerHeap[K]) appendTimer(now time.Duration, id K, c lease.TimerChange)
 	if t.timersByID == nil {
 		t.timersByID = make(map[K]*leaderTimer[K])
 	}
-	tm := &leaderTimer[K]{id: id, isFenced: c.IsFenced}
+	tm := &leaderTimer[K]{id: id, renewsFor: c.RenewsFor, isFenced: c.IsFenced}
 	tm.setDuration(now, c)
 	tm.checkpointedAt, tm.hasCheckpoint = now, c.Remaining > 0 || c.ID.Kind == lease.TimerLockDelay
 	tm.nextCheckAt = t.nextCheck(tm)
@@ -260,10 +261,11 @@ func (t *timerHeap[K]) renewTimer(from time.Duration, id K) *leaderTimer[K] {
 		return tm
 	}
 	tm.lastKeepaliveAt = max(tm.lastKeepaliveAt, from)
-	if from+tm.fullDuration <= tm.expiresAt {
+	end := from + max(tm.fullDuration, tm.renewsFor)
+	if end <= tm.expiresAt {
 		return tm
 	}
-	tm.expiresAt, tm.postponedFor = from+tm.fullDuration, 0
+	tm.expiresAt, tm.postponedFor = end, 0
 	if tm.nextCheckAt > tm.expiresAt { // it had expired and was postponed
 		tm.nextCheckAt = tm.expiresAt
 		heap.Fix(t, tm.heapIndex)

@@ -311,7 +311,7 @@ func (d *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time
 	l := d.leader
 	cmd := &leasepb.Command{AtUnixMs: l.shard.requests.WallClock().UnixMilli(), Op: &leasepb.Command_Prepare{Prepare: &leasepb.Prepare{
 		Transaction: d.transaction.ID.Message(), WaitForIntents: waitForIntents, LeaseStays: !d.transaction.OneShot,
-		LeaseIsLong: d.transaction.LeaseIsLong,
+		LeaseIsLong: d.transaction.LeaseIsLong, HoldMs: d.transaction.HoldMs,
 		Acquire: &leasepb.Acquire{
 			Lease: d.transaction.Lease[:], Locks: p.locks, WaitMs: queueWait.Milliseconds(), Attempt: l.shard.requests.NewAttempt(),
 			Owner: d.transaction.Owner, OwnerOfLease: d.transaction.OwnerOfLease, Metadata: d.transaction.Metadata,
@@ -320,6 +320,9 @@ func (d *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time
 	}}}
 	if d.early != nil { // the participant may not have raised its format yet
 		cmd.Format = d.early.command.Format
+	}
+	if d.transaction.HoldMs > 0 {
+		cmd.Format = max(cmd.Format, lease.HoldFormat)
 	}
 	l.shard.requests.AddQuotas(cmd)
 	began, timeout := l.now, participantTimeout

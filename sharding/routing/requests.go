@@ -146,6 +146,12 @@ func (c *Requests) NewCommand(cmd *leasepb.Command) (e *LeaderRequest, answer fu
 	if err := t.CheckGrantPauses(began, cmd.GetAcquire()); err != nil {
 		return nil, nil, err
 	}
+	if cmd.GetAcquire().GetOneShot().GetHoldMs() > 0 {
+		if t.ClusterFormat < lease.HoldFormat {
+			return nil, nil, &api.InvalidError{Field: "hold", Reason: "needs a cluster whose nodes are all upgraded"}
+		}
+		cmd.Format = max(cmd.Format, lease.HoldFormat)
+	}
 	c.AddQuotas(cmd)
 	if cmd.AtUnixMs == 0 {
 		cmd.AtUnixMs = c.WallClock().UnixMilli()
