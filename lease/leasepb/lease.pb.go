@@ -1520,12 +1520,13 @@ func (*Command_ClearRank) isCommand_Op() {}
 // Ending says more about the holds that a command ends, for their events and the history. It is outside the operation,
 // so that it is no part of an idempotency key's hash: a retry without it is the same request.
 type Ending struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ExitStatus    *uint32                `protobuf:"varint,1,opt,name=exit_status,json=exitStatus,proto3,oneof" json:"exit_status,omitempty"` // Release: of the holder's work, from 0 to 255
-	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`                                  // Release
-	ForcedBy      string                 `protobuf:"bytes,3,opt,name=forced_by,json=forcedBy,proto3" json:"forced_by,omitempty"`              // ForceRelease, forced EndLease: the name of the caller
-	IsTakenBack   bool                   `protobuf:"varint,4,opt,name=is_taken_back,json=isTakenBack,proto3" json:"is_taken_back,omitempty"`  // EndLease: the client was never told of the lease's grant
-	EndsHold      bool                   `protobuf:"varint,5,opt,name=ends_hold,json=endsHold,proto3" json:"ends_hold,omitempty"`             // Release: it names a lock-delay, which replaces a minimum hold; since format 16
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	ExitStatus  *uint32                `protobuf:"varint,1,opt,name=exit_status,json=exitStatus,proto3,oneof" json:"exit_status,omitempty"` // Release: of the holder's work, from 0 to 255
+	Reason      string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`                                  // Release
+	ForcedBy    string                 `protobuf:"bytes,3,opt,name=forced_by,json=forcedBy,proto3" json:"forced_by,omitempty"`              // ForceRelease, forced EndLease: the name of the caller
+	IsTakenBack bool                   `protobuf:"varint,4,opt,name=is_taken_back,json=isTakenBack,proto3" json:"is_taken_back,omitempty"`  // EndLease: the client was never told of the lease's grant
+	// Release: it names a lock-delay, perhaps of 0, which replaces a minimum hold (R52). Since format 16.
+	EndsHold      bool `protobuf:"varint,5,opt,name=ends_hold,json=endsHold,proto3" json:"ends_hold,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1889,7 +1890,7 @@ type NewLease struct {
 	LockDelayMs   int64                  `protobuf:"varint,4,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"`
 	MadeBy        string                 `protobuf:"bytes,5,opt,name=made_by,json=madeBy,proto3" json:"made_by,omitempty"`                    // the caller's name in a secured cluster; since format 3
 	MadeWithJwt   bool                   `protobuf:"varint,90,opt,name=made_with_jwt,json=madeWithJwt,proto3" json:"made_with_jwt,omitempty"` // the caller proved made_by with a JWT, so that name begins with its issuer; since format 7
-	HoldMs        int64                  `protobuf:"varint,100,opt,name=hold_ms,json=holdMs,proto3" json:"hold_ms,omitempty"`                 // the minimum hold of its locks; since format 16
+	HoldMs        int64                  `protobuf:"varint,100,opt,name=hold_ms,json=holdMs,proto3" json:"hold_ms,omitempty"`                 // the minimum hold of each of its grants, a day at most (R52); since format 16
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2790,6 +2791,7 @@ type Registration struct {
 	OneShot           bool                   `protobuf:"varint,4,opt,name=one_shot,json=oneShot,proto3" json:"one_shot,omitempty"`
 	MayHaveKeysAtHome bool                   `protobuf:"varint,5,opt,name=may_have_keys_at_home,json=mayHaveKeysAtHome,proto3" json:"may_have_keys_at_home,omitempty"` // the lease is older than format 6
 	IsLong            bool                   `protobuf:"varint,6,opt,name=is_long,json=isLong,proto3" json:"is_long,omitempty"`                                        // the lease is long; since format 11
+	HoldMs            int64                  `protobuf:"varint,7,opt,name=hold_ms,json=holdMs,proto3" json:"hold_ms,omitempty"`                                        // of the lease; since format 16
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -2864,6 +2866,13 @@ func (x *Registration) GetIsLong() bool {
 		return x.IsLong
 	}
 	return false
+}
+
+func (x *Registration) GetHoldMs() int64 {
+	if x != nil {
+		return x.HoldMs
+	}
+	return 0
 }
 
 // ForgetLostLocks tells the home group of a lease that another group has granted it locks. Those that the
@@ -3067,6 +3076,7 @@ type BatchOperation struct {
 	// For a release, as in Release.
 	Token       uint64 `protobuf:"varint,9,opt,name=token,proto3" json:"token,omitempty"`
 	LockDelayMs int64  `protobuf:"varint,10,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"`
+	EndsHold    bool   `protobuf:"varint,12,opt,name=ends_hold,json=endsHold,proto3" json:"ends_hold,omitempty"` // as in Ending; since format 16
 	// If set, the group records the refusal, unless it has an outcome already. The lease may then be absent.
 	NodeRefusal NodeRefusal `protobuf:"varint,11,opt,name=node_refusal,json=nodeRefusal,proto3,enum=lockd.lease.v1.NodeRefusal" json:"node_refusal,omitempty"`
 	// For an acquire, as in LockRequest.
@@ -3174,6 +3184,13 @@ func (x *BatchOperation) GetLockDelayMs() int64 {
 		return x.LockDelayMs
 	}
 	return 0
+}
+
+func (x *BatchOperation) GetEndsHold() bool {
+	if x != nil {
+		return x.EndsHold
+	}
+	return false
 }
 
 func (x *BatchOperation) GetNodeRefusal() NodeRefusal {
@@ -7352,6 +7369,7 @@ type LeaseView struct {
 	RenewalMark       int64                  `protobuf:"zigzag64,110,opt,name=renewal_mark,json=renewalMark,proto3" json:"renewal_mark,omitempty"`                   // as in Holder
 	HoldsMonitoredJob bool                   `protobuf:"varint,120,opt,name=holds_monitored_job,json=holdsMonitoredJob,proto3" json:"holds_monitored_job,omitempty"` // Holder.job_is_monitored is set for one of its locks in the home group
 	IsFenced          bool                   `protobuf:"varint,121,opt,name=is_fenced,json=isFenced,proto3" json:"is_fenced,omitempty"`                              // as in Holder
+	HoldMs            int64                  `protobuf:"varint,130,opt,name=hold_ms,json=holdMs,proto3" json:"hold_ms,omitempty"`                                    // as in Holder
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -7510,6 +7528,13 @@ func (x *LeaseView) GetIsFenced() bool {
 		return x.IsFenced
 	}
 	return false
+}
+
+func (x *LeaseView) GetHoldMs() int64 {
+	if x != nil {
+		return x.HoldMs
+	}
+	return 0
 }
 
 // Event is a change of a lock that is reported to clients. Its index is a number of the
@@ -8099,14 +8124,15 @@ const file_lease_proto_rawDesc = "" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x16\n" +
 	"\x06ticket\x18\x03 \x01(\x04R\x06ticket\x120\n" +
-	"\x03key\x18\x04 \x01(\v2\x1e.lockd.lease.v1.IdempotencyKeyR\x03key\"\xba\x01\n" +
+	"\x03key\x18\x04 \x01(\v2\x1e.lockd.lease.v1.IdempotencyKeyR\x03key\"\xd3\x01\n" +
 	"\fRegistration\x12\x16\n" +
 	"\x06ticket\x18\x01 \x01(\x04R\x06ticket\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x14\n" +
 	"\x05owner\x18\x03 \x01(\tR\x05owner\x12\x19\n" +
 	"\bone_shot\x18\x04 \x01(\bR\aoneShot\x120\n" +
 	"\x15may_have_keys_at_home\x18\x05 \x01(\bR\x11mayHaveKeysAtHome\x12\x17\n" +
-	"\ais_long\x18\x06 \x01(\bR\x06isLong\"V\n" +
+	"\ais_long\x18\x06 \x01(\bR\x06isLong\x12\x17\n" +
+	"\ahold_ms\x18\a \x01(\x03R\x06holdMs\"V\n" +
 	"\x0fForgetLostLocks\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12-\n" +
 	"\x06grants\x18\x02 \x03(\v2\x15.lockd.lease.v1.GrantR\x06grants\"Q\n" +
@@ -8121,7 +8147,7 @@ const file_lease_proto_rawDesc = "" +
 	"\tnew_lease\x18\x04 \x01(\v2\x18.lockd.lease.v1.NewLeaseR\bnewLease\x12>\n" +
 	"\n" +
 	"operations\x18\x05 \x03(\v2\x1e.lockd.lease.v1.BatchOperationR\n" +
-	"operations\"\x91\x03\n" +
+	"operations\"\xae\x03\n" +
 	"\x0eBatchOperation\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\rR\bposition\x12\x1d\n" +
 	"\n" +
@@ -8134,7 +8160,8 @@ const file_lease_proto_rawDesc = "" +
 	"\x05limit\x18\b \x01(\x03R\x05limit\x12\x14\n" +
 	"\x05token\x18\t \x01(\x04R\x05token\x12\"\n" +
 	"\rlock_delay_ms\x18\n" +
-	" \x01(\x03R\vlockDelayMs\x12>\n" +
+	" \x01(\x03R\vlockDelayMs\x12\x1b\n" +
+	"\tends_hold\x18\f \x01(\bR\bendsHold\x12>\n" +
 	"\fnode_refusal\x18\v \x01(\x0e2\x1b.lockd.lease.v1.NodeRefusalR\vnodeRefusal\x12\x14\n" +
 	"\x05slots\x18< \x01(\bR\x05slots\x12\x12\n" +
 	"\x04pool\x18= \x03(\tR\x04pool\"<\n" +
@@ -8505,7 +8532,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x05ahead\x18\x14 \x01(\v2\x16.lockd.lease.v1.WaiterR\x05ahead\x12\x12\n" +
 	"\x04pool\x18< \x03(\tR\x04pool\x129\n" +
 	"\ffound_holder\x18E \x01(\v2\x16.lockd.lease.v1.HolderR\vfoundHolder\x12\x12\n" +
-	"\x04rank\x18d \x01(\x04R\x04rank\"\x8f\x05\n" +
+	"\x04rank\x18d \x01(\x04R\x04rank\"\xa9\x05\n" +
 	"\tLeaseView\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x14\n" +
@@ -8526,7 +8553,8 @@ const file_lease_proto_rawDesc = "" +
 	"\bheard_ms\x18\x0e \x01(\x03H\x00R\aheardMs\x88\x01\x01\x12!\n" +
 	"\frenewal_mark\x18n \x01(\x12R\vrenewalMark\x12.\n" +
 	"\x13holds_monitored_job\x18x \x01(\bR\x11holdsMonitoredJob\x12\x1b\n" +
-	"\tis_fenced\x18y \x01(\bR\bisFencedB\v\n" +
+	"\tis_fenced\x18y \x01(\bR\bisFenced\x12\x18\n" +
+	"\ahold_ms\x18\x82\x01 \x01(\x03R\x06holdMsB\v\n" +
 	"\t_heard_ms\"\x8a\x03\n" +
 	"\x05Event\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12-\n" +
