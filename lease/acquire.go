@@ -125,6 +125,9 @@ func (cmd acquire) apply(s *State) *leasepb.Result {
 	if refusal := s.refuseMalformedAgain(cmd.Acquire); refusal != nil {
 		return refusal
 	}
+	if refusal := s.refuseMalformedHold(cmd.OneShot.GetHoldMs(), cmd.Registration.GetHoldMs()); refusal != nil {
+		return refusal
+	}
 	if result := s.applyOldAcquire(cmd); result != nil {
 		return result
 	}
@@ -189,8 +192,11 @@ func (s *State) continueEarlierAcquire(a *acquireContext) *leasepb.Result {
 	return nil
 }
 
-// refuseWithoutRoom returns a refusal if a new request exceeds a limit of its lease, caller or group, else nil.
+// refuseWithoutRoom returns a refusal if a new request exceeds a limit of its lock, lease, caller or group, else nil.
 func (s *State) refuseWithoutRoom(a *acquireContext) *leasepb.Result {
+	if refusal := s.refuseTooManyHolds(a); refusal != nil {
+		return refusal
+	}
 	l := a.lease
 	if l == nil {
 		return s.refuseNewLease(a.cmd.OneShot, s.growthOf(a))
@@ -266,10 +272,10 @@ type acquireContext struct {
 	missingCount    int            // requested locks that the lease does not hold
 	existingRequest *queuedRequest // a queued request of the lease for one of the locks
 	// transactionID is set for a Prepare.
-	transactionID TransactionID
-	leaseStays    bool // see leasepb.Prepare
-	leaseIsLong   bool
-	holdMillis    int64
+	transactionID   TransactionID
+	leaseStays      bool // see leasepb.Prepare
+	leaseIsLong     bool
+	leaseHoldMillis int64
 }
 
 // findHeldLocks fills applyScratch.requestedLocks and finds the locks that the lease
@@ -375,7 +381,7 @@ func (s *State) leaseForAcquire(a *acquireContext) *lease {
 		return s.mutableLease(a.lease)
 	case a.transactionID != (TransactionID{}):
 		l := s.createRemoteLease(a.id)
-		l.staysIdle, l.holdMillis = a.leaseStays, a.holdMillis
+		l.staysIdle, l.holdMillis = a.leaseStays, a.leaseHoldMillis
 		s.noteLongAtHome(l, a.leaseIsLong)
 		return l
 	}

@@ -55,11 +55,12 @@ func obstacleToRepeat(l *lockRecord, past *lockhistory.Lock) string {
 	if l == nil || len(l.lockDelays) == 0 {
 		return ""
 	}
-	// A lock-delay has the index of the event that has ended its holder. That of another holder may protect its work.
+	// A repeat may end only the failed run's own lock-delay. Another holder's delay may protect work that continues.
+	// A delay has the index of the event that ended its holder or, if it is a minimum hold, that holder's token (R52).
 	isLastHold := run == past.Holds[len(past.Holds)-1]
-	// A minimum hold has the token of its holder instead.
 	index := l.lockDelays[0].index
-	if !isLastHold || len(l.lockDelays) > 1 || index != past.LastIndex && index != run.Token {
+	isOwnDelay := isLastHold && len(l.lockDelays) == 1 && (index == past.LastIndex || index == run.Token)
+	if !isOwnDelay {
 		return "its lock is closed after another holder than the failed run"
 	}
 	return ""

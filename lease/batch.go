@@ -219,6 +219,7 @@ func (run *batchRun) applyOperation(op *leasepb.BatchOperation) (o laneOutcome, 
 	case s.isBudgetExhausted():
 		result = refuseWith(leasepb.Code_NOT_BATCHABLE, "earlier operations have used up the work allowed for a batch")
 	case op.IsRelease:
+		s.scratch.endsHold = op.EndsHold
 		result = s.releaseInBatch(run.single.releaseOf(op))
 	default:
 		result = s.acquireInBatch(run.single.acquireOf(op))
@@ -241,6 +242,9 @@ func (s *State) acquireInBatch(cmd acquire) *leasepb.Result {
 	id := IDFromBytes(cmd.Lease)
 	if s.leaseRecord(id) != nil {
 		return refuseWith(leasepb.Code_INVALID, "the id of the new lease is in use")
+	}
+	if s.holdInFormat(cmd.OneShot.HoldMs) != 0 {
+		return refuseWith(leasepb.Code_INVALID, "an acquire of a batch cannot have a minimum hold")
 	}
 	result := s.applyAcquire(cmd.Acquire, id, false)
 	if result.Code == leasepb.Code_RESERVED { // the single command waits until the intent or barrier is gone (R4)

@@ -50,6 +50,7 @@ func (s *script) parseOperation(c call, text string) *leasepb.BatchOperation {
 		op.Slots, op.Pool = w.wantsSlots, w.pool.names()
 	case "release":
 		op.IsRelease, op.LockDelayMs = true, c.milliseconds("delay", 0)
+		op.EndsHold = c.has("delay")
 		if len(fields.args) > 4 {
 			op.Token = s.parseNumber(fields.arg(4))
 		}

@@ -36,7 +36,7 @@
 //	lockRecord     lock.go           mutableLock      whatever changes its entries, intent or lock-delays
 //	lockEntry      lock_entry.go     replacement      acquires, releases, Cancel, the end of its lease
 //	queuedRequest  acquire_queue.go  replacement      acquires that wait or join, Cancel, the grant
-//	lockDelay      lock_delay.go     replacement      the end of a holder; the leader's EndLockDelay
+//	lockDelay      lock_delay.go     replacement      the end of a holder; a grant with a hold; the leader's EndLockDelay
 //	lockRank       lock_rank.go      replacement      acquires with a rank, ClearRank; the leader's EndLockDelay
 //	transaction    txn.go            replacement      a multi-lock; the coordinator's Decide and Finished
 //	intent         txn_prepare.go    replacement      the coordinator's Prepare and Finish

@@ -28,15 +28,14 @@ const (
 	maxForcedByBytes     = 1024
 )
 
-// endReport is what a command adds to the end of a hold. It changes only the event and the history.
+// endReport is what a command adds to the end of a hold, for the event and the history.
 type endReport struct {
 	hasStatus  bool
 	exitStatus uint8
 	reason     string // of the holder
 	forcedBy   string
-	// isTakenBack: the client never learned of the grant (R13), so there was no hold.
+	// isTakenBack: the client never learned of the grant (R13), so there was no hold, and no minimum hold (R52).
 	isTakenBack bool
-	endsHold    bool // see settleHold; it is not recorded
 }
 
 // commandReport returns the report of the current command. A malformed one is dropped, because it must not fail a
@@ -52,7 +51,7 @@ func (s *State) reportOf(e *leasepb.Ending) endReport {
 	}
 	return endReport{
 		hasStatus: e.ExitStatus != nil, exitStatus: uint8(e.GetExitStatus()), reason: e.Reason, forcedBy: e.ForcedBy,
-		isTakenBack: e.IsTakenBack, endsHold: e.EndsHold,
+		isTakenBack: e.IsTakenBack,
 	}
 }
 
@@ -69,8 +68,9 @@ func (r endReport) leaseMessage() *leasepb.Ending {
 	return &leasepb.Ending{ForcedBy: r.forcedBy, IsTakenBack: r.isTakenBack}
 }
 
-// recordEnd adds the event for the end of a hold, and records the hold in the lock's history.
-func (s *State) recordEnd(l *lease, p *lockEntry, how endCause) {
+// recordEnd adds the event for the end of a hold, and records the hold in the lock's history. staysClosed is set if
+// a lock-delay or a minimum hold keeps the holder's share.
+func (s *State) recordEnd(l *lease, p *lockEntry, how endCause, staysClosed bool) {
 	s.recordEvent(how.eventType, p, how.reason)
 	event, report := &s.outcome.Events[len(s.outcome.Events)-1], how.report
 	event.HasExitStatus, event.ExitStatus = report.hasStatus, report.exitStatus
@@ -78,7 +78,7 @@ func (s *State) recordEnd(l *lease, p *lockEntry, how endCause) {
 		event.Reason = report.reason
 	}
 	monitoring := s.monitoringOf(p)
-	if !s.isWorthRecording(event, how, monitoring) {
+	if !s.isWorthRecording(event, report, monitoring, staysClosed) {
 		return
 	}
 	h := &lockhistory.Hold{
@@ -101,7 +101,7 @@ func (s *State) recordEnd(l *lease, p *lockEntry, how endCause) {
 	budget := lockhistory.Budget{Share: s.historyBudget(), ForMonitored: monitoredJobsBudget}
 	name := historyName(p.lock)
 	switch {
-	case how.lockDelayMillis <= 0:
+	case !staysClosed:
 		s.history.Add(name, h, monitoring, event.Index, budget)
 	case s.followsOldRule(oldClosedLocksShareBudget):
 		s.addOldClosedHold(name, h, monitoring, event.Index, budget)
@@ -113,17 +113,17 @@ func (s *State) recordEnd(l *lease, p *lockEntry, how endCause) {
 
 // recordOpening lets the history forget a lock as any other, once its last lock-delay has ended.
 func (s *State) recordOpening(l *lockRecord) {
-	if len(l.lockDelays) == 0 {
+	if l.firstClosingDelay() == nil {
 		s.history.Open(historyName(l.name))
 	}
 }
 
-func (s *State) isWorthRecording(end *Event, how endCause, m lockhistory.Monitoring) bool {
+func (s *State) isWorthRecording(end *Event, report endReport, m lockhistory.Monitoring, staysClosed bool) bool {
 	isRestore := s.scratch.command == nil
-	if isRestore || how.report.isTakenBack || s.followsOldRule(oldNoHistory) {
+	if isRestore || report.isTakenBack || s.followsOldRule(oldNoHistory) {
 		return false
 	}
-	isPlain := end.Type == leasepb.EventType_EVENT_RELEASED && how.report == endReport{} && how.lockDelayMillis == 0
+	isPlain := end.Type == leasepb.EventType_EVENT_RELEASED && report == endReport{} && !staysClosed
 	return !isPlain || m != lockhistory.Monitoring{} || end.AtUnixMs-end.GrantedAtUnixMs >= minPlainHoldMillis
 }
 
@@ -321,6 +321,6 @@ func (s *State) checkHistories() error {
 // mayKeepHistory reports whether a lock-delay runs whose end will return a history to the budget.
 func (s *State) mayKeepHistory(l *lockhistory.Lock) bool {
 	record := s.lockRecord(lockName{namespace: l.Namespace, lock: l.Lock})
-	hasLockDelay := record != nil && len(record.lockDelays) > 0
+	hasLockDelay := record != nil && record.firstClosingDelay() != nil
 	return hasLockDelay && l.IsClosed && !s.followsOldRule(oldClosedLocksShareBudget)
 }

@@ -51,7 +51,7 @@ func (s *State) isNoRun(l *lease, p *lockEntry, end leasepb.EventType) bool {
 		marks = marks.WithoutHolderMark()
 	}
 	holder := holderkind.Holder{
-		Owner: p.owner, TTL: milliseconds(l.ttlMillis), IsLong: l.isLong(), Marks: marks,
+		Owner: p.owner, TTL: milliseconds(l.ttlMillis), IsLong: l.isLong(), Marks: withHold(marks, l.holdMillis),
 		HasLeftWithoutStatus: end == leasepb.EventType_EVENT_RELEASED,
 	}
 	// The history does not know the mode and the TTL that the job asks for. But the scheduled runs of a monitored job

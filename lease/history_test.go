@@ -3,6 +3,7 @@ package lease
 import (
 	"fmt"
 	"math"
+	"strings"
 	"testing"
 
 	"lockd/lease/leasepb"
@@ -13,10 +14,12 @@ import (
 // its Ending. "history LOCK" prints a history.
 
 func (c call) ending() *leasepb.Ending {
-	if !c.has("status") && !c.has("report") && !c.has("by") && !c.has("takenback") {
+	endsHold := strings.HasPrefix(c.verb, "release") && c.has("delay")
+	if !c.has("status") && !c.has("report") && !c.has("by") && !c.has("takenback") && !endsHold {
 		return nil
 	}
 	e := &leasepb.Ending{Reason: c.option("report", ""), ForcedBy: c.option("by", ""), IsTakenBack: c.has("takenback")}
+	e.EndsHold = endsHold
 	if c.has("status") {
 		e.ExitStatus = new(uint32(c.number("status", 0)))
 	}

@@ -81,7 +81,7 @@ type lease struct {
 	madeBy        string // the name of the caller that made it, or ""
 	ttlMillis     int64
 	// promisedMillis is how long the lease must live after an election, because of answers
-	// that its holder got before the TTL became shorter. 0 if ttlMillis is enough.
+	// that its holder got before the TTL became shorter, or under its minimum hold. 0 if ttlMillis is enough.
 	promisedMillis int64
 	// raisedFromMillis is the shortest TTL from which the lease was given a longer one, or 0 if it never was.
 	raisedFromMillis int64
@@ -89,7 +89,7 @@ type lease struct {
 	// has arrived since (R25).
 	remainingMillis int64
 	lockDelayMillis int64 // 0 for none
-	holdMillis      int64 // the minimum hold of its locks, or 0 (lock_hold.go); a remote lease knows it too
+	holdMillis      int64 // the minimum hold of its locks, or 0 (lease_hold.go); a remote lease knows it too
 	metadata        []metadataPair
 	// isOneShot is set if an acquire created the lease, which then ends with its last
 	// lock.
@@ -165,15 +165,15 @@ func (l *lease) expiryTimer() TimerChange {
 	return TimerChange{
 		ID:       TimerID{Kind: TimerLease, Lease: l.id},
 		Duration: milliseconds(l.ttlMillis), Promised: milliseconds(l.promisedMillis), Remaining: milliseconds(l.remainingMillis),
-		RenewsFor: milliseconds(l.outageMillis()), IsFenced: l.isFenced,
+		RenewsFor: milliseconds(l.promiseFloorMillis()), IsFenced: l.isFenced,
 	}
 }
 
-// HasPromise reports whether the holder of a lease may rely on it for longer than its TTL, because the TTL was shortened.
-// The least promise of a minimum hold does not count, because it needs no checkpoints.
+// HasPromise reports whether a lease has a promise that the leader must count down (R6). The floor that a minimum hold
+// sets does not count, because it never ends.
 func (s *State) HasPromise(id ID) bool {
 	l := s.liveLease(id)
-	return l != nil && l.promisedMillis > l.outageMillis()
+	return l != nil && l.promisedMillis > l.promiseFloorMillis()
 }
 
 // lowerPromise records that at most remainingMillis are left of what the holder was promised under a longer TTL.
@@ -259,7 +259,7 @@ func (s *State) createLease(id ID, home string, of *leasepb.NewLease) *lease {
 		madeBy:          of.GetMadeBy(),
 		ttlMillis:       of.GetTtlMs(),
 		lockDelayMillis: of.GetLockDelayMs(),
-		holdMillis:      s.knownHold(of.GetHoldMs()),
+		holdMillis:      s.holdInFormat(of.GetHoldMs()),
 		metadata:        newMetadataPairs(of.GetMetadata()),
 		generation:      s.generation,
 
@@ -278,7 +278,7 @@ func (s *State) startLeaseTTL(l *lease) {
 	if !l.ttlStarted {
 		l.ttlStarted = true
 		if l.holdMillis > l.ttlMillis {
-			l.promisedMillis = l.holdMillis
+			l.promisedMillis = l.holdMillis // R52
 		}
 		s.startTimer(l.expiryTimer())
 	}
@@ -338,6 +338,9 @@ func (cmd createLease) ownership(s *State) ownership { return s.ownershipOfLease
 func (cmd createLease) newKeyRecord() keyRecord { return newKeyWithLease(replayWhileAlive, cmd.Lease) }
 
 func (cmd createLease) apply(s *State) *leasepb.Result {
+	if refusal := s.refuseMalformedHold(cmd.New.HoldMs); refusal != nil {
+		return refusal
+	}
 	id := IDFromBytes(cmd.Lease)
 	l := s.liveLease(id)
 	if l == nil {

@@ -13,9 +13,9 @@ import (
 // left. It is then remembered until each of those groups has acknowledged a Drop, the command that releases its locks
 // there (R22).
 
-// endLease revokes a lease. Its locks open without a lock-delay: a client revokes a
-// lease only when its holder has stopped (R14). If another client ends the lease by force,
-// the holder may still work, and the locks stay taken.
+// endLease revokes a lease. Its locks get no lock-delay, and keep only their minimum holds (R52): a client revokes a
+// lease only when its holder has stopped (R14). If another client ends the lease by force, the holder may still work,
+// and the locks stay taken.
 type endLease struct{ *leasepb.EndLease }
 
 func (cmd endLease) validate() string {
@@ -79,6 +79,8 @@ type endCause struct {
 	reason          string
 	lockDelayMillis int64
 	report          endReport
+	// endsHold is set for a release that names its lock-delay, which then replaces a minimum hold (R52).
+	endsHold bool
 }
 
 func endEventType(isExpired, isForced bool) leasepb.EventType {

@@ -175,7 +175,8 @@ func (cmd endLostLeases) validate() string {
 }
 
 // apply aborts the pending transactions that ask for locks in the lost ranges, and ends the leases that list a
-// namespace there. Remote leases with their home there lose their locks in this group.
+// namespace there. Remote leases with their home there lose their locks in this group. Each lock-delay lasts for a
+// whole minimum hold at least, because an intent may stand for a grant whose hold has not started here (R52).
 func (cmd endLostLeases) apply(s *State) *leasepb.Result {
 	lost := newHashRanges(cmd.Ranges)
 	s.invalidateAllTickets() // no Drop will come from the lost group
@@ -187,7 +188,7 @@ func (cmd endLostLeases) apply(s *State) *leasepb.Result {
 		if l := s.liveLease(k.lease); l != nil && s.remainingReleases() > 0 {
 			s.endLease(s.mutableLease(l), endCause{
 				eventType: leasepb.EventType_EVENT_FORCED, reason: reasonRecordsLost,
-				lockDelayMillis: l.timeToStopMillis() + l.lockDelayMillis,
+				lockDelayMillis: max(l.timeToStopMillis()+l.lockDelayMillis, l.holdMillis),
 			})
 		}
 	}
@@ -195,7 +196,10 @@ func (cmd endLostLeases) apply(s *State) *leasepb.Result {
 		if l.isRemote && s.remainingReleases() > 0 {
 			l = s.mutableLease(l)
 			s.unlistAll(l) // the home group has lost the lease, and needs no report
-			s.endLockEntries(l, "", endCause{eventType: leasepb.EventType_EVENT_FORCED, reason: reasonRecordsLost, lockDelayMillis: cmd.LockDelayMs})
+			s.endLockEntries(l, "", endCause{
+				eventType: leasepb.EventType_EVENT_FORCED, reason: reasonRecordsLost,
+				lockDelayMillis: max(cmd.LockDelayMs, l.holdMillis),
+			})
 			s.noteRemoteRelease(l, "")
 		}
 	}

@@ -70,6 +70,7 @@ func (s *State) registerRemoteLease(id ID, namespace string, r *leasepb.Registra
 	l := s.leaseRecord(id)
 	if l == nil {
 		l = s.createRemoteLease(id)
+		l.holdMillis = s.holdInFormat(r.HoldMs)
 	}
 	l = s.mutableLease(l)
 	l.isRegistered, l.owner, l.keysAreWithLocks = true, r.Owner, !r.MayHaveKeysAtHome
@@ -125,7 +126,7 @@ func (cmd register) apply(s *State) *leasepb.Result {
 	result := resultForLease(l)
 	result.Registration = &leasepb.Registration{
 		Ticket: cmd.Ticket, Owner: l.owner, OneShot: l.isOneShot, MayHaveKeysAtHome: !l.keysAreWithLocks,
-		IsLong: s.announcesLongLease(l.ttlMillis),
+		IsLong: s.announcesLongLease(l.ttlMillis), HoldMs: l.holdMillis,
 	}
 	if s.ownsNamespace(cmd.Namespace) {
 		return result // a move has united the two

@@ -26,6 +26,7 @@ func (s *script) addressToLockGroup(c call, cmd *leasepb.Command, a *leasepb.Acq
 		a.Registration = &leasepb.Registration{
 			Ticket: c.number("ticket", 0), Number: c.number("number", 0), Owner: c.option("of", ""),
 			OneShot: c.has("brief"), MayHaveKeysAtHome: c.has("old"), IsLong: c.has("long"),
+			HoldMs: c.milliseconds("hold", 0),
 		}
 	}
 	if cmd.Key != nil {
@@ -69,6 +70,9 @@ func registrationText(r *leasepb.Result) (text string) {
 	if g := r.Registration; g != nil {
 		text += fmt.Sprintf(" ticket=%d number=%d of=%s brief=%v old=%v",
 			g.Ticket, g.Number, g.Owner, g.OneShot, g.MayHaveKeysAtHome)
+		if g.HoldMs > 0 {
+			text += fmt.Sprint(" hold=", milliseconds(g.HoldMs))
+		}
 	}
 	return text
 }

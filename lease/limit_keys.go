@@ -197,7 +197,7 @@ func (cmd forceRelease) endsNothing(s *State) bool {
 	if cmd.Token != 0 || l == nil {
 		return cmd.Token == 0
 	}
-	opensLock := cmd.LockDelayMs != nil && *cmd.LockDelayMs == 0 && (len(l.lockDelays) > 0 || l.barrier != nil)
+	opensLock := cmd.LockDelayMs != nil && *cmd.LockDelayMs == 0 && (l.firstClosingDelay() != nil || l.barrier != nil)
 	return l.holders.len() == 0 && l.intent == nil && !opensLock
 }
 

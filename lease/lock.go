@@ -59,8 +59,8 @@ type lockRecord struct {
 	barrier *lockDelay
 	// newest is set once a superseding acquire was queued or granted (acquire_supersede.go).
 	newest *newestRequest
-	// lockDelays are the lock-delays that run, in order of index. Records of snapshots and
-	// moves share the list, so it is replaced, and never changed.
+	// lockDelays are the lock-delays that run, with the minimum holds of the holders, in order of index. Records of
+	// snapshots and moves share the list, so it is replaced, and never changed.
 	lockDelays  []*lockDelay
 	usedPermits int32 // of all holders and lock-delays
 	// permitLimit is the limit of a permit lock while any entry, intent or lock-delay

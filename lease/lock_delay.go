@@ -13,7 +13,9 @@ import (
 // lockDelay keeps a part of a lock taken after its holder has gone, until EndLockDelay is
 // applied (R14). Of a shared or permit lock, the other parts can be granted.
 type lockDelay struct {
-	index       uint64 // identifies the lock-delay; that of the event which ended the holder, if there is one
+	// index identifies the lock-delay. It is that of the event which ended the holder, if there is one. A minimum hold
+	// has the token of its holder instead.
+	index       uint64
 	name        lockName
 	delayMillis int64
 	// remainingMillis is the last checkpoint, 0 for none (R25).
@@ -24,11 +26,39 @@ type lockDelay struct {
 	slots *slotSet
 	// forcedToken is for a barrier: the token that its forced release names, or 0 for all holders.
 	forcedToken uint64
+	// hasHolder is set for a minimum hold whose holder is still there (lock_hold.go). It closes nothing yet, and has
+	// neither permits nor slots.
+	hasHolder bool
 }
 
-// maxLockDelays bounds the lock-delays of one lock that run at the same time. Further ones
+// maxLockDelays bounds the lock-delays that close one lock at the same time. Further ones
 // are joined with the last.
 const maxLockDelays = 1000
+
+// closingDelays yields the lock-delays that keep a part of the lock taken, in order of index.
+func (l *lockRecord) closingDelays(yield func(*lockDelay) bool) {
+	for _, d := range l.lockDelays {
+		if !d.hasHolder && !yield(d) {
+			return
+		}
+	}
+}
+
+// firstClosingDelay returns nil if no part of the lock is closed.
+func (l *lockRecord) firstClosingDelay() *lockDelay { return firstOf(l.closingDelays) }
+
+// lastDelayIfFull returns the last lock-delay that closes the lock if there are at least limit of them, else nil.
+func (l *lockRecord) lastDelayIfFull(limit int) (last *lockDelay) {
+	count := 0
+	for d := range l.closingDelays {
+		last = d
+		count++
+	}
+	if count < limit {
+		return nil
+	}
+	return last
+}
 
 func (c *lockDelay) expiryTimer() TimerChange {
 	return TimerChange{
@@ -49,11 +79,7 @@ func lessLockDelay(a, b *lockDelay) bool {
 // startLockDelay keeps the part of a holder or intent taken, under the last number of the
 // counter.
 func (s *State) startLockDelay(l *lockRecord, p *lockEntry, delayMillis int64) {
-	s.addLockDelayAt(s.counter, l, p, delayMillis)
-}
-
-func (s *State) addLockDelayAt(index uint64, l *lockRecord, p *lockEntry, delayMillis int64) {
-	c := &lockDelay{index: index, name: l.name, delayMillis: delayMillis, mode: p.mode}
+	c := &lockDelay{index: s.counter, name: l.name, delayMillis: delayMillis, mode: p.mode}
 	limit := maxLockDelays
 	if s.followsOldRule(oldSingleLockDelay) {
 		c.mode, limit = modeExclusive, 1
@@ -61,8 +87,7 @@ func (s *State) addLockDelayAt(index uint64, l *lockRecord, p *lockEntry, delayM
 	if c.mode == modePermit {
 		c.permits = p.permits
 	}
-	if running := len(l.lockDelays); running >= limit {
-		last := l.lockDelays[running-1]
+	if last := l.lastDelayIfFull(limit); last != nil {
 		c.delayMillis, c.permits = max(c.delayMillis, last.delayMillis), c.permits+last.permits
 		c.slots = last.slots
 		s.removeLockDelay(l, last)
@@ -72,7 +97,7 @@ func (s *State) addLockDelayAt(index uint64, l *lockRecord, p *lockEntry, delayM
 	l.usedPermits += c.permits
 	l.countPermitEntry(c.mode, p.permitLimit)
 	l.resetPassedArrival()
-	s.derived.lockDelays.Set(c)
+	s.indexLockDelay(c, indexed)
 	s.startTimer(c.expiryTimer())
 }
 
@@ -90,17 +115,33 @@ func (s *State) removeLockDelay(l *lockRecord, c *lockDelay) {
 	l.lockDelays = slices.DeleteFunc(slices.Clone(l.lockDelays), func(o *lockDelay) bool { return o == c })
 	l.usedPermits -= c.permits
 	l.uncountPermitEntry(c.mode)
-	s.derived.lockDelays.Delete(c)
+	s.indexLockDelay(c, unindexed)
 	s.stopTimer(c.expiryTimer())
 }
 
-// endLockDelays opens a lock that is closed, or the closed parts of a shared or permit lock.
+// replaceLockDelay replaces the record of a lock-delay, which snapshots may share. Its timer continues.
+func (s *State) replaceLockDelay(l *lockRecord, old, changed *lockDelay) {
+	l.lockDelays = slices.Clone(l.lockDelays)
+	l.lockDelays[slices.Index(l.lockDelays, old)] = changed
+	s.indexLockDelay(old, unindexed)
+	s.indexLockDelay(changed, indexed)
+}
+
+func (s *State) indexLockDelay(d *lockDelay, change int) {
+	changeIndex(s.derived.lockDelays, d, change)
+	if d.hasHolder {
+		s.derived.holdsBesideHolders += change
+	}
+}
+
+// endLockDelays opens a lock that is closed, or the closed parts of a shared or permit lock. Its holders keep their
+// minimum holds.
 func (s *State) endLockDelays(name lockName) {
-	if k := s.lockRecord(name); k == nil || len(k.lockDelays) == 0 {
+	if k := s.lockRecord(name); k == nil || k.firstClosingDelay() == nil {
 		return
 	}
 	l := s.mutableLock(name)
-	for _, c := range slices.Clone(l.lockDelays) {
+	for _, c := range slices.Collect(l.closingDelays) {
 		s.endLockDelay(l, c)
 	}
 	s.scheduleRecheck(l)
@@ -128,6 +169,10 @@ func (cmd endLockDelay) apply(s *State) *leasepb.Result {
 			continue // R1
 		}
 		if c, found := s.derived.lockDelays.Get(&lockDelay{index: ref.Index, name: name}); found {
+			if c.hasHolder {
+				s.removeLockDelay(s.mutableLockSameIndex(name), c) // clients see no change
+				continue
+			}
 			l := s.mutableLock(name)
 			if c == l.barrier {
 				s.endBarrier(l)

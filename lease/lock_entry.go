@@ -168,21 +168,15 @@ func (s *State) removeHolder(le *lease, p *lockEntry, how endCause) {
 	s.countTouchedRecords(1)
 	s.derived.recordBytes -= p.sizeBytes()
 	s.indexLockEntry(p, unindexed)
-	recorded := how
-	recorded.report.endsHold = false
-	if le.holdMillis > 0 {
-		if hold := s.settleHold(l, p, how); hold != nil {
-			recorded.lockDelayMillis = hold.delayMillis // the history keeps the last run of a closed lock
-		}
-	}
-	s.recordEnd(le, p, recorded)
+	delayMillis, holdCloses := s.settleHold(l, p, how)
+	s.recordEnd(le, p, how, delayMillis > 0 || holdCloses)
 	s.scheduleRecheck(l)
 	s.noteRemoteRelease(le, p.lock.namespace)
 	if s.derived.holdDependencies.Len() > 0 {
 		s.cancelDependentRequests(p)
 	}
-	if how.lockDelayMillis > 0 {
-		s.startLockDelay(l, p, how.lockDelayMillis)
+	if delayMillis > 0 {
+		s.startLockDelay(l, p, delayMillis)
 	}
 	l.uncountPermitEntry(p.mode)
 }

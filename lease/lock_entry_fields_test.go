@@ -15,13 +15,16 @@ import (
 
 const holderPathMillis = 1_800_000_000_000 // the time of all entries
 
+const holderPathHoldMillis = 3_600_000
+
 var holderPathLock = lockName{namespace: "jobs", lock: "x"}
 
 // fullAcquire asks for holderPathLock with every value that a holder stores, and for the lock y in other namespaces.
 func fullAcquire(id ID, others ...string) *leasepb.Acquire {
 	a := &leasepb.Acquire{
 		Lease: id[:], Owner: "ann", Metadata: []*leasepb.MetadataPair{{Key: "k", Value: "v"}},
-		OneShot: &leasepb.NewLease{Owner: "lease", TtlMs: 2 * maxOrdinaryTTLMillis}, // long, to survive a restore
+		// The lease is long, to survive a restore.
+		OneShot: &leasepb.NewLease{Owner: "lease", TtlMs: 2 * maxOrdinaryTTLMillis, HoldMs: holderPathHoldMillis},
 		Attempt: &leasepb.Attempt{Boot: 1, Id: 7, SendCount: 3},
 	}
 	for _, namespace := range others {
@@ -48,7 +51,7 @@ func fullHolder(id ID, token uint64) lockEntry {
 // prepareFor builds a Prepare from the transaction alone, as the coordinator in sharding/datagroup does.
 func prepareFor(x *Transaction, lock *leasepb.LockRequest, waitMillis int64) *leasepb.Command {
 	return &leasepb.Command{Op: &leasepb.Command_Prepare{Prepare: &leasepb.Prepare{
-		Transaction: x.ID.Message(), LeaseStays: !x.OneShot, LeaseIsLong: x.LeaseIsLong,
+		Transaction: x.ID.Message(), LeaseStays: !x.OneShot, LeaseIsLong: x.LeaseIsLong, HoldMs: x.HoldMs,
 		Acquire: &leasepb.Acquire{
 			Lease: x.Lease[:], Locks: []*leasepb.LockRequest{lock}, WaitMs: waitMillis,
 			Attempt: &leasepb.Attempt{Boot: 2, Id: 1},
@@ -94,11 +97,13 @@ func TestHolderKeepsEveryFieldOnEveryPath(t *testing.T) {
 				c.checkHolder("the grant", granted)
 				c.checkHolder("a snapshot", mustDecode(t, granted.Snapshot()))
 				c.checkHolder("a move", moveHome(t, mustDecode(t, granted.Snapshot())))
+				c.checkHold("a move", moveHome(t, mustDecode(t, granted.Snapshot())))
 				survivors, err := CombineSurvivors(c.groups, 0)
 				if err != nil {
 					t.Fatal(err)
 				}
 				c.checkHolder("a restore", survivors.State)
+				c.checkHold("a restore", survivors.State)
 				c.checkHolder("a restore of long leases", survivors.State.WithOnlyLongLeases())
 			})
 		}
@@ -191,7 +196,9 @@ func (c *holderCluster) acquire() {
 }
 
 func (c *holderCluster) releaseOtherHolder() {
-	c.apply("jobs", releaseCommand(numberedLease(2), holderPathLock.lock))
+	release := releaseCommand(numberedLease(2), holderPathLock.lock)
+	release.Ending = &leasepb.Ending{EndsHold: true}
+	c.apply("jobs", release)
 }
 
 // vote reserves one lock of a transaction, unless the transaction's first entry has done so.
@@ -206,6 +213,17 @@ func (c *holderCluster) vote(x *Transaction, i int) *leasepb.PreparedLock {
 	}
 	g := c.apply(lock.Namespace, prepareFor(x, lock, 0)).Grants[0]
 	return &leasepb.PreparedLock{Namespace: g.Namespace, Lock: g.Lock, Token: g.Token, Slots: g.Slots}
+}
+
+// checkHold checks that the holder's minimum hold runs, and that its lease knows the length (R52).
+func (c *holderCluster) checkHold(after string, s *State) {
+	c.t.Helper()
+	id := TimerID{Kind: TimerLockDelay, Namespace: holderPathLock.namespace, Lock: holderPathLock.lock, Number: c.token}
+	timer, _ := s.Timer(id)
+	shown := s.Lock(id.Namespace, id.Lock).Holders[0].HoldMs
+	if timer.Duration != milliseconds(holderPathHoldMillis) || shown != holderPathHoldMillis {
+		c.t.Fatalf("after %s, the hold runs for %v, and the holder shows %d ms", after, timer.Duration, shown)
+	}
 }
 
 func (c *holderCluster) checkHolder(after string, s *State) {

@@ -2,87 +2,103 @@ package lease
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 
 	"lockd/lease/leasepb"
 )
 
-// A job must run once, although some hosts start it late. So its lease can have a minimum hold, and each of its grants
-// starts a lock-delay of that length. While the holder is there, that delay takes nothing from the lock. When the holder
-// goes, the delay takes over its share, and the leader's timer simply continues. No clock is read.
+// A job must run once, although some hosts start it late. So its lease can have a minimum hold (lease_hold.go), and
+// each of its grants starts a lock-delay of that length (R52). While the holder is there, that delay takes nothing from
+// the lock. When the holder goes, the delay takes over its share, and the leader's timer simply continues. No clock is
+// read.
 //
-// The delay has the holder's token as its index, by which each finds the other.
+// The delay has the holder's token as its index, by which the holder finds it.
 
-// HoldFormat is the first format with minimum holds. An older replica would ignore them, and diverge.
-const HoldFormat = uint64(oldNoHolds) + 1
+// maxHoldsPerLock bounds the holds that run beside the holders of one lock. Each change of a lock's delays copies their
+// list, and these cannot be joined like the others, because each may have to take over the share of its own holder.
+const maxHoldsPerLock = 1000
 
-// MaxLimitWithHold is the greatest limit of a semaphore whose holders have a minimum hold.
-const MaxLimitWithHold = maxLockDelays
+// MaxLimitWithHold is the bound that httpapi sets for the limit of a semaphore with a minimum hold.
+const MaxLimitWithHold = maxHoldsPerLock
 
-// maxOutageMillis bounds the outage that a job survives after its hold.
-const maxOutageMillis = 5 * 60 * 1000
-
-// knownHold returns the minimum hold that a command names, or 0 if it is malformed or the format has none.
-func (s *State) knownHold(millis int64) int64 {
-	if s.followsOldRule(oldNoHolds) || millis < 0 || millis > maxOrdinaryTTLMillis {
-		return 0
+// refuseTooManyHolds returns a refusal if an acquire or Prepare could give a lock more than maxHoldsPerLock, else nil.
+// A queued request is granted without another check, so waiters count too. An exclusive holder is always alone.
+func (s *State) refuseTooManyHolds(a *acquireContext) *leasepb.Result {
+	if s.holdOfAcquire(a) == 0 {
+		return nil
 	}
-	return millis
+	for _, want := range s.scratch.requestedLocks {
+		l := s.lockRecord(want.lock)
+		if l == nil || !want.needsGrant || want.mode == modeExclusive {
+			continue
+		}
+		entries := l.holders.len() + l.queue.len()
+		if l.intent != nil && !l.intent.alreadyHeld {
+			entries++
+		}
+		if entries >= maxHoldsPerLock {
+			return refuseWith(leasepb.Code_QUOTA_EXCEEDED, fmt.Sprintf(
+				"%v has %d holders and waiters, too many for a minimum hold; retry later, or acquire it without hold",
+				want.lock, entries))
+		}
+	}
+	return nil
 }
 
-// outageMillis returns how much time each keepalive promises at least, so that a job survives an outage.
-func (l *lease) outageMillis() int64 { return min(l.holdMillis/2, maxOutageMillis) }
-
-// setPromise never lets a promise fall below what keepalives promise without an entry. So whatever waits for a promise
-// covers them too: a new leader, a forced release, a reset and an old lease key (R6).
-func (l *lease) setPromise(millis int64) {
-	l.promisedMillis = millis
-	if least := l.outageMillis(); least > max(millis, l.ttlMillis) {
-		l.promisedMillis = least
-	}
+// searchLockDelay returns where the lock-delay with an index is, or would be, in the lock's list.
+func (l *lockRecord) searchLockDelay(index uint64) (at int, found bool) {
+	return slices.BinarySearchFunc(l.lockDelays, index, func(d *lockDelay, index uint64) int {
+		return cmp.Compare(d.index, index)
+	})
 }
 
 // startHold starts the minimum hold of a new holder.
-func (s *State) startHold(l *lockRecord, p *lockEntry, holdMillis int64) {
-	s.addLockDelayAt(p.token, l, &lockEntry{mode: p.mode, permitLimit: p.permitLimit}, holdMillis)
+func (s *State) startHold(l *lockRecord, holder *lockEntry, holdMillis int64) {
+	hold := &lockDelay{index: holder.token, name: l.name, delayMillis: holdMillis, mode: holder.mode, hasHolder: true}
 	// A transaction's token is older than the lock-delays that have started since its intent.
-	slices.SortFunc(l.lockDelays, func(a, b *lockDelay) int { return cmp.Compare(a.index, b.index) })
+	at, _ := l.searchLockDelay(hold.index)
+	l.lockDelays = slices.Insert(slices.Clip(l.lockDelays), at, hold)
+	l.countPermitEntry(hold.mode, holder.permitLimit)
+	s.indexLockDelay(hold, indexed)
+	s.startTimer(hold.expiryTimer())
 }
 
-// settleHold is called when a holder has gone. It returns the minimum hold that now keeps its share closed, or nil.
-func (s *State) settleHold(l *lockRecord, p *lockEntry, how endCause) *lockDelay {
-	hold, isRunning := s.derived.lockDelays.Get(&lockDelay{index: p.token, name: l.name})
-	if !isRunning {
-		return nil
+// settleHold decides what becomes of the hold of a holder that has just been removed. It returns the lock-delay that
+// the caller must start, or 0, and whether the hold now keeps the holder's share closed instead.
+func (s *State) settleHold(l *lockRecord, gone *lockEntry, how endCause) (delayMillis int64, holdCloses bool) {
+	at, isRunning := l.searchLockDelay(gone.token)
+	if !isRunning || !l.lockDelays[at].hasHolder {
+		return how.lockDelayMillis, false
 	}
-	isForced := how.eventType == leasepb.EventType_EVENT_FORCED
-	if isForced || how.lockDelayMillis > 0 || how.report.endsHold || how.report.isTakenBack {
-		s.endLockDelay(l, hold)
-		return nil
+	hold := l.lockDelays[at]
+	if how.endsHold || how.report.isTakenBack || how.eventType == leasepb.EventType_EVENT_FORCED {
+		s.removeLockDelay(l, hold)
+		return how.lockDelayMillis, false
+	}
+	if how.lockDelayMillis > 0 || l.lastDelayIfFull(maxLockDelays) != nil {
+		// One timer must cover two times, so it starts again. The last checkpoint bounds the rest of the hold.
+		s.removeLockDelay(l, hold)
+		return max(how.lockDelayMillis, cmp.Or(hold.remainingMillis, hold.delayMillis)), false
 	}
 	closing := *hold
-	if p.mode == modePermit {
-		closing.permits += p.permits
-		l.usedPermits += p.permits
+	closing.hasHolder = false
+	if gone.mode == modePermit {
+		closing.permits = gone.permits
 	}
-	s.keepSlots(l, &closing, p.slots)
-	l.lockDelays = slices.Clone(l.lockDelays)
-	l.lockDelays[slices.Index(l.lockDelays, hold)] = &closing
-	s.derived.lockDelays.Set(&closing)
-	return &closing
+	l.usedPermits += closing.permits
+	s.keepSlots(l, &closing, gone.slots)
+	s.replaceLockDelay(l, hold, &closing)
+	return 0, true
 }
 
-// isBesideHolder reports whether a lock-delay is the minimum hold of a holder that is still there.
-func (l *lockRecord) isBesideHolder(d *lockDelay) bool {
-	return l.holders.entryWithNumber(d.index) != nil
-}
-
-// showLockDelay adds the oldest lock-delay that closes the lock to its view, if there is one.
-func (l *lockRecord) showLockDelay(v *leasepb.LockView) {
-	for _, d := range l.lockDelays {
-		if !l.isBesideHolder(d) {
-			v.InLockDelay, v.LockDelayLeftMs, v.LockDelayIndex = true, unknownMillis, d.index
-			return
-		}
+// checkHold verifies that a lock-delay is marked as beside its holder exactly while that holder is there.
+func (c *stateChecker) checkHold(l *lockRecord, d *lockDelay, ok func(bool, string)) {
+	if c.state.followsOldRule(oldNoHolds) {
+		ok(!d.hasHolder, "has a minimum hold in a format without them")
+		return
 	}
+	holder := l.holders.entryWithNumber(d.index)
+	ok(d.hasHolder == (holder != nil) && (holder == nil || holder.mode == d.mode),
+		"has a minimum hold that does not match its holder")
 }

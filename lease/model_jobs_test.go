@@ -21,6 +21,7 @@ type jobModel struct {
 type jobModelHolder struct {
 	lease, due string
 	isPause    bool
+	hasHold    bool // its minimum hold runs (R52)
 }
 
 // jobDecision is the part of a result that the model predicts.
@@ -82,6 +83,9 @@ func (j *jobTrial) startHolder() {
 	} else if h.due = j.oneOf("mon", "mon", "tue", "wed", ""); h.due != "" {
 		line += dueMeta + h.due
 	}
+	if h.hasHold = !h.isPause && j.random.IntN(2) == 0; h.hasHold {
+		line += " hold=2h"
+	}
 	if kind == "repeat" {
 		line += " again"
 	}
@@ -98,13 +102,16 @@ func (j *jobTrial) endHolder() {
 	switch how := j.oneOf("0", "3", "3", "3", "expire", "force"); {
 	case how == "expire":
 		j.do("expire " + name)
-		j.end("", false)
+		j.end("", j.holder.hasHold)
 	case how == "force":
 		j.do("force far/x delay=" + delay)
 		j.end("", delay != "0s")
 	case j.holder.isPause:
 		j.do("release far/x " + name + " delay=" + delay)
 		j.end("", delay != "0s")
+	case j.holder.hasHold && delay != "0s":
+		j.do("release far/x " + name + " status=" + how)
+		j.end(how, true)
 	default:
 		j.do("release far/x " + name + " status=" + how + " delay=" + delay)
 		j.end(how, delay != "0s")

@@ -27,17 +27,37 @@ type model struct {
 	keyed     map[AttemptID]bool // the last send that waits has an idempotency key
 	// repeatsKey is set if the idempotency key of the next command is pending.
 	repeatsKey bool
+	grants     grantCounts
 }
 
-// lockDelayPosition is a lock-delay by its position among those of its lock.
+// modelGrant identifies a grant, and so its minimum hold, without a token. The zero value stands for none.
+type modelGrant struct {
+	lease ID
+	lock  lockName
+	nth   int // of the grants of that lock to that lease
+}
+
+// grantCounts numbers grants. Its keys have no nth.
+type grantCounts map[modelGrant]int
+
+func (counts grantCounts) next(id ID, lock lockName) modelGrant {
+	g := modelGrant{lease: id, lock: lock}
+	counts[g]++
+	g.nth = counts[g]
+	return g
+}
+
+// lockDelayPosition is a lock-delay by its position among those of its lock that are no minimum holds, or else
+// by its grant.
 type lockDelayPosition struct {
+	holdOf   modelGrant
 	lock     lockName
 	position int
 }
 
 type modelLease struct {
 	oneShot, running bool
-	delay            bool
+	delay, hold      bool
 	owner            string
 	lost             []lockName // by force, and not granted again
 }
@@ -61,6 +81,7 @@ type modelClaim struct {
 	limit  int32 // of the lock; want has that of the request
 	number int
 	held   bool
+	hold   modelGrant  // set while the minimum hold of a granted claim runs (R52)
 	slots  []int32     // of a holder that has asked for them
 	values modelValues // without an owner, the claim has that of its lease
 	counts []lockName  // for a waiting claim: held locks on which the request depends
@@ -70,7 +91,42 @@ type modelClaim struct {
 }
 
 func newModel() *model {
-	return &model{leases: make(map[ID]*modelLease), attempts: make(map[int]map[AttemptID]uint64), keyed: make(map[AttemptID]bool)}
+	return &model{
+		leases: make(map[ID]*modelLease), attempts: make(map[int]map[AttemptID]uint64), keyed: make(map[AttemptID]bool),
+		grants: make(grantCounts),
+	}
+}
+
+func newModelLease(of *leasepb.NewLease) *modelLease {
+	return &modelLease{delay: of.LockDelayMs > 0, hold: of.HoldMs > 0, owner: of.Owner}
+}
+
+// close keeps the share of a holder that goes taken, for a lock-delay or for the rest of its minimum hold.
+func (m *model) close(c *modelClaim, delay, endsHold bool) {
+	if delay || endsHold {
+		c.hold = modelGrant{}
+	}
+	if delay || c.hold != (modelGrant{}) {
+		m.delayed = append(m.delayed, c)
+	}
+}
+
+func (m *model) endLockDelay(d lockDelayPosition) {
+	if d.holdOf != (modelGrant{}) {
+		m.delayed = slices.DeleteFunc(m.delayed, func(c *modelClaim) bool { return c.hold == d.holdOf })
+		if c := m.claim(d.holdOf.lease, d.lock); c != nil && c.hold == d.holdOf {
+			c.hold = modelGrant{}
+		}
+		return
+	}
+	position := 0
+	m.delayed = slices.DeleteFunc(m.delayed, func(c *modelClaim) bool {
+		if c.want.lock != d.lock || c.hold != (modelGrant{}) {
+			return false
+		}
+		position++
+		return position == d.position+1
+	})
 }
 
 func (m *model) claim(id ID, name lockName) *modelClaim {
@@ -109,12 +165,13 @@ func (m *model) decide(cmd *leasepb.Command) leasepb.Code {
 	case *leasepb.Command_CreateLease:
 		id := IDFromBytes(op.CreateLease.Lease)
 		if m.leases[id] == nil {
-			m.leases[id] = &modelLease{running: true, delay: op.CreateLease.New.LockDelayMs > 0, owner: op.CreateLease.New.Owner}
+			m.leases[id] = newModelLease(op.CreateLease.New)
+			m.leases[id].running = true
 		}
 	case *leasepb.Command_Acquire:
 		return m.acquire(op.Acquire, cmd.Key != nil)
 	case *leasepb.Command_Release:
-		return m.release(op.Release)
+		return m.release(op.Release, cmd.Ending.GetEndsHold())
 	case *leasepb.Command_Cancel:
 		c := m.claim(IDFromBytes(op.Cancel.Lease), lockNameOf(op.Cancel.Lock))
 		if c == nil {
@@ -141,7 +198,7 @@ func (m *model) decide(cmd *leasepb.Command) leasepb.Code {
 		if m.leases[id] == nil {
 			return leasepb.Code_LEASE_NOT_FOUND
 		}
-		m.end(id, op.EndLease.Forced && (op.EndLease.LockDelayMs == nil || *op.EndLease.LockDelayMs > 0))
+		m.end(id, op.EndLease.Forced && (op.EndLease.LockDelayMs == nil || *op.EndLease.LockDelayMs > 0), op.EndLease.Forced)
 	case *leasepb.Command_ChangeLease:
 		if m.leases[IDFromBytes(op.ChangeLease.Lease)] == nil {
 			return leasepb.Code_LEASE_NOT_FOUND
@@ -153,18 +210,11 @@ func (m *model) decide(cmd *leasepb.Command) leasepb.Code {
 			if l == nil || !l.running {
 				continue
 			}
-			m.end(id, l.delay)
+			m.end(id, l.delay, false)
 		}
 	case *leasepb.Command_EndLockDelay:
 		for _, d := range m.ended {
-			position := 0
-			m.delayed = slices.DeleteFunc(m.delayed, func(c *modelClaim) bool {
-				if c.want.lock != d.lock {
-					return false
-				}
-				position++
-				return position == d.position+1
-			})
+			m.endLockDelay(d)
 		}
 	case *leasepb.Command_ForceRelease:
 		name := lockNameOf(op.ForceRelease.Lock)
@@ -172,9 +222,8 @@ func (m *model) decide(cmd *leasepb.Command) leasepb.Code {
 			if c.held && c.want.lock == name {
 				m.leases[c.lease].lost = append(m.leases[c.lease].lost, name)
 				m.end1(c)
-				if d := op.ForceRelease.LockDelayMs; d == nil || *d > 0 {
-					m.delayed = append(m.delayed, c)
-				}
+				d := op.ForceRelease.LockDelayMs
+				m.close(c, d == nil || *d > 0, true)
 			}
 		}
 		if d := op.ForceRelease.LockDelayMs; d != nil && *d == 0 {
@@ -185,11 +234,11 @@ func (m *model) decide(cmd *leasepb.Command) leasepb.Code {
 }
 
 // end ends a lease. With delay, its locks stay taken.
-func (m *model) end(id ID, delay bool) {
+func (m *model) end(id ID, delay, endsHolds bool) {
 	delete(m.leases, id)
 	for _, c := range m.claims {
-		if delay && c.held && c.lease == id {
-			m.delayed = append(m.delayed, c)
+		if c.held && c.lease == id {
+			m.close(c, delay, endsHolds)
 		}
 	}
 	m.drop(func(c *modelClaim) bool { return c.lease == id })
@@ -210,7 +259,7 @@ func (m *model) end1(ended *modelClaim) {
 	m.drop(func(c *modelClaim) bool { return c == ended || !c.held && numbers[c.number] })
 }
 
-func (m *model) release(cmd *leasepb.Release) leasepb.Code {
+func (m *model) release(cmd *leasepb.Release, endsHold bool) leasepb.Code {
 	id := IDFromBytes(cmd.Lease)
 	if m.leases[id] == nil {
 		return leasepb.Code_LEASE_NOT_FOUND
@@ -230,8 +279,8 @@ func (m *model) release(cmd *leasepb.Release) leasepb.Code {
 	for _, c := range ended {
 		if slices.Contains(m.claims, c) {
 			m.end1(c)
-			if c.held && cmd.LockDelayMs > 0 {
-				m.delayed = append(m.delayed, c)
+			if c.held {
+				m.close(c, cmd.LockDelayMs > 0, endsHold)
 			}
 		}
 	}
@@ -310,7 +359,8 @@ func (m *model) acquire(cmd *leasepb.Acquire, isKeyed bool) leasepb.Code {
 		m.claim(id, name).recipients = nil
 	}
 	if m.leases[id] == nil {
-		m.leases[id] = &modelLease{oneShot: true, delay: cmd.OneShot.LockDelayMs > 0, owner: cmd.OneShot.Owner}
+		m.leases[id] = newModelLease(cmd.OneShot)
+		m.leases[id].oneShot = true
 	}
 	if !granted {
 		return leasepb.Code_QUEUED
@@ -423,6 +473,9 @@ func (m *model) grant() {
 				c.slots = m.lowestFreeSlots(c.want)
 				c.held, c.recipients = true, maps.Clone(m.attempts[number])
 				l := m.leases[c.lease]
+				if grant := m.grants.next(c.lease, c.want.lock); l.hold {
+					c.hold = grant
+				}
 				if i := slices.Index(l.lost, c.want.lock); i >= 0 {
 					l.lost, c.recipients = slices.Delete(l.lost, i, i+1), nil
 				}

@@ -137,7 +137,6 @@ func (u *moveMerge) mergeLeases() {
 			own.staysIdle = own.staysIdle || l.staysIdle
 			own.copyRegistration(l)
 			s.noteLongAtHome(own, l.isLong())
-			own.holdMillis = max(own.holdMillis, l.holdMillis)
 			for f := range l.remoteNamespaces.all {
 				s.listNamespace(own, f.namespace, f.decisionNumber)
 				if f.isClosed && !s.followsOldRule(oldReopenedNamespace) {

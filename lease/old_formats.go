@@ -229,7 +229,7 @@ const (
 
 // The rules that ended with format 15.
 const (
-	// oldNoHolds: a lease has no minimum hold.
+	// oldNoHolds: a lease has no minimum hold, and the fields of commands that concern one are ignored.
 	oldNoHolds oldRule = 15
 )
 

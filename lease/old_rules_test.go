@@ -144,6 +144,10 @@ var oldRuleCases = []struct {
 			"acquire jobs/x b oneshot ttl=1h meta=unattended metakey=lockd_holder", "expire b")
 		return !s.state.History("jobs", "x").Holds[0].NoRun
 	}},
+	{"oldNoHolds", 15, func(s formatScript) bool {
+		s.do("acquire jobs/x a oneshot hold=1h", "release jobs/x a")
+		return s.result("acquire jobs/x b oneshot").Code == leasepb.Code_OK
+	}},
 	{"oldMissedCancel", 5, func(s formatScript) bool {
 		s.do("create a", "acquire jobs/x a numbered attempt=1/1 try=1")
 		holder := s.state.mustLockEntry(s.leases["a"], lockName{"jobs", "x"})

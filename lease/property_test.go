@@ -2,6 +2,7 @@ package lease
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"io"
 	"maps"
@@ -110,13 +111,15 @@ func encode(t failer, s interface{ Encode(io.Writer) error }) []byte {
 // history has two states with the same log, and the reports of their outcomes.
 type history struct {
 	told
-	twin     *State
-	model    *model
-	index    uint64
-	attempts uint64
-	keyed    map[KeyHash]*leasepb.Command // the first command with each key
-	shown    shown
-	drawLock func(*rapid.T, lockName) *leasepb.LockRequest
+	twin          *State
+	model         *model
+	index         uint64
+	attempts      uint64
+	keyed         map[KeyHash]*leasepb.Command // the first command with each key
+	shown         shown
+	grants        grantCounts
+	grantsByToken map[uint64]modelGrant
+	drawLock      func(*rapid.T, lockName) *leasepb.LockRequest
 }
 
 // told is a state, with the timers, attempts and tokens that its outcomes have reported.
@@ -145,6 +148,7 @@ func newHistory() *history {
 		keyed: make(map[KeyHash]*leasepb.Command),
 		shown: make(shown),
 
+		grants: make(grantCounts), grantsByToken: make(map[uint64]modelGrant),
 		drawLock: drawLockRequest,
 	}
 	h.state.Apply(1, 1, ownAll())
@@ -190,6 +194,9 @@ func (h *history) enter(t *rapid.T, cmd *leasepb.Command) Outcome {
 	for _, e := range o.Events {
 		if e.Type == leasepb.EventType_EVENT_ACQUIRED && e.Token != e.Index {
 			t.Fatalf("%v: token %d of event %d", cmd, e.Token, e.Index)
+		}
+		if e.Type == leasepb.EventType_EVENT_ACQUIRED {
+			h.grantsByToken[e.Token] = h.grants.next(e.Lease, lockName{e.Namespace, e.Lock})
 		}
 	}
 	if o.Result.Code == leasepb.Code_INVALID {
@@ -237,6 +244,9 @@ func (h *history) apply(t *rapid.T, cmd *leasepb.Command) {
 	if got, want := h.state.describe(), h.model.describe(); got != want {
 		t.Fatalf("after %v:\n%sby the model\n%s", cmd, got, want)
 	}
+	if got, want := h.state.Stats().LockDelays, len(h.model.delayed); got != want {
+		t.Fatalf("after %v: %d lock-delays, by the model %d", cmd, got, want)
+	}
 	if want := h.model.waiting(); !maps.Equal(h.waiting, want) {
 		t.Fatalf("after %v: %v wait, by the model %v", cmd, h.waiting, want)
 	}
@@ -250,7 +260,13 @@ func (h *history) apply(t *rapid.T, cmd *leasepb.Command) {
 func (h *history) positionsOfLockDelays(cmd *leasepb.EndLockDelay) (all []lockDelayPosition) {
 	for _, ref := range cmd.GetLocks() {
 		name := lockNameOf(ref.Lock)
-		all = append(all, lockDelayPosition{name, slices.IndexFunc(h.state.lockRecord(name).lockDelays, func(c *lockDelay) bool { return c.index == ref.Index })})
+		ended := lockDelayPosition{lock: name, holdOf: h.grantsByToken[ref.Index]}
+		for _, d := range h.state.lockRecord(name).lockDelays {
+			if _, isHold := h.grantsByToken[d.index]; !isHold && d.index < ref.Index {
+				ended.position++
+			}
+		}
+		all = append(all, ended)
 	}
 	return all
 }
@@ -474,6 +490,12 @@ func drawCommand(t *rapid.T, h *history) *leasepb.Command {
 			return len(forget.Keys) < 2
 		})
 		cmd.Op = &leasepb.Command_ForgetKeys{ForgetKeys: forget}
+	}
+	if created := cmp.Or(cmd.GetCreateLease().GetNew(), cmd.GetAcquire().GetOneShot()); created != nil {
+		created.HoldMs = rapid.SampledFrom([]int64{0, 0, 4000, 60_000}).Draw(t, "hold")
+	}
+	if r := cmd.GetRelease(); r != nil && (r.LockDelayMs > 0 || rapid.IntRange(0, 3).Draw(t, "names delay") == 0) {
+		cmd.Ending = &leasepb.Ending{EndsHold: true}
 	}
 	if a := cmd.GetAcquire(); a != nil {
 		a.ForLockGroup = IsForOneNamespace(a) && rapid.Bool().Draw(t, "for the lock's group")

@@ -55,9 +55,9 @@ func TestR44RandomScriptsWithEarlyRounds(t *testing.T) {
 	}
 }
 
-func TestRandomScriptsWithHolds(t *testing.T) {
+func TestR52RandomScriptsWithHolds(t *testing.T) {
 	first, count := soak.Seed(1), uint64(soak.Size(randomScriptCount, 1000))
-	with := scriptExtras{slots: true, alternatives: true, holds: true}
+	with := scriptExtras{slots: true, alternatives: true, earlyRounds: true, holds: true}
 	for seed := first; seed != first+count && runRandomScript(t, seed, with); seed++ {
 	}
 }

@@ -206,6 +206,7 @@ func (s *State) releaseLocks(l *lease, cmd *leasepb.Release) *leasepb.Result {
 	}
 	how := endCause{
 		eventType: leasepb.EventType_EVENT_RELEASED, lockDelayMillis: cmd.LockDelayMs, report: s.commandReport(),
+		endsHold: cmd.LockDelayMs > 0 || s.scratch.endsHold,
 	}
 	for _, p := range entries {
 		// The command may name a lock twice.

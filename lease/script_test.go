@@ -62,6 +62,8 @@ var update = flag.Bool("update", false, "rewrite the expected parts of testdata/
 // with supersede it replaces others, with any it asks for one of its locks, and with again it repeats a failed run.
 // rank=N implies supersede, and "clear LOCK [rank=N]" clears the rank of a lock.
 // place=N [moved=N] is the arrival number to which an acquire returns, and the last move before it left.
+// hold=DURATION is the minimum hold of a new lease, a Prepare or a registration. A lock shows it as hold=TOKEN while its
+// holder is there, and then as closed=TOKEN.
 // batch_script_test.go has the commands for batches, slot_script_test.go the notation for slots,
 // txn_early_test.go the one for early rounds, and history_test.go the one for reports.
 func TestScripts(t *testing.T) {
@@ -442,6 +444,9 @@ func (s *script) timer(c TimerChange) string {
 	if c.Promised > 0 {
 		what += fmt.Sprintf(" promised=%v", c.Promised)
 	}
+	if c.RenewsFor > 0 {
+		what += fmt.Sprintf(" floor=%v", c.RenewsFor)
+	}
 	return fmt.Sprintf("+%s %v", what, c.Duration)
 }
 
@@ -464,6 +469,10 @@ func (s *script) locks() {
 			s.printf(" rank=%d", r.rank)
 		}
 		for _, c := range l.lockDelays {
+			if c.hasHolder {
+				s.printf(" hold=%d", c.index)
+				continue
+			}
 			s.printf(" closed=%d", c.index)
 			if c.mode != modeExclusive {
 				s.printf(":%s", mode(c.mode))
@@ -872,7 +881,7 @@ func (s *script) buildTransaction(c call, cmd *leasepb.Command) {
 		}}}}
 	case "drop":
 		d := &leasepb.DropRemoteLease{Lease: id[:], Namespace: c.arg(0), LockDelayMs: c.milliseconds("delay", 0), Reason: c.option("reason", "")}
-		d.Expired, d.Forced = c.has("expired"), c.has("forced")
+		d.Expired, d.Forced, d.Ending = c.has("expired"), c.has("forced"), c.ending()
 		cmd.Op = &leasepb.Command_DropRemoteLease{DropRemoteLease: d}
 	case "dropped":
 		ack := &leasepb.RemoteLeaseDroppedAck{Lease: id[:], Namespace: c.arg(0)}

@@ -299,6 +299,9 @@ func (l *lockRecord) codeLockDelays(c *snapshotCodec) {
 		d.codeModeAndSlots(c)
 		c.codeNumber(&d.permits)
 		c.codeNumber(&d.remainingMillis)
+		if !c.followsOldRule(oldNoHolds) {
+			c.codeFlags(&d.hasHolder)
+		}
 	})
 }
 

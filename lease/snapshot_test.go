@@ -58,6 +58,12 @@ func furnish(t *testing.T) *script {
 		"decide commit %[2]d n locks=far/n:4,near/n:5",
 		"end n key=k12",
 		"dropped near n locks=near/n:5",
+		// Minimum holds: beside a holder, after one, of a waiter and of a remote lease.
+		"acquire jobs/h:permit:1/2 h1 oneshot hold=1h",
+		"acquire jobs/h:permit:1/2 h2 oneshot hold=2h",
+		"release jobs/h h1",
+		"acquire jobs/h:permit:1/2 h3 oneshot hold=3h wait=5s attempt=1/13",
+		"prepare 14 other/h h4 ns=far hold=4h",
 		// A frozen range with remote leases on both sides, an activated range, and a
 		// partly imported one.
 		"create r ns=leaving",
@@ -289,6 +295,7 @@ func TestCheckSeesWrongCounts(t *testing.T) {
 		"a negative lock-delay":               func(s *State) { holderOf(s).lockDelayMillis = -1 },
 		"an endless lock-delay":               func(s *State) { holderOf(s).lockDelayMillis = maxDurationMillis + 1 },
 		"a lock-delay above the counter":      func(s *State) { lockOf(s, "jobs", "closed").lockDelays[0].index = s.counter + 1 },
+		"a hold without a holder":             func(s *State) { lockOf(s, "jobs", "closed").lockDelays[0].hasHolder = true },
 		"a negative duration of a lock-delay": func(s *State) { lockOf(s, "jobs", "closed").lockDelays[0].delayMillis = -1 },
 		"an endless duration of a lock-delay": func(s *State) { lockOf(s, "jobs", "closed").lockDelays[0].delayMillis = maxDurationMillis + 1 },
 		"an attempt without a wait":           func(s *State) { requestOf(s).attempts[1].waitMillis = 0 },

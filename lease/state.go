@@ -81,6 +81,7 @@ type applyScratch struct {
 	grantedEntries  []*lockEntry           // granted by the command, in the order of the request
 	releasedEntries []*lockEntry           // released by the command
 	remoteReleases  []remoteLeaseNamespace // remote leases that may have lost locks
+	endsHold        bool                   // of the release, or of the batch's current operation
 	touchedRecords  int
 	recordedHolds   int  // in the history
 	hasNoBudget     bool // for steps of moves and for restores
@@ -220,6 +221,7 @@ func (s *State) beginEntry(index uint64, cmd *leasepb.Command) {
 	s.scratch = applyScratch{
 		entryIndex:      index,
 		command:         cmd,
+		endsHold:        cmd.GetEnding().GetEndsHold(),
 		counterBefore:   s.counter,
 		locksToRecheck:  reused(s.scratch.locksToRecheck),
 		requestedLocks:  reused(s.scratch.requestedLocks),
@@ -328,7 +330,7 @@ type Stats struct {
 	HeldLocks       int   // locks with a holder
 	LockHolders     int   // leases that hold a lock, summed over the locks
 	Waiters         int   // entries in queues; a request for any lock counts once
-	LockDelays      int   // that run now
+	LockDelays      int   // that run now, without the minimum holds of present holders
 	IdempotencyKeys int   // remembered or pending, with those of numbered requests
 	Bytes           int64 // memory of the records, which the quota of a group limits
 	KeyBytes        int64 // memory of the keys, which Bytes does not include
@@ -365,7 +367,7 @@ func (s *State) Stats() Stats {
 		HeldLocks:       s.derived.heldLockCount,
 		LockHolders:     s.derived.lockEntries.Len() - s.derived.waiterCount,
 		Waiters:         s.derived.waiterCount - s.derived.furtherAlternatives,
-		LockDelays:      s.derived.lockDelays.Len() - s.derived.rankCount,
+		LockDelays:      s.derived.lockDelays.Len() - s.derived.rankCount - s.derived.holdsBesideHolders,
 		IdempotencyKeys: s.keyRecords.Len(),
 		Bytes:           s.stateBytes(),
 		KeyBytes:        s.keyBytesApart(),

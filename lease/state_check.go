@@ -131,7 +131,7 @@ func (c *stateChecker) checkLease(l *lease) {
 	}
 	c.require(l.isRemote || !l.staysIdle && !l.isRegistered && !l.isLongAtHome,
 		"lease %v has its home here, and a flag of remote leases", l.id)
-	c.require(l.holdMillis == s.knownHold(l.holdMillis), "lease %v has a malformed minimum hold", l.id)
+	c.checkHoldOfLease(l)
 	c.require(!l.isFenced || !l.isRemote, "remote lease %v is fenced", l.id)
 	if l.isRemote {
 		c.require(uses.total() > 0 || l.staysIdle && l.remoteNamespaces.len() > 0, "remote lease %v has no locks", l.id)
@@ -179,13 +179,15 @@ func (c *stateChecker) checkLock(l *lockRecord) {
 	ok(l.newest == nil || l.newest.startNumber <= s.counter, "its newest request is above the counter")
 
 	used, permits := int64(0), int32(0)
-	ok(len(l.lockDelays) <= maxLockDelays, "has too many lock-delays")
+	ok(l.lastDelayIfFull(maxLockDelays+1) == nil && len(l.lockDelays) <= maxLockDelays+maxHoldsPerLock,
+		"has too many lock-delays")
 	if b := l.barrier; b != nil {
 		ok(!s.followsOldRule(oldNoBarrier) && b.index <= s.counter && isValidDelay(b.remainingMillis), "has a malformed barrier")
 	}
 	for i, d := range l.lockDelays {
 		ok(d.name == l.name && (i == 0 || l.lockDelays[i-1].index < d.index), "its lock-delays are not listed in order")
-		ok(d.index <= s.counter && isValidDelay(d.delayMillis) && isValidDelay(d.remainingMillis) && (d.permits > 0) == (d.mode == modePermit && !l.isBesideHolder(d)), "has a malformed lock-delay")
+		ok(d.index <= s.counter && isValidDelay(d.delayMillis) && isValidDelay(d.remainingMillis) && (d.permits > 0) == (d.mode == modePermit && !d.hasHolder), "has a malformed lock-delay")
+		c.checkHold(l, d, ok)
 		if d.mode == modePermit {
 			used += int64(d.permits)
 			permits++

@@ -48,6 +48,7 @@ type totals struct {
 	recordBytes         int64 // size of most records, in bytes (limit_size.go)
 	laneBytes           int64 // what the records of lanes take of their budget
 	laneMemoryBytes     int64 // with the copies of moves
+	holdsBesideHolders  int   // lock-delays with hasHolder
 	rankCount           int
 	rankBytes           int64 // without their timers, which count as lock-delays
 }
@@ -272,7 +273,7 @@ func (s *State) indexLock(l *lockRecord, change int) {
 	}
 	s.indexRank(l.rank(), change)
 	for _, delay := range l.lockDelays {
-		changeIndex(d.lockDelays, delay, change)
+		s.indexLockDelay(delay, change)
 	}
 	if l.unfinishedNumber != 0 {
 		changeIndex(d.unfinishedWork, l.unfinishedWork(), change)

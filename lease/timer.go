@@ -48,9 +48,9 @@ type TimerChange struct {
 	ID       TimerID
 	Duration time.Duration // the full time; 0 if Stop is set
 	// Promised is the time that a new leader gives the lease at least, because of answers
-	// that its holder got under a longer TTL.
+	// that its holder got under a longer TTL or a minimum hold.
 	Promised time.Duration
-	// RenewsFor is the time that each keepalive gives the lease, if that is more than Duration.
+	// RenewsFor is the least time that each keepalive gives a lease with a minimum hold, however short its TTL (R52).
 	RenewsFor time.Duration
 	// Remaining is the last checkpoint, from which a new leader starts the timer; 0: it
 	// starts the timer in full.
@@ -207,9 +207,7 @@ func (s *State) checkpointLockDelay(d *lockDelay, remainingMillis int64) {
 		s.setRank(l, &lockRank{successor: l.rank().successor, timer: &changed})
 		return
 	}
-	l.lockDelays = slices.Clone(l.lockDelays)
-	l.lockDelays[slices.Index(l.lockDelays, d)] = &changed
-	s.derived.lockDelays.Set(&changed)
+	s.replaceLockDelay(l, d, &changed)
 }
 
 // clearLeaseCheckpoints makes all leases start with their full TTL. After a backup was taken,

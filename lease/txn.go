@@ -258,7 +258,7 @@ type Transaction struct {
 	OwnerOfLease, OneShot bool
 	// LeaseIsLong is for the field of the same name in a Prepare.
 	LeaseIsLong bool
-	HoldMs      int64 // of the lease
+	HoldMs      int64 // likewise
 	// NamesOwner reports that a client has named Owner.
 	NamesOwner bool
 	// MayWaitForLocks reports whether the transaction may wait for locks that others

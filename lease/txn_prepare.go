@@ -167,9 +167,12 @@ func (cmd prepare) ownership(s *State) ownership {
 // refuses if that must not wait. It first cancels what earlier rounds of the lease have left in the queues of these
 // locks.
 func (cmd prepare) apply(s *State) *leasepb.Result {
+	if refusal := s.refuseMalformedHold(cmd.HoldMs); refusal != nil {
+		return refusal
+	}
 	a := acquireContext{
 		cmd: cmd.Acquire, id: IDFromBytes(cmd.Acquire.Lease), transactionID: TransactionIDOf(cmd.Transaction),
-		leaseStays: cmd.LeaseStays, leaseIsLong: cmd.LeaseIsLong, holdMillis: s.knownHold(cmd.HoldMs),
+		leaseStays: cmd.LeaseStays, leaseIsLong: cmd.LeaseIsLong, leaseHoldMillis: s.holdInFormat(cmd.HoldMs),
 	}
 	a.lease = s.liveLease(a.id)
 	if s.OwnsHash(a.id.HomeHash()) {
@@ -208,6 +211,9 @@ func (cmd prepare) apply(s *State) *leasepb.Result {
 		return full
 	}
 	if full := s.refuseLargerHolders(&a, s.updateOfAcquire(a.cmd)); full != nil {
+		return full
+	}
+	if full := s.refuseTooManyHolds(&a); full != nil {
 		return full
 	}
 	blocked := s.unavailableLocks(s.scratch.requestedLocks)

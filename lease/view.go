@@ -69,6 +69,13 @@ func (s *State) buildLockHeader(l *lockRecord) *leasepb.LockView {
 	return v
 }
 
+// showLockDelay adds the oldest lock-delay that closes the lock to its view, if there is one.
+func (l *lockRecord) showLockDelay(v *leasepb.LockView) {
+	if d := l.firstClosingDelay(); d != nil {
+		v.InLockDelay, v.LockDelayLeftMs, v.LockDelayIndex = true, unknownMillis, d.index
+	}
+}
+
 // buildLockView describes a lock with its holders after a token, and the front of its queue. Each list ends at
 // MaxListed entries or maxListedBytes, but has at least one entry if there is any.
 func (s *State) buildLockView(l *lockRecord, holdersAfter uint64) *leasepb.LockView {
@@ -260,6 +267,7 @@ func (s *State) buildLeaseView(l *lease) *leasepb.LeaseView {
 		Metadata:    metadataMessages(l.metadata),
 		LockDelayMs: l.lockDelayMillis,
 		PromisedMs:  l.promisedMillis,
+		HoldMs:      l.holdMillis,
 		OneShot:     l.isOneShot,
 		ExpiresInMs: unknownMillis,
 

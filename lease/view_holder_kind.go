@@ -2,6 +2,7 @@ package lease
 
 import (
 	"slices"
+	"time"
 
 	"lockd/internal/holderkind"
 	"lockd/lease/leasepb"
@@ -17,10 +18,17 @@ import (
 // KindOfHolder returns the kind of a holder in a view. job has what the caller knows beyond the view.
 func KindOfHolder(h *leasepb.Holder, job holderkind.Job) holderkind.Kind {
 	job.IsMonitored = h.JobIsMonitored
-	if h.HoldMs > 0 && !job.HasOtherMode && !IsLongTTL(h.TtlMs) {
-		return holderkind.Run // it says so
+	marks := withHold(marksOf(h.Metadata), h.HoldMs)
+	return holderkind.Of(holderkind.Holder{Owner: h.Owner, TTL: milliseconds(h.TtlMs), Marks: marks}, job)
+}
+
+// withHold marks a holder with a minimum hold as a process. Only a job asks for a hold, so such a holder is no pause,
+// whatever its metadata says and unless its lease is long (R52).
+func withHold(marks holderkind.Marks, holdMillis int64) holderkind.Marks {
+	if holdMillis > 0 {
+		marks.Add(holderkind.MarkKey, holderkind.MarkProcess(24*time.Hour))
 	}
-	return holderkind.Of(holderkind.Holder{Owner: h.Owner, TTL: milliseconds(h.TtlMs), Marks: marksOf(h.Metadata)}, job)
+	return marks
 }
 
 // IsFreezeHolder reports whether a holder in a view is a freeze.
@@ -32,7 +40,7 @@ func IsFreezeHolder(h *leasepb.Holder) bool {
 // IsFreezeLease reports whether a lease in a view is a freeze.
 func IsFreezeLease(v *leasepb.LeaseView) bool {
 	return IsFreezeHolder(&leasepb.Holder{
-		Owner: v.Owner, TtlMs: v.TtlMs, Metadata: v.Metadata, JobIsMonitored: v.HoldsMonitoredJob,
+		Owner: v.Owner, TtlMs: v.TtlMs, Metadata: v.Metadata, JobIsMonitored: v.HoldsMonitoredJob, HoldMs: v.HoldMs,
 	})
 }
 
@@ -67,7 +75,7 @@ func (s *State) fullHolderMessage(p *lockEntry) *leasepb.Holder {
 // briefHolderMessage describes a holder with only the metadata that decides its kind.
 func (s *State) briefHolderMessage(p *lockEntry) *leasepb.Holder {
 	h := p.holderMessage()
-	h.JobIsMonitored = s.isMarkedOnMonitoredJob(p)
+	h.JobIsMonitored, h.HoldMs = s.isMarkedOnMonitoredJob(p), s.leaseRecord(p.lease).holdMillis
 	for _, pair := range p.metadata {
 		if holderkind.IsMark(pair.key) {
 			h.Metadata = append(h.Metadata, &leasepb.MetadataPair{Key: pair.key, Value: pair.value})

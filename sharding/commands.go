@@ -30,6 +30,9 @@ func (r *Router) ExecuteCommand(ctx context.Context, cmd *leasepb.Command) (*lea
 	if refusal := overload.NewWorkRefusal(ctx); refusal != nil && !r.isKnownAcquire(ctx, cmd) {
 		return nil, refusal
 	}
+	if err := topology.CheckHold(cmd); err != nil {
+		return nil, err // before the hold raises the bound, which never falls
+	}
 	if err := r.ensureTTLBound(ctx, newTTL(cmd)); err != nil {
 		return nil, err
 	}

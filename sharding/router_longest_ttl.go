@@ -19,12 +19,17 @@ func countedTTL(ttlMillis, lockDelayMillis int64) time.Duration {
 	return time.Duration(lease.MaxValidityMillis(ttlMillis)+lockDelayMillis) * time.Millisecond
 }
 
-// newTTL returns the countedTTL of the lease that a command creates, or its lock-delay. It is 0 for most commands.
+// newTTL returns the countedTTL of the lease that a command creates, or its lock-delay. It is 0 for most commands. A
+// minimum hold counts like a TTL, because the first grant promises it (R52).
 func newTTL(cmd *leasepb.Command) time.Duration {
 	created := cmp.Or(cmd.GetCreateLease().GetNew(), cmd.GetAcquire().GetOneShot())
 	delayMillis := max(cmd.GetRelease().GetLockDelayMs(), cmd.GetForceRelease().GetLockDelayMs(),
-		cmd.GetEndLease().GetLockDelayMs(), created.GetHoldMs())
-	return max(countedTTL(created.GetTtlMs(), created.GetLockDelayMs()), time.Duration(delayMillis)*time.Millisecond)
+		cmd.GetEndLease().GetLockDelayMs())
+	return max(
+		countedTTL(created.GetTtlMs(), created.GetLockDelayMs()),
+		countedTTL(created.GetHoldMs(), created.GetLockDelayMs()),
+		time.Duration(delayMillis)*time.Millisecond,
+	)
 }
 
 // ensureTTLBound records in the system group that a lease may last as long as ttl. After a lost majority, the restored

@@ -155,8 +155,11 @@ type leaderTimer[K comparable] struct {
 
 // hasPendingRenewal tells whether a keepalive without a confirmation would extend the timer.
 func (tm *leaderTimer[K]) hasPendingRenewal() bool {
-	return tm.lastKeepaliveAt > 0 && tm.lastKeepaliveAt+tm.fullDuration > tm.expiresAt
+	return tm.lastKeepaliveAt > 0 && tm.lastKeepaliveAt+tm.renewalDuration() > tm.expiresAt
 }
+
+// renewalDuration returns the time that a keepalive gives a lease: its TTL, or the floor of its promise (R52).
+func (tm *leaderTimer[K]) renewalDuration() time.Duration { return max(tm.fullDuration, tm.renewsFor) }
 
 // renewalMark returns the renewal mark for a view: see lease.RenewalUnknown.
 func (tm *leaderTimer[K]) renewalMark() int64 {
@@ -253,7 +256,7 @@ func (t *timerHeap[K]) expectRenewal(received time.Duration, id K) {
 	}
 }
 
-// renewTimer extends a timer to its full duration after from, and never shortens it. It
+// renewTimer extends a timer to its renewalDuration after from, and never shortens it. It
 // returns nil if there is no such timer. A firing timer is returned without a change (R6).
 func (t *timerHeap[K]) renewTimer(from time.Duration, id K) *leaderTimer[K] {
 	tm := t.find(id)
@@ -261,7 +264,7 @@ func (t *timerHeap[K]) renewTimer(from time.Duration, id K) *leaderTimer[K] {
 		return tm
 	}
 	tm.lastKeepaliveAt = max(tm.lastKeepaliveAt, from)
-	end := from + max(tm.fullDuration, tm.renewsFor)
+	end := from + tm.renewalDuration()
 	if end <= tm.expiresAt {
 		return tm
 	}

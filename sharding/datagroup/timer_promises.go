@@ -15,13 +15,16 @@ import (
 // Unlike the checkpoint of a TTL (R25), that of a promise delays no keepalive: keepalives extend a lease by its
 // current TTL and never extend the promise, so an entry that arrives late errs on the long side. The exception is a
 // timer that a cancelled move has restarted meanwhile; see followLoweredPromise.
+//
+// A minimum hold begins as a promise too. Its keepalives may give more than the TTL, but never more than the floor below
+// which the log does not lower that promise (R52).
 
 // trackPromise schedules the checkpoints of a lease's promise when the timer of the lease starts, and cancels them when
 // it stops.
 func (t *leaderTimers) trackPromise(now time.Duration, c lease.TimerChange) {
 	t.promiseTimers.applyChange(now, c.ID.Lease, lease.TimerChange{
 		Duration: min(c.Duration/2, checkpointInterval),
-		Stop:     c.Stop || c.Promised == 0,
+		Stop:     c.Stop || c.Promised <= c.RenewsFor,
 	})
 }
 

@@ -321,7 +321,7 @@ func (d *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time
 	if d.early != nil { // the participant may not have raised its format yet
 		cmd.Format = d.early.command.Format
 	}
-	if d.transaction.HoldMs > 0 {
+	if d.transaction.HoldMs > 0 { // a participant that lags would ignore it
 		cmd.Format = max(cmd.Format, lease.HoldFormat)
 	}
 	l.shard.requests.AddQuotas(cmd)
@@ -619,7 +619,7 @@ func (c *coordinator) sendResolveIntents(t *lease.Transaction, namespace string,
 // terminateRemoteLeases removes the locks of an ended lease in other groups, until each
 // namespace has acknowledged that (R22). If a Finish command is on its way to a namespace,
 // the Drop command waits for it: the participant would remove an intent without reporting
-// it as a released lock.
+// it as a released lock, and without starting its minimum hold (R52).
 func (c *coordinator) terminateRemoteLeases(id lease.ID) {
 	if c.terminatingLeases[id] {
 		return

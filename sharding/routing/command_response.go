@@ -97,6 +97,9 @@ func (c *command) classifyRegistration(r response) response {
 		return r.as(unexpected, ErrUnexpectedResponse)
 	case applied.Code == leasepb.Code_OK:
 		c.acquire.Registration = applied.Registration
+		if applied.Registration.GetHoldMs() > 0 { // a group of the locks that lags would ignore it
+			c.cmd.Format = max(c.cmd.Format, lease.HoldFormat)
+		}
 		return r.as(registered, nil)
 	case applied.Code == leasepb.Code_NEEDS_TRANSACTION:
 		return r.as(needsTransaction, nil)

@@ -146,10 +146,10 @@ func (c *Requests) NewCommand(cmd *leasepb.Command) (e *LeaderRequest, answer fu
 	if err := t.CheckGrantPauses(began, cmd.GetAcquire()); err != nil {
 		return nil, nil, err
 	}
-	if cmd.GetAcquire().GetOneShot().GetHoldMs() > 0 {
-		if t.ClusterFormat < lease.HoldFormat {
-			return nil, nil, &api.InvalidError{Field: "hold", Reason: "needs a cluster whose nodes are all upgraded"}
-		}
+	if err := t.CheckHold(cmd); err != nil {
+		return nil, nil, err
+	}
+	if hasHold(cmd) {
 		cmd.Format = max(cmd.Format, lease.HoldFormat)
 	}
 	c.AddQuotas(cmd)
