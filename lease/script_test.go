@@ -62,8 +62,8 @@ var update = flag.Bool("update", false, "rewrite the expected parts of testdata/
 // with supersede it replaces others, with any it asks for one of its locks, and with again it repeats a failed run.
 // rank=N implies supersede, and "clear LOCK [rank=N]" clears the rank of a lock.
 // place=N [moved=N] is the arrival number to which an acquire returns, and the last move before it left.
-// hold=DURATION is the minimum hold of a new lease, a Prepare or a registration. A lock shows it as hold=TOKEN while its
-// holder is there, and then as closed=TOKEN.
+// hold=DURATION is the minimum hold of a new lease, a Prepare or a registration. A lock shows it as hold=TOKEN while
+// its holder is there, and then as closed=TOKEN.
 // batch_script_test.go has the commands for batches, slot_script_test.go the notation for slots,
 // txn_early_test.go the one for early rounds, and history_test.go the one for reports.
 func TestScripts(t *testing.T) {

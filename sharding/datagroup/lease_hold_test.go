@@ -8,7 +8,7 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// newJobRig returns a shard in which lease 1 has held the lock x for longer than its hold of 20 minutes. Its TTL is 40 s.
+// newJobRig returns a shard in which lease 1 has held the lock x beyond its hold of 20 minutes. Its TTL is 40 s.
 func newJobRig(t *testing.T) *rig {
 	r := newRig(t)
 	cmd := r.acquire(1, "x", 40*time.Second, 0)
@@ -51,7 +51,8 @@ func TestR52ForceAndKeyRotationWaitForTheFloor(t *testing.T) {
 // The keepalive arrives more than a TTL before the lease's end, and is not confirmed by then.
 func TestR52UnconfirmedKeepalivePostponesTheExpiry(t *testing.T) {
 	tm := &leaderTimer[lease.ID]{
-		fullDuration: time.Second, renewsFor: time.Minute, expiresAt: time.Hour, lastKeepaliveAt: time.Hour - 2*time.Second,
+		fullDuration: time.Second, renewsFor: time.Minute,
+		expiresAt: time.Hour, lastKeepaliveAt: time.Hour - 2*time.Second,
 	}
 	if !tm.hasPendingRenewal() {
 		t.Error("the keepalive does not count as a renewal")

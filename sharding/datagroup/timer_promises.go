@@ -16,8 +16,8 @@ import (
 // current TTL and never extend the promise, so an entry that arrives late errs on the long side. The exception is a
 // timer that a cancelled move has restarted meanwhile; see followLoweredPromise.
 //
-// A minimum hold begins as a promise too. Its keepalives may give more than the TTL, but never more than the floor below
-// which the log does not lower that promise (R52).
+// A minimum hold begins as a promise too. Its keepalives may give more than the TTL, but never more than the floor
+// below which the log does not lower that promise (R52).
 
 // trackPromise schedules the checkpoints of a lease's promise when the timer of the lease starts, and cancels them when
 // it stops.

@@ -138,6 +138,8 @@ var goldenChecksums = map[string]string{
 	"sharding/systemgroup/testdata/formats/15.log":           "3c13c115bc1c0ad3bee56563deb68121",
 	"sharding/systemgroup/testdata/formats/15.snapshot":      "a8906dd41b35890890e8d1c879d93fa5",
 	"sharding/systemgroup/testdata/formats/15.tests.json.gz": "950744740d67254d329385851faf4383",
+
+	"lease/testdata/formats/15.holds.json.gz": "4038d7ef3a40092363de77086c60462b",
 }
 
 func TestGoldenFilesAreUnchanged(t *testing.T) {
