@@ -7,7 +7,6 @@ import (
 	"hash/crc32"
 	"slices"
 	"strconv"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -17,9 +16,6 @@ import (
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )
-
-// maxFollowedTTL is the greatest TTL of a holder whose next renewal a refused job waits for.
-const maxFollowedTTL = time.Minute
 
 var modeNames = map[leasepb.Mode]string{
 	leasepb.Mode_MODE_EXCLUSIVE: "exclusively",
@@ -143,7 +139,7 @@ func (l *lockCase) judgeRun(h *leasepb.Holder) api.JobVerdict {
 	earlier := l.query.renewal
 	l.query.renewal = renewalOf(h.RenewalMark)
 	hasRenewed := earlier != 0 && earlier != l.query.renewal && h.RenewalMark != lease.RenewalNotHeard
-	canFollow := l.query.isScheduled() && ttl <= maxFollowedTTL && h.RenewalMark != lease.RenewalUnknown
+	canFollow := l.query.isScheduled() && ttl <= holderkind.MaxFollowedTTL && h.RenewalMark != lease.RenewalUnknown
 	if !canFollow || hasRenewed {
 		return l.busy(h)
 	}

@@ -70,13 +70,13 @@ func (q Query) String() string {
 		q.Hold.Milliseconds(), q.TTL.Milliseconds(), q.Mode, q.token, q.renewal, q.rechecks)
 }
 
-// longestRunTTL returns the TTL above which a holder is no run of this job, or 0 if the caller's own is unknown. The
-// other hosts ask for the same times. A shorter lease than maxFollowedTTL shows by itself whether it is alive.
+// longestRunTTL returns the longest TTL that a run of this job has, or 0 if the caller's own is unknown. The other hosts
+// ask for the same times, and a client that keeps the hold itself begins with that as its TTL.
 func (q Query) longestRunTTL() time.Duration {
 	if q.TTL == 0 {
 		return 0
 	}
-	return max(q.TTL, q.Hold, maxFollowedTTL) + time.Second // a recheck has rounded times
+	return max(q.TTL, q.Hold) + time.Second // clients and rechecks round these times
 }
 
 func (q Query) isScheduled() bool { return q.Hold > 0 }

@@ -4,8 +4,8 @@
 // A lease does not show why it was taken: a person's pause of twelve hours looks like a script with a generous TTL.
 // Where that matters, the client says what it knows in the holder's metadata, which every release accepts.
 //
-// The history is replicated, so Of is a part of the data format. A change needs an old rule in package lease. The Go
-// client imports this package, so it may use only the standard library.
+// The history is replicated, so Of is a part of the data format. A change needs an old rule in package lease, unless it
+// applies only with Job.IsRefused. The Go client imports this package, so it may use only the standard library.
 package holderkind
 
 import (
@@ -30,6 +30,10 @@ const RetireActivity = ": lockd jobs retire"
 
 const day = 24 * time.Hour
 
+// MaxFollowedTTL is the greatest TTL of a holder whose next renewal a refused job waits for. Such a holder shows by
+// itself whether a process renews its lease, so it needs no mark.
+const MaxFollowedTTL = time.Minute
+
 // Holder has the facts about a holder.
 type Holder struct {
 	Owner string
@@ -49,9 +53,9 @@ type Job struct {
 	// MayAskForADay is set if the job's own runs may have a TTL of a day, which is otherwise that of a freeze. Only a
 	// refused job knows that. Other callers set it for a holder with overdue_after.
 	MayAskForADay bool
-	// IsRefused is set if a scheduled job asks whether the holder stands for it. LongestRunTTL is then the longest TTL
-	// that its runs can have, or 0 if that is unknown. The history sets neither, so they are outside the data format.
-	IsRefused     bool
+	// IsRefused is set if a scheduled job asks whether the holder stands for it. The history never sets it.
+	IsRefused bool
+	// LongestRunTTL is the longest TTL that the runs of a refused job have, or 0 if that is unknown.
 	LongestRunTTL time.Duration
 }
 
@@ -78,7 +82,7 @@ func isFreeze(h Holder, job Job) bool {
 		return true
 	case h.mark == process:
 		return false
-	case job.IsRefused && !h.hasOverdueAfter && (mayBePause || job.LongestRunTTL > 0 && h.TTL > job.LongestRunTTL):
+	case job.IsRefused && (mayBePause || outlastsRuns(h, job)):
 		return true // a false alarm is noticed, and a job that is silently skipped is not
 	case !mayBePause:
 		return h.TTL == day && !job.MayAskForADay
@@ -87,4 +91,9 @@ func isFreeze(h Holder, job Job) bool {
 	}
 	// Scripts use lockd acquire too. But the runs of a monitored job send overdue_after, or report their status.
 	return h.TTL == day || job.IsMonitored
+}
+
+// outlastsRuns reports whether a holder that does not call itself a run has a longer TTL than the job's runs.
+func outlastsRuns(h Holder, job Job) bool {
+	return !h.hasOverdueAfter && job.LongestRunTTL > 0 && h.TTL > max(job.LongestRunTTL, MaxFollowedTTL)
 }

@@ -26,6 +26,8 @@ func TestOf(t *testing.T) {
 	const night = 12 * time.Hour
 	monitored, daily := Job{IsMonitored: true}, Job{MayAskForADay: true}
 	key := marks("overdue_after", "26h")
+	refused := func(ttl time.Duration) Job { return Job{IsRefused: true, LongestRunTTL: ttl} }
+	renewed := func(ttl time.Duration) Holder { return Holder{TTL: ttl, Marks: marks(MarkKey, MarkProcess(ttl))} }
 	for name, test := range map[string]struct {
 		holder Holder
 		job    Job
@@ -56,6 +58,15 @@ func TestOf(t *testing.T) {
 		"no status, with the key":      {Holder{HasLeftWithoutStatus: true, Marks: key}, monitored, Run},
 		"no status, not monitored":     {Holder{HasLeftWithoutStatus: true}, Job{}, Run},
 		"retirement":                   {Holder{Owner: "ann" + RetireActivity, Marks: key}, monitored, Retirement},
+
+		"refused, a short pause":       {acquired(time.Second), refused(time.Hour), Freeze},
+		"refused, in another group":    {withTTL(acquired(night), 0), refused(time.Hour), Freeze},
+		"refused, a pause with a key":  {acquired(night, "overdue_after", "26h"), refused(time.Hour), Run},
+		"refused, the job's TTL":       {Holder{TTL: time.Hour}, refused(time.Hour), Run},
+		"refused, a longer TTL":        {Holder{TTL: time.Hour + 1}, refused(time.Hour), Freeze},
+		"refused, its own TTL unknown": {Holder{TTL: night}, refused(0), Run},
+		"refused, a minute":            {renewed(time.Minute), refused(time.Second), Run},
+		"refused, a run by hand":       {renewed(time.Minute + 1), refused(time.Second), Run},
 	} {
 		if got := Of(test.holder, test.job); got != test.want {
 			t.Errorf("%s: got the kind %d, want %d", name, got, test.want)

@@ -54,7 +54,7 @@ func MarkUnattended(ttl time.Duration) string {
 
 // MarkProcess returns the value of MarkKey for a lease that a process renews, or "" if its TTL says enough.
 func MarkProcess(ttl time.Duration) string {
-	if ttl == day {
+	if ttl > MaxFollowedTTL {
 		return process
 	}
 	return ""

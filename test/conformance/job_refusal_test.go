@@ -100,7 +100,7 @@ func jobBehindOutsider(s *scene) {
 	s.requireOutcome(s.requireNoGrant(c.Begin(adapter.Job(24*time.Hour, daily))), adapter.Skipped)
 }
 
-// Neither is a pause that lockd acquire has marked: one of a day, or one of some hours on a monitored job.
+// Neither is a pause that lockd acquire has marked: however short, and whether or not the job is monitored.
 func jobBehindPause(s *scene) {
 	c := s.startClient(longTTL)
 	acquire := func(lock string, ttl time.Duration, key, value string) (grant api.Grant) {
@@ -115,8 +115,10 @@ func jobBehindPause(s *scene) {
 	pause(daily, 24*time.Hour)
 	s.requireOutcome(s.requireNoGrant(c.Begin(adapter.Job(24*time.Hour, daily))), adapter.Blocked, "ann: pause")
 
-	pause(s.lock, 12*time.Hour)
-	s.requireSkipped(c, s.lock)
+	pause(s.lock, jobHold)
+	s.requireBlocked(c, s.lock, "ann: pause", "does not run the job")
+	acquire(s.other, 12*time.Hour, holderkind.MarkKey, holderkind.MarkProcess(12*time.Hour)) // a run by hand
+	s.requireSkipped(c, s.other)
 
 	run := acquire(monitored, time.Minute, api.MetadataOverdueAfter, "26h")
 	s.cluster.do(s.t, post(s.path(monitored)+"/release", map[string]any{"lease": run.Lease, "exit_status": 0}), new(any))

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"lockd/api"
+	"lockd/internal/holderkind"
 	"lockd/test/internal/adapter"
 )
 
@@ -17,7 +18,9 @@ func jobRunsOnce(s *scene) {
 	c, command := s.startClient(shortTTL), adapter.Job(jobHold, s.namespace+"/a//b")
 	command.Metadata = leaderMetadata
 	run := s.startJob(c, command)
-	if holder := s.state(run.lock).Holders[0]; !maps.Equal(holder.Metadata, command.Metadata) {
+	holder := s.state(run.lock).Holders[0]
+	delete(holder.Metadata, holderkind.MarkKey) // lockd run adds it
+	if !maps.Equal(holder.Metadata, command.Metadata) {
 		s.t.Fatalf("the holder is %+v, want the metadata of the call", holder)
 	}
 	s.requireSkipped(c, run.lock)

@@ -21,9 +21,8 @@ To keep others out for days, as in a deployment freeze or a booking, give a --tt
 piece of work: lockd take and a restore wait only an hour for its holder to stop. So work may rely
 on it only for an hour after lockd acquire or lockd keepalive.
 
-To pause a scheduled job, acquire its lock with a --ttl of a day or more. If the job is monitored
-with --every or --overdue-after, any --ttl will do. The job's hosts then report that they
-are kept out. If your script does the job's work instead of pausing it, add
+To pause a scheduled job, acquire its lock for as long as the pause should last. The job's hosts
+then report that they are kept out. If your script does the job's work instead of pausing it, add
 --meta lockd_holder=process, so that they do not mistake it for a pause.`
 
 const takeHelp = `Take a lock away from its holders, for example from a job that hangs. The former holder needs time

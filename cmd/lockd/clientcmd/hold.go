@@ -88,15 +88,14 @@ func newHoldCommand() *cobra.Command {
 // holdOptions are the flags of lockd hold.
 type holdOptions struct {
 	lockOptions
-	minHold time.Duration
-	output  string
+	output string
 }
 
 // holdCommand is lockd hold: it keeps locks for the program at the other end of its input and output.
 func holdCommand(f *pflag.FlagSet) cli.RunFunc {
 	o := new(holdOptions)
 	o.bindFlags(f)
-	f.DurationVar(&o.minHold, "min-hold", 0,
+	f.DurationVar(&o.hold, "min-hold", 0,
 		"for a job that several hosts start: keep the lock for at least this `time` after it was acquired, "+
 			"even if you release it sooner. "+holdWaitHelp)
 	bindOutputFlag(f, &o.output)
@@ -133,7 +132,7 @@ func (o *holdOptions) run(ctx context.Context, line *cli.Call) error {
 
 	c, _ := o.newClient(fmt.Sprintf(": hold, process %d", os.Getppid()), report)
 	c.IgnoreLeaderHints = o.nodes.holderIgnoresHints()
-	c.Hold = o.minHold
+	c.Hold = o.hold
 	defer o.nodes.github.close()
 	if err := cmp.Or(o.nodes.checkClient(c), checkHoldInput()); err != nil {
 		return failToStart(err)
@@ -150,7 +149,7 @@ func (o *holdOptions) run(ctx context.Context, line *cli.Call) error {
 
 // check checks the options, and completes them.
 func (o *holdOptions) check(line *cli.Call) error {
-	err := cmp.Or(checkOutput(line), checkLimits(line, line.Args), o.checkMinHold(line.Flags, "min-hold", o.minHold))
+	err := cmp.Or(checkOutput(line), checkLimits(line, line.Args), o.checkMinHold(line.Flags, "min-hold", o.hold))
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,7 @@ const maxMetadataBytes = 4 << 10
 // markedMetadata returns the user's metadata, and tells the nodes whether a process will renew the lease. It adds
 // nothing if the user has said what the holder is, or if the mark would make the acquire too large.
 func (o *lockOptions) markedMetadata() map[string]string {
-	mark := holderkind.MarkProcess(o.ttl)
+	mark := holderkind.MarkProcess(max(o.ttl, o.hold)) // the client begins with the hold as its TTL
 	if o.isUnattended {
 		mark = holderkind.MarkUnattended(o.ttl)
 	}

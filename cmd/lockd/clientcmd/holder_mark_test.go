@@ -17,7 +17,9 @@ func TestMarkedMetadata(t *testing.T) {
 		options lockOptions
 		want    string
 	}{
-		"a run":          {lockOptions{ttl: 12 * time.Hour}, ""},
+		"a brief run":    {lockOptions{ttl: time.Minute}, ""},
+		"a run":          {lockOptions{ttl: time.Minute + time.Second}, "process"},
+		"a long hold":    {lockOptions{ttl: time.Second, hold: time.Hour}, "process"},
 		"a run of a day": {lockOptions{ttl: day}, "process"},
 		"an hour":        {unattended(time.Hour, nil), "unattended"},
 		"a night":        {unattended(12*time.Hour, nil), "unattended"},

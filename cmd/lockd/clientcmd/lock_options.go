@@ -33,6 +33,7 @@ type lockOptions struct {
 	isUnattended bool
 	heldExit     int
 
+	hold      time.Duration // see client.Client.Hold
 	maxOutage time.Duration // for which a minimum hold waits for the cluster; 0 for the client's default
 	holdFlag  string        // the flag of a minimum hold, if that has set noWait
 	isQuiet   bool          // only lockd run has the flag

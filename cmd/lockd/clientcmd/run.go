@@ -25,7 +25,6 @@ type runOptions struct {
 	lockOptions
 	grace     time.Duration
 	every     time.Duration
-	hold      time.Duration
 	retryable bool
 	maxTime   timeValue
 	exclusive bool
