@@ -1,7 +1,8 @@
 package api
 
 // JobHeader asks a node whether another run stands for a scheduled job that is refused. The value for an acquire is
-// such as "hold=1h", with the job's minimum hold. The value for a read of the lock is JobVerdict.Recheck.
+// such as "hold=1h", with the job's minimum hold. The value for a read of the lock is JobVerdict.Recheck. An acquire
+// that has AcquireOptions.Hold and does not wait needs no header.
 const JobHeader = "Lockd-Job"
 
 // JobVerdict is a node's response to JobHeader. Programs act on Recheck and Harmless.

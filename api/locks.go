@@ -37,10 +37,12 @@ type RequestedLock struct {
 type AcquireOptions struct {
 	Lease    string            `json:"lease,omitzero"` // "": a new one-shot lease
 	TTL      string            `json:"ttl,omitzero"`   // of the new lease
-	Hold     string            `json:"hold,omitzero"`  // the minimum hold of the new lease's locks
 	Owner    string            `json:"owner,omitzero"`
 	Wait     string            `json:"wait,omitzero"`
 	Metadata map[string]string `json:"metadata,omitempty"`
+	// Hold is the minimum hold: for how long after the grant the locks stay closed to others, even if they are released
+	// sooner. It is at most 24 hours, and excludes Lease.
+	Hold string `json:"hold,omitzero"`
 }
 
 // AcquireRequest is the body of POST /v1/namespaces/{ns}/locks/{lock}/acquire.
@@ -143,7 +145,7 @@ type KeepaliveResult struct {
 type ReleaseRequest struct {
 	Lease string `json:"lease"`
 	Token uint64 `json:"token,omitzero"`
-	// LockDelay is how long the lock stays closed to others, such as "10m".
+	// LockDelay is how long the lock stays closed to others, such as "10m". It replaces a minimum hold, even as "0s".
 	LockDelay string `json:"lock_delay,omitzero"`
 	// ExitStatus, from 0 to 255, and Reason say how the work ended. They go into the lock's history.
 	ExitStatus *int   `json:"exit_status,omitzero"`
@@ -235,6 +237,8 @@ type Holder struct {
 	// HeardMillis is the time since the last sign of life of the lease's client, nil if it is not known.
 	HeardMillis *int64 `json:"heard_ms,omitzero"`
 	TTLMillis   int64  `json:"ttl_ms,omitzero"` // of the lease; 0 if not known
+	// HoldMillis is the whole AcquireOptions.Hold, which began at AcquiredAt. It is 0 if the acquire had none.
+	HoldMillis int64 `json:"hold_ms,omitzero"`
 	// Freeze is set if the holder keeps the lock for a person, without a process that renews it.
 	Freeze bool `json:"freeze,omitzero"`
 }

@@ -1999,7 +1999,8 @@ components:
 
         For an acquire, the value is such as `hold=1h`, with the job's minimum hold of at most 24h. With `hold=0s`, the
         verdict only explains the refusal: any holder may be a run, and there is no `recheck`. For a read of a lock, the
-        value is the `recheck` of the last verdict.
+        value is the `recheck` of the last verdict. An acquire that has the member `hold` and does not wait gets a
+        verdict without this header.
 
         If there is no room for the idempotency key of an acquire with a hold, the response is 503 instead of 429, so
         that the job retries.
@@ -2175,12 +2176,28 @@ components:
       type: boolean
       description: |
         Present and true for a holder that keeps its lock for a person, without a process that renews it. A long lease
-        always does. Otherwise the holder has no `overdue_after`, and its metadata `lockd_holder` decides:
+        always does. Otherwise the holder has neither a `hold` nor `overdue_after`, and its metadata `lockd_holder`
+        decides:
 
         - `unattended` or `unattended-day`, as `lockd acquire` sends for a TTL below a day or of a day: a freeze on a
           monitored job, and otherwise while the TTL is a day.
-        - `process`, as `lockd run` and `lockd hold` send for a TTL of a day: no freeze.
+        - `process`, as `lockd run`, `lockd hold` and `with-lock` send for a TTL above a minute: no freeze.
         - Unmarked: a freeze while the TTL is a day.
+    MinimumHold:
+      $ref: "#/components/schemas/Duration"
+      description: |
+        For how long after the grant each lock stays closed to others, even if its holder releases it sooner, revokes
+        the lease or dies. Of a `shared` or `permit` lock, only the holder's part stays taken. At most 24h; `0s` and the
+        default mean none. Not with `lease`.
+
+        The grant permits work for the hold or the `ttl`, whichever is longer. Each keepalive permits at least half the
+        hold, up to five minutes. A holder that sends nothing for its `ttl` is reported as `silent`.
+
+        A release with `lock_delay` replaces the hold, and a forced release ends it. A grant that is cancelled or
+        withdrawn loses it. One whose response is lost keeps it, so retry with the same Idempotency-Key.
+
+        Without `wait` and `any`, a refusal has the verdict `job`. During a rolling upgrade, the acquire gets 400 for
+        the field `hold` until all nodes support it.
     LeaseID: {type: string, pattern: "^[0-9a-v]{32}$", description: A lease's name. Knowing it gives no power over the lease.}
     LeaseSecret: {type: string, pattern: "^[0-9a-v]{32}\\.[A-Za-z0-9_-]{22,42}$", description: A lease's id and the proof that this is its holder. Not to be shown to others.}
     MillisHeard: {type: integer, format: int64, minimum: 0, description: The time since the lease's client was last seen. Absent if unknown.}
@@ -2211,6 +2228,7 @@ components:
       properties:
         lease: {$ref: "#/components/schemas/LeaseSecret"}
         ttl: {$ref: "#/components/schemas/TTL", description: "For a new one-shot lease; by default 30s. Not with `lease`."}
+        hold: {$ref: "#/components/schemas/MinimumHold"}
         owner: {$ref: "#/components/schemas/Owner"}
         mode: {$ref: "#/components/schemas/Mode"}
         permits: {type: integer, format: int64, minimum: 1, maximum: 1000000, description: "With mode `permit` only: at most `limit`, and 1 if omitted."}
@@ -2237,9 +2255,9 @@ components:
           default: false
           description: |
             Repeats a job whose last run has released the lock with an `exit_status` other than 0, even during that run's
-            `lock_delay`. In all other cases, and if the lock has a holder, a waiter or another lock-delay, the acquire
-            gets 409 `lock_held`, whose `detail` says why. Only with mode `exclusive`, and not with `wait`, `lease`,
-            `supersede` or `rank`.
+            `hold` or `lock_delay`. In all other cases, and if the lock has a holder, a waiter or another lock-delay, the
+            acquire gets 409 `lock_held`, whose `detail` says why. Only with mode `exclusive`, and not with `wait`,
+            `lease`, `supersede` or `rank`.
         wait: {$ref: "#/components/schemas/Duration", description: "How long to wait in the queue: at most 10m, by default not at all."}
         metadata: {$ref: "#/components/schemas/Metadata"}
     Grant:
@@ -2262,7 +2280,7 @@ components:
         acquired_at: {$ref: "#/components/schemas/Time"}
         repeated: {$ref: "#/components/schemas/Repeated"}
     Repeated: {type: boolean, description: "True if this request made no new grant: the lease had the locks already, or the Idempotency-Key was used before. Absent otherwise."}
-    ReleaseDelay: {$ref: "#/components/schemas/Duration", description: "At most 24h. How long the lock stays closed to others after its release; of a `shared` or `permit` lock only the released part stays taken."}
+    ReleaseDelay: {$ref: "#/components/schemas/Duration", description: "At most 24h. How long the lock stays closed to others after its release; of a `shared` or `permit` lock only the released part stays taken. It replaces the rest of the acquire's `hold`, so `0s` opens the lock."}
     ExitStatus: {type: integer, format: int64, description: "How the holder's work ended; 0 is a success. Anything but a number from 0 to 255 is recorded as 255. Like `reason`, it is no part of an Idempotency-Key's request: a retry may differ, and the first report counts."}
     ReportReason: {type: string, description: "A holder's words about the end of its work, for everybody who may read the lock. The text is cut to 256 bytes, and control characters, invalid UTF-8 and lockd's secrets are replaced."}
     LockHistory:
@@ -2453,7 +2471,8 @@ components:
           minimum: 1
           description: |
             The current TTL of the holder's lease; absent if unknown. If `heard_ms` is greater, the holder is dead or
-            cut off, and may still be working: only an earlier, longer TTL keeps its lock.
+            cut off, and may still be working: only its `hold` or an earlier, longer TTL keeps its lock.
+        hold_ms: {type: integer, format: int64, minimum: 1, description: "The whole `hold` of its acquire, which began at `acquired_at`. Absent if it had none."}
         freeze: {$ref: "#/components/schemas/Freeze"}
     Waiter:
       type: object
@@ -2486,14 +2505,14 @@ components:
         holders_next: {$ref: "#/components/schemas/HoldersNext"}
         queue: {type: array, maxItems: 100, items: {$ref: "#/components/schemas/Waiter"}, description: The first 100.}
         queue_length: {type: integer, format: int64, minimum: 0}
-        closed_for_ms: {type: integer, format: int64, minimum: 0, description: While a lock-delay runs.}
+        closed_for_ms: {type: integer, format: int64, minimum: 0, description: "While a lock-delay runs, or the `hold` of a holder that has left."}
         rank: {$ref: "#/components/schemas/Rank", description: "The greatest one that the lock remembers; absent if it has none."}
         last_token: {$ref: "#/components/schemas/Index", description: Never below the last token granted. It may be higher unless the lock is held exclusively.}
         index: {$ref: "#/components/schemas/Index"}
         job: {$ref: "#/components/schemas/JobVerdict"}
     JobVerdict:
       type: object
-      description: The response to the header `Lockd-Job`. Programs act on `recheck` and `harmless`.
+      description: The response to the header `Lockd-Job`, or to an acquire with `hold`. Programs act on `recheck` and `harmless`.
       required: [verdict, harmless, detail, namespace, lock]
       properties:
         verdict:
@@ -2510,9 +2529,11 @@ components:
 
             - `failed`: the run has failed, has expired or was taken away.
             - `silent`: no holder has renewed its lease within its TTL.
-            - `no_run`: something else keeps the job out. That is a `Freeze`, a holder in another mode, or the
-              retirement of the job. An unmarked lease of a day, with or without `overdue_after`, counts as a run only
-              if the job's own hold or TTL is a day.
+            - `no_run`: something else keeps the job out. That is a `Freeze`, a pause, a holder in another mode, or the
+              retirement of the job. A pause has neither a `hold` nor `overdue_after`. Either its `lockd_holder` is
+              `unattended`, or it is unmarked and its TTL exceeds the job's TTL, the job's hold and a minute. An
+              unmarked lease of a day with `overdue_after` and no `hold` counts as a run only if the job's own hold or
+              TTL is a day.
             - `outdated`: the lock is still closed after the run of an earlier period. That run has ended more than the
               hold ago, plus a margin of half the hold and at least ten seconds.
             - `queued`: no run has all of the job's locks, because one is free, or two are held, or were left
@@ -2820,7 +2841,7 @@ components:
         An acquire needs `lock`, and may have `mode`, `permits`, `limit`, `slots` and `pool`. A release needs `lock` and
         `lease`, and may have `token` and `lock_delay`. A locate has only `namespace`.
 
-        A release never cancels a wait.
+        A release never cancels a wait. An acquire cannot have a `hold`, and only a `lock_delay` above 0 replaces one.
       required: [op, namespace]
       properties:
         op: {type: string, enum: [acquire, release, locate]}
@@ -2891,6 +2912,7 @@ components:
             request is part of a deadlock only if all its locks are.
         lease: {$ref: "#/components/schemas/LeaseSecret"}
         ttl: {$ref: "#/components/schemas/TTL"}
+        hold: {$ref: "#/components/schemas/MinimumHold"}
         owner: {$ref: "#/components/schemas/Owner"}
         wait: {$ref: "#/components/schemas/Duration"}
         metadata: {$ref: "#/components/schemas/Metadata"}

@@ -22,6 +22,7 @@ const (
 	noWaitInBatch  = "is not possible in a batch: to wait, use POST " + lockPathPattern + "/acquire"
 	noLeaseInBatch = "belongs to a release: each acquire of a batch creates its own lease; " +
 		"to acquire under an existing one, use POST " + lockPathPattern + "/acquire"
+	noHoldInBatch   = "is not possible in a batch: for a minimum hold, use POST " + lockPathPattern + "/acquire"
 	noResizeInBatch = "is not possible in a batch: to change a limit, use POST " + lockPathPattern + "/acquire"
 )
 
@@ -38,6 +39,7 @@ type batchRequest struct {
 	// These are decoded only to be refused with advice.
 	Wait  *jsontext.Value `json:"wait"`
 	Lease *jsontext.Value `json:"lease"`
+	Hold  *jsontext.Value `json:"hold"`
 }
 
 // checkAndFillDefaults checks what concerns the whole batch, except its lane.
@@ -47,6 +49,8 @@ func (req *batchRequest) checkAndFillDefaults() error {
 		return invalidField("wait", noWaitInBatch)
 	case req.Lease != nil:
 		return invalidField("lease", noLeaseInBatch)
+	case req.Hold != nil:
+		return invalidField("hold", noHoldInBatch)
 	case len(req.Operations) == 0:
 		return invalidField("operations", "is needed, with one operation at least")
 	}
@@ -217,6 +221,8 @@ func (op *batchOperation) setMember(name []byte, value jsontext.Value) error {
 		text, textForm, releaseMember = &op.lockDelay, durationForm, "lock_delay"
 	case "wait":
 		refusal = noWaitInBatch
+	case "hold":
+		refusal = noHoldInBatch
 	case "resize":
 		refusal = noResizeInBatch
 	case "supersede", "rank":

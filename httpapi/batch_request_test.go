@@ -41,6 +41,7 @@ var malformedOperations = []struct{ operation, detail string }{
 	{acquireWith + `"mode":"permit","limit":3,"permits":4}`, ".permits must not be over"},
 	{acquireWith + `"lease":""}`, ".lease belongs to a release: each acquire of a batch creates its own lease"},
 	{acquireWith + `"wait":"1s"}`, ".wait is not possible in a batch: to wait, use POST /v1/namespaces/"},
+	{acquireWith + `"hold":"1h"}`, ".hold is not possible in a batch: for a minimum hold, use POST /v1/namespaces/"},
 	{acquireWith + `"resize":true}`, ".resize is not possible in a batch"},
 	{acquireWith + `"supersede":true}`, ".supersede is not possible in a batch"},
 	{acquireWith + `"ttl":"5s"}`, ".ttl belongs beside operations"},
@@ -95,6 +96,7 @@ func TestMalformedBatchFailsAsAWhole(t *testing.T) {
 		{batchBody("", "{\"lock\":\"\xff\"}"), "operations[0].lock"},
 		{batchBody(`"ttl":"1ms",`, acquireOp), "ttl"},
 		{batchBody(`"wait":"1s",`, acquireOp), "wait"},
+		{batchBody(`"hold":"1h",`, acquireOp), "hold"},
 		{batchBody(`"lease":"x",`, acquireOp), "lease"},
 		{batchBody(`"typo":1,`, acquireOp), "typo"},
 		{batchBody(`"sequence":1,`, acquireOp), "lane"},
@@ -117,7 +119,7 @@ func TestMalformedBatchFailsAsAWhole(t *testing.T) {
 	if len(svc.sent()) > 0 {
 		t.Errorf("executed %v", svc.sent())
 	}
-	n.call("POST", batchPath, batchBody(`"wait":null,"lease":null,"lane":null,`, acquireOp)).wantCodes("ok")
+	n.call("POST", batchPath, batchBody(`"wait":null,"hold":null,"lease":null,"lane":null,`, acquireOp)).wantCodes("ok")
 }
 
 // Go's encoding/json writes "<" in six bytes.
@@ -187,9 +189,10 @@ func FuzzBatch(f *testing.F) {
 				err = want.checkAndFillDefaults("")
 			}
 			isSameSecret := want.Lease == nil && !got.hasSecret || want.Lease != nil && *want.Lease == got.secret
+			hasReport := want.ExitStatus != nil || want.Reason != nil
 			if err != nil || got.kind != want.Kind || got.lockName != want.lockName || !isSameSecret ||
 				!reflect.DeepEqual(got.requestedMode, want.requestedMode) ||
-				got.token != want.Token || roundUpToMillis(got.lockDelay) != want.lockDelayMs() || want.ending() != nil {
+				got.token != want.Token || roundUpToMillis(got.lockDelay) != want.lockDelayMs() || hasReport {
 				t.Errorf("%s was read as %+v, want %+v, %v", raw.Operations[i], got, want, err)
 			}
 		}

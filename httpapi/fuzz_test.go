@@ -28,7 +28,7 @@ var bodies = []struct {
 }{
 	{"acquire", func() any { return new(acquireRequest) }, maxBodyBytes, []string{
 		"lease", "ttl", "owner", "wait", "metadata", "mode", "permits", "limit", "resize", "supersede", "slots", "pool",
-		"rank",
+		"rank", "hold",
 	}},
 	{"release", func() any { return new(releaseRequest) }, maxBodyBytes, []string{
 		"lease", "token", "lock_delay", "exit_status", "reason",
@@ -39,7 +39,7 @@ var bodies = []struct {
 	{"keepalive", func() any { return new(changeTTLRequest) }, maxBodyBytes, []string{"ttl"}},
 	{"batch keepalive", func() any { return new(keepaliveRequest) }, maxLongBodyBytes, []string{"leases"}},
 	{"multi-lock acquire", func() any { return new(multilockAcquireRequest) }, maxLongBodyBytes, []string{
-		"locks", "lease", "ttl", "owner", "wait", "metadata", "any",
+		"locks", "lease", "ttl", "owner", "wait", "metadata", "any", "hold",
 	}},
 	{"multi-lock release", func() any { return new(multilockReleaseRequest) }, maxLongBodyBytes, []string{
 		"locks", "lease", "lock_delay", "exit_status", "reason",

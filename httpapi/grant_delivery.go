@@ -147,28 +147,28 @@ func (s *Server) checkAccessAfterWait(ctx context.Context, x *requestContext, ac
 	return lost
 }
 
-// prepareDelivery adds the lease's secret to a grant. If lostAccess is not nil, it withholds the grant and returns
-// that error.
+// prepareDelivery adds the lease's secret to a grant. If lostAccess is not nil, or the node lacks the key for the
+// secret, it withholds the grant and returns an error.
 func (s *Server) prepareDelivery(
 	x *requestContext, r *http.Request, o *acquireOptions, result *leasepb.Result, lostAccess error,
 ) (*pendingGrant, error) {
-	secrets, err := s.loadLeaseProofs(r.Context()) // the lease key may have been rotated during the wait
-	if err != nil {
-		return nil, err
-	}
 	g := &pendingGrant{
 		result:               result,
-		leaseSecret:          secrets.leaseSecret(lease.ID(result.Lease)),
 		releaseIfUndelivered: !x.waitsFor.hasKey,
 		clientWaited:         o.Wait > 0,
 		isOneShot:            o.Lease == nil,
 	}
-	if lostAccess != nil {
+	secrets, err := s.loadLeaseProofs(r.Context()) // the lease key may have been rotated during the wait
+	if err != nil && !g.releaseIfUndelivered {
+		err = api.ErrOutcomeUnknown // a 503 would say that nothing was granted
+	}
+	if withheld := cmp.Or(lostAccess, err); withheld != nil {
 		if g.releaseIfUndelivered {
 			s.releaseUndeliveredGrant(x, r, g, false) // no retries, because the client is waiting for the error
 		}
-		return nil, lostAccess
+		return nil, withheld
 	}
+	g.leaseSecret = secrets.leaseSecret(lease.ID(result.Lease))
 	if !lease.IsNewGrant(result) {
 		x.uncounted = 0 // the metrics count each grant once
 	}
@@ -286,6 +286,8 @@ const (
 // releaseUndeliveredGrant undoes a grant that was not delivered. It revokes a one-shot lease; under any other lease, it
 // releases only the locks that this request was granted. With untilResponse, it retries until a leader responds or the
 // server stops.
+//
+// A plain release would not do. It leaves a minimum hold, and the job's other hosts would be told that it is done.
 func (s *Server) releaseUndeliveredGrant(x *requestContext, r *http.Request, g *pendingGrant, untilResponse bool) {
 	for {
 		err := s.undoGrant(context.WithoutCancel(r.Context()), g)

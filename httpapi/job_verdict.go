@@ -28,20 +28,21 @@ func readJobQuery(r *http.Request) (*jobverdict.Query, error) {
 	return &q, nil
 }
 
-// jobQuery is readJobQuery for an acquire.
-func (t *acquireOptions) jobQuery(r *http.Request) (*jobverdict.Query, error) {
+// jobQuery is readJobQuery for an acquire. One that has a minimum hold and does not wait is a scheduled job, so it
+// needs no header.
+func (o *acquireOptions) jobQuery(r *http.Request) (*jobverdict.Query, error) {
 	q, err := readJobQuery(r)
-	if q == nil && err == nil && t.Hold > 0 && t.Wait == 0 && !t.wantsAny {
-		q = &jobverdict.Query{Hold: time.Duration(t.Hold)}
-	}
-	if q == nil {
+	if err != nil {
 		return nil, err
 	}
-	if t.wantsAny {
+	if q != nil && o.wantsAny {
 		return nil, invalidField(api.JobHeader, `must be absent with "any", whose holders are unrelated jobs`)
 	}
-	if t.Lease == nil {
-		q.TTL = time.Duration(cmp.Or(t.TTL, defaultTTL))
+	if isScheduled := o.Hold > 0 && o.Wait == 0 && !o.wantsAny; q == nil && isScheduled {
+		q = &jobverdict.Query{Hold: time.Duration(o.Hold)}
+	}
+	if q != nil && o.Lease == nil {
+		q.TTL = time.Duration(cmp.Or(o.TTL, defaultTTL))
 	}
 	return q, nil
 }

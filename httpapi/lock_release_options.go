@@ -63,7 +63,7 @@ func (o *releaseOptions) lockDelayMs() int64 {
 	return roundUpToMillis(*o.LockDelay)
 }
 
-// ending returns the holder's report, or nil if there is none.
+// ending returns the holder's report, or nil if there is none. Any lock-delay, even of 0, replaces a minimum hold.
 func (o *releaseOptions) ending() *leasepb.Ending {
 	if o.ExitStatus == nil && o.Reason == nil && o.LockDelay == nil {
 		return nil

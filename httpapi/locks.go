@@ -88,12 +88,12 @@ func (m *lockMode) UnmarshalText(text []byte) error {
 
 // acquireOptions are the fields of an acquire that apply to all of its locks.
 type acquireOptions struct {
-	Lease    *plainText   `json:"lease"` // nil: the acquire creates a one-shot lease
-	TTL      leaseTTL     `json:"ttl"`
-	Hold     releaseDelay `json:"hold"`
-	Owner    ownerText    `json:"owner"`
-	Wait     waitTime     `json:"wait"`
-	Metadata metadata     `json:"metadata"`
+	Lease    *plainText `json:"lease"` // nil: the acquire creates a one-shot lease
+	TTL      leaseTTL   `json:"ttl"`
+	Hold     minHold    `json:"hold"` // 0: none
+	Owner    ownerText  `json:"owner"`
+	Wait     waitTime   `json:"wait"`
+	Metadata metadata   `json:"metadata"`
 	// supersede, rank and again are set only by the acquire of a single lock.
 	supersede bool
 	again     bool
@@ -111,11 +111,6 @@ func (o *acquireOptions) acquireCommand(
 		Locks: locks, WaitMs: roundUpToMillis(o.Wait), Metadata: o.Metadata,
 		Supersede: o.supersede, Rank: o.rank, Any: o.wantsAny, Again: o.again,
 	}
-	// A lock joins further lock-delays, and a joined one cannot take over the permits of its holder.
-	isLarge := func(l *leasepb.LockRequest) bool { return l.Limit > lease.MaxLimitWithHold }
-	if o.Hold != 0 && (o.Lease != nil || slices.ContainsFunc(locks, isLarge)) {
-		return nil, invalidFieldf("hold", "needs a new lease, and a limit of at most %d", lease.MaxLimitWithHold)
-	}
 	if o.Lease == nil {
 		a.OneShot = &leasepb.NewLease{
 			Owner: string(o.Owner), TtlMs: roundUpToMillis(cmp.Or(o.TTL, defaultTTL)), Metadata: o.Metadata,
@@ -125,6 +120,9 @@ func (o *acquireOptions) acquireCommand(
 	}
 	if o.TTL != 0 {
 		return nil, invalidField("ttl", "belongs to a new lease: give either lease or ttl")
+	}
+	if o.Hold != 0 {
+		return nil, invalidField("hold", "belongs to a new lease: give either lease or hold")
 	}
 	id, err := secrets.verifySecret(string(*o.Lease))
 	if err != nil {

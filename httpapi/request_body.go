@@ -186,6 +186,7 @@ type (
 	waitTime     time.Duration
 	lockDelay    time.Duration
 	releaseDelay time.Duration
+	minHold      time.Duration
 	tokenTTL     time.Duration
 	gracePeriod  time.Duration
 )
@@ -197,6 +198,7 @@ func (d *leaseTTL) UnmarshalText(text []byte) error {
 }
 func (d *waitTime) UnmarshalText(text []byte) error  { return decodeDuration(d, text, 0, maxWaitTime) }
 func (d *lockDelay) UnmarshalText(text []byte) error { return decodeDuration(d, text, 0, maxLockDelay) }
+func (d *minHold) UnmarshalText(text []byte) error   { return decodeDuration(d, text, 0, maxMinHold) }
 func (d *releaseDelay) UnmarshalText(text []byte) error {
 	return decodeDuration(d, text, 0, maxReleaseDelay)
 }

@@ -35,6 +35,7 @@ var memberExamples = map[string]string{
 	"closed_for":  `"30s"`,
 	"exit_status": `0`,
 	"grace":       `"1h"`,
+	"hold":        `"2h"`,
 	"lane":        `"8c1f5e0b7a3d49c6b2e4f0a19d7c3e58"`,
 	"lease":       `"ID.PROOF"`,
 	"leases":      `["ID.PROOF"]`,

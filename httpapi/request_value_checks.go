@@ -75,6 +75,7 @@ const (
 	maxLockDelay = time.Minute // of a lease, for when it expires
 	// maxReleaseDelay is the maximum lock-delay that a request for a release can ask for.
 	maxReleaseDelay = 24 * time.Hour
+	maxMinHold      = api.MaxOrdinaryTTL // the grant promises the hold, and no promise is longer (R26)
 )
 
 const durationForm = `must be a duration with its unit, such as "30s" or "1500ms"`

@@ -37,6 +37,7 @@ func TestRollingUpgrade(t *testing.T) {
 			l.awaitProgress()
 		}
 	}
+	withHold := post(lockPath("ns0", "with-hold")+"/acquire", object{"hold": "1h"})
 	for i, n := range c.Nodes {
 		c.restart(current, n)
 		c.awaitRegistration(n)
@@ -52,6 +53,11 @@ func TestRollingUpgrade(t *testing.T) {
 		if i < 2 {
 			if format := c.format(n); format != previous.format {
 				t.Errorf("format %d with nodes of %s, which have format %d", format, previous.name, previous.format)
+			}
+			for _, asked := range c.Nodes { // a node of either version refuses what the old one would ignore in its log
+				if r := c.sendTo(asked, withHold); r.StatusCode != 400 || r.StringField("field") != "hold" {
+					t.Errorf("%s responds to a minimum hold with %d %v", asked.Name, r.StatusCode, r.Body)
+				}
 			}
 			// First the new version carries out the change with nodes of the old one, then the reverse.
 			driver := post("/v1/cluster/groups/0/leader", object{"node": c.Nodes[2*i].Name})
