@@ -163,6 +163,14 @@ func (c countdown) Seconds() int64 { return int64((c.Duration + time.Second - 1)
 // Words returns the time in words.
 func (c countdown) Words() string { return durationInWords(time.Duration(c.Seconds()) * time.Second) }
 
+// minHoldOf returns a holder's minimum hold as people type it, or "" if it has none.
+func minHoldOf(h api.Holder) string {
+	if h.HoldMillis == 0 {
+		return ""
+	}
+	return shortTTL((time.Duration(h.HoldMillis) * time.Millisecond).String())
+}
+
 // shortTTL returns a TTL of the API, such as 43200s, exactly and as people type it: 12h.
 func shortTTL(text string) string {
 	ttl, err := time.ParseDuration(text)

@@ -110,7 +110,7 @@ func parsePages() map[string]*template.Template {
 		"sentence": asSentence, "group": groupName, "count": countedNoun,
 		"leaseSign": lastSignOfLease, "hostOf": hostleases.HostOf, "hostPath": hostPath,
 		"freezeEnd": endOfFreeze, "firstFreeze": firstFreeze, "firstLongHolder": firstLongHolder,
-		"place": jobtext.Place, "ttl": shortTTL,
+		"place": jobtext.Place, "ttl": shortTTL, "minHold": minHoldOf,
 	}
 	layout := template.Must(template.New("layout.html").Funcs(functions).
 		ParseFS(pageFiles, "pages/layout.html", "pages/parts.html", "pages/history.html", "pages/job_parts.html"))

@@ -116,6 +116,9 @@ func runsText(j *api.Job, now time.Time) string {
 			left := time.Duration(h.ExpiresInMillis) * time.Millisecond
 			text += ", until " + longlease.FormatEnd(now, left) + " unless it is renewed"
 		}
+		if h.HoldMillis > 0 {
+			text += " (minimum hold " + formatMillis(h.HoldMillis) + ")"
+		}
 		if j.HoldersCount > 1 {
 			text += fmt.Sprintf(", and by %d more", j.HoldersCount-1)
 		}

@@ -150,6 +150,9 @@ func writeLocks(out io.Writer, locks []api.LockState, pause *api.Closure) {
 			row[2], row[3] = h.Owner, elapsedSince(h.AcquiredAt)
 		} else if len(l.Holders) > 0 {
 			row[2], row[3] = l.Holders[0].Owner, elapsedSince(l.Holders[0].AcquiredAt)
+			if hold := l.Holders[0].HoldMillis; hold > 0 {
+				row[1] += ", minimum hold " + formatMillis(hold)
+			}
 		}
 		rows = append(rows, row)
 	}
@@ -209,6 +212,7 @@ func writeLock(out io.Writer, l *api.LockState, pause *api.Closure) {
 		fmt.Fprintf(out, "pool: %s\n", cli.SanitizeText(strings.Join(l.Pool, ",")))
 	}
 	hasSlots := slices.ContainsFunc(l.Holders, func(h api.Holder) bool { return len(h.Slots) > 0 })
+	hasMinHold := slices.ContainsFunc(l.Holders, func(h api.Holder) bool { return h.HoldMillis > 0 })
 	var rows [][]string
 	for _, h := range l.Holders {
 		expires := ""
@@ -221,11 +225,17 @@ func writeLock(out io.Writer, l *api.LockState, pause *api.Closure) {
 		if hasSlots {
 			row = append(row, slotsText(h.Slots, h.Resources))
 		}
+		if hasMinHold {
+			row = append(row, formatMillis(h.HoldMillis))
+		}
 		rows = append(rows, row)
 	}
 	headings := "HOLDER SINCE EXPIRES-IN TOKEN LEASE METADATA"
 	if hasSlots {
 		headings += " SLOTS"
+	}
+	if hasMinHold {
+		headings += " MIN-HOLD"
 	}
 	writeSection(out, headings, rows)
 	writeMore(out, l.HoldersCount-len(l.Holders))

@@ -26,7 +26,8 @@ func releaseCommand(f *pflag.FlagSet) cli.RunFunc {
 	c := new(call)
 	c.bindFlags(f)
 	delay := f.Duration("lock-delay", 0,
-		"after the release, give the locks to nobody else for this `time`, up to 24h")
+		"after the release, give the locks to nobody else for this `time`, up to 24h; it replaces the minimum hold "+
+			"of a lease from the REST API, so 0 ends that")
 	var status statusText
 	f.Var(&status, "exit-status",
 		"record this exit `status` of the work in the locks' history; 0: a success; anything but 0 to 255 "+
@@ -47,15 +48,19 @@ func releaseCommand(f *pflag.FlagSet) cli.RunFunc {
 				leaseVariable)
 			return c.print(api.Revocation{Released: []api.GrantedLock{}}, func(io.Writer) {})
 		}
+		var givenDelay *time.Duration
+		if c.Flags.Changed("lock-delay") {
+			givenDelay = delay
+		}
 		if c.Flags.Changed("exit-status") {
 			ended, err := parseOutcome(string(status))
 			if err != nil {
 				cmdline.Warnf(c.Stderr, "--exit-status: %v", err)
 			}
-			return c.explainUnreleased(ctx, secret, c.releaseAndRevoke(ctx, secret, *delay, &ended))
+			return c.explainUnreleased(ctx, secret, c.releaseAndRevoke(ctx, secret, givenDelay, &ended))
 		}
-		if *delay > 0 {
-			return c.explainUnreleased(ctx, secret, c.releaseAndRevoke(ctx, secret, *delay, nil))
+		if givenDelay != nil {
+			return c.explainUnreleased(ctx, secret, c.releaseAndRevoke(ctx, secret, givenDelay, nil))
 		}
 		text, err := c.revokeLease(ctx, secret, nil)
 		if err != nil {
@@ -92,12 +97,12 @@ func (c *call) explainUnreleased(ctx context.Context, secret string, releaseErr 
 
 // releaseAndRevoke releases all locks of a lease with a lock-delay, an outcome or both, which a revocation cannot
 // carry. Then it ends the lease. Like any release, it needs no more than the secret. After a failure, the command can
-// be retried.
-func (c *call) releaseAndRevoke(ctx context.Context, secret string, delay time.Duration, ended *outcome) error {
+// be retried. A nil delay leaves a minimum hold as it is.
+func (c *call) releaseAndRevoke(ctx context.Context, secret string, delay *time.Duration, ended *outcome) error {
 	released, releaseErr := c.releaseAll(ctx, secret, delay, ended)
 	// A revocation can succeed where a release fails, as when one of the locks' groups is down. It may lose the
 	// outcome, but not a lock-delay.
-	if releaseErr != nil && (delay > 0 || ctx.Err() != nil) {
+	if releaseErr != nil && (delay != nil || ctx.Err() != nil) {
 		return releaseErr
 	}
 	var rest api.Revocation
@@ -107,7 +112,7 @@ func (c *call) releaseAndRevoke(ctx context.Context, secret string, delay time.D
 		return releaseErr
 	case err != nil && !hasCode(err, api.LeaseNotFound): // a one-shot lease ends with its last lock
 		return err
-	case rest.Count() > 0 && delay > 0:
+	case rest.Count() > 0 && delay != nil && *delay > 0:
 		return fmt.Errorf("released %s without the lock-delay: the lease did not list them",
 			countedNoun(uint64(rest.Count()), "lock", "locks"))
 	case releaseErr != nil:
@@ -121,11 +126,11 @@ func (c *call) releaseAndRevoke(ctx context.Context, secret string, delay time.D
 	return c.print(released, func(io.Writer) {})
 }
 
-func (c *call) releaseAll(ctx context.Context, secret string, delay time.Duration, ended *outcome) (
+func (c *call) releaseAll(ctx context.Context, secret string, delay *time.Duration, ended *outcome) (
 	api.Revocation, error,
 ) {
 	body := api.ReleaseRequest{Lease: secret}
-	if delay > 0 {
+	if delay != nil {
 		body.LockDelay = delay.String()
 	}
 	released := api.Revocation{Released: []api.GrantedLock{}}
