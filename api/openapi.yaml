@@ -2188,7 +2188,8 @@ components:
       description: |
         For how long after the grant each lock stays closed to others, even if its holder releases it sooner, revokes
         the lease or dies. Of a `shared` or `permit` lock, only the holder's part stays taken. At most 24h; `0s` and the
-        default mean none. Not with `lease`.
+        default mean none. Not with `lease`. A `shared` or `permit` lock that has 1,000 holders and waiters refuses it
+        with 429 `quota_exceeded`.
 
         The grant permits work for the hold or the `ttl`, whichever is longer. Each keepalive permits at least half the
         hold, up to five minutes. A holder that sends nothing for its `ttl` is reported as `silent`.
@@ -2841,7 +2842,7 @@ components:
         An acquire needs `lock`, and may have `mode`, `permits`, `limit`, `slots` and `pool`. A release needs `lock` and
         `lease`, and may have `token` and `lock_delay`. A locate has only `namespace`.
 
-        A release never cancels a wait. An acquire cannot have a `hold`, and only a `lock_delay` above 0 replaces one.
+        A release never cancels a wait. An acquire cannot have a `hold`.
       required: [op, namespace]
       properties:
         op: {type: string, enum: [acquire, release, locate]}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"lockd/api"
+	"lockd/internal/holderkind"
 	"lockd/test/internal/adapter"
 )
 
@@ -32,7 +33,9 @@ func ownTerms(s *scene) {
 	if holder.Owner != command.Owner || !maps.Equal(holder.Metadata, leaderMetadata) || !hasTTL {
 		s.t.Fatalf("the holder is %+v, want the terms of the call", holder)
 	}
-	if other := s.state(s.other).Holders[0]; len(other.Metadata) > 0 || other.ExpiresInMillis <= command.TTLMillis {
+	other := s.state(s.other).Holders[0]
+	delete(other.Metadata, holderkind.MarkKey) // lockd run and lockd hold add it
+	if len(other.Metadata) > 0 || other.ExpiresInMillis <= command.TTLMillis {
 		s.t.Fatalf("the holder of the other lock is %+v, want the terms of the client", other)
 	}
 }
