@@ -70,8 +70,8 @@ func (q Query) String() string {
 		q.Hold.Milliseconds(), q.TTL.Milliseconds(), q.Mode, q.token, q.renewal, q.rechecks)
 }
 
-// longestRunTTL returns the longest TTL that a run of this job has, or 0 if the caller's own is unknown. The other hosts
-// ask for the same times, and a client that keeps the hold itself begins with that as its TTL.
+// longestRunTTL returns the longest TTL that a run of this job has, or 0 if the caller's own is unknown. The other
+// hosts ask for the same times, and a client that keeps the hold itself begins with that as its TTL.
 func (q Query) longestRunTTL() time.Duration {
 	if q.TTL == 0 {
 		return 0
