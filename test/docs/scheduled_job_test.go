@@ -34,7 +34,7 @@ func acquiresWithoutHold(text string) (examples []string) {
 	}
 	for _, block := range manual.Parse("", text) {
 		script := block.Text()
-		if jobURL.MatchString(script) && strings.Contains(script, "acquire") && !strings.Contains(script, "lock_delay") {
+		if jobURL.MatchString(script) && strings.Contains(script, "acquire") && !strings.Contains(script, `"hold":`) {
 			examples = append(examples, script)
 		}
 	}
@@ -51,6 +51,7 @@ func TestAcquiresWithoutHold(t *testing.T) {
 		`c.Lock(ctx, client.Exclusive("cron/billing"))`:            1,
 		"```sh\nL=$API/jobs/locks/nightly\ncurl $L/acquire\n```\n": 1,
 		"<code>lockd run jobs/nightly -- report</code>":            1,
+		"```sh\n{\"hold\":\"2h\"} locks/nightly/acquire\n```\n":    0,
 		"lockd run --hold 1h jobs/nightly -- true":                 0,
 		"lockd run --every 1d jobs/nightly -- true":                0,
 		"`lockd run` and `lockd history jobs/nightly`":             0,

@@ -94,7 +94,7 @@ var runCommand = regexp.MustCompile(`(lockd run [^\n` + "`" + `]*?) -- `)
 func (l *alertLab) readRecipes() (leader string, jobs []string) {
 	// Each start stands for another night, and none follows a failure that it could repeat.
 	local := strings.NewReplacer("--hold 1h", "--hold 5s", "--again ", "",
-		"--every 1d", "--every 1d --hold 5s --meta lockd_due=$minute", `"1h"`, `"5s"`,
+		"--every 1d", "--every 1d --hold 5s --meta lockd_due=$minute", `"1h"`, `"5s"`, `"2h"`, `"5s"`,
 		"lock_delay=1h", "lock_delay=5s", "http://127.0.0.1:8080/v1", "$API")
 	for _, page := range []string{
 		"docs/recipes.md", "docs/jobs.md", "docs/long-leases.md", "docs/getting-started.md", "docs/any-language.md",
@@ -105,6 +105,9 @@ func (l *alertLab) readRecipes() (leader string, jobs []string) {
 			if block.Language == "sh" && strings.Contains(text, "/acquire") {
 				if block.IsUnder("Waiting") { // it ends with the grant, and would keep the other recipes out
 					text += "\n" + `curl -fsS -d "$grant" "$LOCK/release"`
+				}
+				if block.IsUnder("A scheduled job") {
+					text = unsecuredCurlJob(text, l.NodeURLs())
 				}
 				jobs = append(jobs, text)
 			}

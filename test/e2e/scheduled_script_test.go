@@ -271,11 +271,6 @@ func TestScheduledJobExample(t *testing.T) {
 	})
 }
 
-func TestScheduledJobRequests(t *testing.T) {
-	t.Parallel()
-	runAgainstNewNode(t, manual.Blocks(t, "docs/jobs-more.md", "The job's requests"))
-}
-
 // One run must acquire its lock without a majority, and another must release. The first node never returns.
 func TestScheduledJobExampleOutlastsAnOutage(t *testing.T) {
 	t.Parallel()
