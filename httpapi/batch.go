@@ -95,6 +95,7 @@ func (x *requestContext) authorizeOperations(ops batchOperations, secrets *lease
 			continue
 		}
 		m.IsRelease, m.Token, m.LockDelayMs = true, uint64(op.token), roundUpToMillis(op.lockDelay)
+		m.EndsHold = op.hasLockDelay
 		switch id, err := secrets.verifySecret(string(op.secret)); err {
 		case nil:
 			ids[i] = id

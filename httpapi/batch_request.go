@@ -69,7 +69,7 @@ type batchOperation struct {
 	lockDelay releaseDelay
 	// acquireMember and releaseMember name a given member that only this kind of operation has.
 	acquireMember, releaseMember string
-	hasSecret                    bool
+	hasSecret, hasLockDelay      bool
 	// isForbidden is set for an acquire whose rule the caller lacks at this node.
 	isForbidden bool
 
@@ -219,6 +219,7 @@ func (op *batchOperation) setMember(name []byte, value jsontext.Value) error {
 		integer, releaseMember = &op.token, "token"
 	case "lock_delay":
 		text, textForm, releaseMember = &op.lockDelay, durationForm, "lock_delay"
+		op.hasLockDelay = value.Kind() != 'n'
 	case "wait":
 		refusal = noWaitInBatch
 	case "hold":

@@ -31,7 +31,10 @@ func TestBatchBecomesOneCommand(t *testing.T) {
 		NewLease: &leasepb.NewLease{Owner: "me", TtlMs: 5000, Metadata: []*leasepb.MetadataPair{{Key: "k", Value: "v"}}},
 		Operations: []*leasepb.BatchOperation{
 			{Namespace: "jobs", Lock: `ä/"`, Mode: leasepb.Mode_MODE_PERMIT, Permits: 2, Limit: 3},
-			{Position: 2, IsRelease: true, Namespace: "other", Lock: "b", Lease: fakeID[:], Token: 9, LockDelayMs: 2000},
+			{
+				Position: 2, IsRelease: true, Namespace: "other", Lock: "b", Lease: fakeID[:], Token: 9, LockDelayMs: 2000,
+				EndsHold: true,
+			},
 		},
 	}
 	if got := svc.last(); len(svc.sent()) != 1 || got.AtUnixMs == 0 || !proto.Equal(got.GetBatch(), want) {

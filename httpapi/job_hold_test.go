@@ -112,6 +112,19 @@ func TestLockDelayOfAReleaseReplacesTheHold(t *testing.T) {
 	})
 }
 
+func TestLockDelayInABatchReplacesTheHold(t *testing.T) {
+	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+		for delay, want := range map[string]time.Duration{`null`: time.Hour, `"0s"`: 0, `"1m"`: time.Minute} {
+			lock := strings.Trim(delay, `"`)
+			path := pathOfJob("jobs/" + lock)
+			secret := f.call("POST", path+"/acquire", `{"hold":"1h"}`).header.Get("Lockd-Lease")
+			op := `{"op":"release","namespace":"jobs","lock":"` + lock + `","lease":"` + secret + `","lock_delay":` + delay + `}`
+			f.call("POST", batchPath, batchBody("", op)).wantCodes("ok")
+			f.wantClosedFor(path, want)
+		}
+	})
+}
+
 func TestKeyCoversTheHold(t *testing.T) {
 	onOpenNode(t, func(t *testing.T, f *rateFixture) {
 		key := f.newKey()

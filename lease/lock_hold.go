@@ -19,9 +19,6 @@ import (
 // list, and these cannot be joined like the others, because each may have to take over the share of its own holder.
 const maxHoldsPerLock = 1000
 
-// MaxLimitWithHold is the bound that httpapi sets for the limit of a semaphore with a minimum hold.
-const MaxLimitWithHold = maxHoldsPerLock
-
 // refuseTooManyHolds returns a refusal if an acquire or Prepare could give a lock more than maxHoldsPerLock, else nil.
 // A queued request is granted without another check, so waiters count too. An exclusive holder is always alone.
 func (s *State) refuseTooManyHolds(a *acquireContext) *leasepb.Result {
