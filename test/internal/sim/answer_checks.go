@@ -42,6 +42,9 @@ type trackedAcquire struct {
 	// alternatives are the locks of a request for any one of them, in its order.
 	alternatives []lockName
 	job          jobStart
+	// hold is the minimum hold of locksWithHold, or 0.
+	hold          time.Duration
+	locksWithHold []*leasepb.LockRequest
 	supersedingRequest
 }
 
@@ -67,7 +70,7 @@ func (s *Sim) checkAndRecordEvent(a *trackedAcquire, e *lease.Event) {
 		s.reportViolation("S6: acquire %s was refused or withdrawn, and later took effect: event %s of %s/%s",
 			e.Owner, e.Type, e.Namespace, e.Lock)
 	}
-	if e.Type == leasepb.EventType_EVENT_QUEUED || e.Type == leasepb.EventType_EVENT_CANCELLED || e.Lock == pacedLockName {
+	if e.Type == leasepb.EventType_EVENT_QUEUED || e.Type == leasepb.EventType_EVENT_CANCELLED || isPaced(e.Lock) {
 		return
 	}
 	kind := history.EventType(strings.ToLower(strings.TrimPrefix(e.Type.String(), "EVENT_")))

@@ -184,6 +184,7 @@ var errRefused = errors.New("connection refused")
 func (c *simulatedClient) sendCommand(at int, cmd *leasepb.Command, wait, leave time.Duration, by string) requestOutcome {
 	endCall := c.sim.noteOpenCall(cmd)
 	defer endCall()
+	c.sim.reference.noteHoldRequest(cmd)
 	noteOutcome := c.sim.pastHolds.noteSend(cmd, c.sim.now)
 	outcome := c.sendRequest(at, wait, leave, func(n *simulatedNode, answer func(requestOutcome)) func() {
 		began := c.sim.now

@@ -16,13 +16,14 @@ const jobPeriod = 2 * time.Second
 
 // runScheduledJob starts the job of a namespace as a host in some time zone does, or repeats it. The job's lock is the
 // paced one, so other kinds of holders leave their lock-delays on it. reference_jobs.go checks the outcome.
-func (c *simulatedClient) runScheduledJob() {
+// hold is 0 for a host that leaves its minimum hold to the release.
+func (c *simulatedClient) runScheduledJob(hold time.Duration) {
 	s, owner, name := c.sim, c.user.NewOwner(), lockName{c.sim.randomNamespace(), pacedLockName}
 	zoneOffset := s.randomDuration(0, 2*jobPeriod)
 	job := jobStart{due: fmt.Sprint("night ", int64((s.now-zoneOffset)/jobPeriod)), isRepeat: s.randomChance(0.4)}
 	s.trackedAcquire(owner).job = job
 	cmd := &leasepb.Command{Op: &leasepb.Command_Acquire{Acquire: &leasepb.Acquire{
-		OneShot:  &leasepb.NewLease{Owner: owner, TtlMs: 1000},
+		OneShot:  &leasepb.NewLease{Owner: owner, TtlMs: 1000, HoldMs: hold.Milliseconds()},
 		Locks:    []*leasepb.LockRequest{{Namespace: name.namespace, Lock: name.lock, Permits: 1}},
 		Metadata: []*leasepb.MetadataPair{{Key: lockhistory.DueKey, Value: job.due}},
 		Again:    job.isRepeat,

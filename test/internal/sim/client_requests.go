@@ -24,9 +24,9 @@ func (c *simulatedClient) Send(r *users.Request) {
 	var o requestOutcome
 	switch op.Kind {
 	case history.KindAcquire:
-		o = c.sendAcquire(at, r)
+		o = c.sendAcquire(at, r, newAcquireCommand(r))
 	case history.KindWithdraw:
-		o = c.sendWithdrawal(at, r)
+		o = c.sendWithdrawal(at, r, newAcquireCommand(r))
 	case history.KindKeepalive:
 		o = c.renewLease(at, id)
 	case history.KindRead, history.KindVerify:
@@ -157,8 +157,7 @@ func idempotencyKeyOf(r *users.Request) *leasepb.IdempotencyKey {
 }
 
 // sendAcquire sends an acquire, and lets the reference model follow it.
-func (c *simulatedClient) sendAcquire(at int, r *users.Request) requestOutcome {
-	cmd := newAcquireCommand(r)
+func (c *simulatedClient) sendAcquire(at int, r *users.Request, cmd *leasepb.Command) requestOutcome {
 	cmd.MaxKeyBytes = c.sim.keyBudget()
 	cmd.KeyReserveIsFull = cmd.MaxKeyBytes > 0 // or the few keys of a run would all fit into the reserve
 	isTransaction := slices.ContainsFunc(r.Operations, func(op history.Operation) bool {
@@ -177,9 +176,8 @@ func (c *simulatedClient) sendAcquire(at int, r *users.Request) requestOutcome {
 }
 
 // sendWithdrawal withdraws an acquire as package httpapi does.
-func (c *simulatedClient) sendWithdrawal(at int, r *users.Request) requestOutcome {
+func (c *simulatedClient) sendWithdrawal(at int, r *users.Request, cmd *leasepb.Command) requestOutcome {
 	return c.sendRequest(at, 0, 0, func(n *simulatedNode, answer func(requestOutcome)) func() {
-		cmd := newAcquireCommand(r)
 		lease.MakeWithdrawal(cmd.GetAcquire())
 		e, result, err := n.clusterCore.NewCommand(cmd)
 		return n.runClientRequest(e, err, answer, func() {
@@ -247,7 +245,7 @@ func noteAnswer(r *users.Request, o *requestOutcome) {
 		}
 	case op.Kind == history.KindList:
 		for _, l := range o.locks {
-			if l.Lock != pacedLockName { // the history does not have its grants
+			if !isPaced(l.Lock) { // the history does not have its grants
 				op.Answer.ListedLocks = append(op.Answer.ListedLocks, history.ListedLock{Lock: l.Lock, Holders: toHistoryHolders(l)})
 			}
 		}

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"lockd/lease"
@@ -17,7 +18,10 @@ var namespaces = []string{"jobs", "deploy", "storage"}
 // them.
 const pacedLockName = "paced"
 
-// pacedPool names the slots of that lock.
+// isPaced also recognizes the other locks of jobs with a minimum hold, which the history does not have either.
+func isPaced(lock string) bool { return strings.HasPrefix(lock, pacedLockName) }
+
+// pacedPool names the slots of the paced lock.
 var pacedPool = [maxSimulatedLimit]string{"a", "b", "c", "d"}
 
 // runScript is the usual script: the work of a user, batches, and some requests that only the reference

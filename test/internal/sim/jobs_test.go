@@ -17,7 +17,7 @@ func TestR49R50JobsUnderFaults(t *testing.T) {
 			for !c.sim.clientsEnding {
 				switch x := c.sim.rng.Float64(); {
 				case x < 0.85:
-					c.runScheduledJob()
+					c.runScheduledJob(0)
 				case x < 0.93:
 					c.usePacedLock()
 				default:

@@ -102,6 +102,9 @@ func (p *pastHolds) noteSend(cmd *leasepb.Command, now time.Duration) (noteOutco
 	}
 	id := lease.IDFromBytes(release.Lease)
 	sent := &sentRelease{key: cmd.Key.GetHash(), locks: release.Locks, report: cmd.Ending, sentAt: now}
+	if proto.Equal(sent.report, &leasepb.Ending{EndsHold: true}) {
+		sent.report = nil // it only names a lock-delay
+	}
 	p.releases[id] = append(p.releases[id], sent)
 	return func(o requestOutcome) {
 		sent.isNotDone = o.kind == history.OutcomeNotDone
@@ -291,6 +294,8 @@ func (s *Sim) checkRestoredHistories() {
 		s.reportViolation("restore a backup: %v", err)
 		return
 	}
+	s.reference.checkRestoredHolds(restored)
+	restored = restored.WithoutLeases()
 	for _, name := range s.pastHolds.sortedLocks() {
 		got, want := restored.History(name.namespace, name.lock).Holds, s.pastHolds.of(name).holds
 		if s.reference.activeStateOf(lease.HashNamespace(name.namespace)) == nil {
@@ -319,5 +324,5 @@ func (w *referenceModel) restoreBackup() (*lease.State, error) {
 	if err != nil {
 		return nil, err
 	}
-	return all.State.WithoutLeases(), nil
+	return all.State, nil
 }

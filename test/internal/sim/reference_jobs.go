@@ -19,6 +19,7 @@ type jobStart struct {
 // endedHold is a hold of a lock, as the event of its end shows it.
 type endedHold struct {
 	due        string
+	token      uint64
 	eventIndex uint64
 	isRun      bool // it has reported a status, or has lost the lock
 	// Only a holder that has reported a status has succeeded or failed.
@@ -27,7 +28,8 @@ type endedHold struct {
 
 func (l *lockHistory) noteEndedHold(job jobStart, e *lease.Event) {
 	l.endedHolds = append(l.endedHolds, endedHold{
-		due: job.due, eventIndex: e.Index, isRun: e.HasExitStatus || e.Type != leasepb.EventType_EVENT_RELEASED,
+		due: job.due, token: e.Token, eventIndex: e.Index,
+		isRun:        e.HasExitStatus || e.Type != leasepb.EventType_EVENT_RELEASED,
 		hasSucceeded: e.HasExitStatus && e.ExitStatus == 0, hasFailed: e.HasExitStatus && e.ExitStatus != 0,
 	})
 }
@@ -54,7 +56,7 @@ func (w *referenceModel) checkJobGrant(name lockName, l *lockHistory, job jobSta
 	}
 }
 
-// checkRepeat ends the lock-delay of the failed run, and no other.
+// checkRepeat ends the lock-delay or the minimum hold of the failed run, and no other.
 func (w *referenceModel) checkRepeat(name lockName, l *lockHistory) {
 	var lastRun endedHold
 	for _, h := range l.endedHolds {
@@ -66,6 +68,7 @@ func (w *referenceModel) checkRepeat(name lockName, l *lockHistory) {
 		w.sim.reportViolation("R50: the job of %v is repeated, although its last run has reported no failure", name)
 	}
 	w.sim.eventCounts["repeats"]++
+	w.waiveHolds(name, "a repeat", func(h *minimumHold) bool { return h.token == lastRun.token })
 	i := slices.IndexFunc(l.lockDelays, func(d lockDelay) bool { return d.eventIndex == lastRun.eventIndex })
 	if i >= 0 && l.lockDelays[i].until > w.sim.now {
 		w.sim.eventCounts["repeats within a hold"]++

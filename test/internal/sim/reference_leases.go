@@ -23,6 +23,8 @@ type leaseLifetime struct {
 	// log has a checkpoint; 0: there is none.
 	checkpoint       time.Duration
 	lockDelay        time.Duration // after its TTL
+	hold             time.Duration // the minimum hold of its locks
+	isTakenBack      bool          // its node has ended it, because the client had disconnected
 	endedByForce     bool
 	forcedDelay      time.Duration // the lock-delay then
 	endedAt          time.Duration // 0: not yet
@@ -179,6 +181,7 @@ func (w *referenceModel) noteRenewal(id lease.ID, received, ttl, expiresIn time.
 	l := w.leaseLifetime(id)
 	l.ttl = ttl
 	w.notePromise(id, received, expiresIn)
+	w.checkOutagePromise(id, received, expiresIn)
 	if l.endedAt != 0 && l.endedAt < received {
 		w.sim.reportViolation("S6: a keepalive of lease %s succeeded, although it was sent %s after the end of the lease", id, received-l.endedAt)
 	}

@@ -137,6 +137,8 @@ func (w *referenceModel) checkEvent(r *groupRecord, e *lease.Event) {
 		w.takePlace(name, l, a, e)
 		w.checkJobGrant(name, l, a.job)
 		w.checkGrant(r, name, l, e)
+		w.checkGrantAgainstHolds(grantKey{name, e.Lease, e.Token}, l)
+		w.beginHold(grantKey{name, e.Lease, e.Token}, a)
 		w.checkGrantedWait(name, l, e.Lease)
 		a.heldLocks[e.Lease]++
 		a.grants = append(a.grants, grantKey{name, e.Lease, e.Token})
@@ -170,7 +172,9 @@ func (w *referenceModel) checkEvent(r *groupRecord, e *lease.Event) {
 			delete(l.holders, e.Lease)
 			l.noteEndedHold(h.acquire.job, e)
 			delay := w.lockDelayAfter(e)
-			l.freeSlots(h, e.Index, delay > 0 || e.Type == leasepb.EventType_EVENT_FORCED)
+			hasDelay := delay > 0 || e.Type == leasepb.EventType_EVENT_FORCED
+			hasHold := w.noteEndOfHolder(grantKey{name, e.Lease, e.Token}, e, hasDelay)
+			l.freeSlots(h, e.Index, hasDelay || hasHold)
 			if delay > 0 {
 				w.sim.eventCounts["lock-delays after "+e.Type.String()]++
 				l.lockDelays = append(l.lockDelays, lockDelay{*h, w.sim.now + time.Duration(float64(delay)/maxClockRate), e.Index})
@@ -245,6 +249,7 @@ func (w *referenceModel) checkAnsweredGrant(r *leasepb.Result) {
 		if known.isAnswered = true; known.isCancelled {
 			w.sim.reportViolation("R13: a client gets token %d for %v, which was revoked", g.Token, k.lock)
 		}
+		w.promiseHold(k)
 	}
 }
 

@@ -31,6 +31,7 @@ type referenceModel struct {
 	recordPromises map[lease.TimerID]time.Duration // until when each key and lane must be kept
 	lockHistories  map[lockName]*lockHistory
 	grantRecords   map[grantKey]*grantRecord
+	minimumHolds   map[lockName]*holdsOfLock // has the locks for which a client has requested one
 	// acquiresByOwner are the acquires of the clients. newestReadings has the reading with the
 	// greatest index for each lock.
 	acquiresByOwner map[string]*trackedAcquire
@@ -100,6 +101,7 @@ func newReferenceModel(s *Sim) *referenceModel {
 		ignoredKeys: make(map[string]bool), batchReference: newBatchReference(),
 		recordPromises: make(map[lease.TimerID]time.Duration), placeReference: newPlaceReference(),
 		earlyRounds: make(map[lease.TransactionID]*earlyRoundRecord), machineReference: newMachineReference(),
+		minimumHolds: make(map[lockName]*holdsOfLock),
 	}
 }
 
@@ -316,6 +318,9 @@ func (w *referenceModel) applyNewEntry(r *groupRecord, e consensus.Entry) {
 	if c := cmd.GetCreateLease(); c != nil {
 		w.leaseLifetime(lease.IDFromBytes(c.Lease)).lockDelay = time.Duration(c.New.GetLockDelayMs()) * time.Millisecond
 	}
+	if cmd.GetEndLease() != nil {
+		w.noteEndOfLease(r, cmd)
+	}
 	if c := cmd.GetEndLease(); c != nil && c.Forced {
 		w.noteForcedEnd(r, c)
 	}
@@ -378,6 +383,7 @@ func (w *referenceModel) applyNewEntry(r *groupRecord, e consensus.Entry) {
 		if l := w.lockHistories[lockName{f.Lock.Namespace, f.Lock.Lock}]; l != nil {
 			l.lockDelays = nil
 		}
+		w.waiveHolds(lockName{f.Lock.Namespace, f.Lock.Lock}, "force", func(*minimumHold) bool { return true })
 	}
 	w.followLosses(cmd, &o)
 	w.followPlaces(r, cmd, &o, cancelled)
@@ -389,6 +395,7 @@ func (w *referenceModel) applyNewEntry(r *groupRecord, e consensus.Entry) {
 	w.followRanks(r, cmd, &o)
 	w.checkAlternatives(r.fullState, o.Events)
 	w.noteOpenedSlots(r.fullState)
+	w.checkClosedLocks(r)
 	if f := cmd.GetForceRelease(); f != nil && o.Result.More && slices.ContainsFunc(o.Events, func(e lease.Event) bool { return e.Type == leasepb.EventType_EVENT_FORCED }) {
 		w.lockHistories[lockName{f.Lock.Namespace, f.Lock.Lock}].partlyForcedAt = w.sim.now
 	}
@@ -461,12 +468,13 @@ func (w *referenceModel) followTransactions(pending map[lease.TransactionID]*lea
 		s.eventCounts["transactions: "+d.Verdict.String()]++
 		t := pending[lease.TransactionID{HomeHash: d.Transaction.HomeHash, Number: d.Transaction.Number}]
 		if d.Verdict == leasepb.Verdict_VERDICT_COMMIT {
-			w.noteCommit(t.Lease, d.Locks)
+			w.noteCommit(t.Lease, t.Owner, d.Locks)
 			return
 		}
 	}
 	if isEarlyCommit(cmd, o) {
-		w.noteCommit(lease.IDFromBytes(cmd.GetAcquire().Lease), cmd.GetAcquire().EarlyRound.Votes)
+		a := cmd.GetAcquire()
+		w.noteCommit(lease.IDFromBytes(a.Lease), a.OneShot.Owner, a.EarlyRound.Votes)
 		return
 	}
 	for _, n := range o.DecidedTransactions {
@@ -486,11 +494,12 @@ func (w *referenceModel) followTransactions(pending map[lease.TransactionID]*lea
 }
 
 // noteCommit records that the voted locks must be granted, unless the lease ends first.
-func (w *referenceModel) noteCommit(of lease.ID, votes []*leasepb.PreparedLock) {
+func (w *referenceModel) noteCommit(of lease.ID, owner string, votes []*leasepb.PreparedLock) {
 	for _, v := range votes {
 		k := grantKey{lockName{v.Namespace, v.Lock}, of, v.Token}
 		if known := w.grantRecord(k); !known.wasGranted {
 			known.isDecided = true
+			w.beginHold(k, w.sim.trackedAcquire(owner))
 			isSettled := func() bool { return known.wasGranted || w.leaseLifetime(of).endedAt != 0 }
 			w.expectWithinSecond("grants that reached other groups", k, isSettled)
 		}

@@ -240,6 +240,7 @@ func (w *referenceModel) checkMoveStep(r *groupRecord, frozen bool, cmd *leasepb
 			wrong("R16: the token counter is behind that of the exported range")
 		}
 		c.isActivated = true
+		w.countHolds("moved: holds", c.frozenState)
 		st := c.frozenState.Stats()
 		s.eventCounts["moved: namespaces"] += st.Namespaces
 		s.eventCounts["moved: leases"] += st.Leases

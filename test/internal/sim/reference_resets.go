@@ -29,6 +29,7 @@ func (w *referenceModel) noteReset(id consensus.GroupID) {
 	r := w.groupRecord(id)
 	lost := r.fullState
 	w.countLostEarlyRounds(lost)
+	w.countHolds("holds in lost groups", lost)
 	r.fullState = lease.New()
 	maps.DeleteFunc(w.runningTimers, func(_ lease.TimerID, tm runningTimer) bool { return tm.group == r })
 	w.forgetDecisions(id)
@@ -74,7 +75,7 @@ func (w *referenceModel) forgetReleases(lost *lease.State) {
 	byToken := func(a, b grantKey) int { return cmp.Compare(a.token, b.token) }
 	for _, k := range slices.SortedFunc(maps.Keys(w.grantRecords), byToken) {
 		at := w.grantRecords[k].releasedAt
-		if at == 0 || k.lock.lock == pacedLockName || !lost.OwnsHash(lease.HashNamespace(k.lock.namespace)) {
+		if at == 0 || isPaced(k.lock.lock) || !lost.OwnsHash(lease.HashNamespace(k.lock.namespace)) {
 			continue
 		}
 		w.sim.world.History.RecordOperation(history.Operation{
@@ -125,7 +126,7 @@ func (w *referenceModel) followLosses(cmd *leasepb.Command, o *lease.Outcome) {
 		switch {
 		case e.Type == leasepb.EventType_EVENT_ACQUIRED:
 			w.checkGrantAfterLoss(l, e)
-		case e.Lock == pacedLockName: // clients end its lock-delays by force
+		case isPaced(e.Lock): // clients end its lock-delays by force
 		case e.Type == leasepb.EventType_EVENT_FORCED && e.Reason == reasonRecordsLost:
 			l.lostHolds = append(l.lostHolds, lostHold{e.Lease, e.Mode})
 		}

@@ -138,7 +138,7 @@ func (w *referenceModel) checkAnsweredSlots(acquire *leasepb.Acquire, result *le
 		want, slots := acquire.Locks[i], toHistorySlots(g.Slots, g.Resources)
 		w.checkSameSlots(grantKey{lockName{g.Namespace, g.Lock}, lease.IDFromBytes(result.Lease), g.Token}, slots)
 		limit := int(want.Limit)
-		if g.Lock == pacedLockName && len(want.Pool) == 0 {
+		if isPaced(g.Lock) && len(want.Pool) == 0 {
 			limit = maxSimulatedLimit // the limit can grow while a request waits
 		}
 		if want.Slots && !slots.Satisfies(int(want.Permits), limit, want.Pool) {

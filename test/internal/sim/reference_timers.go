@@ -62,6 +62,7 @@ func (w *referenceModel) checkTimer(id lease.TimerID, tm runningTimer) {
 		within += keepalivePostponement
 		l := w.leaseLifetime(id.Lease)
 		since = max(since, l.runsSince, l.lastKeepaliveAt)
+		within += l.hold // its grant and its keepalives promise no more
 	case lease.TimerIdempotencyKey, lease.TimerLane:
 		within += recordSlack + turnsPerTimerEnd*s.cfg.turnDuration
 	case lease.TimerWait:

@@ -227,6 +227,9 @@ func (s *Sim) buildCluster() {
 	for i := range cmp.Or(s.cfg.ClientCount, 6) {
 		s.clients = append(s.clients, newSimulatedClient(s, i))
 	}
+	if s.hasJobsWithHolds() {
+		s.startJobsWithHolds(4)
+	}
 	if s.cfg.changesGroups || s.isRandomRun() && s.randomChance(0.5) {
 		s.scheduleFault(s.randomDuration(2*time.Second, 6*time.Second), s.churnGroups)
 	}

@@ -82,6 +82,14 @@ var exercised = []string{
 	"early rounds: of a duplicated request", "step fault at " + earlyPrepareStep, "step fault at " + earlyCommitStep,
 }
 
+// holdCases are what jobs with a minimum hold must meet, in those runs and in their own scenario.
+var holdCases = []string{
+	"holds promised: MODE_EXCLUSIVE", "grants beside a hold: MODE_SHARED", "grants beside a hold: MODE_PERMIT",
+	"holds after EVENT_RELEASED", "holds of leases that ended before their Finish", "holds taken back",
+	"holds ended by a lock-delay", "holds ended by force", "holds ended by a repeat",
+	"keepalives that promise more than the TTL", "moved: holds", "holds restored", "holds of later locks",
+}
+
 // TestSeeds simulates many seeds. No run may break a promise, and all runs together must
 // exercise every important case.
 func TestSeeds(t *testing.T) {
@@ -121,7 +129,7 @@ func TestSeeds(t *testing.T) {
 			t.Errorf("no run had the fault: %s", f.name)
 		}
 	}
-	for _, counter := range exercised {
+	for _, counter := range slices.Concat(exercised, holdCases) {
 		if total[counter] == 0 {
 			t.Errorf("no run had: %s", counter)
 		}
