@@ -104,7 +104,7 @@ func (s *Sim) contendFromEveryHome(namespace string, wait time.Duration) {
 // resetScenario describes runs in which groups are lost under the usual clients.
 type resetScenario struct {
 	closedFor, contendersWait time.Duration
-	hostsWithHolds            int // further clients
+	startClients              func(*Sim) // further ones; it may be nil
 	afterReset                func(*Sim)
 	mustExercise              []string
 }
@@ -122,7 +122,9 @@ func (r resetScenario) run(t *testing.T, seeds uint64) {
 			startFaults: func(s *Sim) {
 				loss := &groupLoss{sim: s, closedFor: r.closedFor, afterReset: func() { r.afterReset(s) }}
 				namespace := s.randomNamespace()
-				s.startJobsWithHolds(r.hostsWithHolds)
+				if r.startClients != nil {
+					r.startClients(s)
+				}
 				s.scheduleFault(5*time.Second, func() { s.contendFromEveryHome(namespace, r.contendersWait) })
 				s.scheduleFault(5480*time.Millisecond, func() { s.startBriefMultilocks(6, 20*time.Millisecond) })
 				s.scheduleFault(5500*time.Millisecond, func() { loss.begin(namespace) })

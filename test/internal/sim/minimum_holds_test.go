@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -28,10 +29,34 @@ func TestR52HoldsUnderFaults(t *testing.T) {
 
 func TestR52HoldsThroughGroupResets(t *testing.T) {
 	resetScenario{
-		closedFor: maxSimulatedHold + time.Second, contendersWait: time.Second, hostsWithHolds: 8,
+		closedFor: maxSimulatedHold + time.Second, contendersWait: time.Second,
+		startClients: func(s *Sim) {
+			s.startJobsWithHolds(6)
+			for i := range namespaces { // just before the loss, with a home in each namespace
+				s.startExtraUser(5400*time.Millisecond, func(c *simulatedClient) {
+					locks := locksEverywhere(fmt.Sprint("reset", i))
+					job := c.newJobWithHold(maxSimulatedHold, slices.Concat(locks[i:], locks[:i])...)
+					c.acquireJob(job)
+					for _, lock := range locks {
+						s.startExtraUser(0, func(c *simulatedClient) {
+							rival := c.newJobWithHold(0, lock)
+							rival.Wait = 2 * maxSimulatedHold
+							c.acquireJob(rival)
+						})
+					}
+				})
+			}
+		},
 		afterReset:   func(*Sim) {},
 		mustExercise: []string{"holds in lost groups", "holds after EVENT_FORCED"},
 	}.run(t, seedCount(30))
+}
+
+func locksEverywhere(suffix string) (locks []history.Operation) {
+	for _, namespace := range namespaces {
+		locks = append(locks, users.ExclusiveLock(namespace, pacedLockName+"-"+suffix))
+	}
+	return locks
 }
 
 // runHoldStory runs a story with one client, which causes all faults itself.
@@ -61,14 +86,27 @@ func runHoldStory(t *testing.T, story func(*simulatedClient), mustExercise ...st
 	}
 }
 
+func (c *simulatedClient) awaitOtherClients() {
+	for c.sim.runningScripts > 1 {
+		c.Sleep(time.Second)
+	}
+}
+
 // expectOpenAfter waits for each lock of a job. The reference model reports one that opens too early.
 func (c *simulatedClient) expectOpenAfter(job *jobWithHold, at time.Duration) {
 	const slack = 2 * time.Second
 	for _, lock := range job.Operations {
-		rival := c.newJobWithHold(0, users.ExclusiveLock(lock.Namespace, lock.Lock))
-		rival.Wait = max(0, at-c.Now()) + slack
-		if !c.acquireJob(rival) {
-			c.sim.reportViolation("%s/%s is still closed %s after it should have opened", lock.Namespace, lock.Lock, slack)
+		for {
+			rival := c.newJobWithHold(0, users.ExclusiveLock(lock.Namespace, lock.Lock))
+			rival.Wait = max(0, at+slack-c.Now())
+			if c.acquireJob(rival) {
+				break
+			}
+			c.Sleep(100 * time.Millisecond) // its node may be down
+			if c.Now() > at+slack {
+				c.sim.reportViolation("%s/%s is still closed %s after its time", lock.Namespace, lock.Lock, slack)
+				return
+			}
 		}
 	}
 }
@@ -135,10 +173,41 @@ func TestR52HoldsEndInTime(t *testing.T) {
 				})
 			}
 		}
-		for c.sim.runningScripts > 1 {
-			c.Sleep(time.Second)
+		c.awaitOtherClients()
+	}, "holds taken back")
+}
+
+// Short jobs revoke their leases, while the group of one of their locks has no leader. Then the leader of their home
+// crashes too, so its successor finds both the Finish and the Drop undone.
+func TestR52RevocationBeforeTheFinish(t *testing.T) {
+	const hold = 8 * time.Second
+	runHoldStory(t, func(c *simulatedClient) {
+		s := c.sim
+		for round := range 2 {
+			for i := range 8 {
+				s.startExtraUser(0, func(c *simulatedClient) {
+					job := c.newJobWithHold(hold, locksEverywhere(fmt.Sprint("revoked-", round, "-", i))...)
+					if c.acquireJob(job) {
+						c.Sleep(s.randomDuration(0, 200*time.Millisecond))
+						c.revokeJob(job, false)
+						c.expectOpenAfter(job, c.Now()+2*hold) // an election lengthens a hold
+					}
+				})
+			}
+			c.Sleep(35 * time.Millisecond) // an early round has committed, and delays its Finish (R45)
+			participant := s.reference.groupOwning(lease.HashNamespace(namespaces[1+round]))
+			crash := func(n *simulatedNode) {
+				if n != nil {
+					n.crashProcess("killed")
+					s.scheduleAfter(2*time.Second, n.startProcess)
+				}
+			}
+			crash(s.leaderOf(participant.id))
+			c.Sleep(300 * time.Millisecond)
+			crash(s.leaderOf(s.reference.groupOwning(lease.HashNamespace(namespaces[0])).id))
+			c.awaitOtherClients()
 		}
-	}, "holds taken back", "holds of leases that ended before their Finish")
+	}, unfinishedHolds)
 }
 
 // A job outlasts its hold, and then all nodes crash. Its last keepalive has promised more than the TTL, without an entry.

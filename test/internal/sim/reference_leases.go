@@ -73,6 +73,7 @@ func (w *referenceModel) noteTimerChange(r *groupRecord, c *lease.TimerChange) {
 		if home := w.stateOwningHash(c.ID.Lease.HomeHash()); home != nil && !hasLiveLease(home, c.ID.Lease) {
 			l.endedAt = w.sim.now
 			w.followLeaseEnd(r, c.ID.Lease)
+			w.countUnfinishedHolds(c.ID.Lease)
 		}
 		return
 	}

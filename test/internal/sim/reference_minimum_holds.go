@@ -17,6 +17,8 @@ import (
 // maxOutage is the greatest time that a keepalive must promise because of a hold.
 const maxOutage = 5 * time.Minute
 
+const unfinishedHolds = "holds of leases that ended before their Finish"
+
 // minimumHold is the hold of one grant.
 type minimumHold struct {
 	grantKey
@@ -195,6 +197,17 @@ func (w *referenceModel) noteEndOfLease(r *groupRecord, cmd *leasepb.Command) {
 	}
 }
 
+// countUnfinishedHolds is called when the home group ends a lease.
+func (w *referenceModel) countUnfinishedHolds(id lease.ID) {
+	for _, l := range w.minimumHolds {
+		for _, h := range l.holds {
+			if h.lease == id && h.isPromised && w.isInForce(h) && !w.grantRecord(h.grantKey).wasGranted {
+				w.sim.eventCounts[unfinishedHolds]++
+			}
+		}
+	}
+}
+
 // checkClosedLocks reports a lock that is closed although nobody may have worked under it. All hosts would skip their
 // job. It is called after each entry of a group.
 func (w *referenceModel) checkClosedLocks(r *groupRecord) {
@@ -226,11 +239,7 @@ func (w *referenceModel) mayCloseAfterIntent(k grantKey) bool {
 	if w.grantRecord(k).wasGranted || of.isTakenBack {
 		return false
 	}
-	h := w.findHold(k)
-	if h != nil && h.isPromised && w.isInForce(h) {
-		w.sim.eventCounts["holds of leases that ended before their Finish"]++
-	}
-	return h != nil || of.endedByForce || of.lockDelay > 0 || w.sim.eventCounts["groups reset"] > 0
+	return w.findHold(k) != nil || of.endedByForce || of.lockDelay > 0 || w.sim.eventCounts["groups reset"] > 0
 }
 
 // checkOutagePromise reports a keepalive that does not carry a job through an outage of half its hold.

@@ -85,7 +85,7 @@ var exercised = []string{
 // holdCases are what jobs with a minimum hold must meet, in those runs and in their own scenario.
 var holdCases = []string{
 	"holds promised: MODE_EXCLUSIVE", "grants beside a hold: MODE_SHARED", "grants beside a hold: MODE_PERMIT",
-	"holds after EVENT_RELEASED", "holds of leases that ended before their Finish", "holds taken back",
+	"holds after EVENT_RELEASED", "holds taken back", unfinishedHolds,
 	"holds ended by a lock-delay", "holds ended by force", "holds ended by a repeat",
 	"keepalives that promise more than the TTL", "moved: holds", "holds restored", "holds of later locks",
 }
