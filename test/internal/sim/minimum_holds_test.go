@@ -116,9 +116,12 @@ func TestR52HoldsEndInTime(t *testing.T) {
 	const hold = 8 * time.Second
 	after := func(end func(*simulatedClient, *jobWithHold)) func(*simulatedClient, *jobWithHold) {
 		return func(c *simulatedClient, job *jobWithHold) {
-			if !c.acquireJob(job) {
-				c.sim.reportViolation("%s is refused the free locks %v", job.Owner, job.Operations)
-				return
+			for tries := 1; !c.acquireJob(job); tries++ { // a group may be changing its leader
+				if tries == 10 {
+					c.sim.reportViolation("%s is refused the free locks %v", job.Owner, job.Operations)
+					return
+				}
+				c.Sleep(200 * time.Millisecond)
 			}
 			end(c, job)
 		}
