@@ -25,10 +25,10 @@
 //
 // Jobs with a minimum hold have their own scenarios, and join a quarter of the random runs. Once a node has responded
 // with their grant, no conflicting grant may begin until the hold has passed in true time, unless a release names a
-// lock-delay, an operator forces the lock, or a failed run is repeated. A grant that is taken back leaves its lock open.
+// lock-delay, an operator forces the lock, or a failed run is repeated. A grant that is taken back leaves no hold.
 //
-// Three scenarios destroy two of five nodes and reset the groups that have lost their majority, while no move is open. No
-// lock may be granted while a holder from before relies on it. At the end of every run, and while a reset group is
+// Three scenarios destroy two of five nodes and reset the groups that have lost their majority, while no move is open.
+// No lock may be granted while a holder from before relies on it. At the end of every run, and while a reset group is
 // closed, a cluster without clients must be quiet: the simulator counts each group's entries and requests.
 //
 // Machines come and go in the random runs, and in the stories of machines_test.go. Disks are emptied or return late,

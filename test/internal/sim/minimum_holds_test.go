@@ -213,7 +213,7 @@ func TestR52RevocationBeforeTheFinish(t *testing.T) {
 	}, unfinishedHolds)
 }
 
-// A job outlasts its hold, and then all nodes crash. Its last keepalive has promised more than the TTL, without an entry.
+// A job outlasts its hold, and then all nodes crash. Its keepalives have promised more than the TTL, without an entry.
 func TestR52KeepaliveOutlastsAnElection(t *testing.T) {
 	const hold = 20 * time.Second
 	runHoldStory(t, func(c *simulatedClient) {
