@@ -10,6 +10,7 @@ import (
 
 	"lockd/api"
 	"lockd/consensus"
+	"lockd/consensus/storage"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )
@@ -168,6 +169,37 @@ func TestR52RestoreKeepsTheHold(t *testing.T) {
 		executeAll(t, restored, release(granted.Grants[1]))
 		requireClosedFor(t, restored, home, testHold)
 		requireClosedFor(t, restored, away, testHold)
+	})
+}
+
+// One disk of three may lack entries, so the restore drops the leases and their holds. Only its pause is left.
+func TestR52RestoreWithoutLeasesOutlastsTheHold(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		disk := storage.PebbleConfig{
+			FS: vfs.NewMem(), Dir: "n1", NewestFormat: lease.Format, OnFatal: func(err error) { t.Error(err) },
+		}
+		nodes := startConfigured(t, 3, func(c *Config) {
+			if c.Name == "n1" {
+				c.Store = orFail(storage.OpenPebble(disk))(t)
+			}
+		})
+		home, away := namespacesOnPath(1, 1)[0], namespacesOnPath(1, 2)[0]
+		granted := executeAll(t, nodes[0], jobWithHold(home, away))
+		executeAll(t, nodes[0], release(granted.Grants[0]))
+		time.Sleep(time.Second) // the disk may belong to a follower
+		if err := nodes[0].Close(); err != nil {
+			t.Fatal(err)
+		}
+		survivor := orFail(storage.OpenReadOnly(disk))(t)
+		plan := orFail(PlanRestoreFromDataDirs([]DataDir{{Path: "n1", Store: survivor}}, RestoreOptions{}))(t)
+		config := restoredConfig(t, vfs.NewMem(), "data")
+		summary, err := plan.Write(t.Context(), config.Store, config.Cluster)
+		if err := errors.Join(err, survivor.Close(), config.Store.Close(), config.Listener.Close()); err != nil {
+			t.Fatal(err)
+		}
+		if !summary.AreLeasesEnded || summary.Locks != 0 || summary.GrantPause < testHold {
+			t.Errorf("got %+v, want no locks and a pause of at least %v", summary, testHold)
+		}
 	})
 }
 
