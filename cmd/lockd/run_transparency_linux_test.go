@@ -134,6 +134,10 @@ func (s wrappedScript) observe(t *testing.T, dir string, env []string, wrapper .
 			cmd.Path, cmd.Args[0] = "/bin/bash", "bash"
 		}
 	}
+	// The other tests of this process open and close files meanwhile. One that the script inherited would differ from
+	// run to run.
+	const closeOthers = `for fd in /proc/$$/fd/*; do fd=${fd##*/}; ((fd <= 6)) || exec {fd}<&-; done; exec "$@"`
+	cmd.Path, cmd.Args = "/bin/bash", append([]string{"bash", "-c", closeOthers, "start", cmd.Path}, cmd.Args[1:]...)
 	check(cmd.Start())
 	defer func() { _ = cmd.Process.Kill() }() // unless it has exited
 	check(errors.Join(stdoutEnd.Close(), threeEnd.Close(), inputEnd.Close(), fiveEnd.Close(), stderrEnd.Close()))
