@@ -12,10 +12,11 @@ import (
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/testing/proc"
 	"lockd/internal/testing/testca"
+	"lockd/internal/testing/testenv"
 )
 
 func TestAccessCAWithTheOperatorsCertificates(t *testing.T) {
-	authority, dir := testca.New(t), t.TempDir()
+	authority, dir := testca.New(t), testenv.ShortTempDir(t)
 	files := testca.WriteFiles(t, t.TempDir(), authority.Issue(testca.Request{DNSNames: []string{"n1"}}), authority)
 	node := start(t, io.Discard, "--data-dir", dir, "--secure", "--tls-cert", files.Certificate, "--tls-key", files.Key,
 		"--peer-cert", files.Certificate, "--peer-key", files.Key, "--peer-ca", files.Authorities,
