@@ -111,12 +111,16 @@ func (f *accessFile) report() {
 	for _, warning := range d.Warnings {
 		f.logger.Warn().Str("file", f.path).Msg(redact.Secrets(warning))
 	}
-	entry.Result, _ = json.Marshal(struct { // numbers always encode
+	result, err := json.Marshal(struct {
 		Digest  uint64 `json:"digest"`
 		Issuers int    `json:"issuers"`
 		Grants  int    `json:"grants"`
 		Tokens  int    `json:"tokens"`
 	}{d.Digest(), len(d.Issuers), len(d.Grants), len(d.Tokens)})
+	if err != nil {
+		f.logger.Error().Err(err).Msg("the audit log's line for the access file lacks its result")
+	}
+	entry.Result = result
 	f.auditLog.End(entry)
 }
 
