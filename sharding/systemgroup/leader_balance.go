@@ -37,7 +37,7 @@ func (o *clusterController) mayBalance() bool {
 	return after != 0 && o.now >= o.balancer.calmSince+after
 }
 
-// balanceLeaders transfers leaderships until no node leads two groups more than another that could lead one of them.
+// balanceLeaders gathers the leaders on one node, or spreads them evenly.
 func (w *worker) balanceLeaders(groups []ledGroup) {
 	b := &w.balancer
 	if w.now >= b.windowEndsAt {
@@ -47,9 +47,16 @@ func (w *worker) balanceLeaders(groups []ledGroup) {
 	for _, n := range w.system.State.Nodes {
 		isEligible[n.Id] = IsLeaderEligible(n) && !w.system.requests.Links.LacksLinks(n.Id)
 	}
-	transfers := planTransfers(groups, func(t leaderTransfer) bool {
+	isAllowed := func(t leaderTransfer) bool {
 		return isEligible[t.to] && !w.system.isPinned(t.group) && b.transfers[t.group] < maxTransfersPerGroup
-	})
+	}
+	var transfers []leaderTransfer
+	switch hasAllGroups := len(groups) == len(w.system.State.Groups)+1; {
+	case !w.system.canGather():
+		transfers = planTransfers(groups, isAllowed)
+	case hasAllGroups: // a part of them could have most leaders on another node
+		transfers = planGathering(groups, gatheringNode(groups, isEligible), isAllowed)
+	}
 	var queries []groupQuery
 	for _, t := range transfers {
 		// The transfer of the system group ends this controller, and with it the other transfers.
