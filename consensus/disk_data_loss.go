@@ -59,7 +59,7 @@ func (n *Node) watchFiles(store storage.FileChecker) {
 		select {
 		case <-n.stop:
 			return
-		case <-time.After(fileCheckInterval):
+		case <-time.After(n.ticks.Round(fileCheckInterval)):
 		}
 	}
 }

@@ -27,6 +27,7 @@
 //	state_machine.go, group.go, replica.go, node.go
 //	proposal_*         from Propose to the log, and back to the caller
 //	read_index.go      linearizable reads
+//	idle.go            heartbeats that wait for the next tick
 //	log*, snapshot.go  entries, their durability and their compaction
 //	election_*         when a replica may campaign
 //	membership*        changes of a group's voters and learners
@@ -53,6 +54,7 @@ import (
 
 	"lockd/consensus/storage"
 	"lockd/consensus/transport"
+	"lockd/internal/ticks"
 )
 
 // Config configures a Node.
@@ -134,6 +136,7 @@ type Node struct {
 	cfg   Config
 	log   zerolog.Logger
 	store storage.Store
+	ticks ticks.Grid
 
 	transport   *transport.Transport
 	storeWriter *storeWriter
@@ -173,6 +176,7 @@ func Open(cfg Config, store storage.Store) (*Node, error) {
 	registry.hearsOfNewMembers = cfg.HearsOfNewMembers
 	registry.electionTimeout = cfg.ElectionTimeout
 	n := &Node{cfg: cfg, log: cfg.Logger, store: store, peerRegistry: registry, peerCommits: NewPeerCommits(store), stop: make(chan struct{})}
+	n.ticks = newTickGrid(cfg.ID, cfg.Heartbeat)
 	n.formats = newPeerFormats(cfg.Name, cfg.Hello, data.FormatNumber)
 	n.standstillDetector = NewStandstillDetector(cfg.Now(), cfg.ElectionTimeout)
 	n.groups.Store(&map[GroupID]*Group{})
@@ -191,7 +195,7 @@ func Open(cfg Config, store storage.Store) (*Node, error) {
 		LocalHello: self, Listener: cfg.Listener, Dialer: cfg.Dialer, Certificates: cfg.Certificates,
 		ServeJoinRequest: cfg.ServeJoinRequest, PeerAddresses: peers, OnRefusal: cfg.Observer.OnRefusal, Logger: cfg.Logger,
 		ElectionTimeout: cfg.ElectionTimeout, OnPeerFound: n.locatePeer, OnCallOfMember: cfg.OnCallOfMember,
-		IsDiskStalled: n.IsDiskStalled, HasLostData: n.HasLostData,
+		IsDiskStalled: n.IsDiskStalled, HasLostData: n.HasLostData, Ticks: n.ticks,
 	}, (*transportHandler)(n))
 	go n.storeWriter.runLoop()
 	n.transport.Start()
@@ -205,6 +209,9 @@ func Open(cfg Config, store storage.Store) (*Node, error) {
 
 // Now returns the time on the node's monotonic clock.
 func (n *Node) Now() time.Duration { return n.cfg.Now() }
+
+// Ticks returns the moments at which the node wakes to tick its groups. Other periodic work should share them.
+func (n *Node) Ticks() ticks.Grid { return n.ticks }
 
 // StoreID returns the random id of the node's data directory.
 func (n *Node) StoreID() string { return n.peerRegistry.identity.StoreID }
@@ -351,33 +358,20 @@ func (n *Node) persistNewCommits() {
 // tickGroups ticks all groups at the same moment, so that their heartbeats to one peer
 // leave in one batch, and an idle group costs little (R15).
 func (n *Node) tickGroups() {
-	// Nodes that start together must not tick together: they would campaign at the same
-	// moment and split the votes.
-	select {
-	case <-n.stop:
-		return
-	case <-time.After(tickPhase(n.cfg.ID, n.cfg.Heartbeat)):
-	}
-	t := time.NewTicker(n.cfg.Heartbeat)
-	defer t.Stop()
-	for {
-		select {
-		case <-n.stop:
-			return
-		case <-t.C:
-			n.standstillDetector.NoteRunning(n.Now())
-			for _, g := range n.Groups() {
-				g.postTick()
-			}
+	for range n.ticks.Every(n.stop, n.cfg.Heartbeat) {
+		n.standstillDetector.NoteRunning(n.Now())
+		for _, g := range n.Groups() {
+			g.postTick()
 		}
 	}
 }
 
-// tickPhase returns the offset of a node's ticks within a heartbeat interval. Multiples
-// of the golden ratio are far apart for any small set of ids.
-func tickPhase(id NodeID, heartbeat time.Duration) time.Duration {
-	_, part := math.Modf(float64(id) * math.Phi)
-	return time.Duration(part * float64(heartbeat))
+// newTickGrid returns the ticks of a node that starts now. Nodes that start together must not tick together: they would
+// campaign at the same moment and split the votes. Multiples of the golden ratio are far apart for any small set of
+// ids.
+func newTickGrid(id NodeID, heartbeat time.Duration) ticks.Grid {
+	_, phase := math.Modf(float64(id) * math.Phi)
+	return ticks.Grid{Origin: time.Now().Add(time.Duration(phase * float64(heartbeat))), Interval: heartbeat}
 }
 
 // sendMessages passes a turn's messages to the transport, grouped by peer, and starts the

@@ -15,6 +15,7 @@ func TestTicksHaveAPhase(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			g := &Group{wakeSignal: make(chan struct{}, 1)}
 			n := &Node{cfg: Config{ID: id + 1, Heartbeat: heartbeat, Now: func() time.Duration { return 0 }}, standstillDetector: NewStandstillDetector(0, 0), stop: make(chan struct{})}
+			n.ticks = newTickGrid(id+1, heartbeat)
 			n.groups.Store(&map[GroupID]*Group{1: g})
 			began := time.Now()
 			n.backgroundLoops.Go(n.tickGroups)

@@ -8,6 +8,7 @@ import (
 
 	"lockd/consensus"
 	"lockd/internal/clocks"
+	"lockd/internal/ticks"
 	"lockd/sharding/routing"
 )
 
@@ -44,10 +45,13 @@ func (n *Node) ClockOffset() (offset time.Duration, ok bool) {
 // IsClockWrong reports whether ClockOffset was a minute or more at its last check, up to a second ago.
 func (n *Node) IsClockWrong() bool { return n.isClockWrong.Load() }
 
+// Ticks returns the moments at which the node wakes anyway. Periodic work should share them.
+func (n *Node) Ticks() ticks.Grid { return n.raftNode.Ticks() }
+
 // watchClock logs when this node's clock becomes wrong, and when it is right again.
 func (n *Node) watchClock(ctx context.Context) {
 	var log clockLog
-	for pause(ctx, nil, clockCheckInterval) {
+	for range n.Ticks().Every(ctx.Done(), clockCheckInterval) {
 		offset, ok := n.ClockOffset()
 		n.isClockWrong.Store(clocks.IsWrong(offset))
 		log.observe(n.cfg.Logger, n.core.Now(), offset, ok)

@@ -15,7 +15,7 @@ import (
 func (n *Node) Links() *links.Monitor { return &n.core.Links }
 
 func (n *Node) watchLinks(ctx context.Context) {
-	for pause(ctx, nil, n.core.ScaleTimeout(links.Interval)) {
+	for range n.Ticks().Every(ctx.Done(), n.core.ScaleTimeout(links.Interval)) {
 		peers := n.raftNode.Transport()
 		for _, group := range n.core.ObserveLinks(peers.Links(), peers.StoppedPeers()) {
 			n.cfg.Logger.Warn().Uint64("group", uint64(group)).

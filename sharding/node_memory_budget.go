@@ -155,7 +155,7 @@ func (n *Node) keepMemoryBudget(ctx context.Context) {
 	var repeatAt, warnAt time.Duration
 	var openCalls []func()
 	var logLimits map[*consensus.Group]int64
-	for budget > 0 && pause(ctx, nil, memoryCheckInterval) {
+	for budget > 0 && pause(ctx, nil, n.Ticks().Round(memoryCheckInterval)) {
 		logLimits = n.limitLogs(budget, logLimits)
 		records, keys, events := n.core.replicaSizes()
 		feedLimit := budget.feedLimit(events)

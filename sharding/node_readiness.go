@@ -260,7 +260,7 @@ func noteLostMajorities(c *api.Cluster) {
 // adviseLeaderless writes the advice for groups without a leader to the log, once and then seldom.
 func (n *Node) adviseLeaderless(ctx context.Context) {
 	lastAdvice := make(map[consensus.GroupID]time.Duration)
-	for pause(ctx, nil, leaderlessPoll) {
+	for range n.Ticks().Every(ctx.Done(), leaderlessPoll) {
 		for _, g := range n.sortedGroups() {
 			advice := n.leaderlessAdvice(g)
 			at, wasGiven := lastAdvice[g.ID()]

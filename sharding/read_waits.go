@@ -126,7 +126,7 @@ const maxDeadlockWaits = 5_000
 // watchDeadlocks looks for deadlocks while this node leads the system group, until ctx ends.
 func (n *Node) watchDeadlocks(ctx context.Context) {
 	var earlier []*leasepb.LockView
-	for pause(ctx, nil, deadlockInterval) {
+	for pause(ctx, nil, n.Ticks().Round(deadlockInterval)) {
 		// A node that starts can lead before it has a topology, which takes it as long as its snapshots.
 		if g := n.core.FindGroup(routing.SystemGroup); n.core.Topology() == nil || g == nil || !g.Status().IsLeading {
 			earlier = nil

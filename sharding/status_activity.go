@@ -59,7 +59,7 @@ func (m *ActivityMonitor) Run(ctx context.Context, readStorage func() api.NodeSt
 			sizes = sizes.updated(t.DataGroups, reports)
 			m.node.core.NoteFullNamespaces(sizes.full(m.node.core.Quotas))
 		}
-		if !pause(ctx, nil, activityInterval) {
+		if !pause(ctx, nil, m.node.Ticks().Round(activityInterval)) {
 			return
 		}
 	}

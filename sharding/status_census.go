@@ -82,7 +82,7 @@ func addRanked[T any](list []T, item T, compare func(a, b T) int) []T {
 // takeCensuses keeps the censuses of the groups that this node leads up to date, until ctx ends.
 func (n *Node) takeCensuses(ctx context.Context) {
 	censuses := groupCensuses{}
-	for pause(ctx, nil, censusInterval) {
+	for pause(ctx, nil, n.Ticks().Round(censusInterval)) {
 		isLed := make(map[consensus.GroupID]bool)
 		for _, g := range n.sortedGroups() {
 			status, shard := g.Status(), n.core.FindShard(g.ID())

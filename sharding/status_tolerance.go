@@ -15,7 +15,7 @@ const toleranceInterval = 5 * time.Second
 
 // sampleTolerance keeps the result of ToleratedFailures up to date, so that a scrape does not wait for other nodes.
 func (n *Node) sampleTolerance(ctx context.Context) {
-	for pause(ctx, nil, toleranceInterval) {
+	for pause(ctx, nil, n.Ticks().Round(toleranceInterval)) {
 		if t := n.Topology(); t != nil {
 			view := api.Cluster{Groups: n.groupViews(ctx, t)}
 			n.awaitLinkReports(ctx)

@@ -15,7 +15,7 @@ import (
 const Interval = 250 * time.Millisecond
 
 // These limits are numbers of consecutive observations. A holder with a TTL of 10 s has 6.6 s for a renewal, of which
-// the transport needs up to 1.25 s to notice a silent link.
+// the transport needs up to 1.3 s to notice a silent link.
 const (
 	// cutOffAfter outlasts the reopening of connections that were closed.
 	cutOffAfter = 3

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"lockd/internal/ticks"
 )
 
 // Limits of the queues for one peer. If a queue is full, Call returns an error, and
@@ -63,6 +65,8 @@ type Config struct {
 	PeerAddresses map[uint64]string
 	// ElectionTimeout is that of the raft groups. Timeouts grow with it; 0 gives the shortest ones.
 	ElectionTimeout time.Duration
+	// Ticks are the moments at which periodic work should run.
+	Ticks ticks.Grid
 	// OnPeerFound, if set, turns on the search for peers at other addresses than expected. It gets
 	// the Hello of each process that a search finds, or that finds this one, and reports whether
 	// that is a member. It may call SetPeerAddr.

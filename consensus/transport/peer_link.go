@@ -63,7 +63,7 @@ func (p *peer) connectAndRun() (wasUp bool, err error) {
 		wg.Go(func() { cancel(carry()) })
 	}
 	l.sendPing()
-	l.watchdog.run(ctx, p.transport.timeouts.silentTicks, cancel, l.sendPing)
+	l.watchdog.run(ctx, p.transport, cancel, l.sendPing)
 	p.activeLink.Store(nil)
 	wg.Wait()
 	p.countDropped(l.messageQueue.close())

@@ -51,7 +51,7 @@ func (t *Transport) serveRequests(stream grpc.ServerStream, from Hello) error {
 	})
 	// The first ping arrives only after two round trips, because the client opens its other stream first.
 	s.watchdog.silentTicks = -t.timeouts.silentTicks
-	s.watchdog.run(ctx, t.timeouts.silentTicks, end, func() {})
+	s.watchdog.run(ctx, t, end, func() {})
 	return status.Error(codes.Aborted, context.Cause(ctx).Error())
 }
 

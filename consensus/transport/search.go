@@ -33,7 +33,7 @@ func (t *Transport) searchPeers() {
 		select {
 		case <-t.ctx.Done():
 			return
-		case <-time.After(pause):
+		case <-time.After(t.cfg.Ticks.Round(pause)):
 		}
 		addrs := t.addressesToSearch()
 		if len(addrs) == 0 {

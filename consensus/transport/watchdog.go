@@ -28,21 +28,14 @@ func (w *watchdog) noteActivity() { w.heardSinceTick.Store(true) }
 
 // run ends the work of ctx when the other side is dead, and returns when it has ended. It calls
 // onTick every pingInterval.
-func (w *watchdog) run(ctx context.Context, maxSilent int, end context.CancelCauseFunc, onTick func()) {
-	ticker := time.NewTicker(pingInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
+func (w *watchdog) run(ctx context.Context, t *Transport, end context.CancelCauseFunc, onTick func()) {
+	for dueAt := range t.cfg.Ticks.Every(ctx.Done(), pingInterval) {
+		w.noteDelay(time.Since(dueAt))
+		if w.tick(t.timeouts.silentTicks) {
+			end(errSilent)
 			return
-		case dueAt := <-ticker.C:
-			w.noteDelay(time.Since(dueAt))
-			if w.tick(maxSilent) {
-				end(errSilent)
-				return
-			}
-			onTick()
 		}
+		onTick()
 	}
 }
 

@@ -33,7 +33,7 @@ var layers = [][]string{
 		"docs", "internal/boundedlog", "internal/formats", "internal/holding", "consensus/links",
 		"internal/clocks", "internal/holderkind", "internal/literal", "lease/lockhistory",
 		"cmd/lockd/nodesetup", "internal/overload", "internal/platform",
-		"internal/printable", "internal/redact",
+		"internal/printable", "internal/redact", "internal/ticks",
 	},
 }
 
