@@ -70,7 +70,8 @@ type Group struct {
 
 	mu            sync.Mutex
 	inbox         ReplicaInbox
-	stopRequested bool // the loop must end after its next turn
+	idleState     IdleState // after the last turn; only the loop writes it
+	stopRequested bool      // the loop must end after its next turn
 	// statusWatchers are called once each, when the status changes next.
 	statusWatchers map[*func()]struct{}
 	isStopped      bool
@@ -249,9 +250,32 @@ func (g *Group) postReport(report peerReport, f func(now time.Duration)) {
 
 // postMessage drops the message if the inbox is full or the group has stopped. raft tolerates lost messages.
 func (g *Group) postMessage(m *raftpb.Message) {
-	_ = g.addToInbox(func(in *ReplicaInbox) bool {
-		return appendWithin(&in.Messages, maxQueuedMessages, *m)
-	})
+	now := g.node.Now()
+	g.mu.Lock()
+	if g.isStopped || len(g.inbox.Messages) >= maxQueuedMessages {
+		g.mu.Unlock()
+		return
+	}
+	needsTurn := g.inbox.AddMessage(now, m, g.idleState)
+	g.mu.Unlock()
+	if needsTurn {
+		wakeLoop(g.wakeSignal)
+	} else if m.Type == raftpb.MsgHeartbeat {
+		g.lastContact.Store(int64(now)) // or stale reads would seem up to a tick older than they are
+	}
+}
+
+// setIdleState is called after each turn. Messages that arrived during the turn were judged by the former state.
+func (g *Group) setIdleState(state IdleState) {
+	if state == g.idleState {
+		return
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.idleState = state
+	if len(g.inbox.Messages) > 0 {
+		wakeLoop(g.wakeSignal)
+	}
 }
 
 func (g *Group) postTick() {
@@ -327,6 +351,7 @@ func (g *Group) runLoop() {
 			return
 		}
 		g.publishStatus()
+		g.setIdleState(out.Idle)
 		g.groupMetrics.LogBytes.Store(g.replica.snapshotSchedule.bytesSinceLast)
 		if in.Ticks > 0 {
 			g.publishProgress(now)
@@ -368,7 +393,7 @@ func (g *Group) swapInbox(used ReplicaInbox) (in ReplicaInbox, isLastTurn bool) 
 	clear(g.postedReports)
 	g.inbox = ReplicaInbox{
 		Messages: used.Messages[:0], Proposals: used.Proposals[:0], MemberChanges: used.MemberChanges[:0],
-		Queries: used.Queries[:0], PostedTasks: used.PostedTasks[:0],
+		Queries: used.Queries[:0], PostedTasks: used.PostedTasks[:0], arrivals: used.arrivals[:0],
 	}
 	return in, g.stopRequested
 }

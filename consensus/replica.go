@@ -114,6 +114,7 @@ type ReplicaActions struct {
 	InstallSnapshot *storage.SnapshotMeta
 	NextWakeup      time.Duration // latest time of the next turn; 0: no limit
 	HasMoreWork     bool          // run another turn immediately
+	Idle            IdleState     // for ReplicaInbox.AddMessage, until the next turn
 }
 
 // SnapshotRequest asks the caller to write State with WriteSnapshot, and to pass the
@@ -139,6 +140,9 @@ type ReplicaInbox struct {
 	// PostedTasks are functions that call methods of the Replica, such as
 	// ReportUnreachable.
 	PostedTasks []func(now time.Duration)
+
+	// arrivals are the times at which the first Messages arrived, for those that have waited for a tick.
+	arrivals []time.Duration
 }
 
 // ReplicaConfig configures a Replica.
@@ -280,7 +284,10 @@ func (r *Replica) ProcessInbox(now time.Duration, in *ReplicaInbox) *ReplicaActi
 	if in.LastDurableWrite > 0 {
 		r.handleDurableWrites(in.LastDurableWrite)
 	}
-	r.handleMessages(now, in.Messages)
+	for i, arrivedAt := range in.arrivals {
+		r.handleMessages(arrivedAt, in.Messages[i:i+1])
+	}
+	r.handleMessages(now, in.Messages[len(in.arrivals):])
 	for _, task := range in.PostedTasks {
 		task(now)
 	}
@@ -454,6 +461,7 @@ func (r *Replica) finishTurn(now time.Duration) *ReplicaActions {
 	r.startEarlyElection(now)
 	r.turn.actions.Messages = r.leadership.delayedCommits.appendDue(now, r.turn.actions.Messages)
 	r.scheduleNextTurn(now)
+	r.reportIdleState(now)
 	out := r.turn.actions
 	r.turn.actions = ReplicaActions{}
 	return &out

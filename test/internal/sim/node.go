@@ -400,6 +400,7 @@ type replicaShell struct {
 	checkedMachine  *checkedMachine
 	observed        *observedReplica // nil on a reverted disk
 	inbox           consensus.ReplicaInbox
+	idleState       consensus.IdleState
 	turnIsScheduled bool
 	isReplaying     bool          // the replica has not applied its committed log yet
 	nextWakeup      time.Duration // on the node's clock; 0: not scheduled
@@ -452,6 +453,7 @@ func (g *replicaShell) takeTurn() {
 	in.ResumedAt = n.load.standstills.DetectStandstill(now)
 	in.DiskStallTime = n.disk.writer.stallTime()
 	out := g.replica.ProcessInbox(now, &in)
+	g.idleState = out.Idle
 	n.traceEvent("turn", uint64(g.id), g.replica.AppliedIndex(), func() string {
 		return fmt.Sprintf("%d messages, %d proposals, %d queries, %d ticks, wrote %d: %d messages, %d writes",
 			len(in.Messages), len(in.Proposals), len(in.Queries), in.Ticks, in.LastDurableWrite, len(out.Messages), len(out.Writes))
@@ -639,8 +641,11 @@ func (g *replicaShell) OnStatusChange(f func()) (cancel func()) {
 func (g *replicaShell) AppliedIndex() uint64 { return g.replica.AppliedIndex() }
 
 func (g *replicaShell) receiveMessage(m raftpb.Message) {
-	g.inbox.Messages = append(g.inbox.Messages, m)
-	g.scheduleTurn()
+	if needsTurn := g.inbox.AddMessage(g.node.localClock(), &m, g.idleState); needsTurn {
+		g.scheduleTurn()
+	} else {
+		g.node.sim.eventCounts["messages that waited for a tick"]++
+	}
 }
 
 // recordBudget bounds the records that one entry may touch. In two of three runs it is so

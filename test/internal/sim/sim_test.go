@@ -46,6 +46,7 @@ var exercised = []string{
 	"attempts that joined a queue entry", "attempts that left a shared queue entry", "attempts repeated",
 	"requests that arrive after their connection broke", "withdrawals", "answer withdrawn",
 	"answers lost", "requests lost", "connections lost during a request", "clients that disconnected", "answer unknown",
+	"messages that waited for a tick",
 	"messages lost", "messages duplicated", "invalid raft messages", "messages delayed by seconds", "planned stops", "overloads",
 	"crashes", "crashes that lost unsynced writes", "replica turns during a replay", "fatal", "snapshots taken", "snapshots installed",
 	"transactions begun", "transactions: VERDICT_COMMIT", "transactions: VERDICT_ABORT", "transactions: VERDICT_RESTART",
