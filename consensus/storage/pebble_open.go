@@ -142,7 +142,8 @@ func (s *PebbleStore) openAndVerify(cfg PebbleConfig) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := verifyReadOnly(cfg, s.failStopFS, wal); err != nil {
+	verified, err := verifyReadOnly(cfg, s.failStopFS, wal)
+	if err != nil {
 		return err
 	}
 	if err := s.failStopFS.fatalError(); err != nil {
@@ -168,7 +169,7 @@ func (s *PebbleStore) openAndVerify(cfg PebbleConfig) (err error) {
 	if err := s.checkFormat(cfg); err != nil {
 		return err
 	}
-	if err := s.loadGroups(); err != nil {
+	if err := s.adoptGroups(verified); err != nil {
 		return err
 	}
 	if err := s.checkLastSynced(wal); err != nil {
