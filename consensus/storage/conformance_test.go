@@ -645,7 +645,11 @@ func contents(s Store) (string, error) {
 			if err := errors.Join(err, r.Close()); err != nil {
 				return b.String(), err
 			}
-			fmt.Fprintf(&b, "snapshot %d:%d %q, ", m.Index, m.Term, data)
+			cache, err := s.SnapshotCache(g.Group, m)
+			if err != nil {
+				return b.String(), err
+			}
+			fmt.Fprintf(&b, "snapshot %d:%d %q, ", m.Index, m.Term, append(data, cache...))
 		}
 		es, err := s.Entries(g.Group, g.FirstIndex, g.LastIndex+1, math.MaxUint64)
 		if err != nil {

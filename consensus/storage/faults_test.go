@@ -1,6 +1,7 @@
 package storage_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -34,7 +35,7 @@ func writing(name string, synced bool, writes ...GroupWrite) step {
 	return step{name, synced, func(s Store) error { return s.Write(writes, synced) }}
 }
 
-// snapshotting writes a snapshot file and then the GroupWrite that names it.
+// snapshotting writes a snapshot file with its cache, and then the GroupWrite that names it.
 func snapshotting(name string, index uint64, w GroupWrite) step {
 	return step{name, true, func(s Store) error {
 		meta := &SnapshotMeta{Index: index, Term: 2, ConfState: raftpb.ConfState{Voters: []uint64{1, 2, 3}}}
@@ -49,9 +50,20 @@ func snapshotting(name string, index uint64, w GroupWrite) step {
 		if err := f.Close(); err != nil {
 			return err
 		}
+		if err := s.SetSnapshotCache(w.Group, *meta, fmt.Append(nil, "cache at ", index)); err != nil {
+			return err
+		}
 		w.Snapshot = meta
 		return s.Write([]GroupWrite{w}, true)
 	}}
+}
+
+// flushing flushes the WAL, if the store has one.
+func flushing(s Store) error {
+	if flusher, ok := s.(WALFlusher); ok {
+		return flusher.FlushWAL(context.Background())
+	}
+	return nil
 }
 
 // workload contains all kinds of changes. Its large entry makes Pebble start a new WAL.
@@ -64,6 +76,7 @@ var workload = []step{
 	snapshotting("a snapshot", 2, GroupWrite{Group: 1}),
 	writing("compaction", true, GroupWrite{Group: 1, CompactTo: 1, CompactToTerm: 1}),
 	writing("a large entry", true, GroupWrite{Group: 2, Entries: []raftpb.Entry{{Index: 2, Term: 1, Data: make([]byte, 600<<10)}}}),
+	{"a flush", false, flushing},
 	snapshotting("an installed snapshot", 40, GroupWrite{Group: 1, HardState: hard(3, 0, 40), InstallSnapshot: true, Entries: entries(41, 3)}),
 	snapshotting("a snapshot with compaction", 41, GroupWrite{Group: 1, HardState: hard(3, 0, 41), CompactTo: 41, CompactToTerm: 3}),
 	{"a dropped group", true, func(s Store) error { return s.DropGroup(2) }},

@@ -23,7 +23,7 @@ const (
 )
 
 func isSnapshotFile(name string) bool {
-	return strings.HasSuffix(name, snapshotSuffix) || strings.HasSuffix(name, tempSuffix)
+	return strings.HasSuffix(snapshotOfFile(name), snapshotSuffix) || strings.HasSuffix(name, tempSuffix)
 }
 
 // snapshotDir is the directory of snapshot files. A file is written under a temporary
@@ -63,7 +63,7 @@ func openSnapshotDir(cfg PebbleConfig, fs vfs.FS, groups map[uint64]GroupState) 
 	}
 	for _, name := range names {
 		path := fs.PathJoin(d.dir, name)
-		if !named[path] && isSnapshotFile(name) {
+		if !named[snapshotOfFile(path)] && isSnapshotFile(name) {
 			d.removeFile(path)
 		}
 	}
@@ -119,7 +119,7 @@ func (d *snapshotDir) checkExists(group uint64, meta SnapshotMeta) error {
 }
 
 // removeReplaced deletes the files of a group up to an index, except the one that a Write has just
-// named. Open readers can finish.
+// named, and its cache. Open readers can finish.
 func (d *snapshotDir) removeReplaced(group, upTo uint64, named string) {
 	names, err := d.fs.List(d.dir)
 	if err != nil {
@@ -128,7 +128,8 @@ func (d *snapshotDir) removeReplaced(group, upTo uint64, named string) {
 	for _, name := range names {
 		var of, index, checksum uint64
 		path := d.fs.PathJoin(d.dir, name)
-		if _, err := fmt.Sscanf(name, "%x-%x-%x"+snapshotSuffix, &of, &index, &checksum); err == nil && of == group && index <= upTo && path != named {
+		_, err := fmt.Sscanf(snapshotOfFile(name), "%x-%x-%x"+snapshotSuffix, &of, &index, &checksum)
+		if err == nil && of == group && index <= upTo && snapshotOfFile(path) != named {
 			d.removeFile(path)
 		}
 	}

@@ -129,6 +129,11 @@ type Store interface {
 	// CreateSnapshot starts a snapshot file. The file belongs to no group state until a
 	// Write names it.
 	CreateSnapshot(group, index uint64) (SnapshotWriter, error)
+	// SetSnapshotCache stores up to MaxSnapshotCacheBytes beside the complete file of a snapshot, and makes them
+	// durable. They are deleted with that file, and are never sent to another node.
+	SetSnapshotCache(group uint64, meta SnapshotMeta, cache []byte) error
+	// SnapshotCache returns these bytes, or nil. An error says nothing about the store's other data.
+	SnapshotCache(group uint64, meta SnapshotMeta) ([]byte, error)
 
 	// SetNodeRecord stores a record for NodeRecord. The record is durable when SetNodeRecord
 	// returns.

@@ -25,7 +25,7 @@ type Failpoint int
 const (
 	BeforeWrite    Failpoint = iota // before any change
 	BeforeSync                      // after the change, before it is durable
-	BeforeSnapshot                  // before a snapshot file is durable
+	BeforeSnapshot                  // before a snapshot file or its cache is durable
 	BeforeRead                      // before entries or a snapshot are read
 )
 
@@ -37,11 +37,15 @@ type Store struct {
 	fatalError    error
 	// images has the durable content, and then the content after each later commit.
 	images        []diskImage
-	snapshotFiles map[snapshotFileID][]byte
+	snapshotFiles map[snapshotFileID]snapshotFile
 	peerCommits   map[uint64]storage.StoreCommitID // survives Crash
 }
 
 var errClosed = errors.New("memstore: closed")
+
+type snapshotFile struct {
+	state, cache []byte
+}
 
 type snapshotFileID struct {
 	group, index, checksum uint64
@@ -138,7 +142,7 @@ func (s *Store) CopyDurable() *Store {
 }
 
 func (s *Store) copyDurable() *Store {
-	image, files := *s.durableImage(), make(map[snapshotFileID][]byte)
+	image, files := *s.durableImage(), make(map[snapshotFileID]snapshotFile)
 	image.groups = make(map[uint64]groupImage)
 	for group, g := range s.durableImage().groups {
 		image.groups[group] = groupImage{g.state, slices.Clip(g.entries)} // both stores may append
@@ -253,7 +257,7 @@ func (s *Store) applyWrite(m *diskImage, w *storage.GroupWrite) error {
 		return err
 	}
 	if meta := w.Snapshot; meta != nil {
-		if f, ok := s.snapshotFiles[snapshotFileIDOf(w.Group, *meta)]; !ok || uint64(len(f)) != meta.SizeBytes {
+		if f, ok := s.snapshotFiles[snapshotFileIDOf(w.Group, *meta)]; !ok || uint64(len(f.state)) != meta.SizeBytes {
 			return fmt.Errorf("snapshot of group %d at %d with %d bytes is missing", w.Group, meta.Index, meta.SizeBytes)
 		}
 	}
@@ -274,7 +278,7 @@ func (s *Store) applyWrite(m *diskImage, w *storage.GroupWrite) error {
 
 // removeUnusedFiles deletes snapshot files that no later Write can name.
 func (s *Store) removeUnusedFiles() {
-	maps.DeleteFunc(s.snapshotFiles, func(id snapshotFileID, _ []byte) bool {
+	maps.DeleteFunc(s.snapshotFiles, func(id snapshotFileID, _ snapshotFile) bool {
 		newest := s.currentImage().groupState(id.group).Snapshot
 		return id.index <= newest.Index && id != snapshotFileIDOf(id.group, newest)
 	})
@@ -306,7 +310,7 @@ func (s *Store) DropGroup(group uint64) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.snapshotFiles, func(id snapshotFileID, _ []byte) bool { return id.group == group })
+	maps.DeleteFunc(s.snapshotFiles, func(id snapshotFileID, _ snapshotFile) bool { return id.group == group })
 	return nil
 }
 
@@ -380,7 +384,8 @@ func (s *Store) OpenSnapshot(group uint64, meta storage.SnapshotMeta) (io.ReadCl
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f, ok := s.snapshotFiles[snapshotFileIDOf(group, meta)]
+	file, ok := s.snapshotFiles[snapshotFileIDOf(group, meta)]
+	f := file.state
 	if !ok {
 		return nil, fmt.Errorf("snapshot of group %d at %d was replaced: %w", group, meta.Index, storage.ErrUnavailable)
 	}
@@ -389,6 +394,25 @@ func (s *Store) OpenSnapshot(group uint64, meta storage.SnapshotMeta) (io.ReadCl
 		return io.NopCloser(iotest.ErrReader(err)), nil
 	}
 	return io.NopCloser(bytes.NewReader(f)), nil
+}
+
+func (s *Store) SetSnapshotCache(group uint64, meta storage.SnapshotMeta, cache []byte) error {
+	if err := s.reachFailpoint(BeforeSnapshot); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	id := snapshotFileIDOf(group, meta)
+	if file, ok := s.snapshotFiles[id]; ok && s.fatalError == nil {
+		s.snapshotFiles[id] = snapshotFile{state: file.state, cache: bytes.Clone(cache)}
+	}
+	return s.fatalError
+}
+
+func (s *Store) SnapshotCache(group uint64, meta storage.SnapshotMeta) ([]byte, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return bytes.Clone(s.snapshotFiles[snapshotFileIDOf(group, meta)].cache), nil
 }
 
 type snapshotWriter struct {
@@ -411,7 +435,7 @@ func (w *snapshotWriter) Close() error {
 		return w.store.fatalError
 	}
 	w.id.checksum = xxhash.Sum64(w.Bytes())
-	w.store.snapshotFiles[w.id] = w.Bytes()
+	w.store.snapshotFiles[w.id] = snapshotFile{state: w.Bytes(), cache: w.store.snapshotFiles[w.id].cache}
 	return nil
 }
 
