@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"lockd/api"
 	"lockd/consensus"
 	"lockd/consensus/links"
@@ -38,21 +40,22 @@ func (n *Node) collectGoals(ctx context.Context) {
 	}
 }
 
-// askForGoals asks the leaders of groups, and returns true if it knows the goals of all.
+// askForGoals asks the leaders of all groups at the same time, and returns true if it knows the goals of all.
 func (n *Node) askForGoals(ctx context.Context, groups []consensus.GroupID) bool {
-	all := true
+	var queries errgroup.Group
 	for _, id := range groups {
 		if _, known := n.catchUpGoals.appliedGoals.Load(id); known {
 			continue
 		}
-		m, err := n.queryGroup[*shardpb.Members](ctx, id, &shardpb.MembersQuery{})
-		if err != nil {
-			all = false // possibly because the group was removed: then the topology will change
-			continue
-		}
-		n.catchUpGoals.appliedGoals.Store(id, m.Applied)
+		queries.Go(func() error {
+			m, err := n.queryGroup[*shardpb.Members](ctx, id, &shardpb.MembersQuery{})
+			if err == nil {
+				n.catchUpGoals.appliedGoals.Store(id, m.Applied)
+			}
+			return err
+		})
 	}
-	return all
+	return queries.Wait() == nil // a query also fails if its group was removed: then the topology will change
 }
 
 // hostedGroups returns the groups of which this node should have a replica, the system group first.
