@@ -234,6 +234,7 @@ const (
 	reportUnreachable peerReportKind = iota
 	reportDisconnected
 	reportTransferWanted
+	reportLinked
 )
 
 // postReport is PostTask, unless the same report is in the inbox already. Reports would otherwise

@@ -31,6 +31,8 @@ type replicaLog struct {
 	cachedBytes    uint64
 	maxCachedBytes uint64
 
+	initialSnapshotIndex uint64 // of the snapshot at the start
+
 	// confChangeIndex is the index of the last membership change that was applied. At the
 	// start it is that of the snapshot, which may be later. wantedSnapshotIndex is its
 	// value when raft last asked for a snapshot in vain.
@@ -41,7 +43,7 @@ func newReplicaLog(store storage.Store, st storage.GroupState, maxCached uint64)
 	return &replicaLog{
 		group: st.Group, store: store, maxCachedBytes: maxCached, hardState: st.HardState, snapshot: st.Snapshot,
 		firstIndex: st.FirstIndex, previousTerm: st.PreviousTerm, lastIndex: st.LastIndex,
-		confChangeIndex: st.Snapshot.Index,
+		initialSnapshotIndex: st.Snapshot.Index, confChangeIndex: st.Snapshot.Index,
 	}
 }
 

@@ -28,10 +28,10 @@
 //	proposal_*         from Propose to the log, and back to the caller
 //	read_index.go      linearizable reads
 //	idle.go            heartbeats that wait for the next tick
-//	log*, snapshot.go  entries, their durability and their compaction
+//	log*, snapshot*    entries, their durability and their compaction
 //	election_*         when a replica may campaign
 //	membership*        changes of a group's voters and learners
-//	peer_*             which processes may be peers, and what they may send
+//	peer_*             which processes may be peers, what they may send, and their greeting
 //	disk_*             the store's writer, and disks that hang or lose data
 package consensus
 
@@ -142,11 +142,14 @@ type Node struct {
 	storeWriter *storeWriter
 	peerCommits *PeerCommits
 	failOnce    sync.Once
+	hasFailed   atomic.Bool
 	dataLoss    atomic.Pointer[error] // see watchFiles
 
 	groups      atomic.Pointer[map[GroupID]*Group] // replaced, never changed
 	groupsMutex sync.Mutex                         // held while groups is replaced
 	closed      bool
+
+	earlyHeartbeats earlyHeartbeats
 
 	mu           sync.Mutex
 	peerRegistry *PeerRegistry
@@ -195,7 +198,7 @@ func Open(cfg Config, store storage.Store) (*Node, error) {
 		LocalHello: self, Listener: cfg.Listener, Dialer: cfg.Dialer, Certificates: cfg.Certificates,
 		ServeJoinRequest: cfg.ServeJoinRequest, PeerAddresses: peers, OnRefusal: cfg.Observer.OnRefusal, Logger: cfg.Logger,
 		ElectionTimeout: cfg.ElectionTimeout, OnPeerFound: n.locatePeer, OnCallOfMember: cfg.OnCallOfMember,
-		IsDiskStalled: n.IsDiskStalled, HasLostData: n.HasLostData, Ticks: n.ticks,
+		IsDiskStalled: n.IsDiskStalled, HasLostData: n.HasLostData, OnLinkUp: n.greetPeer, Ticks: n.ticks,
 	}, (*transportHandler)(n))
 	go n.storeWriter.runLoop()
 	n.transport.Start()
@@ -264,6 +267,7 @@ func (n *Node) StartReplica(id GroupID, replica ReplicaID, voters []NodeID, sm S
 	groups := maps.Clone(*n.groups.Load())
 	groups[id] = g
 	n.groups.Store(&groups)
+	n.deliverEarlyHeartbeat(g)
 	go g.runLoop()
 	wakeLoop(g.wakeSignal)
 	return g, nil
@@ -427,6 +431,7 @@ func (n *Node) sendSnapshot(g *Group, m raftpb.Message) {
 
 // reportFatal calls Config.Fatal, for the first error only.
 func (n *Node) reportFatal(err error) {
+	n.hasFailed.Store(true)
 	n.failOnce.Do(func() {
 		n.cfg.Fatal(err)
 	})
@@ -494,12 +499,14 @@ func (h *transportHandler) PingAnswered(by transport.Hello, ago time.Duration) {
 }
 
 // ReceiveMessages passes messages to their groups. Messages for a group without a replica
-// here are dropped: they never create one (R21).
+// here never create one (R21).
 func (h *transportHandler) ReceiveMessages(from uint64, msgs []transport.GroupMessage) {
 	n := (*Node)(h)
 	for i := range msgs {
 		g, m := n.Group(GroupID(msgs[i].Group)), &msgs[i].Message
 		switch err := checkDelivery(from, m); {
+		case g == nil && err == nil:
+			n.keepIfHeartbeat(GroupID(msgs[i].Group), m)
 		case g == nil:
 		case err != nil:
 			g.replica.refusedMessages.recordRefusal(n.Now(), g.id, m, err)

@@ -218,7 +218,12 @@ func OpenReplica(c ReplicaConfig) (*Replica, error) {
 		}
 		install()
 	}
-	return newReplica(c, st)
+	r, err := newReplica(c, st)
+	if err != nil {
+		return nil, err
+	}
+	r.loadCache()
+	return r, nil
 }
 
 func loadOrCreateState(c ReplicaConfig) (storage.GroupState, error) {

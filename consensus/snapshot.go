@@ -98,10 +98,7 @@ func (r *Replica) SnapshotWritten(now time.Duration, meta storage.SnapshotMeta) 
 		r.snapshotSchedule.isTakingSnapshot = false // the leader has sent a newer one
 		return
 	}
-	// The newest part of the log stays for followers that were away for a moment. Its size is
-	// at most about a third of that at which a snapshot is due.
-	kept := max(r.config.KeptEntries, (meta.Index-min(meta.Index, r.log.firstIndex))/4)
-	compact := meta.Index - min(meta.Index, kept)
+	compact := r.compactionIndex(meta.Index)
 	part := storage.GroupWrite{HardState: r.hardState, Snapshot: &meta}
 	if compact >= r.log.firstIndex {
 		t, err := r.log.Term(compact)
@@ -115,6 +112,13 @@ func (r *Replica) SnapshotWritten(now time.Duration, meta storage.SnapshotMeta) 
 		r.log.compactTo(compact, part.CompactToTerm)
 		r.snapshotSchedule.isTakingSnapshot = false
 	})
+}
+
+// compactionIndex returns the last entry that a new snapshot lets the log drop. The newest part of the log stays for
+// followers that were away for a moment. Its size is at most about a third of that at which a snapshot is due.
+func (r *Replica) compactionIndex(snapshotIndex uint64) uint64 {
+	kept := max(r.config.KeptEntries, (snapshotIndex-min(snapshotIndex, r.log.firstIndex))/4)
+	return snapshotIndex - min(snapshotIndex, kept)
 }
 
 // SnapshotRestored continues the installation that ReplicaActions.InstallSnapshot asked

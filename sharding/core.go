@@ -189,7 +189,7 @@ func (c *Core) startMissingReplicas(t *routing.Topology, host ReplicaHost) error
 			continue
 		}
 		sh := datagroup.NewShard(id, g.Ranges, c.dataGroups, c.Requests)
-		sh.FirstCounter = g.FirstCounter
+		sh.FirstCounter, sh.ClusterID = g.FirstCounter, t.ClusterID
 		c.adoption.replicaIDs[id] = c.placedReplica(g)
 		if err := host.StartReplica(id, c.adoption.replicaIDs[id], routing.NodeIDs(voters), sh); err != nil {
 			return err

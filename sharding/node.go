@@ -107,7 +107,8 @@ type Node struct {
 	stop              context.CancelFunc
 	backgroundWork    sync.WaitGroup
 	signalStopping    func()
-	closeOnce         func() error
+	closeOnce         sync.Once
+	closeError        error
 }
 
 // Open starts a node. It starts the replica of the system group at once, and those of data
@@ -233,7 +234,6 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	started.Store(n.raftNode)
 	ctx, n.stop = context.WithCancel(context.Background())
 	n.signalStopping = sync.OnceFunc(func() { close(n.stopping) })
-	n.closeOnce = sync.OnceValue(n.stopAndClose)
 	n.backgroundWork.Go(func() { n.followTopology(ctx) })
 	n.backgroundWork.Go(func() { n.watchForEarlierCluster(ctx) })
 	n.backgroundWork.Go(func() { n.giveWayToCallers(ctx, calls) })
@@ -471,16 +471,30 @@ func (n *Node) connectedNodes() map[consensus.NodeID]bool {
 
 // Close stops the node, once. Waiting requests get an error; call HandOverLeadership before
 // to avoid interruptions.
-func (n *Node) Close() error { return n.closeOnce() }
+func (n *Node) Close() error { return n.stopAndClose(func() {}) }
 
-func (n *Node) stopAndClose() error {
-	n.signalStopping()
-	n.stop()
-	n.backgroundWork.Wait()
-	n.raftNode.Close()
-	n.load.Close()
-	n.core.Closed.Store(true)
-	return n.cfg.Store.Close()
+// SaveAndClose is Close for a node that will start again. Until ctx is done, it saves snapshots that shorten that
+// start, and the events for watchers.
+func (n *Node) SaveAndClose(ctx context.Context) error {
+	return n.stopAndClose(func() {
+		if err := n.raftNode.SaveForRestart(ctx); err != nil {
+			n.cfg.Logger.Warn().Err(err).Msg("not all groups were saved, so the next start replays their logs")
+		}
+	})
+}
+
+func (n *Node) stopAndClose(beforeStoreCloses func()) error {
+	n.closeOnce.Do(func() {
+		n.signalStopping()
+		n.stop()
+		n.backgroundWork.Wait()
+		n.raftNode.Close()
+		n.load.Close()
+		n.core.Closed.Store(true)
+		beforeStoreCloses()
+		n.closeError = n.cfg.Store.Close()
+	})
+	return n.closeError
 }
 
 // Successor returns a connected voter to which the node self can transfer a group that it

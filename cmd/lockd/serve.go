@@ -310,11 +310,11 @@ func (r *nodeRun) awaitShutdown(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		r.logger.Info().Msg("stopping")
-		stopNode(r.node, r.servers, r.logger)
+		r.stopNode(r.saveAndClose)
 		return nil
 	case <-r.retired:
 		r.logger.Info().Msg("removed from the cluster")
-		stopNode(r.node, r.servers, r.logger)
+		r.stopNode(r.node.Close)
 		fmt.Fprintf(r.stdout, "lockd %s was removed from the cluster: its data directory %s is no longer used\n",
 			r.config.Name, r.config.DataDir)
 		return nil
@@ -429,17 +429,25 @@ func announceNode(ctx context.Context, stdout io.Writer, c Config, url string, n
 
 // stopNode stops the node in the reverse order of its start. It does not wait for a step
 // that exceeds its time limit: the process exits anyway, and acknowledged data is on disk.
-func stopNode(node *sharding.Node, servers clientServers, logger zerolog.Logger) {
-	notifySystemd(daemon.SdNotifyStopping, logger)
+func (r *nodeRun) stopNode(closeNode func() error) {
+	notifySystemd(daemon.SdNotifyStopping, r.logger)
 	step := func(name string, timeout time.Duration, do func(context.Context) error) {
 		if err := runWithTimeout(timeout, do); err != nil {
-			logger.Warn().Err(err).Str("step", name).Msg("a step of the shutdown failed")
+			r.logger.Warn().Err(err).Str("step", name).Msg("a step of the shutdown failed")
 		}
 	}
-	step("hand over leadership", handOverTimeout, node.HandOverLeadership)
-	step("answer requests", drainTimeout, servers.shutDownAll)
-	servers.closeAll()
-	step("close the store", closeTimeout, func(context.Context) error { return node.Close() })
+	step("hand over leadership", handOverTimeout, r.node.HandOverLeadership)
+	step("answer requests", drainTimeout, r.servers.shutDownAll)
+	r.servers.closeAll()
+	step("close the store", closeTimeout, func(context.Context) error { return closeNode() })
+}
+
+// saveAndClose saves for the next start during half of closeTimeout at most, which leaves a slow disk the other half
+// for closing. A fatal error also ends the saving.
+func (r *nodeRun) saveAndClose() error {
+	ctx, cancel := context.WithTimeout(r.failure, closeTimeout/2)
+	defer cancel()
+	return r.node.SaveAndClose(ctx)
 }
 
 // runWithTimeout calls do and returns after the timeout, even if do ignores its context.

@@ -74,6 +74,8 @@ type Config struct {
 	// OnCallOfMember, if set, gets the Hello of each member of a cluster that calls this node by name while this node
 	// has no cluster. It must not block.
 	OnCallOfMember func(Hello)
+	// OnLinkUp, if set, is called when messages can be sent to a peer again. It must not block.
+	OnLinkUp func(node uint64)
 	// Dialer connects to an address; nil means TCP.
 	Dialer func(ctx context.Context, addr string) (net.Conn, error)
 	// Certificates, if set, encrypt all connections, and prove the names of both nodes.

@@ -53,6 +53,9 @@ func (p *peer) connectAndRun() (wasUp bool, err error) {
 	l.reportedLinks.Store(links.Unreported)
 	p.activeLink.Store(l)
 	p.log.Info().Msg("link to peer is up")
+	if onLinkUp := p.transport.cfg.OnLinkUp; onLinkUp != nil {
+		onLinkUp(p.node)
+	}
 	var wg sync.WaitGroup
 	for _, carry := range []func() error{
 		func() error { return sendFrames(ctx, messages, l.messageQueue.frameQueue) },

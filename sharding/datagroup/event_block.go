@@ -15,7 +15,7 @@ import (
 
 // Every replica keeps its group's recent events for watchers, within a budget of memory (event_feed.go). The more room
 // an event takes, the sooner a watcher that has fallen behind loses some. So events are packed into blocks of bytes,
-// and a full block is compressed. The encoding never leaves this process: it is neither stored nor sent.
+// and a full block is compressed. The encoding is never sent, but it is stored at a stop: see eventCacheVersion.
 
 // feedBlockBytes is the size of a block before it is compressed, unless one event is larger.
 const feedBlockBytes = 64 << 10
@@ -147,7 +147,7 @@ func appendText(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// eventReader decodes the output of appendEvent in the same process, without errors.
+// eventReader decodes the output of appendEvent, without errors.
 type eventReader []byte
 
 func (r *eventReader) next(length int) []byte {

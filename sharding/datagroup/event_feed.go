@@ -43,6 +43,8 @@ type eventFeed struct {
 	totalBytes  int    // of the blocks' data
 	budgetBytes int64  // see LimitBytes
 	lastIndex   uint64 // index of the newest event
+	// loadedIndex is the newest event that came from a cache. The replay of the log repeats some of those.
+	loadedIndex uint64
 	// trimmedIndex is the index up to which events were dropped.
 	trimmedIndex uint64
 	// missingEvents are ranges that came from other groups. Their earlier events are in
@@ -68,7 +70,7 @@ func (f *eventFeed) resetToIndex(index uint64) {
 	defer f.mu.Unlock()
 	f.eventBlocks, f.eventCount, f.totalBytes = nil, 0, 0
 	f.nextBlock++
-	f.trimmedIndex, f.lastIndex, f.missingEvents = index, index, nil
+	f.trimmedIndex, f.lastIndex, f.loadedIndex, f.missingEvents = index, index, 0, nil
 	for _, subs := range f.subscriptions {
 		for s := range subs {
 			s.idleUpTo = 0
@@ -105,10 +107,13 @@ func (f *eventFeed) trimmedIndexOf(hash uint64) uint64 {
 	return floor
 }
 
-// recordEvent adds an event. Its index must be greater than all earlier ones.
+// recordEvent adds an event. Its index must be greater than all earlier ones of this process.
 func (f *eventFeed) recordEvent(now time.Duration, e *lease.Event) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if e.Index <= f.loadedIndex {
+		return
+	}
 	b := f.blockWithRoom(now, e)
 	for s := range f.subscriptions[e.Namespace] {
 		if !s.mayHaveEvents {

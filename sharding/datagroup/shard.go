@@ -57,6 +57,7 @@ type Shard struct {
 	id            consensus.GroupID
 	initialRanges []*leasepb.HashRange // the ranges that the group owns when its log begins
 	FirstCounter  uint64               // of a group that replaces a lost one (R16)
+	ClusterID     string               // keeps the cache of another cluster out
 	config        Config
 	policy        *overload.Policy
 	// requests sends the leader's requests to other groups.

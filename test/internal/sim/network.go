@@ -265,6 +265,9 @@ func (w *simulatedNetwork) connectUntilDone(from, to *simulatedNode) {
 		w.connections = append(w.connections, c)
 		to.peerRegistry.ProcessConnected(from.newHelloFor(to))
 		from.traceEvent("connected", uint64(to.id), 0, nil)
+		for _, id := range from.groupIDs() {
+			from.postToReplica(id, func(r *consensus.Replica) { r.PeerLinked(to.id) })
+		}
 		w.monitorConnection(c)
 	})
 }

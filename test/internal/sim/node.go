@@ -353,6 +353,7 @@ func (n *simulatedNode) stopProcess() {
 		for _, id := range n.groupIDs() {
 			n.hostedGroups[id].replica.Stop(n.localClock())
 		}
+		n.saveForRestart()
 		n.crashProcess("stopped")
 	})
 }

@@ -49,6 +49,7 @@ var exercised = []string{
 	"messages that waited for a tick",
 	"messages lost", "messages duplicated", "invalid raft messages", "messages delayed by seconds", "planned stops", "overloads",
 	"crashes", "crashes that lost unsynced writes", "replica turns during a replay", "fatal", "snapshots taken", "snapshots installed",
+	"snapshots at a stop", "caches loaded",
 	"transactions begun", "transactions: VERDICT_COMMIT", "transactions: VERDICT_ABORT", "transactions: VERDICT_RESTART",
 	"drop commands", "remote leases without locks", "lease ends acknowledged", "late duplicates", "leases that ended during a transaction",
 	"locks released together: released", "locks released together: not-holder",
