@@ -44,6 +44,8 @@ type stallWatch struct {
 	running map[uint64]diskOperation // by number, in the order in which they began
 	begun   uint64
 	checks  int64
+	// resume is closed when an operation begins. It is nil unless run waits for one.
+	resume chan struct{}
 
 	stallTime atomic.Int64 // a time.Duration
 }
@@ -59,6 +61,10 @@ func (w *stallWatch) begin(what, name string) uint64 {
 	defer w.mu.Unlock()
 	if w.running == nil {
 		w.running = make(map[uint64]diskOperation)
+	}
+	if w.resume != nil {
+		close(w.resume)
+		w.resume = nil
 	}
 	w.begun++
 	w.running[w.begun] = diskOperation{what: what, name: name, checksBefore: w.checks}
@@ -108,7 +114,30 @@ func (w *stallWatch) run(ticks <-chan time.Time, stop <-chan struct{}, limit tim
 			log.Info().Msg("the disk responds again")
 		}
 		previous = age
+		if resume := w.pauseIfIdle(); resume != nil {
+			select {
+			case <-stop:
+				return nil
+			case <-resume:
+			}
+			select {
+			case <-ticks: // it was due before the operation began
+			default:
+			}
+		}
 	}
+}
+
+// pauseIfIdle returns nil while an operation runs or counts as stalled, and otherwise a channel that the next one
+// closes. Checks without operations would only wake an idle node.
+func (w *stallWatch) pauseIfIdle() <-chan struct{} {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.running) > 0 || w.stallTime.Load() > 0 {
+		return nil
+	}
+	w.resume = make(chan struct{})
+	return w.resume
 }
 
 // watchForStalls starts the store's stallWatch. stop ends it, and may be called more than once.

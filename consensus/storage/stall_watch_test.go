@@ -137,3 +137,27 @@ func TestPauseOfTheProcessIsNoStall(t *testing.T) {
 		}
 	})
 }
+
+func TestIdleStallWatchSleepsUntilAnOperationBegins(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var w stallWatch
+		ticks, stop := make(chan time.Time, 1), make(chan struct{})
+		defer close(stop)
+		go w.run(ticks, stop, 0, zerolog.Nop())
+		tick := func() {
+			ticks <- time.Now()
+			synctest.Wait()
+		}
+		tick()
+		if tick(); len(ticks) == 0 {
+			t.Fatal("the watch takes ticks without an operation")
+		}
+		w.begin("fsync", "file")
+		synctest.Wait()
+		tick()
+		tick()
+		if stall := time.Duration(w.stallTime.Load()); stall != stallCheckInterval {
+			t.Errorf("stalled for %v after two ticks", stall)
+		}
+	})
+}

@@ -11,6 +11,8 @@ import (
 const (
 	// probeInterval is no multiple of the period of a container's limit, so that the probes meet all its phases.
 	probeInterval = 230 * time.Millisecond
+	// calmProbeInterval applies until a probe is late, because each one wakes an idle node.
+	calmProbeInterval = 1230 * time.Millisecond
 	// probesPerVerdict makes one pause of the process count for little.
 	probesPerVerdict = 13
 	// starvedDelay is half of the default heartbeat interval.
@@ -25,17 +27,23 @@ func WarnOfStarvation(ctx context.Context, log zerolog.Logger) {
 }
 
 func warnOfStarvation(ctx context.Context, log zerolog.Logger, yield func()) {
+	probe := func(pause time.Duration) (delay time.Duration) {
+		dueAt := time.Now().Add(pause)
+		select {
+		case <-ctx.Done():
+			return 0
+		case <-time.After(pause):
+		}
+		yield()
+		return time.Since(dueAt)
+	}
 	delays := make([]time.Duration, probesPerVerdict)
-	for {
+	for ctx.Err() == nil {
+		if probe(calmProbeInterval) < starvedDelay {
+			continue
+		}
 		for i := range delays {
-			dueAt := time.Now().Add(probeInterval)
-			select {
-			case <-ctx.Done():
-				return
-			case <-time.After(probeInterval):
-			}
-			yield()
-			delays[i] = time.Since(dueAt)
+			delays[i] = probe(probeInterval)
 		}
 		slices.Sort(delays)
 		if median := delays[len(delays)/2]; median >= starvedDelay {
