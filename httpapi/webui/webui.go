@@ -20,6 +20,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"sync"
 	"time"
 
 	"lockd/api"
@@ -59,14 +60,16 @@ type page struct {
 type pages struct {
 	rest       http.Handler
 	isInsecure func() bool
-	templates  map[string]*template.Template // by the name of the file
+	// templates returns the pages by the names of their files. They are parsed for the first visitor, because they
+	// would be a quarter of an idle node's heap.
+	templates func() map[string]*template.Template
 }
 
 // New returns the handler of the pages under /ui/. They read and change locks through the handler of
 // the REST API. Every page has a warning while isInsecure reports that the node accepts other machines without
 // encryption or access control.
 func New(rest http.Handler, isInsecure func() bool) http.Handler {
-	p := &pages{rest: rest, isInsecure: isInsecure, templates: parsePages()}
+	p := &pages{rest: rest, isInsecure: isInsecure, templates: sync.OnceValue(parsePages)}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /ui/{$}", p.showNow)
 	mux.HandleFunc("GET /ui/locks", p.showLocks)
@@ -130,7 +133,7 @@ func (p *pages) render(w http.ResponseWriter, r *http.Request, status int, name 
 	data.IsInsecure = p.isInsecure()
 	data.Cluster = w.Header().Get("Lockd-Cluster")
 	var text bytes.Buffer
-	if err := p.templates[name].Execute(&text, data); err != nil {
+	if err := p.templates()[name].Execute(&text, data); err != nil {
 		panic(fmt.Errorf("template %s: %w", name, err)) // httpapi logs it
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
