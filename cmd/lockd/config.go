@@ -301,8 +301,7 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 		"up to 100 `locks` that get their own metrics, such as services/leader,pools/gpus; patterns are not "+
 			"allowed; if a name contains a comma, put \\ before it, except in a YAML list")
 	f.BoolVar(&c.TimerSlack, "timer-slack", c.TimerSlack,
-		"on Linux, save CPU time by letting the kernel wake threads up to 5 ms late; to set this, the "+
-			"process executes itself again once at its start")
+		"on Linux, save CPU time by letting the kernel wake threads up to 5 ms late; no effect in a build with cgo")
 	f.StringVar(&c.LogLevel, "log-level", c.LogLevel, "minimum log `level`: debug, info, warn or error")
 	f.StringVar(&c.LogFormat, "log-format", c.LogFormat, "log `format`: json, console, or auto (console on a terminal)")
 	f.String(configFlag, "", "YAML configuration `file`, with flag names as keys")

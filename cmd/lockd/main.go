@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -36,11 +35,6 @@ const repeatedSignalWindow = time.Second
 
 func main() {
 	root, args := program(), withCommand(os.Args[1:])
-	if slack := wantedTimerSlack(args); slack > 0 {
-		if err := relaxTimers(slack); err != nil { // the node also works without timer slack, but needs more CPU time
-			cli.PrintError(os.Stderr, root, fmt.Errorf("--timer-slack: %w", err))
-		}
-	}
 	ctx := context.Background()
 	if args[0] != "run" { // the command of lockd run inherits the umask and the signals
 		platform.SetUmask(privateUmask)
@@ -131,36 +125,4 @@ func program() *cobra.Command {
 	root.SetHelpCommand(help)
 	setUpHelp(root)
 	return root
-}
-
-// wantedTimerSlack returns the timer slack of the node that a command line serves, or 0. It
-// ignores errors in the configuration, which withConfig reports.
-func wantedTimerSlack(args []string) time.Duration {
-	c, flags := defaultConfig(), pflag.NewFlagSet("serve", pflag.ContinueOnError)
-	c.bindFlags(flags)
-	cli.AcceptLiterals(flags)
-	flags.Usage = func() {} // cli.Run prints it
-	if args[0] != "serve" || flags.Parse(args[1:]) != nil {
-		return 0
-	}
-	if path, err := configPath(flags, os.Getenv(cli.EnvVariable(configFlag))); err == nil && path != "" {
-		if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
-			return 0 // a pipe can be read only once, and withConfig must read it
-		}
-	}
-	if c.load(flags, os.Environ()) != nil || !c.TimerSlack {
-		return 0
-	}
-	return timerSlack(runtime.GOMAXPROCS(0), c.HeartbeatInterval)
-}
-
-// timerSlack returns the time by which the kernel may delay the wake-up of a sleeping thread. The Go
-// runtime's monitor thread sleeps for only 20 µs at a time while another thread is in a system call.
-// Even one wake-up in each millisecond costs a node with two cores a twentieth of its CPU time. With
-// more cores that matters less, and threads that look for work must not sleep long.
-func timerSlack(cores int, heartbeat time.Duration) time.Duration {
-	if cores > 2 {
-		return time.Millisecond
-	}
-	return min(max(heartbeat/10, time.Millisecond), 5*time.Millisecond)
 }

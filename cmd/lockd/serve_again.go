@@ -24,6 +24,7 @@ const refusalMemory = time.Minute
 // runNodeRepeatedly starts the node again if it was about to found a cluster and finds that one exists, if that cluster
 // vanishes before it has joined, and after it has lent its data directory to lockd restore.
 func runNodeRepeatedly(ctx context.Context, c Config, stdout, stderr io.Writer) error {
+	c.applyTimerSlack(stderr)
 	for refusals := 0; ; {
 		began := time.Now()
 		err := runNode(ctx, c, stdout, stderr)

@@ -54,8 +54,7 @@ func (n *Node) StartWithClock(offset time.Duration) *Clock {
 	}
 	cmd := exec.Command(n.binaryPath, n.Args...)
 	cmd.Stdout, cmd.Stderr = output, output
-	// To set its timer slack, lockd would execute itself again, and get a new vDSO.
-	cmd.Env = slices.Concat(os.Environ(), n.Env, []string{"LOCKD_TIMER_SLACK=false"})
+	cmd.Env = slices.Concat(os.Environ(), n.Env)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Ptrace: true}
 
 	runtime.LockOSThread() // the tracer is the thread that starts the process
