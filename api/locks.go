@@ -114,7 +114,8 @@ type Validity struct {
 }
 
 // BackgroundHeader with the value "true" says that no work waits for the response to a KeepaliveRequest. The renewal
-// may then take a heartbeat interval longer, and costs the cluster far less.
+// may then take a heartbeat interval longer, and costs the cluster far less. Its ExpiresInMillis is rounded down by at
+// most a fortieth of the TTL, so that the next renewals of many clients fall due together.
 const BackgroundHeader = "Lockd-Background"
 
 // KeepaliveRequest is the body of POST /v1/leases/keepalive.

@@ -721,7 +721,8 @@ paths:
 
         With the header `Lockd-Background: true`, the renewal of a single lease with much time left may wait for the next
         heartbeat (100 ms by default), which costs the cluster far less. Do not send it if you renew leases one after
-        the other.
+        the other. With the header, `expires_in_ms` is also rounded down, by at most a fortieth of the TTL and less than
+        a second. Renew when two thirds of the TTL are left of it, and many clients renew at the same moment.
       # The header is not a parameter here, because a first one would change the signature in generated clients.
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/KeepaliveRequest"}}}}
       responses:

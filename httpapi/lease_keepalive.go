@@ -125,7 +125,11 @@ func (s *Server) renewLeases(x *requestContext, r *http.Request, req *keepaliveR
 			ids = append(ids, id)
 		}
 	}
-	renewals := s.renewAll(r, ids)
+	isInBackground := strings.EqualFold(r.Header.Get(api.BackgroundHeader), "true")
+	renewals := s.renewAll(r, ids, isInBackground)
+	if isInBackground {
+		s.renewalAligner.align(x.startedAt, renewals)
+	}
 	a := x.response.beginDocument()
 	a.beginArray("results")
 	for i, secret := range req.Leases {
@@ -156,8 +160,8 @@ func (s *Server) renewLeases(x *requestContext, r *http.Request, req *keepaliveR
 // renews its leases one after the other, the waits would add up until they expire.
 //
 // Several leases never wait, or one group could delay the result for a lease of another that has no time to spare.
-func (s *Server) renewAll(r *http.Request, ids []lease.ID) []lease.KeepaliveResult {
-	if len(ids) == 1 && strings.EqualFold(r.Header.Get(api.BackgroundHeader), "true") {
+func (s *Server) renewAll(r *http.Request, ids []lease.ID, isInBackground bool) []lease.KeepaliveResult {
+	if len(ids) == 1 && isInBackground {
 		return []lease.KeepaliveResult{s.service.KeepaliveInBackground(r.Context(), ids[0])}
 	}
 	return s.service.Keepalive(r.Context(), ids)

@@ -120,6 +120,7 @@ type Server struct {
 	cachedClusterID  atomic.Pointer[[]string]
 	contextPool      sync.Pool
 	batchStreams     batchStreams
+	renewalAligner   renewalAligner
 
 	// servingContext ends when the process shuts down, and with it all waits, event
 	// streams and backups.
