@@ -262,7 +262,7 @@ func (f *failStopFile) Preallocate(off, length int64) error {
 
 func (f *failStopFile) Close() error {
 	if f.isClosed.Swap(true) {
-		return os.ErrClosed // a file with health checks would panic
+		return os.ErrClosed
 	}
 	f.failStopFS.openFiles.Delete(f)
 	defer f.failStopFS.stalls.end(f.failStopFS.stalls.begin("close", f.name))

@@ -62,7 +62,6 @@ type PebbleConfig struct {
 type PebbleStore struct {
 	db               *pebble.DB
 	failStopFS       *failStopFS
-	healthChecks     io.Closer
 	stopStallWatch   func()
 	dataDirLock      io.Closer
 	dataDir          string
@@ -434,7 +433,7 @@ func (s *PebbleStore) Close() error {
 	defer s.stopStallWatch()
 	s.failStopFS.releaseBlocked()
 	err := errors.Join(s.batch.Close(), s.db.Close(), s.lastSyncedFile.Sync(), s.lastSyncedFile.Close(),
-		s.peerCommitsFile.Sync(), s.peerCommitsFile.Close(), s.stopHealthChecks())
+		s.peerCommitsFile.Sync(), s.peerCommitsFile.Close(), s.closeOpenFiles())
 	// Later errors are only consequences of the first one.
 	if fatal := s.failStopFS.fatalError(); fatal != nil {
 		err = fatal

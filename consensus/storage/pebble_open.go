@@ -51,15 +51,11 @@ const (
 func OpenPebble(cfg PebbleConfig) (*PebbleStore, error) {
 	cfg.Dir = cfg.FS.PathJoin(cfg.Dir) // cleaned, because failStopFS compares paths
 	in := func(name string) string { return cfg.FS.PathJoin(cfg.Dir, name) }
-	// Pebble adds its health checks only to a file system of its own choice.
-	checked, healthChecks := vfs.WithDiskHealthChecks(cfg.FS, slowOperationTime, nil, func(info vfs.DiskSlowInfo) {
-		cfg.Logger.Warn().Msg(info.String())
-	})
 	reportedPaths := []string{in(walDirName), in(snapshotsDirName), in(lastSyncedFileName), in(peerCommitsFileName)}
 	s := &PebbleStore{
-		failStopFS: newFailStopFS(checked, reportedPaths...), healthChecks: healthChecks,
-		dataDir: cfg.Dir,
-		groups:  make(map[uint64]GroupState), stagedGroups: make(map[uint64]GroupState),
+		failStopFS: newFailStopFS(cfg.FS, reportedPaths...),
+		dataDir:    cfg.Dir,
+		groups:     make(map[uint64]GroupState), stagedGroups: make(map[uint64]GroupState),
 	}
 	if err := makeDurableDir(cfg.FS, cfg.Dir); err != nil {
 		return nil, fmt.Errorf("data directory %s: %w", cfg.Dir, err)
@@ -71,7 +67,7 @@ func OpenPebble(cfg PebbleConfig) (*PebbleStore, error) {
 	// Pebble flushes in the background even during Open, and such a flush can fail.
 	open := func() error {
 		if err := s.openAndVerify(cfg); err != nil {
-			return errors.Join(err, s.stopHealthChecks())
+			return errors.Join(err, s.closeOpenFiles())
 		}
 		return nil
 	}
@@ -285,6 +281,7 @@ func pebbleOptions(cfg PebbleConfig, fs *failStopFS) *pebble.Options {
 			},
 		},
 	}
+	o.Experimental.CompactionScheduler = new(compactionScheduler)
 	o.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.DBCompressionNone })
 	return o
 }

@@ -25,7 +25,7 @@ type StallReporter interface {
 const (
 	// stallCheckInterval is the resolution of StallTime.
 	stallCheckInterval = 500 * time.Millisecond
-	// slowOperationTime is the time after which Pebble's health checks log an operation.
+	// slowOperationTime is the time after which the log warns of an operation.
 	slowOperationTime = 5 * time.Second
 	// stallLogInterval is the time between log lines about an operation that does not return.
 	stallLogInterval = 10 * time.Second
@@ -35,8 +35,8 @@ const (
 //
 // It counts its own checks instead of reading a clock. A process that resumes after SIGSTOP or a
 // pause of its virtual machine gets one tick for the whole pause, so an operation that was
-// interrupted does not look stalled. Pebble's health checks, which only log here, do read the
-// clock. They also skip reads and files opened with OpenReadWrite, and never report a recovery.
+// interrupted does not look stalled. Pebble's health checks do read the clock. They also skip
+// reads and files opened with OpenReadWrite, never report a recovery, and have a timer for each file.
 //
 // The zero value is ready to use.
 type stallWatch struct {
@@ -110,6 +110,8 @@ func (w *stallWatch) run(ticks <-chan time.Time, stop <-chan struct{}, limit tim
 			return fmt.Errorf("%w: %s %s has not returned for %v", ErrStalled, op.what, op.name, age)
 		case age > 0 && age%stallLogInterval == 0:
 			log.Error().Str("operation", op.what).Str("file", op.name).Stringer("for", age).Msg("the disk has stalled")
+		case previous < slowOperationTime && age >= slowOperationTime:
+			log.Warn().Str("operation", op.what).Str("file", op.name).Stringer("for", age).Msg("the disk is slow")
 		case previous >= stallLogInterval && age < stallLogInterval:
 			log.Info().Msg("the disk responds again")
 		}
@@ -157,14 +159,13 @@ func (s *PebbleStore) watchForStalls(cfg PebbleConfig) (stop func()) {
 	})
 }
 
-// stopHealthChecks ends the goroutines of Pebble's health checks, once Pebble is closed. Each file
-// has one, and Pebble leaves files open after an error.
-func (s *PebbleStore) stopHealthChecks() error {
+// closeOpenFiles closes the files that Pebble leaves open after an error, once Pebble is closed.
+func (s *PebbleStore) closeOpenFiles() error {
 	var errs []error
 	for f := range s.failStopFS.openFiles.Range {
 		errs = append(errs, f.(*failStopFile).Close())
 	}
-	return errors.Join(append(errs, s.healthChecks.Close())...)
+	return errors.Join(errs...)
 }
 
 var _ StallReporter = (*PebbleStore)(nil)

@@ -141,9 +141,10 @@ func TestPauseOfTheProcessIsNoStall(t *testing.T) {
 func TestIdleStallWatchSleepsUntilAnOperationBegins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var w stallWatch
+		var log bytes.Buffer
 		ticks, stop := make(chan time.Time, 1), make(chan struct{})
 		defer close(stop)
-		go w.run(ticks, stop, 0, zerolog.Nop())
+		go w.run(ticks, stop, 0, zerolog.New(&log))
 		tick := func() {
 			ticks <- time.Now()
 			synctest.Wait()
@@ -158,6 +159,12 @@ func TestIdleStallWatchSleepsUntilAnOperationBegins(t *testing.T) {
 		tick()
 		if stall := time.Duration(w.stallTime.Load()); stall != stallCheckInterval {
 			t.Errorf("stalled for %v after two ticks", stall)
+		}
+		for range slowOperationTime / stallCheckInterval {
+			tick()
+		}
+		if strings.Count(log.String(), "the disk is slow") != 1 {
+			t.Errorf("the log has %q", &log)
 		}
 	})
 }
