@@ -9,6 +9,7 @@ import (
 	"lockd/api"
 	"lockd/httpapi"
 	"lockd/internal/capacity"
+	"lockd/internal/ticks"
 	"lockd/metrics"
 	"lockd/sharding"
 )
@@ -44,17 +45,10 @@ const (
 )
 
 // logWarnings warns of tables that are full or nearly full, until ctx ends.
-func (read tableSource) logWarnings(ctx context.Context, logger zerolog.Logger) {
+func (read tableSource) logWarnings(ctx context.Context, grid ticks.Grid, logger zerolog.Logger) {
 	warnings := tableWarnings{}
-	ticker := time.NewTicker(tableCheckInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ticker.C:
-			warnings.logDue(time.Now(), read(), logger)
-		case <-ctx.Done():
-			return
-		}
+	for range grid.Every(ctx.Done(), tableCheckInterval) {
+		warnings.logDue(time.Now(), read(), logger)
 	}
 }
 

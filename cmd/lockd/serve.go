@@ -249,7 +249,7 @@ func (r *nodeRun) buildServers(ctx context.Context) (restAPI *httpapi.Server) {
 	tables := newTableSource(r.config.Name, r.node, r.clients, restAPI)
 	r.metrics.AddTableUsage(tables.samples)
 	activity.ReportTables(tables)
-	r.background.Go(func() { tables.logWarnings(ctx, r.logger) })
+	r.background.Go(func() { tables.logWarnings(ctx, r.node.Ticks(), r.logger) })
 	return restAPI
 }
 
