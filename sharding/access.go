@@ -126,7 +126,7 @@ func (r *Router) queryNode(
 	ctx context.Context, id consensus.NodeID, group consensus.GroupID, query *shardpb.AdoptedQuery,
 ) *shardpb.Adopted {
 	if id == r.core.Self {
-		return r.core.newAdopted(r.core.LocalReplica(group), query)
+		return r.core.queryOwnNode(r.core.LocalReplica(group), query)
 	}
 	answers := make(chan *shardpb.Adopted, 1)
 	question := &shardpb.Request{Group: uint64(group), Ask: &shardpb.Request_Adopted{Adopted: query}}
@@ -141,6 +141,7 @@ func (r *Router) queryNode(
 	defer cancel()
 	select {
 	case adopted := <-answers:
+		r.core.Loads.Note(r.core.Now(), id, adopted.GetReport().GetLoad())
 		return adopted
 	case <-ctx.Done():
 		return nil
@@ -155,6 +156,7 @@ func (c *Core) newAdopted(replica routing.GroupClient, query *shardpb.AdoptedQue
 	}
 	if monitor := c.activity.Load(); monitor != nil && query.GetReport() {
 		a.Report = monitor.report()
+		a.Report.Load = c.OwnLoad()
 	}
 	if t := c.Topology(); t != nil {
 		a.Index = t.SystemLogIndex

@@ -105,6 +105,7 @@ func newClientServers(
 			ConsulNamespace: c.ConsulNamespace,
 		},
 	}, service)
+	node.MeasureLoad(newLoadMeter(l, rest.WaitUsage, logger))
 	servers := clientServers{{Server: httpapi.NewHTTPServer(rest), listener: l[0], closeStreams: rest.CloseStreams}}
 	if len(l) > 1 {
 		consul := consulapi.New(consulapi.Config{

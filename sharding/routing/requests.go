@@ -60,6 +60,8 @@ type Requests struct {
 	Closed atomic.Bool
 	// Links knows which nodes lack links to their peers.
 	Links links.Monitor
+	// Loads knows how busy the nodes are.
+	Loads Loads
 
 	idleRunners sync.Pool // of *RequestRunner, for RunAndWait
 }

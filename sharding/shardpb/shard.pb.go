@@ -1462,6 +1462,7 @@ type NodeReport struct {
 	DiskFreeBytes    uint64                 `protobuf:"varint,6,opt,name=disk_free_bytes,json=diskFreeBytes,proto3" json:"disk_free_bytes,omitempty"`
 	LastBackupUnixMs int64                  `protobuf:"varint,7,opt,name=last_backup_unix_ms,json=lastBackupUnixMs,proto3" json:"last_backup_unix_ms,omitempty"` // 0: none
 	Tables           []*TableUsage          `protobuf:"bytes,8,rep,name=tables,proto3" json:"tables,omitempty"`                                                  // of the node and of all its replicas
+	Load             *NodeLoad              `protobuf:"bytes,9,opt,name=load,proto3" json:"load,omitempty"`                                                      // absent if the node does not measure it
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1552,6 +1553,130 @@ func (x *NodeReport) GetTables() []*TableUsage {
 	return nil
 }
 
+func (x *NodeReport) GetLoad() *NodeLoad {
+	if x != nil {
+		return x.Load
+	}
+	return nil
+}
+
+// NodeLoad says how near a node is to the limits that concern gathered leaders. It is never stored.
+type NodeLoad struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Boot           uint64                 `protobuf:"varint,1,opt,name=boot,proto3" json:"boot,omitempty"` // random number of the process, since whose start the next three fields count
+	UptimeMs       int64                  `protobuf:"varint,2,opt,name=uptime_ms,json=uptimeMs,proto3" json:"uptime_ms,omitempty"`
+	CpuMs          int64                  `protobuf:"varint,3,opt,name=cpu_ms,json=cpuMs,proto3" json:"cpu_ms,omitempty"`
+	Shed           uint64                 `protobuf:"varint,4,opt,name=shed,proto3" json:"shed,omitempty"`                            // acquires and leases that its leaders have refused (R35)
+	Cores          float64                `protobuf:"fixed64,5,opt,name=cores,proto3" json:"cores,omitempty"`                         // that it may use; 0: they or cpu_ms are unknown
+	LedGroups      uint32                 `protobuf:"varint,6,opt,name=led_groups,json=ledGroups,proto3" json:"led_groups,omitempty"` // only data groups
+	Connections    uint32                 `protobuf:"varint,7,opt,name=connections,proto3" json:"connections,omitempty"`              // of clients, also idle ones
+	MaxConnections uint32                 `protobuf:"varint,8,opt,name=max_connections,json=maxConnections,proto3" json:"max_connections,omitempty"`
+	Waits          uint32                 `protobuf:"varint,9,opt,name=waits,proto3" json:"waits,omitempty"`
+	MaxWaits       uint32                 `protobuf:"varint,10,opt,name=max_waits,json=maxWaits,proto3" json:"max_waits,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *NodeLoad) Reset() {
+	*x = NodeLoad{}
+	mi := &file_shard_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeLoad) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeLoad) ProtoMessage() {}
+
+func (x *NodeLoad) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeLoad.ProtoReflect.Descriptor instead.
+func (*NodeLoad) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *NodeLoad) GetBoot() uint64 {
+	if x != nil {
+		return x.Boot
+	}
+	return 0
+}
+
+func (x *NodeLoad) GetUptimeMs() int64 {
+	if x != nil {
+		return x.UptimeMs
+	}
+	return 0
+}
+
+func (x *NodeLoad) GetCpuMs() int64 {
+	if x != nil {
+		return x.CpuMs
+	}
+	return 0
+}
+
+func (x *NodeLoad) GetShed() uint64 {
+	if x != nil {
+		return x.Shed
+	}
+	return 0
+}
+
+func (x *NodeLoad) GetCores() float64 {
+	if x != nil {
+		return x.Cores
+	}
+	return 0
+}
+
+func (x *NodeLoad) GetLedGroups() uint32 {
+	if x != nil {
+		return x.LedGroups
+	}
+	return 0
+}
+
+func (x *NodeLoad) GetConnections() uint32 {
+	if x != nil {
+		return x.Connections
+	}
+	return 0
+}
+
+func (x *NodeLoad) GetMaxConnections() uint32 {
+	if x != nil {
+		return x.MaxConnections
+	}
+	return 0
+}
+
+func (x *NodeLoad) GetWaits() uint32 {
+	if x != nil {
+		return x.Waits
+	}
+	return 0
+}
+
+func (x *NodeLoad) GetMaxWaits() uint32 {
+	if x != nil {
+		return x.MaxWaits
+	}
+	return 0
+}
+
 // TableUsage is an api.TableUsage of the reporting node.
 type TableUsage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1564,7 +1689,7 @@ type TableUsage struct {
 
 func (x *TableUsage) Reset() {
 	*x = TableUsage{}
-	mi := &file_shard_proto_msgTypes[8]
+	mi := &file_shard_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1576,7 +1701,7 @@ func (x *TableUsage) String() string {
 func (*TableUsage) ProtoMessage() {}
 
 func (x *TableUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[8]
+	mi := &file_shard_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1589,7 +1714,7 @@ func (x *TableUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TableUsage.ProtoReflect.Descriptor instead.
 func (*TableUsage) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{8}
+	return file_shard_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TableUsage) GetName() string {
@@ -1630,7 +1755,7 @@ type GroupTotals struct {
 
 func (x *GroupTotals) Reset() {
 	*x = GroupTotals{}
-	mi := &file_shard_proto_msgTypes[9]
+	mi := &file_shard_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1642,7 +1767,7 @@ func (x *GroupTotals) String() string {
 func (*GroupTotals) ProtoMessage() {}
 
 func (x *GroupTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[9]
+	mi := &file_shard_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1655,7 +1780,7 @@ func (x *GroupTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupTotals.ProtoReflect.Descriptor instead.
 func (*GroupTotals) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{9}
+	return file_shard_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GroupTotals) GetGroup() uint64 {
@@ -1722,7 +1847,7 @@ type NamespaceSummary struct {
 
 func (x *NamespaceSummary) Reset() {
 	*x = NamespaceSummary{}
-	mi := &file_shard_proto_msgTypes[10]
+	mi := &file_shard_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1734,7 +1859,7 @@ func (x *NamespaceSummary) String() string {
 func (*NamespaceSummary) ProtoMessage() {}
 
 func (x *NamespaceSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[10]
+	mi := &file_shard_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1747,7 +1872,7 @@ func (x *NamespaceSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceSummary.ProtoReflect.Descriptor instead.
 func (*NamespaceSummary) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{10}
+	return file_shard_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *NamespaceSummary) GetName() string {
@@ -1803,7 +1928,7 @@ type TokenUses struct {
 
 func (x *TokenUses) Reset() {
 	*x = TokenUses{}
-	mi := &file_shard_proto_msgTypes[11]
+	mi := &file_shard_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1815,7 +1940,7 @@ func (x *TokenUses) String() string {
 func (*TokenUses) ProtoMessage() {}
 
 func (x *TokenUses) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[11]
+	mi := &file_shard_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1828,7 +1953,7 @@ func (x *TokenUses) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenUses.ProtoReflect.Descriptor instead.
 func (*TokenUses) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{11}
+	return file_shard_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TokenUses) GetSinceUnixMs() int64 {
@@ -1863,7 +1988,7 @@ type LockQuery struct {
 
 func (x *LockQuery) Reset() {
 	*x = LockQuery{}
-	mi := &file_shard_proto_msgTypes[12]
+	mi := &file_shard_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1875,7 +2000,7 @@ func (x *LockQuery) String() string {
 func (*LockQuery) ProtoMessage() {}
 
 func (x *LockQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[12]
+	mi := &file_shard_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1888,7 +2013,7 @@ func (x *LockQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockQuery.ProtoReflect.Descriptor instead.
 func (*LockQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{12}
+	return file_shard_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *LockQuery) GetNamespace() string {
@@ -1953,7 +2078,7 @@ type EventsQuery struct {
 
 func (x *EventsQuery) Reset() {
 	*x = EventsQuery{}
-	mi := &file_shard_proto_msgTypes[13]
+	mi := &file_shard_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1965,7 +2090,7 @@ func (x *EventsQuery) String() string {
 func (*EventsQuery) ProtoMessage() {}
 
 func (x *EventsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[13]
+	mi := &file_shard_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1978,7 +2103,7 @@ func (x *EventsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventsQuery.ProtoReflect.Descriptor instead.
 func (*EventsQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{13}
+	return file_shard_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *EventsQuery) GetNamespace() string {
@@ -2013,7 +2138,7 @@ type HistoryQuery struct {
 
 func (x *HistoryQuery) Reset() {
 	*x = HistoryQuery{}
-	mi := &file_shard_proto_msgTypes[14]
+	mi := &file_shard_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2025,7 +2150,7 @@ func (x *HistoryQuery) String() string {
 func (*HistoryQuery) ProtoMessage() {}
 
 func (x *HistoryQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[14]
+	mi := &file_shard_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2038,7 +2163,7 @@ func (x *HistoryQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryQuery.ProtoReflect.Descriptor instead.
 func (*HistoryQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{14}
+	return file_shard_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *HistoryQuery) GetNamespace() string {
@@ -2066,7 +2191,7 @@ type LeaseQuery struct {
 
 func (x *LeaseQuery) Reset() {
 	*x = LeaseQuery{}
-	mi := &file_shard_proto_msgTypes[15]
+	mi := &file_shard_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2078,7 +2203,7 @@ func (x *LeaseQuery) String() string {
 func (*LeaseQuery) ProtoMessage() {}
 
 func (x *LeaseQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[15]
+	mi := &file_shard_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2091,7 +2216,7 @@ func (x *LeaseQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseQuery.ProtoReflect.Descriptor instead.
 func (*LeaseQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{15}
+	return file_shard_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LeaseQuery) GetLease() []byte {
@@ -2119,7 +2244,7 @@ type ChangeTTL struct {
 
 func (x *ChangeTTL) Reset() {
 	*x = ChangeTTL{}
-	mi := &file_shard_proto_msgTypes[16]
+	mi := &file_shard_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2131,7 +2256,7 @@ func (x *ChangeTTL) String() string {
 func (*ChangeTTL) ProtoMessage() {}
 
 func (x *ChangeTTL) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[16]
+	mi := &file_shard_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2144,7 +2269,7 @@ func (x *ChangeTTL) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeTTL.ProtoReflect.Descriptor instead.
 func (*ChangeTTL) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{16}
+	return file_shard_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ChangeTTL) GetLease() []byte {
@@ -2176,7 +2301,7 @@ type LocksQuery struct {
 
 func (x *LocksQuery) Reset() {
 	*x = LocksQuery{}
-	mi := &file_shard_proto_msgTypes[17]
+	mi := &file_shard_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2188,7 +2313,7 @@ func (x *LocksQuery) String() string {
 func (*LocksQuery) ProtoMessage() {}
 
 func (x *LocksQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[17]
+	mi := &file_shard_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2201,7 +2326,7 @@ func (x *LocksQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocksQuery.ProtoReflect.Descriptor instead.
 func (*LocksQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{17}
+	return file_shard_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *LocksQuery) GetNamespace() string {
@@ -2273,7 +2398,7 @@ type LeasesQuery struct {
 
 func (x *LeasesQuery) Reset() {
 	*x = LeasesQuery{}
-	mi := &file_shard_proto_msgTypes[18]
+	mi := &file_shard_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2285,7 +2410,7 @@ func (x *LeasesQuery) String() string {
 func (*LeasesQuery) ProtoMessage() {}
 
 func (x *LeasesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[18]
+	mi := &file_shard_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2298,7 +2423,7 @@ func (x *LeasesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasesQuery.ProtoReflect.Descriptor instead.
 func (*LeasesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{18}
+	return file_shard_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *LeasesQuery) GetNamespace() string {
@@ -2380,7 +2505,7 @@ type JobsQuery struct {
 
 func (x *JobsQuery) Reset() {
 	*x = JobsQuery{}
-	mi := &file_shard_proto_msgTypes[19]
+	mi := &file_shard_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2392,7 +2517,7 @@ func (x *JobsQuery) String() string {
 func (*JobsQuery) ProtoMessage() {}
 
 func (x *JobsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[19]
+	mi := &file_shard_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2405,7 +2530,7 @@ func (x *JobsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobsQuery.ProtoReflect.Descriptor instead.
 func (*JobsQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{19}
+	return file_shard_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *JobsQuery) GetNamespace() string {
@@ -2468,7 +2593,7 @@ type LockPattern struct {
 
 func (x *LockPattern) Reset() {
 	*x = LockPattern{}
-	mi := &file_shard_proto_msgTypes[20]
+	mi := &file_shard_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2480,7 +2605,7 @@ func (x *LockPattern) String() string {
 func (*LockPattern) ProtoMessage() {}
 
 func (x *LockPattern) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[20]
+	mi := &file_shard_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2493,7 +2618,7 @@ func (x *LockPattern) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockPattern.ProtoReflect.Descriptor instead.
 func (*LockPattern) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{20}
+	return file_shard_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *LockPattern) GetNamespace() string {
@@ -2523,7 +2648,7 @@ type TransactionQuery struct {
 
 func (x *TransactionQuery) Reset() {
 	*x = TransactionQuery{}
-	mi := &file_shard_proto_msgTypes[21]
+	mi := &file_shard_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2535,7 +2660,7 @@ func (x *TransactionQuery) String() string {
 func (*TransactionQuery) ProtoMessage() {}
 
 func (x *TransactionQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[21]
+	mi := &file_shard_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2548,7 +2673,7 @@ func (x *TransactionQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionQuery.ProtoReflect.Descriptor instead.
 func (*TransactionQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{21}
+	return file_shard_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *TransactionQuery) GetHome() uint64 {
@@ -2583,7 +2708,7 @@ type RemoteLeaseQuery struct {
 
 func (x *RemoteLeaseQuery) Reset() {
 	*x = RemoteLeaseQuery{}
-	mi := &file_shard_proto_msgTypes[22]
+	mi := &file_shard_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2595,7 +2720,7 @@ func (x *RemoteLeaseQuery) String() string {
 func (*RemoteLeaseQuery) ProtoMessage() {}
 
 func (x *RemoteLeaseQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[22]
+	mi := &file_shard_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2608,7 +2733,7 @@ func (x *RemoteLeaseQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeaseQuery.ProtoReflect.Descriptor instead.
 func (*RemoteLeaseQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{22}
+	return file_shard_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RemoteLeaseQuery) GetLease() []byte {
@@ -2634,7 +2759,7 @@ type TransactionsQuery struct {
 
 func (x *TransactionsQuery) Reset() {
 	*x = TransactionsQuery{}
-	mi := &file_shard_proto_msgTypes[23]
+	mi := &file_shard_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2646,7 +2771,7 @@ func (x *TransactionsQuery) String() string {
 func (*TransactionsQuery) ProtoMessage() {}
 
 func (x *TransactionsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[23]
+	mi := &file_shard_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2659,7 +2784,7 @@ func (x *TransactionsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionsQuery.ProtoReflect.Descriptor instead.
 func (*TransactionsQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{23}
+	return file_shard_proto_rawDescGZIP(), []int{24}
 }
 
 // WaitsQuery requests the longest waits of a group, each as a lock with one waiter.
@@ -2674,7 +2799,7 @@ type WaitsQuery struct {
 
 func (x *WaitsQuery) Reset() {
 	*x = WaitsQuery{}
-	mi := &file_shard_proto_msgTypes[24]
+	mi := &file_shard_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2686,7 +2811,7 @@ func (x *WaitsQuery) String() string {
 func (*WaitsQuery) ProtoMessage() {}
 
 func (x *WaitsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[24]
+	mi := &file_shard_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2699,7 +2824,7 @@ func (x *WaitsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitsQuery.ProtoReflect.Descriptor instead.
 func (*WaitsQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{24}
+	return file_shard_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *WaitsQuery) GetLimit() int64 {
@@ -2725,7 +2850,7 @@ type DeadlocksQuery struct {
 
 func (x *DeadlocksQuery) Reset() {
 	*x = DeadlocksQuery{}
-	mi := &file_shard_proto_msgTypes[25]
+	mi := &file_shard_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2737,7 +2862,7 @@ func (x *DeadlocksQuery) String() string {
 func (*DeadlocksQuery) ProtoMessage() {}
 
 func (x *DeadlocksQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[25]
+	mi := &file_shard_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2750,7 +2875,7 @@ func (x *DeadlocksQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadlocksQuery.ProtoReflect.Descriptor instead.
 func (*DeadlocksQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{25}
+	return file_shard_proto_rawDescGZIP(), []int{26}
 }
 
 type NamespacesQuery struct {
@@ -2763,7 +2888,7 @@ type NamespacesQuery struct {
 
 func (x *NamespacesQuery) Reset() {
 	*x = NamespacesQuery{}
-	mi := &file_shard_proto_msgTypes[26]
+	mi := &file_shard_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2775,7 +2900,7 @@ func (x *NamespacesQuery) String() string {
 func (*NamespacesQuery) ProtoMessage() {}
 
 func (x *NamespacesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[26]
+	mi := &file_shard_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2788,7 +2913,7 @@ func (x *NamespacesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespacesQuery.ProtoReflect.Descriptor instead.
 func (*NamespacesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{26}
+	return file_shard_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *NamespacesQuery) GetAfter() string {
@@ -2836,7 +2961,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_shard_proto_msgTypes[27]
+	mi := &file_shard_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2848,7 +2973,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[27]
+	mi := &file_shard_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2861,7 +2986,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{27}
+	return file_shard_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Answer) GetIs() isAnswer_Is {
@@ -3187,7 +3312,7 @@ type Events struct {
 
 func (x *Events) Reset() {
 	*x = Events{}
-	mi := &file_shard_proto_msgTypes[28]
+	mi := &file_shard_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3199,7 +3324,7 @@ func (x *Events) String() string {
 func (*Events) ProtoMessage() {}
 
 func (x *Events) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[28]
+	mi := &file_shard_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3212,7 +3337,7 @@ func (x *Events) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Events.ProtoReflect.Descriptor instead.
 func (*Events) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{28}
+	return file_shard_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Events) GetEvents() []*leasepb.Event {
@@ -3248,7 +3373,7 @@ type TransactionOutcome struct {
 
 func (x *TransactionOutcome) Reset() {
 	*x = TransactionOutcome{}
-	mi := &file_shard_proto_msgTypes[29]
+	mi := &file_shard_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3260,7 +3385,7 @@ func (x *TransactionOutcome) String() string {
 func (*TransactionOutcome) ProtoMessage() {}
 
 func (x *TransactionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[29]
+	mi := &file_shard_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3273,7 +3398,7 @@ func (x *TransactionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionOutcome.ProtoReflect.Descriptor instead.
 func (*TransactionOutcome) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{29}
+	return file_shard_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *TransactionOutcome) GetOutcome() Outcome {
@@ -3317,7 +3442,7 @@ type InFlight struct {
 
 func (x *InFlight) Reset() {
 	*x = InFlight{}
-	mi := &file_shard_proto_msgTypes[30]
+	mi := &file_shard_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3329,7 +3454,7 @@ func (x *InFlight) String() string {
 func (*InFlight) ProtoMessage() {}
 
 func (x *InFlight) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[30]
+	mi := &file_shard_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3342,7 +3467,7 @@ func (x *InFlight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InFlight.ProtoReflect.Descriptor instead.
 func (*InFlight) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{30}
+	return file_shard_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *InFlight) GetTransactions() []*InFlightTransaction {
@@ -3382,7 +3507,7 @@ type InFlightTransaction struct {
 
 func (x *InFlightTransaction) Reset() {
 	*x = InFlightTransaction{}
-	mi := &file_shard_proto_msgTypes[31]
+	mi := &file_shard_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3394,7 +3519,7 @@ func (x *InFlightTransaction) String() string {
 func (*InFlightTransaction) ProtoMessage() {}
 
 func (x *InFlightTransaction) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[31]
+	mi := &file_shard_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3407,7 +3532,7 @@ func (x *InFlightTransaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InFlightTransaction.ProtoReflect.Descriptor instead.
 func (*InFlightTransaction) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{31}
+	return file_shard_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *InFlightTransaction) GetHome() uint64 {
@@ -3480,7 +3605,7 @@ type InDoubt struct {
 
 func (x *InDoubt) Reset() {
 	*x = InDoubt{}
-	mi := &file_shard_proto_msgTypes[32]
+	mi := &file_shard_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3492,7 +3617,7 @@ func (x *InDoubt) String() string {
 func (*InDoubt) ProtoMessage() {}
 
 func (x *InDoubt) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[32]
+	mi := &file_shard_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3505,7 +3630,7 @@ func (x *InDoubt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InDoubt.ProtoReflect.Descriptor instead.
 func (*InDoubt) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{32}
+	return file_shard_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *InDoubt) GetHome() uint64 {
@@ -3562,7 +3687,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_shard_proto_msgTypes[33]
+	mi := &file_shard_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3574,7 +3699,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[33]
+	mi := &file_shard_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3587,7 +3712,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{33}
+	return file_shard_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Refusal) GetReason() RefusalReason {
@@ -3621,7 +3746,7 @@ type Renewals struct {
 
 func (x *Renewals) Reset() {
 	*x = Renewals{}
-	mi := &file_shard_proto_msgTypes[34]
+	mi := &file_shard_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3633,7 +3758,7 @@ func (x *Renewals) String() string {
 func (*Renewals) ProtoMessage() {}
 
 func (x *Renewals) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[34]
+	mi := &file_shard_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3646,7 +3771,7 @@ func (x *Renewals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewals.ProtoReflect.Descriptor instead.
 func (*Renewals) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{34}
+	return file_shard_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Renewals) GetRenewals() []*Renewal {
@@ -3672,7 +3797,7 @@ type Renewal struct {
 
 func (x *Renewal) Reset() {
 	*x = Renewal{}
-	mi := &file_shard_proto_msgTypes[35]
+	mi := &file_shard_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3684,7 +3809,7 @@ func (x *Renewal) String() string {
 func (*Renewal) ProtoMessage() {}
 
 func (x *Renewal) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[35]
+	mi := &file_shard_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3697,7 +3822,7 @@ func (x *Renewal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewal.ProtoReflect.Descriptor instead.
 func (*Renewal) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{35}
+	return file_shard_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Renewal) GetOutcome() Renewed {
@@ -3763,7 +3888,7 @@ type Page struct {
 
 func (x *Page) Reset() {
 	*x = Page{}
-	mi := &file_shard_proto_msgTypes[36]
+	mi := &file_shard_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3775,7 +3900,7 @@ func (x *Page) String() string {
 func (*Page) ProtoMessage() {}
 
 func (x *Page) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[36]
+	mi := &file_shard_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3788,7 +3913,7 @@ func (x *Page) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Page.ProtoReflect.Descriptor instead.
 func (*Page) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{36}
+	return file_shard_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Page) GetLocks() []*leasepb.LockView {
@@ -3863,7 +3988,7 @@ type Deadlocks struct {
 
 func (x *Deadlocks) Reset() {
 	*x = Deadlocks{}
-	mi := &file_shard_proto_msgTypes[37]
+	mi := &file_shard_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3875,7 +4000,7 @@ func (x *Deadlocks) String() string {
 func (*Deadlocks) ProtoMessage() {}
 
 func (x *Deadlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[37]
+	mi := &file_shard_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3888,7 +4013,7 @@ func (x *Deadlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deadlocks.ProtoReflect.Descriptor instead.
 func (*Deadlocks) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{37}
+	return file_shard_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Deadlocks) GetDeadlocks() []*Deadlock {
@@ -3908,7 +4033,7 @@ type Deadlock struct {
 
 func (x *Deadlock) Reset() {
 	*x = Deadlock{}
-	mi := &file_shard_proto_msgTypes[38]
+	mi := &file_shard_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3920,7 +4045,7 @@ func (x *Deadlock) String() string {
 func (*Deadlock) ProtoMessage() {}
 
 func (x *Deadlock) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[38]
+	mi := &file_shard_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3933,7 +4058,7 @@ func (x *Deadlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deadlock.ProtoReflect.Descriptor instead.
 func (*Deadlock) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{38}
+	return file_shard_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Deadlock) GetLeases() []*DeadlockedLease {
@@ -3960,7 +4085,7 @@ type DeadlockedLease struct {
 
 func (x *DeadlockedLease) Reset() {
 	*x = DeadlockedLease{}
-	mi := &file_shard_proto_msgTypes[39]
+	mi := &file_shard_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3972,7 +4097,7 @@ func (x *DeadlockedLease) String() string {
 func (*DeadlockedLease) ProtoMessage() {}
 
 func (x *DeadlockedLease) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[39]
+	mi := &file_shard_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3985,7 +4110,7 @@ func (x *DeadlockedLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadlockedLease.ProtoReflect.Descriptor instead.
 func (*DeadlockedLease) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{39}
+	return file_shard_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *DeadlockedLease) GetLease() []byte {
@@ -4054,6 +4179,7 @@ type SystemCommand struct {
 	//	*SystemCommand_RaiseLongestTtl
 	//	*SystemCommand_PinLeader
 	//	*SystemCommand_CheckpointCountdowns
+	//	*SystemCommand_SetLeaderSpread
 	Op             isSystemCommand_Op `protobuf_oneof:"op"`
 	AtUnixMs       int64              `protobuf:"varint,20,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"`                // the sender's wall clock; no decision about locks depends on it
 	Format         uint64             `protobuf:"varint,21,opt,name=format,proto3" json:"format,omitempty"`                                      // as in lockd.lease.v1.Command
@@ -4064,7 +4190,7 @@ type SystemCommand struct {
 
 func (x *SystemCommand) Reset() {
 	*x = SystemCommand{}
-	mi := &file_shard_proto_msgTypes[40]
+	mi := &file_shard_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4076,7 +4202,7 @@ func (x *SystemCommand) String() string {
 func (*SystemCommand) ProtoMessage() {}
 
 func (x *SystemCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[40]
+	mi := &file_shard_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4089,7 +4215,7 @@ func (x *SystemCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemCommand.ProtoReflect.Descriptor instead.
 func (*SystemCommand) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{40}
+	return file_shard_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SystemCommand) GetOp() isSystemCommand_Op {
@@ -4270,6 +4396,15 @@ func (x *SystemCommand) GetCheckpointCountdowns() *CheckpointCountdowns {
 	return nil
 }
 
+func (x *SystemCommand) GetSetLeaderSpread() *SetLeaderSpread {
+	if x != nil {
+		if x, ok := x.Op.(*SystemCommand_SetLeaderSpread); ok {
+			return x.SetLeaderSpread
+		}
+	}
+	return nil
+}
+
 func (x *SystemCommand) GetAtUnixMs() int64 {
 	if x != nil {
 		return x.AtUnixMs
@@ -4371,6 +4506,10 @@ type SystemCommand_CheckpointCountdowns struct {
 	CheckpointCountdowns *CheckpointCountdowns `protobuf:"bytes,33,opt,name=checkpoint_countdowns,json=checkpointCountdowns,proto3,oneof"` // since format 6
 }
 
+type SystemCommand_SetLeaderSpread struct {
+	SetLeaderSpread *SetLeaderSpread `protobuf:"bytes,34,opt,name=set_leader_spread,json=setLeaderSpread,proto3,oneof"` // since format 16
+}
+
 func (*SystemCommand_Bootstrap) isSystemCommand_Op() {}
 
 func (*SystemCommand_RegisterNode) isSystemCommand_Op() {}
@@ -4409,6 +4548,8 @@ func (*SystemCommand_PinLeader) isSystemCommand_Op() {}
 
 func (*SystemCommand_CheckpointCountdowns) isSystemCommand_Op() {}
 
+func (*SystemCommand_SetLeaderSpread) isSystemCommand_Op() {}
+
 // SystemKey makes a command take effect once.
 type SystemKey struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4422,7 +4563,7 @@ type SystemKey struct {
 
 func (x *SystemKey) Reset() {
 	*x = SystemKey{}
-	mi := &file_shard_proto_msgTypes[41]
+	mi := &file_shard_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4434,7 +4575,7 @@ func (x *SystemKey) String() string {
 func (*SystemKey) ProtoMessage() {}
 
 func (x *SystemKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[41]
+	mi := &file_shard_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4447,7 +4588,7 @@ func (x *SystemKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemKey.ProtoReflect.Descriptor instead.
 func (*SystemKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{41}
+	return file_shard_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SystemKey) GetHash() []byte {
@@ -4494,7 +4635,7 @@ type IdempotencyRecord struct {
 
 func (x *IdempotencyRecord) Reset() {
 	*x = IdempotencyRecord{}
-	mi := &file_shard_proto_msgTypes[42]
+	mi := &file_shard_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4506,7 +4647,7 @@ func (x *IdempotencyRecord) String() string {
 func (*IdempotencyRecord) ProtoMessage() {}
 
 func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[42]
+	mi := &file_shard_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4519,7 +4660,7 @@ func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdempotencyRecord.ProtoReflect.Descriptor instead.
 func (*IdempotencyRecord) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{42}
+	return file_shard_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *IdempotencyRecord) GetHash() []byte {
@@ -4583,7 +4724,7 @@ type FirstAttempt struct {
 
 func (x *FirstAttempt) Reset() {
 	*x = FirstAttempt{}
-	mi := &file_shard_proto_msgTypes[43]
+	mi := &file_shard_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4595,7 +4736,7 @@ func (x *FirstAttempt) String() string {
 func (*FirstAttempt) ProtoMessage() {}
 
 func (x *FirstAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[43]
+	mi := &file_shard_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4608,7 +4749,7 @@ func (x *FirstAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FirstAttempt.ProtoReflect.Descriptor instead.
 func (*FirstAttempt) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{43}
+	return file_shard_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *FirstAttempt) GetSeed() []byte {
@@ -4656,7 +4797,7 @@ type Bootstrap struct {
 
 func (x *Bootstrap) Reset() {
 	*x = Bootstrap{}
-	mi := &file_shard_proto_msgTypes[44]
+	mi := &file_shard_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4668,7 +4809,7 @@ func (x *Bootstrap) String() string {
 func (*Bootstrap) ProtoMessage() {}
 
 func (x *Bootstrap) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[44]
+	mi := &file_shard_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4681,7 +4822,7 @@ func (x *Bootstrap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bootstrap.ProtoReflect.Descriptor instead.
 func (*Bootstrap) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{44}
+	return file_shard_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Bootstrap) GetCluster() string {
@@ -4792,7 +4933,7 @@ type GrantPause struct {
 
 func (x *GrantPause) Reset() {
 	*x = GrantPause{}
-	mi := &file_shard_proto_msgTypes[45]
+	mi := &file_shard_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4804,7 +4945,7 @@ func (x *GrantPause) String() string {
 func (*GrantPause) ProtoMessage() {}
 
 func (x *GrantPause) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[45]
+	mi := &file_shard_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4817,7 +4958,7 @@ func (x *GrantPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantPause.ProtoReflect.Descriptor instead.
 func (*GrantPause) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{45}
+	return file_shard_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *GrantPause) GetNumber() uint64 {
@@ -4875,7 +5016,7 @@ type ShortenGrantPause struct {
 
 func (x *ShortenGrantPause) Reset() {
 	*x = ShortenGrantPause{}
-	mi := &file_shard_proto_msgTypes[46]
+	mi := &file_shard_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4887,7 +5028,7 @@ func (x *ShortenGrantPause) String() string {
 func (*ShortenGrantPause) ProtoMessage() {}
 
 func (x *ShortenGrantPause) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[46]
+	mi := &file_shard_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4900,7 +5041,7 @@ func (x *ShortenGrantPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenGrantPause.ProtoReflect.Descriptor instead.
 func (*ShortenGrantPause) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{46}
+	return file_shard_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ShortenGrantPause) GetNumber() uint64 {
@@ -4936,7 +5077,7 @@ type RaiseLongestTTL struct {
 
 func (x *RaiseLongestTTL) Reset() {
 	*x = RaiseLongestTTL{}
-	mi := &file_shard_proto_msgTypes[47]
+	mi := &file_shard_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4948,7 +5089,7 @@ func (x *RaiseLongestTTL) String() string {
 func (*RaiseLongestTTL) ProtoMessage() {}
 
 func (x *RaiseLongestTTL) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[47]
+	mi := &file_shard_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4961,7 +5102,7 @@ func (x *RaiseLongestTTL) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseLongestTTL.ProtoReflect.Descriptor instead.
 func (*RaiseLongestTTL) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{47}
+	return file_shard_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RaiseLongestTTL) GetTtlMs() int64 {
@@ -4994,7 +5135,7 @@ type LeaseKey struct {
 
 func (x *LeaseKey) Reset() {
 	*x = LeaseKey{}
-	mi := &file_shard_proto_msgTypes[48]
+	mi := &file_shard_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5006,7 +5147,7 @@ func (x *LeaseKey) String() string {
 func (*LeaseKey) ProtoMessage() {}
 
 func (x *LeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[48]
+	mi := &file_shard_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5019,7 +5160,7 @@ func (x *LeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseKey.ProtoReflect.Descriptor instead.
 func (*LeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{48}
+	return file_shard_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *LeaseKey) GetNumber() uint64 {
@@ -5069,7 +5210,7 @@ type CheckpointCountdowns struct {
 
 func (x *CheckpointCountdowns) Reset() {
 	*x = CheckpointCountdowns{}
-	mi := &file_shard_proto_msgTypes[49]
+	mi := &file_shard_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5081,7 +5222,7 @@ func (x *CheckpointCountdowns) String() string {
 func (*CheckpointCountdowns) ProtoMessage() {}
 
 func (x *CheckpointCountdowns) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[49]
+	mi := &file_shard_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5094,7 +5235,7 @@ func (x *CheckpointCountdowns) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointCountdowns.ProtoReflect.Descriptor instead.
 func (*CheckpointCountdowns) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{49}
+	return file_shard_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *CheckpointCountdowns) GetLeaseKeys() []*LeaseKey {
@@ -5126,7 +5267,7 @@ type RotateLeaseKey struct {
 
 func (x *RotateLeaseKey) Reset() {
 	*x = RotateLeaseKey{}
-	mi := &file_shard_proto_msgTypes[50]
+	mi := &file_shard_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5138,7 +5279,7 @@ func (x *RotateLeaseKey) String() string {
 func (*RotateLeaseKey) ProtoMessage() {}
 
 func (x *RotateLeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[50]
+	mi := &file_shard_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5151,7 +5292,7 @@ func (x *RotateLeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateLeaseKey.ProtoReflect.Descriptor instead.
 func (*RotateLeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{50}
+	return file_shard_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RotateLeaseKey) GetNumber() uint64 {
@@ -5192,7 +5333,7 @@ type ForgetLeaseKey struct {
 
 func (x *ForgetLeaseKey) Reset() {
 	*x = ForgetLeaseKey{}
-	mi := &file_shard_proto_msgTypes[51]
+	mi := &file_shard_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5204,7 +5345,7 @@ func (x *ForgetLeaseKey) String() string {
 func (*ForgetLeaseKey) ProtoMessage() {}
 
 func (x *ForgetLeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[51]
+	mi := &file_shard_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5217,7 +5358,7 @@ func (x *ForgetLeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetLeaseKey.ProtoReflect.Descriptor instead.
 func (*ForgetLeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{51}
+	return file_shard_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ForgetLeaseKey) GetNumber() uint64 {
@@ -5240,7 +5381,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_shard_proto_msgTypes[52]
+	mi := &file_shard_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5252,7 +5393,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[52]
+	mi := &file_shard_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5265,7 +5406,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{52}
+	return file_shard_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Access) GetSecured() bool {
@@ -5311,7 +5452,7 @@ type AccessToken struct {
 
 func (x *AccessToken) Reset() {
 	*x = AccessToken{}
-	mi := &file_shard_proto_msgTypes[53]
+	mi := &file_shard_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5323,7 +5464,7 @@ func (x *AccessToken) String() string {
 func (*AccessToken) ProtoMessage() {}
 
 func (x *AccessToken) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[53]
+	mi := &file_shard_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5336,7 +5477,7 @@ func (x *AccessToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessToken.ProtoReflect.Descriptor instead.
 func (*AccessToken) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{53}
+	return file_shard_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *AccessToken) GetId() string {
@@ -5404,7 +5545,7 @@ type AccessIssuer struct {
 
 func (x *AccessIssuer) Reset() {
 	*x = AccessIssuer{}
-	mi := &file_shard_proto_msgTypes[54]
+	mi := &file_shard_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5416,7 +5557,7 @@ func (x *AccessIssuer) String() string {
 func (*AccessIssuer) ProtoMessage() {}
 
 func (x *AccessIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[54]
+	mi := &file_shard_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5429,7 +5570,7 @@ func (x *AccessIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessIssuer.ProtoReflect.Descriptor instead.
 func (*AccessIssuer) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{54}
+	return file_shard_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *AccessIssuer) GetName() string {
@@ -5492,7 +5633,7 @@ type AccessGrant struct {
 
 func (x *AccessGrant) Reset() {
 	*x = AccessGrant{}
-	mi := &file_shard_proto_msgTypes[55]
+	mi := &file_shard_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5504,7 +5645,7 @@ func (x *AccessGrant) String() string {
 func (*AccessGrant) ProtoMessage() {}
 
 func (x *AccessGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[55]
+	mi := &file_shard_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5517,7 +5658,7 @@ func (x *AccessGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessGrant.ProtoReflect.Descriptor instead.
 func (*AccessGrant) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{55}
+	return file_shard_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *AccessGrant) GetName() string {
@@ -5554,7 +5695,7 @@ type ChangeAccess struct {
 
 func (x *ChangeAccess) Reset() {
 	*x = ChangeAccess{}
-	mi := &file_shard_proto_msgTypes[56]
+	mi := &file_shard_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5566,7 +5707,7 @@ func (x *ChangeAccess) String() string {
 func (*ChangeAccess) ProtoMessage() {}
 
 func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[56]
+	mi := &file_shard_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5579,7 +5720,7 @@ func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeAccess.ProtoReflect.Descriptor instead.
 func (*ChangeAccess) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{56}
+	return file_shard_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ChangeAccess) GetToken() *AccessToken {
@@ -5663,7 +5804,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_shard_proto_msgTypes[57]
+	mi := &file_shard_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5675,7 +5816,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[57]
+	mi := &file_shard_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5688,7 +5829,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{57}
+	return file_shard_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Authority) GetKeyHash() []byte {
@@ -5719,7 +5860,7 @@ type Invitation struct {
 
 func (x *Invitation) Reset() {
 	*x = Invitation{}
-	mi := &file_shard_proto_msgTypes[58]
+	mi := &file_shard_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5731,7 +5872,7 @@ func (x *Invitation) String() string {
 func (*Invitation) ProtoMessage() {}
 
 func (x *Invitation) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[58]
+	mi := &file_shard_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5744,7 +5885,7 @@ func (x *Invitation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invitation.ProtoReflect.Descriptor instead.
 func (*Invitation) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{58}
+	return file_shard_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Invitation) GetHash() []byte {
@@ -5795,7 +5936,7 @@ type InvitationMaker struct {
 
 func (x *InvitationMaker) Reset() {
 	*x = InvitationMaker{}
-	mi := &file_shard_proto_msgTypes[59]
+	mi := &file_shard_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5807,7 +5948,7 @@ func (x *InvitationMaker) String() string {
 func (*InvitationMaker) ProtoMessage() {}
 
 func (x *InvitationMaker) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[59]
+	mi := &file_shard_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5820,7 +5961,7 @@ func (x *InvitationMaker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InvitationMaker.ProtoReflect.Descriptor instead.
 func (*InvitationMaker) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{59}
+	return file_shard_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *InvitationMaker) GetName() string {
@@ -5875,7 +6016,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_shard_proto_msgTypes[60]
+	mi := &file_shard_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5887,7 +6028,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[60]
+	mi := &file_shard_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5900,7 +6041,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{60}
+	return file_shard_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Group) GetGroup() uint64 {
@@ -5994,7 +6135,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_shard_proto_msgTypes[61]
+	mi := &file_shard_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6006,7 +6147,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[61]
+	mi := &file_shard_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6019,7 +6160,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{61}
+	return file_shard_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Node) GetId() uint64 {
@@ -6151,7 +6292,7 @@ type AddNode struct {
 
 func (x *AddNode) Reset() {
 	*x = AddNode{}
-	mi := &file_shard_proto_msgTypes[62]
+	mi := &file_shard_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6163,7 +6304,7 @@ func (x *AddNode) String() string {
 func (*AddNode) ProtoMessage() {}
 
 func (x *AddNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[62]
+	mi := &file_shard_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6176,7 +6317,7 @@ func (x *AddNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNode.ProtoReflect.Descriptor instead.
 func (*AddNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{62}
+	return file_shard_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *AddNode) GetNode() *Node {
@@ -6227,7 +6368,7 @@ type PlaceReplica struct {
 
 func (x *PlaceReplica) Reset() {
 	*x = PlaceReplica{}
-	mi := &file_shard_proto_msgTypes[63]
+	mi := &file_shard_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6239,7 +6380,7 @@ func (x *PlaceReplica) String() string {
 func (*PlaceReplica) ProtoMessage() {}
 
 func (x *PlaceReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[63]
+	mi := &file_shard_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6252,7 +6393,7 @@ func (x *PlaceReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceReplica.ProtoReflect.Descriptor instead.
 func (*PlaceReplica) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{63}
+	return file_shard_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *PlaceReplica) GetGroup() uint64 {
@@ -6288,7 +6429,7 @@ type PinLeader struct {
 
 func (x *PinLeader) Reset() {
 	*x = PinLeader{}
-	mi := &file_shard_proto_msgTypes[64]
+	mi := &file_shard_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6300,7 +6441,7 @@ func (x *PinLeader) String() string {
 func (*PinLeader) ProtoMessage() {}
 
 func (x *PinLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[64]
+	mi := &file_shard_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6313,7 +6454,7 @@ func (x *PinLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PinLeader.ProtoReflect.Descriptor instead.
 func (*PinLeader) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{64}
+	return file_shard_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *PinLeader) GetGroup() uint64 {
@@ -6341,7 +6482,7 @@ type LeaderPin struct {
 
 func (x *LeaderPin) Reset() {
 	*x = LeaderPin{}
-	mi := &file_shard_proto_msgTypes[65]
+	mi := &file_shard_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6353,7 +6494,7 @@ func (x *LeaderPin) String() string {
 func (*LeaderPin) ProtoMessage() {}
 
 func (x *LeaderPin) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[65]
+	mi := &file_shard_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6366,7 +6507,7 @@ func (x *LeaderPin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderPin.ProtoReflect.Descriptor instead.
 func (*LeaderPin) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{65}
+	return file_shard_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *LeaderPin) GetGroup() uint64 {
@@ -6390,6 +6531,104 @@ func (x *LeaderPin) GetLeftMs() int64 {
 	return 0
 }
 
+// SetLeaderSpread replaces SystemState.leader_spread. Only the system group's leader proposes it.
+type SetLeaderSpread struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Spread        *LeaderSpread          `protobuf:"bytes,1,opt,name=spread,proto3" json:"spread,omitempty"` // absent: the leaders may gather again
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetLeaderSpread) Reset() {
+	*x = SetLeaderSpread{}
+	mi := &file_shard_proto_msgTypes[67]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetLeaderSpread) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetLeaderSpread) ProtoMessage() {}
+
+func (x *SetLeaderSpread) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[67]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetLeaderSpread.ProtoReflect.Descriptor instead.
+func (*SetLeaderSpread) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{67}
+}
+
+func (x *SetLeaderSpread) GetSpread() *LeaderSpread {
+	if x != nil {
+		return x.Spread
+	}
+	return nil
+}
+
+// LeaderSpread records that the leaders had to spread, because one node was too little for all of them.
+type LeaderSpread struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Reason         string                 `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`                                        // for people
+	ShedMillicores uint32                 `protobuf:"varint,2,opt,name=shed_millicores,json=shedMillicores,proto3" json:"shed_millicores,omitempty"` // if the node has shed load: the CPU that it used then
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *LeaderSpread) Reset() {
+	*x = LeaderSpread{}
+	mi := &file_shard_proto_msgTypes[68]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaderSpread) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaderSpread) ProtoMessage() {}
+
+func (x *LeaderSpread) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[68]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaderSpread.ProtoReflect.Descriptor instead.
+func (*LeaderSpread) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{68}
+}
+
+func (x *LeaderSpread) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *LeaderSpread) GetShedMillicores() uint32 {
+	if x != nil {
+		return x.ShedMillicores
+	}
+	return 0
+}
+
 // RetireNode tells a node without replicas to stop. With forget, it deletes the node.
 type RetireNode struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6401,7 +6640,7 @@ type RetireNode struct {
 
 func (x *RetireNode) Reset() {
 	*x = RetireNode{}
-	mi := &file_shard_proto_msgTypes[66]
+	mi := &file_shard_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6413,7 +6652,7 @@ func (x *RetireNode) String() string {
 func (*RetireNode) ProtoMessage() {}
 
 func (x *RetireNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[66]
+	mi := &file_shard_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6426,7 +6665,7 @@ func (x *RetireNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireNode.ProtoReflect.Descriptor instead.
 func (*RetireNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{66}
+	return file_shard_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *RetireNode) GetNode() uint64 {
@@ -6453,7 +6692,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_shard_proto_msgTypes[67]
+	mi := &file_shard_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6465,7 +6704,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[67]
+	mi := &file_shard_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6478,7 +6717,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{67}
+	return file_shard_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *RegisterNode) GetNode() *Node {
@@ -6526,7 +6765,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_shard_proto_msgTypes[68]
+	mi := &file_shard_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6538,7 +6777,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[68]
+	mi := &file_shard_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6551,7 +6790,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{68}
+	return file_shard_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Change) GetId() uint64 {
@@ -6739,7 +6978,7 @@ type QueueChange struct {
 
 func (x *QueueChange) Reset() {
 	*x = QueueChange{}
-	mi := &file_shard_proto_msgTypes[69]
+	mi := &file_shard_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6751,7 +6990,7 @@ func (x *QueueChange) String() string {
 func (*QueueChange) ProtoMessage() {}
 
 func (x *QueueChange) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[69]
+	mi := &file_shard_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6764,7 +7003,7 @@ func (x *QueueChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueChange.ProtoReflect.Descriptor instead.
 func (*QueueChange) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{69}
+	return file_shard_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *QueueChange) GetChange() *Change {
@@ -6787,7 +7026,7 @@ type SetChangeState struct {
 
 func (x *SetChangeState) Reset() {
 	*x = SetChangeState{}
-	mi := &file_shard_proto_msgTypes[70]
+	mi := &file_shard_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6799,7 +7038,7 @@ func (x *SetChangeState) String() string {
 func (*SetChangeState) ProtoMessage() {}
 
 func (x *SetChangeState) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[70]
+	mi := &file_shard_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6812,7 +7051,7 @@ func (x *SetChangeState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChangeState.ProtoReflect.Descriptor instead.
 func (*SetChangeState) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{70}
+	return file_shard_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *SetChangeState) GetChange() uint64 {
@@ -6853,7 +7092,7 @@ type CancelChange struct {
 
 func (x *CancelChange) Reset() {
 	*x = CancelChange{}
-	mi := &file_shard_proto_msgTypes[71]
+	mi := &file_shard_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6865,7 +7104,7 @@ func (x *CancelChange) String() string {
 func (*CancelChange) ProtoMessage() {}
 
 func (x *CancelChange) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[71]
+	mi := &file_shard_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6878,7 +7117,7 @@ func (x *CancelChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelChange.ProtoReflect.Descriptor instead.
 func (*CancelChange) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{71}
+	return file_shard_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *CancelChange) GetChange() uint64 {
@@ -6899,7 +7138,7 @@ type AddGroups struct {
 
 func (x *AddGroups) Reset() {
 	*x = AddGroups{}
-	mi := &file_shard_proto_msgTypes[72]
+	mi := &file_shard_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6911,7 +7150,7 @@ func (x *AddGroups) String() string {
 func (*AddGroups) ProtoMessage() {}
 
 func (x *AddGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[72]
+	mi := &file_shard_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6924,7 +7163,7 @@ func (x *AddGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddGroups.ProtoReflect.Descriptor instead.
 func (*AddGroups) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{72}
+	return file_shard_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *AddGroups) GetChange() uint64 {
@@ -6951,7 +7190,7 @@ type DropGroup struct {
 
 func (x *DropGroup) Reset() {
 	*x = DropGroup{}
-	mi := &file_shard_proto_msgTypes[73]
+	mi := &file_shard_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6963,7 +7202,7 @@ func (x *DropGroup) String() string {
 func (*DropGroup) ProtoMessage() {}
 
 func (x *DropGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[73]
+	mi := &file_shard_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6976,7 +7215,7 @@ func (x *DropGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropGroup.ProtoReflect.Descriptor instead.
 func (*DropGroup) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{73}
+	return file_shard_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *DropGroup) GetGroup() uint64 {
@@ -7005,7 +7244,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_shard_proto_msgTypes[74]
+	mi := &file_shard_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7017,7 +7256,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[74]
+	mi := &file_shard_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7030,7 +7269,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{74}
+	return file_shard_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Move) GetNumber() uint64 {
@@ -7112,7 +7351,7 @@ type OpenMove struct {
 
 func (x *OpenMove) Reset() {
 	*x = OpenMove{}
-	mi := &file_shard_proto_msgTypes[75]
+	mi := &file_shard_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7124,7 +7363,7 @@ func (x *OpenMove) String() string {
 func (*OpenMove) ProtoMessage() {}
 
 func (x *OpenMove) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[75]
+	mi := &file_shard_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7137,7 +7376,7 @@ func (x *OpenMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenMove.ProtoReflect.Descriptor instead.
 func (*OpenMove) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{75}
+	return file_shard_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *OpenMove) GetMove() *Move {
@@ -7162,7 +7401,7 @@ type EndMove struct {
 
 func (x *EndMove) Reset() {
 	*x = EndMove{}
-	mi := &file_shard_proto_msgTypes[76]
+	mi := &file_shard_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7174,7 +7413,7 @@ func (x *EndMove) String() string {
 func (*EndMove) ProtoMessage() {}
 
 func (x *EndMove) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[76]
+	mi := &file_shard_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7187,7 +7426,7 @@ func (x *EndMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndMove.ProtoReflect.Descriptor instead.
 func (*EndMove) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{76}
+	return file_shard_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *EndMove) GetNumber() uint64 {
@@ -7236,7 +7475,7 @@ type RingSegment struct {
 
 func (x *RingSegment) Reset() {
 	*x = RingSegment{}
-	mi := &file_shard_proto_msgTypes[77]
+	mi := &file_shard_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7248,7 +7487,7 @@ func (x *RingSegment) String() string {
 func (*RingSegment) ProtoMessage() {}
 
 func (x *RingSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[77]
+	mi := &file_shard_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7261,7 +7500,7 @@ func (x *RingSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingSegment.ProtoReflect.Descriptor instead.
 func (*RingSegment) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{77}
+	return file_shard_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *RingSegment) GetLastHash() uint64 {
@@ -7307,13 +7546,14 @@ type SystemState struct {
 	CountedAllTtls     bool                   `protobuf:"varint,32,opt,name=counted_all_ttls,json=countedAllTtls,proto3" json:"counted_all_ttls,omitempty"`
 	IdempotencyRecords []*IdempotencyRecord   `protobuf:"bytes,23,rep,name=idempotency_records,json=idempotencyRecords,proto3" json:"idempotency_records,omitempty"` // since format 6; not in backups
 	LeaderPins         []*LeaderPin           `protobuf:"bytes,33,rep,name=leader_pins,json=leaderPins,proto3" json:"leader_pins,omitempty"`                         // since format 6; at most one for each group
+	LeaderSpread       *LeaderSpread          `protobuf:"bytes,34,opt,name=leader_spread,json=leaderSpread,proto3" json:"leader_spread,omitempty"`                   // since format 16; absent: the leaders may gather
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
 
 func (x *SystemState) Reset() {
 	*x = SystemState{}
-	mi := &file_shard_proto_msgTypes[78]
+	mi := &file_shard_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7325,7 +7565,7 @@ func (x *SystemState) String() string {
 func (*SystemState) ProtoMessage() {}
 
 func (x *SystemState) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[78]
+	mi := &file_shard_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7338,7 +7578,7 @@ func (x *SystemState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemState.ProtoReflect.Descriptor instead.
 func (*SystemState) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{78}
+	return file_shard_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *SystemState) GetCluster() string {
@@ -7523,6 +7763,13 @@ func (x *SystemState) GetLeaderPins() []*LeaderPin {
 	return nil
 }
 
+func (x *SystemState) GetLeaderSpread() *LeaderSpread {
+	if x != nil {
+		return x.LeaderSpread
+	}
+	return nil
+}
+
 // SystemApplied is the result of an entry of the system group.
 type SystemApplied struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7538,7 +7785,7 @@ type SystemApplied struct {
 
 func (x *SystemApplied) Reset() {
 	*x = SystemApplied{}
-	mi := &file_shard_proto_msgTypes[79]
+	mi := &file_shard_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7550,7 +7797,7 @@ func (x *SystemApplied) String() string {
 func (*SystemApplied) ProtoMessage() {}
 
 func (x *SystemApplied) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[79]
+	mi := &file_shard_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7563,7 +7810,7 @@ func (x *SystemApplied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemApplied.ProtoReflect.Descriptor instead.
 func (*SystemApplied) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{79}
+	return file_shard_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *SystemApplied) GetChange() uint64 {
@@ -7618,7 +7865,7 @@ type ChangesQuery struct {
 
 func (x *ChangesQuery) Reset() {
 	*x = ChangesQuery{}
-	mi := &file_shard_proto_msgTypes[80]
+	mi := &file_shard_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7630,7 +7877,7 @@ func (x *ChangesQuery) String() string {
 func (*ChangesQuery) ProtoMessage() {}
 
 func (x *ChangesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[80]
+	mi := &file_shard_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7643,7 +7890,7 @@ func (x *ChangesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesQuery.ProtoReflect.Descriptor instead.
 func (*ChangesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{80}
+	return file_shard_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ChangesQuery) GetWithSilences() bool {
@@ -7667,7 +7914,7 @@ type Changes struct {
 
 func (x *Changes) Reset() {
 	*x = Changes{}
-	mi := &file_shard_proto_msgTypes[81]
+	mi := &file_shard_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7679,7 +7926,7 @@ func (x *Changes) String() string {
 func (*Changes) ProtoMessage() {}
 
 func (x *Changes) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[81]
+	mi := &file_shard_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7692,7 +7939,7 @@ func (x *Changes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Changes.ProtoReflect.Descriptor instead.
 func (*Changes) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{81}
+	return file_shard_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Changes) GetChanges() []*Change {
@@ -7749,7 +7996,7 @@ type Silence struct {
 
 func (x *Silence) Reset() {
 	*x = Silence{}
-	mi := &file_shard_proto_msgTypes[82]
+	mi := &file_shard_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7761,7 +8008,7 @@ func (x *Silence) String() string {
 func (*Silence) ProtoMessage() {}
 
 func (x *Silence) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[82]
+	mi := &file_shard_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7774,7 +8021,7 @@ func (x *Silence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Silence.ProtoReflect.Descriptor instead.
 func (*Silence) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{82}
+	return file_shard_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Silence) GetNode() uint64 {
@@ -7811,7 +8058,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_shard_proto_msgTypes[83]
+	mi := &file_shard_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7823,7 +8070,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[83]
+	mi := &file_shard_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7836,7 +8083,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{83}
+	return file_shard_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *JoinRequest) GetNode() *Node {
@@ -7877,7 +8124,7 @@ type Rejoin struct {
 
 func (x *Rejoin) Reset() {
 	*x = Rejoin{}
-	mi := &file_shard_proto_msgTypes[84]
+	mi := &file_shard_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7889,7 +8136,7 @@ func (x *Rejoin) String() string {
 func (*Rejoin) ProtoMessage() {}
 
 func (x *Rejoin) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[84]
+	mi := &file_shard_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7902,7 +8149,7 @@ func (x *Rejoin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoin.ProtoReflect.Descriptor instead.
 func (*Rejoin) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{84}
+	return file_shard_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Rejoin) GetWaitedMs() int64 {
@@ -7926,7 +8173,7 @@ type VacateQuery struct {
 
 func (x *VacateQuery) Reset() {
 	*x = VacateQuery{}
-	mi := &file_shard_proto_msgTypes[85]
+	mi := &file_shard_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7938,7 +8185,7 @@ func (x *VacateQuery) String() string {
 func (*VacateQuery) ProtoMessage() {}
 
 func (x *VacateQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[85]
+	mi := &file_shard_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7951,7 +8198,7 @@ func (x *VacateQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VacateQuery.ProtoReflect.Descriptor instead.
 func (*VacateQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{85}
+	return file_shard_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *VacateQuery) GetAdd() *AddNode {
@@ -7987,7 +8234,7 @@ type Vacancy struct {
 
 func (x *Vacancy) Reset() {
 	*x = Vacancy{}
-	mi := &file_shard_proto_msgTypes[86]
+	mi := &file_shard_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7999,7 +8246,7 @@ func (x *Vacancy) String() string {
 func (*Vacancy) ProtoMessage() {}
 
 func (x *Vacancy) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[86]
+	mi := &file_shard_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8012,7 +8259,7 @@ func (x *Vacancy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Vacancy.ProtoReflect.Descriptor instead.
 func (*Vacancy) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{86}
+	return file_shard_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Vacancy) GetMember() uint64 {
@@ -8049,7 +8296,7 @@ type JoinReply struct {
 
 func (x *JoinReply) Reset() {
 	*x = JoinReply{}
-	mi := &file_shard_proto_msgTypes[87]
+	mi := &file_shard_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8061,7 +8308,7 @@ func (x *JoinReply) String() string {
 func (*JoinReply) ProtoMessage() {}
 
 func (x *JoinReply) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[87]
+	mi := &file_shard_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8074,7 +8321,7 @@ func (x *JoinReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinReply.ProtoReflect.Descriptor instead.
 func (*JoinReply) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{87}
+	return file_shard_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *JoinReply) GetCluster() string {
@@ -8126,7 +8373,7 @@ type NodeCertificate struct {
 
 func (x *NodeCertificate) Reset() {
 	*x = NodeCertificate{}
-	mi := &file_shard_proto_msgTypes[88]
+	mi := &file_shard_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8138,7 +8385,7 @@ func (x *NodeCertificate) String() string {
 func (*NodeCertificate) ProtoMessage() {}
 
 func (x *NodeCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[88]
+	mi := &file_shard_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8151,7 +8398,7 @@ func (x *NodeCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCertificate.ProtoReflect.Descriptor instead.
 func (*NodeCertificate) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{88}
+	return file_shard_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *NodeCertificate) GetKey() []byte {
@@ -8199,7 +8446,7 @@ type MembersQuery struct {
 
 func (x *MembersQuery) Reset() {
 	*x = MembersQuery{}
-	mi := &file_shard_proto_msgTypes[89]
+	mi := &file_shard_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8211,7 +8458,7 @@ func (x *MembersQuery) String() string {
 func (*MembersQuery) ProtoMessage() {}
 
 func (x *MembersQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[89]
+	mi := &file_shard_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8224,7 +8471,7 @@ func (x *MembersQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersQuery.ProtoReflect.Descriptor instead.
 func (*MembersQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{89}
+	return file_shard_proto_rawDescGZIP(), []int{92}
 }
 
 type ChangeMember struct {
@@ -8239,7 +8486,7 @@ type ChangeMember struct {
 
 func (x *ChangeMember) Reset() {
 	*x = ChangeMember{}
-	mi := &file_shard_proto_msgTypes[90]
+	mi := &file_shard_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8251,7 +8498,7 @@ func (x *ChangeMember) String() string {
 func (*ChangeMember) ProtoMessage() {}
 
 func (x *ChangeMember) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[90]
+	mi := &file_shard_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8264,7 +8511,7 @@ func (x *ChangeMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMember.ProtoReflect.Descriptor instead.
 func (*ChangeMember) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{90}
+	return file_shard_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ChangeMember) GetBasedOn() uint64 {
@@ -8317,7 +8564,7 @@ type Members struct {
 
 func (x *Members) Reset() {
 	*x = Members{}
-	mi := &file_shard_proto_msgTypes[91]
+	mi := &file_shard_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8329,7 +8576,7 @@ func (x *Members) String() string {
 func (*Members) ProtoMessage() {}
 
 func (x *Members) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[91]
+	mi := &file_shard_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8342,7 +8589,7 @@ func (x *Members) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Members.ProtoReflect.Descriptor instead.
 func (*Members) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{91}
+	return file_shard_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Members) GetLeader() uint64 {
@@ -8427,7 +8674,7 @@ type CheckpointQuery struct {
 
 func (x *CheckpointQuery) Reset() {
 	*x = CheckpointQuery{}
-	mi := &file_shard_proto_msgTypes[92]
+	mi := &file_shard_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8439,7 +8686,7 @@ func (x *CheckpointQuery) String() string {
 func (*CheckpointQuery) ProtoMessage() {}
 
 func (x *CheckpointQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[92]
+	mi := &file_shard_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8452,7 +8699,7 @@ func (x *CheckpointQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointQuery.ProtoReflect.Descriptor instead.
 func (*CheckpointQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{92}
+	return file_shard_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *CheckpointQuery) GetRanges() []*leasepb.HashRange {
@@ -8472,7 +8719,7 @@ type TransferLeaderQuery struct {
 
 func (x *TransferLeaderQuery) Reset() {
 	*x = TransferLeaderQuery{}
-	mi := &file_shard_proto_msgTypes[93]
+	mi := &file_shard_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8484,7 +8731,7 @@ func (x *TransferLeaderQuery) String() string {
 func (*TransferLeaderQuery) ProtoMessage() {}
 
 func (x *TransferLeaderQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[93]
+	mi := &file_shard_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8497,7 +8744,7 @@ func (x *TransferLeaderQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderQuery.ProtoReflect.Descriptor instead.
 func (*TransferLeaderQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{93}
+	return file_shard_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *TransferLeaderQuery) GetNode() uint64 {
@@ -8519,7 +8766,7 @@ type CountQuery struct {
 
 func (x *CountQuery) Reset() {
 	*x = CountQuery{}
-	mi := &file_shard_proto_msgTypes[94]
+	mi := &file_shard_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8531,7 +8778,7 @@ func (x *CountQuery) String() string {
 func (*CountQuery) ProtoMessage() {}
 
 func (x *CountQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[94]
+	mi := &file_shard_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8544,7 +8791,7 @@ func (x *CountQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountQuery.ProtoReflect.Descriptor instead.
 func (*CountQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{94}
+	return file_shard_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *CountQuery) GetRanges() []*leasepb.HashRange {
@@ -8574,7 +8821,7 @@ type Count struct {
 
 func (x *Count) Reset() {
 	*x = Count{}
-	mi := &file_shard_proto_msgTypes[95]
+	mi := &file_shard_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8586,7 +8833,7 @@ func (x *Count) String() string {
 func (*Count) ProtoMessage() {}
 
 func (x *Count) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[95]
+	mi := &file_shard_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8599,7 +8846,7 @@ func (x *Count) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Count.ProtoReflect.Descriptor instead.
 func (*Count) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{95}
+	return file_shard_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Count) GetNamespaces() uint64 {
@@ -8650,7 +8897,7 @@ type ExportedChunkQuery struct {
 
 func (x *ExportedChunkQuery) Reset() {
 	*x = ExportedChunkQuery{}
-	mi := &file_shard_proto_msgTypes[96]
+	mi := &file_shard_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8662,7 +8909,7 @@ func (x *ExportedChunkQuery) String() string {
 func (*ExportedChunkQuery) ProtoMessage() {}
 
 func (x *ExportedChunkQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[96]
+	mi := &file_shard_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8675,7 +8922,7 @@ func (x *ExportedChunkQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedChunkQuery.ProtoReflect.Descriptor instead.
 func (*ExportedChunkQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{96}
+	return file_shard_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ExportedChunkQuery) GetMove() uint64 {
@@ -8712,7 +8959,7 @@ type ExportedChunk struct {
 
 func (x *ExportedChunk) Reset() {
 	*x = ExportedChunk{}
-	mi := &file_shard_proto_msgTypes[97]
+	mi := &file_shard_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8724,7 +8971,7 @@ func (x *ExportedChunk) String() string {
 func (*ExportedChunk) ProtoMessage() {}
 
 func (x *ExportedChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[97]
+	mi := &file_shard_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8737,7 +8984,7 @@ func (x *ExportedChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedChunk.ProtoReflect.Descriptor instead.
 func (*ExportedChunk) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{97}
+	return file_shard_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ExportedChunk) GetChunk() []byte {
@@ -8790,7 +9037,7 @@ type BackupQuery struct {
 
 func (x *BackupQuery) Reset() {
 	*x = BackupQuery{}
-	mi := &file_shard_proto_msgTypes[98]
+	mi := &file_shard_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8802,7 +9049,7 @@ func (x *BackupQuery) String() string {
 func (*BackupQuery) ProtoMessage() {}
 
 func (x *BackupQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[98]
+	mi := &file_shard_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8815,7 +9062,7 @@ func (x *BackupQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupQuery.ProtoReflect.Descriptor instead.
 func (*BackupQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{98}
+	return file_shard_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *BackupQuery) GetBackup() uint64 {
@@ -8856,7 +9103,7 @@ type BackupChunk struct {
 
 func (x *BackupChunk) Reset() {
 	*x = BackupChunk{}
-	mi := &file_shard_proto_msgTypes[99]
+	mi := &file_shard_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8868,7 +9115,7 @@ func (x *BackupChunk) String() string {
 func (*BackupChunk) ProtoMessage() {}
 
 func (x *BackupChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[99]
+	mi := &file_shard_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8881,7 +9128,7 @@ func (x *BackupChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupChunk.ProtoReflect.Descriptor instead.
 func (*BackupChunk) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{99}
+	return file_shard_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *BackupChunk) GetNoCommitPending() bool {
@@ -8913,7 +9160,7 @@ type KeepaliveQuery struct {
 
 func (x *KeepaliveQuery) Reset() {
 	*x = KeepaliveQuery{}
-	mi := &file_shard_proto_msgTypes[100]
+	mi := &file_shard_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8925,7 +9172,7 @@ func (x *KeepaliveQuery) String() string {
 func (*KeepaliveQuery) ProtoMessage() {}
 
 func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[100]
+	mi := &file_shard_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8938,7 +9185,7 @@ func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepaliveQuery.ProtoReflect.Descriptor instead.
 func (*KeepaliveQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{100}
+	return file_shard_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *KeepaliveQuery) GetLeases() []byte {
@@ -8973,7 +9220,7 @@ type HeldLocksQuery struct {
 
 func (x *HeldLocksQuery) Reset() {
 	*x = HeldLocksQuery{}
-	mi := &file_shard_proto_msgTypes[101]
+	mi := &file_shard_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8985,7 +9232,7 @@ func (x *HeldLocksQuery) String() string {
 func (*HeldLocksQuery) ProtoMessage() {}
 
 func (x *HeldLocksQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[101]
+	mi := &file_shard_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8998,7 +9245,7 @@ func (x *HeldLocksQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLocksQuery.ProtoReflect.Descriptor instead.
 func (*HeldLocksQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{101}
+	return file_shard_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *HeldLocksQuery) GetLease() []byte {
@@ -9024,7 +9271,7 @@ type HeldLocks struct {
 
 func (x *HeldLocks) Reset() {
 	*x = HeldLocks{}
-	mi := &file_shard_proto_msgTypes[102]
+	mi := &file_shard_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9036,7 +9283,7 @@ func (x *HeldLocks) String() string {
 func (*HeldLocks) ProtoMessage() {}
 
 func (x *HeldLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[102]
+	mi := &file_shard_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9049,7 +9296,7 @@ func (x *HeldLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLocks.ProtoReflect.Descriptor instead.
 func (*HeldLocks) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{102}
+	return file_shard_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *HeldLocks) GetHoldings() []Holding {
@@ -9135,7 +9382,7 @@ const file_shard_proto_rawDesc = "" +
 	"\n" +
 	"token_uses\x18( \x01(\v2\x1c.lockd.sharding.v1.TokenUsesR\ttokenUses\x125\n" +
 	"\x06report\x18) \x01(\v2\x1d.lockd.sharding.v1.NodeReportR\x06report\x12#\n" +
-	"\raccess_digest\x182 \x01(\x04R\faccessDigest\"\xd6\x02\n" +
+	"\raccess_digest\x182 \x01(\x04R\faccessDigest\"\x87\x03\n" +
 	"\n" +
 	"NodeReport\x12&\n" +
 	"\x0fstarted_unix_ms\x18\x01 \x01(\x03R\rstartedUnixMs\x12\x16\n" +
@@ -9147,7 +9394,21 @@ const file_shard_proto_rawDesc = "" +
 	"disk_bytes\x18\x05 \x01(\x04R\tdiskBytes\x12&\n" +
 	"\x0fdisk_free_bytes\x18\x06 \x01(\x04R\rdiskFreeBytes\x12-\n" +
 	"\x13last_backup_unix_ms\x18\a \x01(\x03R\x10lastBackupUnixMs\x125\n" +
-	"\x06tables\x18\b \x03(\v2\x1d.lockd.sharding.v1.TableUsageR\x06tables\"L\n" +
+	"\x06tables\x18\b \x03(\v2\x1d.lockd.sharding.v1.TableUsageR\x06tables\x12/\n" +
+	"\x04load\x18\t \x01(\v2\x1b.lockd.sharding.v1.NodeLoadR\x04load\"\x99\x02\n" +
+	"\bNodeLoad\x12\x12\n" +
+	"\x04boot\x18\x01 \x01(\x04R\x04boot\x12\x1b\n" +
+	"\tuptime_ms\x18\x02 \x01(\x03R\buptimeMs\x12\x15\n" +
+	"\x06cpu_ms\x18\x03 \x01(\x03R\x05cpuMs\x12\x12\n" +
+	"\x04shed\x18\x04 \x01(\x04R\x04shed\x12\x14\n" +
+	"\x05cores\x18\x05 \x01(\x01R\x05cores\x12\x1d\n" +
+	"\n" +
+	"led_groups\x18\x06 \x01(\rR\tledGroups\x12 \n" +
+	"\vconnections\x18\a \x01(\rR\vconnections\x12'\n" +
+	"\x0fmax_connections\x18\b \x01(\rR\x0emaxConnections\x12\x14\n" +
+	"\x05waits\x18\t \x01(\rR\x05waits\x12\x1b\n" +
+	"\tmax_waits\x18\n" +
+	" \x01(\rR\bmaxWaits\"L\n" +
 	"\n" +
 	"TableUsage\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
@@ -9344,7 +9605,7 @@ const file_shard_proto_rawDesc = "" +
 	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04lock\x18\x04 \x01(\tR\x04lock\x12)\n" +
 	"\x10behind_multilock\x18\x05 \x01(\bR\x0fbehindMultilock\x12#\n" +
-	"\rwaiting_lease\x18\x06 \x01(\fR\fwaitingLease\"\xd9\v\n" +
+	"\rwaiting_lease\x18\x06 \x01(\fR\fwaitingLease\"\xab\f\n" +
 	"\rSystemCommand\x12<\n" +
 	"\tbootstrap\x18\x01 \x01(\v2\x1c.lockd.sharding.v1.BootstrapH\x00R\tbootstrap\x12F\n" +
 	"\rregister_node\x18\x02 \x01(\v2\x1f.lockd.sharding.v1.RegisterNodeH\x00R\fregisterNode\x12C\n" +
@@ -9369,7 +9630,8 @@ const file_shard_proto_rawDesc = "" +
 	"\x11raise_longest_ttl\x18\x1f \x01(\v2\".lockd.sharding.v1.RaiseLongestTTLH\x00R\x0fraiseLongestTtl\x12=\n" +
 	"\n" +
 	"pin_leader\x18  \x01(\v2\x1c.lockd.sharding.v1.PinLeaderH\x00R\tpinLeader\x12^\n" +
-	"\x15checkpoint_countdowns\x18! \x01(\v2'.lockd.sharding.v1.CheckpointCountdownsH\x00R\x14checkpointCountdowns\x12\x1c\n" +
+	"\x15checkpoint_countdowns\x18! \x01(\v2'.lockd.sharding.v1.CheckpointCountdownsH\x00R\x14checkpointCountdowns\x12P\n" +
+	"\x11set_leader_spread\x18\" \x01(\v2\".lockd.sharding.v1.SetLeaderSpreadH\x00R\x0fsetLeaderSpread\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x14 \x01(\x03R\batUnixMs\x12\x16\n" +
 	"\x06format\x18\x15 \x01(\x04R\x06format\x12E\n" +
@@ -9549,7 +9811,12 @@ const file_shard_proto_rawDesc = "" +
 	"\tLeaderPin\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x17\n" +
-	"\aleft_ms\x18\x03 \x01(\x03R\x06leftMs\"8\n" +
+	"\aleft_ms\x18\x03 \x01(\x03R\x06leftMs\"J\n" +
+	"\x0fSetLeaderSpread\x127\n" +
+	"\x06spread\x18\x01 \x01(\v2\x1f.lockd.sharding.v1.LeaderSpreadR\x06spread\"O\n" +
+	"\fLeaderSpread\x12\x16\n" +
+	"\x06reason\x18\x01 \x01(\tR\x06reason\x12'\n" +
+	"\x0fshed_millicores\x18\x02 \x01(\rR\x0eshedMillicores\"8\n" +
 	"\n" +
 	"RetireNode\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12\x16\n" +
@@ -9625,7 +9892,7 @@ const file_shard_proto_rawDesc = "" +
 	"\x06closed\x18\x05 \x01(\bR\x06closed\"@\n" +
 	"\vRingSegment\x12\x1b\n" +
 	"\tlast_hash\x18\x01 \x01(\x06R\blastHash\x12\x14\n" +
-	"\x05group\x18\x02 \x01(\x04R\x05group\"\xaa\t\n" +
+	"\x05group\x18\x02 \x01(\x04R\x05group\"\xf0\t\n" +
 	"\vSystemState\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\fR\x06secret\x12\x14\n" +
@@ -9655,7 +9922,8 @@ const file_shard_proto_rawDesc = "" +
 	"\x10counted_all_ttls\x18  \x01(\bR\x0ecountedAllTtls\x12U\n" +
 	"\x13idempotency_records\x18\x17 \x03(\v2$.lockd.sharding.v1.IdempotencyRecordR\x12idempotencyRecords\x12=\n" +
 	"\vleader_pins\x18! \x03(\v2\x1c.lockd.sharding.v1.LeaderPinR\n" +
-	"leaderPins\"\xc5\x01\n" +
+	"leaderPins\x12D\n" +
+	"\rleader_spread\x18\" \x01(\v2\x1f.lockd.sharding.v1.LeaderSpreadR\fleaderSpread\"\xc5\x01\n" +
 	"\rSystemApplied\x12\x16\n" +
 	"\x06change\x18\x01 \x01(\x04R\x06change\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\tR\arefused\x12!\n" +
@@ -9851,7 +10119,7 @@ func file_shard_proto_rawDescGZIP() []byte {
 }
 
 var file_shard_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 104)
+var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 107)
 var file_shard_proto_goTypes = []any{
 	(Outcome)(0),                     // 0: lockd.sharding.v1.Outcome
 	(RefusalReason)(0),               // 1: lockd.sharding.v1.RefusalReason
@@ -9869,294 +10137,301 @@ var file_shard_proto_goTypes = []any{
 	(*AdoptedQuery)(nil),             // 13: lockd.sharding.v1.AdoptedQuery
 	(*Adopted)(nil),                  // 14: lockd.sharding.v1.Adopted
 	(*NodeReport)(nil),               // 15: lockd.sharding.v1.NodeReport
-	(*TableUsage)(nil),               // 16: lockd.sharding.v1.TableUsage
-	(*GroupTotals)(nil),              // 17: lockd.sharding.v1.GroupTotals
-	(*NamespaceSummary)(nil),         // 18: lockd.sharding.v1.NamespaceSummary
-	(*TokenUses)(nil),                // 19: lockd.sharding.v1.TokenUses
-	(*LockQuery)(nil),                // 20: lockd.sharding.v1.LockQuery
-	(*EventsQuery)(nil),              // 21: lockd.sharding.v1.EventsQuery
-	(*HistoryQuery)(nil),             // 22: lockd.sharding.v1.HistoryQuery
-	(*LeaseQuery)(nil),               // 23: lockd.sharding.v1.LeaseQuery
-	(*ChangeTTL)(nil),                // 24: lockd.sharding.v1.ChangeTTL
-	(*LocksQuery)(nil),               // 25: lockd.sharding.v1.LocksQuery
-	(*LeasesQuery)(nil),              // 26: lockd.sharding.v1.LeasesQuery
-	(*JobsQuery)(nil),                // 27: lockd.sharding.v1.JobsQuery
-	(*LockPattern)(nil),              // 28: lockd.sharding.v1.LockPattern
-	(*TransactionQuery)(nil),         // 29: lockd.sharding.v1.TransactionQuery
-	(*RemoteLeaseQuery)(nil),         // 30: lockd.sharding.v1.RemoteLeaseQuery
-	(*TransactionsQuery)(nil),        // 31: lockd.sharding.v1.TransactionsQuery
-	(*WaitsQuery)(nil),               // 32: lockd.sharding.v1.WaitsQuery
-	(*DeadlocksQuery)(nil),           // 33: lockd.sharding.v1.DeadlocksQuery
-	(*NamespacesQuery)(nil),          // 34: lockd.sharding.v1.NamespacesQuery
-	(*Answer)(nil),                   // 35: lockd.sharding.v1.Answer
-	(*Events)(nil),                   // 36: lockd.sharding.v1.Events
-	(*TransactionOutcome)(nil),       // 37: lockd.sharding.v1.TransactionOutcome
-	(*InFlight)(nil),                 // 38: lockd.sharding.v1.InFlight
-	(*InFlightTransaction)(nil),      // 39: lockd.sharding.v1.InFlightTransaction
-	(*InDoubt)(nil),                  // 40: lockd.sharding.v1.InDoubt
-	(*Refusal)(nil),                  // 41: lockd.sharding.v1.Refusal
-	(*Renewals)(nil),                 // 42: lockd.sharding.v1.Renewals
-	(*Renewal)(nil),                  // 43: lockd.sharding.v1.Renewal
-	(*Page)(nil),                     // 44: lockd.sharding.v1.Page
-	(*Deadlocks)(nil),                // 45: lockd.sharding.v1.Deadlocks
-	(*Deadlock)(nil),                 // 46: lockd.sharding.v1.Deadlock
-	(*DeadlockedLease)(nil),          // 47: lockd.sharding.v1.DeadlockedLease
-	(*SystemCommand)(nil),            // 48: lockd.sharding.v1.SystemCommand
-	(*SystemKey)(nil),                // 49: lockd.sharding.v1.SystemKey
-	(*IdempotencyRecord)(nil),        // 50: lockd.sharding.v1.IdempotencyRecord
-	(*FirstAttempt)(nil),             // 51: lockd.sharding.v1.FirstAttempt
-	(*Bootstrap)(nil),                // 52: lockd.sharding.v1.Bootstrap
-	(*GrantPause)(nil),               // 53: lockd.sharding.v1.GrantPause
-	(*ShortenGrantPause)(nil),        // 54: lockd.sharding.v1.ShortenGrantPause
-	(*RaiseLongestTTL)(nil),          // 55: lockd.sharding.v1.RaiseLongestTTL
-	(*LeaseKey)(nil),                 // 56: lockd.sharding.v1.LeaseKey
-	(*CheckpointCountdowns)(nil),     // 57: lockd.sharding.v1.CheckpointCountdowns
-	(*RotateLeaseKey)(nil),           // 58: lockd.sharding.v1.RotateLeaseKey
-	(*ForgetLeaseKey)(nil),           // 59: lockd.sharding.v1.ForgetLeaseKey
-	(*Access)(nil),                   // 60: lockd.sharding.v1.Access
-	(*AccessToken)(nil),              // 61: lockd.sharding.v1.AccessToken
-	(*AccessIssuer)(nil),             // 62: lockd.sharding.v1.AccessIssuer
-	(*AccessGrant)(nil),              // 63: lockd.sharding.v1.AccessGrant
-	(*ChangeAccess)(nil),             // 64: lockd.sharding.v1.ChangeAccess
-	(*Authority)(nil),                // 65: lockd.sharding.v1.Authority
-	(*Invitation)(nil),               // 66: lockd.sharding.v1.Invitation
-	(*InvitationMaker)(nil),          // 67: lockd.sharding.v1.InvitationMaker
-	(*Group)(nil),                    // 68: lockd.sharding.v1.Group
-	(*Node)(nil),                     // 69: lockd.sharding.v1.Node
-	(*AddNode)(nil),                  // 70: lockd.sharding.v1.AddNode
-	(*PlaceReplica)(nil),             // 71: lockd.sharding.v1.PlaceReplica
-	(*PinLeader)(nil),                // 72: lockd.sharding.v1.PinLeader
-	(*LeaderPin)(nil),                // 73: lockd.sharding.v1.LeaderPin
-	(*RetireNode)(nil),               // 74: lockd.sharding.v1.RetireNode
-	(*RegisterNode)(nil),             // 75: lockd.sharding.v1.RegisterNode
-	(*Change)(nil),                   // 76: lockd.sharding.v1.Change
-	(*QueueChange)(nil),              // 77: lockd.sharding.v1.QueueChange
-	(*SetChangeState)(nil),           // 78: lockd.sharding.v1.SetChangeState
-	(*CancelChange)(nil),             // 79: lockd.sharding.v1.CancelChange
-	(*AddGroups)(nil),                // 80: lockd.sharding.v1.AddGroups
-	(*DropGroup)(nil),                // 81: lockd.sharding.v1.DropGroup
-	(*Move)(nil),                     // 82: lockd.sharding.v1.Move
-	(*OpenMove)(nil),                 // 83: lockd.sharding.v1.OpenMove
-	(*EndMove)(nil),                  // 84: lockd.sharding.v1.EndMove
-	(*RingSegment)(nil),              // 85: lockd.sharding.v1.RingSegment
-	(*SystemState)(nil),              // 86: lockd.sharding.v1.SystemState
-	(*SystemApplied)(nil),            // 87: lockd.sharding.v1.SystemApplied
-	(*ChangesQuery)(nil),             // 88: lockd.sharding.v1.ChangesQuery
-	(*Changes)(nil),                  // 89: lockd.sharding.v1.Changes
-	(*Silence)(nil),                  // 90: lockd.sharding.v1.Silence
-	(*JoinRequest)(nil),              // 91: lockd.sharding.v1.JoinRequest
-	(*Rejoin)(nil),                   // 92: lockd.sharding.v1.Rejoin
-	(*VacateQuery)(nil),              // 93: lockd.sharding.v1.VacateQuery
-	(*Vacancy)(nil),                  // 94: lockd.sharding.v1.Vacancy
-	(*JoinReply)(nil),                // 95: lockd.sharding.v1.JoinReply
-	(*NodeCertificate)(nil),          // 96: lockd.sharding.v1.NodeCertificate
-	(*MembersQuery)(nil),             // 97: lockd.sharding.v1.MembersQuery
-	(*ChangeMember)(nil),             // 98: lockd.sharding.v1.ChangeMember
-	(*Members)(nil),                  // 99: lockd.sharding.v1.Members
-	(*CheckpointQuery)(nil),          // 100: lockd.sharding.v1.CheckpointQuery
-	(*TransferLeaderQuery)(nil),      // 101: lockd.sharding.v1.TransferLeaderQuery
-	(*CountQuery)(nil),               // 102: lockd.sharding.v1.CountQuery
-	(*Count)(nil),                    // 103: lockd.sharding.v1.Count
-	(*ExportedChunkQuery)(nil),       // 104: lockd.sharding.v1.ExportedChunkQuery
-	(*ExportedChunk)(nil),            // 105: lockd.sharding.v1.ExportedChunk
-	(*BackupQuery)(nil),              // 106: lockd.sharding.v1.BackupQuery
-	(*BackupChunk)(nil),              // 107: lockd.sharding.v1.BackupChunk
-	(*KeepaliveQuery)(nil),           // 108: lockd.sharding.v1.KeepaliveQuery
-	(*HeldLocksQuery)(nil),           // 109: lockd.sharding.v1.HeldLocksQuery
-	(*HeldLocks)(nil),                // 110: lockd.sharding.v1.HeldLocks
-	nil,                              // 111: lockd.sharding.v1.TokenUses.LastUnixMsEntry
-	(*leasepb.ReleaseRef)(nil),       // 112: lockd.lease.v1.ReleaseRef
-	(*leasepb.Command)(nil),          // 113: lockd.lease.v1.Command
-	(*leasepb.Grant)(nil),            // 114: lockd.lease.v1.Grant
-	(*leasepb.EmptyRemoteLease)(nil), // 115: lockd.lease.v1.EmptyRemoteLease
-	(*leasepb.Result)(nil),           // 116: lockd.lease.v1.Result
-	(*leasepb.LockView)(nil),         // 117: lockd.lease.v1.LockView
-	(*leasepb.LeaseView)(nil),        // 118: lockd.lease.v1.LeaseView
-	(*leasepb.LockHistory)(nil),      // 119: lockd.lease.v1.LockHistory
-	(*leasepb.Event)(nil),            // 120: lockd.lease.v1.Event
-	(*leasepb.PreparedLock)(nil),     // 121: lockd.lease.v1.PreparedLock
-	(*leasepb.Attempt)(nil),          // 122: lockd.lease.v1.Attempt
-	(*leasepb.HashRange)(nil),        // 123: lockd.lease.v1.HashRange
-	(*leasepb.LockRef)(nil),          // 124: lockd.lease.v1.LockRef
-	(*leasepb.LostLock)(nil),         // 125: lockd.lease.v1.LostLock
-	(*leasepb.Waiter)(nil),           // 126: lockd.lease.v1.Waiter
-	(*leasepb.JobView)(nil),          // 127: lockd.lease.v1.JobView
-	(*leasepb.CopyRecords)(nil),      // 128: lockd.lease.v1.CopyRecords
+	(*NodeLoad)(nil),                 // 16: lockd.sharding.v1.NodeLoad
+	(*TableUsage)(nil),               // 17: lockd.sharding.v1.TableUsage
+	(*GroupTotals)(nil),              // 18: lockd.sharding.v1.GroupTotals
+	(*NamespaceSummary)(nil),         // 19: lockd.sharding.v1.NamespaceSummary
+	(*TokenUses)(nil),                // 20: lockd.sharding.v1.TokenUses
+	(*LockQuery)(nil),                // 21: lockd.sharding.v1.LockQuery
+	(*EventsQuery)(nil),              // 22: lockd.sharding.v1.EventsQuery
+	(*HistoryQuery)(nil),             // 23: lockd.sharding.v1.HistoryQuery
+	(*LeaseQuery)(nil),               // 24: lockd.sharding.v1.LeaseQuery
+	(*ChangeTTL)(nil),                // 25: lockd.sharding.v1.ChangeTTL
+	(*LocksQuery)(nil),               // 26: lockd.sharding.v1.LocksQuery
+	(*LeasesQuery)(nil),              // 27: lockd.sharding.v1.LeasesQuery
+	(*JobsQuery)(nil),                // 28: lockd.sharding.v1.JobsQuery
+	(*LockPattern)(nil),              // 29: lockd.sharding.v1.LockPattern
+	(*TransactionQuery)(nil),         // 30: lockd.sharding.v1.TransactionQuery
+	(*RemoteLeaseQuery)(nil),         // 31: lockd.sharding.v1.RemoteLeaseQuery
+	(*TransactionsQuery)(nil),        // 32: lockd.sharding.v1.TransactionsQuery
+	(*WaitsQuery)(nil),               // 33: lockd.sharding.v1.WaitsQuery
+	(*DeadlocksQuery)(nil),           // 34: lockd.sharding.v1.DeadlocksQuery
+	(*NamespacesQuery)(nil),          // 35: lockd.sharding.v1.NamespacesQuery
+	(*Answer)(nil),                   // 36: lockd.sharding.v1.Answer
+	(*Events)(nil),                   // 37: lockd.sharding.v1.Events
+	(*TransactionOutcome)(nil),       // 38: lockd.sharding.v1.TransactionOutcome
+	(*InFlight)(nil),                 // 39: lockd.sharding.v1.InFlight
+	(*InFlightTransaction)(nil),      // 40: lockd.sharding.v1.InFlightTransaction
+	(*InDoubt)(nil),                  // 41: lockd.sharding.v1.InDoubt
+	(*Refusal)(nil),                  // 42: lockd.sharding.v1.Refusal
+	(*Renewals)(nil),                 // 43: lockd.sharding.v1.Renewals
+	(*Renewal)(nil),                  // 44: lockd.sharding.v1.Renewal
+	(*Page)(nil),                     // 45: lockd.sharding.v1.Page
+	(*Deadlocks)(nil),                // 46: lockd.sharding.v1.Deadlocks
+	(*Deadlock)(nil),                 // 47: lockd.sharding.v1.Deadlock
+	(*DeadlockedLease)(nil),          // 48: lockd.sharding.v1.DeadlockedLease
+	(*SystemCommand)(nil),            // 49: lockd.sharding.v1.SystemCommand
+	(*SystemKey)(nil),                // 50: lockd.sharding.v1.SystemKey
+	(*IdempotencyRecord)(nil),        // 51: lockd.sharding.v1.IdempotencyRecord
+	(*FirstAttempt)(nil),             // 52: lockd.sharding.v1.FirstAttempt
+	(*Bootstrap)(nil),                // 53: lockd.sharding.v1.Bootstrap
+	(*GrantPause)(nil),               // 54: lockd.sharding.v1.GrantPause
+	(*ShortenGrantPause)(nil),        // 55: lockd.sharding.v1.ShortenGrantPause
+	(*RaiseLongestTTL)(nil),          // 56: lockd.sharding.v1.RaiseLongestTTL
+	(*LeaseKey)(nil),                 // 57: lockd.sharding.v1.LeaseKey
+	(*CheckpointCountdowns)(nil),     // 58: lockd.sharding.v1.CheckpointCountdowns
+	(*RotateLeaseKey)(nil),           // 59: lockd.sharding.v1.RotateLeaseKey
+	(*ForgetLeaseKey)(nil),           // 60: lockd.sharding.v1.ForgetLeaseKey
+	(*Access)(nil),                   // 61: lockd.sharding.v1.Access
+	(*AccessToken)(nil),              // 62: lockd.sharding.v1.AccessToken
+	(*AccessIssuer)(nil),             // 63: lockd.sharding.v1.AccessIssuer
+	(*AccessGrant)(nil),              // 64: lockd.sharding.v1.AccessGrant
+	(*ChangeAccess)(nil),             // 65: lockd.sharding.v1.ChangeAccess
+	(*Authority)(nil),                // 66: lockd.sharding.v1.Authority
+	(*Invitation)(nil),               // 67: lockd.sharding.v1.Invitation
+	(*InvitationMaker)(nil),          // 68: lockd.sharding.v1.InvitationMaker
+	(*Group)(nil),                    // 69: lockd.sharding.v1.Group
+	(*Node)(nil),                     // 70: lockd.sharding.v1.Node
+	(*AddNode)(nil),                  // 71: lockd.sharding.v1.AddNode
+	(*PlaceReplica)(nil),             // 72: lockd.sharding.v1.PlaceReplica
+	(*PinLeader)(nil),                // 73: lockd.sharding.v1.PinLeader
+	(*LeaderPin)(nil),                // 74: lockd.sharding.v1.LeaderPin
+	(*SetLeaderSpread)(nil),          // 75: lockd.sharding.v1.SetLeaderSpread
+	(*LeaderSpread)(nil),             // 76: lockd.sharding.v1.LeaderSpread
+	(*RetireNode)(nil),               // 77: lockd.sharding.v1.RetireNode
+	(*RegisterNode)(nil),             // 78: lockd.sharding.v1.RegisterNode
+	(*Change)(nil),                   // 79: lockd.sharding.v1.Change
+	(*QueueChange)(nil),              // 80: lockd.sharding.v1.QueueChange
+	(*SetChangeState)(nil),           // 81: lockd.sharding.v1.SetChangeState
+	(*CancelChange)(nil),             // 82: lockd.sharding.v1.CancelChange
+	(*AddGroups)(nil),                // 83: lockd.sharding.v1.AddGroups
+	(*DropGroup)(nil),                // 84: lockd.sharding.v1.DropGroup
+	(*Move)(nil),                     // 85: lockd.sharding.v1.Move
+	(*OpenMove)(nil),                 // 86: lockd.sharding.v1.OpenMove
+	(*EndMove)(nil),                  // 87: lockd.sharding.v1.EndMove
+	(*RingSegment)(nil),              // 88: lockd.sharding.v1.RingSegment
+	(*SystemState)(nil),              // 89: lockd.sharding.v1.SystemState
+	(*SystemApplied)(nil),            // 90: lockd.sharding.v1.SystemApplied
+	(*ChangesQuery)(nil),             // 91: lockd.sharding.v1.ChangesQuery
+	(*Changes)(nil),                  // 92: lockd.sharding.v1.Changes
+	(*Silence)(nil),                  // 93: lockd.sharding.v1.Silence
+	(*JoinRequest)(nil),              // 94: lockd.sharding.v1.JoinRequest
+	(*Rejoin)(nil),                   // 95: lockd.sharding.v1.Rejoin
+	(*VacateQuery)(nil),              // 96: lockd.sharding.v1.VacateQuery
+	(*Vacancy)(nil),                  // 97: lockd.sharding.v1.Vacancy
+	(*JoinReply)(nil),                // 98: lockd.sharding.v1.JoinReply
+	(*NodeCertificate)(nil),          // 99: lockd.sharding.v1.NodeCertificate
+	(*MembersQuery)(nil),             // 100: lockd.sharding.v1.MembersQuery
+	(*ChangeMember)(nil),             // 101: lockd.sharding.v1.ChangeMember
+	(*Members)(nil),                  // 102: lockd.sharding.v1.Members
+	(*CheckpointQuery)(nil),          // 103: lockd.sharding.v1.CheckpointQuery
+	(*TransferLeaderQuery)(nil),      // 104: lockd.sharding.v1.TransferLeaderQuery
+	(*CountQuery)(nil),               // 105: lockd.sharding.v1.CountQuery
+	(*Count)(nil),                    // 106: lockd.sharding.v1.Count
+	(*ExportedChunkQuery)(nil),       // 107: lockd.sharding.v1.ExportedChunkQuery
+	(*ExportedChunk)(nil),            // 108: lockd.sharding.v1.ExportedChunk
+	(*BackupQuery)(nil),              // 109: lockd.sharding.v1.BackupQuery
+	(*BackupChunk)(nil),              // 110: lockd.sharding.v1.BackupChunk
+	(*KeepaliveQuery)(nil),           // 111: lockd.sharding.v1.KeepaliveQuery
+	(*HeldLocksQuery)(nil),           // 112: lockd.sharding.v1.HeldLocksQuery
+	(*HeldLocks)(nil),                // 113: lockd.sharding.v1.HeldLocks
+	nil,                              // 114: lockd.sharding.v1.TokenUses.LastUnixMsEntry
+	(*leasepb.ReleaseRef)(nil),       // 115: lockd.lease.v1.ReleaseRef
+	(*leasepb.Command)(nil),          // 116: lockd.lease.v1.Command
+	(*leasepb.Grant)(nil),            // 117: lockd.lease.v1.Grant
+	(*leasepb.EmptyRemoteLease)(nil), // 118: lockd.lease.v1.EmptyRemoteLease
+	(*leasepb.Result)(nil),           // 119: lockd.lease.v1.Result
+	(*leasepb.LockView)(nil),         // 120: lockd.lease.v1.LockView
+	(*leasepb.LeaseView)(nil),        // 121: lockd.lease.v1.LeaseView
+	(*leasepb.LockHistory)(nil),      // 122: lockd.lease.v1.LockHistory
+	(*leasepb.Event)(nil),            // 123: lockd.lease.v1.Event
+	(*leasepb.PreparedLock)(nil),     // 124: lockd.lease.v1.PreparedLock
+	(*leasepb.Attempt)(nil),          // 125: lockd.lease.v1.Attempt
+	(*leasepb.HashRange)(nil),        // 126: lockd.lease.v1.HashRange
+	(*leasepb.LockRef)(nil),          // 127: lockd.lease.v1.LockRef
+	(*leasepb.LostLock)(nil),         // 128: lockd.lease.v1.LostLock
+	(*leasepb.Waiter)(nil),           // 129: lockd.lease.v1.Waiter
+	(*leasepb.JobView)(nil),          // 130: lockd.lease.v1.JobView
+	(*leasepb.CopyRecords)(nil),      // 131: lockd.lease.v1.CopyRecords
 }
 var file_shard_proto_depIdxs = []int32{
-	20,  // 0: lockd.sharding.v1.Request.lock:type_name -> lockd.sharding.v1.LockQuery
-	23,  // 1: lockd.sharding.v1.Request.lease:type_name -> lockd.sharding.v1.LeaseQuery
-	25,  // 2: lockd.sharding.v1.Request.locks:type_name -> lockd.sharding.v1.LocksQuery
-	26,  // 3: lockd.sharding.v1.Request.leases:type_name -> lockd.sharding.v1.LeasesQuery
-	34,  // 4: lockd.sharding.v1.Request.namespaces:type_name -> lockd.sharding.v1.NamespacesQuery
-	29,  // 5: lockd.sharding.v1.Request.transaction:type_name -> lockd.sharding.v1.TransactionQuery
-	30,  // 6: lockd.sharding.v1.Request.remote_lease:type_name -> lockd.sharding.v1.RemoteLeaseQuery
-	31,  // 7: lockd.sharding.v1.Request.transactions:type_name -> lockd.sharding.v1.TransactionsQuery
-	88,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
-	104, // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
-	102, // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
-	101, // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
-	97,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
-	98,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
-	106, // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
-	21,  // 15: lockd.sharding.v1.Request.events:type_name -> lockd.sharding.v1.EventsQuery
-	24,  // 16: lockd.sharding.v1.Request.change_ttl:type_name -> lockd.sharding.v1.ChangeTTL
+	21,  // 0: lockd.sharding.v1.Request.lock:type_name -> lockd.sharding.v1.LockQuery
+	24,  // 1: lockd.sharding.v1.Request.lease:type_name -> lockd.sharding.v1.LeaseQuery
+	26,  // 2: lockd.sharding.v1.Request.locks:type_name -> lockd.sharding.v1.LocksQuery
+	27,  // 3: lockd.sharding.v1.Request.leases:type_name -> lockd.sharding.v1.LeasesQuery
+	35,  // 4: lockd.sharding.v1.Request.namespaces:type_name -> lockd.sharding.v1.NamespacesQuery
+	30,  // 5: lockd.sharding.v1.Request.transaction:type_name -> lockd.sharding.v1.TransactionQuery
+	31,  // 6: lockd.sharding.v1.Request.remote_lease:type_name -> lockd.sharding.v1.RemoteLeaseQuery
+	32,  // 7: lockd.sharding.v1.Request.transactions:type_name -> lockd.sharding.v1.TransactionsQuery
+	91,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
+	107, // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
+	105, // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
+	104, // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
+	100, // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
+	101, // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
+	109, // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
+	22,  // 15: lockd.sharding.v1.Request.events:type_name -> lockd.sharding.v1.EventsQuery
+	25,  // 16: lockd.sharding.v1.Request.change_ttl:type_name -> lockd.sharding.v1.ChangeTTL
 	13,  // 17: lockd.sharding.v1.Request.adopted:type_name -> lockd.sharding.v1.AdoptedQuery
-	70,  // 18: lockd.sharding.v1.Request.check_admission:type_name -> lockd.sharding.v1.AddNode
-	32,  // 19: lockd.sharding.v1.Request.waits:type_name -> lockd.sharding.v1.WaitsQuery
-	33,  // 20: lockd.sharding.v1.Request.deadlocks:type_name -> lockd.sharding.v1.DeadlocksQuery
+	71,  // 18: lockd.sharding.v1.Request.check_admission:type_name -> lockd.sharding.v1.AddNode
+	33,  // 19: lockd.sharding.v1.Request.waits:type_name -> lockd.sharding.v1.WaitsQuery
+	34,  // 20: lockd.sharding.v1.Request.deadlocks:type_name -> lockd.sharding.v1.DeadlocksQuery
 	12,  // 21: lockd.sharding.v1.Request.full_notice:type_name -> lockd.sharding.v1.FullNotice
 	10,  // 22: lockd.sharding.v1.Request.confirm_lease:type_name -> lockd.sharding.v1.ConfirmLeaseQuery
 	11,  // 23: lockd.sharding.v1.Request.idle_leases:type_name -> lockd.sharding.v1.IdleLeasesQuery
-	100, // 24: lockd.sharding.v1.Request.checkpoint:type_name -> lockd.sharding.v1.CheckpointQuery
+	103, // 24: lockd.sharding.v1.Request.checkpoint:type_name -> lockd.sharding.v1.CheckpointQuery
 	9,   // 25: lockd.sharding.v1.Request.new_work:type_name -> lockd.sharding.v1.NewWorkQuery
-	109, // 26: lockd.sharding.v1.Request.held_locks:type_name -> lockd.sharding.v1.HeldLocksQuery
-	22,  // 27: lockd.sharding.v1.Request.history:type_name -> lockd.sharding.v1.HistoryQuery
-	27,  // 28: lockd.sharding.v1.Request.jobs:type_name -> lockd.sharding.v1.JobsQuery
-	93,  // 29: lockd.sharding.v1.Request.vacate:type_name -> lockd.sharding.v1.VacateQuery
-	112, // 30: lockd.sharding.v1.Request.renewed_locks:type_name -> lockd.lease.v1.ReleaseRef
-	113, // 31: lockd.sharding.v1.NewWorkQuery.command:type_name -> lockd.lease.v1.Command
-	114, // 32: lockd.sharding.v1.ConfirmLeaseQuery.grants:type_name -> lockd.lease.v1.Grant
-	115, // 33: lockd.sharding.v1.IdleLeasesQuery.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	19,  // 34: lockd.sharding.v1.Adopted.token_uses:type_name -> lockd.sharding.v1.TokenUses
+	112, // 26: lockd.sharding.v1.Request.held_locks:type_name -> lockd.sharding.v1.HeldLocksQuery
+	23,  // 27: lockd.sharding.v1.Request.history:type_name -> lockd.sharding.v1.HistoryQuery
+	28,  // 28: lockd.sharding.v1.Request.jobs:type_name -> lockd.sharding.v1.JobsQuery
+	96,  // 29: lockd.sharding.v1.Request.vacate:type_name -> lockd.sharding.v1.VacateQuery
+	115, // 30: lockd.sharding.v1.Request.renewed_locks:type_name -> lockd.lease.v1.ReleaseRef
+	116, // 31: lockd.sharding.v1.NewWorkQuery.command:type_name -> lockd.lease.v1.Command
+	117, // 32: lockd.sharding.v1.ConfirmLeaseQuery.grants:type_name -> lockd.lease.v1.Grant
+	118, // 33: lockd.sharding.v1.IdleLeasesQuery.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	20,  // 34: lockd.sharding.v1.Adopted.token_uses:type_name -> lockd.sharding.v1.TokenUses
 	15,  // 35: lockd.sharding.v1.Adopted.report:type_name -> lockd.sharding.v1.NodeReport
-	17,  // 36: lockd.sharding.v1.NodeReport.led_groups:type_name -> lockd.sharding.v1.GroupTotals
-	16,  // 37: lockd.sharding.v1.NodeReport.tables:type_name -> lockd.sharding.v1.TableUsage
-	18,  // 38: lockd.sharding.v1.GroupTotals.largest_namespaces:type_name -> lockd.sharding.v1.NamespaceSummary
-	18,  // 39: lockd.sharding.v1.GroupTotals.oldest_holds:type_name -> lockd.sharding.v1.NamespaceSummary
-	111, // 40: lockd.sharding.v1.TokenUses.last_unix_ms:type_name -> lockd.sharding.v1.TokenUses.LastUnixMsEntry
-	28,  // 41: lockd.sharding.v1.LeasesQuery.patterns:type_name -> lockd.sharding.v1.LockPattern
-	28,  // 42: lockd.sharding.v1.JobsQuery.patterns:type_name -> lockd.sharding.v1.LockPattern
-	41,  // 43: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
-	116, // 44: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
-	42,  // 45: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
-	117, // 46: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
-	118, // 47: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
-	44,  // 48: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
-	87,  // 49: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
-	37,  // 50: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
-	38,  // 51: lockd.sharding.v1.Answer.in_flight:type_name -> lockd.sharding.v1.InFlight
-	89,  // 52: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
-	105, // 53: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
-	103, // 54: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
-	99,  // 55: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
-	107, // 56: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
-	36,  // 57: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
-	14,  // 58: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
-	45,  // 59: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
-	110, // 60: lockd.sharding.v1.Answer.held_locks:type_name -> lockd.sharding.v1.HeldLocks
-	119, // 61: lockd.sharding.v1.Answer.history:type_name -> lockd.lease.v1.LockHistory
-	94,  // 62: lockd.sharding.v1.Answer.vacancy:type_name -> lockd.sharding.v1.Vacancy
-	120, // 63: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
-	0,   // 64: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
-	121, // 65: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
-	122, // 66: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
-	39,  // 67: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
-	40,  // 68: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
-	123, // 69: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
-	124, // 70: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
-	1,   // 71: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
-	43,  // 72: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
-	2,   // 73: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
-	125, // 74: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
-	7,   // 75: lockd.sharding.v1.Renewal.holdings:type_name -> lockd.sharding.v1.Holding
-	117, // 76: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
-	118, // 77: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
-	123, // 78: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
-	126, // 79: lockd.sharding.v1.Page.holding_waiters:type_name -> lockd.lease.v1.Waiter
-	127, // 80: lockd.sharding.v1.Page.jobs:type_name -> lockd.lease.v1.JobView
-	46,  // 81: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
-	47,  // 82: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
-	52,  // 83: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
-	75,  // 84: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
-	77,  // 85: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
-	78,  // 86: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
-	80,  // 87: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
-	81,  // 88: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
-	83,  // 89: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
-	84,  // 90: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
-	79,  // 91: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
-	70,  // 92: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
-	71,  // 93: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
-	74,  // 94: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
-	64,  // 95: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
-	58,  // 96: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
-	59,  // 97: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
-	54,  // 98: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
-	55,  // 99: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
-	72,  // 100: lockd.sharding.v1.SystemCommand.pin_leader:type_name -> lockd.sharding.v1.PinLeader
-	57,  // 101: lockd.sharding.v1.SystemCommand.checkpoint_countdowns:type_name -> lockd.sharding.v1.CheckpointCountdowns
-	49,  // 102: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
-	61,  // 103: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
-	66,  // 104: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
-	68,  // 105: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
-	69,  // 106: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
-	82,  // 107: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
-	60,  // 108: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
-	56,  // 109: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	65,  // 110: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
-	123, // 111: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
-	56,  // 112: lockd.sharding.v1.CheckpointCountdowns.lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	73,  // 113: lockd.sharding.v1.CheckpointCountdowns.pins:type_name -> lockd.sharding.v1.LeaderPin
-	61,  // 114: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
-	63,  // 115: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
-	62,  // 116: lockd.sharding.v1.Access.issuers:type_name -> lockd.sharding.v1.AccessIssuer
-	61,  // 117: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
-	63,  // 118: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
-	65,  // 119: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
-	66,  // 120: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
-	62,  // 121: lockd.sharding.v1.ChangeAccess.issuer:type_name -> lockd.sharding.v1.AccessIssuer
-	67,  // 122: lockd.sharding.v1.Invitation.maker:type_name -> lockd.sharding.v1.InvitationMaker
-	123, // 123: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
-	69,  // 124: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
-	69,  // 125: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
-	3,   // 126: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
-	4,   // 127: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
-	76,  // 128: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
-	4,   // 129: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
-	68,  // 130: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
-	123, // 131: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	5,   // 132: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
-	82,  // 133: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
-	5,   // 134: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
-	68,  // 135: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
-	69,  // 136: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
-	85,  // 137: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
-	76,  // 138: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
-	82,  // 139: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
-	68,  // 140: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
-	69,  // 141: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
-	60,  // 142: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
-	56,  // 143: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	65,  // 144: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
-	66,  // 145: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
-	53,  // 146: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
-	50,  // 147: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
-	73,  // 148: lockd.sharding.v1.SystemState.leader_pins:type_name -> lockd.sharding.v1.LeaderPin
-	51,  // 149: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
-	76,  // 150: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
-	82,  // 151: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
-	68,  // 152: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
-	90,  // 153: lockd.sharding.v1.Changes.silences:type_name -> lockd.sharding.v1.Silence
-	69,  // 154: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
-	92,  // 155: lockd.sharding.v1.JoinRequest.rejoin:type_name -> lockd.sharding.v1.Rejoin
-	70,  // 156: lockd.sharding.v1.VacateQuery.add:type_name -> lockd.sharding.v1.AddNode
-	92,  // 157: lockd.sharding.v1.VacateQuery.rejoin:type_name -> lockd.sharding.v1.Rejoin
-	69,  // 158: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
-	123, // 159: lockd.sharding.v1.CheckpointQuery.ranges:type_name -> lockd.lease.v1.HashRange
-	123, // 160: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
-	123, // 161: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
-	123, // 162: lockd.sharding.v1.ExportedChunkQuery.records_of:type_name -> lockd.lease.v1.HashRange
-	128, // 163: lockd.sharding.v1.ExportedChunk.records:type_name -> lockd.lease.v1.CopyRecords
-	6,   // 164: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
-	112, // 165: lockd.sharding.v1.KeepaliveQuery.locks:type_name -> lockd.lease.v1.ReleaseRef
-	112, // 166: lockd.sharding.v1.HeldLocksQuery.locks:type_name -> lockd.lease.v1.ReleaseRef
-	7,   // 167: lockd.sharding.v1.HeldLocks.holdings:type_name -> lockd.sharding.v1.Holding
-	168, // [168:168] is the sub-list for method output_type
-	168, // [168:168] is the sub-list for method input_type
-	168, // [168:168] is the sub-list for extension type_name
-	168, // [168:168] is the sub-list for extension extendee
-	0,   // [0:168] is the sub-list for field type_name
+	18,  // 36: lockd.sharding.v1.NodeReport.led_groups:type_name -> lockd.sharding.v1.GroupTotals
+	17,  // 37: lockd.sharding.v1.NodeReport.tables:type_name -> lockd.sharding.v1.TableUsage
+	16,  // 38: lockd.sharding.v1.NodeReport.load:type_name -> lockd.sharding.v1.NodeLoad
+	19,  // 39: lockd.sharding.v1.GroupTotals.largest_namespaces:type_name -> lockd.sharding.v1.NamespaceSummary
+	19,  // 40: lockd.sharding.v1.GroupTotals.oldest_holds:type_name -> lockd.sharding.v1.NamespaceSummary
+	114, // 41: lockd.sharding.v1.TokenUses.last_unix_ms:type_name -> lockd.sharding.v1.TokenUses.LastUnixMsEntry
+	29,  // 42: lockd.sharding.v1.LeasesQuery.patterns:type_name -> lockd.sharding.v1.LockPattern
+	29,  // 43: lockd.sharding.v1.JobsQuery.patterns:type_name -> lockd.sharding.v1.LockPattern
+	42,  // 44: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
+	119, // 45: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
+	43,  // 46: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
+	120, // 47: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
+	121, // 48: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
+	45,  // 49: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
+	90,  // 50: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
+	38,  // 51: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
+	39,  // 52: lockd.sharding.v1.Answer.in_flight:type_name -> lockd.sharding.v1.InFlight
+	92,  // 53: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
+	108, // 54: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
+	106, // 55: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
+	102, // 56: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
+	110, // 57: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
+	37,  // 58: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
+	14,  // 59: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
+	46,  // 60: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
+	113, // 61: lockd.sharding.v1.Answer.held_locks:type_name -> lockd.sharding.v1.HeldLocks
+	122, // 62: lockd.sharding.v1.Answer.history:type_name -> lockd.lease.v1.LockHistory
+	97,  // 63: lockd.sharding.v1.Answer.vacancy:type_name -> lockd.sharding.v1.Vacancy
+	123, // 64: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
+	0,   // 65: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
+	124, // 66: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
+	125, // 67: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
+	40,  // 68: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
+	41,  // 69: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
+	126, // 70: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
+	127, // 71: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
+	1,   // 72: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
+	44,  // 73: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
+	2,   // 74: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
+	128, // 75: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
+	7,   // 76: lockd.sharding.v1.Renewal.holdings:type_name -> lockd.sharding.v1.Holding
+	120, // 77: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
+	121, // 78: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
+	126, // 79: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
+	129, // 80: lockd.sharding.v1.Page.holding_waiters:type_name -> lockd.lease.v1.Waiter
+	130, // 81: lockd.sharding.v1.Page.jobs:type_name -> lockd.lease.v1.JobView
+	47,  // 82: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
+	48,  // 83: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
+	53,  // 84: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
+	78,  // 85: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
+	80,  // 86: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
+	81,  // 87: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
+	83,  // 88: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
+	84,  // 89: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
+	86,  // 90: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
+	87,  // 91: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
+	82,  // 92: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
+	71,  // 93: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
+	72,  // 94: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
+	77,  // 95: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
+	65,  // 96: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
+	59,  // 97: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
+	60,  // 98: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
+	55,  // 99: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
+	56,  // 100: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
+	73,  // 101: lockd.sharding.v1.SystemCommand.pin_leader:type_name -> lockd.sharding.v1.PinLeader
+	58,  // 102: lockd.sharding.v1.SystemCommand.checkpoint_countdowns:type_name -> lockd.sharding.v1.CheckpointCountdowns
+	75,  // 103: lockd.sharding.v1.SystemCommand.set_leader_spread:type_name -> lockd.sharding.v1.SetLeaderSpread
+	50,  // 104: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
+	62,  // 105: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
+	67,  // 106: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
+	69,  // 107: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
+	70,  // 108: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
+	85,  // 109: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
+	61,  // 110: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
+	57,  // 111: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	66,  // 112: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
+	126, // 113: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
+	57,  // 114: lockd.sharding.v1.CheckpointCountdowns.lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	74,  // 115: lockd.sharding.v1.CheckpointCountdowns.pins:type_name -> lockd.sharding.v1.LeaderPin
+	62,  // 116: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
+	64,  // 117: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
+	63,  // 118: lockd.sharding.v1.Access.issuers:type_name -> lockd.sharding.v1.AccessIssuer
+	62,  // 119: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
+	64,  // 120: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
+	66,  // 121: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
+	67,  // 122: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
+	63,  // 123: lockd.sharding.v1.ChangeAccess.issuer:type_name -> lockd.sharding.v1.AccessIssuer
+	68,  // 124: lockd.sharding.v1.Invitation.maker:type_name -> lockd.sharding.v1.InvitationMaker
+	126, // 125: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
+	70,  // 126: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
+	76,  // 127: lockd.sharding.v1.SetLeaderSpread.spread:type_name -> lockd.sharding.v1.LeaderSpread
+	70,  // 128: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
+	3,   // 129: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
+	4,   // 130: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
+	79,  // 131: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
+	4,   // 132: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
+	69,  // 133: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
+	126, // 134: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	5,   // 135: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
+	85,  // 136: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
+	5,   // 137: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
+	69,  // 138: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
+	70,  // 139: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
+	88,  // 140: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
+	79,  // 141: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
+	85,  // 142: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
+	69,  // 143: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
+	70,  // 144: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
+	61,  // 145: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
+	57,  // 146: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	66,  // 147: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
+	67,  // 148: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
+	54,  // 149: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
+	51,  // 150: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
+	74,  // 151: lockd.sharding.v1.SystemState.leader_pins:type_name -> lockd.sharding.v1.LeaderPin
+	76,  // 152: lockd.sharding.v1.SystemState.leader_spread:type_name -> lockd.sharding.v1.LeaderSpread
+	52,  // 153: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
+	79,  // 154: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
+	85,  // 155: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
+	69,  // 156: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
+	93,  // 157: lockd.sharding.v1.Changes.silences:type_name -> lockd.sharding.v1.Silence
+	70,  // 158: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
+	95,  // 159: lockd.sharding.v1.JoinRequest.rejoin:type_name -> lockd.sharding.v1.Rejoin
+	71,  // 160: lockd.sharding.v1.VacateQuery.add:type_name -> lockd.sharding.v1.AddNode
+	95,  // 161: lockd.sharding.v1.VacateQuery.rejoin:type_name -> lockd.sharding.v1.Rejoin
+	70,  // 162: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
+	126, // 163: lockd.sharding.v1.CheckpointQuery.ranges:type_name -> lockd.lease.v1.HashRange
+	126, // 164: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
+	126, // 165: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
+	126, // 166: lockd.sharding.v1.ExportedChunkQuery.records_of:type_name -> lockd.lease.v1.HashRange
+	131, // 167: lockd.sharding.v1.ExportedChunk.records:type_name -> lockd.lease.v1.CopyRecords
+	6,   // 168: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
+	115, // 169: lockd.sharding.v1.KeepaliveQuery.locks:type_name -> lockd.lease.v1.ReleaseRef
+	115, // 170: lockd.sharding.v1.HeldLocksQuery.locks:type_name -> lockd.lease.v1.ReleaseRef
+	7,   // 171: lockd.sharding.v1.HeldLocks.holdings:type_name -> lockd.sharding.v1.Holding
+	172, // [172:172] is the sub-list for method output_type
+	172, // [172:172] is the sub-list for method input_type
+	172, // [172:172] is the sub-list for extension type_name
+	172, // [172:172] is the sub-list for extension extendee
+	0,   // [0:172] is the sub-list for field type_name
 }
 
 func init() { file_shard_proto_init() }
@@ -10198,7 +10473,7 @@ func file_shard_proto_init() {
 		(*Request_Jobs)(nil),
 		(*Request_Vacate)(nil),
 	}
-	file_shard_proto_msgTypes[27].OneofWrappers = []any{
+	file_shard_proto_msgTypes[28].OneofWrappers = []any{
 		(*Answer_Refusal)(nil),
 		(*Answer_Result)(nil),
 		(*Answer_Renewals)(nil),
@@ -10220,7 +10495,7 @@ func file_shard_proto_init() {
 		(*Answer_History)(nil),
 		(*Answer_Vacancy)(nil),
 	}
-	file_shard_proto_msgTypes[40].OneofWrappers = []any{
+	file_shard_proto_msgTypes[41].OneofWrappers = []any{
 		(*SystemCommand_Bootstrap)(nil),
 		(*SystemCommand_RegisterNode)(nil),
 		(*SystemCommand_QueueChange)(nil),
@@ -10240,6 +10515,7 @@ func file_shard_proto_init() {
 		(*SystemCommand_RaiseLongestTtl)(nil),
 		(*SystemCommand_PinLeader)(nil),
 		(*SystemCommand_CheckpointCountdowns)(nil),
+		(*SystemCommand_SetLeaderSpread)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -10247,7 +10523,7 @@ func file_shard_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_shard_proto_rawDesc), len(file_shard_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   104,
+			NumMessages:   107,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

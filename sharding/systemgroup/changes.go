@@ -60,6 +60,8 @@ func (s *StateMachine) applyCommand(index uint64, cmd *shardpb.SystemCommand) *s
 		return s.pinLeader(index, op.PinLeader)
 	case *shardpb.SystemCommand_CheckpointCountdowns:
 		return s.checkpointCountdowns(op.CheckpointCountdowns)
+	case *shardpb.SystemCommand_SetLeaderSpread:
+		return s.setLeaderSpread(op.SetLeaderSpread)
 	}
 	return refusedResult("", "unknown operation")
 }

@@ -35,7 +35,7 @@ type clusterController struct {
 	proposals    []consensus.Proposal
 
 	// groupChanger and replicaChanger start and end the two kinds of changes.
-	groupChanger, replicaChanger, inspector, lostLeasesEnder, pinEnder worker
+	groupChanger, replicaChanger, inspector, lostLeasesEnder, pinEnder, spreader worker
 
 	groupProgress      groupProgress
 	rangePlan          rangePlan
@@ -47,6 +47,7 @@ type clusterController struct {
 	repairAt  time.Duration // when to look next whether a node needs a repair
 	inspectAt time.Duration // when the groups are inspected next
 	balancer  leaderBalancer
+	loadWatch loadWatch
 	pinEndsAt map[uint64]time.Duration // by the number of the pin
 	// vacancies has the open VacateQuery for each member.
 	vacancies map[uint64]*routing.Promise
@@ -63,9 +64,11 @@ func newClusterController(s *StateMachine, now time.Duration) *clusterController
 		system: s, openRequests: make(map[uint64]func()),
 		liveness: newLiveness(now, s.requests.Self, s.requests.ScaleTimeout), inspectAt: now + inspectionPause,
 		balancer: leaderBalancer{calmSince: now}, pinEndsAt: make(map[uint64]time.Duration),
-		vacancies: make(map[uint64]*routing.Promise),
+		vacancies: make(map[uint64]*routing.Promise), loadWatch: loadWatch{policy: spreadPolicy{quietSince: now}},
 	}
-	for _, w := range []*worker{&o.groupChanger, &o.replicaChanger, &o.inspector, &o.lostLeasesEnder, &o.pinEnder} {
+	for _, w := range []*worker{
+		&o.groupChanger, &o.replicaChanger, &o.inspector, &o.lostLeasesEnder, &o.pinEnder, &o.spreader,
+	} {
 		w.clusterController = o
 	}
 	o.replicaPlan.systemJob = o.newReplicaJob(uint64(routing.SystemGroup))
@@ -98,6 +101,7 @@ func (o *clusterController) collectProposals(now time.Duration) (proposals []con
 	if now >= o.liveness.observeAt {
 		members := o.liveness.withAbsentNodes(o.systemProgress(), o.system.State.System.GetReplicas())
 		o.liveness.observe(now, o.system.State.Index, members)
+		o.spreader.watchLoads()
 	}
 	o.advanceMoves()
 	if o.lostLeasesEnder.isReady() {

@@ -79,6 +79,10 @@ func TestOldRulesEndWithTheirFormat(t *testing.T) {
 			s.changeAccess(9, &shardpb.ChangeAccess{Token: &shardpb.AccessToken{Id: "id", TtlMs: 1000}}, 0)
 			return s.State.Access.Tokens[0].TtlMs == 0
 		}},
+		{"oldNoGathering", 15, func(s *StateMachine) bool {
+			applyAll(s, shardpb.MustMarshal(newSpreadCommand(&shardpb.LeaderSpread{})))
+			return s.State.LeaderSpread == nil
+		}},
 	} {
 		for _, format := range []uint64{c.lastFormat, c.lastFormat + 1} {
 			s, _, _ := founded(t)

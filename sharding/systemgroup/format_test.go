@@ -117,6 +117,8 @@ func writeSystemFormat(t *testing.T) {
 		Format: lease.Format, Op: &shardpb.SystemCommand_CheckpointCountdowns{CheckpointCountdowns: left},
 	}))
 
+	c.entry(shardpb.MustMarshal(newSpreadCommand(&shardpb.LeaderSpread{Reason: "n3 is busy", ShedMillicores: 300})))
+
 	_, token := testToken(1, "ci", "read")
 	token.TTL = time.Hour
 	for _, at := range []time.Duration{0, time.Minute} { // the second one is a retry

@@ -27,6 +27,7 @@ const (
 type leaderBalancer struct {
 	calmSince    time.Duration
 	hasInspected bool // since balancing is allowed
+	gathers      bool // the transfers of this window gather the leaders
 	transfers    map[consensus.GroupID]int
 	windowEndsAt time.Duration
 }
@@ -40,28 +41,42 @@ func (o *clusterController) mayBalance() bool {
 // balanceLeaders gathers the leaders on one node, or spreads them evenly.
 func (w *worker) balanceLeaders(groups []ledGroup) {
 	b := &w.balancer
-	if w.now >= b.windowEndsAt {
-		b.transfers, b.windowEndsAt = make(map[consensus.GroupID]int), w.now+transferWindow
+	gathers := w.system.canGather() && w.system.State.LeaderSpread == nil
+	// The transfers that have gathered the leaders must not use up those that spread them.
+	if w.now >= b.windowEndsAt || gathers != b.gathers {
+		b.transfers, b.windowEndsAt, b.gathers = make(map[consensus.GroupID]int), w.now+transferWindow, gathers
 	}
-	isEligible := make(map[uint64]bool)
-	for _, n := range w.system.State.Nodes {
-		isEligible[n.Id] = IsLeaderEligible(n) && !w.system.requests.Links.LacksLinks(n.Id)
-	}
+	isEligible := w.eligibleLeaders()
 	isAllowed := func(t leaderTransfer) bool {
 		return isEligible[t.to] && !w.system.isPinned(t.group) && b.transfers[t.group] < maxTransfersPerGroup
 	}
 	var transfers []leaderTransfer
-	switch hasAllGroups := len(groups) == len(w.system.State.Groups)+1; {
-	case !w.system.canGather():
+	if gathers {
+		transfers = w.gatherLeaders(groups, isEligible, isAllowed)
+	} else {
 		transfers = planTransfers(groups, isAllowed)
-	case hasAllGroups: // a part of them could have most leaders on another node
-		transfers = planGathering(groups, gatheringNode(groups, isEligible), isAllowed)
 	}
+	for _, t := range w.transferLeaders(transfers) {
+		b.transfers[t.group]++
+	}
+}
+
+// eligibleLeaders tells for each node whether it may get leaderships.
+func (c *clusterController) eligibleLeaders() map[uint64]bool {
+	isEligible := make(map[uint64]bool)
+	for _, n := range c.system.State.Nodes {
+		isEligible[n.Id] = IsLeaderEligible(n) && !c.system.requests.Links.LacksLinks(n.Id)
+	}
+	return isEligible
+}
+
+// transferLeaders begins transfers, and returns those that it has begun.
+func (w *worker) transferLeaders(transfers []leaderTransfer) (begun []leaderTransfer) {
 	var queries []groupQuery
 	for _, t := range transfers {
 		// The transfer of the system group ends this controller, and with it the other transfers.
 		if t.group != routing.SystemGroup || len(transfers) == 1 {
-			b.transfers[t.group]++
+			begun = append(begun, t)
 			queries = append(queries, groupQuery{t.group, &shardpb.TransferLeaderQuery{Node: t.to}})
 		}
 	}
@@ -69,6 +84,7 @@ func (w *worker) balanceLeaders(groups []ledGroup) {
 		// The next inspection shows which transfers have happened.
 		w.queryGroups(queries, func([]*shardpb.SystemApplied) { w.inspectAt = w.now + w.scaled(leaderPause) })
 	}
+	return begun
 }
 
 type leaderTransfer struct {

@@ -5,34 +5,63 @@ import (
 	"slices"
 
 	"lockd/consensus"
+	"lockd/sharding/ring"
+	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
 
 // If all data groups are on the same nodes, each of these nodes stores and applies every entry, wherever the leaders
 // are. With all leaders on one of them, the groups share their messages and fsyncs, the steps of a transaction are
-// local calls, and a follower's failure needs no election.
+// local calls, and a follower's failure needs no election. leader_load.go says when that is too much for the node.
 
 // gatheringFormat is the first format in which leaders gather. The controller of an earlier release would move them
 // back.
 const gatheringFormat = 16
 
-// canGather reports whether the format and the placement of the replicas let the leaders gather.
+// canGather reports whether the format and the placement of the replicas let the leaders gather. A controller without a
+// meter could not tell when they must spread.
 func (s *StateMachine) canGather() bool {
+	if s.followsOldRule(oldNoGathering) || s.requests.Loads.Meter() == nil {
+		return false
+	}
 	groups := s.State.Groups
 	nodesOf := func(g *shardpb.Group) []uint64 { return slices.Sorted(slices.Values(g.Replicas)) }
 	nodes := nodesOf(groups[0])
 	isElsewhere := func(g *shardpb.Group) bool { return !slices.Equal(nodesOf(g), nodes) }
 	hasMoreNodes := count(s.State.Nodes, IsLeaderEligible) > len(nodes)
-	return s.State.Format >= gatheringFormat && !hasMoreNodes && !slices.ContainsFunc(groups, isElsewhere)
+	return ring.VoterCount(len(nodes)) > 1 && !hasMoreNodes && !slices.ContainsFunc(groups, isElsewhere)
+}
+
+// gatherLeaders returns the transfers to one node, or none while it is not certain which node, or that it has room.
+func (c *clusterController) gatherLeaders(
+	groups []ledGroup, isEligible map[uint64]bool, isAllowed func(leaderTransfer) bool,
+) []leaderTransfer {
+	if len(groups) <= len(c.system.State.Groups) {
+		return nil // the groups that have not responded may be led by another node
+	}
+	to := gatheringNode(groups, isEligible)
+	if !canTakeAll(c.nodeLoads(), to) {
+		return nil
+	}
+	transfers := planGathering(groups, to, isAllowed)
+	if slices.ContainsFunc(transfers, func(t leaderTransfer) bool { return t.group != routing.SystemGroup }) {
+		c.system.config.Logger.Info().Str("leader", c.system.findNode(to).GetName()).
+			Msg("gathering the Raft leaders on one node")
+	}
+	return transfers
 }
 
 // gatheringNode returns the eligible node that leads the most groups, or 0 if no such node can lead any. Each transfer
-// adds to that node's lead, so the next plan and the next controller choose it again.
+// adds to that node's lead, so the next plan and the next controller choose it again. The system group counts half,
+// because its transfer pauses no lock.
 func gatheringNode(groups []ledGroup, isEligible map[uint64]bool) uint64 {
 	var candidates []uint64
 	led := make(map[uint64]int)
 	for _, g := range groups {
 		led[g.Leader]++
+		if g.Group.Group != uint64(routing.SystemGroup) {
+			led[g.Leader]++
+		}
 		for _, node := range g.Voters {
 			if isEligible[node] && slices.Contains(g.CaughtUp, node) {
 				candidates = append(candidates, node)

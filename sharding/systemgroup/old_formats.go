@@ -58,6 +58,8 @@ const (
 	oldPurgesByClock oldRule = 11
 	// oldNoTokenTTLs: the TTL of an access token is not stored, so its successor cannot inherit it.
 	oldNoTokenTTLs oldRule = 14
+	// oldNoGathering: the leaders always spread, so the log does not record when they have to.
+	oldNoGathering oldRule = gatheringFormat - 1
 )
 
 // oldTokenRetention is how long an expired token is kept under oldPurgesByClock.

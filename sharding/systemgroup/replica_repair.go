@@ -16,7 +16,7 @@ import (
 // been silent for ReplaceAfter loses its replicas to others, and gets new ones when it has
 // returned. After RemoveAfter it leaves the cluster (nodes_dead.go). Replicas that a cancelled
 // change has left over are removed, and replicas and votes spread over the zones. Otherwise the
-// controller spreads the leaders evenly over the nodes (leader_balance.go).
+// controller gathers the leaders on one node, or spreads them evenly (leader_balance.go).
 
 // queueRepair queues the change that a node needs, if there is one.
 func (w *worker) queueRepair() {
@@ -150,16 +150,9 @@ func (o *clusterController) isInspectionDue() bool {
 func (w *worker) inspectGroups() {
 	w.inspectAt, w.balancer.hasInspected = w.now+inspectionPause, w.mayBalance()
 	calmSince := w.balancer.calmSince
-	groups := append(slices.Clone(w.system.State.Groups), w.system.State.System)
-	w.queryGroups(membersQueries(groups), func(members []*shardpb.Members) {
+	w.queryLeaders(func(led []ledGroup) {
 		if !w.isCalm() || w.balancer.calmSince != calmSince {
 			return // the responses are outdated
-		}
-		var led []ledGroup
-		for i, m := range members {
-			if m != nil && !m.Changing { // else the next inspection will tell
-				led = append(led, ledGroup{groups[i], m})
-			}
 		}
 		if w.addVoter(led) || w.removeSurplus(led) || !w.mayBalance() {
 			return
@@ -167,6 +160,20 @@ func (w *worker) inspectGroups() {
 		if !w.spreadOverZones(led) {
 			w.balanceLeaders(led)
 		}
+	})
+}
+
+// queryLeaders asks all groups for their members. It leaves out those that do not respond or are changing them.
+func (w *worker) queryLeaders(then func([]ledGroup)) {
+	groups := append(slices.Clone(w.system.State.Groups), w.system.State.System)
+	w.queryGroups(membersQueries(groups), func(members []*shardpb.Members) {
+		var led []ledGroup
+		for i, m := range members {
+			if m != nil && !m.Changing {
+				led = append(led, ledGroup{groups[i], m})
+			}
+		}
+		then(led)
 	})
 }
 

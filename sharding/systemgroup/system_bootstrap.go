@@ -44,7 +44,7 @@ type Config struct {
 	ReplaceAfter, BalanceAfter time.Duration
 	// RemoveAfter is the time after which a silent node is removed if the cluster does not need it; 0 means never.
 	RemoveAfter time.Duration
-	// Logger records such removals and displacements, which no operator has requested.
+	// Logger records what no operator has requested: such removals, displacements, and leaders that gather or spread.
 	// It must not block, and may be the zero value.
 	Logger zerolog.Logger
 }

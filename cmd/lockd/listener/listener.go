@@ -103,6 +103,13 @@ func Listen(addr string, maxConns int, logger zerolog.Logger) (*Listener, error)
 // MaxConns returns the limit of open connections.
 func (l *Listener) MaxConns() int { return l.maxConns }
 
+// OpenConns returns the number of open connections, including idle ones.
+func (l *Listener) OpenConns() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.openConns
+}
+
 // Accept implements net.Listener.
 func (l *Listener) Accept() (net.Conn, error) {
 	for {

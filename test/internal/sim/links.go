@@ -15,6 +15,7 @@ func (n *simulatedNode) observeLinks() {
 	for range n.clusterCore.ObserveLinks(view, nil) {
 		n.sim.eventCounts["transfers to better linked nodes"]++
 	}
+	n.reportLoad()
 	n.scheduleAfter(n.trueTimeUntil(n.localClock()+links.Interval), n.observeLinks)
 }
 

@@ -9,10 +9,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"lockd/api"
 	"lockd/consensus/transport"
 	"lockd/httpapi"
 	"lockd/httpapi/guard"
 	"lockd/internal/testing/virtualnet"
+	"lockd/metrics"
 	"lockd/sharding"
 	"lockd/sharding/systemgroup"
 )
@@ -44,6 +46,8 @@ type nodeProcess struct {
 	networkInterface *virtualnet.Interface
 	disk             *virtualDisk
 	clusterNode      *sharding.Node
+	meter            virtualMeter
+	stopMonitor      func()
 	restAPI          *httpapi.Server
 	httpServer       *http.Server
 	serverConns      sync.WaitGroup // one for the listener, and one for each open connection
@@ -80,6 +84,7 @@ func (n *virtualNode) startProcess() {
 	if err != nil {
 		c.t.Fatalf("%s: %v", n.name, err)
 	}
+	p.startMonitor()
 	p.restAPI = httpapi.New(httpapi.Config{
 		Config: guard.Config{Logger: log, AllowedHosts: []string{n.host()}}, ClusterID: p.clusterNode.ClusterID,
 		Links: p.clusterNode.Links(),
@@ -96,6 +101,19 @@ func (n *virtualNode) startProcess() {
 	rest := p.networkInterface.Listen(n.host() + restPort)
 	p.serverConns.Go(func() { _ = p.httpServer.Serve(rest) }) // ends when the process closes its listener
 	n.process.Store(p)
+}
+
+// startMonitor lets the process exchange reports with the others, which its controller needs to gather the leaders.
+func (p *nodeProcess) startMonitor() {
+	p.clusterNode.MeasureLoad(&p.meter)
+	monitor := sharding.NewActivityMonitor(p.clusterNode, func() metrics.Latencies { return nil })
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { monitor.Run(ctx, func() api.NodeStorage { return api.NodeStorage{} }) })
+	p.stopMonitor = func() {
+		cancel()
+		running.Wait()
+	}
 }
 
 // currentProcess returns the running process, nil if there is none.
@@ -116,6 +134,7 @@ func (p *nodeProcess) closeProcess() {
 	p.disk.resumeSyncs()
 	p.restAPI.Drain()
 	p.httpServer.Close()
+	p.stopMonitor()
 	_ = p.clusterNode.Close() // an error after the crash has no meaning
 	p.serverConns.Wait()
 }

@@ -91,10 +91,11 @@ func TestThreeRegions(t *testing.T) {
 		t.Logf("seed %d", soak.Seed(1)+i)
 		inBubble(t, func(t *testing.T) {
 			s := newRegionsStory(t, soak.Seed(1)+i)
+			s.awaitGathering(time.Minute)
 			held := s.useLocks(record)
-			s.contend()
 			s.backUp()
 			s.loseRegion(record)
+			s.contend()
 			s.grow(record)
 			for _, n := range s.nodes {
 				expect(t, s.client.renewLease(t.Context(), n, held.Lease), 200)
@@ -145,8 +146,12 @@ func (s *regionsStory) useLocks(record func(string, time.Duration)) response {
 	return held
 }
 
-// contend lets a client at each node wait for the same locks. All must get them, one after the other.
+// contend lets a client at each node wait for the same locks, whose leaders are in three regions. All must get them,
+// one after the other.
 func (s *regionsStory) contend() {
+	for group, node := range []int{0, 2, 4} {
+		s.chooseLeader(uint64(group+1), s.nodes[node])
+	}
 	var holder sync.Mutex
 	var clients sync.WaitGroup
 	for i, n := range s.nodes {
@@ -172,27 +177,7 @@ func (s *regionsStory) contend() {
 	clients.Wait()
 }
 
-// awaitBalancedLeaders returns when no node leads two groups. With fewer groups than nodes, the controller then has no
-// leadership left to transfer.
-func (s *regionsStory) awaitBalancedLeaders() {
-	s.awaitCondition(time.Minute, "balanced leaders", func() bool {
-		cluster, err := s.nodes[4].service().DescribeCluster(s.t.Context())
-		if err != nil {
-			s.t.Fatal(err)
-		}
-		leads := make(map[string]bool)
-		for _, g := range cluster.Groups {
-			if g.Leader == "" || leads[g.Leader] {
-				return false
-			}
-			leads[g.Leader] = true
-		}
-		return true
-	})
-}
-
 func (s *regionsStory) backUp() {
-	s.awaitBalancedLeaders() // a change of leader interrupts a backup
 	write, err := s.nodes[4].service().StartBackup(s.t.Context())
 	if err == nil {
 		err = write(io.Discard)

@@ -17,7 +17,7 @@ func TestOnlyBackgroundRenewalsWaitForAHeartbeat(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newVirtualCluster(t, *seedFlag)
 		holder := c.newClient("holder")
-		time.Sleep(time.Minute) // the cluster spreads its leaders, and a new one lets no renewal wait
+		time.Sleep(time.Minute) // the cluster gathers its leaders, and a new one lets no renewal wait
 		for _, n := range c.nodes {
 			plain := holder.timeRenewals(t, n, nil)
 			background := holder.timeRenewals(t, n, http.Header{api.BackgroundHeader: {"true"}})
