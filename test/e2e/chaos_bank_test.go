@@ -48,6 +48,7 @@ func TestChaosBank(t *testing.T) {
 	parallelUnlessTimed(t)
 	seed, n := newSeed(t), newNemesis(t, bankGroups)
 	b := newBank(t, n, seed)
+	n.cluster.SpreadLeaders(bankGroups) // so that the first faults meet Prepares between nodes
 	stop := b.open()
 	b.awaitTransfers(b.now())
 	for round := 0; !n.over(round, b.coverage()); round++ {

@@ -22,7 +22,7 @@ import (
 func TestClientsFindTheLeader(t *testing.T) {
 	t.Parallel()
 	c := proc.StartCluster(t, proc.Options{})
-	leader := c.AwaitLeader(c.Nodes[0].URL, "jobs")
+	leader := c.PinLeader(c.Nodes[0].URL, "jobs")
 	named := func(n *proc.Node) string {
 		return proc.GetJSON(n.URL, lockPath("jobs", "a")).RequireStatus(t, 200).Header.Get("Lockd-Leader")
 	}

@@ -126,7 +126,7 @@ func (s *jobSite) playRun(n night, winner *jobHost, played *playedNight) {
 	startHosts(losers)
 	played.lateExits = awaitExits(losers)
 	// Keepalives are not logged, so a new leader does not know of the silence. Leaders also change without a fault, when
-	// the cluster spreads them over nodes that have returned.
+	// the cluster gathers them on one node.
 	played.wasHolderSilent = awaitsSilence && s.term() == term
 }
 

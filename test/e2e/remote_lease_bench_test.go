@@ -18,6 +18,7 @@ func BenchmarkRemoteLease(b *testing.B) {
 	const namespace = "jobs"
 	c := proc.StartCluster(b, proc.Options{})
 	url := c.Nodes[0].URL
+	c.SpreadLeaders(4)
 	var lockLeader, homeLeader *proc.Node
 	var home string
 	tries := 0

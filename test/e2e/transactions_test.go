@@ -90,6 +90,7 @@ func TestMultilockOverGroups(t *testing.T) {
 	parallelUnlessTimed(t)
 	c := proc.StartCluster(t, proc.Options{})
 	namespaces := oneInEachGroup(t, c.Nodes[0].URL)
+	c.SpreadLeaders(len(namespaces))
 	acquire := func(n *proc.Node, more m, key string) proc.Response {
 		body := m{"locks": wanted(namespaces, "m"), "ttl": "10m"}
 		for k, v := range more {
@@ -202,6 +203,7 @@ func TestOneLeaseInEveryGroup(t *testing.T) {
 	parallelUnlessTimed(t)
 	c := proc.StartCluster(t, proc.Options{})
 	namespaces := oneInEachGroup(t, c.Nodes[0].URL)
+	c.SpreadLeaders(len(namespaces))
 
 	made, tokens := everywhere(t, c.Nodes[1], namespaces, "kept", shortTTL.String())
 	path := "/v1/leases/" + made.StringField("lease")
@@ -285,6 +287,7 @@ func TestLocksInOtherGroupsAreFreeSoonAfterTheLeaseExpired(t *testing.T) {
 	leases := soak.Size(20, 100)
 	c := proc.StartCluster(t, proc.Options{})
 	namespaces := oneInEachGroup(t, c.Nodes[0].URL)
+	c.SpreadLeaders(len(namespaces))
 	var ends []func() map[string]time.Time
 	for _, namespace := range namespaces {
 		ends = append(ends, watchEnds(t, c.Nodes[0].URL, namespace))
@@ -317,10 +320,9 @@ func TestLeaseEndIsAcknowledgedByAllGroups(t *testing.T) {
 	parallelUnlessTimed(t)
 	c := proc.StartCluster(t, proc.Options{})
 	namespaces := oneInEachGroup(t, c.Nodes[0].URL)
+	c.SpreadLeaders(len(namespaces))
 	home, remote := namespaces[0], namespaces[1]
-	dying := c.OtherNodes(c.AwaitLeader(c.Nodes[0].URL, home))[0]
-	// Group 2 has the namespace remote.
-	proc.PostJSON(c.Nodes[0].URL, "/v1/cluster/groups/2/leader", m{"node": dying.Name}).RequireStatus(t, 200)
+	dying := c.AwaitLeader(c.Nodes[1].URL, remote)
 	made, tokens := everywhere(t, c.Nodes[0], []string{home, remote}, "l", "60s")
 	alive := c.OtherNodes(dying)[0]
 	dying.Kill()
@@ -337,6 +339,7 @@ func TestMultilocksOutliveTheirCoordinator(t *testing.T) {
 	parallelUnlessTimed(t)
 	c := proc.StartCluster(t, proc.Options{})
 	namespaces := oneInEachGroup(t, c.Nodes[0].URL)
+	c.SpreadLeaders(len(namespaces))
 	home := c.AwaitLeader(c.Nodes[0].URL, namespaces[0])
 	alive := c.OtherNodes(home)
 	held := proc.PostJSON(alive[0].URL, "/v1/multilock/acquire", m{"locks": wanted(namespaces, "held"), "ttl": "10m"}).RequireStatus(t, 200)
@@ -377,8 +380,7 @@ func TestMultilockOutlivesItsUnsentFinish(t *testing.T) {
 	const tries = 20 // on a busy machine, the Finish can precede the kill
 	for try := range tries {
 		for i, leader := range []*proc.Node{home, survivor, survivor} {
-			path := fmt.Sprintf("/v1/cluster/groups/%d/leader", i+1)
-			retry(t, func() proc.Response { return proc.PostJSON(survivor.URL, path, m{"node": leader.Name}) })
+			c.ChooseLeader(int64(i+1), leader)
 		}
 		lock := fmt.Sprint("try-", try)
 		body := m{"locks": wanted(namespaces, lock), "ttl": "10m"}

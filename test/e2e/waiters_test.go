@@ -49,7 +49,7 @@ func TestQueueEntryOfAKilledNodeIsRemoved(t *testing.T) {
 	parallelUnlessTimed(t)
 	c := proc.StartCluster(t, proc.Options{})
 	held := proc.PostJSON(c.Nodes[0].URL, acquirePath("jobs", "busy"), m{"ttl": "10m"}).RequireStatus(t, 200)
-	leader := c.AwaitLeader(c.Nodes[0].URL, "jobs")
+	leader := c.PinLeader(c.Nodes[0].URL, "jobs")
 	dying := c.OtherNodes(leader)[0]
 	waitInQueue(t, t.Context(), dying, leader, "busy", 1)
 	survivor := waitInQueue(t, t.Context(), leader, leader, "busy", 2)

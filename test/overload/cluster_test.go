@@ -25,6 +25,7 @@ type cluster struct {
 	*proc.Cluster
 	t           *testing.T
 	groups      []*cgroup.Group // by node
+	admin       *client.Client
 	credentials client.Credentials
 	namespaces  []string // one in each data group
 }
@@ -52,13 +53,13 @@ func startCluster(t *testing.T) *cluster {
 	}
 
 	c.credentials = client.Credentials{CACertFile: ca.File(), AccessToken: adminToken}
-	admin := c.newGoClient()
-	defer func() { must(t, admin.Close()) }()
+	c.admin = c.newGoClient()
+	t.Cleanup(func() { must(t, c.admin.Close()) })
 	var created api.NewAccessToken
 	request := api.NewTokenRequest{Name: "fleet", Rules: []string{"lock:team*"}}
-	must(t, c.do(admin, http.MethodPost, "/v1/access/tokens", request, &created))
+	must(t, c.do(http.MethodPost, "/v1/access/tokens", request, &created))
 	c.credentials.AccessToken = created.Token
-	c.findNamespaces(admin, c.spreadLeaders(admin))
+	c.findNamespaces()
 	return c
 }
 
@@ -69,39 +70,35 @@ func (c *cluster) newGoClient() *client.Client {
 	return goClient
 }
 
-func (c *cluster) do(admin *client.Client, method, path string, body, response any) error {
+// do sends a request as the admin.
+func (c *cluster) do(method, path string, body, response any) error {
 	ctx, cancel := context.WithTimeout(c.t.Context(), proc.Patience)
 	defer cancel()
-	return admin.Do(ctx, client.Request{Method: method, Path: path, Body: body}, response)
+	return c.admin.Do(ctx, client.Request{Method: method, Path: path, Body: body}, response)
 }
 
-// spreadLeaders gives the data groups to the nodes in turn, and returns their number. The cluster would spread them
-// too, but perhaps during a measurement.
-func (c *cluster) spreadLeaders(admin *client.Client) (dataGroups int) {
-	proc.Eventually(c.t, proc.Patience, "the leaders are spread", func() bool {
-		var state api.Cluster
-		must(c.t, c.do(admin, http.MethodGet, "/v1/cluster", nil, &state))
-		dataGroups = len(state.Groups) - 1
-		for _, g := range state.Groups {
-			leader := c.Nodes[int(g.ID)%len(c.Nodes)].Name
-			if g.ID == 0 || g.Leader == leader {
-				continue
-			}
-			path := fmt.Sprintf("/v1/cluster/groups/%d/leader", g.ID)
-			if err := c.do(admin, http.MethodPost, path, map[string]string{"node": leader}, nil); err != nil {
+// spreadLeaders gives the data groups to the nodes in turn. Under load the cluster would spread them too, but during a
+// measurement. They stay for two minutes, and after that for as long as one node could not take the load.
+func (c *cluster) spreadLeaders() {
+	for group := 1; group <= len(c.namespaces); group++ {
+		path := fmt.Sprintf("/v1/cluster/groups/%d/leader", group)
+		leader := map[string]string{"node": c.Nodes[group%len(c.Nodes)].Name}
+		proc.Eventually(c.t, proc.Patience, "the leaders are spread", func() bool {
+			err := c.do(http.MethodPost, path, leader, nil)
+			if err != nil {
 				c.t.Logf("retrying a transfer of leadership: %v", err) // a node that has just started refuses
 			}
-			return false
-		}
-		return true
-	})
-	return dataGroups
+			return err == nil
+		})
+	}
 }
 
-func (c *cluster) findNamespaces(admin *client.Client, dataGroups int) {
-	for i := 0; len(c.namespaces) < dataGroups; i++ {
+func (c *cluster) findNamespaces() {
+	var state api.Cluster
+	must(c.t, c.do(http.MethodGet, "/v1/cluster", nil, &state))
+	for i := 0; len(c.namespaces) < len(state.Groups)-1; i++ {
 		var location api.NamespaceLocation
-		must(c.t, c.do(admin, http.MethodGet, fmt.Sprint("/v1/cluster/ring?namespace=team", i), nil, &location))
+		must(c.t, c.do(http.MethodGet, fmt.Sprint("/v1/cluster/ring?namespace=team", i), nil, &location))
 		if int(location.Group) == len(c.namespaces)+1 {
 			c.namespaces = append(c.namespaces, location.Namespace)
 		}

@@ -21,4 +21,6 @@
 //
 // The first four rows also run with each other library, through its adapter and with at most 1,000 open calls
 // (-overload.calls).
+//
+// The rows begin with spread leaders. TestLeadersSpreadUnderLoad checks that a cluster gets there by itself.
 package overload

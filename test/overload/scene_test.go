@@ -46,6 +46,7 @@ func (f fleet) within(calls int) fleet {
 func newScene(t *testing.T, library adapter.Client, f fleet) *scene {
 	command := library.CommandLine(t)
 	s := &scene{cluster: startCluster(t)}
+	s.spreadLeaders()
 	cgroup.Prefer(t, os.Getpid()) // the adapters inherit it
 	if library != adapter.Go {
 		f = f.within(*libraryCalls)
@@ -70,6 +71,7 @@ func newScene(t *testing.T, library adapter.Client, f fleet) *scene {
 	must(t, s.load.WarmUp(f.warmUpPairs))
 	s.startHolders(command)
 
+	s.spreadLeaders() // again, in case the clients have taken long to start
 	s.limitCPU(*cores)
 	s.capacity = s.load.Capacity()
 	t.Logf("capacity: %.0f pairs a second at %v core, from %d × %d calls", s.capacity, *cores, f.clients, f.callsEach)
