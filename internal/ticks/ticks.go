@@ -22,14 +22,19 @@ func (g Grid) Round(pause time.Duration) time.Duration {
 
 // Every yields once in each period, until done is closed. It yields the time at which that was due.
 //
-// Each run is at most half a tick earlier or later than with a time.Ticker. These errors do not add up, so callers may
-// count runs to measure time. Runs that were missed are not repeated: after a slow one or a pause of the process, the
-// next is due half a period later at the earliest.
+// Periods count from Origin, so all loops with one period run together: the pings to all peers leave at one tick, and
+// their responses need one wake-up. The first run comes after half a period at the earliest. Each run moves by at most
+// half a tick, and these errors do not add up, so callers may count runs to measure time. Like a time.Ticker, Every
+// drops the runs that a slow caller or a paused process has missed.
 func (g Grid) Every(done <-chan struct{}, period time.Duration) iter.Seq[time.Time] {
 	return func(yield func(time.Time) bool) {
 		timer := time.NewTimer(period)
 		defer timer.Stop()
-		for next := time.Now().Add(period); ; {
+		next := time.Now().Add(period)
+		if g.Interval > 0 {
+			next = g.Origin.Add(next.Sub(g.Origin).Round(period))
+		}
+		for {
 			dueAt := g.nearestTick(next, period)
 			timer.Reset(time.Until(dueAt))
 			select {
@@ -40,10 +45,8 @@ func (g Grid) Every(done <-chan struct{}, period time.Duration) iter.Seq[time.Ti
 			if !yield(dueAt) {
 				return
 			}
-			next = next.Add(period)
-			if earliest := time.Now().Add(period / 2); next.Before(earliest) {
-				next = earliest
-			}
+			missed := max(0, time.Since(next)/period)
+			next = next.Add((missed + 1) * period)
 		}
 	}
 }

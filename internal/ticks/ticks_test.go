@@ -15,10 +15,10 @@ func TestEvery(t *testing.T) {
 		want                        []time.Duration // in milliseconds; the ticks are at 30, 130 and so on
 	}{
 		"every tick":           {100 * ms, 100 * ms, 0, []time.Duration{130, 230, 330, 430}},
-		"errors do not add up": {100 * ms, 250 * ms, 0, []time.Duration{230, 530, 730, 1030, 1230}},
-		"work delays nothing":  {100 * ms, 250 * ms, 90 * ms, []time.Duration{230, 530, 730}},
-		"a pause":              {100 * ms, 250 * ms, 2000 * ms, []time.Duration{230, 2330, 2630}},
-		"rare ticks":           {time.Second, 250 * ms, 0, []time.Duration{250, 500, 750}},
+		"errors do not add up": {100 * ms, 250 * ms, 0, []time.Duration{330, 530, 830, 1030, 1330}},
+		"work delays nothing":  {100 * ms, 250 * ms, 190 * ms, []time.Duration{330, 530, 830}},
+		"a pause":              {100 * ms, 250 * ms, 2000 * ms, []time.Duration{330, 2530, 2830}},
+		"rare ticks":           {time.Second, 250 * ms, 0, []time.Duration{280, 530, 780}},
 		"no ticks":             {0, 250 * ms, 0, []time.Duration{250, 500, 750}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -41,6 +41,21 @@ func TestEvery(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestLoopsWithOnePeriodRunTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		grid := Grid{Origin: time.Now(), Interval: 100 * ms}
+		for range 10 {
+			time.Sleep(170 * ms)
+			for dueAt := range grid.Every(nil, time.Second) {
+				if age := dueAt.Sub(grid.Origin); age%time.Second != 0 {
+					t.Errorf("a loop runs %v after the origin", age)
+				}
+				break
+			}
+		}
+	})
 }
 
 func TestRound(t *testing.T) {
