@@ -104,7 +104,7 @@ func (c *Client) newBatchRequest(sent *batch) *Request {
 		body.Operations[i] = call.operation
 	}
 	request := requestForBatch(body, sent.queue.leaderKey)
-	request.mayStream = c.HTTPClient == nil && !c.streamPolicy.isOff
+	request.mayStream = c.allowsStreams()
 	isAcquire := func(operation api.BatchOperation) bool { return operation.Op == api.BatchAcquire }
 	request.isForHolder = !slices.ContainsFunc(body.Operations, isAcquire)
 	return request
@@ -190,7 +190,7 @@ func (c *Client) sendBatchTo(ctx context.Context, node string, request *Request,
 	response := batchResponse{
 		results: body.Results, err: err, node: node, sentAt: sentAt, answeredAt: c.clock(), wasResent: wasResent,
 	}
-	c.streamPolicy.noteResponse(&response)
+	c.streamPolicy.noteResponse(sentAt, response.answeredAt)
 	if ctx.Err() == nil && (err != nil || !response.isUnavailable() || response.isOverloaded()) {
 		c.pace.note(sentAt, response.answeredAt, err)
 	}

@@ -21,6 +21,7 @@ import (
 // A busy client upgrades connections to streams, on which a batch costs a write and a read: see package batchstream.
 // A frame has the timeout and the hedge of a request, so a slow node costs a stream its connection no sooner than it
 // would cost a request. Its response passes the same checks, and is reported to ObserveCall.
+// What this file says of batches also holds for the requests of multi-locks (batch_stream_multilock.go).
 
 const (
 	// A client is busy after busyBatches batches, each within busyInterval of the last. So many frames save about what
@@ -47,8 +48,6 @@ const (
 
 // streamPolicy decides when a client opens a stream.
 type streamPolicy struct {
-	isOff bool
-
 	mu          sync.Mutex
 	streak      int
 	lastBatchAt time.Duration
@@ -111,42 +110,46 @@ func (p *streamPolicy) pauseUntil(end time.Duration) {
 	p.pausedUntil = max(p.pausedUntil, end)
 }
 
-func (p *streamPolicy) noteResponse(r *batchResponse) {
-	if r.answeredAt-r.sentAt >= slowBatch {
-		p.pauseUntil(r.answeredAt + slowPause)
+func (p *streamPolicy) noteResponse(sentAt, answeredAt time.Duration) {
+	if answeredAt-sentAt >= slowBatch {
+		p.pauseUntil(answeredAt + slowPause)
 	}
 }
 
-// sendOnStream is sendTraced for a batch with a lane. After trouble with a stream, it sends the batch again as a
-// request, which the lane makes safe (R31).
+// sendOnStream is sendTraced for a batch with a lane, or a multi-lock with a key. After trouble with a stream, it sends
+// an ordinary request, which the lane or the key makes safe (R31, R8).
 func (c *Client) sendOnStream(
 	ctx context.Context, node string, r *Request, timeout time.Duration, answer any,
 ) (sentAt time.Duration, wasResent bool, err error) {
-	b := streamedBatch{client: c, node: node, request: r, timeout: timeout, answer: answer, sentAt: c.clock()}
-	pool, wantsStream := b.choosePool()
+	s := streamedRequest{
+		client: c, policy: c.streamPolicyFor(r), node: node, request: r, timeout: timeout, answer: answer,
+		sentAt: c.clock(),
+	}
+	pool, wantsStream := s.choosePool()
 	if !wantsStream {
 		return c.sendTraced(ctx, node, r, timeout, answer)
 	}
-	key, hasKey := b.resolveKey()
+	key, hasKey := s.resolveKey()
 	if !hasKey {
 		return c.sendTraced(ctx, node, r, timeout, answer) // which reports the error
 	}
 	stream := pool.streams.take(key)
 	if stream == nil {
-		return b.sendWithoutStream(ctx, pool, key)
+		return s.sendWithoutStream(ctx, pool, key)
 	}
 	c.refreshNames(lookupInterval)
-	frame, err := stream.roundTrip(ctx, timeout, r.Body)
+	frame, err := stream.roundTrip(ctx, timeout, r)
 	if err != nil {
-		wasResent, err = b.handleStreamFailure(ctx, err)
-		return b.sentAt, wasResent, err
+		wasResent, err = s.handleStreamFailure(ctx, err)
+		return s.sentAt, wasResent, err
 	}
-	return b.sentAt, false, b.handleFrame(ctx, frame)
+	return s.sentAt, false, s.handleFrame(ctx, frame)
 }
 
-// streamedBatch is the state of one call of sendOnStream.
-type streamedBatch struct {
+// streamedRequest is the state of one call of sendOnStream.
+type streamedRequest struct {
 	client  *Client
+	policy  *streamPolicy
 	node    string
 	request *Request
 	timeout time.Duration
@@ -158,14 +161,14 @@ type streamedBatch struct {
 
 // choosePool returns the pool with the node's streams, or false if the batch should be sent as a plain request. It
 // counts the batch, and consumes a request or a leader query that is due.
-func (b *streamedBatch) choosePool() (*connectionPool, bool) {
-	c := b.client
-	isBusy := c.streamPolicy.noteBatch(b.sentAt)
-	pool, err := c.transports.pool(&c.Credentials, b.node)
+func (s *streamedRequest) choosePool() (*connectionPool, bool) {
+	c := s.client
+	isBusy := s.policy.noteBatch(s.sentAt)
+	pool, err := c.transports.pool(&c.Credentials, s.node)
 	if err != nil {
 		return nil, false // the request reports the error
 	}
-	if pool.takeDueRequest(b.sentAt) || !isBusy || c.streamPolicy.takeLeaderQuery(b.request.namespace, b.sentAt) {
+	if pool.takeDueRequest(s.sentAt) || !isBusy || s.policy.takeLeaderQuery(s.request.namespace, s.sentAt) {
 		return nil, false
 	}
 	return pool, true
@@ -173,63 +176,65 @@ func (b *streamedBatch) choosePool() (*connectionPool, bool) {
 
 // resolveKey returns the key of the streams that may carry the batch, or false if the access token or the wanted
 // cluster cannot be determined.
-func (b *streamedBatch) resolveKey() (streamKey, bool) {
-	token, tokenErr := b.client.accessToken()
-	wantedCluster, clusterErr := b.client.clusterAt(b.node)
+func (s *streamedRequest) resolveKey() (streamKey, bool) {
+	token, tokenErr := s.client.accessToken()
+	wantedCluster, clusterErr := s.client.clusterAt(s.node)
 	if tokenErr != nil || clusterErr != nil {
 		return streamKey{}, false
 	}
-	b.wantedCluster = wantedCluster
-	b.hintedCluster = b.client.nodes.clusterFor(b.node)
-	return streamKey{token, cmp.Or(b.wantedCluster, b.hintedCluster)}, true
+	s.wantedCluster = wantedCluster
+	s.hintedCluster = s.client.nodes.clusterFor(s.node)
+	return streamKey{s.policy, token, cmp.Or(s.wantedCluster, s.hintedCluster)}, true
 }
 
 // sendWithoutStream sends the batch as a request because no stream is idle. If the policy allows, it opens one.
-func (b *streamedBatch) sendWithoutStream(
+func (s *streamedRequest) sendWithoutStream(
 	ctx context.Context, pool *connectionPool, key streamKey,
 ) (sentAt time.Duration, wasResent bool, err error) {
-	c := b.client
-	request := *b.request
-	request.opensStream = c.streamPolicy.beginOpening(b.sentAt)
+	c := s.client
+	request := *s.request
+	request.opensStream = request.Path != batchstream.AcquirePath && s.policy.beginOpening(s.sentAt)
 	if request.opensStream {
-		defer c.streamPolicy.endOpening()
+		defer s.policy.endOpening()
 	}
 	if pool.streams.closeOutdated(key) { // a token that changes for each batch must not cost a handshake each time
-		c.streamPolicy.pauseUntil(b.sentAt + briefPause)
+		s.policy.pauseUntil(s.sentAt + briefPause)
 	}
-	return c.sendTraced(ctx, b.node, &request, b.timeout, b.answer)
+	return c.sendTraced(ctx, s.node, &request, s.timeout, s.answer)
 }
 
 // handleFrame checks and decodes a response frame like the response to a request.
-func (b *streamedBatch) handleFrame(ctx context.Context, frame *http.Response) error {
-	c := b.client
+func (s *streamedRequest) handleFrame(ctx context.Context, frame *http.Response) error {
+	c := s.client
 	if cutLeader(frame) && !c.IgnoreLeaderHints {
-		c.streamPolicy.noteMisrouted(b.request.namespace)
+		s.policy.noteMisrouted(s.request.namespace)
 	}
-	resp, err := c.checkResponse(b.node, b.wantedCluster, frame)
-	status, err := c.readResponse(b.node, b.hintedCluster, b.request, resp, err, b.answer)
+	resp, err := c.checkResponse(s.node, s.wantedCluster, frame)
+	status, err := c.readResponse(s.node, s.hintedCluster, s.request, resp, err, s.answer)
 	if foreign, _ := errors.AsType[foreignError](err); foreign.isRefusal {
 		err = unsentError{err}
 	}
-	return c.noteOutcome(ctx, b.node, b.request, b.sentAt, status, err)
+	return c.noteOutcome(ctx, s.node, s.request, s.sentAt, status, err)
 }
 
 // handleStreamFailure pauses the opening of streams. It resends the batch as a request, unless the call was cancelled
 // or has timed out.
-func (b *streamedBatch) handleStreamFailure(ctx context.Context, failure error) (wasResent bool, err error) {
-	c := b.client
+func (s *streamedRequest) handleStreamFailure(ctx context.Context, failure error) (wasResent bool, err error) {
+	c := s.client
 	now := c.clock()
 	if ctx.Err() != nil {
-		c.streamPolicy.pauseUntil(now + briefPause)
-		return false, c.noteOutcome(ctx, b.node, b.request, b.sentAt, 0, context.Cause(ctx))
+		s.policy.pauseUntil(now + briefPause)
+		return false, c.noteOutcome(ctx, s.node, s.request, s.sentAt, 0, context.Cause(ctx))
 	}
-	c.streamPolicy.pauseUntil(now + streamPause)
+	s.policy.pauseUntil(now + streamPause)
 	if errors.Is(failure, errSilentNode) {
-		c.closeIdleConnectionsTo(b.node)
-		return false, c.noteOutcome(ctx, b.node, b.request, b.sentAt, 0, failure)
+		c.closeIdleConnectionsTo(s.node)
+		return false, c.noteOutcome(ctx, s.node, s.request, s.sentAt, 0, failure)
 	}
-	// The request's own send time is dropped: the frame may have caused a grant, whose TTL counts from b.sentAt.
-	_, _, err = c.sendTraced(ctx, b.node, b.request, b.timeout-(now-b.sentAt), b.answer)
+	request := *s.request
+	request.isAfterFrame = true
+	// The request's own send time is dropped: the frame may have caused a grant, whose TTL counts from s.sentAt.
+	_, _, err = c.sendTraced(ctx, s.node, &request, s.timeout-(now-s.sentAt), s.answer)
 	return true, err
 }
 
@@ -247,16 +252,17 @@ func (p *connectionPool) takeDueRequest(now time.Duration) bool {
 	return int64(now) >= dueAt && p.requestDueAt.CompareAndSwap(dueAt, int64(now+requestInterval))
 }
 
-// doAndOpenStream is plain.Do for a batch with a lane, but keeps the connection as a stream if it can.
+// doAndOpenStream is plain.Do for a request that is safe to retry, but keeps the connection as a stream if it can.
 func (c *Client) doAndOpenStream(
-	node string, plain *http.Client, req *http.Request, body []byte,
+	node string, r *Request, plain *http.Client, req *http.Request, body []byte,
 ) (*http.Response, error) {
+	policy := c.streamPolicyFor(r)
 	// The batch does not wait long for the new connection. Its hedge would overtake it, and then close the others.
 	ctx, cancel := context.WithCancelCause(req.Context())
 	patience := time.AfterFunc(slowBatch, func() { cancel(errSlowToConnect) })
 	defer patience.Stop()
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { patience.Stop() }})
-	resp, err := c.upgrade(node, req.WithContext(ctx), body)
+	resp, err := c.upgrade(node, policy, req.WithContext(ctx), body)
 	if err == nil {
 		return resp, nil
 	}
@@ -264,7 +270,7 @@ func (c *Client) doAndOpenStream(
 	if ctx.Err() != nil {
 		pause = briefPause
 	}
-	c.streamPolicy.pauseUntil(c.clock() + pause)
+	policy.pauseUntil(c.clock() + pause)
 	if err := context.Cause(req.Context()); err != nil {
 		return nil, err
 	}
@@ -277,7 +283,7 @@ var (
 )
 
 // upgrade sends a batch as a request that asks for a stream. It leaves req unused.
-func (c *Client) upgrade(node string, req *http.Request, body []byte) (*http.Response, error) {
+func (c *Client) upgrade(node string, policy *streamPolicy, req *http.Request, body []byte) (*http.Response, error) {
 	pool, err := c.transports.pool(&c.Credentials, node)
 	if err != nil {
 		return nil, err
@@ -295,7 +301,7 @@ func (c *Client) upgrade(node string, req *http.Request, body []byte) (*http.Res
 	case isUpgraded:
 		token := strings.TrimPrefix(req.Header.Get("Authorization"), "Bearer ")
 		stream := &batchStream{
-			key: streamKey{token, req.Header.Get(clusterHeader)}, request: &http.Request{Header: req.Header},
+			key: streamKey{policy, token, req.Header.Get(clusterHeader)}, request: &http.Request{Header: req.Header},
 			home: &pool.streams, conn: conn, reader: bufio.NewReader(conn),
 		}
 		first, err := stream.exchange(req.Context(), c.paced(callTimeout), nil)
@@ -303,8 +309,8 @@ func (c *Client) upgrade(node string, req *http.Request, body []byte) (*http.Res
 			cutLeader(first)
 		}
 		return first, err
-	case resp.StatusCode == http.StatusOK: // a proxy has dropped the headers
-		c.streamPolicy.pauseUntil(c.clock() + streamPause)
+	case resp.StatusCode == http.StatusOK: // a proxy has dropped the headers, or the node has no such streams
+		policy.pauseUntil(c.clock() + streamPause)
 	case resp.Header.Get(clusterHeader) == "":
 		resp.Body.Close()
 		return nil, errUpgradeRefused
@@ -314,7 +320,10 @@ func (c *Client) upgrade(node string, req *http.Request, body []byte) (*http.Res
 
 // streamKey has what can differ between the requests of one pool. A stream has the headers of its upgrade for ever, so
 // a new access token needs a new stream.
-type streamKey struct{ token, cluster string }
+type streamKey struct {
+	policy         *streamPolicy // tells streams of batches from those of multi-locks
+	token, cluster string
+}
 
 // batchStream is an upgraded connection. It has one batch in flight, so that a stalled group delays no other.
 type batchStream struct {
@@ -329,14 +338,18 @@ type batchStream struct {
 	expiry  *time.Timer // guarded by home.mu
 }
 
-// roundTrip sends a body as a frame. It returns errSilentNode after the timeout.
-func (s *batchStream) roundTrip(ctx context.Context, timeout time.Duration, body any) (*http.Response, error) {
-	raw, err := json.Marshal(body)
+// roundTrip sends a request as a frame. It returns errSilentNode after the timeout.
+func (s *batchStream) roundTrip(ctx context.Context, timeout time.Duration, r *Request) (*http.Response, error) {
+	raw, err := json.Marshal(r.Body)
 	if err != nil {
 		s.close()
 		return nil, err
 	}
-	s.frame = batchstream.AppendRequest(s.frame[:0], raw)
+	if r.Path == batchPath {
+		s.frame = batchstream.AppendRequest(s.frame[:0], raw)
+	} else {
+		s.frame = batchstream.AppendMultilockRequest(s.frame[:0], r.Path, r.IdempotencyKey, raw)
+	}
 	return s.exchange(ctx, timeout, s.frame)
 }
 
@@ -401,13 +414,13 @@ func (idle *idleStreams) take(key streamKey) *batchStream {
 	return nil
 }
 
-// closeOutdated closes the streams that have another key. It reports whether there were any.
+// closeOutdated closes the streams of the same kind that have another key. It reports whether there were any.
 func (idle *idleStreams) closeOutdated(key streamKey) bool {
 	idle.mu.Lock()
 	defer idle.mu.Unlock()
 	before := len(idle.streams)
 	idle.streams = slices.DeleteFunc(idle.streams, func(s *batchStream) bool {
-		if s.key == key {
+		if s.key == key || s.key.policy != key.policy {
 			return false
 		}
 		s.expiry.Stop()

@@ -47,7 +47,7 @@ type streamNode struct {
 	batches []sentBatch
 }
 
-type sentBatch struct{ way, authorization, body string }
+type sentBatch struct{ way, path, key, authorization, body string }
 
 func withStreams(t *testing.T, test func(c *Client, n *streamNode)) {
 	synctest.Test(t, func(t *testing.T) {
@@ -101,7 +101,7 @@ func (n *streamNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		io.WriteString(w, `{"results":[{"expires_in_ms":30000}]}`)
 		return
 	}
-	if err != nil || r.URL.Path != batchPath {
+	if err != nil || r.URL.Path != batchPath && !strings.HasPrefix(r.URL.Path, "/v1/multilock/") {
 		http.Error(w, "unexpected", http.StatusBadRequest)
 		return
 	}
@@ -126,12 +126,21 @@ func (n *streamNode) serveStream(w http.ResponseWriter, r *http.Request, respons
 	n.streams.Add(1)
 	defer n.streams.Add(-1)
 	defer conn.Close()
+	hasMultilocks := r.URL.Path != batchPath
 	frame := []byte("HTTP/1.1 101 OK\r\nConnection: Upgrade\r\nUpgrade: " + batchstream.Protocol + "\r\n\r\n")
 	for ; ; frame = nil {
 		var body bytes.Buffer
 		_, err := conn.Write(batchstream.AppendResponse(frame, http.StatusOK, n.frameHeader, response))
 		if err != nil || batchstream.Read(reader, &body, 1<<20) != nil {
 			return
+		}
+		if hasMultilocks {
+			path, key, err := batchstream.CutMultilockRequest(&body)
+			if err != nil {
+				n.t.Error(err)
+				return
+			}
+			r.URL.Path, r.Header["Idempotency-Key"] = path, []string{key}
 		}
 		response = n.apply("frame", r, body.Bytes())
 		if n.onFrame != nil && !n.onFrame(body.String()) {
@@ -144,7 +153,12 @@ func (n *streamNode) apply(way string, r *http.Request, body []byte) []byte {
 	time.Sleep(time.Duration(n.delay.Load()))
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.batches = append(n.batches, sentBatch{way, r.Header.Get("Authorization"), string(body)})
+	n.batches = append(n.batches, sentBatch{
+		way, r.URL.RequestURI(), r.Header.Get("Idempotency-Key"), r.Header.Get("Authorization"), string(body),
+	})
+	if r.URL.Path != batchPath {
+		return multilockResponse(r.URL.RequestURI())
+	}
 	var batch api.BatchRequest
 	if err := json.Unmarshal(body, &batch); err != nil {
 		n.t.Error(err)

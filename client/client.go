@@ -135,8 +135,11 @@ type Client struct {
 	outerTokenFile     string // LOCKD_TOKEN_FILE, if using it would fail with outerTokenErr
 	outerTokenErr      error
 
+	areStreamsOff         bool
+	streamPolicy          streamPolicy // for batches
+	multilockStreamPolicy streamPolicy
+
 	lateKeepalives    lateKeepalives
-	streamPolicy      streamPolicy
 	pace              pace
 	contention        contention
 	crowd             *crowd
@@ -189,7 +192,7 @@ func New(addrs ...string) *Client {
 		ClusterID:   os.Getenv("LOCKD_CLUSTER_ID"),
 	}
 	c.IgnoreLeaderHints, c.ShuffleAddrs = ignoreLeaderHintsFromEnvironment(), isSwitchedOn("LOCKD_SHUFFLE_ADDRS")
-	c.streamPolicy.isOff = isSwitchedOn("LOCKD_NO_STREAMS")
+	c.areStreamsOff = isSwitchedOn("LOCKD_NO_STREAMS")
 	if os.Getenv("LOCKD_TOKEN_FILE") == "" {
 		c.directoryTokenFile = c.Credentials.AccessTokenFile
 	}

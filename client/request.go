@@ -44,11 +44,12 @@ type Request struct {
 	// Body is sent as JSON, and a json.RawMessage as it is. Nil sends none.
 	Body any
 
-	namespace   string   // whose leader is asked, "" if the request is about several
-	renewal     *renewal // nil unless the request is a keepalive
-	isForHolder bool     // it renews or releases, and may take the connection that calls leave
-	mayStream   bool     // it is a batch that sendOnStream sends
-	opensStream bool     // its connection is to become a stream
+	namespace    string   // whose leader is asked, "" if the request is about several
+	renewal      *renewal // nil unless the request is a keepalive
+	isForHolder  bool     // it renews or releases, and may take the connection that calls leave
+	mayStream    bool     // it is a batch that sendOnStream sends
+	opensStream  bool     // its connection is to become a stream
+	isAfterFrame bool     // a stream has failed that may have delivered it
 }
 
 // Do sends a request for which Client has no method, and decodes the answer; nil ignores
@@ -166,7 +167,7 @@ func (c *Client) roundTrip(ctx context.Context, addr, path string, r *Request) (
 	}
 	var resp *http.Response
 	if r.opensStream {
-		resp, err = c.doAndOpenStream(addr, httpClient, req, raw)
+		resp, err = c.doAndOpenStream(addr, r, httpClient, req, raw)
 	} else {
 		resp, err = httpClient.Do(req)
 	}
@@ -280,7 +281,11 @@ var errSilentNode = errors.New("no answer in time")
 func (c *Client) sendTo(
 	ctx context.Context, node string, r *Request, timeout time.Duration, answer any,
 ) (sentAt time.Duration, err error) {
-	sentAt, _, err = c.sendTraced(ctx, node, r, timeout, answer)
+	send := c.sendTraced
+	if r.fitsMultilockFrame() && c.allowsStreams() {
+		send = c.sendMultilock
+	}
+	sentAt, _, err = send(ctx, node, r, timeout, answer)
 	c.batcher.noteOrdinaryResponse(r, sentAt, err)
 	return sentAt, err
 }
@@ -332,6 +337,9 @@ func (c *Client) sendTraced(
 	case errors.Is(err, context.DeadlineExceeded):
 		err = errSilentNode
 		c.closeIdleConnectionsTo(node)
+	}
+	if unsent, isUnsent := errors.AsType[unsentError](err); isUnsent && r.isAfterFrame {
+		err = unsent.error // or an acquire that gives up would not withdraw the grant of its frame
 	}
 	return sentAt, wasResent, c.noteOutcome(ctx, node, r, sentAt, status, err)
 }

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"errors"
@@ -16,8 +17,8 @@ import (
 	"lockd/internal/batchstream"
 )
 
-// A busy Go client upgrades a connection to a stream of batches: see package batchstream. Each frame passes
-// serveRequest with the headers of the upgrade, so access, quotas and metrics apply to it as to a request.
+// A busy Go client upgrades a connection to a stream of batches or of multi-locks: see package batchstream. Each frame
+// passes serveRequest with the headers of the upgrade, so access, quotas and metrics apply to it as to a request.
 
 const (
 	// frameTimeout is for writing a response and reading the next frame. Clients close an idle stream sooner.
@@ -70,7 +71,7 @@ func (b *batchStreams) endAll() {
 	}
 }
 
-// CloseStreams calls Drain, and waits until the streams of batches have sent their last responses, as
+// CloseStreams calls Drain, and waits until the streams have sent their last responses, as
 // http.Server.Shutdown does for requests.
 func (s *Server) CloseStreams() {
 	s.Drain()
@@ -80,11 +81,12 @@ func (s *Server) CloseStreams() {
 
 // asksForStream is false for every request of a web page, which can set neither of these headers for a POST.
 func asksForStream(r *http.Request) bool {
-	return r.URL.Path == batchPath && r.Method == http.MethodPost && r.ProtoAtLeast(1, 1) &&
+	hasStreams := r.URL.Path == batchPath || r.URL.Path == batchstream.ReleasePath
+	return hasStreams && r.Method == http.MethodPost && r.ProtoAtLeast(1, 1) &&
 		r.Header.Get("Upgrade") == batchstream.Protocol && strings.EqualFold(r.Header.Get("Connection"), "upgrade")
 }
 
-// serveUpgrade serves a batch, and keeps the connection as a stream only if that has succeeded.
+// serveUpgrade serves a request, and keeps the connection as a stream only if that has succeeded.
 func (s *Server) serveUpgrade(w http.ResponseWriter, r *http.Request) {
 	response := &frameResponse{status: http.StatusOK, header: make(http.Header)}
 	s.serveRequest(response, r)
@@ -92,7 +94,7 @@ func (s *Server) serveUpgrade(w http.ResponseWriter, r *http.Request) {
 		maps.Copy(w.Header(), response.header)
 		w.WriteHeader(response.status)
 		if _, err := w.Write(response.body); err != nil {
-			s.cfg.Logger.Debug().Err(err).Msg("could not send the response to a batch")
+			s.cfg.Logger.Debug().Err(err).Msg("could not send the response to a request for a stream")
 		}
 	}
 }
@@ -108,12 +110,19 @@ func (s *Server) tryStream(w http.ResponseWriter, r *http.Request, first *frameR
 	if err != nil {
 		return false // as under HTTP/2
 	}
-	stream := &batchStream{server: s, conn: conn, reader: buffered, request: r.Clone(r.Context()), response: first}
+	// net/http cancels r's context after any failed read, even one that a departureWatch has interrupted.
+	clientContext, noteDeparture := context.WithCancel(context.WithoutCancel(r.Context()))
+	defer noteDeparture()
+	stream := &batchStream{
+		server: s, conn: conn, reader: buffered.Reader, request: r.Clone(clientContext), response: first,
+		hasMultilocks: r.URL.Path == batchstream.ReleasePath, noteDeparture: noteDeparture,
+	}
 	stream.httpServer, _ = r.Context().Value(http.ServerContextKey).(*http.Server)
 	defer stream.setState(http.StateClosed)
 	defer conn.Close()
 	err = stream.serve(ctx)
-	s.cfg.Logger.Debug().AnErr("reason", err).Str("address", r.RemoteAddr).Msg("a stream of batches has ended")
+	s.cfg.Logger.Debug().AnErr("reason", err).Str("address", r.RemoteAddr).Str("route", r.URL.Path).
+		Msg("a stream has ended")
 	return true
 }
 
@@ -122,10 +131,13 @@ type batchStream struct {
 	server     *Server
 	httpServer *http.Server // may be nil
 	conn       net.Conn
-	reader     io.Reader
+	reader     *bufio.Reader
 	request    *http.Request
 	response   *frameResponse
 	body       bytes.Buffer
+
+	hasMultilocks bool
+	noteDeparture func() // cancels the context of request
 }
 
 // serve sends the current response, and then serves frames until the connection fails or ctx ends.
@@ -167,11 +179,23 @@ func (b *batchStream) serveFrame() error {
 	}
 	b.setState(http.StateActive)
 	b.response.reset()
-	b.request.ContentLength = int64(b.body.Len())
 	if isTooLarge { // the handler refuses it by its length
 		b.request.ContentLength = maxBatchBodyBytes + 1
 		b.response.markLast()
+		b.server.serveRequest(b.response, b.request)
+		return nil
 	}
+	if b.hasMultilocks {
+		path, key, err := batchstream.CutMultilockRequest(&b.body)
+		if err != nil {
+			return err
+		}
+		b.request.URL.Path, b.request.Header[idempotencyHeader] = path, []string{key}
+		if path == batchstream.AcquirePath {
+			defer watchForDeparture(b.conn, b.reader, b.noteDeparture)()
+		}
+	}
+	b.request.ContentLength = int64(b.body.Len())
 	b.server.serveRequest(b.response, b.request)
 	return nil
 }

@@ -39,15 +39,21 @@ type testStream struct {
 
 func (n *node) openStream(headers ...string) *testStream {
 	n.t.Helper()
-	res := n.open(n.t.Context(), "POST", batchPath, lanedAcquire, slices.Concat(upgradeHeaders, headers)...)
+	s := n.upgrade(batchPath, lanedAcquire, headers...)
+	s.receive().wantCodes("ok")
+	return s
+}
+
+// upgrade opens a stream, and leaves its first response unread.
+func (n *node) upgrade(path, body string, headers ...string) *testStream {
+	n.t.Helper()
+	res := n.open(n.t.Context(), "POST", path, body, slices.Concat(upgradeHeaders, headers)...)
 	n.t.Cleanup(func() { res.Body.Close() })
 	conn, ok := res.Body.(io.ReadWriteCloser)
 	if !ok {
 		n.t.Fatalf("the upgrade has got the status %d", res.StatusCode)
 	}
-	s := &testStream{n.t, conn, bufio.NewReader(conn)}
-	s.receive().wantCodes("ok")
-	return s
+	return &testStream{n.t, conn, bufio.NewReader(conn)}
 }
 
 func (s *testStream) write(frame []byte) {

@@ -1,13 +1,16 @@
-// Package batchstream has the frames in which a busy Go client sends its batches. They are private to that client and
-// its node.
+// Package batchstream has the frames in which a busy Go client sends its batches and multi-locks. They are private to
+// that client and its node.
 //
 // The client adds the header Upgrade to a POST to /v1/batch. A node that knows the protocol, and has served the batch,
 // responds with 101 and sends its response as the first frame. Any other node responds as usual. From then on the
 // client sends one frame at a time, which stands for the same request with another body, and gets one frame back.
 //
-// A frame begins with the length of the rest, in four bytes. In a request, the rest is the body. In a response, it is
-// the status in two bytes, a line with the value of each header in responseHeaders, and the body. Numbers are
-// big-endian.
+// The same header on a POST to ReleasePath opens a stream of multi-locks, whose frames also replace the path and the
+// Idempotency-Key. So the path of the upgrade decides what a stream carries, and a node or a proxy can refuse one kind.
+//
+// A frame begins with the length of the rest, in four bytes. For a batch, the rest is the body. For a multi-lock, it is
+// a line with the path, a line with the key, and the body. In a response, it is the status in two bytes, a line with
+// the value of each header in responseHeaders, and the body. Numbers are big-endian.
 package batchstream
 
 import (
@@ -18,8 +21,8 @@ import (
 	"net/http"
 )
 
-// Protocol is the value of the header Upgrade. Other frames need another name, so that both sides fall back to
-// requests.
+// Protocol is the value of the header Upgrade. Other frames for the same path need another name, so that both sides
+// fall back to requests.
 const Protocol = "lockd-batches/1"
 
 const (
@@ -35,7 +38,7 @@ var ErrTooLarge = errors.New("a frame of the stream is too large")
 
 var errMalformed = errors.New("a frame of the stream is malformed")
 
-// AppendRequest appends the frame of a request.
+// AppendRequest appends the frame of a batch.
 func AppendRequest(frame, body []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(frame, uint32(len(body))), body...)
 }
