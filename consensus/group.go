@@ -2,7 +2,6 @@ package consensus
 
 import (
 	"maps"
-	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -340,8 +339,7 @@ func (g *Group) runLoop() {
 		case <-g.wakeSignal:
 		case <-wakeup.C:
 		}
-		// Let goroutines that are about to add to the inbox run first. Under load, turns become fewer and larger.
-		runtime.Gosched()
+		g.yieldBeforeTurn()
 		var isLastTurn bool
 		in, isLastTurn = g.swapInbox(in)
 		now := g.node.Now()

@@ -48,9 +48,10 @@ type Router struct {
 
 func newRouter(c *Core, log zerolog.Logger) *Router {
 	c.tokenUses.start(time.Now())
+	load := overload.NewProcess(log)
 	return &Router{
-		core: c, founder: new(founding.Guard), log: log, stopping: make(chan struct{}), load: overload.NewProcess(log),
-		turnstile: overload.NewTurnstile(),
+		core: c, founder: new(founding.Guard), log: log, stopping: make(chan struct{}), load: load,
+		turnstile: load.Turnstile(),
 	}
 }
 

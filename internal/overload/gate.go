@@ -59,6 +59,13 @@ func (g *Gate) Enter(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
+// hasWaiters reports whether a request waits for a place.
+func (g *Gate) hasWaiters() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.waiters.Len() > 0
+}
+
 // SetWidth changes the number of places, which must be positive. Waiters get new ones at the next Leave.
 func (g *Gate) SetWidth(width int) {
 	g.mu.Lock()

@@ -25,6 +25,8 @@ type Host interface {
 	RunScan(scan func())
 	// NoteShed records that some operations were refused.
 	NoteShed(group uint64, kind Kind, count int)
+	// HasBacklog reports whether clients' requests wait for the CPU.
+	HasBacklog() bool
 }
 
 const (
@@ -40,6 +42,7 @@ type Process struct {
 	shedCounts map[Kind]*atomic.Uint64
 	scanSlots  chan struct{}
 	scans      sync.WaitGroup
+	turnstile  *Turnstile
 }
 
 // NewProcess returns a Process whose scans use at most half of its processors, and of its CPU time.
@@ -48,8 +51,15 @@ func NewProcess(log zerolog.Logger) *Process {
 		log:        log.Sample(&zerolog.BurstSampler{Burst: 1, Period: logInterval}),
 		shedCounts: map[Kind]*atomic.Uint64{Acquire: {}, Lease: {}, List: {}},
 		scanSlots:  make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
+		turnstile:  NewTurnstile(),
 	}
 }
+
+// Turnstile returns the one Turnstile of the process.
+func (p *Process) Turnstile() *Turnstile { return p.turnstile }
+
+// HasBacklog implements Host.
+func (p *Process) HasBacklog() bool { return p.turnstile.HasQueue() }
 
 // RunScan implements Host. Each group bounds the number of its scans that wait here.
 func (p *Process) RunScan(scan func()) {

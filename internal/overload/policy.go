@@ -26,6 +26,8 @@ type Policy struct {
 	// Patience returns for how long a query that has just arrived may wait, to share a round of heartbeats. It is
 	// called on the group's goroutine, before StateMachine.ExpectQuery. It may be nil.
 	Patience func(now time.Duration, query any) time.Duration
+	// HasBacklog is Host.HasBacklog. It may be nil.
+	HasBacklog func() bool
 }
 
 // Precedence says whether a proposal passes those that wait for the window.

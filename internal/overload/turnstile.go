@@ -57,6 +57,9 @@ func (t *Turnstile) Leave() {
 	t.open.Add(-1)
 }
 
+// HasQueue reports whether requests wait to pass. They wait only for the CPU, so the process is not about to idle.
+func (t *Turnstile) HasQueue() bool { return t.gate.hasWaiters() }
+
 func (t *Turnstile) pass() {
 	if t.open.Load() <= t.fewRequests {
 		return

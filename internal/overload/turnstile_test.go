@@ -55,3 +55,20 @@ func TestOtherWorkCannotCloseTheTurnstile(t *testing.T) {
 		wantReturnedAfter(t, maxTurnstileWait+turn, startTogether(1000, newSlowTurnstile(turn).Enter), 1000)
 	})
 }
+
+// Open requests alone are no backlog: they may wait for their locks, or for the disk.
+func TestOnlyQueuedRequestsAreABacklog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const turn = time.Millisecond
+		process := &Process{turnstile: newSlowTurnstile(turn)}
+		entered := startTogether(100, process.Turnstile().Enter)
+		synctest.Wait()
+		if !process.HasBacklog() {
+			t.Error("a queue is no backlog")
+		}
+		wantReturnedAfter(t, 25*turn, entered, 100)
+		if process.HasBacklog() {
+			t.Error("open requests are a backlog")
+		}
+	})
+}

@@ -34,9 +34,11 @@ func (s *Shard) OverloadPolicy() *overload.Policy { return s.policy }
 func (s *Shard) newOverloadPolicy() *overload.Policy {
 	return &overload.Policy{
 		WindowBytes: windowBytes, MaxAge: maxQueueAge, Examine: s.examine, IsUrgent: isRenewal, Precedence: precedence,
-		MayDefer: s.mayDefer, Patience: s.patience,
+		MayDefer: s.mayDefer, Patience: s.patience, HasBacklog: s.hasBacklog,
 	}
 }
+
+func (s *Shard) hasBacklog() bool { return s.config.Host != nil && s.config.Host.HasBacklog() }
 
 func isRenewal(query any) bool {
 	switch query.(type) {

@@ -15,6 +15,7 @@ type manualHost struct{ scans []func() }
 
 func (h *manualHost) RunScan(scan func())                 { h.scans = append(h.scans, scan) }
 func (h *manualHost) NoteShed(uint64, overload.Kind, int) {}
+func (h *manualHost) HasBacklog() bool                    { return false }
 
 func (h *manualHost) runAll() {
 	for ; len(h.scans) > 0; h.scans = h.scans[1:] {

@@ -33,3 +33,6 @@ func (n *simulatedNode) RunScan(scan func()) {
 
 // NoteShed implements overload.Host.
 func (n *simulatedNode) NoteShed(uint64, overload.Kind, int) { n.sim.eventCounts["requests shed"]++ }
+
+// HasBacklog implements overload.Host. It only delays a Group's turns, and the simulator schedules those itself.
+func (n *simulatedNode) HasBacklog() bool { return false }
