@@ -46,7 +46,8 @@ func TestCPULimitOfCgroups(t *testing.T) {
 		}
 		cgroups := []procfs.Cgroup{{HierarchyID: 2, Controllers: []string{"cpuset"}, Path: "/other"}, {Path: c.path}}
 		if c.isV1 {
-			cgroups = append(cgroups, procfs.Cgroup{HierarchyID: 1, Controllers: []string{"cpu", "cpuacct"}, Path: c.path})
+			cpu := procfs.Cgroup{HierarchyID: 1, Controllers: []string{"cpu", "cpuacct"}, Path: c.path}
+			cgroups = append(cgroups, cpu)
 		}
 		mounts := []*procfs.MountInfo{
 			{FSType: "cgroup", Root: c.mountRoot, MountPoint: dir + "/v1", SuperOptions: files{"cpu": ""}},

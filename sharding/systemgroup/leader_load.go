@@ -172,7 +172,9 @@ type spreadPolicy struct {
 
 // decide returns the record that the log should have, which is current unless that should change. Nil means none. It
 // must be called about once a second.
-func (p *spreadPolicy) decide(now time.Duration, current *shardpb.LeaderSpread, nodes []nodeLoad) *shardpb.LeaderSpread {
+func (p *spreadPolicy) decide(
+	now time.Duration, current *shardpb.LeaderSpread, nodes []nodeLoad,
+) *shardpb.LeaderSpread {
 	if current == nil {
 		p.quietSince = now
 		for _, n := range nodes {
