@@ -65,7 +65,7 @@ type coordinator struct {
 	attemptWakeAt       time.Duration                              // when the first attempt must be woken; 0: none
 	outcomePromises     map[lease.TransactionID][]*routing.Promise // requests that wait for the end of a transaction
 	// delayedFinishes are the committed transactions whose Finish commands wait for a release (R45).
-	delayedFinishes map[lease.ID]lease.TransactionID
+	delayedFinishes map[lease.ID]*delayedFinish
 	// unresolvedIntents counts the unacknowledged Finish commands of committed
 	// transactions. delayedTerminations are ended leases that wait for these
 	// acknowledgments.
@@ -91,7 +91,7 @@ func newCoordinator() coordinator {
 		unresolvedIntents: make(map[leaseInNamespace]int), delayedTerminations: make(map[leaseInNamespace]*leasepb.DropRemoteLease),
 		terminatingLeases: make(map[lease.ID]bool), blockedOnTermination: make(map[lease.ID][]*blockedRequest),
 		postponedEmptyReports: make(map[lease.ID][]lease.EmptyRemoteLease),
-		delayedFinishes:       make(map[lease.ID]lease.TransactionID),
+		delayedFinishes:       make(map[lease.ID]*delayedFinish),
 		backlogs:              make(map[consensus.GroupID]*backlog),
 	}
 }
@@ -721,6 +721,9 @@ func (c *coordinator) followTransactions(cmd *leasepb.Command, o *lease.Outcome)
 	}
 	if a := cmd.GetAcquire(); a.GetEarlyRound() != nil {
 		c.followEarlyRound(lease.EarlyTransactionID(a))
+	}
+	if release := cmd.GetRelease(); release != nil && len(o.Result.Released) > 0 {
+		c.noteRelease(lease.IDFromBytes(release.Lease))
 	}
 	c.departEarly(cmd.GetRemoteLeasesEmpty())
 	c.endAttempts(o.DecidedTransactions)

@@ -25,6 +25,10 @@ const (
 	// of finishGranularity, so that many transactions share the entry of their acknowledgments.
 	finishDelay       = 50 * time.Millisecond
 	finishGranularity = 25 * time.Millisecond
+	// releasingFinishDelay is added if the lease has released a lock in its home group meanwhile. The other parts of
+	// that release are probably on their way, but under load their reports need longer than finishDelay. Each Finish
+	// would then be an entry without effect, just when the groups are busiest.
+	releasingFinishDelay = 4 * finishGranularity
 )
 
 // earlyRound is the part of a transactionAttempt that it has until the entry of its acquire is applied.
@@ -138,24 +142,44 @@ func (d *transactionAttempt) continueEarlyRound(t *lease.Transaction) {
 	}
 }
 
+// delayedFinish is a committed early round whose Finish commands wait for a release (R45).
+type delayedFinish struct {
+	transaction lease.TransactionID
+	isReleasing bool // see releasingFinishDelay
+}
+
 func (c *coordinator) delayFinish(t *lease.Transaction) {
 	now, id := c.leader.now, t.Lease
 	c.sendDelayedFinish(id) // of an earlier round, if a late copy of its acquire has created the lease again
-	c.delayedFinishes[id] = t.ID
+	delayed := &delayedFinish{transaction: t.ID}
+	c.delayedFinishes[id] = delayed
 	dueAt := (now + finishDelay).Truncate(finishGranularity) + finishGranularity
-	c.leader.scheduleTask(dueAt-now, func() { c.sendDelayedFinish(id) })
+	c.leader.scheduleTask(dueAt-now, func() {
+		if delayed.isReleasing && c.delayedFinishes[id] == delayed {
+			c.leader.scheduleTask(releasingFinishDelay, func() { c.sendDelayedFinish(id) })
+			return
+		}
+		c.sendDelayedFinish(id)
+	})
+}
+
+// noteRelease records that a lease has released a lock in this group.
+func (c *coordinator) noteRelease(by lease.ID) {
+	if delayed := c.delayedFinishes[by]; delayed != nil {
+		delayed.isReleasing = true
+	}
 }
 
 // sendDelayedFinish sends the Finish commands of a lease's early round, if they are still delayed. A namespace that
 // the lease no longer lists needs none: its group has reported that the lease has nothing there (R11).
 func (c *coordinator) sendDelayedFinish(of lease.ID) {
-	id, isDelayed := c.delayedFinishes[of]
-	if !isDelayed {
+	delayed := c.delayedFinishes[of]
+	if delayed == nil {
 		return
 	}
 	delete(c.delayedFinishes, of)
 	// The list counts only together with the record. A move takes both away, and a thaw brings both back.
-	t := c.leader.shard.State.Transaction(id)
+	t := c.leader.shard.State.Transaction(delayed.transaction)
 	if t == nil {
 		return
 	}

@@ -497,6 +497,18 @@ func TestR45FinishIsOmittedAfterARelease(t *testing.T) {
 	h.expectNothingLeft()
 }
 
+func TestR45FinishWaitsLongerForAReleaseThatHasBegun(t *testing.T) {
+	h := newEarlyRig(t)
+	c := h.commitEarly(h.multiLock(1, 0))
+	h.release(1, "x")
+	h.pass(afterFinishDelay)
+	h.expect()
+	h.reportUnused(c, "a")
+	h.pass(releasingFinishDelay)
+	h.acknowledge("commit z")
+	h.expectNothingLeft()
+}
+
 // A frozen lease lists nothing here. An acknowledgment would delete the record after the thaw, although no
 // participant has applied the Finish.
 func TestR45FinishIsOmittedOnlyWithTheRecord(t *testing.T) {
