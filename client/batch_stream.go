@@ -51,6 +51,7 @@ type streamPolicy struct {
 	mu          sync.Mutex
 	streak      int
 	lastBatchAt time.Duration
+	busyUntil   time.Duration
 	pausedUntil time.Duration
 	isOpening   bool
 
@@ -83,7 +84,11 @@ func (p *streamPolicy) noteBatch(now time.Duration) bool {
 		p.streak = 0
 	}
 	p.streak, p.lastBatchAt = min(p.streak+1, busyBatches+1), now
-	return p.streak > busyBatches
+	if p.streak > busyBatches {
+		// A pause, such as that of an election, must not turn a whole fleet to requests while its streams are open.
+		p.busyUntil = now + streamIdleTimeout
+	}
+	return now < p.busyUntil
 }
 
 // beginOpening reports whether a batch should open a stream, and must then call endOpening. Only one does so at a

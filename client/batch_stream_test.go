@@ -248,6 +248,24 @@ func TestOnlyABusyClientHasAStream(t *testing.T) {
 	})
 }
 
+func TestBusyClientKeepsItsStreamOverAPause(t *testing.T) {
+	withStreams(t, func(c *Client, n *streamNode) {
+		n.warmUp(c)
+		n.cycle(c, 1)
+		n.takeBatches("upgrade frame")
+		time.Sleep(2 * busyInterval)
+		n.cycle(c, 1)
+		n.takeBatches("frame frame")
+
+		// Occasional calls do not keep it open.
+		for range 2 * streamIdleTimeout / (2 * busyInterval) {
+			time.Sleep(2 * busyInterval)
+			n.cycle(c, 1)
+		}
+		n.wantStreams(0)
+	})
+}
+
 // A fleet that shook hands again would deepen an overload.
 func TestSlowNodeGetsNoNewStream(t *testing.T) {
 	withStreams(t, func(c *Client, n *streamNode) {
