@@ -39,6 +39,8 @@ const (
 	maxStopSnapshotBytes = 4 << 20
 	// shortReplayBytes is the size of entries whose replay takes less time than a snapshot.
 	shortReplayBytes = 64 << 10
+	// keptBytesAtStop is the size of the log that stays before a snapshot at a stop.
+	keptBytesAtStop = 256 << 10
 	// maxParallelSaves lets the fsyncs of several groups overlap.
 	maxParallelSaves = 4
 )
@@ -146,14 +148,16 @@ func (r *Replica) needsSnapshotAtStop(last storage.SnapshotMeta) bool {
 
 // snapshotWriteAtStop returns the write that makes meta the group's snapshot.
 //
-// It keeps all entries since the previous snapshot, so that a follower which could catch up from the log before the
-// stop usually still can. It must drop older ones: a node that restarts often would never compact its log otherwise.
+// A start reads and verifies every stored entry, so only the newest stay, for a follower that is a little behind. One
+// that lacks more gets the snapshot, which is small.
 func (r *Replica) snapshotWriteAtStop(
 	stored storage.GroupState, meta storage.SnapshotMeta,
 ) (storage.GroupWrite, error) {
 	write := storage.GroupWrite{Group: stored.Group, HardState: stored.HardState, Snapshot: &meta}
 	write.HardState.Commit = max(write.HardState.Commit, meta.Index)
-	compact := min(stored.Snapshot.Index, r.compactionIndex(meta.Index))
+	meanEntryBytes := max(1, r.snapshotSchedule.bytesSinceLast/(meta.Index-stored.Snapshot.Index))
+	keptEntries := min(keptBytesAtStop, r.config.SnapshotBytes/4) / meanEntryBytes
+	compact := meta.Index - min(meta.Index, keptEntries)
 	if compact < stored.FirstIndex {
 		return write, nil
 	}

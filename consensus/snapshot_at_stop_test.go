@@ -15,8 +15,8 @@ import (
 	"lockd/consensus/storage/memstore"
 )
 
-// keptAtStop replaces keptEntries, so that short logs show compaction.
-const keptAtStop = 4
+// longLogEntries is the number of entries of proposeLongLog.
+const longLogEntries = 16
 
 // cachingMachine is a listMachine with a cache.
 type cachingMachine struct {
@@ -34,7 +34,6 @@ func (m *cachingMachine) LoadCache(_ time.Duration, cache []byte) error {
 // stopAndSave stops a node whose state machine has a cache, and returns the stored state of its group.
 func (n *testNet) stopAndSave(ctx context.Context, node *testNode, cache []byte) (storage.GroupState, error) {
 	node.r.Stop(n.now)
-	node.r.config.KeptEntries = keptAtStop
 	node.r.stateMachine = &cachingMachine{node.sm, cache}
 	write, err := WriteRestartFiles(ctx, node.r)
 	if write.Snapshot != nil {
@@ -52,11 +51,10 @@ func (n *testNet) loadedCache(node *testNode, id ReplicaID) string {
 	return string(sm.cache)
 }
 
-// proposeLongLog commits enough for a snapshot at a stop, in more entries than a snapshot keeps.
+// proposeLongLog commits enough for a snapshot at a stop.
 func (n *testNet) proposeLongLog(leader NodeID) {
-	const count = 4 * keptAtStop
-	for i := range count {
-		n.propose(leader, fmt.Sprint(i, strings.Repeat("x", shortReplayBytes/count)))
+	for i := range longLogEntries {
+		n.propose(leader, fmt.Sprint(i, strings.Repeat("x", shortReplayBytes/longLogEntries)))
 		n.deliver()
 	}
 }
@@ -175,17 +173,20 @@ func TestStopKeepsTheLogForAFollowerThatIsBehind(t *testing.T) {
 	}
 }
 
-func TestFrequentStopsCompactTheLog(t *testing.T) {
+func TestStopKeepsOnlyTheEndOfTheLog(t *testing.T) {
+	const longLogsKept = keptBytesAtStop / shortReplayBytes
 	n := newTestNet(t, 1)
 	node := n.nodes[1]
-	for range 4 {
-		previous := node.store.DurableState(1).Snapshot.Index
+	for range 2 {
 		n.elect(1)
-		n.proposeLongLog(1)
+		for range 2 * longLogsKept {
+			n.proposeLongLog(1)
+		}
 		stored, err := n.stopAndSave(t.Context(), node, []byte("events"))
 		n.must(err)
-		if stored.FirstIndex != previous+1 {
-			t.Fatalf("the log begins at %d, and the previous snapshot was at %d", stored.FirstIndex, previous)
+		const want = longLogsKept * longLogEntries
+		if kept := stored.Snapshot.Index + 1 - stored.FirstIndex; kept < want*9/10 || kept > want*11/10 {
+			t.Fatalf("%d entries are kept, want about %d", kept, want)
 		}
 		n.start(node)
 	}
