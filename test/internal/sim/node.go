@@ -237,7 +237,7 @@ func (n *simulatedNode) startReplica(id consensus.GroupID, replica consensus.Rep
 	r, err := consensus.OpenReplica(consensus.ReplicaConfig{
 		ID: replica, Boot: n.bootID, Group: id, InitialVoters: voters, StateMachine: w, Store: n.disk.store,
 		Heartbeat: heartbeatInterval, ElectionTimeout: n.sim.electionTimeout(), SnapshotBytes: n.sim.replicaSettings.snapshotBytes, KeptEntries: n.sim.replicaSettings.keptEntries, ReplayBounds: n.replaySpeed.bounds,
-		Now: n.localClock, Logger: zerolog.Nop(),
+		Now: n.localClock, Logger: zerolog.Nop(), OnRefusal: n.checkRefusal,
 	})
 	if err != nil {
 		return err
@@ -459,9 +459,6 @@ func (g *replicaShell) takeTurn() {
 		return fmt.Sprintf("%d messages, %d proposals, %d queries, %d ticks, wrote %d: %d messages, %d writes",
 			len(in.Messages), len(in.Proposals), len(in.Queries), in.Ticks, in.LastDurableWrite, len(out.Messages), len(out.Writes))
 	})
-	if g.replica.RefusedMessages() > 0 && n.sim.eventCounts["invalid raft messages"] == 0 {
-		n.sim.reportViolation("node %d has refused a valid raft message of group %d", n.id, g.id)
-	}
 	if applied := g.replica.AppliedIndex(); applied != g.lastMemberCheck { // only what is applied changes the members
 		checked, err := g.replica.CheckMembers()
 		if err != nil {
@@ -640,6 +637,13 @@ func (g *replicaShell) OnStatusChange(f func()) (cancel func()) {
 
 // AppliedIndex implements routing.GroupClient.
 func (g *replicaShell) AppliedIndex() uint64 { return g.replica.AppliedIndex() }
+
+// checkRefusal reports a raft message that a replica has refused, unless the run has forged some.
+func (n *simulatedNode) checkRefusal(from string, reason error) {
+	if n.sim.eventCounts["invalid raft messages"] == 0 {
+		n.sim.reportViolation("node %d has refused a valid raft message from %s: %v", n.id, from, reason)
+	}
+}
 
 func (g *replicaShell) receiveMessage(m raftpb.Message) {
 	if needsTurn := g.inbox.AddMessage(g.node.localClock(), &m, g.idleState); needsTurn {
