@@ -4,6 +4,7 @@ import (
 	"sync"
 	"time"
 
+	"go.etcd.io/etcd/raft/v3"
 	"go.etcd.io/etcd/raft/v3/raftpb"
 )
 
@@ -21,7 +22,9 @@ func (n *Node) greetPeer(peer uint64) {
 
 // PeerLinked is called when messages can be sent to a node again. If it is a member, a leader sends heartbeats.
 func (r *Replica) PeerLinked(node NodeID) {
-	if r.leadership.isAnnounced && r.isMember(r.raftIDOf(node)) {
+	// A message earlier in this turn may have ended the leadership. raft would then forward the read to the new leader.
+	isLeading := r.leadership.isAnnounced && r.rawNode.BasicStatus().RaftState == raft.StateLeader
+	if isLeading && r.isMember(r.raftIDOf(node)) {
 		// Only a read makes raft send heartbeats between two ticks. This context belongs to no round, and confirms none.
 		r.rawNode.ReadIndex(r.pendingReads.readContexts.nextContext())
 	}
