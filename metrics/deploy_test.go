@@ -40,10 +40,6 @@ func TestAlertsDashboardAndDocumentsNameRealMetrics(t *testing.T) {
 	}
 	// A Python module, and two keys of metadata.
 	exists := map[string]bool{"lockd_asyncio": true, "lockd_holder": true, "lockd_due": true}
-	removed := []string{ // which only the steps of an upgrade may name
-		"lockd_expirations_total", "lockd_intent_oldest_seconds", "lockd_transaction_inquiries_total",
-		"lockd_transaction_phase_seconds",
-	}
 	for _, f := range families {
 		exists[f.GetName()] = true
 	}
@@ -55,8 +51,7 @@ func TestAlertsDashboardAndDocumentsNameRealMetrics(t *testing.T) {
 	for _, name := range append(files, rulesFile, examplesFile, dashboardFile) {
 		for _, match := range metricName.FindAllStringSubmatch(string(readFile(t, name)), -1) {
 			found++
-			isStep := filepath.Base(name) == "upgrade-steps.md" && slices.Contains(removed, match[1])
-			if !exists[match[1]] && !isStep {
+			if !exists[match[1]] {
 				t.Errorf("%s names %s, which does not exist", name, match[1])
 			}
 		}
