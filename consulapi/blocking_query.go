@@ -40,8 +40,8 @@ func parseBlockingQuery(q url.Values, read *api.LockRead) error {
 // answerTimeout is the time for writing the response of a blocking query.
 const answerTimeout = 30 * time.Second
 
-// readLock reads a lock. A blocking query ends early when the server stops, with the state
-// of that moment: an error would make api.Lock give up its lock.
+// readLock reads a lock. A blocking query ends early when the server stops, with the state of that moment: an error
+// would make the Lock of Consul's Go client give up its lock.
 func (s *Server) readLock(w http.ResponseWriter, r *http.Request, read api.LockRead) (*leasepb.LockView, error) {
 	if read.Wait == 0 {
 		view, _, err := s.service.ReadLock(r.Context(), read)
@@ -84,12 +84,11 @@ type readResult struct {
 
 // watchLock runs a blocking read, and fails if it cannot confirm that the lock is unchanged.
 //
-// api.Lock ignores failed renewals, and believes that it holds its lock for as long as its
-// blocking query is open. A blocking read alone does not justify that belief: it is just as
-// silent if this node is cut off, or if it waits at a leader that the others have replaced.
-// So watchLock also probes the lock with linearizable reads, which need a leader with a
-// quorum. A session has its home in the namespace of the keys, so that leader is also the
-// one that renews and expires the session.
+// The Lock of Consul's Go client ignores failed renewals, and believes that it holds its lock for as long as its
+// blocking query is open. A blocking read alone does not justify that belief: it is just as silent if this node is cut
+// off, or if it waits at a leader that the others have replaced. So watchLock also probes the lock with linearizable
+// reads, which need a leader with a quorum. A session has its home in the namespace of the keys, so that leader is also
+// the one that renews and expires the session.
 //
 // Probes overlap. One that was sent to an unreachable leader must not delay the next, which
 // may find the new leader, and one that is merely slow must still count.

@@ -1,14 +1,14 @@
 // Package metrics contains the Prometheus collectors of a node.
 //
-// It imports no other package of lockd. Other packages call its methods when an event
-// happens, or register a function that returns samples at scrape time. The package starts
-// no goroutine.
+// Other packages call its methods when an event happens, or register a function that returns samples at scrape time.
+// The package starts no goroutine.
 //
 // All metrics keep these rules:
 //  1. names start with lockd_ and end with a base unit; latencies are histograms that
 //     start at 100 microseconds;
-//  2. labels have few values, which are known in advance: never a lease, and only those
-//     namespaces and locks that the operator has named, with a few owners of each lock;
+//  2. labels have a bounded number of values. None names a lease. Namespaces and locks appear only if the operator has
+//     named them, with a few owners of each lock, or if they belong to a job that a client has asked to monitor, up to
+//     maxJobsPerGroup jobs in each group;
 //  3. values that can be read at scrape time are read then (the Add methods); only events
 //     are counted when they happen. Their labels are resolved in advance, so that a
 //     request builds no string and takes no lock;

@@ -2,7 +2,7 @@
 // on a refused job (R48) and the web pages all use Of, so that they agree about one holder.
 //
 // A lease does not show why it was taken: a person's pause of twelve hours looks like a script with a generous TTL.
-// Where that matters, the client says what it knows in the holder's metadata, which every release accepts.
+// Where that matters, the client says what it knows in the holder's metadata.
 //
 // The history is replicated, so Of is a part of the data format. A change needs an old rule in package lease, unless it
 // applies only with Job.IsRefused. The Go client imports this package, so it may use only the standard library.

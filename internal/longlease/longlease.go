@@ -1,4 +1,5 @@
-// Package longlease has what the commands and the Go client share about leases with a TTL of more than a day.
+// Package longlease recognizes and describes leases with a TTL of more than a day. It also formats durations for
+// people, because time.Duration has no days. The commands, the Go client, the REST API and the web pages all use it.
 //
 // Package client imports this one, so it may use only the standard library and package api.
 package longlease

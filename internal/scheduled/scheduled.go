@@ -1,5 +1,6 @@
 // Package scheduled has what lockd run and the Go client share for a job that several hosts start at about the same
 // time: how long it waits for the cluster, and how it learns whether another run stands for it (R48).
+// A restore depends on it too, because MaxImpliedHold is the least default pause after a restore from a backup.
 //
 // Package client imports this one, so it may use only the standard library and the packages api and holderkind.
 package scheduled

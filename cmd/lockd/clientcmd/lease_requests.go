@@ -49,7 +49,8 @@ func (c *call) renewAlone(ctx context.Context, secret, ttl string) (api.Keepaliv
 	return result, text, nil
 }
 
-// renewInBatch uses the route that all releases have. If the node cannot renew the lease, the result has a code.
+// renewInBatch uses the route for several leases, because only that route lists the lost locks. If the node cannot
+// renew the lease, the result has a code.
 func (c *call) renewInBatch(ctx context.Context, secret string) (api.KeepaliveResult, json.RawMessage, error) {
 	var batch struct{ Results []json.RawMessage }
 	var result api.KeepaliveResult
