@@ -47,10 +47,10 @@ func (w *storeWriter) submitWrites(g *Group, writes []ReplicaWrite) {
 	}
 	g.backgroundWork.Add(len(writes))
 	w.mu.Lock()
-	for _, x := range writes {
-		w.nextBatch.groupWrites = append(w.nextBatch.groupWrites, x.GroupWrite)
-		w.nextBatch.writeOwners = append(w.nextBatch.writeOwners, writeOwner{g, x.WriteNumber})
-		w.nextBatch.needsSync = w.nextBatch.needsSync || x.Sync
+	for _, write := range writes {
+		w.nextBatch.groupWrites = append(w.nextBatch.groupWrites, write.GroupWrite)
+		w.nextBatch.writeOwners = append(w.nextBatch.writeOwners, writeOwner{g, write.WriteNumber})
+		w.nextBatch.needsSync = w.nextBatch.needsSync || write.Sync
 	}
 	w.mu.Unlock()
 	wakeLoop(w.wakeSignal)

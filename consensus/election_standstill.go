@@ -22,32 +22,32 @@ type StandstillDetector struct {
 // NewStandstillDetector returns a detector for a process that runs at the time now. It
 // does not report pauses of up to half an election timeout.
 func NewStandstillDetector(now, election time.Duration) *StandstillDetector {
-	p := &StandstillDetector{toleratedPause: election / 2}
-	p.lastRunningAt.Store(int64(now))
-	return p
+	d := &StandstillDetector{toleratedPause: election / 2}
+	d.lastRunningAt.Store(int64(now))
+	return d
 }
 
 // NoteRunning records that the process runs. It is called once per heartbeat interval.
-func (p *StandstillDetector) NoteRunning(now time.Duration) {
-	p.DetectStandstill(now)
-	p.lastRunningAt.Store(int64(now))
+func (d *StandstillDetector) NoteRunning(now time.Duration) {
+	d.DetectStandstill(now)
+	d.lastRunningAt.Store(int64(now))
 }
 
 // DetectStandstill returns when the process last resumed after a standstill, 0 if it
 // never stood still. Every caller can detect a standstill, not only the ticker, so that
 // no timer fires before it is known.
-func (p *StandstillDetector) DetectStandstill(now time.Duration) time.Duration {
-	if p.hasStoodStill(now) {
-		p.updateMutex.Lock()
-		if p.hasStoodStill(now) { // otherwise another goroutine was first
-			p.resumedAt.Store(int64(now))
-			p.lastRunningAt.Store(int64(now)) // after resumedAt: a reader that sees this value also sees resumedAt
+func (d *StandstillDetector) DetectStandstill(now time.Duration) time.Duration {
+	if d.hasStoodStill(now) {
+		d.updateMutex.Lock()
+		if d.hasStoodStill(now) { // otherwise another goroutine was first
+			d.resumedAt.Store(int64(now))
+			d.lastRunningAt.Store(int64(now)) // after resumedAt: a reader that sees this value also sees resumedAt
 		}
-		p.updateMutex.Unlock()
+		d.updateMutex.Unlock()
 	}
-	return time.Duration(p.resumedAt.Load())
+	return time.Duration(d.resumedAt.Load())
 }
 
-func (p *StandstillDetector) hasStoodStill(now time.Duration) bool {
-	return now-time.Duration(p.lastRunningAt.Load()) > p.toleratedPause
+func (d *StandstillDetector) hasStoodStill(now time.Duration) bool {
+	return now-time.Duration(d.lastRunningAt.Load()) > d.toleratedPause
 }

@@ -18,33 +18,33 @@ type delayedCommits struct {
 
 // delayIfEmpty keeps m and returns true if m is an append without entries. Any append
 // replaces the one that is kept for the same follower.
-func (n *delayedCommits) delayIfEmpty(now, delay time.Duration, m raftpb.Message) bool {
+func (delayed *delayedCommits) delayIfEmpty(now, delay time.Duration, m raftpb.Message) bool {
 	if m.Type != raftpb.MsgApp {
 		return false
 	}
-	for i := range n.messages {
-		if n.messages[i].To == m.To {
-			n.messages[i] = n.messages[len(n.messages)-1]
-			n.messages = n.messages[:len(n.messages)-1]
+	for i := range delayed.messages {
+		if delayed.messages[i].To == m.To {
+			delayed.messages[i] = delayed.messages[len(delayed.messages)-1]
+			delayed.messages = delayed.messages[:len(delayed.messages)-1]
 			break
 		}
 	}
 	if len(m.Entries) > 0 {
 		return false
 	}
-	n.messages = append(n.messages, m)
-	if n.sendDueAt == 0 {
-		n.sendDueAt = now + delay
+	delayed.messages = append(delayed.messages, m)
+	if delayed.sendDueAt == 0 {
+		delayed.sendDueAt = now + delay
 	}
 	return true
 }
 
 // appendDue appends the kept messages to out if their delay is over.
-func (n *delayedCommits) appendDue(now time.Duration, out []raftpb.Message) []raftpb.Message {
-	if n.sendDueAt == 0 || now < n.sendDueAt {
+func (delayed *delayedCommits) appendDue(now time.Duration, out []raftpb.Message) []raftpb.Message {
+	if delayed.sendDueAt == 0 || now < delayed.sendDueAt {
 		return out
 	}
-	out = append(out, n.messages...)
-	*n = delayedCommits{messages: n.messages[:0]}
+	out = append(out, delayed.messages...)
+	*delayed = delayedCommits{messages: delayed.messages[:0]}
 	return out
 }

@@ -57,15 +57,15 @@ type heldMessage struct {
 // nil.
 func (d *durabilityTracker) submitWrite(now time.Duration, part storage.GroupWrite, vote bool, then func()) ReplicaWrite {
 	d.lastWriteNumber++
-	o := pendingWrite{writeNumber: d.lastWriteNumber, submittedAt: now, changesVote: vote, onDurable: then}
+	write := pendingWrite{writeNumber: d.lastWriteNumber, submittedAt: now, changesVote: vote, onDurable: then}
 	if n := len(part.Entries); n > 0 {
-		o.firstIndex, o.lastIndex = part.Entries[0].Index, part.Entries[n-1].Index
-		o.entryBytes = storage.SizeOf(part.Entries)
-		d.pendingBytes += o.entryBytes
-		d.durableIndex = min(d.durableIndex, o.firstIndex-1) // this write replaces the entries behind it
+		write.firstIndex, write.lastIndex = part.Entries[0].Index, part.Entries[n-1].Index
+		write.entryBytes = storage.SizeOf(part.Entries)
+		d.pendingBytes += write.entryBytes
+		d.durableIndex = min(d.durableIndex, write.firstIndex-1) // this write replaces the entries behind it
 	}
-	d.pendingWrites = append(d.pendingWrites, o)
-	return ReplicaWrite{WriteNumber: d.lastWriteNumber, GroupWrite: part, Sync: vote || o.lastIndex > 0 || part.Snapshot != nil}
+	d.pendingWrites = append(d.pendingWrites, write)
+	return ReplicaWrite{WriteNumber: d.lastWriteNumber, GroupWrite: part, Sync: vote || write.lastIndex > 0 || part.Snapshot != nil}
 }
 
 // noteEntryTerm records the term of the last entry in the latest write. commitBefore is the commit
@@ -97,19 +97,19 @@ func (d *durabilityTracker) commitLimit() uint64 {
 func (d *durabilityTracker) completeWrites(seq uint64, send func(raftpb.Message)) {
 	n := 0
 	for ; n < len(d.pendingWrites) && d.pendingWrites[n].writeNumber <= seq; n++ {
-		o := d.pendingWrites[n]
-		d.pendingBytes -= o.entryBytes
-		if o.lastIndex > 0 {
-			d.durableIndex = o.lastIndex
+		write := d.pendingWrites[n]
+		d.pendingBytes -= write.entryBytes
+		if write.lastIndex > 0 {
+			d.durableIndex = write.lastIndex
 		}
-		if o.onDurable != nil {
-			o.onDurable()
+		if write.onDurable != nil {
+			write.onDurable()
 		}
 	}
 	d.pendingWrites = append(d.pendingWrites[:0], d.pendingWrites[n:]...)
-	for _, o := range d.pendingWrites {
-		if o.lastIndex > 0 {
-			d.durableIndex = min(d.durableIndex, o.firstIndex-1)
+	for _, write := range d.pendingWrites {
+		if write.lastIndex > 0 {
+			d.durableIndex = min(d.durableIndex, write.firstIndex-1)
 		}
 	}
 	d.pendingTermStarts = slices.DeleteFunc(d.pendingTermStarts, func(s termStart) bool { return s.writeNumber <= seq })

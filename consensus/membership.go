@@ -31,8 +31,8 @@ type MemberChange struct {
 
 func (c MemberChange) String() string {
 	var parts []string
-	for _, n := range c.AddLearners {
-		parts = append(parts, fmt.Sprintf("add node %d as a learner", NodeOf(n)))
+	for _, id := range c.AddLearners {
+		parts = append(parts, fmt.Sprintf("add node %d as a learner", NodeOf(id)))
 	}
 	for _, n := range c.Promote {
 		parts = append(parts, fmt.Sprintf("promote node %d", n))
@@ -257,7 +257,7 @@ func (r *Replica) checkMemberChange(now time.Duration, c MemberChange) (steps []
 	voters := slices.Clone(r.members.voters)
 	add := func(t raftpb.ConfChangeType, id uint64) {
 		steps = append(steps, raftpb.ConfChangeSingle{Type: t, NodeID: id})
-		voters = slices.DeleteFunc(voters, func(v NodeID) bool { return v == NodeOf(id) })
+		voters = slices.DeleteFunc(voters, func(voter NodeID) bool { return voter == NodeOf(id) })
 	}
 	for _, id := range c.AddLearners {
 		if known := r.raftIDOf(NodeOf(id)); known != uint64(id) && r.isMember(known) {
@@ -292,7 +292,7 @@ func (r *Replica) checkMemberChange(now time.Duration, c MemberChange) (steps []
 // nearly the whole log. Otherwise the group could not commit entries until they have caught
 // up. The voters before the change do not matter, so that dead ones can be replaced.
 func (r *Replica) checkNewVoters(now time.Duration, voters []NodeID) error {
-	if len(voters) == len(r.members.voters) && !slices.ContainsFunc(voters, func(v NodeID) bool { return !slices.Contains(r.members.voters, v) }) {
+	if len(voters) == len(r.members.voters) && !slices.ContainsFunc(voters, func(id NodeID) bool { return !slices.Contains(r.members.voters, id) }) {
 		return nil // only learners change
 	}
 	ready := 1 // this leader

@@ -70,32 +70,32 @@ const (
 )
 
 // openBootHistory reads the history of a store and adds this process to it.
-func openBootHistory(store storage.Store, boot uint64) (l bootHistory, err error) {
-	if _, err := storage.LoadRecord(store, bootHistoryKey, &l); err != nil {
+func openBootHistory(store storage.Store, boot uint64) (history bootHistory, err error) {
+	if _, err := storage.LoadRecord(store, bootHistoryKey, &history); err != nil {
 		return nil, err
 	}
-	l = append(l, bootRecord{Boot: boot, PrecedingCommit: store.LastSyncedCommit()})
-	l = l[max(0, len(l)-maxBootRecords):]
-	return l, storage.SaveRecord(store, bootHistoryKey, l)
+	history = append(history, bootRecord{Boot: boot, PrecedingCommit: store.LastSyncedCommit()})
+	history = history[max(0, len(history)-maxBootRecords):]
+	return history, storage.SaveRecord(store, bootHistoryKey, history)
 }
 
 // lacksCommit reports whether c, which was durable once, is missing in the store. synced
 // is the store's last durable commit. Even a commit of this very process can be missing,
 // if a virtual machine went back to a snapshot of its memory and disk.
-func (l bootHistory) lacksCommit(c storage.StoreCommitID, synced uint64) bool {
+func (history bootHistory) lacksCommit(c storage.StoreCommitID, synced uint64) bool {
 	if c == (storage.StoreCommitID{}) {
 		return false
 	}
-	for i, e := range l {
+	for i, record := range history {
 		switch {
-		case e.Boot != c.Boot:
-		case i+1 < len(l):
-			return c.CommitNumber > l[i+1].PrecedingCommit
+		case record.Boot != c.Boot:
+		case i+1 < len(history):
+			return c.CommitNumber > history[i+1].PrecedingCommit
 		default:
 			return c.CommitNumber > synced
 		}
 	}
-	return c.CommitNumber > l[0].PrecedingCommit // c is older than the history
+	return c.CommitNumber > history[0].PrecedingCommit // c is older than the history
 }
 
 // lostCommits are the commits that were found missing in this node's store, by the raft

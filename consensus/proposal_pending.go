@@ -42,9 +42,9 @@ func (p *pendingProposals) proposedAt(index uint64) time.Duration {
 
 // abandonAll marks all proposals as abandoned, because the leadership has ended.
 func (p *pendingProposals) abandonAll(now time.Duration) {
-	for _, o := range p.currentProposals {
-		o.deadline = now + abandonedProposalTimeout
-		p.abandonedProposals = append(p.abandonedProposals, o)
+	for _, proposal := range p.currentProposals {
+		proposal.deadline = now + abandonedProposalTimeout
+		p.abandonedProposals = append(p.abandonedProposals, proposal)
 	}
 	p.currentProposals = nil
 }

@@ -172,8 +172,8 @@ func (r *Replica) beginInstall(now time.Duration, rd raft.Ready) {
 // of raft's Bootstrap.
 func CreateInitialState(group GroupID, voters []NodeID, state Snapshot, store storage.Store) (storage.GroupState, error) {
 	meta := storage.SnapshotMeta{Index: 1, Term: 1}
-	for _, v := range voters {
-		meta.ConfState.Voters = append(meta.ConfState.Voters, uint64(v))
+	for _, id := range voters {
+		meta.ConfState.Voters = append(meta.ConfState.Voters, uint64(id))
 	}
 	if err := WriteSnapshot(store, group, &meta, state); err != nil {
 		return storage.GroupState{}, err

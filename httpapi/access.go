@@ -25,15 +25,15 @@ const (
 // directory. Otherwise the first client of an open cluster could make itself its administrator.
 var errOperatorOnly = errors.New("while the cluster is open, tokens, rules and keys are changed only on the machine of a node, through admin.sock in its data directory: lockd access --data-dir DIR")
 
-func (x *requestContext) checkOperator(r *http.Request) error {
+func (rc *requestContext) checkOperator(r *http.Request) error {
 	_, isOperator := access.CallerOf(r.Context())
-	if x.matchedRoute.needs == access.Admin && x.matchedRoute.method != http.MethodGet && x.caller.InOpenCluster && !isOperator {
+	if rc.matchedRoute.needs == access.Admin && rc.matchedRoute.method != http.MethodGet && rc.caller.InOpenCluster && !isOperator {
 		return errOperatorOnly
 	}
 	return nil
 }
 
-func (s *Server) getAccess(x *requestContext, r *http.Request) error {
+func (s *Server) getAccess(rc *requestContext, r *http.Request) error {
 	p, err := s.service.AccessPolicy(r.Context())
 	if err != nil {
 		return err
@@ -55,42 +55,42 @@ func (s *Server) getAccess(x *requestContext, r *http.Request) error {
 	if s.cfg.OperatorCAs != nil && r.Method == http.MethodGet {
 		shown.Authorities = string(s.cfg.OperatorCAs())
 	}
-	return x.replyJSON(http.StatusOK, &shown)
+	return rc.replyJSON(http.StatusOK, &shown)
 }
 
 // defaultGrace is for how long a token or a lease key keeps working after its rotation.
 const defaultGrace = gracePeriod(time.Hour)
 
 // rotateLeaseKey makes a new key for the proofs of leases. The old one ends after a grace period.
-func (s *Server) rotateLeaseKey(x *requestContext, r *http.Request) error {
+func (s *Server) rotateLeaseKey(rc *requestContext, r *http.Request) error {
 	req := struct {
 		Grace gracePeriod `json:"grace"`
 	}{defaultGrace}
-	if err := x.decodeBody(r, maxBodyBytes, &req); err != nil {
+	if err := rc.decodeBody(r, maxBodyBytes, &req); err != nil {
 		return err
 	}
 	grace := time.Duration(req.Grace)
 	if grace < minLeaseKeyGrace {
 		return invalidFieldf("grace", "must be at least %v", minLeaseKeyGrace)
 	}
-	once, err := x.newAccessRequest(r, grace.String())
+	once, err := rc.newAccessRequest(r, grace.String())
 	if err != nil {
 		return err
 	}
 	nodes, err := s.service.RotateLeaseKey(once.ctx, grace)
-	return x.reply(&api.LeaseKeyRotation{Nodes: nodes}, err)
+	return rc.reply(&api.LeaseKeyRotation{Nodes: nodes}, err)
 }
 
 // changePolicy returns the handler of a change that needs no body. It answers with the new policy.
 func (s *Server) changePolicy(c access.Change) handler {
-	return withBody(maxBodyBytes, func(x *requestContext, r *http.Request, _ *noBody) error {
-		once, err := x.newAccessRequest(r)
+	return withBody(maxBodyBytes, func(rc *requestContext, r *http.Request, _ *noBody) error {
+		once, err := rc.newAccessRequest(r)
 		if err != nil {
 			return err
 		}
 		if _, err := s.service.ChangeAccess(once.ctx, c); err != nil {
 			return err
 		}
-		return s.getAccess(x, r)
+		return s.getAccess(rc, r)
 	})
 }

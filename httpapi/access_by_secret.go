@@ -40,9 +40,9 @@ func (a *secretAdmission) verdictFor(secret string) error {
 }
 
 // markJWTLease records on a new lease, which may be nil, that its maker has a JWT.
-func (x *requestContext) markJWTLease(l *leasepb.NewLease) {
+func (rc *requestContext) markJWTLease(l *leasepb.NewLease) {
 	if l != nil {
-		l.MadeWithJwt = l.MadeBy != "" && x.caller.Issuer != nil
+		l.MadeWithJwt = l.MadeBy != "" && rc.caller.Issuer != nil
 	}
 }
 
@@ -55,26 +55,26 @@ func (s *Server) readLeaseMaker(ctx context.Context, id lease.ID) (string, error
 }
 
 // checkCallerOrDefer is checkCaller, but leaves a refusal to admitBySecret if the secrets of leases may lift it.
-func (rt *route) checkCallerOrDefer(x *requestContext, r *http.Request) error {
+func (rt *route) checkCallerOrDefer(rc *requestContext, r *http.Request) error {
 	isAcquireRoute := rt.needs == access.Lock && rt.countedAs == asAcquire
 	if !rt.secretSuffices && !(isAcquireRoute && isWithdrawal(r)) {
-		return rt.checkCaller(x, r)
+		return rt.checkCaller(rc, r)
 	}
-	p, err := x.server.service.AccessPolicy(r.Context())
+	p, err := rc.server.service.AccessPolicy(r.Context())
 	if err != nil {
 		return err
 	}
 	if !p.HasRenewalsBySecret() || access.IsToken(bearerOf(r)) {
-		return rt.checkCaller(x, r)
+		return rt.checkCaller(rc, r)
 	}
 	// An issuer that hangs would take longer than a client waits for a renewal.
-	err = rt.checkCaller(x, r.WithContext(oidc.WithoutWaiting(r.Context())))
+	err = rt.checkCaller(rc, r.WithContext(oidc.WithoutWaiting(r.Context())))
 	isUnknown := matchesType[*guard.UnauthenticatedError](err) && !errors.Is(err, guard.ErrCertificateRequired)
 	if !isUnknown && !matchesType[*api.UnavailableError](err) {
 		return err
 	}
-	x.caller.Reset()
-	x.bySecret.refusal = err
+	rc.caller.Reset()
+	rc.bySecret.refusal = err
 	return nil
 }
 
@@ -89,7 +89,7 @@ func bearerOf(r *http.Request) string {
 
 // secretsOf returns the secrets of the leases that a request renews or gives back. isList is set if its response has
 // a result for each.
-func (x *requestContext) secretsOf(body any) (secrets []string, isList bool) {
+func (rc *requestContext) secretsOf(body any) (secrets []string, isList bool) {
 	add := func(secret *plainText) {
 		if secret != nil {
 			secrets = append(secrets, string(*secret))
@@ -97,7 +97,7 @@ func (x *requestContext) secretsOf(body any) (secrets []string, isList bool) {
 	}
 	switch req := body.(type) {
 	case *changeTTLRequest, *noBody:
-		return x.pathVars[:1], false
+		return rc.pathVars[:1], false
 	case *lockKeepaliveRequest:
 		add(req.Lease)
 	case *multilockKeepaliveRequest:
@@ -129,14 +129,14 @@ func (x *requestContext) secretsOf(body any) (secrets []string, isList bool) {
 }
 
 // admitBySecret decides a deferred refusal. The handler of a list must still ask for the verdict on each lease.
-func (x *requestContext) admitBySecret(r *http.Request, body any) error {
-	a := &x.bySecret
+func (rc *requestContext) admitBySecret(r *http.Request, body any) error {
+	a := &rc.bySecret
 	if a.refusal == nil {
 		return nil
 	}
-	secrets, isList := x.secretsOf(body)
+	secrets, isList := rc.secretsOf(body)
 	a.verdicts = make(map[string]error, len(secrets))
-	maker, err := x.judgeSecrets(r, secrets)
+	maker, err := rc.judgeSecrets(r, secrets)
 	if err != nil {
 		return err
 	}
@@ -146,41 +146,41 @@ func (x *requestContext) admitBySecret(r *http.Request, body any) error {
 	}
 	switch {
 	case isAllRefused:
-		return x.requireCredentials(r)
+		return rc.requireCredentials(r)
 	case !isList && a.verdicts[secrets[0]] != nil:
 		return a.verdicts[secrets[0]]
-	case x.matchedRoute.secretSuffices:
+	case rc.matchedRoute.secretSuffices:
 		// The name keeps the idempotency keys and lanes that the caller has used while its JWT was valid.
-		x.caller.Caller = access.Caller{Name: maker.Name, Issuer: maker.Issuer}
+		rc.caller.Caller = access.Caller{Name: maker.Name, Issuer: maker.Issuer}
 		return nil
 	}
 	// A withdrawal leaves a record with its locks, so it needs their rules. Its response names nothing.
-	x.caller.Caller = maker
-	return x.matchedRoute.checkRules(x)
+	rc.caller.Caller = maker
+	return rc.matchedRoute.checkRules(rc)
 }
 
 // requireCredentials is for a request that secrets do not allow. It returns the deferred refusal, unless that was only
 // for a key which the issuer now delivers. The request then continues as any other.
-func (x *requestContext) requireCredentials(r *http.Request) error {
-	refusal := x.bySecret.refusal
-	x.bySecret = secretAdmission{}
+func (rc *requestContext) requireCredentials(r *http.Request) error {
+	refusal := rc.bySecret.refusal
+	rc.bySecret = secretAdmission{}
 	if !matchesType[*api.UnavailableError](refusal) {
 		return refusal
 	}
-	return x.matchedRoute.checkCaller(x, r)
+	return rc.matchedRoute.checkCaller(rc, r)
 }
 
 // authorizeTTL refuses a longer TTL to a request that has only the secret. Otherwise it could keep the locks long after
 // the removal of its maker's grant.
-func (x *requestContext) authorizeTTL(r *http.Request, id lease.ID, ttlMillis int64) error {
-	if x.bySecret.refusal == nil {
+func (rc *requestContext) authorizeTTL(r *http.Request, id lease.ID, ttlMillis int64) error {
+	if rc.bySecret.refusal == nil {
 		return nil
 	}
-	view, err := x.server.service.ReadLease(r.Context(), id)
+	view, err := rc.server.service.ReadLease(r.Context(), id)
 	if err != nil || ttlMillis <= view.TtlMs {
 		return err
 	}
-	if err := x.requireCredentials(r); err != nil {
+	if err := rc.requireCredentials(r); err != nil {
 		return fmt.Errorf("a longer TTL needs more than the lease's secret: %w", err)
 	}
 	return nil

@@ -30,36 +30,36 @@ const tokenExpiryNotice = 14 * 24 * time.Hour
 // checkCaller identifies the caller of a request, and refuses it without a rule for what the
 // route needs. If only the body or the result tells which locks are concerned, the handler
 // checks them with caller.Authorize, or leaves out of the result what caller.MayRead does not allow.
-func (rt *route) checkCaller(x *requestContext, r *http.Request) error {
+func (rt *route) checkCaller(rc *requestContext, r *http.Request) error {
 	if rt.needs == needsNothing {
 		return nil
 	}
 	if !slices.Contains(unprivilegedNeeds, rt.needs) {
-		if err := x.server.guard.AdmitPrivileged(r); err != nil {
+		if err := rc.server.guard.AdmitPrivileged(r); err != nil {
 			return err
 		}
 	}
-	c := &x.caller
-	if err := x.server.guard.Identify(r, c); err != nil {
+	c := &rc.caller
+	if err := rc.server.guard.Identify(r, c); err != nil {
 		return err
 	}
 	// A backup has the key of all leases, and one GET reads it. In an open cluster, no token protects it from a browser
 	// that the guard does not recognize.
 	if rt.needs == access.Backup && c.InOpenCluster {
-		if err := x.server.guard.CheckHost(r); err != nil {
+		if err := rc.server.guard.CheckHost(r); err != nil {
 			return err
 		}
 	}
 	// A JWT is meant to be short-lived, and nobody has to rotate it.
 	if c.Issuer == nil && !c.ExpiresAt.IsZero() && time.Until(c.ExpiresAt) < tokenExpiryNotice {
-		x.Header()["Lockd-Token-Expires"] = []string{c.ExpiresAt.UTC().Format(time.RFC3339)}
+		rc.Header()["Lockd-Token-Expires"] = []string{c.ExpiresAt.UTC().Format(time.RFC3339)}
 	}
-	return rt.checkRules(x)
+	return rt.checkRules(rc)
 }
 
 // checkRules refuses the caller of a request unless it has a rule for what the route needs.
-func (rt *route) checkRules(x *requestContext) error {
-	switch c := &x.caller; {
+func (rt *route) checkRules(rc *requestContext) error {
+	switch c := &rc.caller; {
 	case rt.needs == needsIdentity && c.Proof() != access.NoProof:
 		return nil
 	case rt.countedAs == asRenewal && len(c.Rules) > 0 && !c.MayRenew():
@@ -74,16 +74,16 @@ func (rt *route) checkRules(x *requestContext) error {
 	case !slices.Contains(rt.variables, "namespace"):
 		return c.AuthorizeSome(rt.needs, "")
 	case len(rt.variables) == 1:
-		return c.AuthorizeSome(rt.needs, x.pathVars[0])
+		return c.AuthorizeSome(rt.needs, rc.pathVars[0])
 	default:
-		return c.Authorize(rt.needs, x.pathVars[0], x.pathVars[1])
+		return c.Authorize(rt.needs, rc.pathVars[0], rc.pathVars[1])
 	}
 }
 
 // checkCallerAgain repeats checkCaller if the policy has changed since.
-func (x *requestContext) checkCallerAgain(r *http.Request) error {
-	if isCurrent, err := x.server.guard.IsCurrent(r.Context(), &x.caller); err != nil || isCurrent {
+func (rc *requestContext) checkCallerAgain(r *http.Request) error {
+	if isCurrent, err := rc.server.guard.IsCurrent(r.Context(), &rc.caller); err != nil || isCurrent {
 		return err
 	}
-	return x.matchedRoute.checkCallerOrDefer(x, r)
+	return rc.matchedRoute.checkCallerOrDefer(rc, r)
 }

@@ -13,7 +13,7 @@ import (
 
 // checkAccess reports whether callers with a name may do something, and by which rule. Each token, and a certificate
 // or JWT with that name, is a caller with rules of its own.
-func (s *Server) checkAccess(x *requestContext, r *http.Request) error {
+func (s *Server) checkAccess(rc *requestContext, r *http.Request) error {
 	q := r.URL.Query()
 	name := q.Get("name")
 	if err := checkCallerName("name", name); err != nil {
@@ -48,7 +48,7 @@ func (s *Server) checkAccess(x *requestContext, r *http.Request) error {
 		result.Warnings = []string{"no valid token has this name, and no grant matches it"}
 	}
 	result.Warnings = append(result.Warnings, s.differentFileWarnings(p)...)
-	return x.replyJSON(http.StatusOK, &result)
+	return rc.replyJSON(http.StatusOK, &result)
 }
 
 // unusedRulesWarnings returns the reasons why the grants that match a name have no effect at this node.

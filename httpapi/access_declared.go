@@ -67,12 +67,12 @@ func (s *Server) refuseIfDeclared(ctx context.Context) error {
 
 // checkInvitationMaker refuses a caller whose access comes from the file. An invitation must end with its maker's
 // access, and the cluster does not learn when that of such a caller ends.
-func (s *Server) checkInvitationMaker(x *requestContext, r *http.Request) error {
+func (s *Server) checkInvitationMaker(rc *requestContext, r *http.Request) error {
 	p, err := s.service.AccessPolicy(r.Context())
 	if err != nil || p.Declared == nil {
 		return err
 	}
-	if x.caller.Proof() == access.SocketProof || p.Stored.FindToken(x.caller.TokenID) != nil {
+	if rc.caller.Proof() == access.SocketProof || p.Stored.FindToken(rc.caller.TokenID) != nil {
 		return nil
 	}
 	return &api.RefusedError{Code: api.ChangeConflict, Detail: fmt.Sprintf("an invitation would outlive your entry in "+

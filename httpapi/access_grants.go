@@ -68,22 +68,22 @@ func checkCallerName(field, name string) error {
 
 // putGrant replaces the rules of a name that callers prove with a certificate or a JWT, or of
 // access.Anyone.
-func (s *Server) putGrant(x *requestContext, r *http.Request) error {
-	name := x.pathVars[0]
+func (s *Server) putGrant(rc *requestContext, r *http.Request) error {
+	name := rc.pathVars[0]
 	if err := cmp.Or(s.refuseIfDeclared(r.Context()), checkGrantPattern(name)); err != nil {
 		return err
 	}
 	var req struct {
 		Rules *callerRules `json:"rules"`
 	}
-	if err := x.decodeBody(r, maxBodyBytes, &req); err != nil {
+	if err := rc.decodeBody(r, maxBodyBytes, &req); err != nil {
 		return err
 	}
 	if req.Rules == nil {
 		return invalidField("rules", "is needed; an empty list takes all rules away")
 	}
 	g := access.Grant{Name: name, Rules: access.Rules(*req.Rules)}
-	once, err := x.newAccessRequest(r, g.Rules.Strings()...)
+	once, err := rc.newAccessRequest(r, g.Rules.Strings()...)
 	if err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func (s *Server) putGrant(x *requestContext, r *http.Request) error {
 	} else {
 		_, err = s.service.ChangeAccess(once.ctx, access.Change{Grant: &g})
 	}
-	return x.reply(s.describeGrant(p, g), err)
+	return rc.reply(s.describeGrant(p, g), err)
 }
 
 // checkNewGrant refuses what checkGrantName refuses, and a rule that this node would ignore.

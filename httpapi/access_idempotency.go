@@ -23,8 +23,8 @@ type accessRequest struct {
 }
 
 // newAccessRequest reads the Idempotency-Key. meaning is the parsed body, with its defaults filled in.
-func (x *requestContext) newAccessRequest(r *http.Request, meaning ...string) (*accessRequest, error) {
-	hashes, err := x.idempotencyKey(r, func() []byte { return joinUnambiguously(meaning...) })
+func (rc *requestContext) newAccessRequest(r *http.Request, meaning ...string) (*accessRequest, error) {
+	hashes, err := rc.idempotencyKey(r, func() []byte { return joinUnambiguously(meaning...) })
 	if err != nil {
 		return nil, err
 	}
@@ -38,9 +38,9 @@ func (x *requestContext) newAccessRequest(r *http.Request, meaning ...string) (*
 
 // newSecretRequest is newAccessRequest for a request that creates a secret. The Authorization header is a part of its
 // meaning, because a retry with another one could not derive the same secret.
-func (x *requestContext) newSecretRequest(r *http.Request, meaning ...string) (*accessRequest, error) {
+func (rc *requestContext) newSecretRequest(r *http.Request, meaning ...string) (*accessRequest, error) {
 	authorization := r.Header.Get("Authorization")
-	req, err := x.newAccessRequest(r, append([]string{authorization}, meaning...)...)
+	req, err := rc.newAccessRequest(r, append([]string{authorization}, meaning...)...)
 	if err != nil {
 		return nil, err
 	}

@@ -25,7 +25,7 @@ type invitationRequest struct {
 }
 
 // createInvitation answers with the text that lets a process become a node.
-func (s *Server) createInvitation(x *requestContext, r *http.Request, req *invitationRequest) error {
+func (s *Server) createInvitation(rc *requestContext, r *http.Request, req *invitationRequest) error {
 	req.Uses, req.TTL = cmp.Or(req.Uses, 1), cmp.Or(req.TTL, defaultInvitationTTL)
 	switch name := strings.TrimSuffix(req.Node, "*"); {
 	case req.Node != "*" && !api.IsName(name, api.MaxNodeNameBytes):
@@ -35,21 +35,21 @@ func (s *Server) createInvitation(x *requestContext, r *http.Request, req *invit
 	case req.TTL > maxInvitationTTL:
 		return invalidFieldf("ttl", "must be at most %v", time.Duration(maxInvitationTTL))
 	}
-	i := access.StoredInvitation{Maker: x.caller.InvitationMaker()}
+	i := access.StoredInvitation{Maker: rc.caller.InvitationMaker()}
 	i.Node, i.Uses, i.ExpiresAt = req.Node, int(req.Uses), time.Now().Add(time.Duration(req.TTL))
-	if x.caller.TokenID != "" && x.caller.ExpiresAt.Before(i.ExpiresAt) {
-		i.ExpiresAt = x.caller.ExpiresAt
+	if rc.caller.TokenID != "" && rc.caller.ExpiresAt.Before(i.ExpiresAt) {
+		i.ExpiresAt = rc.caller.ExpiresAt
 	}
-	once, err := x.newSecretRequest(r, i.Node, strconv.Itoa(i.Uses), time.Duration(req.TTL).String())
+	once, err := rc.newSecretRequest(r, i.Node, strconv.Itoa(i.Uses), time.Duration(req.TTL).String())
 	if err != nil {
 		return err
 	}
 	text, err := s.invitationText(once)
-	if err := cmp.Or(err, s.checkInvitationMaker(x, r)); err != nil {
+	if err := cmp.Or(err, s.checkInvitationMaker(rc, r)); err != nil {
 		return err
 	}
 	i.Hash = access.HashInvitation(text)
-	x.auditedResult = invitationView(&i) // also if the outcome is unknown
+	rc.auditedResult = invitationView(&i) // also if the outcome is unknown
 	change := access.Change{Invitation: &i.Invitation, InvitationMaker: i.Maker}
 	if _, err = s.service.ChangeAccess(once.ctx, change); err != nil {
 		return err
@@ -62,7 +62,7 @@ func (s *Server) createInvitation(x *requestContext, r *http.Request, req *invit
 			return errInvitationOutdated
 		}
 		i.Hash, i.ExpiresAt = first.InvitationHash, first.InvitationExpiresAt
-		x.auditedResult = invitationView(&i)
+		rc.auditedResult = invitationView(&i)
 	}
 	cluster, err := s.service.DescribeCluster(r.Context())
 	if err != nil {
@@ -77,7 +77,7 @@ func (s *Server) createInvitation(x *requestContext, r *http.Request, req *invit
 			answer.Join = append(answer.Join, n.PeerListen)
 		}
 	}
-	return x.replyJSON(http.StatusCreated, &answer)
+	return rc.replyJSON(http.StatusCreated, &answer)
 }
 
 func invitationView(i *access.StoredInvitation) api.PendingInvitation {
@@ -102,8 +102,8 @@ var errNoSuchInvitation error = &api.NotFoundError{
 	Reason: "there is no invitation with this id; it may have been used or revoked, and lockd access list shows the others",
 }
 
-func (s *Server) revokeInvitation(x *requestContext, r *http.Request, _ *noBody) error {
-	once, err := x.newAccessRequest(r)
+func (s *Server) revokeInvitation(rc *requestContext, r *http.Request, _ *noBody) error {
+	once, err := rc.newAccessRequest(r)
 	if err != nil {
 		return err
 	}
@@ -111,15 +111,15 @@ func (s *Server) revokeInvitation(x *requestContext, r *http.Request, _ *noBody)
 	if err != nil {
 		return err
 	}
-	id := access.InvitationID(x.pathVars[0])
+	id := access.InvitationID(rc.pathVars[0])
 	var nodes []string
 	if i := p.FindInvitation(id); i == nil {
 		nodes, err = s.refuseUnlessRetry(once, errNoSuchInvitation)
 	} else {
-		x.auditedResult = invitationView(i)
+		rc.auditedResult = invitationView(i)
 		nodes, err = s.service.ChangeAccess(once.ctx, access.Change{RevokedInvitation: id})
 	}
-	return x.reply(&api.AccessRevocation{ID: string(id), Nodes: nodes}, err)
+	return rc.reply(&api.AccessRevocation{ID: string(id), Nodes: nodes}, err)
 }
 
 // invitationText returns the invitation of a request, which names the current CA.

@@ -45,21 +45,21 @@ func (s *Server) issuerViews(p *access.Policy) []api.AccessIssuer {
 	return views
 }
 
-func (s *Server) getIssuers(x *requestContext, r *http.Request) error {
+func (s *Server) getIssuers(rc *requestContext, r *http.Request) error {
 	p, err := s.service.AccessPolicy(r.Context())
 	if err != nil {
 		return err
 	}
-	return x.replyJSON(http.StatusOK, &api.IssuerList{Issuers: s.issuerViews(p)})
+	return rc.replyJSON(http.StatusOK, &api.IssuerList{Issuers: s.issuerViews(p)})
 }
 
 // putIssuer adds an issuer, or replaces the one with its name. A failed fetch of its keys is only reported, so an
 // issuer can be added while it is down.
-func (s *Server) putIssuer(x *requestContext, r *http.Request, req *api.IssuerRequest) error {
+func (s *Server) putIssuer(rc *requestContext, r *http.Request, req *api.IssuerRequest) error {
 	if err := s.refuseIfDeclared(r.Context()); err != nil {
 		return err
 	}
-	i, err := parseIssuer(x.pathVars[0], req)
+	i, err := parseIssuer(rc.pathVars[0], req)
 	if err != nil {
 		return err
 	}
@@ -68,14 +68,14 @@ func (s *Server) putIssuer(x *requestContext, r *http.Request, req *api.IssuerRe
 		i.RenewBySecret = *req.RenewBySecret
 		meaning = append(meaning, strconv.FormatBool(i.RenewBySecret))
 	}
-	once, err := x.newAccessRequest(r, meaning...)
+	once, err := rc.newAccessRequest(r, meaning...)
 	if err != nil {
 		return err
 	}
 	// The audit log gets the checked issuer and not the request, which may have a password or a private key.
 	audited := issuerView(i)
 	audited.RenewBySecret = req.RenewBySecret
-	x.auditedResult = &audited
+	rc.auditedResult = &audited
 	change := access.Change{Issuer: i, UsesDefaultRenewal: req.RenewBySecret == nil}
 	if _, err = s.service.ChangeAccess(once.ctx, change); err != nil {
 		return err
@@ -88,9 +88,9 @@ func (s *Server) putIssuer(x *requestContext, r *http.Request, req *api.IssuerRe
 		i.RenewBySecret = stored.RenewBySecret
 		audited.RenewBySecret = new(stored.RenewBySecret)
 	}
-	view := issuerViewWithKeys(i, s.guard.JWTVerifier().Fetch(x.clientContext, i))
+	view := issuerViewWithKeys(i, s.guard.JWTVerifier().Fetch(rc.clientContext, i))
 	view.Warnings = append(issuerWarnings(i), s.differentFileWarnings(p)...)
-	return x.replyJSON(http.StatusOK, &view)
+	return rc.replyJSON(http.StatusOK, &view)
 }
 
 func issuerWarnings(i *access.Issuer) []string {
@@ -104,15 +104,15 @@ const emailWarning = "an email address can pass to another person, and some issu
 	"without saying so in email_verified; the claim sub is safer"
 
 // removeIssuer removes an issuer and its grants.
-func (s *Server) removeIssuer(x *requestContext, r *http.Request, _ *noBody) error {
-	name := x.pathVars[0]
+func (s *Server) removeIssuer(rc *requestContext, r *http.Request, _ *noBody) error {
+	name := rc.pathVars[0]
 	if err := cmp.Or(s.refuseIfDeclared(r.Context()), checkIssuerName(name)); err != nil {
 		return err
 	}
-	once, err := x.newAccessRequest(r)
+	once, err := rc.newAccessRequest(r)
 	if err != nil {
 		return err
 	}
 	nodes, err := s.service.ChangeAccess(once.ctx, access.Change{RemovedIssuer: name})
-	return x.reply(&api.IssuerRemoval{Name: name, Nodes: s.withoutDeclaredNodes(nodes)}, err)
+	return rc.reply(&api.IssuerRemoval{Name: name, Nodes: s.withoutDeclaredNodes(nodes)}, err)
 }

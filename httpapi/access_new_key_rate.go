@@ -29,8 +29,8 @@ var errUnknownKey = errors.New("no leader has confirmed that it stores the key")
 
 // executeWithdrawal returns nil if a withdrawal has taken effect (R30). One with a new key counts against the caller's
 // rate, and needs a living lease if the request has only its secret.
-func (x *requestContext) executeWithdrawal(r *http.Request, cmd *leasepb.Command) error {
-	s, isBySecret := x.server, x.bySecret.refusal != nil
+func (rc *requestContext) executeWithdrawal(r *http.Request, cmd *leasepb.Command) error {
+	s, isBySecret := rc.server, rc.bySecret.refusal != nil
 	if s.cfg.Quotas.RequestsPerSecond == 0 && !isBySecret {
 		return s.withdraw(r.Context(), cmd)
 	}
@@ -40,7 +40,7 @@ func (x *requestContext) executeWithdrawal(r *http.Request, cmd *leasepb.Command
 	if !errors.Is(err, errUnknownKey) {
 		return err
 	}
-	if err := x.chargeRate(r); err != nil {
+	if err := rc.chargeRate(r); err != nil {
 		return err
 	}
 	if isBySecret { // the node may remember the maker of a lease long after its end
@@ -54,17 +54,17 @@ func (x *requestContext) executeWithdrawal(r *http.Request, cmd *leasepb.Command
 // admitRelease refuses a release of several locks that would only store keys, if its caller sends too many. Only a
 // release with a key and without some token does that (R8). Its allowance is separate from the rate of requests, so
 // that the caller's acquires cannot keep a retry from its first result.
-func (x *requestContext) admitRelease(r *http.Request, release *leasepb.Release) error {
+func (rc *requestContext) admitRelease(r *http.Request, release *leasepb.Release) error {
 	lacksToken := func(ref *leasepb.ReleaseRef) bool { return ref.Token == 0 }
 	hasAllTokens := len(release.Locks) > 0 && !slices.ContainsFunc(release.Locks, lacksToken)
 	if hasAllTokens || len(r.Header[idempotencyHeader]) == 0 {
 		return nil
 	}
-	return x.server.guard.CountRelease(&x.caller.Caller, func() bool {
+	return rc.server.guard.CountRelease(&rc.caller.Caller, func() bool {
 		ctx, cancel := context.WithTimeout(r.Context(), releaseLookupTimeout)
 		defer cancel()
 		// The release reports a failure itself: it stores nothing for an ended lease, and passes in case of doubt.
-		view, err := x.server.service.ReadLease(ctx, lease.IDFromBytes(release.Lease))
+		view, err := rc.server.service.ReadLease(ctx, lease.IDFromBytes(release.Lease))
 		return err == nil && !endsSomething(release, view)
 	})
 }

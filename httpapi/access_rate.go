@@ -25,32 +25,32 @@ func withOneCharge(r *http.Request) *http.Request {
 
 // chargeRateOrDefer is chargeRate, but leaves the refusal of an acquire with a key to limitNewWaits. That may be a
 // further request of a queued wait, which would lose its place (R47).
-func (x *requestContext) chargeRateOrDefer(rt *route, r *http.Request) error {
+func (rc *requestContext) chargeRateOrDefer(rt *route, r *http.Request) error {
 	if rt.countedAs != asAcquire || len(r.Header[idempotencyHeader]) == 0 {
-		return x.chargeRate(r)
+		return rc.chargeRate(r)
 	}
-	x.rateRefusal = x.server.guard.TryRequest(&x.caller.Caller)
+	rc.rateRefusal = rc.server.guard.TryRequest(&rc.caller.Caller)
 	return nil
 }
 
 // limitNewWaits applies a deferred refusal to an acquire. It returns the request with which a wait is refused unless its
 // group knows it.
-func (x *requestContext) limitNewWaits(r *http.Request, wait time.Duration) (*http.Request, error) {
-	if x.rateRefusal == nil {
+func (rc *requestContext) limitNewWaits(r *http.Request, wait time.Duration) (*http.Request, error) {
+	if rc.rateRefusal == nil {
 		return r, nil
 	}
-	if g := x.server.guard; wait == 0 || !g.AllowRetry(&x.caller.Caller, r.Header[idempotencyHeader][0]) {
-		return nil, g.NoteRefusal(x.rateRefusal)
+	if g := rc.server.guard; wait == 0 || !g.AllowRetry(&rc.caller.Caller, r.Header[idempotencyHeader][0]) {
+		return nil, g.NoteRefusal(rc.rateRefusal)
 	}
-	return r.WithContext(overload.RefuseNewWork(r.Context(), x.rateRefusal)), nil
+	return r.WithContext(overload.RefuseNewWork(r.Context(), rc.rateRefusal)), nil
 }
 
 // chargeRate counts a request against the rate of its caller, and returns an error if it exceeds the quota.
-func (x *requestContext) chargeRate(r *http.Request) error {
+func (rc *requestContext) chargeRate(r *http.Request) error {
 	visit, isOfPage := r.Context().Value(visitChargeKey{}).(*visitCharge)
 	if !isOfPage {
-		return x.server.guard.CountRequest(&x.caller.Caller)
+		return rc.server.guard.CountRequest(&rc.caller.Caller)
 	}
-	visit.once.Do(func() { visit.err = x.server.guard.CountRequest(&x.caller.Caller) })
+	visit.once.Do(func() { visit.err = rc.server.guard.CountRequest(&rc.caller.Caller) })
 	return visit.err
 }

@@ -74,29 +74,29 @@ const (
 )
 
 // judgeSecrets fills in the verdicts, and returns the caller for whom the request acts.
-func (x *requestContext) judgeSecrets(r *http.Request, secrets []string) (access.Caller, error) {
-	ids, proven, err := x.verifySecrets(r, secrets)
+func (rc *requestContext) judgeSecrets(r *http.Request, secrets []string) (access.Caller, error) {
+	ids, proven, err := rc.verifySecrets(r, secrets)
 	if err != nil || len(ids) == 0 {
 		return access.Caller{}, err
 	}
 	patience := releasePatience
-	if x.matchedRoute.countedAs == asRenewal {
+	if rc.matchedRoute.countedAs == asRenewal {
 		patience = renewalPatience
 	}
-	lookups := x.server.makers.Find(ids, patience)
-	p, err := x.server.service.AccessPolicy(r.Context()) // only now, so that a removal during the lookup counts
+	lookups := rc.server.makers.Find(ids, patience)
+	p, err := rc.server.service.AccessPolicy(r.Context()) // only now, so that a removal during the lookup counts
 	if err != nil {
 		return access.Caller{}, err
 	}
-	jwt, jwtCaller := x.classifyJWT(r, p)
+	jwt, jwtCaller := rc.classifyJWT(r, p)
 	anyone := p.CallerNamed(access.Anyone)
 	chosen, caller := asNobody, access.Caller{}
 	for i, found := range lookups {
 		state, maker := classifyLease(p, found)
 		cell := secretTable[state][jwt]
-		verdicts := [...]error{refuseLease: x.bySecret.refusal, failLease: found.Err, serveLease: nil}
+		verdicts := [...]error{refuseLease: rc.bySecret.refusal, failLease: found.Err, serveLease: nil}
 		callers := [...]access.Caller{asMaker: maker, asJWTCaller: jwtCaller, asAnyone: anyone}
-		x.bySecret.verdicts[proven[i]] = verdicts[cell.verdict]
+		rc.bySecret.verdicts[proven[i]] = verdicts[cell.verdict]
 		if cell.actor > chosen {
 			chosen, caller = cell.actor, callers[cell.actor]
 		}
@@ -105,8 +105,8 @@ func (x *requestContext) judgeSecrets(r *http.Request, secrets []string) (access
 }
 
 // verifySecrets returns the valid secrets with their leases, and refuses the others, of which no group may hear.
-func (x *requestContext) verifySecrets(r *http.Request, secrets []string) (ids []lease.ID, proven []string, err error) {
-	proofs, err := x.server.loadLeaseProofs(r.Context())
+func (rc *requestContext) verifySecrets(r *http.Request, secrets []string) (ids []lease.ID, proven []string, err error) {
+	proofs, err := rc.server.loadLeaseProofs(r.Context())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -115,9 +115,9 @@ func (x *requestContext) verifySecrets(r *http.Request, secrets []string) (ids [
 		case nil:
 			ids, proven = append(ids, id), append(proven, secret)
 		case errNewerLeaseKey:
-			x.bySecret.verdicts[secret] = err
+			rc.bySecret.verdicts[secret] = err
 		default:
-			x.bySecret.verdicts[secret] = x.bySecret.refusal
+			rc.bySecret.verdicts[secret] = rc.bySecret.refusal
 		}
 	}
 	return ids, proven, nil
@@ -138,14 +138,14 @@ func classifyLease(p *access.Policy, found leasemakers.Result) (_ leaseState, ma
 	return makerRefused, access.Caller{}
 }
 
-func (x *requestContext) classifyJWT(r *http.Request, p *access.Policy) (jwtState, access.Caller) {
-	if x.matchedRoute.countedAs == asRenewal {
+func (rc *requestContext) classifyJWT(r *http.Request, p *access.Policy) (jwtState, access.Caller) {
+	if rc.matchedRoute.countedAs == asRenewal {
 		return jwtUseless, access.Caller{}
 	}
-	if caller, ok := p.CallerRenewingBySecret(x.server.guard.JWTVerifier().FormerName(p, bearerOf(r))); ok {
+	if caller, ok := p.CallerRenewingBySecret(rc.server.guard.JWTVerifier().FormerName(p, bearerOf(r))); ok {
 		return jwtNamesCaller, caller
 	}
-	if matchesType[*api.UnavailableError](x.bySecret.refusal) {
+	if matchesType[*api.UnavailableError](rc.bySecret.refusal) {
 		return jwtAwaitsKey, access.Caller{}
 	}
 	return jwtUseless, access.Caller{}

@@ -36,43 +36,43 @@ func checkNewToken(name string, rules access.Rules) error {
 	return nil
 }
 
-func (s *Server) createToken(x *requestContext, r *http.Request, req *createTokenRequest) error {
+func (s *Server) createToken(rc *requestContext, r *http.Request, req *createTokenRequest) error {
 	if err := checkNewToken(req.Name, access.Rules(req.Rules)); err != nil {
 		return err
 	}
 	t := &access.Token{Name: req.Name, Rules: access.Rules(req.Rules), TTL: time.Duration(req.TTL)}
 	// The hash of a request is stored, and a retry may reach a node of the last release, which fills in this TTL.
 	hashedTTL := cmp.Or(t.TTL, access.AdminTokenTTL)
-	once, err := x.newSecretRequest(r, append([]string{t.Name, hashedTTL.String()}, t.Rules.Strings()...)...)
+	once, err := rc.newSecretRequest(r, append([]string{t.Name, hashedTTL.String()}, t.Rules.Strings()...)...)
 	if err != nil {
 		return err
 	}
-	return s.giveToken(x, once, t, access.Change{})
+	return s.giveToken(rc, once, t, access.Change{})
 }
 
 // giveToken fills in a new token, makes it known to the cluster as a part of a change, and
 // answers with it.
-func (s *Server) giveToken(x *requestContext, once *accessRequest, t *access.Token, c access.Change) error {
+func (s *Server) giveToken(rc *requestContext, once *accessRequest, t *access.Token, c access.Change) error {
 	_, t.ID, t.Hash = access.NewToken([access.TokenRandomBytes]byte(once.secret()))
-	t.MadeBy = x.caller.Name
+	t.MadeBy = rc.caller.Name
 	t.SetExpiry(time.Now())
 	c.NewToken = t
-	x.auditedResult = tokenView(t) // also if the outcome is unknown
+	rc.auditedResult = tokenView(t) // also if the outcome is unknown
 	if _, err := s.service.ChangeAccess(once.ctx, c); err != nil {
 		return err
 	}
 	if first := once.first(); first != nil {
 		t = first.Token
 	}
-	return x.replyToken(once, t)
+	return rc.replyToken(once, t)
 }
 
 // replyToken responds with the token that a request or its first attempt has created.
-func (x *requestContext) replyToken(once *accessRequest, t *access.Token) error {
+func (rc *requestContext) replyToken(once *accessRequest, t *access.Token) error {
 	text, _, _ := access.NewToken([access.TokenRandomBytes]byte(once.secret()))
-	x.auditedResult = tokenView(t)
-	x.Header()["Location"] = []string{tokenPath + "/" + string(t.ID)}
-	return x.replyJSON(http.StatusCreated, &api.NewAccessToken{Token: text, AccessToken: tokenView(t)})
+	rc.auditedResult = tokenView(t)
+	rc.Header()["Location"] = []string{tokenPath + "/" + string(t.ID)}
+	return rc.replyJSON(http.StatusCreated, &api.NewAccessToken{Token: text, AccessToken: tokenView(t)})
 }
 
 var errNoSuchToken error = &api.NotFoundError{
@@ -81,12 +81,12 @@ var errNoSuchToken error = &api.NotFoundError{
 }
 
 // pathToken returns the token of a path, or nil if there is none. It refuses a declared one, which no route can change.
-func (s *Server) pathToken(x *requestContext, r *http.Request) (*access.Token, error) {
+func (s *Server) pathToken(rc *requestContext, r *http.Request) (*access.Token, error) {
 	p, err := s.service.AccessPolicy(r.Context())
 	if err != nil {
 		return nil, err
 	}
-	t := p.FindToken(access.TokenID(x.pathVars[0]))
+	t := p.FindToken(access.TokenID(rc.pathVars[0]))
 	if t != nil && t.IsDeclared {
 		return nil, declaredError(p.Declared, "this token comes")
 	}
@@ -107,9 +107,9 @@ func (req *rotateTokenRequest) matches(t *access.Token) bool {
 }
 
 // rotateToken gives a token out that replaces another one, which ends after a grace period.
-func (s *Server) rotateToken(x *requestContext, r *http.Request) error {
+func (s *Server) rotateToken(rc *requestContext, r *http.Request) error {
 	req := rotateTokenRequest{Grace: defaultGrace}
-	if err := x.decodeBody(r, maxBodyBytes, &req); err != nil {
+	if err := rc.decodeBody(r, maxBodyBytes, &req); err != nil {
 		return err
 	}
 	grace, ttl := time.Duration(req.Grace), time.Duration(req.TTL)
@@ -117,11 +117,11 @@ func (s *Server) rotateToken(x *requestContext, r *http.Request) error {
 	if ttl != 0 {
 		meaning = append(meaning, ttl.String())
 	}
-	once, err := x.newSecretRequest(r, meaning...)
+	once, err := rc.newSecretRequest(r, meaning...)
 	if err != nil {
 		return err
 	}
-	old, err := s.pathToken(x, r)
+	old, err := s.pathToken(rc, r)
 	if err != nil {
 		return err
 	}
@@ -129,21 +129,21 @@ func (s *Server) rotateToken(x *requestContext, r *http.Request) error {
 		if _, err := s.refuseUnlessRetry(once, errNoSuchToken); err != nil {
 			return err
 		}
-		return x.replyToken(once, once.first().Token)
+		return rc.replyToken(once, once.first().Token)
 	}
 	if !req.matches(old) {
 		return invalidField("token_sha256", "is not the hash of this token")
 	}
 	t := &access.Token{Name: old.Name, Rules: old.Rules, TTL: cmp.Or(ttl, old.TTL)}
-	return s.giveToken(x, once, t, access.Change{EndedToken: old.ID, EndsAt: time.Now().Add(grace)})
+	return s.giveToken(rc, once, t, access.Change{EndedToken: old.ID, EndsAt: time.Now().Add(grace)})
 }
 
-func (s *Server) revokeToken(x *requestContext, r *http.Request, _ *noBody) error {
-	once, err := x.newAccessRequest(r)
+func (s *Server) revokeToken(rc *requestContext, r *http.Request, _ *noBody) error {
+	once, err := rc.newAccessRequest(r)
 	if err != nil {
 		return err
 	}
-	t, err := s.pathToken(x, r)
+	t, err := s.pathToken(rc, r)
 	if err != nil {
 		return err
 	}
@@ -153,5 +153,5 @@ func (s *Server) revokeToken(x *requestContext, r *http.Request, _ *noBody) erro
 	} else {
 		nodes, err = s.service.ChangeAccess(once.ctx, access.Change{EndedToken: t.ID})
 	}
-	return x.reply(&api.AccessRevocation{ID: x.pathVars[0], Nodes: nodes}, err)
+	return rc.reply(&api.AccessRevocation{ID: rc.pathVars[0], Nodes: nodes}, err)
 }

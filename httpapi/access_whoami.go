@@ -8,8 +8,8 @@ import (
 )
 
 // getCaller describes the caller of the request to itself.
-func (s *Server) getCaller(x *requestContext, _ *http.Request) error {
-	c := &x.caller
+func (s *Server) getCaller(rc *requestContext, _ *http.Request) error {
+	c := &rc.caller
 	view := api.AccessCaller{
 		Name: c.Name, Proof: string(c.Proof()), TokenID: string(c.TokenID), ExpiresAt: api.Time{Time: c.ExpiresAt},
 		Rules: c.Rules.Strings(), Secured: !c.InOpenCluster, Nodes: s.service.NodeAddresses(),
@@ -18,7 +18,7 @@ func (s *Server) getCaller(x *requestContext, _ *http.Request) error {
 		view.Issuer = c.Issuer.Name
 	}
 	if c.Proof() == access.SocketProof {
-		x.Header().Set(api.ListenHeader, s.cfg.ListenAddr)
+		rc.Header().Set(api.ListenHeader, s.cfg.ListenAddr)
 	}
-	return x.replyJSON(http.StatusOK, &view)
+	return rc.replyJSON(http.StatusOK, &view)
 }

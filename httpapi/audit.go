@@ -29,49 +29,49 @@ var auditedMembers = []string{
 
 // handleAudited calls the handler between two lines of the audit log. If the first one cannot
 // be written, it refuses the request before the handler can do anything.
-func (rt *route) handleAudited(x *requestContext, r *http.Request) error {
-	request, err := x.auditedRequest(r)
+func (rt *route) handleAudited(rc *requestContext, r *http.Request) error {
+	request, err := rc.auditedRequest(r)
 	if err != nil {
 		return err
 	}
 	e := audit.Entry{
-		Caller: x.caller.Name, TokenID: string(x.caller.TokenID), Address: r.RemoteAddr, RequestID: x.requestID,
-		Action: rt.action, Target: rt.auditedTarget(x.pathVars), Request: request, JWTID: x.caller.JWTID,
+		Caller: rc.caller.Name, TokenID: string(rc.caller.TokenID), Address: r.RemoteAddr, RequestID: rc.requestID,
+		Action: rt.action, Target: rt.auditedTarget(rc.pathVars), Request: request, JWTID: rc.caller.JWTID,
 	}
-	log := x.server.cfg.AuditLog
+	log := rc.server.cfg.AuditLog
 	if err := log.Begin(&e); err != nil {
 		return &api.UnavailableError{Reason: "nothing was done, because this node cannot record it: " + err.Error(), RetryAfter: time.Second}
 	}
 	e.Outcome = "interrupted" // if the handler panics
 	defer func() { log.End(&e) }()
-	x.auditedResult = nil
-	if err = x.checkCallerAgain(r); err == nil { // the disk may have taken its time
-		err = x.checkOperator(r)
+	rc.auditedResult = nil
+	if err = rc.checkCallerAgain(r); err == nil { // the disk may have taken its time
+		err = rc.checkOperator(r)
 	}
 	if err == nil {
-		err = rt.checkPathAndHandle(x, r)
+		err = rt.checkPathAndHandle(rc, r)
 	}
-	if e.Outcome = "done"; err != nil && x.statusCode == 0 { // else the client has not read the answer
+	if e.Outcome = "done"; err != nil && rc.statusCode == 0 { // else the client has not read the answer
 		e.Outcome = ProblemCode(err)
 	}
-	if x.auditedResult != nil {
-		e.Result = marshalForAudit(x.auditedResult)
+	if rc.auditedResult != nil {
+		e.Result = marshalForAudit(rc.auditedResult)
 	}
 	return err
 }
 
 // auditedRequest returns the parameters of a request for the audit log, in JSON. The handler
 // can still read the body.
-func (x *requestContext) auditedRequest(r *http.Request) ([]byte, error) {
+func (rc *requestContext) auditedRequest(r *http.Request) ([]byte, error) {
 	shown := make(map[string]any)
 	for name, values := range r.URL.Query() {
 		shown[name] = values[0]
 	}
-	if x.matchedRoute.method != http.MethodGet {
-		if err := x.readBody(r, maxBodyBytes); err != nil {
+	if rc.matchedRoute.method != http.MethodGet {
+		if err := rc.readBody(r, maxBodyBytes); err != nil {
 			return nil, err
 		}
-		body := bytes.Clone(x.body.Bytes())
+		body := bytes.Clone(rc.body.Bytes())
 		r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
 		var members map[string]jsontext.Value
 		_ = json.Unmarshal(body, &members) // the handler refuses a body that is no JSON object

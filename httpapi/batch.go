@@ -27,16 +27,16 @@ var errHeldBefore = lease.ResultError(&leasepb.Result{
 })
 
 // executeBatch returns an error only if it has carried out no operation, or if the response cannot be sent.
-func (s *Server) executeBatch(x *requestContext, r *http.Request, req *batchRequest) error {
+func (s *Server) executeBatch(rc *requestContext, r *http.Request, req *batchRequest) error {
 	if err := req.checkAndFillDefaults(); err != nil {
 		return err
 	}
-	x.uncounted = req.Operations.acquireCount()
-	batch, err := x.newBatch(r, req)
+	rc.uncounted = req.Operations.acquireCount()
+	batch, err := rc.newBatch(r, req)
 	if err != nil {
 		return err
 	}
-	if _, isFrame := x.ResponseWriter.(*frameResponse); isFrame && batch.Lane == nil {
+	if _, isFrame := rc.ResponseWriter.(*frameResponse); isFrame && batch.Lane == nil {
 		return errFrameWithoutLane
 	}
 	secrets, err := s.loadLeaseProofs(r.Context())
@@ -44,29 +44,29 @@ func (s *Server) executeBatch(x *requestContext, r *http.Request, req *batchRequ
 		return err
 	}
 	batch.NewLease = &leasepb.NewLease{
-		Owner: string(req.Owner), TtlMs: roundUpToMillis(req.TTL), Metadata: req.Metadata, MadeBy: x.caller.LeaseMaker(),
+		Owner: string(req.Owner), TtlMs: roundUpToMillis(req.TTL), Metadata: req.Metadata, MadeBy: rc.caller.LeaseMaker(),
 	}
-	x.markJWTLease(batch.NewLease)
-	x.bySecret.restrictBatch(req.Operations)
-	batch.Operations = x.authorizeOperations(req.Operations, secrets)
-	if err := x.admitBatch(batch.Operations); err != nil {
+	rc.markJWTLease(batch.NewLease)
+	rc.bySecret.restrictBatch(req.Operations)
+	batch.Operations = rc.authorizeOperations(req.Operations, secrets)
+	if err := rc.admitBatch(batch.Operations); err != nil {
 		return err
 	}
-	if err := x.locateNamespaces(r.Context(), req.Operations); err != nil {
+	if err := rc.locateNamespaces(r.Context(), req.Operations); err != nil {
 		return err
 	}
 	isRepeatable := batch.Lane != nil
 	if sent := len(batch.Operations); sent > 0 {
-		results, err := s.service.ExecuteBatch(r.Context(), batchCommand(batch, x.startedAt.UnixMilli()))
+		results, err := s.service.ExecuteBatch(r.Context(), batchCommand(batch, rc.startedAt.UnixMilli()))
 		if err != nil {
 			return err
 		}
 		if len(results) != sent {
 			return fmt.Errorf("a batch of %d operations has %d results", sent, len(results))
 		}
-		x.takeResults(req.Operations, results)
+		rc.takeResults(req.Operations, results)
 	}
-	return s.deliverBatch(x, r, req.Operations, isRepeatable)
+	return s.deliverBatch(rc, r, req.Operations, isRepeatable)
 }
 
 func batchCommand(batch *leasepb.Batch, atUnixMillis int64) *leasepb.Command {
@@ -75,7 +75,7 @@ func batchCommand(batch *leasepb.Batch, atUnixMillis int64) *leasepb.Command {
 
 // authorizeOperations returns the operations for the log. Those that lack an access rule or a valid secret are among
 // them, with a NodeRefusal: another node may accept a copy of the batch, so only the group can make a refusal final.
-func (x *requestContext) authorizeOperations(ops batchOperations, secrets *leaseProofs) []*leasepb.BatchOperation {
+func (rc *requestContext) authorizeOperations(ops batchOperations, secrets *leaseProofs) []*leasepb.BatchOperation {
 	messages, ids := make([]leasepb.BatchOperation, len(ops)), make([]lease.ID, len(ops))
 	sent := make([]*leasepb.BatchOperation, 0, len(ops))
 	for i := range ops {
@@ -87,7 +87,7 @@ func (x *requestContext) authorizeOperations(ops batchOperations, secrets *lease
 		if op.kind == batchAcquire {
 			m.Mode, m.Permits, m.Limit = leasepb.Mode(op.Mode), int64(op.Permits), int64(op.Limit)
 			m.Slots, m.Pool = op.Slots, op.Pool
-			op.isForbidden = x.caller.Authorize(access.Lock, m.Namespace, m.Lock) != nil
+			op.isForbidden = rc.caller.Authorize(access.Lock, m.Namespace, m.Lock) != nil
 			if op.isForbidden {
 				m.NodeRefusal = leasepb.NodeRefusal_NODE_REFUSAL_FORBIDDEN
 			}
@@ -114,7 +114,7 @@ func (x *requestContext) authorizeOperations(ops batchOperations, secrets *lease
 // admitBatch counts operations against the caller's rate, and refuses the acquires beyond it. A release with a valid
 // secret is free, and admits its batch. Without one, a caller who may lock nothing or has no rate left is refused
 // here, because recorded refusals would let it fill the log and the table of lanes.
-func (x *requestContext) admitBatch(ops []*leasepb.BatchOperation) error {
+func (rc *requestContext) admitBatch(ops []*leasepb.BatchOperation) error {
 	isFree := func(op *leasepb.BatchOperation) bool { return op.IsRelease && op.Lease != nil }
 	counted := 0
 	for _, op := range ops {
@@ -127,11 +127,11 @@ func (x *requestContext) admitBatch(ops []*leasepb.BatchOperation) error {
 	}
 	hasRelease := counted < len(ops)
 	if !hasRelease {
-		if err := x.caller.AuthorizeSome(access.Lock, ""); err != nil {
+		if err := rc.caller.AuthorizeSome(access.Lock, ""); err != nil {
 			return err
 		}
 	}
-	allowed, err := x.server.guard.CountRequests(&x.caller.Caller, counted)
+	allowed, err := rc.server.guard.CountRequests(&rc.caller.Caller, counted)
 	if err == nil || allowed == 0 && !hasRelease {
 		return err
 	}
@@ -149,7 +149,7 @@ func (x *requestContext) admitBatch(ops []*leasepb.BatchOperation) error {
 
 // takeResults gives the results to the operations that were sent. If one group has them all, the response names its
 // leader.
-func (x *requestContext) takeResults(ops batchOperations, results []lease.BatchResult) {
+func (rc *requestContext) takeResults(ops batchOperations, results []lease.BatchResult) {
 	firstGroup, isOneGroup := results[0].Group, true
 	for i := range ops {
 		op := &ops[i]
@@ -172,15 +172,15 @@ func (x *requestContext) takeResults(ops batchOperations, results []lease.BatchR
 		switch op.outcome.GetNodeRefusal() {
 		case leasepb.NodeRefusal_NODE_REFUSAL_FORBIDDEN:
 			need := access.Need{Verb: access.Lock, Namespace: string(op.Namespace), LockName: string(op.Lock)}
-			op.err = x.caller.Refuse(need)
+			op.err = rc.caller.Refuse(need)
 		case leasepb.NodeRefusal_NODE_REFUSAL_RATE:
 			op.err = errBatchRate
 		case leasepb.NodeRefusal_NODE_REFUSAL_SECRET:
 			op.err = invalidSecretError(string(op.secret))
 		}
-		x.namespace, isOneGroup = string(op.Namespace), isOneGroup && op.group == firstGroup
+		rc.namespace, isOneGroup = string(op.Namespace), isOneGroup && op.group == firstGroup
 	}
 	if !isOneGroup {
-		x.namespace = ""
+		rc.namespace = ""
 	}
 }

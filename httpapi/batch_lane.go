@@ -16,7 +16,7 @@ const (
 
 // newBatch returns a Batch with the lane, the sequence number and the body hash of a request (R31). They are absent if
 // the request has neither a lane nor an Idempotency-Key.
-func (x *requestContext) newBatch(r *http.Request, req *batchRequest) (*leasepb.Batch, error) {
+func (rc *requestContext) newBatch(r *http.Request, req *batchRequest) (*leasepb.Batch, error) {
 	key, err := readIdempotencyKey(r)
 	if err != nil {
 		return nil, err
@@ -37,10 +37,10 @@ func (x *requestContext) newBatch(r *http.Request, req *batchRequest) (*leasepb.
 	default:
 		source, lane, sequence = "lane", string(*req.Lane), uint64(req.Sequence)
 	}
-	x.scratch = appendUnambiguously(x.scratch[:0], x.caller.Scope(), source, lane)
-	batch := &leasepb.Batch{Lane: truncatedHash(x.scratch), Sequence: sequence}
-	x.scratch = req.appendCanonical(x.scratch[:0])
-	batch.BodyHash = truncatedHash(x.scratch)
+	rc.scratch = appendUnambiguously(rc.scratch[:0], rc.caller.Scope(), source, lane)
+	batch := &leasepb.Batch{Lane: truncatedHash(rc.scratch), Sequence: sequence}
+	rc.scratch = req.appendCanonical(rc.scratch[:0])
+	batch.BodyHash = truncatedHash(rc.scratch)
 	return batch, nil
 }
 

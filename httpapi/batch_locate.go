@@ -12,12 +12,12 @@ import (
 //
 // Together they count as one request of the caller's rate. They cost no log entry, and a client that paid for each
 // would use up its rate before the acquires for which it has sent them.
-func (x *requestContext) locateNamespaces(ctx context.Context, ops batchOperations) error {
+func (rc *requestContext) locateNamespaces(ctx context.Context, ops batchOperations) error {
 	isLocate := func(op batchOperation) bool { return op.kind == batchLocate && op.err == nil }
 	if !slices.ContainsFunc(ops, isLocate) {
 		return nil
 	}
-	_, rateErr := x.server.guard.CountRequests(&x.caller.Caller, 1)
+	_, rateErr := rc.server.guard.CountRequests(&rc.caller.Caller, 1)
 	for i := range ops {
 		op := &ops[i]
 		if !isLocate(*op) {
@@ -25,12 +25,12 @@ func (x *requestContext) locateNamespaces(ctx context.Context, ops batchOperatio
 		}
 		op.err = rateErr
 		if op.err == nil {
-			op.err = x.caller.AuthorizeSome(access.Read, string(op.Namespace))
+			op.err = rc.caller.AuthorizeSome(access.Read, string(op.Namespace))
 		}
 		if op.err != nil {
 			continue
 		}
-		location, err := x.server.service.LocateNamespace(ctx, string(op.Namespace))
+		location, err := rc.server.service.LocateNamespace(ctx, string(op.Namespace))
 		if err != nil {
 			return err
 		}

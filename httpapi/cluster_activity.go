@@ -8,12 +8,12 @@ import (
 )
 
 // getActivity needs the rule for all locks, because the totals would show a tenant how busy the others are.
-func (s *Server) getActivity(x *requestContext, r *http.Request) error {
-	if readAll := (access.Need{Verb: access.Read}); !x.caller.May(readAll) {
-		return x.caller.Refuse(readAll)
+func (s *Server) getActivity(rc *requestContext, r *http.Request) error {
+	if readAll := (access.Need{Verb: access.Read}); !rc.caller.May(readAll) {
+		return rc.caller.Refuse(readAll)
 	}
 	if s.cfg.Activity == nil {
 		return &api.UnavailableError{RetryAfter: notReadyRetryDelay, Reason: "this server does not record activity"}
 	}
-	return x.reply(s.cfg.Activity(r.Context()))
+	return rc.reply(s.cfg.Activity(r.Context()))
 }

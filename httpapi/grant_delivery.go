@@ -28,14 +28,14 @@ type pendingGrant struct {
 // acquireForClient acquires locks for an HTTP request, and waits for as long as its options allow. The caller must
 // pass the result to deliverGrant.
 func (s *Server) acquireForClient(
-	x *requestContext, r *http.Request, o *acquireOptions, locks []*leasepb.LockRequest,
+	rc *requestContext, r *http.Request, o *acquireOptions, locks []*leasepb.LockRequest,
 ) (*pendingGrant, error) {
 	wait := time.Duration(o.Wait)
-	r, err := x.limitNewWaits(r, wait)
+	r, err := rc.limitNewWaits(r, wait)
 	if err != nil {
 		return nil, err
 	}
-	cmd, err := s.buildAcquire(x, r, o, locks)
+	cmd, err := s.buildAcquire(rc, r, o, locks)
 	if err != nil {
 		return nil, err
 	}
@@ -44,37 +44,37 @@ func (s *Server) acquireForClient(
 		return nil, err
 	}
 
-	x.waitsFor = x.describeWait(r, locks[0], wait)
-	ctx, done, err := s.waitContext(x, r, wait, 0)
+	rc.waitsFor = rc.describeWait(r, locks[0], wait)
+	ctx, done, err := s.waitContext(rc, r, wait, 0)
 	if err != nil {
 		return nil, err
 	}
 	defer done()
-	if silence, needsProbes := maxClientSilence(cmd.GetAcquire(), x.waitsFor.hasKey); needsProbes {
-		defer s.guard.ProbeConnection(x.clientContext, silence)()
+	if silence, needsProbes := maxClientSilence(cmd.GetAcquire(), rc.waitsFor.hasKey); needsProbes {
+		defer s.guard.ProbeConnection(rc.clientContext, silence)()
 	}
-	result, err := s.executeAcquire(ctx, x, r, cmd, wait)
-	if x.rateRefusal != nil && errors.Is(err, x.rateRefusal) { // see limitNewWaits
+	result, err := s.executeAcquire(ctx, rc, r, cmd, wait)
+	if rc.rateRefusal != nil && errors.Is(err, rc.rateRefusal) { // see limitNewWaits
 		return nil, s.guard.NoteRefusal(err)
 	}
-	s.noteWaitOutcome(x, wait, err)
+	s.noteWaitOutcome(rc, wait, err)
 
-	lostAccess := s.checkAccessAfterWait(ctx, x, err)
+	lostAccess := s.checkAccessAfterWait(ctx, rc, err)
 	if err == nil {
-		return s.prepareDelivery(x, r, o, result, lostAccess)
+		return s.prepareDelivery(rc, r, o, result, lostAccess)
 	}
 	if lostAccess != nil {
 		return nil, lostAccess
 	}
 	if jobQuery != nil {
-		return nil, x.withVerdict(r.Context(), *jobQuery, locks, err)
+		return nil, rc.withVerdict(r.Context(), *jobQuery, locks, err)
 	}
 	return nil, err
 }
 
 // buildAcquire returns the command for an acquire by this request's caller.
 func (s *Server) buildAcquire(
-	x *requestContext, r *http.Request, o *acquireOptions, locks []*leasepb.LockRequest,
+	rc *requestContext, r *http.Request, o *acquireOptions, locks []*leasepb.LockRequest,
 ) (*leasepb.Command, error) {
 	secrets, err := s.loadLeaseProofs(r.Context())
 	if err != nil {
@@ -85,7 +85,7 @@ func (s *Server) buildAcquire(
 		return nil, err
 	}
 	if op.OneShot != nil {
-		op.OneShot.MadeBy = x.caller.LeaseMaker()
+		op.OneShot.MadeBy = rc.caller.LeaseMaker()
 	}
 	cmd := &leasepb.Command{Op: &leasepb.Command_Acquire{Acquire: op}}
 	if o.Wait > 0 {
@@ -97,10 +97,10 @@ func (s *Server) buildAcquire(
 }
 
 // describeWait returns what the waitRoom needs to recognize the overlapping requests of one wait (R47).
-func (x *requestContext) describeWait(r *http.Request, first *leasepb.LockRequest, wait time.Duration) waitRequest {
+func (rc *requestContext) describeWait(r *http.Request, first *leasepb.LockRequest, wait time.Duration) waitRequest {
 	w := waitRequest{target: waitTarget{namespace: first.Namespace, lock: first.Lock}}
 	if keys := r.Header[idempotencyHeader]; len(keys) > 0 {
-		w.id = waitID{caller: x.caller.Name, key: keys[0]}
+		w.id = waitID{caller: rc.caller.Name, key: keys[0]}
 		w.hasKey = true
 		w.mayOverlap = mayOverlap(wait)
 	}
@@ -109,14 +109,14 @@ func (x *requestContext) describeWait(r *http.Request, first *leasepb.LockReques
 
 // executeAcquire blocks until the acquire is granted, refused or cancelled.
 func (s *Server) executeAcquire(
-	ctx context.Context, x *requestContext, r *http.Request, cmd *leasepb.Command, wait time.Duration,
+	ctx context.Context, rc *requestContext, r *http.Request, cmd *leasepb.Command, wait time.Duration,
 ) (*leasepb.Result, error) {
-	result, err := s.executeWithKey(ctx, x, r, cmd)
-	x.hasWaited = wait > 0 && (err != nil || result.WaitedMs > 0)
+	result, err := s.executeWithKey(ctx, rc, r, cmd)
+	rc.hasWaited = wait > 0 && (err != nil || result.WaitedMs > 0)
 	// The outcome of a keyed wait stays unknown when its client disconnects (R13). That is no failure of the cluster,
 	// unless the response was already overdue.
-	hasClientLeft := errors.Is(err, api.ErrOutcomeUnknown) && x.clientContext.Err() != nil
-	if hasClientLeft && wait > 0 && time.Since(x.startedAt) < max(wait, minKeyedWait)+refusalAllowance {
+	hasClientLeft := errors.Is(err, api.ErrOutcomeUnknown) && rc.clientContext.Err() != nil
+	if hasClientLeft && wait > 0 && time.Since(rc.startedAt) < max(wait, minKeyedWait)+refusalAllowance {
 		return nil, context.Canceled
 	}
 	return result, err
@@ -127,19 +127,19 @@ func (s *Server) executeAcquire(
 const refusalAllowance = time.Second
 
 // noteWaitOutcome counts a refusal for lack of room, or notifies the waitRoom that the client's next request is due.
-func (s *Server) noteWaitOutcome(x *requestContext, wait time.Duration, acquireErr error) {
+func (s *Server) noteWaitOutcome(rc *requestContext, wait time.Duration, acquireErr error) {
 	switch {
 	case errors.Is(acquireErr, guard.ErrTooManyWaits):
 		s.countFullWaitRoom()
-	case x.waitsFor.mayOverlap && hasTimedOut(acquireErr):
-		s.waitRoom.expectSuccessor(x.waitsFor.id, x.body.Len(), wait)
+	case rc.waitsFor.mayOverlap && hasTimedOut(acquireErr):
+		s.waitRoom.expectSuccessor(rc.waitsFor.id, rc.body.Len(), wait)
 	}
 }
 
 // checkAccessAfterWait returns the error for a caller that has lost access during its acquire, or else nil.
-func (s *Server) checkAccessAfterWait(ctx context.Context, x *requestContext, acquireErr error) error {
-	lost := s.guard.LostAccess(ctx, &x.caller)
-	keepsGrant := acquireErr == nil && x.waitsFor.hasKey // prepareDelivery releases a grant without a key
+func (s *Server) checkAccessAfterWait(ctx context.Context, rc *requestContext, acquireErr error) error {
+	lost := s.guard.LostAccess(ctx, &rc.caller)
+	keepsGrant := acquireErr == nil && rc.waitsFor.hasKey // prepareDelivery releases a grant without a key
 	mayHaveEffect := keepsGrant || errors.Is(acquireErr, api.ErrOutcomeUnknown)
 	if mayHaveEffect && matchesType[*api.UnavailableError](lost) {
 		return api.ErrOutcomeUnknown // a 503 would say that nothing was granted
@@ -150,11 +150,11 @@ func (s *Server) checkAccessAfterWait(ctx context.Context, x *requestContext, ac
 // prepareDelivery adds the lease's secret to a grant. If lostAccess is not nil, or the node lacks the key for the
 // secret, it withholds the grant and returns an error.
 func (s *Server) prepareDelivery(
-	x *requestContext, r *http.Request, o *acquireOptions, result *leasepb.Result, lostAccess error,
+	rc *requestContext, r *http.Request, o *acquireOptions, result *leasepb.Result, lostAccess error,
 ) (*pendingGrant, error) {
 	g := &pendingGrant{
 		result:               result,
-		releaseIfUndelivered: !x.waitsFor.hasKey,
+		releaseIfUndelivered: !rc.waitsFor.hasKey,
 		clientWaited:         o.Wait > 0,
 		isOneShot:            o.Lease == nil,
 	}
@@ -164,13 +164,13 @@ func (s *Server) prepareDelivery(
 	}
 	if withheld := cmp.Or(lostAccess, err); withheld != nil {
 		if g.releaseIfUndelivered {
-			s.releaseUndeliveredGrant(x, r, g, false) // no retries, because the client is waiting for the error
+			s.releaseUndeliveredGrant(rc, r, g, false) // no retries, because the client is waiting for the error
 		}
 		return nil, withheld
 	}
 	g.leaseSecret = secrets.leaseSecret(lease.ID(result.Lease))
 	if !lease.IsNewGrant(result) {
-		x.uncounted = 0 // the metrics count each grant once
+		rc.uncounted = 0 // the metrics count each grant once
 	}
 	return g, nil
 }
@@ -182,16 +182,16 @@ func hasTimedOut(err error) bool {
 
 // executeWithKey executes a command under the request's Idempotency-Key, if it has one.
 func (s *Server) executeWithKey(
-	ctx context.Context, x *requestContext, r *http.Request, cmd *leasepb.Command,
+	ctx context.Context, rc *requestContext, r *http.Request, cmd *leasepb.Command,
 ) (*leasepb.Result, error) {
-	key, err := x.idempotencyKey(r, func() []byte { return canonicalCommand(cmd) })
+	key, err := rc.idempotencyKey(r, func() []byte { return canonicalCommand(cmd) })
 	if err != nil {
 		return nil, err
 	}
 	cmd.Key = key
-	cmd.AtUnixMs = x.startedAt.UnixMilli()
+	cmd.AtUnixMs = rc.startedAt.UnixMilli()
 	// The lease is marked after the command was hashed, because the hashes of stored keys do not cover the mark.
-	x.markJWTLease(cmp.Or(cmd.GetAcquire().GetOneShot(), cmd.GetCreateLease().GetNew()))
+	rc.markJWTLease(cmp.Or(cmd.GetAcquire().GetOneShot(), cmd.GetCreateLease().GetNew()))
 	return s.service.ExecuteCommand(ctx, cmd)
 }
 
@@ -199,14 +199,14 @@ func (s *Server) executeWithKey(
 // request's own context if wait is 0. It extends the write deadline by the wait. The read
 // deadline needs no extension, because net/http removes it at the end of the body.
 func (s *Server) waitContext(
-	x *requestContext, r *http.Request, wait, grace time.Duration,
+	rc *requestContext, r *http.Request, wait, grace time.Duration,
 ) (ctx context.Context, done func(), err error) {
 	if wait == 0 {
 		return r.Context(), func() {}, nil
 	}
-	// SetWriteDeadline fails only on a closed connection, which also cancels x.clientContext.
-	http.NewResponseController(x.ResponseWriter).SetWriteDeadline(time.Now().Add(wait + guard.WriteTimeout))
-	return s.connectedContext(x, r, grace, false)
+	// SetWriteDeadline fails only on a closed connection, which also cancels rc.clientContext.
+	http.NewResponseController(rc.ResponseWriter).SetWriteDeadline(time.Now().Add(wait + guard.WriteTimeout))
+	return s.connectedContext(rc, r, grace, false)
 }
 
 // minKeyedWait is how long a wait with an Idempotency-Key lasts at least. Clients such as nc close their side of
@@ -217,9 +217,9 @@ const minKeyedWait = time.Second
 // loses access (see guard.LostAccess), or a grace period after the client has closed its side of the connection.
 // connectedContext returns an error if the caller or the node has too many waiting requests.
 func (s *Server) connectedContext(
-	x *requestContext, r *http.Request, grace time.Duration, isStream bool,
+	rc *requestContext, r *http.Request, grace time.Duration, isStream bool,
 ) (ctx context.Context, done func(), err error) {
-	ctx, endWait, err := s.beginWait(r.Context(), x)
+	ctx, endWait, err := s.beginWait(r.Context(), rc)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -230,10 +230,10 @@ func (s *Server) connectedContext(
 	if len(r.Header[idempotencyHeader]) > 0 {
 		earliestEnd = earliestEnd.Add(minKeyedWait)
 	}
-	unhookClient := context.AfterFunc(x.clientContext, func() {
+	unhookClient := context.AfterFunc(rc.clientContext, func() {
 		time.AfterFunc(max(grace, time.Until(earliestEnd)), cancel)
 	})
-	closeRequest := s.guard.Open(r.Context(), &x.caller, isStream, cancelWithCause)
+	closeRequest := s.guard.Open(r.Context(), &rc.caller, isStream, cancelWithCause)
 	return ctx, func() {
 		unhookDraining()
 		unhookClient()
@@ -243,37 +243,37 @@ func (s *Server) connectedContext(
 	}, nil
 }
 
-// deliverGrant sends a grant; x.response has its JSON. If that fails, or if a waiting
+// deliverGrant sends a grant; rc.response has its JSON. If that fails, or if a waiting
 // client has disconnected, it releases a grant with releaseIfUndelivered (R13). Once the
 // kernel has accepted the whole response, the grant stays: a connection that closes later
 // may belong to a client that has read the response.
-func (s *Server) deliverGrant(x *requestContext, r *http.Request, g *pendingGrant) error {
-	x.Header()["Lockd-Lease"] = []string{g.leaseSecret}
+func (s *Server) deliverGrant(rc *requestContext, r *http.Request, g *pendingGrant) error {
+	rc.Header()["Lockd-Lease"] = []string{g.leaseSecret}
 	if !g.releaseIfUndelivered {
-		return x.replyBuffered(http.StatusOK)
+		return rc.replyBuffered(http.StatusOK)
 	}
 	var err error
-	clientHasLeft := g.clientWaited && (x.clientContext.Err() != nil || guard.ClientHasClosed(x.clientContext))
+	clientHasLeft := g.clientWaited && (rc.clientContext.Err() != nil || guard.ClientHasClosed(rc.clientContext))
 	if clientHasLeft {
 		err = context.Canceled
 	} else {
-		err = x.replyFlushed()
+		err = rc.replyFlushed()
 	}
 	if err != nil {
 		// Nobody else has the secret of a one-shot lease, so only this node can release it: keep retrying.
-		s.releaseUndeliveredGrant(x, r, g, g.isOneShot)
+		s.releaseUndeliveredGrant(rc, r, g, g.isOneShot)
 	}
 	return err
 }
 
-// replyFlushed sends the JSON object in x.response, and returns an error unless the kernel has accepted all of it.
-func (x *requestContext) replyFlushed() error {
+// replyFlushed sends the JSON object in rc.response, and returns an error unless the kernel has accepted all of it.
+func (rc *requestContext) replyFlushed() error {
 	// Without a length, Flush would switch to chunked encoding.
-	x.Header()["Content-Length"] = []string{strconv.Itoa(len(x.response.buffer) + 1)}
-	if err := x.replyBuffered(http.StatusOK); err != nil {
+	rc.Header()["Content-Length"] = []string{strconv.Itoa(len(rc.response.buffer) + 1)}
+	if err := rc.replyBuffered(http.StatusOK); err != nil {
 		return err
 	}
-	return x.flushResponse()
+	return rc.flushResponse()
 }
 
 // undeliveredReleaseTimeout is the time limit for one try to release an undelivered grant, and
@@ -288,7 +288,7 @@ const (
 // server stops.
 //
 // A plain release would not do. It leaves a minimum hold, and the job's other hosts would be told that it is done.
-func (s *Server) releaseUndeliveredGrant(x *requestContext, r *http.Request, g *pendingGrant, untilResponse bool) {
+func (s *Server) releaseUndeliveredGrant(rc *requestContext, r *http.Request, g *pendingGrant, untilResponse bool) {
 	for {
 		err := s.undoGrant(context.WithoutCancel(r.Context()), g)
 		if err == nil {
@@ -301,7 +301,7 @@ func (s *Server) releaseUndeliveredGrant(x *requestContext, r *http.Request, g *
 			case <-s.servingContext.Done():
 			}
 		}
-		s.cfg.Logger.Warn().Err(err).Str("request_id", x.requestID).
+		s.cfg.Logger.Warn().Err(err).Str("request_id", rc.requestID).
 			Stringer("lease_id", lease.IDFromBytes(g.result.Lease)).
 			Msg("the release of an undelivered grant failed: the lock is held until its lease expires")
 		return

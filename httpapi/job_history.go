@@ -8,51 +8,51 @@ import (
 	"lockd/lease/leasepb"
 )
 
-func (s *Server) getHistory(x *requestContext, r *http.Request) error {
-	history, err := s.service.ReadHistory(r.Context(), x.namespace, x.pathVars[1])
+func (s *Server) getHistory(rc *requestContext, r *http.Request) error {
+	history, err := s.service.ReadHistory(r.Context(), rc.namespace, rc.pathVars[1])
 	if err != nil {
 		return err
 	}
-	seesForcers := x.seesForcers(x.namespace, x.pathVars[1])
-	a := x.response.beginDocument()
-	a.writeObjects("holds", history.Holds, func(h *leasepb.PastHold) { a.writeHold(h, seesForcers) })
+	seesForcers := rc.seesForcers(rc.namespace, rc.pathVars[1])
+	jw := rc.response.beginDocument()
+	jw.writeObjects("holds", history.Holds, func(h *leasepb.PastHold) { jw.writeHold(h, seesForcers) })
 	if history.LastSuccessUnixMs != 0 {
-		a.writeTimestamp("last_success_at", history.LastSuccessUnixMs)
+		jw.writeTimestamp("last_success_at", history.LastSuccessUnixMs)
 	}
-	return x.replyDocument(http.StatusOK)
+	return rc.replyDocument(http.StatusOK)
 }
 
 // seesForcers reports whether the caller may learn who has forced a lock. The names of callers are otherwise only in
 // the audit log.
-func (x *requestContext) seesForcers(namespace, lock string) bool {
-	return x.caller.May(access.Need{Verb: access.Force, Namespace: namespace, LockName: lock})
+func (rc *requestContext) seesForcers(namespace, lock string) bool {
+	return rc.caller.May(access.Need{Verb: access.Force, Namespace: namespace, LockName: lock})
 }
 
 // writeHold writes the members of an api.Hold.
-func (a *jsonWriter) writeHold(h *leasepb.PastHold, seesForcers bool) {
-	a.writeUint64("token", h.Token)
-	a.writeString("owner", h.Owner)
-	a.writeTimestamp("acquired_at", h.AcquiredAtUnixMs)
-	a.writeTimestamp("ended_at", h.EndedAtUnixMs)
-	a.writeString("end", eventNames[h.End])
+func (jw *jsonWriter) writeHold(h *leasepb.PastHold, seesForcers bool) {
+	jw.writeUint64("token", h.Token)
+	jw.writeString("owner", h.Owner)
+	jw.writeTimestamp("acquired_at", h.AcquiredAtUnixMs)
+	jw.writeTimestamp("ended_at", h.EndedAtUnixMs)
+	jw.writeString("end", eventNames[h.End])
 	if h.ExitStatus != nil {
-		a.writeUint64("exit_status", uint64(*h.ExitStatus))
+		jw.writeUint64("exit_status", uint64(*h.ExitStatus))
 	}
 	if h.Reason != "" {
-		a.writeString("reason", redact.Secrets(h.Reason)) // that of a forced release is stored as it came
+		jw.writeString("reason", redact.Secrets(h.Reason)) // that of a forced release is stored as it came
 	}
 	if h.ForcedBy != "" && seesForcers {
-		a.writeString("forced_by", h.ForcedBy)
+		jw.writeString("forced_by", h.ForcedBy)
 	}
 	if h.NoRun {
-		a.writeBool("no_run", true)
+		jw.writeBool("no_run", true)
 	}
 }
 
 // forcedEnding names the caller of a forced release for the history. It is nil for a caller without a name.
-func (x *requestContext) forcedEnding() *leasepb.Ending {
-	if x.caller.Name == "" || x.caller.Name == access.Anyone {
+func (rc *requestContext) forcedEnding() *leasepb.Ending {
+	if rc.caller.Name == "" || rc.caller.Name == access.Anyone {
 		return nil
 	}
-	return &leasepb.Ending{ForcedBy: x.caller.Name}
+	return &leasepb.Ending{ForcedBy: rc.caller.Name}
 }

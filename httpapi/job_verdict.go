@@ -53,20 +53,20 @@ type judgedRefusal struct {
 	verdict api.JobVerdict
 }
 
-func (e *judgedRefusal) Unwrap() error { return e.error }
+func (refusal *judgedRefusal) Unwrap() error { return refusal.error }
 
 // jobWaitsForKeys is the refusal of a job for which its group has no room for a key. After quota_exceeded,
 // clients give up, and the job would not run. They retry this error, and meanwhile keys expire.
 type jobWaitsForKeys struct{ *api.UnavailableError }
 
-func (e jobWaitsForKeys) Unwrap() error { return e.UnavailableError }
+func (j jobWaitsForKeys) Unwrap() error { return j.UnavailableError }
 
 // withVerdict adds the verdict to the refusal of a job's acquire (R48), or turns it into jobWaitsForKeys. It returns
 // other errors as they are.
-func (x *requestContext) withVerdict(
+func (rc *requestContext) withVerdict(
 	ctx context.Context, q jobverdict.Query, locks []*leasepb.LockRequest, err error,
 ) error {
-	err = x.filterError(err) // replyError would replace the whole error
+	err = rc.filterError(err) // replyError would replace the whole error
 	if q.Hold > 0 && errors.Is(err, lease.ErrFullOfKeys) {
 		return jobWaitsForKeys{&api.UnavailableError{RetryAfter: quotaRetryDelay, Reason: err.Error()}}
 	}
@@ -79,20 +79,20 @@ func (x *requestContext) withVerdict(
 		done := api.JobVerdict{Verdict: api.VerdictDone, Harmless: true, Detail: held.Error(), LockName: name}
 		return &judgedRefusal{err, done}
 	}
-	return &judgedRefusal{err, jobverdict.OfRefusal(ctx, verdictReader{x}, q, locks, held.BlockingLocks)}
+	return &judgedRefusal{err, jobverdict.OfRefusal(ctx, verdictReader{rc}, q, locks, held.BlockingLocks)}
 }
 
-func (a *jsonWriter) writeVerdict(v api.JobVerdict) {
-	a.beginObject("job")
-	a.writeString("verdict", string(v.Verdict))
-	a.writeBool("harmless", v.Harmless)
-	a.writeString("detail", v.Detail)
-	a.writeLockName(v.Namespace, v.Lock)
+func (jw *jsonWriter) writeVerdict(v api.JobVerdict) {
+	jw.beginObject("job")
+	jw.writeString("verdict", string(v.Verdict))
+	jw.writeBool("harmless", v.Harmless)
+	jw.writeString("detail", v.Detail)
+	jw.writeLockName(v.Namespace, v.Lock)
 	if v.Recheck != "" {
-		a.writeString("recheck", v.Recheck)
-		a.writeInt64("retry_after_ms", v.RetryAfterMillis)
+		jw.writeString("recheck", v.Recheck)
+		jw.writeInt64("retry_after_ms", v.RetryAfterMillis)
 	}
-	a.endObject()
+	jw.endObject()
 }
 
 // verdictReader implements jobverdict.Cluster. A verdict reads only the locks that the request has named, and whoever

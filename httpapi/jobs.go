@@ -14,16 +14,16 @@ import (
 	"lockd/lease/leasepb"
 )
 
-func (s *Server) getJobs(x *requestContext, r *http.Request) error {
+func (s *Server) getJobs(rc *requestContext, r *http.Request) error {
 	o, err := parseJobList(r)
 	if err != nil {
 		return err
 	}
-	if err := x.authorizeJobList(o); err != nil {
+	if err := rc.authorizeJobList(o); err != nil {
 		return err
 	}
-	x.namespace = o.Namespace
-	o.Patterns = x.readablePatterns()
+	rc.namespace = o.Namespace
+	o.Patterns = rc.readablePatterns()
 	var lastEvictedMs int64
 	read := func(after string, limit int) ([]*leasepb.JobView, string, error) {
 		o.After, o.Limit = after, limit
@@ -32,21 +32,21 @@ func (s *Server) getJobs(x *requestContext, r *http.Request) error {
 		return page.Jobs, page.Next, err
 	}
 	now := time.Now()
-	jobs, next, err := x.readVisiblePage(o.After, o.Limit, read, func(v *leasepb.JobView) (string, bool) {
+	jobs, next, err := rc.readVisiblePage(o.After, o.Limit, read, func(v *leasepb.JobView) (string, bool) {
 		isWanted := !o.MonitoredOnly || countsAsMonitored(v, now)
-		return v.Lock.Namespace + "/" + v.Lock.Lock, isWanted && x.caller.MayRead(v.Lock.Namespace, v.Lock.Lock)
+		return v.Lock.Namespace + "/" + v.Lock.Lock, isWanted && rc.caller.MayRead(v.Lock.Namespace, v.Lock.Lock)
 	})
 	if err != nil {
 		return err
 	}
-	a := x.response.beginDocument()
-	a.writeObjects("jobs", jobs, func(v *leasepb.JobView) {
-		a.writeJob(v, now, x.seesForcers(v.Lock.Namespace, v.Lock.Lock))
+	jw := rc.response.beginDocument()
+	jw.writeObjects("jobs", jobs, func(v *leasepb.JobView) {
+		jw.writeJob(v, now, rc.seesForcers(v.Lock.Namespace, v.Lock.Lock))
 	})
 	if lastEvictedMs != 0 {
-		a.writeTimestamp("last_evicted_at", lastEvictedMs)
+		jw.writeTimestamp("last_evicted_at", lastEvictedMs)
 	}
-	return x.replyPage(next)
+	return rc.replyPage(next)
 }
 
 func parseJobList(r *http.Request) (lease.JobListOptions, error) {
@@ -72,11 +72,11 @@ func parseJobList(r *http.Request) (lease.JobListOptions, error) {
 }
 
 // authorizeJobList refuses a caller that names what it may not read. An empty list would say that all is well there.
-func (x *requestContext) authorizeJobList(o lease.JobListOptions) error {
+func (rc *requestContext) authorizeJobList(o lease.JobListOptions) error {
 	if o.Lock != "" {
-		return x.caller.Authorize(access.Read, o.Namespace, o.Lock)
+		return rc.caller.Authorize(access.Read, o.Namespace, o.Lock)
 	}
-	return x.caller.AuthorizeSome(access.Read, o.Namespace)
+	return rc.caller.AuthorizeSome(access.Read, o.Namespace)
 }
 
 var runOutcomeNames = map[leasepb.RunOutcome]string{
@@ -87,30 +87,30 @@ var runOutcomeNames = map[leasepb.RunOutcome]string{
 }
 
 // writeJob writes the members of an api.Job.
-func (a *jsonWriter) writeJob(v *leasepb.JobView, now time.Time, seesForcers bool) {
-	a.writeLockName(v.Lock.Namespace, v.Lock.Lock)
-	a.writeString("state", string(jobState(v, now)))
+func (jw *jsonWriter) writeJob(v *leasepb.JobView, now time.Time, seesForcers bool) {
+	jw.writeLockName(v.Lock.Namespace, v.Lock.Lock)
+	jw.writeString("state", string(jobState(v, now)))
 	if detail := jobDetail(v, now); detail != "" {
-		a.writeString("detail", detail)
+		jw.writeString("detail", detail)
 	}
-	a.writeBool("monitored", countsAsMonitored(v, now))
+	jw.writeBool("monitored", countsAsMonitored(v, now))
 	if v.OverdueAfter != "" {
-		a.writeString("overdue_after", v.OverdueAfter)
+		jw.writeString("overdue_after", v.OverdueAfter)
 	}
 	if v.LastRun != nil {
-		a.beginObject("last_run")
-		a.writeHold(v.LastRun, seesForcers)
-		a.endObject()
+		jw.beginObject("last_run")
+		jw.writeHold(v.LastRun, seesForcers)
+		jw.endObject()
 	}
 	if v.LastSuccessUnixMs != 0 {
-		a.writeTimestamp("last_success_at", v.LastSuccessUnixMs)
+		jw.writeTimestamp("last_success_at", v.LastSuccessUnixMs)
 	}
-	a.beginArray("recent_runs")
+	jw.beginArray("recent_runs")
 	for _, outcome := range v.RecentRuns {
-		a.writeStringElement(runOutcomeNames[outcome])
+		jw.writeStringElement(runOutcomeNames[outcome])
 	}
-	a.endArray()
-	a.writeHolders(v.Lock)
+	jw.endArray()
+	jw.writeHolders(v.Lock)
 }
 
 // countsAsMonitored includes a job in its first run only once that is overdue or silent, because callers take every

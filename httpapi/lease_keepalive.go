@@ -17,12 +17,12 @@ type changeTTLRequest struct {
 	TTL keepaliveTTL `json:"ttl"`
 }
 
-func (s *Server) renewLease(x *requestContext, r *http.Request, req *changeTTLRequest) error {
-	renewed, err := s.renewBySecret(x, r, x.pathVars[0], req.TTL, nil)
+func (s *Server) renewLease(rc *requestContext, r *http.Request, req *changeTTLRequest) error {
+	renewed, err := s.renewBySecret(rc, r, rc.pathVars[0], req.TTL, nil)
 	if err != nil {
 		return err
 	}
-	return x.replyRenewal(renewed)
+	return rc.replyRenewal(renewed)
 }
 
 // renewal is a successful keepalive, without the names of the locks that its caller may not read.
@@ -33,7 +33,7 @@ type renewal struct {
 
 // renewBySecret renews one lease. It may change the lease's TTL. The renewal may decide some checks.
 func (s *Server) renewBySecret(
-	x *requestContext, r *http.Request, secret string, ttl keepaliveTTL, checks []*lease.LockCheck,
+	rc *requestContext, r *http.Request, secret string, ttl keepaliveTTL, checks []*lease.LockCheck,
 ) (renewal, error) {
 	secrets, err := s.loadLeaseProofs(r.Context())
 	if err != nil {
@@ -48,7 +48,7 @@ func (s *Server) renewBySecret(
 	}
 	if ttl.isChange() {
 		millis := roundUpToMillis(ttl.duration)
-		if err := x.authorizeTTL(r, id, millis); err != nil {
+		if err := rc.authorizeTTL(r, id, millis); err != nil {
 			return renewal{}, err
 		}
 		if err := s.service.ChangeTTL(r.Context(), id, time.Duration(millis)*time.Millisecond); err != nil {
@@ -67,49 +67,49 @@ func (s *Server) renewBySecret(
 	if renewed.Err != nil {
 		return renewal{}, renewed.Err
 	}
-	x.filterLostLocks(&renewed)
+	rc.filterLostLocks(&renewed)
 	return renewal{KeepaliveResult: renewed, newSecret: secrets.replacementFor(secret, id)}, nil
 }
 
-func (x *requestContext) replyRenewal(r renewal) error {
-	x.response.beginDocument().writeKeepaliveResult(&r.KeepaliveResult, r.newSecret)
-	return x.replyDocument(http.StatusOK)
+func (rc *requestContext) replyRenewal(r renewal) error {
+	rc.response.beginDocument().writeKeepaliveResult(&r.KeepaliveResult, r.newSecret)
+	return rc.replyDocument(http.StatusOK)
 }
 
 // writeKeepaliveResult writes the result of a renewed lease. newSecret is "" if the client has
 // the right one.
-func (a *jsonWriter) writeKeepaliveResult(r *lease.KeepaliveResult, newSecret string) {
-	a.writeString("lease_id", r.Lease.String())
-	a.writeDuration("ttl", r.TTL.Milliseconds())
+func (jw *jsonWriter) writeKeepaliveResult(r *lease.KeepaliveResult, newSecret string) {
+	jw.writeString("lease_id", r.Lease.String())
+	jw.writeDuration("ttl", r.TTL.Milliseconds())
 	if r.ExpiresIn >= 0 {
-		a.writeInt64("expires_in_ms", r.ExpiresIn.Milliseconds())
+		jw.writeInt64("expires_in_ms", r.ExpiresIn.Milliseconds())
 	}
 	if newSecret != "" {
-		a.writeString("lease", newSecret)
+		jw.writeString("lease", newSecret)
 	}
 	if r.LostCount == 0 {
 		return
 	}
-	a.writeObjects("lost", r.LostLocks, func(l *leasepb.LostLock) {
-		a.writeLockName(l.Lock.GetNamespace(), l.Lock.GetLock())
-		a.writeUint64("token", l.Token)
-		a.writeString("reason", l.Reason)
+	jw.writeObjects("lost", r.LostLocks, func(l *leasepb.LostLock) {
+		jw.writeLockName(l.Lock.GetNamespace(), l.Lock.GetLock())
+		jw.writeUint64("token", l.Token)
+		jw.writeString("reason", l.Reason)
 	})
-	a.writeInt64("lost_count", int64(r.LostCount))
+	jw.writeInt64("lost_count", int64(r.LostCount))
 }
 
 type keepaliveRequest struct {
 	Leases []*plainText `json:"leases"`
 }
 
-func (s *Server) renewLeases(x *requestContext, r *http.Request, req *keepaliveRequest) error {
+func (s *Server) renewLeases(rc *requestContext, r *http.Request, req *keepaliveRequest) error {
 	switch {
 	case req.Leases == nil:
 		return invalidField("leases", "is needed")
 	case len(req.Leases) > api.MaxKeepaliveLeases:
 		return invalidFieldf("leases", "must be at most %d", api.MaxKeepaliveLeases)
 	}
-	x.uncounted = len(req.Leases)
+	rc.uncounted = len(req.Leases)
 	secrets, err := s.loadLeaseProofs(r.Context())
 	if err != nil {
 		return err
@@ -121,39 +121,39 @@ func (s *Server) renewLeases(x *requestContext, r *http.Request, req *keepaliveR
 			return invalidField("leases["+strconv.Itoa(i)+"]", "must not be null")
 		}
 		id, err := secrets.verifySecret(string(*secret))
-		if refusals[i] = cmp.Or(x.bySecret.verdictFor(string(*secret)), err); refusals[i] == nil {
+		if refusals[i] = cmp.Or(rc.bySecret.verdictFor(string(*secret)), err); refusals[i] == nil {
 			ids = append(ids, id)
 		}
 	}
 	isInBackground := strings.EqualFold(r.Header.Get(api.BackgroundHeader), "true")
 	renewals := s.renewAll(r, ids, isInBackground)
 	if isInBackground {
-		s.renewalAligner.align(x.startedAt, renewals)
+		s.renewalAligner.align(rc.startedAt, renewals)
 	}
-	a := x.response.beginDocument()
-	a.beginArray("results")
+	jw := rc.response.beginDocument()
+	jw.beginArray("results")
 	for i, secret := range req.Leases {
-		a.beginElement()
+		jw.beginElement()
 		switch {
 		case refusals[i] != nil:
-			a.writeString("lease_id", leaseIDPart(string(*secret)))
-			a.writeString("code", ProblemCode(refusals[i]))
-			x.countFailedRenewal(refusals[i])
+			jw.writeString("lease_id", leaseIDPart(string(*secret)))
+			jw.writeString("code", ProblemCode(refusals[i]))
+			rc.countFailedRenewal(refusals[i])
 		case renewals[0].Err != nil:
-			x.closeIfCutOff(renewals[0].Err)
-			a.writeString("lease_id", renewals[0].Lease.String())
-			a.writeString("code", ProblemCode(renewals[0].Err))
-			x.countFailedRenewal(renewals[0].Err)
+			rc.closeIfCutOff(renewals[0].Err)
+			jw.writeString("lease_id", renewals[0].Lease.String())
+			jw.writeString("code", ProblemCode(renewals[0].Err))
+			rc.countFailedRenewal(renewals[0].Err)
 			renewals = renewals[1:]
 		default:
-			x.filterLostLocks(&renewals[0])
-			a.writeKeepaliveResult(&renewals[0], secrets.replacementFor(string(*secret), renewals[0].Lease))
+			rc.filterLostLocks(&renewals[0])
+			jw.writeKeepaliveResult(&renewals[0], secrets.replacementFor(string(*secret), renewals[0].Lease))
 			renewals = renewals[1:]
 		}
-		a.endObject()
+		jw.endObject()
 	}
-	a.endArray()
-	return x.replyDocument(http.StatusOK)
+	jw.endArray()
+	return rc.replyDocument(http.StatusOK)
 }
 
 // renewAll renews the leases of a request. A renewal waits for a heartbeat only if its caller allows that: for one that

@@ -85,9 +85,9 @@ func (p *leaseProofs) verifySecret(secret string) (lease.ID, error) {
 		return lease.ID{}, errNoSuchLease
 	}
 	keyNumber, proof := secret[leaseSecretLength:], secret[leaseIDLength+1:leaseSecretLength]
-	for _, k := range p.provers {
-		if keyNumber == k.keyNumber {
-			return id, k.verifyProof(id, proof)
+	for _, prover := range p.provers {
+		if keyNumber == prover.keyNumber {
+			return id, prover.verifyProof(id, proof)
 		}
 	}
 	if n, err := strconv.ParseUint(keyNumber, 10, 64); err == nil && n > p.keys.Newest.Number {

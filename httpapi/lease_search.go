@@ -15,13 +15,13 @@ import (
 // readMatchingPage is readVisiblePage for a search. It looks at one full page of visible items, so its own page can
 // be short or empty although next is set. A nil matches accepts all items.
 func readMatchingPage[T any](
-	x *requestContext, after string, limit int,
+	rc *requestContext, after string, limit int,
 	read func(after string, limit int) ([]T, string, error), visible func(T) (key string, ok bool), matches func(T) bool,
 ) (page []T, next string, err error) {
 	if matches == nil {
-		return x.readVisiblePage(after, limit, read, visible)
+		return rc.readVisiblePage(after, limit, read, visible)
 	}
-	page, next, err = x.readVisiblePage(after, api.MaxPageItems, read, visible)
+	page, next, err = rc.readVisiblePage(after, api.MaxPageItems, read, visible)
 	page = slices.DeleteFunc(page, func(item T) bool { return !matches(item) })
 	if len(page) > limit {
 		page = page[:limit]

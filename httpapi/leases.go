@@ -24,9 +24,9 @@ type createLeaseRequest struct {
 	Metadata  metadata      `json:"metadata"`
 }
 
-func (s *Server) createLease(x *requestContext, r *http.Request, req *createLeaseRequest) error {
-	x.namespace = string(cmp.Or(req.Namespace, defaultNamespace))
-	if err := x.caller.AuthorizeSome(access.Lock, x.namespace); err != nil {
+func (s *Server) createLease(rc *requestContext, r *http.Request, req *createLeaseRequest) error {
+	rc.namespace = string(cmp.Or(req.Namespace, defaultNamespace))
+	if err := rc.caller.AuthorizeSome(access.Lock, rc.namespace); err != nil {
 		return err
 	}
 	if _, err := s.loadLeaseProofs(r.Context()); err != nil {
@@ -34,16 +34,16 @@ func (s *Server) createLease(x *requestContext, r *http.Request, req *createLeas
 	}
 	var random [12]byte
 	rand.Read(random[:]) // never fails
-	id := lease.NewID(x.namespace, random)
-	made, err := s.executeWithKey(r.Context(), x, r, &leasepb.Command{Op: &leasepb.Command_CreateLease{CreateLease: &leasepb.CreateLease{
+	id := lease.NewID(rc.namespace, random)
+	made, err := s.executeWithKey(r.Context(), rc, r, &leasepb.Command{Op: &leasepb.Command_CreateLease{CreateLease: &leasepb.CreateLease{
 		Lease:     id[:],
-		Namespace: x.namespace,
+		Namespace: rc.namespace,
 		New: &leasepb.NewLease{
 			Owner:       string(req.Owner),
 			TtlMs:       roundUpToMillis(cmp.Or(req.TTL, defaultTTL)),
 			Metadata:    req.Metadata,
 			LockDelayMs: roundUpToMillis(req.LockDelay),
-			MadeBy:      x.caller.LeaseMaker(),
+			MadeBy:      rc.caller.LeaseMaker(),
 		},
 	}}})
 	if err != nil {
@@ -54,34 +54,34 @@ func (s *Server) createLease(x *requestContext, r *http.Request, req *createLeas
 		return err
 	}
 	secret := secrets.leaseSecret(lease.ID(made.Lease))
-	h := x.Header()
+	h := rc.Header()
 	h["Lockd-Lease"] = []string{secret}
 	h["Location"] = []string{"/v1/leases/" + secret[:leaseIDLength]}
-	a := x.response.beginDocument()
-	a.writeString("lease", secret)
-	a.writeString("lease_id", secret[:leaseIDLength])
-	a.writeString("namespace", made.Namespace)
-	a.writeString("owner", made.Owner)
-	a.writeDuration("ttl", made.TtlMs)
-	a.writeMillisIfKnown("expires_in_ms", made.ExpiresInMs)
-	return x.replyDocument(http.StatusCreated)
+	jw := rc.response.beginDocument()
+	jw.writeString("lease", secret)
+	jw.writeString("lease_id", secret[:leaseIDLength])
+	jw.writeString("namespace", made.Namespace)
+	jw.writeString("owner", made.Owner)
+	jw.writeDuration("ttl", made.TtlMs)
+	jw.writeMillisIfKnown("expires_in_ms", made.ExpiresInMs)
+	return rc.replyDocument(http.StatusCreated)
 }
 
 // pathLeaseOrID accepts the secret of a lease or its id alone in the path. Reading a
 // lease needs no proof.
-func (s *Server) pathLeaseOrID(x *requestContext, r *http.Request) (lease.ID, error) {
-	if len(x.pathVars[0]) != leaseIDLength {
-		return s.verifyLeaseSecret(r, x.pathVars[0])
+func (s *Server) pathLeaseOrID(rc *requestContext, r *http.Request) (lease.ID, error) {
+	if len(rc.pathVars[0]) != leaseIDLength {
+		return s.verifyLeaseSecret(r, rc.pathVars[0])
 	}
-	id, err := lease.ParseID(x.pathVars[0])
+	id, err := lease.ParseID(rc.pathVars[0])
 	if err != nil {
 		return lease.ID{}, errNoSuchLease
 	}
 	return id, nil
 }
 
-func (s *Server) getLease(x *requestContext, r *http.Request) error {
-	id, err := s.pathLeaseOrID(x, r)
+func (s *Server) getLease(rc *requestContext, r *http.Request) error {
+	id, err := s.pathLeaseOrID(rc, r)
 	if err != nil {
 		return err
 	}
@@ -89,15 +89,15 @@ func (s *Server) getLease(x *requestContext, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if !x.filterLease(view) {
-		return x.caller.Refuse(access.Need{Verb: access.Read})
+	if !rc.filterLease(view) {
+		return rc.caller.Refuse(access.Need{Verb: access.Read})
 	}
-	x.response.beginDocument()
-	x.response.writeLeaseView(view)
-	return x.replyDocument(http.StatusOK)
+	rc.response.beginDocument()
+	rc.response.writeLeaseView(view)
+	return rc.replyDocument(http.StatusOK)
 }
 
-func (s *Server) getLeases(x *requestContext, r *http.Request) error {
+func (s *Server) getLeases(rc *requestContext, r *http.Request) error {
 	q := queryOf(r)
 	namespace, after, limit := q.Get("namespace"), q.text("after"), q.pageLimit()
 	filter := leaseFilter{owner: q.text("owner"), longOnly: q.isTrue("long"), page: pagequery.Of(r.Context())}
@@ -110,25 +110,25 @@ func (s *Server) getLeases(x *requestContext, r *http.Request) error {
 	if q.err != nil {
 		return q.err
 	}
-	x.namespace = namespace
-	leases, next, err := readMatchingPage(x, after, limit, func(after string, limit int) ([]*leasepb.LeaseView, string, error) {
-		return s.readLeases(x, r, filter, namespace, after, limit)
+	rc.namespace = namespace
+	leases, next, err := readMatchingPage(rc, after, limit, func(after string, limit int) ([]*leasepb.LeaseView, string, error) {
+		return s.readLeases(rc, r, filter, namespace, after, limit)
 	}, func(v *leasepb.LeaseView) (string, bool) {
-		return lease.IDFromBytes(v.Lease).String(), x.filterLease(v)
+		return lease.IDFromBytes(v.Lease).String(), rc.filterLease(v)
 	}, filter.matcher())
 	if err != nil {
 		return err
 	}
-	a := x.response.beginDocument()
-	a.writeObjects("leases", leases, a.writeLeaseView)
-	return x.replyPage(next)
+	jw := rc.response.beginDocument()
+	jw.writeObjects("leases", leases, jw.writeLeaseView)
+	return rc.replyPage(next)
 }
 
 // readLeases reads a page that has at least those leases which match the filter and which the caller may see.
 func (s *Server) readLeases(
-	x *requestContext, r *http.Request, filter leaseFilter, namespace, after string, limit int,
+	rc *requestContext, r *http.Request, filter leaseFilter, namespace, after string, limit int,
 ) ([]*leasepb.LeaseView, string, error) {
-	if namespace != "" && !x.mayReadNamespace(namespace) {
+	if namespace != "" && !rc.mayReadNamespace(namespace) {
 		return nil, "", nil // a lease that is visible through one of its locks would give its home away
 	}
 	o := lease.ListOptions{Namespace: namespace, After: after, Limit: limit}
@@ -137,8 +137,8 @@ func (s *Server) readLeases(
 		o.LongOnly = true
 	case filter.page.DayLeasesOnly:
 		o.DayOnly = true
-	case !x.caller.May(access.Need{Verb: access.Read}): // the groups must not get its text: see lease_search.go
-		o.Patterns = x.readablePatterns()
+	case !rc.caller.May(access.Need{Verb: access.Read}): // the groups must not get its text: see lease_search.go
+		o.Patterns = rc.readablePatterns()
 	default:
 		o.Owner, o.IgnoreCase = filter.owner, filter.page.IgnoreCase
 	}
@@ -146,78 +146,78 @@ func (s *Server) readLeases(
 }
 
 // writeLeaseView writes the members of a lease that every client may see.
-func (a *jsonWriter) writeLeaseView(v *leasepb.LeaseView) {
-	a.writeLeaseID(v.Lease)
-	a.writeString("namespace", v.Namespace)
-	a.writeString("owner", v.Owner)
+func (jw *jsonWriter) writeLeaseView(v *leasepb.LeaseView) {
+	jw.writeLeaseID(v.Lease)
+	jw.writeString("namespace", v.Namespace)
+	jw.writeString("owner", v.Owner)
 	if v.MadeBy != "" {
-		a.writeString("by", v.MadeBy)
+		jw.writeString("by", v.MadeBy)
 	}
-	a.writeDuration("ttl", v.TtlMs)
-	a.writeMillisIfKnown("expires_in_ms", v.ExpiresInMs)
-	a.writeLastSign(v.HeardMs)
+	jw.writeDuration("ttl", v.TtlMs)
+	jw.writeMillisIfKnown("expires_in_ms", v.ExpiresInMs)
+	jw.writeLastSign(v.HeardMs)
 	if lease.IsFreezeLease(v) {
-		a.writeBool("freeze", true)
+		jw.writeBool("freeze", true)
 	}
-	a.writeDuration("lock_delay", v.LockDelayMs)
-	a.writeMetadata(v.Metadata)
+	jw.writeDuration("lock_delay", v.LockDelayMs)
+	jw.writeMetadata(v.Metadata)
 	writeDetails := func(g *leasepb.Grant, timeName string) {
 		if g.Owner != "" && g.Owner != v.Owner {
-			a.writeString("owner", g.Owner)
+			jw.writeString("owner", g.Owner)
 		}
 		if g.AtUnixMs != 0 {
-			a.writeTimestamp(timeName, g.AtUnixMs)
+			jw.writeTimestamp(timeName, g.AtUnixMs)
 		}
 	}
-	a.writeObjects("locks", v.Locks, func(g *leasepb.Grant) {
-		a.writeGrant(g)
+	jw.writeObjects("locks", v.Locks, func(g *leasepb.Grant) {
+		jw.writeGrant(g)
 		writeDetails(g, "acquired_at")
 	})
-	a.writeObjects("waiting", v.Waiting, func(g *leasepb.Grant) {
-		a.writeLockName(g.Namespace, g.Lock)
-		a.writeString("mode", modeNames[g.Mode])
+	jw.writeObjects("waiting", v.Waiting, func(g *leasepb.Grant) {
+		jw.writeLockName(g.Namespace, g.Lock)
+		jw.writeString("mode", modeNames[g.Mode])
 		writeDetails(g, "queued_at")
 	})
 }
 
-func (a *jsonWriter) writeGrant(g *leasepb.Grant) {
-	a.writeLockName(g.Namespace, g.Lock)
-	a.writeString("mode", modeNames[g.Mode])
-	a.writeUint64("token", g.Token)
-	a.writeSlots(g.Slots, g.Resources)
+func (jw *jsonWriter) writeGrant(g *leasepb.Grant) {
+	jw.writeLockName(g.Namespace, g.Lock)
+	jw.writeString("mode", modeNames[g.Mode])
+	jw.writeUint64("token", g.Token)
+	jw.writeSlots(g.Slots, g.Resources)
 }
 
 // deleteLease is revokeLease with the secret in the path.
-func (s *Server) deleteLease(x *requestContext, r *http.Request, _ *noBody) error {
-	return s.revokeLease(x, r, &revokeRequest{Lease: new(plainText(x.pathVars[0]))})
+func (s *Server) deleteLease(rc *requestContext, r *http.Request, _ *noBody) error {
+	return s.revokeLease(rc, r, &revokeRequest{Lease: new(plainText(rc.pathVars[0]))})
 }
 
 type revokeRequest struct {
 	Lease *plainText `json:"lease"`
 }
 
-func (s *Server) revokeLease(x *requestContext, r *http.Request, req *revokeRequest) error {
+func (s *Server) revokeLease(rc *requestContext, r *http.Request, req *revokeRequest) error {
 	id, err := s.verifyBodyLease(r, req.Lease)
 	if err != nil {
 		return err
 	}
-	x.pathVars[0] = string(*req.Lease) // an Idempotency-Key has the same scope on both routes
-	ended, err := s.executeWithKey(r.Context(), x, r, &leasepb.Command{Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: id[:]}}})
+	rc.pathVars[0] = string(*req.Lease) // an Idempotency-Key has the same scope on both routes
+	ended, err := s.executeWithKey(r.Context(), rc, r, &leasepb.Command{Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: id[:]}}})
 	if err != nil {
 		return err
 	}
-	return x.replyEndedLease(ended)
+	return rc.replyEndedLease(ended)
 }
 
-func (x *requestContext) replyEndedLease(ended *leasepb.Result) error {
-	x.response.beginDocument().writeReleasedLocks(ended, withoutHidden(ended.Released, x.isHiddenGrant))
-	return x.replyDocument(http.StatusOK)
+func (rc *requestContext) replyEndedLease(ended *leasepb.Result) error {
+	rc.response.beginDocument().writeReleasedLocks(ended, withoutHidden(ended.Released, rc.isHiddenGrant))
+	return rc.replyDocument(http.StatusOK)
 }
 
 // forceReleaseLease ends a lease by its public id, for an operator who has no secret. Its
 // locks stay taken for as long as the holder may still work, or for the given lock-delay.
-func (s *Server) forceReleaseLease(x *requestContext, r *http.Request, req *forceReleaseRequest) error {
-	id, err := s.pathLeaseOrID(x, r)
+func (s *Server) forceReleaseLease(rc *requestContext, r *http.Request, req *forceReleaseRequest) error {
+	id, err := s.pathLeaseOrID(rc, r)
 	if err != nil {
 		return err
 	}
@@ -227,52 +227,52 @@ func (s *Server) forceReleaseLease(x *requestContext, r *http.Request, req *forc
 	case req.Token != 0:
 		return invalidField("token", "belongs to a lock; a lease ends with all its locks")
 	}
-	if err := s.mustMayForceLease(x, r, id); err != nil {
+	if err := s.mustMayForceLease(rc, r, id); err != nil {
 		return err
 	}
 	op := &leasepb.EndLease{Lease: id[:], Forced: true, Reason: string(req.Reason), LockDelayMs: req.lockDelayMs()}
-	cmd := &leasepb.Command{Ending: x.forcedEnding(), Op: &leasepb.Command_EndLease{EndLease: op}}
-	ended, err := s.executeWithKey(r.Context(), x, r, cmd)
+	cmd := &leasepb.Command{Ending: rc.forcedEnding(), Op: &leasepb.Command_EndLease{EndLease: op}}
+	ended, err := s.executeWithKey(r.Context(), rc, r, cmd)
 	if err != nil {
 		return err
 	}
 	var audited jsonWriter // has the locks that the caller may not read too
 	audited.beginDocument().writeReleasedLocks(ended, ended.Released)
 	audited.endObject()
-	x.auditedResult = jsontext.Value(audited.buffer)
-	return x.replyEndedLease(ended)
+	rc.auditedResult = jsontext.Value(audited.buffer)
+	return rc.replyEndedLease(ended)
 }
 
 // mustMayForceLease returns an error unless the caller may take all locks away that a lease
 // holds or waits for, and others of its home namespace, which it may hold by now.
-func (s *Server) mustMayForceLease(x *requestContext, r *http.Request, id lease.ID) error {
-	if x.caller.InOpenCluster || x.caller.May(access.Need{Verb: access.Force}) {
+func (s *Server) mustMayForceLease(rc *requestContext, r *http.Request, id lease.ID) error {
+	if rc.caller.InOpenCluster || rc.caller.May(access.Need{Verb: access.Force}) {
 		return nil
 	}
 	view, err := s.service.ReadLease(r.Context(), id)
 	if err != nil {
 		return err
 	}
-	err = x.authorizeForce(view.Namespace, "")
+	err = rc.authorizeForce(view.Namespace, "")
 	for _, g := range slices.Concat(view.Locks, view.Waiting) {
-		err = cmp.Or(err, x.authorizeForce(g.Namespace, g.Lock))
+		err = cmp.Or(err, rc.authorizeForce(g.Namespace, g.Lock))
 	}
 	return err
 }
 
 // writeReleasedLocks lists the visible ones of the locks that a command released, at most lease.MaxReleased.
-func (a *jsonWriter) writeReleasedLocks(r *leasepb.Result, visible []*leasepb.Grant) {
+func (jw *jsonWriter) writeReleasedLocks(r *leasepb.Result, visible []*leasepb.Grant) {
 	listed := visible[:min(len(visible), lease.MaxReleased)]
-	a.writeObjects("released", listed, func(g *leasepb.Grant) {
-		a.writeLockName(g.Namespace, g.Lock)
-		a.writeUint64("token", g.Token)
+	jw.writeObjects("released", listed, func(g *leasepb.Grant) {
+		jw.writeLockName(g.Namespace, g.Lock)
+		jw.writeUint64("token", g.Token)
 	})
-	a.writeReleasedCount(r, len(listed))
+	jw.writeReleasedCount(r, len(listed))
 }
 
 // writeReleasedCount writes the number of released locks if the list is incomplete.
-func (a *jsonWriter) writeReleasedCount(r *leasepb.Result, listed int) {
+func (jw *jsonWriter) writeReleasedCount(r *leasepb.Result, listed int) {
 	if n := max(r.ReleasedCount, int64(len(r.Released))); n > int64(listed) {
-		a.writeInt64("released_count", n)
+		jw.writeInt64("released_count", n)
 	}
 }

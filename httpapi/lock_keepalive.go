@@ -27,9 +27,9 @@ type lockKeepaliveRequest struct {
 	TTL   keepaliveTTL `json:"ttl"`
 }
 
-func (s *Server) renewLock(x *requestContext, r *http.Request, req *lockKeepaliveRequest) error {
-	name := lockName{Namespace: namespaceText(x.namespace), Lock: lockText(x.pathVars[1])}
-	return s.renewMultilock(x, r, &multilockKeepaliveRequest{
+func (s *Server) renewLock(rc *requestContext, r *http.Request, req *lockKeepaliveRequest) error {
+	name := lockName{Namespace: namespaceText(rc.namespace), Lock: lockText(rc.pathVars[1])}
+	return s.renewMultilock(rc, r, &multilockKeepaliveRequest{
 		Lease: req.Lease, Locks: []lockToken{{lockName: name, Token: req.Token}}, TTL: req.TTL,
 	})
 }
@@ -40,7 +40,7 @@ type multilockKeepaliveRequest struct {
 	TTL   keepaliveTTL `json:"ttl"`
 }
 
-func (s *Server) renewMultilock(x *requestContext, r *http.Request, req *multilockKeepaliveRequest) error {
+func (s *Server) renewMultilock(rc *requestContext, r *http.Request, req *multilockKeepaliveRequest) error {
 	if req.Locks != nil && len(req.Locks) == 0 {
 		return invalidField("locks", "must name one lock at least; leave it out to fail only if a lock was taken away")
 	}
@@ -54,7 +54,7 @@ func (s *Server) renewMultilock(x *requestContext, r *http.Request, req *multilo
 	for i, l := range req.Locks {
 		checks[i] = &lease.LockCheck{Namespace: string(l.Namespace), Lock: string(l.Lock), Token: uint64(l.Token)}
 	}
-	renewed, err := s.renewBySecret(x, r, string(*req.Lease), req.TTL, checks)
+	renewed, err := s.renewBySecret(rc, r, string(*req.Lease), req.TTL, checks)
 	if err == lease.ErrLeaseNotFound { // other errors of this kind explain a wrong secret
 		return errLeaseEnded
 	}
@@ -65,7 +65,7 @@ func (s *Server) renewMultilock(x *requestContext, r *http.Request, req *multilo
 		return lostLockError(lost)
 	}
 	if needsMoreChecks(checks) {
-		ctx, cancel := context.WithDeadline(r.Context(), x.startedAt.Add(lockCheckDeadline))
+		ctx, cancel := context.WithDeadline(r.Context(), rc.startedAt.Add(lockCheckDeadline))
 		defer cancel()
 		s.service.CheckLocks(ctx, renewed.Lease, checks)
 	}
@@ -79,7 +79,7 @@ func (s *Server) renewMultilock(x *requestContext, r *http.Request, req *multilo
 			return &uncheckedLockError{lock: req.Locks[i], cause: c.Err}
 		}
 	}
-	return x.replyRenewal(renewed)
+	return rc.replyRenewal(renewed)
 }
 
 // findLostLock returns a forced release that fails the keepalive, or nil. Without checks, any does.

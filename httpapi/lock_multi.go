@@ -109,7 +109,7 @@ func (req *multilockAcquireRequest) lockRequests() ([]*leasepb.LockRequest, erro
 	return requests, checkLockNames("locks", ids)
 }
 
-func (s *Server) acquireMultilock(x *requestContext, r *http.Request, req *multilockAcquireRequest) error {
+func (s *Server) acquireMultilock(rc *requestContext, r *http.Request, req *multilockAcquireRequest) error {
 	locks, err := req.lockRequests()
 	if err != nil {
 		return err
@@ -121,31 +121,31 @@ func (s *Server) acquireMultilock(x *requestContext, r *http.Request, req *multi
 		req.wantsAny = true
 	}
 	for _, l := range locks {
-		if err := x.caller.Authorize(access.Lock, l.Namespace, l.Lock); err != nil {
+		if err := rc.caller.Authorize(access.Lock, l.Namespace, l.Lock); err != nil {
 			return err
 		}
 	}
 	if req.Lease == nil {
-		x.namespace = locks[0].Namespace // the home of the new lease, whose leader coordinates
+		rc.namespace = locks[0].Namespace // the home of the new lease, whose leader coordinates
 	}
 	if isWithdrawal(r) {
-		return s.withdrawAcquire(x, r, &req.acquireOptions, locks)
+		return s.withdrawAcquire(rc, r, &req.acquireOptions, locks)
 	}
-	x.isMultilock = true
-	g, err := s.acquireForClient(x, r, &req.acquireOptions, locks)
+	rc.isMultilock = true
+	g, err := s.acquireForClient(rc, r, &req.acquireOptions, locks)
 	if err != nil {
 		return err
 	}
-	a := x.response.beginDocument()
-	a.writeString("lease", g.leaseSecret)
-	a.writeString("lease_id", g.leaseSecret[:leaseIDLength])
-	a.writeDuration("ttl", g.result.TtlMs)
-	a.writeMillisIfKnown("expires_in_ms", g.result.ExpiresInMs)
-	a.writeInt64("waited_ms", g.result.WaitedMs)
-	a.writeRepeated(g.result)
-	a.writeObjects("grants", g.result.Grants, a.writeGrant)
-	a.endObject()
-	return s.deliverGrant(x, r, g)
+	jw := rc.response.beginDocument()
+	jw.writeString("lease", g.leaseSecret)
+	jw.writeString("lease_id", g.leaseSecret[:leaseIDLength])
+	jw.writeDuration("ttl", g.result.TtlMs)
+	jw.writeMillisIfKnown("expires_in_ms", g.result.ExpiresInMs)
+	jw.writeInt64("waited_ms", g.result.WaitedMs)
+	jw.writeRepeated(g.result)
+	jw.writeObjects("grants", g.result.Grants, jw.writeGrant)
+	jw.endObject()
+	return s.deliverGrant(rc, r, g)
 }
 
 type multilockReleaseRequest struct {
@@ -167,7 +167,7 @@ func (req *multilockReleaseRequest) releaseRefs() ([]*leasepb.ReleaseRef, error)
 	return refs, checkLockTokens("locks", req.Locks)
 }
 
-func (s *Server) releaseMultilock(x *requestContext, r *http.Request, req *multilockReleaseRequest) error {
+func (s *Server) releaseMultilock(rc *requestContext, r *http.Request, req *multilockReleaseRequest) error {
 	if err := req.addQuery(r); err != nil {
 		return err
 	}
@@ -181,24 +181,24 @@ func (s *Server) releaseMultilock(x *requestContext, r *http.Request, req *multi
 	}
 	op := &leasepb.Release{Lease: id[:], Locks: refs, Multi: true, LockDelayMs: req.lockDelayMs()}
 	if len(refs) > 0 {
-		op.Namespace, x.namespace = refs[0].Namespace, refs[0].Namespace
+		op.Namespace, rc.namespace = refs[0].Namespace, refs[0].Namespace
 	}
-	if err := x.admitRelease(r, op); err != nil {
+	if err := rc.admitRelease(r, op); err != nil {
 		return err
 	}
 	cmd := &leasepb.Command{Ending: req.ending(), Op: &leasepb.Command_Release{Release: op}}
-	released, err := s.executeWithKey(r.Context(), x, r, cmd)
+	released, err := s.executeWithKey(r.Context(), rc, r, cmd)
 	if err != nil {
 		return err
 	}
 	visible := released.Released
 	if len(refs) == 0 { // else the request has named them
-		visible = withoutHidden(visible, x.isHiddenGrant)
+		visible = withoutHidden(visible, rc.isHiddenGrant)
 	}
-	a := x.response.beginDocument()
-	a.writeReleasedLocks(released, visible)
-	a.writeObjects("not_held", released.NotHeld, func(ref *leasepb.LockRef) {
-		a.writeLockName(ref.Namespace, ref.Lock)
+	jw := rc.response.beginDocument()
+	jw.writeReleasedLocks(released, visible)
+	jw.writeObjects("not_held", released.NotHeld, func(ref *leasepb.LockRef) {
+		jw.writeLockName(ref.Namespace, ref.Lock)
 	})
-	return x.replyDocument(http.StatusOK)
+	return rc.replyDocument(http.StatusOK)
 }

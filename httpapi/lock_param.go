@@ -23,8 +23,8 @@ const (
 // resolveLockParam rewrites a request that names its lock in the query to the form with the name in the path. Access
 // rules, the audit log, idempotency keys and the handlers thus know only one form. r must be the handler's own copy
 // of the request.
-func (x *requestContext) resolveLockParam(r *http.Request) error {
-	rt := x.matchedRoute
+func (rc *requestContext) resolveLockParam(r *http.Request) error {
+	rt := rc.matchedRoute
 	if r.URL.RawQuery == "" || !strings.HasPrefix(rt.path, lockPathPattern) {
 		return nil
 	}
@@ -36,13 +36,13 @@ func (x *requestContext) resolveLockParam(r *http.Request) error {
 		return nil
 	case len(query[lockParam]) > 1:
 		return invalidField(lockParam, "is given more than once")
-	case x.pathVars[1] != lockPlaceholder:
+	case rc.pathVars[1] != lockPlaceholder:
 		return invalidField(lockParam, "is a query parameter only if the path has '-' in place of the lock's name")
 	}
-	namespace, name := x.pathVars[0], query.Get(lockParam)
+	namespace, name := rc.pathVars[0], query.Get(lockParam)
 	query.Del(lockParam)
 	action := strings.TrimPrefix(rt.path, lockPathPattern)
-	x.pathVars[1] = name
+	rc.pathVars[1] = name
 	r.URL = &url.URL{
 		Path:     "/v1/namespaces/" + namespace + "/locks/" + name + action,
 		RawPath:  "/v1/namespaces/" + url.PathEscape(namespace) + "/locks/" + url.PathEscape(name) + action,

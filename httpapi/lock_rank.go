@@ -7,9 +7,9 @@ import (
 	"lockd/lease/leasepb"
 )
 
-func (a *jsonWriter) writeRank(rank uint64) {
+func (jw *jsonWriter) writeRank(rank uint64) {
 	if rank != 0 {
-		a.writeUint64("rank", rank)
+		jw.writeUint64("rank", rank)
 	}
 }
 
@@ -18,22 +18,22 @@ type clearRankRequest struct {
 	Rank   number     `json:"rank"`
 }
 
-func (s *Server) clearRank(x *requestContext, r *http.Request, req *clearRankRequest) error {
+func (s *Server) clearRank(rc *requestContext, r *http.Request, req *clearRankRequest) error {
 	if req.Reason == "" {
 		return errReasonRequired
 	}
 	clearing := &leasepb.ClearRank{
-		Lock: &leasepb.LockRef{Namespace: x.namespace, Lock: x.pathVars[1]},
+		Lock: &leasepb.LockRef{Namespace: rc.namespace, Lock: rc.pathVars[1]},
 		Rank: uint64(req.Rank), Reason: string(req.Reason),
 	}
 	command := &leasepb.Command{Op: &leasepb.Command_ClearRank{ClearRank: clearing}}
-	result, err := s.executeWithKey(r.Context(), x, r, command)
+	result, err := s.executeWithKey(r.Context(), rc, r, command)
 	if err != nil {
 		return err
 	}
-	a := x.response.beginDocument()
-	a.writeBool("cleared", result.Cancelled)
-	a.endObject()
-	x.auditedResult = jsontext.Value(a.buffer)
-	return x.replyBuffered(http.StatusOK)
+	jw := rc.response.beginDocument()
+	jw.writeBool("cleared", result.Cancelled)
+	jw.endObject()
+	rc.auditedResult = jsontext.Value(jw.buffer)
+	return rc.replyBuffered(http.StatusOK)
 }

@@ -82,13 +82,15 @@ func (o *releaseOptions) ending() *leasepb.Ending {
 type exitStatus uint8
 
 // UnmarshalJSONFrom implements json.UnmarshalerFrom.
-func (n *exitStatus) UnmarshalJSONFrom(d *jsontext.Decoder) error { return decodeNumber(n, d) }
+func (status *exitStatus) UnmarshalJSONFrom(d *jsontext.Decoder) error {
+	return decodeNumber(status, d)
+}
 
-func (n *exitStatus) parse(digits jsontext.Value) error {
+func (status *exitStatus) parse(digits jsontext.Value) error {
 	if digits.Kind() == '"' {
 		digits = unquote(digits)
 	}
-	*n = repairExitStatus(string(digits))
+	*status = repairExitStatus(string(digits))
 	return nil
 }
 

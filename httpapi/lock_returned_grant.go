@@ -54,23 +54,23 @@ type grantToRelease struct {
 func withBodyOrGrant[T, G any](
 	limit int, translate func(*requestContext, *G) (*T, error), handle func(*requestContext, *http.Request, *T) error,
 ) handler {
-	return func(x *requestContext, r *http.Request) error {
-		if err := x.receiveBody(r, limit); err != nil {
+	return func(rc *requestContext, r *http.Request) error {
+		if err := rc.receiveBody(r, limit); err != nil {
 			return err
 		}
-		req, err := x.decodeRequestOrGrant(translate)
+		req, err := rc.decodeRequestOrGrant(translate)
 		if err != nil {
 			return err
 		}
-		if err := x.admitBySecret(r, req); err != nil {
+		if err := rc.admitBySecret(r, req); err != nil {
 			return err
 		}
-		return handle(x, r, req)
+		return handle(rc, r, req)
 	}
 }
 
-func (x *requestContext) decodeRequestOrGrant[T, G any](translate func(*requestContext, *G) (*T, error)) (*T, error) {
-	body := x.body.Bytes()
+func (rc *requestContext) decodeRequestOrGrant[T, G any](translate func(*requestContext, *G) (*T, error)) (*T, error) {
+	body := rc.body.Bytes()
 	if !hasLeaseID(body) {
 		req := new(T)
 		return req, decodeRequest(body, req)
@@ -79,7 +79,7 @@ func (x *requestContext) decodeRequestOrGrant[T, G any](translate func(*requestC
 	if err := unmarshalBody(body, grant, nil); err != nil {
 		return nil, invalidBody(err, new(T)) // an example in the error must be one that this route accepts
 	}
-	return translate(x, grant)
+	return translate(rc, grant)
 }
 
 // bodyScanner reads the tokens of a body in place.
@@ -189,7 +189,7 @@ func (g *returnedGrant) namedLocks() ([]lockToken, error) {
 }
 
 // tokenOfPathLock returns the token of a grant that is for the lock in the request's path, and for no other.
-func (g *returnedGrant) tokenOfPathLock(x *requestContext) (number, error) {
+func (g *returnedGrant) tokenOfPathLock(rc *requestContext) (number, error) {
 	locks, err := g.locks()
 	if err != nil {
 		return 0, err
@@ -203,17 +203,17 @@ func (g *returnedGrant) tokenOfPathLock(x *requestContext) (number, error) {
 	if g.Grants != nil {
 		prefix = "grants[0]."
 	}
-	if granted.Namespace != "" && string(granted.Namespace) != x.namespace {
+	if granted.Namespace != "" && string(granted.Namespace) != rc.namespace {
 		return 0, invalidField(prefix+"namespace", reason)
 	}
-	if granted.Lock != "" && string(granted.Lock) != x.pathVars[1] {
+	if granted.Lock != "" && string(granted.Lock) != rc.pathVars[1] {
 		return 0, invalidField(prefix+"lock", reason)
 	}
 	return granted.Token, nil
 }
 
-func releaseOfGrant(x *requestContext, g *grantToRelease) (*releaseRequest, error) {
-	token, err := g.tokenOfPathLock(x)
+func releaseOfGrant(rc *requestContext, g *grantToRelease) (*releaseRequest, error) {
+	token, err := g.tokenOfPathLock(rc)
 	return &releaseRequest{Lease: g.Lease, Token: token, releaseOptions: g.releaseOptions}, err
 }
 
@@ -222,8 +222,8 @@ func multilockReleaseOfGrant(_ *requestContext, g *grantToRelease) (*multilockRe
 	return &multilockReleaseRequest{Lease: g.Lease, Locks: locks, releaseOptions: g.releaseOptions}, err
 }
 
-func keepaliveOfGrant(x *requestContext, g *returnedGrant) (*lockKeepaliveRequest, error) {
-	token, err := g.tokenOfPathLock(x)
+func keepaliveOfGrant(rc *requestContext, g *returnedGrant) (*lockKeepaliveRequest, error) {
+	token, err := g.tokenOfPathLock(rc)
 	return &lockKeepaliveRequest{Lease: g.Lease, Token: token, TTL: g.TTL.repeated}, err
 }
 

@@ -100,25 +100,25 @@ func (ops batchOperations) refuseExcessPools() {
 }
 
 // writeSlots writes the slots of a holder and their resources. It omits empty lists.
-func (a *jsonWriter) writeSlots(slots []int32, resources []string) {
+func (jw *jsonWriter) writeSlots(slots []int32, resources []string) {
 	if len(slots) == 0 {
 		return
 	}
-	a.beginArray("slots")
+	jw.beginArray("slots")
 	for _, slot := range slots {
-		a.writeUint64Element(uint64(slot))
+		jw.writeUint64Element(uint64(slot))
 	}
-	a.endArray()
-	a.writeStringsIfAny("resources", resources)
+	jw.endArray()
+	jw.writeStringsIfAny("resources", resources)
 }
 
-func (a *jsonWriter) writeStringsIfAny(name string, values []string) {
+func (jw *jsonWriter) writeStringsIfAny(name string, values []string) {
 	if len(values) == 0 {
 		return
 	}
-	a.beginArray(name)
+	jw.beginArray(name)
 	for _, value := range values {
-		a.writeStringElement(value)
+		jw.writeStringElement(value)
 	}
-	a.endArray()
+	jw.endArray()
 }

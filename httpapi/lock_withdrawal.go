@@ -23,9 +23,9 @@ func isWithdrawal(r *http.Request) bool {
 // withdrawAcquire withdraws the acquire that has the same key and body as the request. It does not count as a waiting
 // request, so that a caller who has reached that quota can still withdraw.
 func (s *Server) withdrawAcquire(
-	x *requestContext, r *http.Request, options *acquireOptions, locks []*leasepb.LockRequest,
+	rc *requestContext, r *http.Request, options *acquireOptions, locks []*leasepb.LockRequest,
 ) error {
-	x.uncounted = 0
+	rc.uncounted = 0
 	query := queryOf(r)
 	if query.isTrue(cancelParam); query.err != nil {
 		return query.err
@@ -39,22 +39,22 @@ func (s *Server) withdrawAcquire(
 		return err
 	}
 	if op.OneShot != nil {
-		op.OneShot.MadeBy = x.caller.LeaseMaker()
+		op.OneShot.MadeBy = rc.caller.LeaseMaker()
 	}
 	// The key must have the hashes of the acquire, so neither the parameter nor the withdrawal may be part of them.
 	r.URL.RawQuery = ""
-	cmd := &leasepb.Command{AtUnixMs: x.startedAt.UnixMilli(), Op: &leasepb.Command_Acquire{Acquire: op}}
-	if cmd.Key, err = x.idempotencyKey(r, func() []byte { return canonicalCommand(cmd) }); err != nil {
+	cmd := &leasepb.Command{AtUnixMs: rc.startedAt.UnixMilli(), Op: &leasepb.Command_Acquire{Acquire: op}}
+	if cmd.Key, err = rc.idempotencyKey(r, func() []byte { return canonicalCommand(cmd) }); err != nil {
 		return err
 	}
 	if cmd.Key == nil {
 		return errWithdrawalWithoutKey
 	}
 	lease.MakeWithdrawal(op)
-	if err := x.executeWithdrawal(r, cmd); err != nil {
+	if err := rc.executeWithdrawal(r, cmd); err != nil {
 		return err
 	}
-	x.WriteHeader(http.StatusNoContent)
+	rc.WriteHeader(http.StatusNoContent)
 	return nil
 }
 

@@ -166,59 +166,59 @@ func (req *acquireRequest) check() error {
 }
 
 // acquireLock handles the acquire of a single lock, and its withdrawal.
-func (s *Server) acquireLock(x *requestContext, r *http.Request, req *acquireRequest) error {
+func (s *Server) acquireLock(rc *requestContext, r *http.Request, req *acquireRequest) error {
 	if err := req.check(); err != nil {
 		return err
 	}
-	wanted := req.lockRequest(x.namespace, x.pathVars[1])
+	wanted := req.lockRequest(rc.namespace, rc.pathVars[1])
 	wanted.Resize = req.Resize
 	locks := []*leasepb.LockRequest{wanted}
 	if isWithdrawal(r) {
-		return s.withdrawAcquire(x, r, &req.acquireOptions, locks)
+		return s.withdrawAcquire(rc, r, &req.acquireOptions, locks)
 	}
-	g, err := s.acquireForClient(x, r, &req.acquireOptions, locks)
+	g, err := s.acquireForClient(rc, r, &req.acquireOptions, locks)
 	if err != nil {
 		return err
 	}
-	x.response.writeSingleGrant(g)
-	x.Header()["Lockd-Token"] = []string{strconv.FormatUint(g.result.Grants[0].Token, 10)}
-	return s.deliverGrant(x, r, g)
+	rc.response.writeSingleGrant(g)
+	rc.Header()["Lockd-Token"] = []string{strconv.FormatUint(g.result.Grants[0].Token, 10)}
+	return s.deliverGrant(rc, r, g)
 }
 
 // writeSingleGrant writes the whole response to the acquire of a single lock.
-func (a *jsonWriter) writeSingleGrant(g *pendingGrant) {
+func (jw *jsonWriter) writeSingleGrant(g *pendingGrant) {
 	hold := g.result.Grants[0]
-	a.beginDocument()
-	a.writeLockName(hold.Namespace, hold.Lock)
-	a.writeString("mode", modeNames[hold.Mode])
-	a.writeInt64("permits", hold.Permits)
-	a.writeSlots(hold.Slots, hold.Resources)
-	a.writeString("lease", g.leaseSecret)
-	a.writeString("lease_id", g.leaseSecret[:leaseIDLength])
-	a.writeUint64("token", hold.Token)
-	a.writeString("owner", hold.Owner)
-	a.writeDuration("ttl", g.result.TtlMs)
-	a.writeMillisIfKnown("expires_in_ms", g.result.ExpiresInMs)
-	a.writeInt64("waited_ms", g.result.WaitedMs)
-	a.writeTimestamp("acquired_at", hold.AtUnixMs)
-	a.writeRepeated(g.result)
-	a.endObject()
+	jw.beginDocument()
+	jw.writeLockName(hold.Namespace, hold.Lock)
+	jw.writeString("mode", modeNames[hold.Mode])
+	jw.writeInt64("permits", hold.Permits)
+	jw.writeSlots(hold.Slots, hold.Resources)
+	jw.writeString("lease", g.leaseSecret)
+	jw.writeString("lease_id", g.leaseSecret[:leaseIDLength])
+	jw.writeUint64("token", hold.Token)
+	jw.writeString("owner", hold.Owner)
+	jw.writeDuration("ttl", g.result.TtlMs)
+	jw.writeMillisIfKnown("expires_in_ms", g.result.ExpiresInMs)
+	jw.writeInt64("waited_ms", g.result.WaitedMs)
+	jw.writeTimestamp("acquired_at", hold.AtUnixMs)
+	jw.writeRepeated(g.result)
+	jw.endObject()
 }
 
 // writeSuccessor names the request that has superseded another. Whoever may acquire a lock may read it, and so could
 // see the same lease and owner in its queue.
-func (a *jsonWriter) writeSuccessor(e *lease.SupersededError) {
-	a.beginObject("superseded_by")
-	a.writeLeaseID(e.Lease[:])
-	a.writeString("owner", e.Owner)
-	a.writeRank(e.Rank)
-	a.endObject()
+func (jw *jsonWriter) writeSuccessor(e *lease.SupersededError) {
+	jw.beginObject("superseded_by")
+	jw.writeLeaseID(e.Lease[:])
+	jw.writeString("owner", e.Owner)
+	jw.writeRank(e.Rank)
+	jw.endObject()
 }
 
 // writeRepeated marks the response to an acquire that made no new grant.
-func (a *jsonWriter) writeRepeated(r *leasepb.Result) {
+func (jw *jsonWriter) writeRepeated(r *leasepb.Result) {
 	if r.Repeated {
-		a.writeBool("repeated", true)
+		jw.writeBool("repeated", true)
 	}
 }
 
@@ -235,7 +235,7 @@ type releaseRequest struct {
 	releaseOptions
 }
 
-func (s *Server) releaseLock(x *requestContext, r *http.Request, req *releaseRequest) error {
+func (s *Server) releaseLock(rc *requestContext, r *http.Request, req *releaseRequest) error {
 	if err := req.addQuery(r); err != nil {
 		return err
 	}
@@ -244,22 +244,22 @@ func (s *Server) releaseLock(x *requestContext, r *http.Request, req *releaseReq
 		return err
 	}
 	op := &leasepb.Release{
-		Lease: id[:], Namespace: x.namespace, LockDelayMs: req.lockDelayMs(),
-		Locks: []*leasepb.ReleaseRef{{Namespace: x.namespace, Lock: x.pathVars[1], Token: uint64(req.Token)}},
+		Lease: id[:], Namespace: rc.namespace, LockDelayMs: req.lockDelayMs(),
+		Locks: []*leasepb.ReleaseRef{{Namespace: rc.namespace, Lock: rc.pathVars[1], Token: uint64(req.Token)}},
 	}
 	cmd := &leasepb.Command{Ending: req.ending(), Op: &leasepb.Command_Release{Release: op}}
-	released, err := s.executeWithKey(r.Context(), x, r, cmd)
+	released, err := s.executeWithKey(r.Context(), rc, r, cmd)
 	if err != nil {
 		return err
 	}
-	a := x.response.beginDocument()
-	a.writeBool("released", !released.Cancelled)
+	jw := rc.response.beginDocument()
+	jw.writeBool("released", !released.Cancelled)
 	if released.Cancelled {
-		a.writeBool("cancelled", true)
+		jw.writeBool("cancelled", true)
 	} else if len(released.Released) > 0 {
-		a.writeUint64("token", released.Released[0].Token)
+		jw.writeUint64("token", released.Released[0].Token)
 	}
-	return x.replyDocument(http.StatusOK)
+	return rc.replyDocument(http.StatusOK)
 }
 
 // verifyBodyLease returns the lease of a request that needs one.
@@ -294,31 +294,31 @@ func (req *forceReleaseRequest) lockDelayMs() *int64 {
 
 var errReasonRequired = invalidField("reason", "is needed: it goes into the audit log")
 
-func (s *Server) forceReleaseLock(x *requestContext, r *http.Request, req *forceReleaseRequest) error {
+func (s *Server) forceReleaseLock(rc *requestContext, r *http.Request, req *forceReleaseRequest) error {
 	if req.Reason == "" {
 		return errReasonRequired
 	}
 	op := &leasepb.ForceRelease{
-		Lock:   &leasepb.LockRef{Namespace: x.namespace, Lock: x.pathVars[1]},
+		Lock:   &leasepb.LockRef{Namespace: rc.namespace, Lock: rc.pathVars[1]},
 		Token:  uint64(req.Token),
 		Reason: string(req.Reason),
 
 		LockDelayMs: req.lockDelayMs(),
 		LastToken:   pagequery.Of(r.Context()).TokenBound(),
 	}
-	cmd := &leasepb.Command{Ending: x.forcedEnding(), Op: &leasepb.Command_ForceRelease{ForceRelease: op}}
-	forced, err := s.executeWithKey(r.Context(), x, r, cmd)
+	cmd := &leasepb.Command{Ending: rc.forcedEnding(), Op: &leasepb.Command_ForceRelease{ForceRelease: op}}
+	forced, err := s.executeWithKey(r.Context(), rc, r, cmd)
 	if err != nil {
 		return err
 	}
-	a := x.response.beginDocument()
+	jw := rc.response.beginDocument()
 	listed := forced.Released[:min(len(forced.Released), lease.MaxReleased)]
-	a.writeObjects("released", listed, func(g *leasepb.Grant) {
-		a.writeLeaseID(g.Lease)
-		a.writeUint64("token", g.Token)
+	jw.writeObjects("released", listed, func(g *leasepb.Grant) {
+		jw.writeLeaseID(g.Lease)
+		jw.writeUint64("token", g.Token)
 	})
-	a.writeReleasedCount(forced, len(listed))
-	a.endObject()
-	x.auditedResult = jsontext.Value(a.buffer)
-	return x.replyBuffered(http.StatusOK)
+	jw.writeReleasedCount(forced, len(listed))
+	jw.endObject()
+	rc.auditedResult = jsontext.Value(jw.buffer)
+	return rc.replyBuffered(http.StatusOK)
 }

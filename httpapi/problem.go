@@ -91,50 +91,50 @@ func problemFor(err error) *problemMapping {
 
 // replyError sends the response for an error. No other function chooses the status of an
 // error.
-func (x *requestContext) replyError(err error) {
+func (rc *requestContext) replyError(err error) {
 	// The response is written even if the client seems to have disconnected, because it
 	// may have closed only its own direction of the connection.
-	x.clientGone = x.statusCode != 0 || x.clientContext.Err() != nil && errors.Is(err, context.Canceled)
-	if x.statusCode != 0 {
+	rc.clientGone = rc.statusCode != 0 || rc.clientContext.Err() != nil && errors.Is(err, context.Canceled)
+	if rc.statusCode != 0 {
 		return // the response had begun, and writing it failed
 	}
-	err = x.filterError(err)
+	err = rc.filterError(err)
 	p := problemFor(err)
-	x.server.countRefusal(&x.caller.Caller, x.clientAddress, x.requestID, err, p)
-	if x.matchedRoute != nil && x.matchedRoute.secretSuffices { // the requests that keep a lock or give it back
-		err = x.server.softenRefusal(err)
+	rc.server.countRefusal(&rc.caller.Caller, rc.clientAddress, rc.requestID, err, p)
+	if rc.matchedRoute != nil && rc.matchedRoute.secretSuffices { // the requests that keep a lock or give it back
+		err = rc.server.softenRefusal(err)
 		p = problemFor(err)
 	}
 	if p.statusCode == http.StatusInternalServerError && err != errInternal {
-		x.logUnexpected(err)
+		rc.logUnexpected(err)
 		err = errInternal
 	}
-	x.closeIfCutOff(err)
-	h := x.Header()
+	rc.closeIfCutOff(err)
+	h := rc.Header()
 	h["Content-Type"] = problemContentType
-	a := x.response.beginDocument()
-	a.writeString("type", "urn:lockd:error:"+p.code)
-	a.writeString("title", p.title)
-	a.writeInt64("status", int64(p.statusCode))
-	a.writeString("detail", errorDetail(err))
-	a.writeString("code", p.code)
-	x.writeErrorDetails(h, err)
-	x.replyDocument(p.statusCode) // an error means that the client has disconnected
+	jw := rc.response.beginDocument()
+	jw.writeString("type", "urn:lockd:error:"+p.code)
+	jw.writeString("title", p.title)
+	jw.writeInt64("status", int64(p.statusCode))
+	jw.writeString("detail", errorDetail(err))
+	jw.writeString("code", p.code)
+	rc.writeErrorDetails(h, err)
+	rc.replyDocument(p.statusCode) // an error means that the client has disconnected
 }
 
 // closeIfCutOff is called with each error in a response, also of one operation among many (R39).
-func (x *requestContext) closeIfCutOff(err error) {
+func (rc *requestContext) closeIfCutOff(err error) {
 	status := problemFor(err).statusCode
 	if status != http.StatusServiceUnavailable && status != http.StatusGatewayTimeout {
 		return
 	}
-	if x.server.cfg.Links.CloseIfCutOff(x.clientContext, x.Header()) {
-		x.server.batchStreams.endAll()
+	if rc.server.cfg.Links.CloseIfCutOff(rc.clientContext, rc.Header()) {
+		rc.server.batchStreams.endAll()
 	}
 }
 
-func (x *requestContext) logUnexpected(err error) {
-	x.server.cfg.Logger.Error().Err(err).Str("request_id", x.requestID).Str("route", x.routeName()).Msg("unexpected error")
+func (rc *requestContext) logUnexpected(err error) {
+	rc.server.cfg.Logger.Error().Err(err).Str("request_id", rc.requestID).Str("route", rc.routeName()).Msg("unexpected error")
 }
 
 // errorDetail replaces errors that do not tell the user how to continue.
@@ -162,7 +162,7 @@ func needsOtherNode(err error) bool {
 }
 
 // writeErrorDetails writes the members and headers that only some kinds of errors have.
-func (x *requestContext) writeErrorDetails(h http.Header, err error) {
+func (rc *requestContext) writeErrorDetails(h http.Header, err error) {
 	var (
 		bad         *api.InvalidError
 		held        *lease.LockHeldError
@@ -177,64 +177,64 @@ func (x *requestContext) writeErrorDetails(h http.Header, err error) {
 		// Behind a TCP balancer, every retry on this connection would return here, until the client's lease expires.
 		h.Set("Connection", "close")
 	}
-	switch a := &x.response; {
+	switch jw := &rc.response; {
 	case errors.As(err, &held):
-		a.writeBlockingLocks(held.BlockingLocks, x.isMultilock)
+		jw.writeBlockingLocks(held.BlockingLocks, rc.isMultilock)
 		if held.Cancelled {
-			a.writeBool("cancelled", true)
+			jw.writeBool("cancelled", true)
 		}
 		if judged, isJudged := errors.AsType[*judgedRefusal](err); isJudged {
-			a.writeVerdict(judged.verdict)
+			jw.writeVerdict(judged.verdict)
 		}
 	case errors.As(err, &superseded):
-		a.writeSuccessor(superseded)
+		jw.writeSuccessor(superseded)
 	case errors.Is(err, lease.ErrForcedEnd):
-		a.writeBool("forced", true)
+		jw.writeBool("forced", true)
 	case errors.As(err, &bad):
-		a.writeString("field", bad.Field)
+		jw.writeString("field", bad.Field)
 	case errors.As(err, &forbidden):
-		a.writeString("needs", forbidden.Need)
+		jw.writeString("needs", forbidden.Need)
 	case matchesType[*guard.UnauthenticatedError](err):
 		h["Www-Authenticate"] = []string{"Bearer"}
 		if errors.Is(err, guard.ErrCertificateRequired) {
-			a.writeBool("needs_certificate", true)
+			jw.writeBool("needs_certificate", true)
 		}
 	case errors.As(err, &method):
 		h["Allow"] = []string{strings.Join(method.allowedMethods, ", ")}
 	case errors.As(err, &unavailable):
-		x.writeRetryAfter(h, unavailable.RetryAfter)
+		rc.writeRetryAfter(h, unavailable.RetryAfter)
 	case errors.As(err, &notReady):
-		a.writeNotReadyGroups(notReady.groups)
-		x.writeRetryAfter(h, notReadyRetryDelay)
+		jw.writeNotReadyGroups(notReady.groups)
+		rc.writeRetryAfter(h, notReadyRetryDelay)
 	case errors.Is(err, lease.ErrReserved), errors.Is(err, lease.ErrUnavailable):
-		x.writeRetryAfter(h, reservedRetryDelay)
+		rc.writeRetryAfter(h, reservedRetryDelay)
 	case errors.Is(err, lease.ErrQuotaExceeded):
 		if quota := guard.QuotaOf(err); quota != "" {
-			a.writeString("quota", string(quota))
+			jw.writeString("quota", string(quota))
 		}
 		delay := quotaRetryDelay
 		if errors.As(err, &ofCaller) {
 			delay = ofCaller.RetryAfter
 		}
-		x.writeRetryAfter(h, delay)
+		rc.writeRetryAfter(h, delay)
 	}
 }
 
 // writeRetryAfter writes the retry delay twice: in whole seconds as HTTP demands, and in
 // milliseconds for clients of lockd.
-func (x *requestContext) writeRetryAfter(h http.Header, after time.Duration) {
+func (rc *requestContext) writeRetryAfter(h http.Header, after time.Duration) {
 	after = max(after, time.Millisecond)
 	seconds := (after + time.Second - 1) / time.Second
 	h["Retry-After"] = []string{strconv.Itoa(int(seconds))}
-	x.response.writeInt64("retry_after_ms", roundUpToMillis(after))
+	rc.response.writeInt64("retry_after_ms", roundUpToMillis(after))
 }
 
 // ProblemCode returns the code with which clients are told of an error.
 func ProblemCode(err error) string { return problemFor(err).code }
 
-func (x *requestContext) routeName() string {
-	if x.matchedRoute == nil {
+func (rc *requestContext) routeName() string {
+	if rc.matchedRoute == nil {
 		return ""
 	}
-	return x.matchedRoute.method + " " + x.matchedRoute.path
+	return rc.matchedRoute.method + " " + rc.matchedRoute.path
 }

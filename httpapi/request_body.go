@@ -29,34 +29,34 @@ type noBody struct{}
 
 // withBody returns the handler of requests with a body, which is a T in JSON.
 func withBody[T any](limit int, handle func(*requestContext, *http.Request, *T) error) handler {
-	return func(x *requestContext, r *http.Request) error {
+	return func(rc *requestContext, r *http.Request) error {
 		req := new(T)
-		if err := x.decodeBody(r, limit, req); err != nil {
+		if err := rc.decodeBody(r, limit, req); err != nil {
 			return err
 		}
-		if err := x.admitBySecret(r, req); err != nil {
+		if err := rc.admitBySecret(r, req); err != nil {
 			return err
 		}
-		return handle(x, r, req)
+		return handle(rc, r, req)
 	}
 }
 
 // decodeBody reads the body of r into req, which points to a struct. Package json refuses invalid
 // JSON, invalid UTF-8, unknown names, names that are given twice and values of a wrong type. The
 // types below check the values. A member that is null counts as absent.
-func (x *requestContext) decodeBody(r *http.Request, limit int, req any) error {
-	if err := x.receiveBody(r, limit); err != nil {
+func (rc *requestContext) decodeBody(r *http.Request, limit int, req any) error {
+	if err := rc.receiveBody(r, limit); err != nil {
 		return err
 	}
-	return decodeRequest(x.body.Bytes(), req)
+	return decodeRequest(rc.body.Bytes(), req)
 }
 
-// receiveBody reads the body of r into x.body. That can take long, so it then checks the caller's rights again.
-func (x *requestContext) receiveBody(r *http.Request, limit int) error {
-	if err := x.readBody(r, limit); err != nil {
+// receiveBody reads the body of r into rc.body. That can take long, so it then checks the caller's rights again.
+func (rc *requestContext) receiveBody(r *http.Request, limit int) error {
+	if err := rc.readBody(r, limit); err != nil {
 		return err
 	}
-	return x.checkCallerAgain(r)
+	return rc.checkCallerAgain(r)
 }
 
 func decodeRequest(body jsontext.Value, req any) error {
@@ -118,14 +118,14 @@ func parseBool(value []byte, to *bool) error {
 // byteOrderMark begins the UTF-8 files that some editors and shells save.
 const byteOrderMark = "\ufeff"
 
-// readBody reads the body of r into x.body, at most limit bytes, and drops leading byte order marks.
-func (x *requestContext) readBody(r *http.Request, limit int) error {
-	x.body.Reset()
+// readBody reads the body of r into rc.body, at most limit bytes, and drops leading byte order marks.
+func (rc *requestContext) readBody(r *http.Request, limit int) error {
+	rc.body.Reset()
 	if r.ContentLength == 0 {
 		return nil
 	}
 	// Anybody may have sent this batch. Its releases can be split, unlike those of a multi-lock, which keep their limit.
-	if limit == maxBatchBodyBytes && x.bySecret.isUndecided() {
+	if limit == maxBatchBodyBytes && rc.bySecret.isUndecided() {
 		limit = maxBodyBytes
 	}
 	if r.ContentLength > int64(limit) {
@@ -133,17 +133,17 @@ func (x *requestContext) readBody(r *http.Request, limit int) error {
 	}
 	// The buffer grows with the bytes that arrive. Allocating Content-Length bytes at
 	// once would let a client reserve memory without sending a body.
-	x.bodyReader = io.LimitedReader{R: r.Body, N: int64(limit) + 1}
-	_, err := x.body.ReadFrom(&x.bodyReader)
-	if x.body.Len() > limit {
+	rc.bodyReader = io.LimitedReader{R: r.Body, N: int64(limit) + 1}
+	_, err := rc.body.ReadFrom(&rc.bodyReader)
+	if rc.body.Len() > limit {
 		return bodyTooLarge(limit)
 	}
 	if err != nil {
 		return invalidField("body", "could not be read to its end: "+err.Error())
 	}
 	// An audited body is read twice. If a mark remained, the handler would see members that the audit log has missed.
-	for bytes.HasPrefix(x.body.Bytes(), []byte(byteOrderMark)) {
-		x.body.Next(len(byteOrderMark))
+	for bytes.HasPrefix(rc.body.Bytes(), []byte(byteOrderMark)) {
+		rc.body.Next(len(byteOrderMark))
 	}
 	return nil
 }
@@ -191,22 +191,26 @@ type (
 	gracePeriod  time.Duration
 )
 
-func (d *leaseTTL) UnmarshalText(text []byte) error {
+func (t *leaseTTL) UnmarshalText(text []byte) error {
 	ttl, err := parseLeaseTTL(string(text))
-	*d = leaseTTL(ttl)
+	*t = leaseTTL(ttl)
 	return err
 }
-func (d *waitTime) UnmarshalText(text []byte) error  { return decodeDuration(d, text, 0, maxWaitTime) }
+func (wait *waitTime) UnmarshalText(text []byte) error {
+	return decodeDuration(wait, text, 0, maxWaitTime)
+}
 func (d *lockDelay) UnmarshalText(text []byte) error { return decodeDuration(d, text, 0, maxLockDelay) }
-func (d *minHold) UnmarshalText(text []byte) error   { return decodeDuration(d, text, 0, maxMinHold) }
+func (hold *minHold) UnmarshalText(text []byte) error {
+	return decodeDuration(hold, text, 0, maxMinHold)
+}
 func (d *releaseDelay) UnmarshalText(text []byte) error {
 	return decodeDuration(d, text, 0, maxReleaseDelay)
 }
-func (d *tokenTTL) UnmarshalText(text []byte) error {
-	return decodeDuration(d, text, minTokenTTL, maxTokenTTL)
+func (ttl *tokenTTL) UnmarshalText(text []byte) error {
+	return decodeDuration(ttl, text, minTokenTTL, maxTokenTTL)
 }
-func (d *gracePeriod) UnmarshalText(text []byte) error {
-	return decodeDuration(d, text, 0, maxTokenGrace)
+func (grace *gracePeriod) UnmarshalText(text []byte) error {
+	return decodeDuration(grace, text, 0, maxTokenGrace)
 }
 
 func decodeDuration[T ~int64](to *T, text []byte, least, most time.Duration) error {
@@ -229,12 +233,12 @@ func (n *number) parse(digits jsontext.Value) error { return parseNumber(n, digi
 type permitCount number
 
 // UnmarshalJSONFrom implements json.UnmarshalerFrom.
-func (n *permitCount) UnmarshalJSONFrom(d *jsontext.Decoder) error {
-	return decodeNumber(n, d)
+func (count *permitCount) UnmarshalJSONFrom(d *jsontext.Decoder) error {
+	return decodeNumber(count, d)
 }
 
-func (n *permitCount) parse(digits jsontext.Value) error {
-	return parseNumber(n, digits, lease.MaxPermitLimit)
+func (count *permitCount) parse(digits jsontext.Value) error {
+	return parseNumber(count, digits, lease.MaxPermitLimit)
 }
 
 // numberParser is a type of number that knows its bounds.

@@ -55,35 +55,35 @@ var (
 )
 
 // beginRequest prepares a pooled value. It lists what survives, so that no field can reach the next caller by mistake.
-func (x *requestContext) beginRequest(s *Server, w http.ResponseWriter, r *http.Request) {
-	x.body.Reset()
-	x.caller.Reset()
-	*x = requestContext{
+func (rc *requestContext) beginRequest(s *Server, w http.ResponseWriter, r *http.Request) {
+	rc.body.Reset()
+	rc.caller.Reset()
+	*rc = requestContext{
 		ResponseWriter: w, server: s, startedAt: time.Now(), requestID: requestIDFor(r),
 		clientContext: r.Context(), clientAddress: r.RemoteAddr, uncounted: 1,
-		caller: x.caller, body: x.body, response: x.response, scratch: x.scratch, // only for their memory
+		caller: rc.caller, body: rc.body, response: rc.response, scratch: rc.scratch, // only for their memory
 	}
 	h := w.Header()
 	h["Cache-Control"] = noStoreDirective
-	h["X-Request-Id"] = []string{x.requestID}
+	h["X-Request-Id"] = []string{rc.requestID}
 }
 
 // maxKeptBufferBytes is the maximum size of a buffer that is kept for the next request.
 const maxKeptBufferBytes = 64 << 10
 
 // endRequest reports the response to the metrics and drops the references to the request.
-func (x *requestContext) endRequest() {
-	x.reportToMetrics()
-	x.ResponseWriter, x.clientContext, x.bodyReader.R = nil, nil, nil
-	x.bySecret.verdicts = nil
-	if x.body.Cap() > maxKeptBufferBytes {
-		x.body = bytes.Buffer{}
+func (rc *requestContext) endRequest() {
+	rc.reportToMetrics()
+	rc.ResponseWriter, rc.clientContext, rc.bodyReader.R = nil, nil, nil
+	rc.bySecret.verdicts = nil
+	if rc.body.Cap() > maxKeptBufferBytes {
+		rc.body = bytes.Buffer{}
 	}
-	if cap(x.response.buffer) > maxKeptBufferBytes {
-		x.response.buffer = nil
+	if cap(rc.response.buffer) > maxKeptBufferBytes {
+		rc.response.buffer = nil
 	}
-	if cap(x.scratch) > maxKeptBufferBytes {
-		x.scratch = nil
+	if cap(rc.scratch) > maxKeptBufferBytes {
+		rc.scratch = nil
 	}
 }
 
@@ -92,99 +92,99 @@ func (x *requestContext) endRequest() {
 const statusClientClosedRequest = 499
 
 // reportToMetrics reports the request to the metrics, once.
-func (x *requestContext) reportToMetrics() {
-	if x.matchedRoute == nil {
+func (rc *requestContext) reportToMetrics() {
+	if rc.matchedRoute == nil {
 		return
 	}
-	status := x.statusCode
-	if x.clientGone {
+	status := rc.statusCode
+	if rc.clientGone {
 		status = statusClientClosedRequest
 	}
 	var took time.Duration
-	if !x.hasWaited {
-		took = time.Since(x.startedAt)
+	if !rc.hasWaited {
+		took = time.Since(rc.startedAt)
 	}
-	x.matchedRoute.observer(status, took)
-	x.matchedRoute = nil
+	rc.matchedRoute.observer(status, took)
+	rc.matchedRoute = nil
 }
 
 // beginResponse names the cluster. A node that has just started may learn it during the request.
-func (x *requestContext) beginResponse(status int) {
-	x.statusCode = status
-	if cluster := x.server.clusterHeaderValue(); cluster != nil {
-		x.Header()[clusterHeader] = cluster
+func (rc *requestContext) beginResponse(status int) {
+	rc.statusCode = status
+	if cluster := rc.server.clusterHeaderValue(); cluster != nil {
+		rc.Header()[clusterHeader] = cluster
 	}
 }
 
-func (x *requestContext) WriteHeader(status int) {
-	if x.statusCode == 0 {
-		x.beginResponse(status)
+func (rc *requestContext) WriteHeader(status int) {
+	if rc.statusCode == 0 {
+		rc.beginResponse(status)
 	}
-	x.ResponseWriter.WriteHeader(status)
+	rc.ResponseWriter.WriteHeader(status)
 }
 
-func (x *requestContext) Write(b []byte) (int, error) {
-	if x.statusCode == 0 {
-		x.beginResponse(http.StatusOK)
+func (rc *requestContext) Write(b []byte) (int, error) {
+	if rc.statusCode == 0 {
+		rc.beginResponse(http.StatusOK)
 	}
-	return x.ResponseWriter.Write(b)
+	return rc.ResponseWriter.Write(b)
 }
 
 var _ interface{ Unwrap() http.ResponseWriter } = (*requestContext)(nil) // for http.ResponseController
 
-func (x *requestContext) Unwrap() http.ResponseWriter { return x.ResponseWriter }
+func (rc *requestContext) Unwrap() http.ResponseWriter { return rc.ResponseWriter }
 
-// replyBuffered writes x.response as the complete response. A nil error does not mean
+// replyBuffered writes rc.response as the complete response. A nil error does not mean
 // that the client has received it: the response may still be in a buffer.
-func (x *requestContext) replyBuffered(status int) error {
-	if bytes.HasSuffix(x.response.buffer, []byte("}")) {
-		x.response.buffer = append(x.response.buffer, '\n') // so that a terminal prompt begins on a new line
+func (rc *requestContext) replyBuffered(status int) error {
+	if bytes.HasSuffix(rc.response.buffer, []byte("}")) {
+		rc.response.buffer = append(rc.response.buffer, '\n') // so that a terminal prompt begins on a new line
 	}
-	h := x.Header()
+	h := rc.Header()
 	if _, ok := h["Content-Type"]; !ok {
 		h["Content-Type"] = jsonContentType
 	}
-	if x.namespace != "" {
-		if leader := x.server.service.LeaderElsewhere(x.namespace); leader != "" {
+	if rc.namespace != "" {
+		if leader := rc.server.service.LeaderElsewhere(rc.namespace); leader != "" {
 			h["Lockd-Leader"] = []string{leader}
 		}
 	}
 	// For small responses, net/http sets Content-Length itself, at a lower cost.
-	if len(x.response.buffer) > 1024 {
-		h["Content-Length"] = []string{strconv.Itoa(len(x.response.buffer))}
+	if len(rc.response.buffer) > 1024 {
+		h["Content-Length"] = []string{strconv.Itoa(len(rc.response.buffer))}
 	}
-	x.WriteHeader(status)
-	_, err := x.Write(x.response.buffer)
+	rc.WriteHeader(status)
+	_, err := rc.Write(rc.response.buffer)
 	return err
 }
 
-// replyDocument ends the object of beginDocument in x.response, and sends it.
-func (x *requestContext) replyDocument(status int) error {
-	x.response.endObject()
-	return x.replyBuffered(status)
+// replyDocument ends the object of beginDocument in rc.response, and sends it.
+func (rc *requestContext) replyDocument(status int) error {
+	rc.response.endObject()
+	return rc.replyBuffered(status)
 }
 
-func (x *requestContext) replyJSON(status int, value any) error {
+func (rc *requestContext) replyJSON(status int, value any) error {
 	encoded, err := json.Marshal(value)
 	if err != nil {
 		return err
 	}
-	x.response.buffer = append(x.response.buffer[:0], encoded...)
-	return x.replyBuffered(status)
+	rc.response.buffer = append(rc.response.buffer[:0], encoded...)
+	return rc.replyBuffered(status)
 }
 
 // reply answers with a value, unless it came with an error.
-func (x *requestContext) reply(value any, err error) error {
+func (rc *requestContext) reply(value any, err error) error {
 	if err != nil {
 		return err
 	}
-	return x.replyJSON(http.StatusOK, value)
+	return rc.replyJSON(http.StatusOK, value)
 }
 
 // flushResponse passes the response to the kernel. Write only fills a buffer, so only the
 // error of flushResponse tells that the response could not be sent.
-func (x *requestContext) flushResponse() error {
-	return http.NewResponseController(x.ResponseWriter).Flush()
+func (rc *requestContext) flushResponse() error {
+	return http.NewResponseController(rc.ResponseWriter).Flush()
 }
 
 // maxRequestIDBytes is the maximum length of a client's X-Request-Id. A longer one is

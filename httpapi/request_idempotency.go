@@ -24,24 +24,24 @@ const (
 // has no Idempotency-Key. The same header value is another key for another method or
 // path. meaning returns the parsed request in a form that does not depend on its
 // spelling, such as spaces or the order of members.
-func (x *requestContext) idempotencyKey(r *http.Request, meaning func() []byte) (*leasepb.IdempotencyKey, error) {
+func (rc *requestContext) idempotencyKey(r *http.Request, meaning func() []byte) (*leasepb.IdempotencyKey, error) {
 	key, err := readIdempotencyKey(r)
 	if key == "" {
 		return nil, err
 	}
-	method, path := r.Method, x.matchedRoute.path
+	method, path := r.Method, rc.matchedRoute.path
 	if path == "/v1/leases/revoke" { // one operation has two routes, and its keys are stored under this one
 		method, path = http.MethodDelete, "/v1/leases/{lease}"
 	}
-	scope := append([]string{x.caller.Scope(), method, path, key}, x.pathVars[:]...)
+	scope := append([]string{rc.caller.Scope(), method, path, key}, rc.pathVars[:]...)
 	// New keys are stored under the canonical hashes. The other two cover the request as the client spelled it, and
 	// find the keys that v0.1.0 has stored.
-	body := x.body.Bytes()
+	body := rc.body.Bytes()
 	if r.URL.RawQuery != "" {
 		body = slices.Concat(body, []byte("?"+r.URL.RawQuery))
 	}
 	return &leasepb.IdempotencyKey{
-		Hash:              truncatedHash(joinUnambiguously(x.caller.Scope(), r.Method, r.URL.EscapedPath(), key)),
+		Hash:              truncatedHash(joinUnambiguously(rc.caller.Scope(), r.Method, r.URL.EscapedPath(), key)),
 		BodyHash:          truncatedHash(body),
 		CanonicalHash:     truncatedHash(joinUnambiguously(scope...)),
 		CanonicalBodyHash: truncatedHash(meaning()),

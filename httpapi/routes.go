@@ -310,26 +310,26 @@ func (s *Server) routeObserver(method, path string) Observer {
 
 // checkAndHandle authorizes the caller and handles the request. If the caller has only a lease's secret, the decision
 // is deferred until the handler has read it.
-func (rt *route) checkAndHandle(x *requestContext, r *http.Request) error {
-	if err := x.resolveLockParam(r); err != nil {
+func (rt *route) checkAndHandle(rc *requestContext, r *http.Request) error {
+	if err := rc.resolveLockParam(r); err != nil {
 		return err
 	}
-	if err := rt.checkCallerOrDefer(x, r); err != nil {
+	if err := rt.checkCallerOrDefer(rc, r); err != nil {
 		return err
 	}
-	err := rt.handle(x, r)
-	if x.bySecret.isUndecided() { // the request was malformed, which an unknown caller need not learn
-		return x.bySecret.refusal
+	err := rt.handle(rc, r)
+	if rc.bySecret.isUndecided() { // the request was malformed, which an unknown caller need not learn
+		return rc.bySecret.refusal
 	}
 	return err
 }
 
 // handle applies the rate limit and validates the query before it calls checkPathAndHandle, audited if necessary.
-func (rt *route) handle(x *requestContext, r *http.Request) error {
+func (rt *route) handle(rc *requestContext, r *http.Request) error {
 	// A withdrawal counts only if its key is new, which executeWithdrawal finds out.
 	isRateLimited := rt.needs == access.Read || (rt.needs == access.Lock && !isWithdrawal(r))
 	if isRateLimited {
-		if err := x.chargeRateOrDefer(rt, r); err != nil {
+		if err := rc.chargeRateOrDefer(rt, r); err != nil {
 			return err
 		}
 	}
@@ -342,19 +342,19 @@ func (rt *route) handle(x *requestContext, r *http.Request) error {
 		// net/http notices a disconnected client only after the body was read to its end.
 		// GET requests have no use for a body, so it is discarded.
 		io.CopyN(io.Discard, r.Body, maxBodyBytes)
-		if err := x.checkCallerAgain(r); err != nil {
+		if err := rc.checkCallerAgain(r); err != nil {
 			return err
 		}
 	}
 	if rt.action != "" {
-		return rt.handleAudited(x, r)
+		return rt.handleAudited(rc, r)
 	}
-	return rt.checkPathAndHandle(x, r)
+	return rt.checkPathAndHandle(rc, r)
 }
 
 // refusePath is the handler of the requests without a route.
-func (s *Server) refusePath(x *requestContext, r *http.Request) error {
-	if s.redirectToPages(x, r) {
+func (s *Server) refusePath(rc *requestContext, r *http.Request) error {
+	if s.redirectToPages(rc, r) {
 		return nil
 	}
 	var allowed []string
@@ -410,11 +410,11 @@ const maxPathVars = 2
 type pathVars [maxPathVars]string
 
 // checkPathAndHandle checks the names in the path before it calls the handler.
-func (rt *route) checkPathAndHandle(x *requestContext, r *http.Request) (err error) {
+func (rt *route) checkPathAndHandle(rc *requestContext, r *http.Request) (err error) {
 	for i, variable := range rt.variables {
-		switch name := x.pathVars[i]; variable {
+		switch name := rc.pathVars[i]; variable {
 		case "namespace":
-			x.namespace = name
+			rc.namespace = name
 			err = checkNamespace(variable, name)
 		case "lock":
 			err = checkLockName(variable, name)
@@ -427,7 +427,7 @@ func (rt *route) checkPathAndHandle(x *requestContext, r *http.Request) (err err
 			return err
 		}
 	}
-	return rt.handler(x, r)
+	return rt.handler(rc, r)
 }
 
 // notReadyError is returned while a node does not yet serve all of its groups.
@@ -439,40 +439,40 @@ func (e *notReadyError) Error() string {
 
 const notReadyRetryDelay = time.Second
 
-func (s *Server) getReadiness(x *requestContext, _ *http.Request) error {
+func (s *Server) getReadiness(rc *requestContext, _ *http.Request) error {
 	if groups := s.service.NotReadyGroups(); len(groups) > 0 {
 		return &notReadyError{groups}
 	}
-	return x.replyJSON(http.StatusOK, map[string]string{"status": "ready"})
+	return rc.replyJSON(http.StatusOK, map[string]string{"status": "ready"})
 }
 
-func (a *jsonWriter) writeNotReadyGroups(groups []api.GroupNotReady) {
-	a.writeObjects("groups", groups, func(g api.GroupNotReady) {
-		a.writeUint64("group", g.Group)
-		a.writeString("reason", g.Reason)
+func (jw *jsonWriter) writeNotReadyGroups(groups []api.GroupNotReady) {
+	jw.writeObjects("groups", groups, func(g api.GroupNotReady) {
+		jw.writeUint64("group", g.Group)
+		jw.writeString("reason", g.Reason)
 	})
 }
 
 // serveFile returns the handler of a file that is a part of the program.
 func serveFile[T string | []byte](contentType string, text T) handler {
-	return func(x *requestContext, _ *http.Request) error {
-		x.Header()["Content-Type"] = []string{contentType}
-		x.response.buffer = append(x.response.buffer[:0], text...)
-		return x.replyBuffered(http.StatusOK)
+	return func(rc *requestContext, _ *http.Request) error {
+		rc.Header()["Content-Type"] = []string{contentType}
+		rc.response.buffer = append(rc.response.buffer[:0], text...)
+		return rc.replyBuffered(http.StatusOK)
 	}
 }
 
-func (s *Server) getMetrics(x *requestContext, r *http.Request) error {
-	s.cfg.MetricsPage.ServeHTTP(x, r)
+func (s *Server) getMetrics(rc *requestContext, r *http.Request) error {
+	s.cfg.MetricsPage.ServeHTTP(rc, r)
 	return nil
 }
 
-func (s *Server) serveWebPage(x *requestContext, r *http.Request) error {
-	r.Header["X-Request-Id"] = []string{x.requestID} // the requests of the page have the same id in the audit log
-	r.Body = http.MaxBytesReader(x, r.Body, maxBodyBytes)
+func (s *Server) serveWebPage(rc *requestContext, r *http.Request) error {
+	r.Header["X-Request-Id"] = []string{rc.requestID} // the requests of the page have the same id in the audit log
+	r.Body = http.MaxBytesReader(rc, r.Body, maxBodyBytes)
 	if cluster := s.clusterHeaderValue(); cluster != nil {
-		x.Header()[clusterHeader] = cluster // early, because the pages show it
+		rc.Header()[clusterHeader] = cluster // early, because the pages show it
 	}
-	s.webPages.ServeHTTP(x, withOneCharge(r))
+	s.webPages.ServeHTTP(rc, withOneCharge(r))
 	return nil
 }

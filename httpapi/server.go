@@ -195,43 +195,43 @@ func (s *Server) CountRequest(c *access.Caller) error { return s.guard.CountRequ
 // serveRequest does the work that all routes share. It is one function and not a chain of
 // middleware, because each layer would cost time in every request.
 func (s *Server) serveRequest(w http.ResponseWriter, r *http.Request) {
-	x := s.contextPool.Get().(*requestContext)
-	x.beginRequest(s, w, r)
+	rc := s.contextPool.Get().(*requestContext)
+	rc.beginRequest(s, w, r)
 	defer func() {
 		if cause := recover(); cause != nil {
-			s.handlePanic(x, r, cause) // x is not reused: the handler may have left it in any state
+			s.handlePanic(rc, r, cause) // rc is not reused: the handler may have left it in any state
 			return
 		}
-		x.endRequest()
-		s.contextPool.Put(x)
+		rc.endRequest()
+		s.contextPool.Put(rc)
 	}()
 	err := s.guard.Admit(r)
 	if err == nil {
 		err = s.checkCluster(r)
 	}
 	if err == nil {
-		x.matchedRoute, x.pathVars = s.findRoute(r)
-		err = x.matchedRoute.checkAndHandle(x, r.WithContext(context.WithoutCancel(x.clientContext)))
+		rc.matchedRoute, rc.pathVars = s.findRoute(r)
+		err = rc.matchedRoute.checkAndHandle(rc, r.WithContext(context.WithoutCancel(rc.clientContext)))
 	}
-	x.countRequest(r, err)
+	rc.countRequest(r, err)
 	if err != nil {
-		x.replyError(err)
+		rc.replyError(err)
 	}
 }
 
 // handlePanic logs the panic of a handler and responds with an internal error. If the
 // response has already begun, it aborts the connection.
-func (s *Server) handlePanic(x *requestContext, r *http.Request, cause any) {
+func (s *Server) handlePanic(rc *requestContext, r *http.Request, cause any) {
 	if cause == http.ErrAbortHandler {
 		panic(cause)
 	}
-	s.cfg.Logger.Error().Str("request_id", x.requestID).Str("route", x.routeName()).
+	s.cfg.Logger.Error().Str("request_id", rc.requestID).Str("route", rc.routeName()).
 		Str("panic", panicText(cause)).Bytes("stack", debug.Stack()).Msg("handler panicked")
-	if x.statusCode != 0 {
+	if rc.statusCode != 0 {
 		panic(http.ErrAbortHandler) // net/http closes the connection, so that the client sees an incomplete response
 	}
-	x.replyError(errInternal)
-	x.endRequest()
+	rc.replyError(errInternal)
+	rc.endRequest()
 }
 
 // panicText describes the value of a panic for the log. It names only the type of a value that

@@ -22,21 +22,21 @@ const (
 )
 
 // countRequest counts a request that has ended with err, unless its handler has counted it.
-func (x *requestContext) countRequest(r *http.Request, err error) {
-	rt := x.matchedRoute
+func (rc *requestContext) countRequest(r *http.Request, err error) {
+	rt := rc.matchedRoute
 	if rt == nil && err != nil { // it was refused even before that
-		rt, _ = x.server.findRoute(r)
+		rt, _ = rc.server.findRoute(r)
 	}
-	if rt == nil || rt.countedAs == notCounted || x.uncounted == 0 || isWithdrawal(r) {
+	if rt == nil || rt.countedAs == notCounted || rc.uncounted == 0 || isWithdrawal(r) {
 		return
 	}
-	switch hasLeftDuringResponse := err != nil && x.statusCode != 0; {
+	switch hasLeftDuringResponse := err != nil && rc.statusCode != 0; {
 	case hasLeftDuringResponse && rt.countedAs == asRenewal:
 		err = nil // another node may have been faster
 	case hasLeftDuringResponse:
 		err = context.Canceled
 	}
-	x.server.countResults(rt.countedAs, err, x.uncounted)
+	rc.server.countResults(rt.countedAs, err, rc.uncounted)
 }
 
 // countResults counts n acquires or renewals that have ended with err.
@@ -103,25 +103,25 @@ func resultOfFailure(err error) string {
 }
 
 // countFailedRenewal counts one lease of a keepalive for several. The others count with the request.
-func (x *requestContext) countFailedRenewal(err error) {
-	x.uncounted--
-	x.server.countResults(asRenewal, err, 1)
+func (rc *requestContext) countFailedRenewal(err error) {
+	rc.uncounted--
+	rc.server.countResults(asRenewal, err, 1)
 }
 
 // countAcquires counts the acquires of a batch that has results.
-func (x *requestContext) countAcquires(ops batchOperations) {
-	x.uncounted = 0
+func (rc *requestContext) countAcquires(ops batchOperations) {
+	rc.uncounted = 0
 	granted := 0
 	for i := range ops {
 		switch op := &ops[i]; {
 		case op.kind != batchAcquire, errors.Is(op.err, lease.ErrNotBatchable):
 		case op.err != nil:
-			x.server.countResults(asAcquire, op.err, 1)
+			rc.server.countResults(asAcquire, op.err, 1)
 		case !op.outcome.Repeated:
 			granted++
 		}
 	}
-	x.server.countResults(asAcquire, nil, granted)
+	rc.server.countResults(asAcquire, nil, granted)
 }
 
 func (ops batchOperations) acquireCount() (count int) {

@@ -65,9 +65,9 @@ func (q *sharedQuota) begin(id waitID, count func() (end func(), err error)) (en
 }
 
 // beginCallerWait counts a waiting request against the quota of its caller. end must be called once.
-func (s *Server) beginCallerWait(x *requestContext) (end func(), err error) {
-	if s.cfg.Quotas.Waits == 0 || !x.waitsFor.hasKey {
-		return s.guard.BeginWait(&x.caller)
+func (s *Server) beginCallerWait(rc *requestContext) (end func(), err error) {
+	if s.cfg.Quotas.Waits == 0 || !rc.waitsFor.hasKey {
+		return s.guard.BeginWait(&rc.caller)
 	}
-	return s.callerWaits.begin(x.waitsFor.id, func() (func(), error) { return s.guard.BeginWait(&x.caller) })
+	return s.callerWaits.begin(rc.waitsFor.id, func() (func(), error) { return s.guard.BeginWait(&rc.caller) })
 }

@@ -218,13 +218,13 @@ func addCount[K comparable](counts map[K]int, key K, n int) {
 
 // beginWait counts a waiting request against the limits of its caller and of the node. It returns the context for the
 // Service. end must be called once.
-func (s *Server) beginWait(ctx context.Context, x *requestContext) (_ context.Context, end func(), err error) {
-	endWait, err := s.beginCallerWait(x)
+func (s *Server) beginWait(ctx context.Context, rc *requestContext) (_ context.Context, end func(), err error) {
+	endWait, err := s.beginCallerWait(rc)
 	if err != nil {
 		return nil, nil, err
 	}
-	read := waitRequest{target: waitTarget{namespace: x.namespace, lock: x.pathVars[1]}}
-	leave, isOnlyIfQueued, ok := s.waitRoom.enter(cmp.Or(x.waitsFor, read), x.body.Len())
+	read := waitRequest{target: waitTarget{namespace: rc.namespace, lock: rc.pathVars[1]}}
+	leave, isOnlyIfQueued, ok := s.waitRoom.enter(cmp.Or(rc.waitsFor, read), rc.body.Len())
 	if !ok {
 		endWait()
 		s.countFullWaitRoom()

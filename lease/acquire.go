@@ -234,7 +234,7 @@ func (s *State) grantOrWait(a *acquireContext) *leasepb.Result {
 
 // hasLockElsewhere reports whether one of the requested locks belongs to another group.
 func (s *State) hasLockElsewhere(wants []requestedLock) bool {
-	return slices.ContainsFunc(wants, func(w requestedLock) bool { return !s.ownsNamespace(w.lock.namespace) })
+	return slices.ContainsFunc(wants, func(requested requestedLock) bool { return !s.ownsNamespace(requested.lock.namespace) })
 }
 
 // repeatGrant handles an acquire for locks that the lease already holds. It returns the existing tokens: a new one
@@ -366,7 +366,7 @@ func (s *State) applyResizes(a *acquireContext) {
 // granted now.
 func (s *State) unavailableLocks(wants []requestedLock) (blocked []lockName) {
 	for _, want := range wants {
-		if l := s.lockRecord(want.lock); want.needsGrant && l != nil && !l.canGrantNow(want) {
+		if lock := s.lockRecord(want.lock); want.needsGrant && lock != nil && !lock.canGrantNow(want) {
 			blocked = append(blocked, want.lock)
 		}
 	}
@@ -453,8 +453,8 @@ func (s *State) queueAcquire(a *acquireContext) *leasepb.Result {
 // holds, else nil. A request that takes the place of a predecessor makes no queue longer.
 func (s *State) refuseLongQueues(a *acquireContext, predecessor *queuedRequest) *leasepb.Result {
 	for _, want := range s.scratch.requestedLocks {
-		l := s.lockRecord(want.lock)
-		if want.needsGrant && l != nil && l.queue.len() >= maxWaitersPerLock && predecessor == nil {
+		lock := s.lockRecord(want.lock)
+		if want.needsGrant && lock != nil && lock.queue.len() >= maxWaitersPerLock && predecessor == nil {
 			return refuseWith(leasepb.Code_QUOTA_EXCEEDED,
 				fmt.Sprintf("%d others wait for %v already", maxWaitersPerLock, want.lock))
 		}

@@ -23,11 +23,11 @@ func (s *State) refuseMalformedAgain(cmd *leasepb.Acquire) *leasepb.Result {
 // grantAgain decides a new request that repeats a failed run.
 func (s *State) grantAgain(a *acquireContext) *leasepb.Result {
 	name := a.onlyLock()
-	l := s.lockRecord(name)
-	if l != nil && l.isReserved() && l.holders.len() == 0 {
-		return refuseReservedLock(l) // the transaction may still abort (S6)
+	lock := s.lockRecord(name)
+	if lock != nil && lock.isReserved() && lock.holders.len() == 0 {
+		return refuseReservedLock(lock) // the transaction may still abort (S6)
 	}
-	if obstacle := obstacleToRepeat(l, s.history.Find(historyName(name))); obstacle != "" {
+	if obstacle := obstacleToRepeat(lock, s.history.Find(historyName(name))); obstacle != "" {
 		return refuseJob(name, leasepb.JobRefusal_JOB_REFUSAL_NOT_REPEATED, obstacle)
 	}
 	s.endLockDelays(name)
@@ -35,11 +35,11 @@ func (s *State) grantAgain(a *acquireContext) *leasepb.Result {
 }
 
 // obstacleToRepeat says why a job may not be repeated, or returns "". Both arguments may be nil.
-func obstacleToRepeat(l *lockRecord, past *lockhistory.Lock) string {
-	if l != nil && l.holders.len() > 0 {
+func obstacleToRepeat(lock *lockRecord, past *lockhistory.Lock) string {
+	if lock != nil && lock.holders.len() > 0 {
 		return "it is running or paused"
 	}
-	if l != nil && l.queue.firstEntry() != nil {
+	if lock != nil && lock.queue.firstEntry() != nil {
 		return "somebody is waiting for its lock"
 	}
 	if past == nil || past.LastRun() == nil {
@@ -52,14 +52,14 @@ func obstacleToRepeat(l *lockRecord, past *lockhistory.Lock) string {
 	if run.End != lockhistory.Released {
 		return "its last run has lost the lock without reporting its end, and may still be working"
 	}
-	if l == nil || len(l.lockDelays) == 0 {
+	if lock == nil || len(lock.lockDelays) == 0 {
 		return ""
 	}
 	// A repeat may end only the failed run's own lock-delay. Another holder's delay may protect work that continues.
 	// A delay has the index of the event that ended its holder or, if it is a minimum hold, that holder's token (R52).
 	isLastHold := run == past.Holds[len(past.Holds)-1]
-	index := l.lockDelays[0].index
-	isOwnDelay := isLastHold && len(l.lockDelays) == 1 && (index == past.LastIndex || index == run.Token)
+	index := lock.lockDelays[0].index
+	isOwnDelay := isLastHold && len(lock.lockDelays) == 1 && (index == past.LastIndex || index == run.Token)
 	if !isOwnDelay {
 		return "its lock is closed after another holder than the failed run"
 	}

@@ -51,7 +51,7 @@ func (s *State) continueAny(a *acquireContext) *leasepb.Result {
 	if a.existingRequest != nil {
 		return s.joinRequest(a)
 	}
-	held := slices.IndexFunc(s.scratch.requestedLocks, func(w requestedLock) bool { return !w.needsGrant })
+	held := slices.IndexFunc(s.scratch.requestedLocks, func(requested requestedLock) bool { return !requested.needsGrant })
 	if held < 0 {
 		return refuseReleasedSince()
 	}
@@ -61,9 +61,9 @@ func (s *State) continueAny(a *acquireContext) *leasepb.Result {
 
 // grantAnyOrWait decides a new request with Any.
 func (s *State) grantAnyOrWait(a *acquireContext) *leasepb.Result {
-	free := slices.IndexFunc(s.scratch.requestedLocks, func(w requestedLock) bool {
-		l := s.lockRecord(w.lock)
-		return l == nil || l.canGrantNow(w)
+	free := slices.IndexFunc(s.scratch.requestedLocks, func(requested requestedLock) bool {
+		lock := s.lockRecord(requested.lock)
+		return lock == nil || lock.canGrantNow(requested)
 	})
 	switch {
 	case free >= 0:
@@ -73,12 +73,12 @@ func (s *State) grantAnyOrWait(a *acquireContext) *leasepb.Result {
 		return s.queueAcquire(a)
 	}
 	// The outcome of a transaction may still make a lock available, or change the holder in the refusal (R4).
-	for _, w := range s.scratch.requestedLocks {
-		switch l := s.lockRecord(w.lock); {
-		case l.intent != nil && l.intent.updatesHolder:
-			return refuseReserved(l.intent)
-		case l.isReserved() && l.withoutIntent().canGrantNow(w):
-			return refuseReservedLock(l)
+	for _, requested := range s.scratch.requestedLocks {
+		switch lock := s.lockRecord(requested.lock); {
+		case lock.intent != nil && lock.intent.updatesHolder:
+			return refuseReserved(lock.intent)
+		case lock.isReserved() && lock.withoutIntent().canGrantNow(requested):
+			return refuseReservedLock(lock)
 		}
 	}
 	return refuseHeld(s.missingLocks())
@@ -86,7 +86,7 @@ func (s *State) grantAnyOrWait(a *acquireContext) *leasepb.Result {
 
 // firstAvailable returns the index of the first alternative that a queued request can be granted now, or -1.
 func (s *State) firstAvailable(r *queuedRequest) int {
-	return slices.IndexFunc(r.requestedLocks, func(w requestedLock) bool { return s.canGrantLockTo(r, &w) })
+	return slices.IndexFunc(r.requestedLocks, func(requested requestedLock) bool { return s.canGrantLockTo(r, &requested) })
 }
 
 // dequeueForGrant removes a request that can be granted from its queues, and returns the locks to grant.
@@ -96,9 +96,9 @@ func (s *State) dequeueForGrant(l *lease, r *queuedRequest) []requestedLock {
 		return r.requestedLocks
 	}
 	i := s.firstAvailable(r)
-	s.dequeueRequest(l, r, func(p *lockEntry) {
-		if p.lock != r.requestedLocks[i].lock {
-			s.recordEvent(leasepb.EventType_EVENT_CANCELLED, p, reasonOtherLock)
+	s.dequeueRequest(l, r, func(entry *lockEntry) {
+		if entry.lock != r.requestedLocks[i].lock {
+			s.recordEvent(leasepb.EventType_EVENT_CANCELLED, entry, reasonOtherLock)
 		}
 	})
 	return r.requestedLocks[i : i+1]
@@ -107,11 +107,11 @@ func (s *State) dequeueForGrant(l *lease, r *queuedRequest) []requestedLock {
 // checkAlternatives checks that a waiting request with Any is as validateAny demands.
 func (c *stateChecker) checkAlternatives(r *queuedRequest) {
 	ok := c.subject("request", r.arrivalNumber)
-	for _, w := range r.requestedLocks {
-		ok(w.isAlternative == r.wantsAny(), "has both alternatives and other locks")
-		if w.isAlternative {
-			ok(w.needsGrant && w.mode == modeExclusive && !w.supersedes && !r.isPrepare(), "has a malformed alternative")
-			ok(HashNamespace(w.lock.namespace) == r.lease.HomeHash(), "has an alternative outside its home")
+	for _, requested := range r.requestedLocks {
+		ok(requested.isAlternative == r.wantsAny(), "has both alternatives and other locks")
+		if requested.isAlternative {
+			ok(requested.needsGrant && requested.mode == modeExclusive && !requested.supersedes && !r.isPrepare(), "has a malformed alternative")
+			ok(HashNamespace(requested.lock.namespace) == r.lease.HomeHash(), "has an alternative outside its home")
 		}
 	}
 }

@@ -97,7 +97,7 @@ func (cmd cancel) cancelNumbered(s *State, k keyRecord) *leasepb.Result {
 			return &leasepb.Result{} // the command names other locks
 		}
 	}
-	granted := convertAll(k.lockEntries, func(p *lockEntry) lockName { return p.lock })
+	granted := convertAll(k.lockEntries, func(entry *lockEntry) lockName { return entry.lock })
 	if cmd.WasDirect {
 		granted = cmd.lockNames()
 	}
@@ -142,11 +142,11 @@ func (cmd cancel) cancelWait(s *State) bool {
 		names = names[:1]
 	}
 	for _, name := range names {
-		p := s.lockEntry(IDFromBytes(cmd.Lease), name)
-		if p == nil || !p.isWaiting() {
+		entry := s.lockEntry(IDFromBytes(cmd.Lease), name)
+		if entry == nil || !entry.isWaiting() {
 			continue
 		}
-		r := s.mustQueuedRequest(p.arrivalNumber)
+		r := s.mustQueuedRequest(entry.arrivalNumber)
 		i := r.attempts.indexOfAttempt(attemptIDOf(cmd.Attempt))
 		if i < 0 || r.attempts[i].sendCount > cmd.Attempt.GetSendCount() {
 			continue

@@ -20,8 +20,8 @@ func (s *State) dueTime(key, value string) string {
 }
 
 // dueTimeOfHolder returns the time for which a holder's run was due, or "".
-func (s *State) dueTimeOfHolder(p *lockEntry) string {
-	for _, pair := range p.metadata {
+func (s *State) dueTimeOfHolder(entry *lockEntry) string {
+	for _, pair := range entry.metadata {
 		if due := s.dueTime(pair.key, pair.value); due != "" {
 			return due
 		}

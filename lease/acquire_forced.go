@@ -49,8 +49,8 @@ func (s *State) endWaitOfLease(p *pendingAcquire, how endCause, refuse func()) {
 		return
 	}
 	attempts, longestWait := slices.Clone(p.attempts), int64(0)
-	for _, w := range attempts {
-		longestWait = max(longestWait, w.waitMillis)
+	for _, attempt := range attempts {
+		longestWait = max(longestWait, attempt.waitMillis)
 	}
 	keys := convertAll(attempts.distinctKeys(p.lease), func(ref keyRef) *keyRecord {
 		return s.keyRecord(ref.homeHash, ref.hash)
@@ -76,8 +76,8 @@ func (s *State) noteForcedGrants(l *lease, held []*lockEntry, how endCause) {
 	if how.eventType != leasepb.EventType_EVENT_FORCED || !l.isOneShot || s.followsOldRule(oldForcedWaitsBeginAnew) {
 		return
 	}
-	for _, p := range held {
-		for _, recipient := range p.recipients {
+	for _, entry := range held {
+		for _, recipient := range entry.recipients {
 			k := s.keyRecord(l.id.HomeHash(), recipient.attemptID.sessionKey()) // the inverse of recipientID
 			if k != nil && k.state == keyDone && k.lease == l.id && !k.isNumbered() && !k.wasForced {
 				k.wasForced = true

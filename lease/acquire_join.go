@@ -46,13 +46,13 @@ func (a *acquireContext) isRetryOf(t *transaction) bool {
 	return a.isRepeat || t.attempts.indexOfAttempt(attemptIDOf(a.cmd.Attempt)) >= 0
 }
 
-// isRetryOfTransaction reports whether an acquire retries a pending transaction that asks for the permits w.
-func (s *State) isRetryOfTransaction(a *acquireContext, w requestedLock) bool {
+// isRetryOfTransaction reports whether an acquire retries a pending transaction that asks for the same permits.
+func (s *State) isRetryOfTransaction(a *acquireContext, requested requestedLock) bool {
 	isPrepare := a.transactionID != (TransactionID{})
-	if w.mode != modePermit || a.lease == nil || isPrepare || a.cmd.ForLockGroup || s.followsOldRule(oldRetryChecksLimit) {
+	if requested.mode != modePermit || a.lease == nil || isPrepare || a.cmd.ForLockGroup || s.followsOldRule(oldRetryChecksLimit) {
 		return false
 	}
-	t := s.overlappingTransaction(a.lease, []requestedLock{w})
+	t := s.overlappingTransaction(a.lease, []requestedLock{requested})
 	return t != nil && a.isRetryOf(t)
 }
 
@@ -84,14 +84,14 @@ func (s *State) joinRequest(a *acquireContext) *leasepb.Result {
 
 // joinPendingAcquire adds the attempt of an acquire to p, a copy of the present record.
 func (s *State) joinPendingAcquire(a *acquireContext, p *pendingAcquire, anchor lockName, mustWait bool) *leasepb.Result {
-	w := a.trackedAttempt()
-	i := p.attempts.indexOfAttempt(w.attemptID)
+	attempt := a.trackedAttempt()
+	i := p.attempts.indexOfAttempt(attempt.attemptID)
 	switch {
-	case w.waitMillis == 0 && mustWait:
+	case attempt.waitMillis == 0 && mustWait:
 		return refuseHeld(s.missingLocks())
 	case s.changesOldFixedValues(a, p.owner, p.metadata):
 		return refuseOwnerChange(anchor)
-	case i >= 0 && w.sendCount < p.attempts[i].sendCount: // the process ignores answers to earlier sends
+	case i >= 0 && attempt.sendCount < p.attempts[i].sendCount: // the process ignores answers to earlier sends
 		return refuseHeld(s.missingLocks())
 	case !sameLocks(p.requestedLocks, s.scratch.requestedLocks):
 		return refuseOtherRequest()
@@ -106,15 +106,15 @@ func (s *State) joinPendingAcquire(a *acquireContext, p *pendingAcquire, anchor 
 	}
 	p.applyUpdate(update)
 	if a.transactionID == (TransactionID{}) { // a Prepare has no timer
-		s.startTimer(p.waitTimerFor(anchor, &w))
+		s.startTimer(p.waitTimerFor(anchor, &attempt))
 	}
 	if i < 0 {
-		p.attempts = slices.Concat(p.attempts, trackedAttempts{w})
+		p.attempts = slices.Concat(p.attempts, trackedAttempts{attempt})
 		return nil
 	}
 	replaced := &p.attempts[i]
 	p.attempts = slices.Clone(p.attempts)
-	p.attempts[i] = w
+	p.attempts[i] = attempt
 	s.dropKeyUnlessShared(p.lease, p.attempts, replaced)
 	return nil
 }
@@ -125,9 +125,9 @@ func refuseOtherRequest() *leasepb.Result {
 }
 
 func (s *State) missingLocks() (missing []lockName) {
-	for _, w := range s.scratch.requestedLocks {
-		if w.needsGrant {
-			missing = append(missing, w.lock)
+	for _, requested := range s.scratch.requestedLocks {
+		if requested.needsGrant {
+			missing = append(missing, requested.lock)
 		}
 	}
 	return missing
@@ -146,5 +146,5 @@ func (s *State) isKeyPendingElsewhere(a *acquireContext, among trackedAttempts) 
 
 // sameLocks reports whether two requests ask for the same locks. Both lists are short.
 func sameLocks(a, b []requestedLock) bool {
-	return len(a) == len(b) && !slices.ContainsFunc(b, func(w requestedLock) bool { return !slices.ContainsFunc(a, w.asksForSame) })
+	return len(a) == len(b) && !slices.ContainsFunc(b, func(requested requestedLock) bool { return !slices.ContainsFunc(a, requested.asksForSame) })
 }

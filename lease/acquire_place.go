@@ -90,11 +90,11 @@ func (s *State) canReturnTo(place *leasepb.Place, r *queuedRequest) bool {
 func (s *State) returnToPlace(l *lease, r *queuedRequest, place *leasepb.Place) {
 	r.arrivalNumber, r.queuedAtMillis = place.ArrivalNumber, place.QueuedAtUnixMs
 	s.enqueueRequest(l, r)
-	for _, w := range r.requestedLocks {
-		if w.needsGrant {
-			k := s.mutableLock(w.lock)
-			k.queue.passedArrival = min(k.queue.passedArrival, r.arrivalNumber-1)
-			s.scheduleRecheck(k)
+	for _, requested := range r.requestedLocks {
+		if requested.needsGrant {
+			lock := s.mutableLock(requested.lock)
+			lock.queue.passedArrival = min(lock.queue.passedArrival, r.arrivalNumber-1)
+			s.scheduleRecheck(lock)
 		}
 	}
 }

@@ -49,16 +49,16 @@ type trackedAttempt struct {
 }
 
 // keyRef returns where the key of an attempt of a lease is stored. The attempt must have one.
-func (w trackedAttempt) keyRef(of ID) keyRef {
-	if w.forLockGroup {
-		return keyRef{homeHash: w.namespaceHash, hash: *w.keyHash}
+func (attempt trackedAttempt) keyRef(of ID) keyRef {
+	if attempt.forLockGroup {
+		return keyRef{homeHash: attempt.namespaceHash, hash: *attempt.keyHash}
 	}
-	return keyRef{homeHash: of.HomeHash(), hash: *w.keyHash}
+	return keyRef{homeHash: of.HomeHash(), hash: *attempt.keyHash}
 }
 
 // hasIdempotencyKey reports whether the key is the client's, who can ask for the grant again.
-func (w trackedAttempt) hasIdempotencyKey() bool {
-	return w.keyHash != nil && *w.keyHash != w.attemptID.sessionKey()
+func (attempt trackedAttempt) hasIdempotencyKey() bool {
+	return attempt.keyHash != nil && *attempt.keyHash != attempt.attemptID.sessionKey()
 }
 
 // trackedAttempts are the attempts that wait for the same locks, in order of arrival. The
@@ -67,7 +67,7 @@ type trackedAttempts []trackedAttempt
 
 // indexOfAttempt returns the index of an attempt, or -1.
 func (as trackedAttempts) indexOfAttempt(a AttemptID) int {
-	return slices.IndexFunc(as, func(w trackedAttempt) bool { return w.attemptID == a })
+	return slices.IndexFunc(as, func(attempt trackedAttempt) bool { return attempt.attemptID == a })
 }
 
 func trackedAttemptsOf(messages []*leasepb.Attempt) trackedAttempts {
@@ -77,15 +77,17 @@ func trackedAttemptsOf(messages []*leasepb.Attempt) trackedAttempts {
 }
 
 func (as trackedAttempts) attemptMessages() []*leasepb.Attempt {
-	return convertAll(as, func(w trackedAttempt) *leasepb.Attempt { return w.attemptID.attemptMessage(w.sendCount) })
+	return convertAll(as, func(attempt trackedAttempt) *leasepb.Attempt {
+		return attempt.attemptID.attemptMessage(attempt.sendCount)
+	})
 }
 
 // distinctKeys returns the idempotency keys of the attempts, each once.
 func (as trackedAttempts) distinctKeys(of ID) []keyRef {
 	var keys []keyRef
-	for _, w := range as {
-		if w.keyHash != nil && !slices.Contains(keys, w.keyRef(of)) {
-			keys = append(keys, w.keyRef(of))
+	for _, attempt := range as {
+		if attempt.keyHash != nil && !slices.Contains(keys, attempt.keyRef(of)) {
+			keys = append(keys, attempt.keyRef(of))
 		}
 	}
 	return keys
@@ -125,19 +127,19 @@ func newRequestedLock(r *leasepb.LockRequest) requestedLock {
 }
 
 // message is the opposite of newRequestedLock.
-func (w requestedLock) message() *leasepb.LockRequest {
+func (requested requestedLock) message() *leasepb.LockRequest {
 	return &leasepb.LockRequest{
-		Namespace: w.lock.namespace, Lock: w.lock.lock,
-		Mode: w.mode, Permits: int64(w.permits), Limit: int64(w.permitLimit),
-		Resize: w.resizes, AnyLimit: w.anyLimit, Slots: w.wantsSlots, Pool: w.pool.names(),
+		Namespace: requested.lock.namespace, Lock: requested.lock.lock,
+		Mode: requested.mode, Permits: int64(requested.permits), Limit: int64(requested.permitLimit),
+		Resize: requested.resizes, AnyLimit: requested.anyLimit, Slots: requested.wantsSlots, Pool: requested.pool.names(),
 	}
 }
 
 // asksForSame reports whether two requests want the same lock in the same mode.
 // needsGrant, resizes and anyLimit may differ.
-func (w requestedLock) asksForSame(o requestedLock) bool {
-	w.needsGrant, w.resizes, w.anyLimit = o.needsGrant, o.resizes, o.anyLimit
-	return w == o
+func (requested requestedLock) asksForSame(o requestedLock) bool {
+	requested.needsGrant, requested.resizes, requested.anyLimit = o.needsGrant, o.resizes, o.anyLimit
+	return requested == o
 }
 
 // pendingAcquire has the fields that queued requests and transactions have in common.
@@ -163,13 +165,13 @@ func (s *State) newPendingAcquire(a *acquireContext, l *lease) pendingAcquire {
 }
 
 // waitTimerFor returns the timer of an attempt. anchor is a lock by which Cancel finds it.
-func (p *pendingAcquire) waitTimerFor(anchor lockName, w *trackedAttempt) TimerChange {
+func (p *pendingAcquire) waitTimerFor(anchor lockName, attempt *trackedAttempt) TimerChange {
 	return TimerChange{
 		ID: TimerID{
 			Kind: TimerWait, Lease: p.lease, Namespace: anchor.namespace, Lock: anchor.lock,
-			Boot: w.attemptID.Boot, Number: w.attemptID.Number,
+			Boot: attempt.attemptID.Boot, Number: attempt.attemptID.Number,
 		},
-		Duration: milliseconds(cmp.Or(w.waitMillis, tryLockWaitMillis)),
+		Duration: milliseconds(cmp.Or(attempt.waitMillis, tryLockWaitMillis)),
 	}
 }
 
@@ -204,8 +206,8 @@ func (r *queuedRequest) anchorLock() lockName {
 	panic("lease: a queued request does not wait for any lock")
 }
 
-func (r *queuedRequest) waitTimer(w *trackedAttempt) TimerChange {
-	return r.waitTimerFor(r.anchorLock(), w)
+func (r *queuedRequest) waitTimer(attempt *trackedAttempt) TimerChange {
+	return r.waitTimerFor(r.anchorLock(), attempt)
 }
 
 // isPrepare reports whether the request gets intents instead of holders.
@@ -214,17 +216,17 @@ func (r *queuedRequest) isPrepare() bool { return r.transactionID != (Transactio
 // isForLockGroup reports whether a request has no record with the home of its lease, so that it can wait in another
 // group than that.
 func (r *queuedRequest) isForLockGroup() bool {
-	return !slices.ContainsFunc(r.attempts, func(w trackedAttempt) bool { return !w.forLockGroup })
+	return !slices.ContainsFunc(r.attempts, func(attempt trackedAttempt) bool { return !attempt.forLockGroup })
 }
 
-func (r *queuedRequest) newQueueEntry(w *requestedLock) *lockEntry {
+func (r *queuedRequest) newQueueEntry(requested *requestedLock) *lockEntry {
 	return &lockEntry{
 		lease:         r.lease,
-		lock:          w.lock,
-		mode:          w.mode,
-		permits:       w.permits,
-		permitLimit:   w.permitLimit,
-		slots:         w.awaitedSlots(),
+		lock:          requested.lock,
+		mode:          requested.mode,
+		permits:       requested.permits,
+		permitLimit:   requested.permitLimit,
+		slots:         requested.awaitedSlots(),
 		owner:         r.owner,
 		arrivalNumber: r.arrivalNumber,
 	}
@@ -251,9 +253,9 @@ func (s *State) queuedRequestsOf(l *lease, namespace string) iter.Seq[*queuedReq
 		if l.uses.queued == 0 {
 			return
 		}
-		for p := range s.lockEntriesOf(l.id, namespace) {
-			if p.isWaiting() {
-				if r := s.mustQueuedRequest(p.arrivalNumber); r.anchorLock() == p.lock && !yield(r) {
+		for entry := range s.lockEntriesOf(l.id, namespace) {
+			if entry.isWaiting() {
+				if r := s.mustQueuedRequest(entry.arrivalNumber); r.anchorLock() == entry.lock && !yield(r) {
 					return
 				}
 			}
@@ -264,22 +266,22 @@ func (s *State) queuedRequestsOf(l *lease, namespace string) iter.Seq[*queuedReq
 // enqueueRequest adds a new request to the queues of its locks, and starts the timer of its only attempt.
 func (s *State) enqueueRequest(l *lease, r *queuedRequest) {
 	for i := range r.requestedLocks {
-		w := &r.requestedLocks[i]
-		if !w.needsGrant {
-			s.clearRecipients(s.mustLockEntry(l.id, w.lock))
+		requested := &r.requestedLocks[i]
+		if !requested.needsGrant {
+			s.clearRecipients(s.mustLockEntry(l.id, requested.lock))
 			continue
 		}
-		k := s.mutableLock(w.lock)
-		w.lock = k.name // all entries share one string
-		p := r.newQueueEntry(w)
-		k.enqueueEntry(p)
-		s.adoptPool(k, w)
-		k.countPermitEntry(p.mode, p.permitLimit)
+		lock := s.mutableLock(requested.lock)
+		requested.lock = lock.name // all entries share one string
+		entry := r.newQueueEntry(requested)
+		lock.enqueueEntry(entry)
+		s.adoptPool(lock, requested)
+		lock.countPermitEntry(entry.mode, entry.permitLimit)
 		l.uses.queued++
 		s.derived.waiterCount++
-		s.derived.recordBytes += p.sizeBytes()
-		s.indexLockEntry(p, indexed)
-		s.recordEvent(leasepb.EventType_EVENT_QUEUED, p, "")
+		s.derived.recordBytes += entry.sizeBytes()
+		s.indexLockEntry(entry, indexed)
+		s.recordEvent(leasepb.EventType_EVENT_QUEUED, entry, "")
 	}
 	s.derived.recordBytes += r.sizeBytes()
 	s.queuedRequests.Set(r)
@@ -312,11 +314,11 @@ func (r *queuedRequest) dependencyOn(lock lockName) holdDependency {
 // requestsDependingOn returns the queued requests of a lease that depend on a lock.
 func (s *State) requestsDependingOn(lock lockName, of ID) (requests []*queuedRequest) {
 	for _, prepares := range []bool{false, true} {
-		for c := range itemsFrom(s.derived.holdDependencies, holdDependency{lock: lock, prepares: prepares, lease: of}) {
-			if c.lock != lock || c.prepares != prepares || c.lease != of {
+		for dep := range itemsFrom(s.derived.holdDependencies, holdDependency{lock: lock, prepares: prepares, lease: of}) {
+			if dep.lock != lock || dep.prepares != prepares || dep.lease != of {
 				break
 			}
-			requests = append(requests, s.mustQueuedRequest(c.arrivalNumber))
+			requests = append(requests, s.mustQueuedRequest(dep.arrivalNumber))
 		}
 	}
 	return requests
@@ -324,11 +326,11 @@ func (s *State) requestsDependingOn(lock lockName, of ID) (requests []*queuedReq
 
 // preparesDependingOn returns the queued Prepares of all leases that depend on a lock.
 func (s *State) preparesDependingOn(lock lockName) (requests []*queuedRequest) {
-	for c := range itemsFrom(s.derived.holdDependencies, holdDependency{lock: lock, prepares: true}) {
-		if c.lock != lock {
+	for dep := range itemsFrom(s.derived.holdDependencies, holdDependency{lock: lock, prepares: true}) {
+		if dep.lock != lock {
 			break
 		}
-		requests = append(requests, s.mustQueuedRequest(c.arrivalNumber))
+		requests = append(requests, s.mustQueuedRequest(dep.arrivalNumber))
 	}
 	return requests
 }
@@ -337,23 +339,23 @@ func (s *State) preparesDependingOn(lock lockName) (requests []*queuedRequest) {
 // queue.
 func (s *State) dequeueRequest(l *lease, r *queuedRequest, each func(*lockEntry)) {
 	for i := range r.requestedLocks {
-		w := &r.requestedLocks[i]
-		if !w.needsGrant {
+		requested := &r.requestedLocks[i]
+		if !requested.needsGrant {
 			continue
 		}
-		k := s.mutableLock(w.lock)
-		p := s.mustLockEntry(r.lease, w.lock)
-		if !k.dequeueEntry(p) {
-			s.panicInconsistent("request %d is not in the queue of %v", r.arrivalNumber, w.lock)
+		lock := s.mutableLock(requested.lock)
+		entry := s.mustLockEntry(r.lease, requested.lock)
+		if !lock.dequeueEntry(entry) {
+			s.panicInconsistent("request %d is not in the queue of %v", r.arrivalNumber, requested.lock)
 		}
-		k.uncountPermitEntry(p.mode)
+		lock.uncountPermitEntry(entry.mode)
 		l.uses.queued--
 		s.derived.waiterCount--
-		s.derived.recordBytes -= p.sizeBytes()
-		s.indexLockEntry(p, unindexed)
-		s.scheduleRecheck(k)
+		s.derived.recordBytes -= entry.sizeBytes()
+		s.indexLockEntry(entry, unindexed)
+		s.scheduleRecheck(lock)
 		if each != nil {
-			each(p)
+			each(entry)
 		}
 	}
 	s.countTouchedRecords(len(r.requestedLocks) + len(r.attempts))
@@ -375,11 +377,11 @@ func (s *State) canGrantRequest(r *queuedRequest) bool {
 		return s.firstAvailable(r) >= 0
 	}
 	for i := range r.requestedLocks {
-		w := &r.requestedLocks[i]
+		requested := &r.requestedLocks[i]
 		switch {
-		case w.needsGrant && !s.canGrantLockTo(r, w):
+		case requested.needsGrant && !s.canGrantLockTo(r, requested):
 			return false
-		case !w.needsGrant && r.isPrepare() && s.lockRecord(w.lock).isReserved():
+		case !requested.needsGrant && r.isPrepare() && s.lockRecord(requested.lock).isReserved():
 			return false
 		}
 	}
@@ -387,38 +389,38 @@ func (s *State) canGrantRequest(r *queuedRequest) bool {
 }
 
 // canGrantLockTo reports whether one lock of a request can be granted now.
-func (s *State) canGrantLockTo(r *queuedRequest, w *requestedLock) bool {
-	l := s.lockRecord(w.lock)
-	if l == nil {
-		s.panicInconsistent("request %d waits for %v, which has no record", r.arrivalNumber, w.lock)
+func (s *State) canGrantLockTo(r *queuedRequest, requested *requestedLock) bool {
+	lock := s.lockRecord(requested.lock)
+	if lock == nil {
+		s.panicInconsistent("request %d waits for %v, which has no record", r.arrivalNumber, requested.lock)
 	}
-	return l.hasRoomFor(w.mode, w.permits) && l.isNextInQueue(w.mode, r.arrivalNumber)
+	return lock.hasRoomFor(requested.mode, requested.permits) && lock.isNextInQueue(requested.mode, r.arrivalNumber)
 }
 
 // grantQueuedRequest grants the locks of a request, or creates the intents of a Prepare,
 // and answers the attempts.
 func (s *State) grantQueuedRequest(r *queuedRequest) {
 	l := s.mustMutableLease(r.lease)
-	for _, w := range r.requestedLocks {
+	for _, requested := range r.requestedLocks {
 		// A resize since the request stays in force.
-		if w.needsGrant && w.mode == modePermit && !s.followsOldRule(oldLostResize) {
-			k := s.mutableLock(w.lock)
-			k.countPermitEntry(w.mode, w.permitLimit)
-			defer k.uncountPermitEntry(w.mode)
+		if requested.needsGrant && requested.mode == modePermit && !s.followsOldRule(oldLostResize) {
+			lock := s.mutableLock(requested.lock)
+			lock.countPermitEntry(requested.mode, requested.permitLimit)
+			defer lock.uncountPermitEntry(requested.mode)
 		}
 	}
 	wanted := s.dequeueForGrant(l, r)
 	granted, to := make([]*lockEntry, len(wanted)), s.rememberedRecipients(r.attempts)
-	for i, w := range wanted {
+	for i, requested := range wanted {
 		switch {
 		case r.isPrepare():
-			x := s.createIntent(l, w, r.transactionID, &r.pendingAcquire)
-			x.wasQueued = w.needsGrant
-			granted[i] = s.promisedEntry(x)
-		case w.needsGrant:
-			granted[i] = s.grantLock(l, w, r.owner, r.metadata, to)
+			in := s.createIntent(l, requested, r.transactionID, &r.pendingAcquire)
+			in.wasQueued = requested.needsGrant
+			granted[i] = s.promisedEntry(in)
+		case requested.needsGrant:
+			granted[i] = s.grantLock(l, requested, r.owner, r.metadata, to)
 		default:
-			granted[i] = s.updateHolder(s.mustLockEntry(l.id, w.lock), s.updateOfPending(&r.pendingAcquire))
+			granted[i] = s.updateHolder(s.mustLockEntry(l.id, requested.lock), s.updateOfPending(&r.pendingAcquire))
 		}
 	}
 	first := !l.ttlStarted && !r.isPrepare()
@@ -433,14 +435,14 @@ func (s *State) grantQueuedRequest(r *queuedRequest) {
 // answerWithGrant answers attempts that waited. The answer has the fields that they have in common. The grant
 // is new to one of them at most: the oldest that is no retry of another attempt.
 func (s *State) answerWithGrant(l *lease, attempts trackedAttempts, answer AttemptResult) {
-	first := slices.IndexFunc(attempts, func(w trackedAttempt) bool { return !s.isKeyReused(l.id, &w) })
+	first := slices.IndexFunc(attempts, func(attempt trackedAttempt) bool { return !s.isKeyReused(l.id, &attempt) })
 	answer.Lease, answer.lease, answer.isNewGrant = l.id, l, !answer.isRepeated && !answer.isVote
 	for i := range attempts {
-		w, a := &attempts[i], answer
-		a.Attempt, a.SendCount, a.hasIdempotencyKey = w.attemptID, w.sendCount, w.hasIdempotencyKey()
+		attempt, a := &attempts[i], answer
+		a.Attempt, a.SendCount, a.hasIdempotencyKey = attempt.attemptID, attempt.sendCount, attempt.hasIdempotencyKey()
 		a.isRepeated = answer.isRepeated || i != first
-		if w.keyHash != nil {
-			ref := w.keyRef(l.id)
+		if attempt.keyHash != nil {
+			ref := attempt.keyRef(l.id)
 			if !slices.Contains(attempts[:i].distinctKeys(l.id), ref) {
 				isRepeated := answer.isRepeated || a.isRepeated && !s.followsOldRule(oldKeyForgetsRepeat)
 				s.finishKey(ref, answer.grantedEntries, isRepeated)
@@ -462,8 +464,8 @@ func (s *State) cancelRequest(l *lease, r *queuedRequest, reason string, code le
 	case leasepb.Code_MODE_CONFLICT:
 		detail = "the limit of the lock is lower now than the permits that the request asks for"
 	}
-	s.dequeueRequest(l, r, func(p *lockEntry) {
-		s.recordEvent(leasepb.EventType_EVENT_CANCELLED, p, reason)
+	s.dequeueRequest(l, r, func(entry *lockEntry) {
+		s.recordEvent(leasepb.EventType_EVENT_CANCELLED, entry, reason)
 	})
 	for _, k := range r.attempts.distinctKeys(l.id) {
 		s.dropPendingKey(k)
@@ -495,8 +497,8 @@ func (s *State) dropKeyUnlessShared(of ID, left trackedAttempts, gone *trackedAt
 // blockingLocks returns the locks of a request that cannot be granted to it now.
 func (s *State) blockingLocks(r *queuedRequest) (blocked []lockName) {
 	for i := range r.requestedLocks {
-		if w := &r.requestedLocks[i]; w.needsGrant && !s.canGrantLockTo(r, w) {
-			blocked = append(blocked, w.lock)
+		if requested := &r.requestedLocks[i]; requested.needsGrant && !s.canGrantLockTo(r, requested) {
+			blocked = append(blocked, requested.lock)
 		}
 	}
 	return blocked

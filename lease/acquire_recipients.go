@@ -34,12 +34,12 @@ func (s *State) rememberedRecipients(of trackedAttempts) trackedAttempts {
 		return nil
 	}
 	var recipients trackedAttempts
-	for _, w := range of {
+	for _, attempt := range of {
 		switch {
-		case !w.hasIdempotencyKey():
-			recipients = append(recipients, w.asRecipient())
-		case recipients.indexOfAttempt(w.keyHash.recipientID()) < 0:
-			recipients = append(recipients, trackedAttempt{attemptID: w.keyHash.recipientID(), sendCount: s.counter + 1})
+		case !attempt.hasIdempotencyKey():
+			recipients = append(recipients, attempt.asRecipient())
+		case recipients.indexOfAttempt(attempt.keyHash.recipientID()) < 0:
+			recipients = append(recipients, trackedAttempt{attemptID: attempt.keyHash.recipientID(), sendCount: s.counter + 1})
 		}
 	}
 	return recipients
@@ -56,55 +56,55 @@ func (h KeyHash) recipientID() AttemptID {
 }
 
 // asRecipient leaves out the key, whose record the holder would keep in memory.
-func (w trackedAttempt) asRecipient() trackedAttempt {
-	return trackedAttempt{attemptID: w.attemptID, sendCount: w.sendCount}
+func (attempt trackedAttempt) asRecipient() trackedAttempt {
+	return trackedAttempt{attemptID: attempt.attemptID, sendCount: attempt.sendCount}
 }
 
 // clearRecipients keeps a lock held if its recipients are cancelled, because another
 // request of the lease relies on it.
-func (s *State) clearRecipients(p *lockEntry) {
-	if len(p.recipients) > 0 {
-		s.setRecipients(p, nil)
+func (s *State) clearRecipients(entry *lockEntry) {
+	if len(entry.recipients) > 0 {
+		s.setRecipients(entry, nil)
 	}
 }
 
 // noteRelyingTransaction keeps a lock held for a committed transaction with the recipients to. A holder that records
 // them all needs nothing more: late copies of the Prepare and the Finish that have made it must not make it final.
-func (s *State) noteRelyingTransaction(p *lockEntry, to trackedAttempts) {
-	isUnrecorded := func(w trackedAttempt) bool {
-		i := p.recipients.indexOfAttempt(w.attemptID)
-		return i < 0 || p.recipients[i].sendCount < w.sendCount
+func (s *State) noteRelyingTransaction(entry *lockEntry, to trackedAttempts) {
+	isUnrecorded := func(attempt trackedAttempt) bool {
+		i := entry.recipients.indexOfAttempt(attempt.attemptID)
+		return i < 0 || entry.recipients[i].sendCount < attempt.sendCount
 	}
 	if len(to) == 0 || slices.ContainsFunc(to, isUnrecorded) || s.followsOldRule(oldLateFinishKeepsGrant) {
-		s.clearRecipients(p)
+		s.clearRecipients(entry)
 	}
 }
 
 // noteRepeatedGrant updates the recipients of a holder with which an acquire is answered
 // again. If the acquire is a later send of a recipient, it replaces the earlier one.
 // Another numbered request becomes a further recipient, as long as there is room.
-func (s *State) noteRepeatedGrant(p *lockEntry, a *acquireContext) {
-	w := a.trackedAttempt()
-	i := p.recipients.indexOfAttempt(w.attemptID)
+func (s *State) noteRepeatedGrant(entry *lockEntry, a *acquireContext) {
+	attempt := a.trackedAttempt()
+	i := entry.recipients.indexOfAttempt(attempt.attemptID)
 	switch {
 	case s.isFinal(a.cmd):
-		s.clearRecipients(p)
-	case i < 0 && w.keyHash != nil && !w.hasIdempotencyKey() && len(p.recipients) > 0 && len(p.recipients) < maxAttemptsPerRequest:
-		s.setRecipients(p, append(slices.Clip(p.recipients), w.asRecipient()))
-	case i < 0 || w.hasIdempotencyKey():
-		s.clearRecipients(p)
-	case p.recipients[i].sendCount < w.sendCount:
-		later := append(trackedAttempts(nil), p.recipients...)
-		later[i].sendCount = w.sendCount
-		s.setRecipients(p, later)
+		s.clearRecipients(entry)
+	case i < 0 && attempt.keyHash != nil && !attempt.hasIdempotencyKey() && len(entry.recipients) > 0 && len(entry.recipients) < maxAttemptsPerRequest:
+		s.setRecipients(entry, append(slices.Clip(entry.recipients), attempt.asRecipient()))
+	case i < 0 || attempt.hasIdempotencyKey():
+		s.clearRecipients(entry)
+	case entry.recipients[i].sendCount < attempt.sendCount:
+		later := append(trackedAttempts(nil), entry.recipients...)
+		later[i].sendCount = attempt.sendCount
+		s.setRecipients(entry, later)
 	}
 }
 
-func (s *State) setRecipients(p *lockEntry, to trackedAttempts) {
-	l := s.mutableLockSameIndex(p.lock)
-	changed := *p
+func (s *State) setRecipients(entry *lockEntry, to trackedAttempts) {
+	lock := s.mutableLockSameIndex(entry.lock)
+	changed := *entry
 	changed.recipients = to
-	l.holders.replaceEntry(&changed)
+	lock.holders.replaceEntry(&changed)
 	s.indexLockEntry(&changed, indexed)
 }
 
@@ -115,15 +115,15 @@ func (s *State) setRecipients(p *lockEntry, to trackedAttempts) {
 func (s *State) releaseUndeliveredGrant(cmd *leasepb.Cancel, names []lockName) *leasepb.Result {
 	id := IDFromBytes(cmd.Lease)
 	for _, name := range names {
-		p := s.lockEntry(id, name)
-		if l := s.lockRecord(name); l != nil && l.intent != nil && l.intent.lease == id && (cmd.ForLockGroup || p != nil) {
-			return refuseReserved(l.intent)
+		entry := s.lockEntry(id, name)
+		if lock := s.lockRecord(name); lock != nil && lock.intent != nil && lock.intent.lease == id && (cmd.ForLockGroup || entry != nil) {
+			return refuseReserved(lock.intent)
 		}
 	}
 	var released []*lockEntry
 	for _, name := range names {
-		if p := s.lockEntry(id, name); p != nil && !p.isWaiting() && s.removeRecipient(p, cmd) {
-			released = append(released, p)
+		if entry := s.lockEntry(id, name); entry != nil && !entry.isWaiting() && s.removeRecipient(entry, cmd) {
+			released = append(released, entry)
 		}
 	}
 	if len(released) == 0 {
@@ -135,18 +135,18 @@ func (s *State) releaseUndeliveredGrant(cmd *leasepb.Cancel, names []lockName) *
 
 // removeRecipient removes a cancelled attempt from a holder. If it was the last recipient,
 // removeRecipient ends the holder and returns true.
-func (s *State) removeRecipient(p *lockEntry, cmd *leasepb.Cancel) (released bool) {
-	i := p.recipients.indexOfAttempt(attemptIDOf(cmd.Attempt))
+func (s *State) removeRecipient(entry *lockEntry, cmd *leasepb.Cancel) (released bool) {
+	i := entry.recipients.indexOfAttempt(attemptIDOf(cmd.Attempt))
 	switch {
-	case i < 0 || p.recipients[i].sendCount > cmd.Attempt.GetSendCount():
+	case i < 0 || entry.recipients[i].sendCount > cmd.Attempt.GetSendCount():
 		return false
-	case len(p.recipients) > 1:
-		s.setRecipients(p, append(append(trackedAttempts(nil), p.recipients[:i]...), p.recipients[i+1:]...))
+	case len(entry.recipients) > 1:
+		s.setRecipients(entry, append(append(trackedAttempts(nil), entry.recipients[:i]...), entry.recipients[i+1:]...))
 		return false
 	}
 	cause := endCause{eventType: leasepb.EventType_EVENT_RELEASED, reason: cancelReasonText(cmd.Reason)}
 	cause.report.isTakenBack = true
-	s.removeHolder(s.mustMutableLease(IDFromBytes(cmd.Lease)), p, cause)
+	s.removeHolder(s.mustMutableLease(IDFromBytes(cmd.Lease)), entry, cause)
 	return true
 }
 
@@ -197,8 +197,8 @@ func (cmd cancel) cancelUnclaimedKey(s *State) *leasepb.Result {
 func (s *State) canTakeBackInOneEntry(k *keyRecord) bool {
 	isElsewhere := func(granted *lockEntry) bool { return !s.ownsNamespace(granted.lock.namespace) }
 	recordsKey := func(granted *lockEntry) bool {
-		p := s.lockEntry(k.lease, granted.lock)
-		return p != nil && p.recipients.indexOfAttempt(k.hash.recipientID()) >= 0
+		entry := s.lockEntry(k.lease, granted.lock)
+		return entry != nil && entry.recipients.indexOfAttempt(k.hash.recipientID()) >= 0
 	}
 	return !slices.ContainsFunc(k.lockEntries, isElsewhere) && slices.ContainsFunc(k.lockEntries, recordsKey)
 }
@@ -208,7 +208,7 @@ func (s *State) canTakeBackInOneEntry(k *keyRecord) bool {
 // must make sure that no retry is answered from the record afterwards, unless the result is a refusal.
 func (s *State) takeBackKeyedGrant(k *keyRecord, reason leasepb.CancelReason) *leasepb.Result {
 	undo := &leasepb.Cancel{Lease: k.lease[:], Attempt: k.hash.recipientID().attemptMessage(k.index), Reason: reason}
-	granted := convertAll(k.lockEntries, func(p *lockEntry) lockName { return p.lock })
+	granted := convertAll(k.lockEntries, func(entry *lockEntry) lockName { return entry.lock })
 	result := s.releaseUndeliveredGrant(undo, granted)
 	if result.Code == leasepb.Code_OK {
 		result.Lease, result.Attempt, result.Grants = undo.Lease, undo.Attempt, s.grantsElsewhere(undo.Lease, granted)

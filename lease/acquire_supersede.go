@@ -83,15 +83,15 @@ func (s *State) predecessorOf(a *acquireContext) *queuedRequest {
 	if !a.cmd.Supersede {
 		return nil
 	}
-	l := s.lockRecord(s.scratch.requestedLocks[0].lock)
-	if l == nil || l.newest == nil {
+	lock := s.lockRecord(s.scratch.requestedLocks[0].lock)
+	if lock == nil || lock.newest == nil {
 		return nil
 	}
-	p := s.lockEntry(l.newest.lease, l.name)
-	if p == nil || !p.isWaiting() {
+	entry := s.lockEntry(lock.newest.lease, lock.name)
+	if entry == nil || !entry.isWaiting() {
 		return nil
 	}
-	if r := s.mustQueuedRequest(p.arrivalNumber); r.supersedes() {
+	if r := s.mustQueuedRequest(entry.arrivalNumber); r.supersedes() {
 		return r
 	}
 	return nil // the newest request has ended, and its lease waits in an ordinary one
@@ -122,8 +122,8 @@ func (s *State) supersedeRequest(r *queuedRequest, by *successor) {
 func (s *State) takePlace(predecessor, r *queuedRequest) {
 	r.arrivalNumber, r.queuedAtMillis = predecessor.arrivalNumber, predecessor.queuedAtMillis
 	s.supersedeRequest(predecessor, &successor{lease: r.lease, owner: r.owner, rank: r.requestedLocks[0].rank})
-	if l := s.mutableLock(r.anchorLock()); l.queue != nil {
-		l.queue.passedArrival = min(l.queue.passedArrival, r.arrivalNumber-1)
+	if lock := s.mutableLock(r.anchorLock()); lock.queue != nil {
+		lock.queue.passedArrival = min(lock.queue.passedArrival, r.arrivalNumber-1)
 	}
 }
 
@@ -132,12 +132,12 @@ func (s *State) noteNewestRequest(a *acquireContext, owner string) {
 	if !a.cmd.Supersede {
 		return
 	}
-	l := s.mutableLockSameIndex(s.scratch.requestedLocks[0].lock)
+	lock := s.mutableLockSameIndex(s.scratch.requestedLocks[0].lock)
 	start := cmp.Or(s.scratch.startNumber, s.counter)
-	if l.newest != nil {
-		start = max(start, l.newest.startNumber) // a retry may be older than another request of its lease
+	if lock.newest != nil {
+		start = max(start, lock.newest.startNumber) // a retry may be older than another request of its lease
 	}
-	l.newest = &newestRequest{successor: a.asSuccessor(owner), startNumber: start, lockRank: l.rank()}
+	lock.newest = &newestRequest{successor: a.asSuccessor(owner), startNumber: start, lockRank: lock.rank()}
 }
 
 func isSuperseding(op operation) bool {
@@ -182,9 +182,9 @@ func (s *State) retrySuperseding(op operation, k, old *keyRecord) *leasepb.Resul
 	}
 	cmd := op.(acquire)
 	k.startNumber, k.waitMillis = old.startNumber, max(k.waitMillis, old.waitMillis)
-	l := s.lockRecord(lockName{namespace: cmd.Locks[0].Namespace, lock: cmd.Locks[0].Lock})
-	if l != nil && l.newest != nil && l.newest.startNumber > k.startNumber && l.newest.lease != k.lease {
-		k.successor = &l.newest.successor
+	lock := s.lockRecord(lockName{namespace: cmd.Locks[0].Namespace, lock: cmd.Locks[0].Lock})
+	if lock != nil && lock.newest != nil && lock.newest.startNumber > k.startNumber && lock.newest.lease != k.lease {
+		k.successor = &lock.newest.successor
 		s.lapseKey(*k)
 		return refuseSuperseded(k.successor)
 	}
@@ -193,16 +193,16 @@ func (s *State) retrySuperseding(op operation, k, old *keyRecord) *leasepb.Resul
 	return s.applyAndRemember(op, k)
 }
 
-func (n *successor) sizeBytes() int64 {
-	if n == nil {
+func (succ *successor) sizeBytes() int64 {
+	if succ == nil {
 		return 0
 	}
-	return int64(len(n.lease) + len(n.owner))
+	return int64(len(succ.lease) + len(succ.owner))
 }
 
-func (n *successor) code(c *snapshotCodec) {
-	c.codeBytes(n.lease[:])
-	c.codeText(&n.owner)
+func (succ *successor) code(c *snapshotCodec) {
+	c.codeBytes(succ.lease[:])
+	c.codeText(&succ.owner)
 }
 
 func (n *newestRequest) code(c *snapshotCodec) {
@@ -225,14 +225,14 @@ func (k *keyRecord) codeSuperseding(c *snapshotCodec) {
 
 // checkSuperseding checks that a waiting request with Supersede is the one that the next will find.
 func (c *stateChecker) checkSuperseding(r *queuedRequest) {
-	for _, w := range r.requestedLocks {
-		if !w.supersedes {
+	for _, requested := range r.requestedLocks {
+		if !requested.supersedes {
 			continue
 		}
-		ok, l := c.subject("request", r.arrivalNumber), c.state.lockRecord(w.lock)
+		ok, lock := c.subject("request", r.arrivalNumber), c.state.lockRecord(requested.lock)
 		ok(len(r.requestedLocks) == 1 && !r.isPrepare(), "supersedes, and is a multi-lock")
-		ok(l != nil && l.newest != nil && l.newest.lease == r.lease, "supersedes, and is not the newest of its lock")
-		ok(w.rank == 0 || w.rank >= l.rankNumber(), "waits with a smaller rank than its lock has")
+		ok(lock != nil && lock.newest != nil && lock.newest.lease == r.lease, "supersedes, and is not the newest of its lock")
+		ok(requested.rank == 0 || requested.rank >= lock.rankNumber(), "waits with a smaller rank than its lock has")
 		for _, attempt := range r.attempts {
 			if attempt.keyHash != nil {
 				ref := attempt.keyRef(r.lease)

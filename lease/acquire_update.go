@@ -72,19 +72,19 @@ func (s *State) updateOfPending(p *pendingAcquire) (u holderUpdate) {
 }
 
 // updateHolder stores the new values of a holder, and returns its current entry.
-func (s *State) updateHolder(p *lockEntry, u holderUpdate) *lockEntry {
-	if !u.changes(p.owner, p.metadata) {
-		return p
+func (s *State) updateHolder(entry *lockEntry, u holderUpdate) *lockEntry {
+	if !u.changes(entry.owner, entry.metadata) {
+		return entry
 	}
-	updated := p.withUpdate(u)
-	s.mutableLock(p.lock).holders.replaceEntry(updated)
-	s.noteUpdatedEntry(p, updated)
+	updated := entry.withUpdate(u)
+	s.mutableLock(entry.lock).holders.replaceEntry(updated)
+	s.noteUpdatedEntry(entry, updated)
 	return updated
 }
 
-func (p *lockEntry) withUpdate(u holderUpdate) *lockEntry {
-	updated := *p
-	updated.owner, updated.metadata = u.appliedTo(p.owner, p.metadata)
+func (entry *lockEntry) withUpdate(u holderUpdate) *lockEntry {
+	updated := *entry
+	updated.owner, updated.metadata = u.appliedTo(entry.owner, entry.metadata)
 	return &updated
 }
 
@@ -98,11 +98,11 @@ func (s *State) noteUpdatedEntry(old, updated *lockEntry) {
 // refuseLargerHolders returns a refusal if the group is full and the acquire would enlarge a holder,
 // else nil.
 func (s *State) refuseLargerHolders(a *acquireContext, u holderUpdate) *leasepb.Result {
-	for _, w := range s.scratch.requestedLocks {
-		if w.needsGrant {
+	for _, requested := range s.scratch.requestedLocks {
+		if requested.needsGrant {
 			continue
 		}
-		if p := s.mustLockEntry(a.id, w.lock); u.needsRoom(p.owner, p.metadata) {
+		if entry := s.mustLockEntry(a.id, requested.lock); u.needsRoom(entry.owner, entry.metadata) {
 			return s.refuseIfFull(s.growthOf(a))
 		}
 	}
@@ -128,10 +128,10 @@ func (p *pendingAcquire) applyUpdate(u holderUpdate) {
 // updateQueueEntries shows the new values of a request in the queues, where it keeps its place.
 func (s *State) updateQueueEntries(r *queuedRequest) {
 	for i := range r.requestedLocks {
-		if w := &r.requestedLocks[i]; w.needsGrant {
-			old := s.mustLockEntry(r.lease, w.lock)
+		if requested := &r.requestedLocks[i]; requested.needsGrant {
+			old := s.mustLockEntry(r.lease, requested.lock)
 			updated := old.withUpdate(holderUpdate{owner: r.owner}) // only the request has the metadata
-			s.mutableLock(w.lock).queue.listFor(updated).replaceEntry(updated)
+			s.mutableLock(requested.lock).queue.listFor(updated).replaceEntry(updated)
 			s.noteUpdatedEntry(old, updated)
 		}
 	}

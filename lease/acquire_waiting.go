@@ -38,11 +38,11 @@ func (s *State) WaitingAttempts(yield func(WaitingAttempt) bool) {
 // not wait.
 func (s *State) AttemptsOfPrepare(cmd *leasepb.Prepare) []WaitingAttempt {
 	for _, l := range cmd.Acquire.Locks {
-		p := s.lockEntry(IDFromBytes(cmd.Acquire.Lease), lockName{namespace: l.Namespace, lock: l.Lock})
-		if p == nil || !p.isWaiting() {
+		entry := s.lockEntry(IDFromBytes(cmd.Acquire.Lease), lockName{namespace: l.Namespace, lock: l.Lock})
+		if entry == nil || !entry.isWaiting() {
 			continue
 		}
-		if r := s.mustQueuedRequest(p.arrivalNumber); r.transactionID == TransactionIDOf(cmd.Transaction) {
+		if r := s.mustQueuedRequest(entry.arrivalNumber); r.transactionID == TransactionIDOf(cmd.Transaction) {
 			return r.waitingAttempts(r.anchorLock(), true)
 		}
 	}
@@ -50,9 +50,9 @@ func (s *State) AttemptsOfPrepare(cmd *leasepb.Prepare) []WaitingAttempt {
 }
 
 func (p *pendingAcquire) waitingAttempts(anchor lockName, isPrepare bool) []WaitingAttempt {
-	return convertAll(p.attempts, func(w trackedAttempt) WaitingAttempt {
+	return convertAll(p.attempts, func(attempt trackedAttempt) WaitingAttempt {
 		return WaitingAttempt{
-			Attempt: w.attemptID, SendCount: w.sendCount, Lease: p.lease,
+			Attempt: attempt.attemptID, SendCount: attempt.sendCount, Lease: p.lease,
 			Namespace: anchor.namespace, Lock: anchor.lock, IsPrepare: isPrepare,
 		}
 	})
@@ -70,8 +70,8 @@ func (s *State) pendingAcquires(yield func(*pendingAcquire, lockName) bool) {
 }
 
 // stopWaitTimer stops the timer of an attempt that leaves a queued request.
-func (s *State) stopWaitTimer(r *queuedRequest, w *trackedAttempt) {
+func (s *State) stopWaitTimer(r *queuedRequest, attempt *trackedAttempt) {
 	if !r.isPrepare() {
-		s.stopTimer(r.waitTimer(w))
+		s.stopTimer(r.waitTimer(attempt))
 	}
 }

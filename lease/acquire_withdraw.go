@@ -87,9 +87,9 @@ func (s *State) markWithdrawn(k keyRecord, waitMillis int64) {
 // attempts of the lease share it.
 func (s *State) cancelAttemptsOfKey(cmd acquire, k *keyRecord) {
 	attempts, anchor := s.attemptsOfKey(cmd, k)
-	for _, w := range attempts {
+	for _, attempt := range attempts {
 		cancel{&leasepb.Cancel{
-			Lease: k.lease[:], Lock: anchor.lockRefMessage(), Attempt: w.attemptID.attemptMessage(w.sendCount),
+			Lease: k.lease[:], Lock: anchor.lockRefMessage(), Attempt: attempt.attemptID.attemptMessage(attempt.sendCount),
 			Reason: leasepb.CancelReason_CANCEL_CLIENT_GONE,
 		}}.cancelWait(s)
 	}
@@ -106,8 +106,8 @@ func (s *State) cancelAttemptsOfKey(cmd acquire, k *keyRecord) {
 // belong to one transaction or queued request.
 func (s *State) attemptsOfKey(cmd acquire, k *keyRecord) (attempts trackedAttempts, anchor lockName) {
 	withKey := func(p *pendingAcquire) trackedAttempts {
-		return slices.DeleteFunc(slices.Clone(p.attempts), func(w trackedAttempt) bool {
-			return w.keyHash == nil || *w.keyHash != k.hash
+		return slices.DeleteFunc(slices.Clone(p.attempts), func(attempt trackedAttempt) bool {
+			return attempt.keyHash == nil || *attempt.keyHash != k.hash
 		})
 	}
 	if l := s.leaseRecord(k.lease); l != nil {
@@ -118,8 +118,8 @@ func (s *State) attemptsOfKey(cmd acquire, k *keyRecord) (attempts trackedAttemp
 		}
 	}
 	for _, requested := range cmd.Locks {
-		if p := s.lockEntry(k.lease, newRequestedLock(requested).lock); p != nil && p.isWaiting() {
-			r := s.mustQueuedRequest(p.arrivalNumber)
+		if entry := s.lockEntry(k.lease, newRequestedLock(requested).lock); entry != nil && entry.isWaiting() {
+			r := s.mustQueuedRequest(entry.arrivalNumber)
 			if attempts = withKey(&r.pendingAcquire); len(attempts) > 0 {
 				return attempts, r.anchorLock()
 			}

@@ -273,8 +273,8 @@ func (s *State) releaseEndsWait(l *lease, locks []*leasepb.ReleaseRef) bool {
 		return false
 	}
 	name := lockName{namespace: locks[0].Namespace, lock: locks[0].Lock}
-	p := s.lockEntry(l.id, name)
-	if token := locks[0].Token; token != 0 && (p == nil || p.token != token) {
+	entry := s.lockEntry(l.id, name)
+	if token := locks[0].Token; token != 0 && (entry == nil || entry.token != token) {
 		return false
 	}
 	for t := range s.pendingTransactionsOf(l) {
@@ -282,7 +282,7 @@ func (s *State) releaseEndsWait(l *lease, locks []*leasepb.ReleaseRef) bool {
 			return true
 		}
 	}
-	return p != nil && (p.isWaiting() || len(s.requestsDependingOn(name, l.id)) > 0)
+	return entry != nil && (entry.isWaiting() || len(s.requestsDependingOn(name, l.id)) > 0)
 }
 
 // singleCommands turns operations into the commands that they stand for, without allocating. A command is valid until

@@ -70,21 +70,21 @@ func (r endReport) leaseMessage() *leasepb.Ending {
 
 // recordEnd adds the event for the end of a hold, and records the hold in the lock's history. staysClosed is set if
 // a lock-delay or a minimum hold keeps the holder's share.
-func (s *State) recordEnd(l *lease, p *lockEntry, how endCause, staysClosed bool) {
-	s.recordEvent(how.eventType, p, how.reason)
+func (s *State) recordEnd(l *lease, entry *lockEntry, how endCause, staysClosed bool) {
+	s.recordEvent(how.eventType, entry, how.reason)
 	event, report := &s.outcome.Events[len(s.outcome.Events)-1], how.report
 	event.HasExitStatus, event.ExitStatus = report.hasStatus, report.exitStatus
 	if report.reason != "" {
 		event.Reason = report.reason
 	}
-	monitoring := s.monitoringOf(p)
+	monitoring := s.monitoringOf(entry)
 	if !s.isWorthRecording(event, report, monitoring, staysClosed) {
 		return
 	}
 	h := &lockhistory.Hold{
-		Token: p.token, Owner: p.owner, AcquiredAtMs: p.grantedAtMillis, EndedAtMs: event.AtUnixMs,
+		Token: entry.token, Owner: entry.owner, AcquiredAtMs: entry.grantedAtMillis, EndedAtMs: event.AtUnixMs,
 		HasStatus: report.hasStatus, ExitStatus: report.exitStatus, Reason: report.reason,
-		IsNoRun: !report.hasStatus && s.isNoRun(l, p, how.eventType), Due: s.dueTimeOfHolder(p),
+		IsNoRun: !report.hasStatus && s.isNoRun(l, entry, how.eventType), Due: s.dueTimeOfHolder(entry),
 	}
 	switch how.eventType {
 	case leasepb.EventType_EVENT_EXPIRED:
@@ -95,11 +95,11 @@ func (s *State) recordEnd(l *lease, p *lockEntry, how endCause, staysClosed bool
 	// The count must not depend on what the history forgets, or the history would decide where an entry stops.
 	s.scratch.recordedHolds++
 	if s.followsOldRule(oldNoMonitoredJobs) {
-		s.history.AddUnmarked(historyName(p.lock), h, event.Index, s.historyBudget())
+		s.history.AddUnmarked(historyName(entry.lock), h, event.Index, s.historyBudget())
 		return
 	}
 	budget := lockhistory.Budget{Share: s.historyBudget(), ForMonitored: monitoredJobsBudget}
-	name := historyName(p.lock)
+	name := historyName(entry.lock)
 	switch {
 	case !staysClosed:
 		s.history.Add(name, h, monitoring, event.Index, budget)
@@ -112,9 +112,9 @@ func (s *State) recordEnd(l *lease, p *lockEntry, how endCause, staysClosed bool
 }
 
 // recordOpening lets the history forget a lock as any other, once its last lock-delay has ended.
-func (s *State) recordOpening(l *lockRecord) {
-	if l.firstClosingDelay() == nil {
-		s.history.Open(historyName(l.name))
+func (s *State) recordOpening(lock *lockRecord) {
+	if lock.firstClosingDelay() == nil {
+		s.history.Open(historyName(lock.name))
 	}
 }
 
@@ -191,10 +191,10 @@ func (s *replicatedState) historiesIn(in hashRanges) iter.Seq[*lockhistory.Lock]
 }
 
 // moveHistories moves the histories of the locks in the ranges.
-func (c *moveSplit) moveHistories() {
-	for _, l := range slices.Collect(c.stayingState.historiesIn(c.ranges)) {
-		c.stayingState.history.Remove(l)
-		c.movingState.history.Put(*l)
+func (split *moveSplit) moveHistories() {
+	for _, l := range slices.Collect(split.stayingState.historiesIn(split.ranges)) {
+		split.stayingState.history.Remove(l)
+		split.movingState.history.Put(*l)
 	}
 }
 

@@ -19,14 +19,14 @@ func lessByLockAndToken(a, b *lockEntry) bool {
 
 // indexJobHolder maintains the index of the holders whose overdue_after monitors their job. A holder that replaces an
 // earlier version of itself may have lost that key, but never all of its metadata.
-func (s *State) indexJobHolder(p *lockEntry, change int) {
-	if len(p.metadata) == 0 || p.isWaiting() {
+func (s *State) indexJobHolder(entry *lockEntry, change int) {
+	if len(entry.metadata) == 0 || entry.isWaiting() {
 		return
 	}
-	if change == indexed && p.monitoring().Monitors() {
-		s.derived.jobHolders.Set(p)
+	if change == indexed && entry.monitoring().Monitors() {
+		s.derived.jobHolders.Set(entry)
 		s.derived.firstRuns = nil
-	} else if _, wasIndexed := s.derived.jobHolders.Delete(p); wasIndexed {
+	} else if _, wasIndexed := s.derived.jobHolders.Delete(entry); wasIndexed {
 		s.derived.firstRuns = nil
 	}
 }
@@ -53,8 +53,8 @@ func (f *FirstRuns) All(yield func(lockhistory.FirstRun) bool) {
 	if f == nil {
 		return
 	}
-	for p := range oldestJobHolders(f.holders, lockName{}) {
-		if run := p.asFirstRun(); !f.monitored.Has(run.Name) && !yield(run) {
+	for entry := range oldestJobHolders(f.holders, lockName{}) {
+		if run := entry.asFirstRun(); !f.monitored.Has(run.Name) && !yield(run) {
 			return
 		}
 	}
@@ -66,8 +66,8 @@ func (s *State) firstRunsFrom(first lockName) iter.Seq[lockhistory.FirstRun] {
 		if s.followsOldRule(oldNoFirstRuns) {
 			return
 		}
-		for p := range oldestJobHolders(s.derived.jobHolders, first) {
-			if run := p.asFirstRun(); !s.isMonitored(run.Name) && !yield(run) {
+		for entry := range oldestJobHolders(s.derived.jobHolders, first) {
+			if run := entry.asFirstRun(); !s.isMonitored(run.Name) && !yield(run) {
 				return
 			}
 		}
@@ -76,28 +76,28 @@ func (s *State) firstRunsFrom(first lockName) iter.Seq[lockhistory.FirstRun] {
 
 // firstRunOf returns the first run of a lock, if it is in one.
 func (s *State) firstRunOf(name lockName) (run lockhistory.FirstRun, found bool) {
-	p := firstOf(oldestJobHolders(s.derived.jobHolders, name))
-	if p == nil || p.lock != name || s.followsOldRule(oldNoFirstRuns) {
+	entry := firstOf(oldestJobHolders(s.derived.jobHolders, name))
+	if entry == nil || entry.lock != name || s.followsOldRule(oldNoFirstRuns) {
 		return run, false
 	}
-	return p.asFirstRun(), !s.isMonitored(historyName(name))
+	return entry.asFirstRun(), !s.isMonitored(historyName(name))
 }
 
 // oldestJobHolders yields the oldest holder of each lock in an index, beginning at a name.
 func oldestJobHolders(index *btree.BTreeG[*lockEntry], first lockName) iter.Seq[*lockEntry] {
 	return func(yield func(*lockEntry) bool) {
 		var last lockName
-		for p := range itemsFrom(index, &lockEntry{lock: first}) {
-			if p.lock != last && !yield(p) {
+		for entry := range itemsFrom(index, &lockEntry{lock: first}) {
+			if entry.lock != last && !yield(entry) {
 				return
 			}
-			last = p.lock
+			last = entry.lock
 		}
 	}
 }
 
-func (p *lockEntry) asFirstRun() lockhistory.FirstRun {
+func (entry *lockEntry) asFirstRun() lockhistory.FirstRun {
 	return lockhistory.FirstRun{
-		Name: historyName(p.lock), AcquiredAtMs: p.grantedAtMillis, OverdueAfter: p.monitoring().Text(),
+		Name: historyName(entry.lock), AcquiredAtMs: entry.grantedAtMillis, OverdueAfter: entry.monitoring().Text(),
 	}
 }

@@ -17,17 +17,17 @@ import (
 const monitoredJobsBudget = lockhistory.ClusterBudget / 4
 
 // monitoringOf returns what the end of a hold says about the monitoring of its job.
-func (s *State) monitoringOf(p *lockEntry) lockhistory.Monitoring {
+func (s *State) monitoringOf(entry *lockEntry) lockhistory.Monitoring {
 	if s.followsOldRule(oldNoMonitoredJobs) {
 		return lockhistory.Monitoring{}
 	}
-	return p.monitoring()
+	return entry.monitoring()
 }
 
 // monitoring returns what a holder's metadata says about its job. If it has both spellings of the key, the one with
 // the underscore counts.
-func (p *lockEntry) monitoring() (m lockhistory.Monitoring) {
-	for _, pair := range p.metadata {
+func (entry *lockEntry) monitoring() (m lockhistory.Monitoring) {
+	for _, pair := range entry.metadata {
 		switch pair.key {
 		case "overdue_after":
 			return lockhistory.OverdueAfter(pair.value)
@@ -39,11 +39,11 @@ func (p *lockEntry) monitoring() (m lockhistory.Monitoring) {
 }
 
 // isNoRun reports whether a holder that ends without an exit status has only kept the job out.
-func (s *State) isNoRun(l *lease, p *lockEntry, end leasepb.EventType) bool {
+func (s *State) isNoRun(l *lease, entry *lockEntry, end leasepb.EventType) bool {
 	if s.followsOldRule(oldFreezesAreRuns) {
 		return false
 	}
-	isMonitored, marks := s.isMonitored(historyName(p.lock)), p.marks()
+	isMonitored, marks := s.isMonitored(historyName(entry.lock)), entry.marks()
 	if s.followsOldRule(oldManualRunsAreFreezes) {
 		return l.isLong() || isMonitored && !marks.HasOverdueAfter()
 	}
@@ -51,14 +51,14 @@ func (s *State) isNoRun(l *lease, p *lockEntry, end leasepb.EventType) bool {
 		marks = marks.WithoutHolderMark()
 	}
 	holder := holderkind.Holder{
-		Owner: p.owner, TTL: milliseconds(l.ttlMillis), IsLong: l.isLong(), Marks: withHold(marks, l.holdMillis),
+		Owner: entry.owner, TTL: milliseconds(l.ttlMillis), IsLong: l.isLong(), Marks: withHold(marks, l.holdMillis),
 		HasLeftWithoutStatus: end == leasepb.EventType_EVENT_RELEASED,
 	}
 	// The history does not know the mode and the TTL that the job asks for. But the scheduled runs of a monitored job
 	// send overdue_after, so a reader or a lease of a day without it is none of them.
 	job := holderkind.Job{
 		IsMonitored:   isMonitored,
-		HasOtherMode:  isMonitored && !marks.HasOverdueAfter() && p.mode == modeShared,
+		HasOtherMode:  isMonitored && !marks.HasOverdueAfter() && entry.mode == modeShared,
 		MayAskForADay: !isMonitored || marks.HasOverdueAfter(),
 	}
 	return holderkind.Of(holder, job) != holderkind.Run

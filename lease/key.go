@@ -204,23 +204,23 @@ func (s *State) isUndone(k *keyRecord) bool {
 	case k.replayRule != replayWhileHeld:
 		return k.state == keyVoid
 	}
-	return !slices.ContainsFunc(k.lockEntries, func(p *lockEntry) bool {
-		isLeftHere := s.isStillHeld(p) && (k.state != keyVoid || s.wasMissedByCancel(k, p))
-		return isLeftHere || !s.ownsNamespace(p.lock.namespace)
+	return !slices.ContainsFunc(k.lockEntries, func(entry *lockEntry) bool {
+		isLeftHere := s.isStillHeld(entry) && (k.state != keyVoid || s.wasMissedByCancel(k, entry))
+		return isLeftHere || !s.ownsNamespace(entry.lock.namespace)
 	})
 }
 
 // wasMissedByCancel reports whether a holder still records a cancelled request. A move can bring such a holder
 // here before the Cancel has reached its group.
 func (s *State) wasMissedByCancel(k *keyRecord, granted *lockEntry) bool {
-	isOfRequest := func(w trackedAttempt) bool { return w.attemptID.sessionKey() == k.hash }
+	isOfRequest := func(attempt trackedAttempt) bool { return attempt.attemptID.sessionKey() == k.hash }
 	return !s.followsOldRule(oldMissedCancel) &&
 		slices.ContainsFunc(s.mustLockEntry(granted.lease, granted.lock).recipients, isOfRequest)
 }
 
 func (s *State) isStillHeld(granted *lockEntry) bool {
-	p := s.lockEntry(granted.lease, granted.lock)
-	return p != nil && p.token == granted.token
+	entry := s.lockEntry(granted.lease, granted.lock)
+	return entry != nil && entry.token == granted.token
 }
 
 // repeatCommand answers a command that has a record.
@@ -238,8 +238,8 @@ func (s *State) repeatCommand(action keyAction, op operation, k *keyRecord) *lea
 }
 
 // isKeyReused reports whether another attempt brought the idempotency key of this one.
-func (s *State) isKeyReused(of ID, w *trackedAttempt) bool {
-	return w.keyHash != nil && s.isKeyOfOther(s.keyRecord(w.keyRef(of).homeHash, *w.keyHash), w.attemptID)
+func (s *State) isKeyReused(of ID, attempt *trackedAttempt) bool {
+	return attempt.keyHash != nil && s.isKeyOfOther(s.keyRecord(attempt.keyRef(of).homeHash, *attempt.keyHash), attempt.attemptID)
 }
 
 // isKeyOfOther reports whether another attempt than a has brought a key.

@@ -123,14 +123,14 @@ func (s *State) setKeyRecord(k *keyRecord) {
 // withoutMetadata returns the entries without their metadata, which no answer has. Otherwise the
 // keys of released locks could need far more memory than the locks that a group may have.
 func withoutMetadata(entries []*lockEntry) []*lockEntry {
-	hasMetadata := func(p *lockEntry) bool { return len(p.metadata) > 0 }
+	hasMetadata := func(entry *lockEntry) bool { return len(entry.metadata) > 0 }
 	if !slices.ContainsFunc(entries, hasMetadata) {
 		return entries
 	}
 	entries = slices.Clone(entries)
-	for i, p := range entries {
-		if hasMetadata(p) {
-			short := *p
+	for i, entry := range entries {
+		if hasMetadata(entry) {
+			short := *entry
 			short.metadata = nil
 			entries[i] = &short
 		}

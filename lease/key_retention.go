@@ -90,14 +90,14 @@ func newRetentionIndex() retentionIndex {
 	return retentionIndex{unstarted: newOrderedTree(less), running: newOrderedTree(less)}
 }
 
-func (x retentionIndex) clone() retentionIndex {
-	return retentionIndex{unstarted: x.unstarted.Copy(), running: x.running.Copy()}
+func (index retentionIndex) clone() retentionIndex {
+	return retentionIndex{unstarted: index.unstarted.Copy(), running: index.running.Copy()}
 }
 
-func (x retentionIndex) update(ref keyRef, r retention, change int64) {
-	tree, item := x.unstarted, retainedRef{order: r.serial, keyRef: ref}
+func (index retentionIndex) update(ref keyRef, r retention, change int64) {
+	tree, item := index.unstarted, retainedRef{order: r.serial, keyRef: ref}
 	if r.isRunning() {
-		tree, item.order = x.running, int64(r.endsAt)
+		tree, item.order = index.running, int64(r.endsAt)
 	}
 	if change == indexed {
 		tree.Load(item) // it usually belongs at the end

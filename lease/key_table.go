@@ -186,10 +186,10 @@ func (k *keySummary) code(c *snapshotCodec) {
 	k.retention.code(c)
 }
 
-func (z *keySizes) code(c *snapshotCodec) {
-	c.codeNumber(&z.bytes)
-	c.codeNumber(&z.spareBytes)
-	c.codeNumber(&z.oldBytes)
+func (sizes *keySizes) code(c *snapshotCodec) {
+	c.codeNumber(&sizes.bytes)
+	c.codeNumber(&sizes.spareBytes)
+	c.codeNumber(&sizes.oldBytes)
 }
 
 func packKey(k *keyRecord, c *snapshotCodec) packedKey {
@@ -269,21 +269,21 @@ func (n *lockName) codePacked(c *snapshotCodec) {
 }
 
 // codePacked leaves out the lease if it is that of the key, as it is except after a forced release.
-func (p *lockEntry) codePacked(c *snapshotCodec, leaseOfKey ID) {
-	hasOtherLease := p.lease != leaseOfKey
+func (entry *lockEntry) codePacked(c *snapshotCodec, leaseOfKey ID) {
+	hasOtherLease := entry.lease != leaseOfKey
 	if c.codeFlags(&hasOtherLease); hasOtherLease {
-		c.codeBytes(p.lease[:])
+		c.codeBytes(entry.lease[:])
 	} else if c.isReading {
-		p.lease = leaseOfKey
+		entry.lease = leaseOfKey
 	}
-	p.lock.codePacked(c)
-	p.codeModeAndSlots(c)
-	c.codeNumber(&p.permits)
-	c.codeNumber(&p.permitLimit)
-	c.codeNumber(&p.token)
-	c.codeText(&p.owner)
-	codeSigned(c, &p.grantedAtMillis)
-	c.codeList(&p.metadata, (*metadataPair).code)
+	entry.lock.codePacked(c)
+	entry.codeModeAndSlots(c)
+	c.codeNumber(&entry.permits)
+	c.codeNumber(&entry.permitLimit)
+	c.codeNumber(&entry.token)
+	c.codeText(&entry.owner)
+	codeSigned(c, &entry.grantedAtMillis)
+	c.codeList(&entry.metadata, (*metadataPair).code)
 }
 
 // code writes the records to a snapshot, or reads them into the table.

@@ -148,8 +148,8 @@ func (c lockCounts) minus(o lockCounts) lockCounts {
 }
 
 func (s *State) countUses(id ID) (c lockCounts) {
-	for p := range s.lockEntriesOf(id, "") {
-		if p.isWaiting() {
+	for entry := range s.lockEntriesOf(id, "") {
+		if entry.isWaiting() {
 			c.queued++
 		} else {
 			c.held++

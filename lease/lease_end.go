@@ -154,50 +154,50 @@ func (s *State) endLockEntries(l *lease, namespace string, how endCause) {
 	// Intents are removed first: an intent on a held lock must not outlive the holder.
 	var intents []*intent
 	room := s.remainingReleases()
-	for x := range s.intentsOf(l.id, namespace) {
+	for in := range s.intentsOf(l.id, namespace) {
 		if len(intents) == room {
 			break
 		}
-		intents = append(intents, x)
+		intents = append(intents, in)
 	}
 	room -= len(intents)
 	s.scratch.releasedEntries = s.scratch.releasedEntries[:0]
-	for p := range s.lockEntriesOf(l.id, namespace) {
+	for entry := range s.lockEntriesOf(l.id, namespace) {
 		if len(s.scratch.releasedEntries) == room {
 			break
 		}
-		s.scratch.releasedEntries = append(s.scratch.releasedEntries, p)
+		s.scratch.releasedEntries = append(s.scratch.releasedEntries, entry)
 	}
 	entries := s.scratch.releasedEntries
 	held := entries[:0]
-	for _, p := range entries {
-		if !p.isWaiting() {
-			held = append(held, p)
-		} else if r := s.queuedRequest(p.arrivalNumber); r != nil { // nil if cancelled with another of its entries
+	for _, entry := range entries {
+		if !entry.isWaiting() {
+			held = append(held, entry)
+		} else if r := s.queuedRequest(entry.arrivalNumber); r != nil { // nil if cancelled with another of its entries
 			s.cancelRequestOfEndedLease(l, r, how)
 		}
 	}
-	for _, x := range intents {
-		s.resolveIntent(l, x, false, nil)
-		if x.alreadyHeld {
+	for _, in := range intents {
+		s.resolveIntent(l, in, false, nil)
+		if in.alreadyHeld {
 			continue
 		}
 		// The home group may have committed the transaction, and the client may use the lock, although Finish has not
 		// arrived here. The token therefore counts as granted (S6), and a lock-delay applies as for a holder (R14).
 		if !s.followsOldRule(oldUncountedIntents) {
-			s.mutableLock(x.lock).lastToken = x.token
+			s.mutableLock(in.lock).lastToken = in.token
 		}
 		if how.lockDelayMillis > 0 {
 			s.nextNumber()
-			s.startLockDelay(s.mutableLock(x.lock), &x.lockEntry, how.lockDelayMillis)
+			s.startLockDelay(s.mutableLock(in.lock), &in.lockEntry, how.lockDelayMillis)
 		}
 	}
 	s.noteForcedGrants(l, held, how)
 	if how.eventType == leasepb.EventType_EVENT_EXPIRED {
 		how.reason = "" // the type of the event says it
 	}
-	for _, p := range held {
-		s.removeHolder(l, p, how)
+	for _, entry := range held {
+		s.removeHolder(l, entry, how)
 	}
 	s.scratch.releasedEntries = held
 }

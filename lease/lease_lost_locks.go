@@ -57,11 +57,11 @@ func (s *State) forgetRegainedLocks(l *lease) {
 		return
 	}
 	for _, lost := range l.lostLocks {
-		if p := s.lockEntry(l.id, lost.lock); p != nil && !p.isWaiting() {
-			if s.endsLoss(l, lost.lock, p.token) {
-				s.clearRecipients(p)
+		if entry := s.lockEntry(l.id, lost.lock); entry != nil && !entry.isWaiting() {
+			if s.endsLoss(l, lost.lock, entry.token) {
+				s.clearRecipients(entry)
 			}
-			s.forgetLostLock(l, lost.lock, p.token)
+			s.forgetLostLock(l, lost.lock, entry.token)
 		}
 	}
 }
@@ -140,14 +140,14 @@ func (s *State) LostLocks(id ID) (lost []*leasepb.LostLock, total int) {
 	if l == nil {
 		return nil, 0
 	}
-	for _, o := range slices.Backward(l.lostLocks[max(0, len(l.lostLocks)-MaxListed):]) {
-		lost = append(lost, o.message(id))
+	for _, lock := range slices.Backward(l.lostLocks[max(0, len(l.lostLocks)-MaxListed):]) {
+		lost = append(lost, lock.message(id))
 	}
 	return lost, len(l.lostLocks)
 }
 
-func (o *lostLock) message(id ID) *leasepb.LostLock {
-	return &leasepb.LostLock{Lease: id[:], Lock: o.lock.lockRefMessage(), Token: o.token, Reason: o.reason}
+func (lost *lostLock) message(id ID) *leasepb.LostLock {
+	return &leasepb.LostLock{Lease: id[:], Lock: lost.lock.lockRefMessage(), Token: lost.token, Reason: lost.reason}
 }
 
 // timeToStopMillis returns for how long the holder of a lease may continue to work without another response.
@@ -182,7 +182,7 @@ func (cmd endLostLeases) apply(s *State) *leasepb.Result {
 	s.invalidateAllTickets() // no Drop will come from the lost group
 	// The votes that pending transactions got in the lost namespaces do not count any more.
 	s.abortTransactions(slices.DeleteFunc(s.transactions.Items(), func(t *transaction) bool {
-		return !t.isPending() || !slices.ContainsFunc(t.requestedLocks, func(w requestedLock) bool { return lost.containsHash(HashNamespace(w.lock.namespace)) })
+		return !t.isPending() || !slices.ContainsFunc(t.requestedLocks, func(requested requestedLock) bool { return lost.containsHash(HashNamespace(requested.lock.namespace)) })
 	}))
 	for _, k := range remoteNamespaceKeysIn(s.derived.remoteNamespaces, lost) {
 		if l := s.liveLease(k.lease); l != nil && s.remainingReleases() > 0 {

@@ -44,9 +44,9 @@ func (list namespaceList) len() int {
 	return list.tree.Len()
 }
 
-func (list namespaceList) get(namespace string) (f remoteNamespace, found bool) {
+func (list namespaceList) get(namespace string) (ns remoteNamespace, found bool) {
 	if list.tree == nil {
-		return f, false
+		return ns, false
 	}
 	return list.tree.Get(remoteNamespace{namespace: namespace})
 }
@@ -58,8 +58,8 @@ func (list namespaceList) contains(namespace string) bool {
 
 // isOpenUnder reports whether the list has a namespace under the given number, and it is not closed.
 func (list namespaceList) isOpenUnder(namespace string, number uint64) bool {
-	f, found := list.get(namespace)
-	return found && f.decisionNumber == number && !f.isClosed
+	ns, found := list.get(namespace)
+	return found && ns.decisionNumber == number && !ns.isClosed
 }
 
 // all yields the namespaces in order of name.
@@ -70,19 +70,19 @@ func (list namespaceList) all(yield func(remoteNamespace) bool) {
 }
 
 func (list namespaceList) names() (names []string) {
-	for f := range list.all {
-		names = append(names, f.namespace)
+	for ns := range list.all {
+		names = append(names, ns.namespace)
 	}
 	return names
 }
 
-// with returns the list with f in place of any item for the same namespace.
-func (list namespaceList) with(f remoteNamespace) namespaceList {
+// with returns the list with ns in place of any item for the same namespace.
+func (list namespaceList) with(ns remoteNamespace) namespaceList {
 	if list.tree == nil {
-		return newNamespaceList([]remoteNamespace{f})
+		return newNamespaceList([]remoteNamespace{ns})
 	}
 	changed := list.tree.Copy()
-	changed.Set(f)
+	changed.Set(ns)
 	return namespaceList{changed}
 }
 
@@ -90,7 +90,7 @@ func (list namespaceList) with(f remoteNamespace) namespaceList {
 // unchanged.
 func (list namespaceList) withNumber(number uint64, namespaces ...string) namespaceList {
 	for _, namespace := range namespaces {
-		if f, found := list.get(namespace); !found || f.decisionNumber < number {
+		if ns, found := list.get(namespace); !found || ns.decisionNumber < number {
 			list = list.with(remoteNamespace{namespace: namespace, decisionNumber: number})
 		}
 	}
@@ -115,8 +115,8 @@ func newNamespaceList(items []remoteNamespace) namespaceList {
 		return namespaceList{}
 	}
 	tree := btree.NewBTreeGOptions(lessRemoteNamespace, btree.Options{Degree: namespaceListDegree, NoLocks: true})
-	for _, f := range items {
-		tree.Load(f)
+	for _, ns := range items {
+		tree.Load(ns)
 	}
 	return namespaceList{tree}
 }
@@ -138,7 +138,7 @@ func (l *lease) listsNamespace(namespace string) bool { return l.remoteNamespace
 
 // listNamespace adds a namespace to the list of a mutable lease, or raises its number there.
 func (s *State) listNamespace(l *lease, namespace string, number uint64) {
-	if f, found := l.remoteNamespaces.get(namespace); !found || s.numberPrecedes(f.decisionNumber, number) {
+	if ns, found := l.remoteNamespaces.get(namespace); !found || s.numberPrecedes(ns.decisionNumber, number) {
 		l.remoteNamespaces = l.remoteNamespaces.with(remoteNamespace{namespace: namespace, decisionNumber: number})
 	}
 	s.indexListedNamespace(l, namespace, indexed)
@@ -193,8 +193,8 @@ func (s *State) namespaceIndexOf(l *lease) *btree.BTreeG[remoteNamespaceKey] {
 }
 
 func (s *State) indexRemoteNamespaces(l *lease, change int) {
-	for f := range l.remoteNamespaces.all {
-		s.indexListedNamespace(l, f.namespace, change)
+	for ns := range l.remoteNamespaces.all {
+		s.indexListedNamespace(l, ns.namespace, change)
 	}
 }
 

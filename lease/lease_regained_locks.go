@@ -41,10 +41,10 @@ func (cmd keepGrants) ownership(s *State) ownership {
 func (cmd keepGrants) apply(s *State) *leasepb.Result {
 	result := &leasepb.Result{}
 	for _, g := range cmd.Grants {
-		p := s.lockEntry(IDFromBytes(cmd.Lease), lockName{namespace: g.Namespace, lock: g.Lock})
-		if p != nil && p.token == g.Token {
-			s.clearRecipients(p)
-			result.Grants = append(result.Grants, p.grantMessage())
+		entry := s.lockEntry(IDFromBytes(cmd.Lease), lockName{namespace: g.Namespace, lock: g.Lock})
+		if entry != nil && entry.token == g.Token {
+			s.clearRecipients(entry)
+			result.Grants = append(result.Grants, entry.grantMessage())
 		}
 	}
 	return result

@@ -203,8 +203,8 @@ func (s *State) acquireInLockGroup(cmd *leasepb.Acquire) *leasepb.Result {
 	if cmd.Supersede && cmd.Registration == nil {
 		return s.refuseUnregistered() // Register refuses a lease that has ended, before it cancels anything (R33)
 	}
-	if x := s.ownUndecidedIntent(id, cmd.Locks); x != nil {
-		return refuseReserved(x)
+	if in := s.ownUndecidedIntent(id, cmd.Locks); in != nil {
+		return refuseReserved(in)
 	}
 	return s.applyAcquire(cmd, id, false)
 }
@@ -214,9 +214,9 @@ func (s *State) acquireInLockGroup(cmd *leasepb.Acquire) *leasepb.Result {
 // each lock, and must not store values that the commit would overwrite (R28).
 func (s *State) ownUndecidedIntent(id ID, locks []*leasepb.LockRequest) *intent {
 	for _, r := range locks {
-		l := s.lockRecord(lockName{namespace: r.Namespace, lock: r.Lock})
-		if len(l.reservation()) > 0 && l.intent.lease == id {
-			return l.intent
+		lock := s.lockRecord(lockName{namespace: r.Namespace, lock: r.Lock})
+		if len(lock.reservation()) > 0 && lock.intent.lease == id {
+			return lock.intent
 		}
 	}
 	return nil

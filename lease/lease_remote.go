@@ -54,8 +54,8 @@ func (s *State) removeEmptyRemoteLeases() {
 // removeEmptyNamespace removes a namespace from the list of a remote lease, and reports it. The
 // record goes with the last one.
 func (s *State) removeEmptyNamespace(l *lease, namespace string) {
-	if f, found := l.remoteNamespaces.get(namespace); found {
-		report := EmptyRemoteLease{Lease: l.id, Namespace: namespace, DecisionNumber: f.decisionNumber}
+	if ns, found := l.remoteNamespaces.get(namespace); found {
+		report := EmptyRemoteLease{Lease: l.id, Namespace: namespace, DecisionNumber: ns.decisionNumber}
 		s.outcome.EmptyRemoteLeases = append(s.outcome.EmptyRemoteLeases, report)
 		s.removeRegistration(l.id, namespace)
 	}
@@ -132,15 +132,15 @@ func (cmd remoteLeasesEmpty) apply(s *State) *leasepb.Result {
 }
 
 // Listed reports whether a lease with its home here lists a namespace under the decision
-// number of d. asking reports whether a pending transaction asks for a lock there: the
+// number in the report. asking reports whether a pending transaction asks for a lock there: the
 // namespace then stays on the list (R11).
-func (s *State) Listed(d EmptyRemoteLease) (listed, asking bool) {
-	l := s.liveLease(d.Lease)
-	if l == nil || l.isRemote || !l.remoteNamespaces.isOpenUnder(d.Namespace, d.DecisionNumber) {
+func (s *State) Listed(report EmptyRemoteLease) (listed, asking bool) {
+	l := s.liveLease(report.Lease)
+	if l == nil || l.isRemote || !l.remoteNamespaces.isOpenUnder(report.Namespace, report.DecisionNumber) {
 		return false, false
 	}
 	for t := range s.pendingTransactionsOf(l) {
-		if t.includesNamespace(d.Namespace) {
+		if t.includesNamespace(report.Namespace) {
 			return true, true
 		}
 	}
@@ -187,8 +187,8 @@ func (cmd dropRemoteLease) apply(s *State) *leasepb.Result {
 
 // HasIntents reports whether a transaction of a lease has intents in this group.
 func (s *State) HasIntents(t TransactionID, of ID) bool {
-	for x := range s.intentsOf(of, "") {
-		if x.transactionID == t {
+	for in := range s.intentsOf(of, "") {
+		if in.transactionID == t {
 			return true
 		}
 	}

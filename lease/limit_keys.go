@@ -49,10 +49,10 @@ type keySizes struct {
 	oldBytes   int64 // in the room for locks, under oldKeysAmongLocks
 }
 
-func (z *keySizes) add(other keySizes, sign int64) {
-	z.bytes += sign * other.bytes
-	z.spareBytes += sign * other.spareBytes
-	z.oldBytes += sign * other.oldBytes
+func (sizes *keySizes) add(other keySizes, sign int64) {
+	sizes.bytes += sign * other.bytes
+	sizes.spareBytes += sign * other.spareBytes
+	sizes.oldBytes += sign * other.oldBytes
 }
 
 func (k *keyRecord) sizes() keySizes {
@@ -61,8 +61,8 @@ func (k *keyRecord) sizes() keySizes {
 		return keySizes{bytes: keyBytes + k.successor.sizeBytes(), oldBytes: oldKeyBytes}
 	}
 	size, oldSize := keyBytes, oldKeyBytes+lockEntryBytes*int64(len(k.lockEntries))
-	for _, p := range k.lockEntries {
-		size += keyEntryBytes + len(p.lock.namespace) + len(p.lock.lock) + len(p.owner) + int(p.slots.packedBytes())
+	for _, entry := range k.lockEntries {
+		size += keyEntryBytes + len(entry.lock.namespace) + len(entry.lock.lock) + len(entry.owner) + int(entry.slots.packedBytes())
 	}
 	for _, name := range k.notHeldLocks {
 		size += 2 + len(name.namespace) + len(name.lock)
@@ -177,7 +177,7 @@ func (k *keyRecord) notHeldAmong(named []*leasepb.ReleaseRef) (notHeld []lockNam
 	}
 	for _, r := range named {
 		name := lockName{namespace: r.Namespace, lock: r.Lock}
-		wasReleased := slices.ContainsFunc(k.lockEntries, func(p *lockEntry) bool { return p.lock == name })
+		wasReleased := slices.ContainsFunc(k.lockEntries, func(entry *lockEntry) bool { return entry.lock == name })
 		if !wasReleased && !slices.Contains(k.remoteNamespaces, r.Namespace) {
 			notHeld = append(notHeld, name)
 		}
@@ -193,12 +193,12 @@ func (s *State) endedNothing(result *leasepb.Result) bool {
 // endsNothing reports whether a forced release would succeed without ending a holder, an intent or a lock-delay. Unlike
 // other releases it may still close the lock, so that a refusal must come before it is applied.
 func (cmd forceRelease) endsNothing(s *State) bool {
-	l := s.lockRecord(lockNameOf(cmd.Lock))
-	if cmd.Token != 0 || l == nil {
+	lock := s.lockRecord(lockNameOf(cmd.Lock))
+	if cmd.Token != 0 || lock == nil {
 		return cmd.Token == 0
 	}
-	opensLock := cmd.LockDelayMs != nil && *cmd.LockDelayMs == 0 && (l.firstClosingDelay() != nil || l.barrier != nil)
-	return l.holders.len() == 0 && l.intent == nil && !opensLock
+	opensLock := cmd.LockDelayMs != nil && *cmd.LockDelayMs == 0 && (lock.firstClosingDelay() != nil || lock.barrier != nil)
+	return lock.holders.len() == 0 && lock.intent == nil && !opensLock
 }
 
 // A refusal for keys has no code of its own, so the node that serves the client recognizes it by how its detail begins.

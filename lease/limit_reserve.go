@@ -43,8 +43,8 @@ func (s *State) fitsIntoReserve(g growth, usedBytes int64) bool {
 		return s.isNamespaceBelow(g.home, small)
 	}
 	checked := ""
-	for _, w := range g.locks {
-		namespace := w.lock.namespace
+	for _, requested := range g.locks {
+		namespace := requested.lock.namespace
 		if !s.ownsNamespace(namespace) {
 			namespace = g.home // only the lease and its transaction grow in this group
 		}
@@ -94,22 +94,22 @@ func (s *State) isNamespaceBelow(namespace string, limit int64) bool {
 			}
 		}
 	}
-	for l := range itemsFrom(s.locks, &lockRecord{name: lockName{namespace: namespace}}) {
-		if size >= limit || l.name.namespace != namespace {
+	for lock := range itemsFrom(s.locks, &lockRecord{name: lockName{namespace: namespace}}) {
+		if size >= limit || lock.name.namespace != namespace {
 			break
 		}
-		size += l.slots.sizeBytes() + lockDelayBytes*int64(len(l.lockDelays))
-		if l.rank() != nil {
-			size += l.rank().sizeBytes() + lockDelayBytes
+		size += lock.slots.sizeBytes() + lockDelayBytes*int64(len(lock.lockDelays))
+		if lock.rank() != nil {
+			size += lock.rank().sizeBytes() + lockDelayBytes
 		}
-		if l.intent != nil {
-			size += l.intent.sizeBytes()
+		if lock.intent != nil {
+			size += lock.intent.sizeBytes()
 		}
-		for p := range l.allEntries {
-			if p.isWaiting() {
+		for entry := range lock.allEntries {
+			if entry.isWaiting() {
 				size += queuedRequestBytes
 			}
-			if size += p.sizeBytes(); size >= limit {
+			if size += entry.sizeBytes(); size >= limit {
 				return false
 			}
 		}

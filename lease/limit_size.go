@@ -61,8 +61,8 @@ func (l *lease) sizeBytes() int64 {
 	return leaseBytes + int64(len(l.owner)+len(l.madeBy)) + metadataBytes(l.metadata)
 }
 
-func (p *lockEntry) sizeBytes() int64 {
-	return lockEntryBytes + int64(len(p.lock.lock)+len(p.owner)) + metadataBytes(p.metadata) + p.slots.sizeBytes()
+func (entry *lockEntry) sizeBytes() int64 {
+	return lockEntryBytes + int64(len(entry.lock.lock)+len(entry.owner)) + metadataBytes(entry.metadata) + entry.slots.sizeBytes()
 }
 
 func (r *queuedRequest) sizeBytes() int64 {
@@ -85,9 +85,9 @@ func metadataBytes(pairs []metadataPair) (n int64) {
 
 func (s *State) computeRecordBytes() (n int64) {
 	s.leases.Scan(func(l *lease) bool { n += l.sizeBytes(); return true })
-	s.locks.Scan(func(l *lockRecord) bool { n += l.slots.sizeBytes(); return true })
-	s.derived.lockEntries.Scan(func(p *lockEntry) bool { n += p.sizeBytes(); return true })
-	s.derived.intents.Scan(func(x *intent) bool { n += x.sizeBytes(); return true })
+	s.locks.Scan(func(lock *lockRecord) bool { n += lock.slots.sizeBytes(); return true })
+	s.derived.lockEntries.Scan(func(entry *lockEntry) bool { n += entry.sizeBytes(); return true })
+	s.derived.intents.Scan(func(in *intent) bool { n += in.sizeBytes(); return true })
 	s.queuedRequests.Scan(func(r *queuedRequest) bool { n += r.sizeBytes(); return true })
 	s.transactions.Scan(func(t *transaction) bool { n += t.sizeBytes(); return true })
 	return n

@@ -104,17 +104,17 @@ func (s *State) HasUnfinishedWork() bool { return s.derived.unfinishedWork.Len()
 
 // addUnfinishedLock records that grantAvailableLocks has not reached the end of a lock's
 // queue.
-func (s *State) addUnfinishedLock(l *lockRecord) {
-	if l.unfinishedNumber == 0 {
-		l.unfinishedNumber = s.nextNumber()
-		s.derived.unfinishedWork.Set(l.unfinishedWork())
+func (s *State) addUnfinishedLock(lock *lockRecord) {
+	if lock.unfinishedNumber == 0 {
+		lock.unfinishedNumber = s.nextNumber()
+		s.derived.unfinishedWork.Set(lock.unfinishedWork())
 	}
 }
 
-func (s *State) removeUnfinishedLock(l *lockRecord) {
-	if l.unfinishedNumber != 0 {
-		s.derived.unfinishedWork.Delete(l.unfinishedWork())
-		l.unfinishedNumber = 0
+func (s *State) removeUnfinishedLock(lock *lockRecord) {
+	if lock.unfinishedNumber != 0 {
+		s.derived.unfinishedWork.Delete(lock.unfinishedWork())
+		lock.unfinishedNumber = 0
 	}
 }
 
@@ -128,20 +128,20 @@ func (continueUnfinished) validate() string { return "" }
 // of the entry.
 func (continueUnfinished) apply(s *State) *leasepb.Result {
 	var unfinished []unfinishedWork
-	for m := range s.derived.unfinishedWork.Scan {
-		if unfinished = append(unfinished, m); len(unfinished) >= s.remainingReleases() {
+	for work := range s.derived.unfinishedWork.Scan {
+		if unfinished = append(unfinished, work); len(unfinished) >= s.remainingReleases() {
 			break
 		}
 	}
-	for _, m := range unfinished {
+	for _, work := range unfinished {
 		switch {
 		case s.remainingReleases() == 0:
 			return &leasepb.Result{}
-		case m.lock == lockName{}:
-			s.releaseEndedLease(s.mustMutableLease(m.lease))
+		case work.lock == lockName{}:
+			s.releaseEndedLease(s.mustMutableLease(work.lease))
 		default:
 			s.countTouchedRecords(1)
-			s.scheduleRecheck(s.mutableLock(m.lock))
+			s.scheduleRecheck(s.mutableLock(work.lock))
 		}
 	}
 	return &leasepb.Result{}

@@ -79,38 +79,38 @@ type lockRecord struct {
 // lockRecord returns the record of a lock for reading, or nil.
 func (s *State) lockRecord(name lockName) *lockRecord {
 	s.scratch.lookupKeys.lock.name = name
-	l, _ := s.locks.GetHint(&s.scratch.lookupKeys.lock, &s.scratch.hints.lock)
-	return l
+	lock, _ := s.locks.GetHint(&s.scratch.lookupKeys.lock, &s.scratch.hints.lock)
+	return lock
 }
 
 // mutableLock returns the record of a lock for a change, and creates it if there is none.
 // The lock gets a new index, by which a blocking read notices the change. That is no index of the raft log.
 func (s *State) mutableLock(name lockName) *lockRecord {
-	l := s.mutableLockSameIndex(name)
-	s.noteLockChange(l)
-	return l
+	lock := s.mutableLockSameIndex(name)
+	s.noteLockChange(lock)
+	return lock
 }
 
 // mutableLockSameIndex is mutableLock for changes that clients cannot see.
 func (s *State) mutableLockSameIndex(name lockName) *lockRecord {
-	l := s.lockRecord(name)
+	lock := s.lockRecord(name)
 	switch {
-	case l == nil:
+	case lock == nil:
 		n := s.mutableNamespace(name.namespace)
 		n.lockCount++
 		name.namespace = n.name // all locks of a namespace share one string
-		l = &lockRecord{name: name, lastToken: s.indexOfRemovedLock(name), generation: s.generation}
-		s.locks.SetHint(l, &s.scratch.hints.lock)
-	case l.generation != s.generation:
-		clone := *l
-		clone.holders = l.holders.clone()
-		clone.queue = l.queue.clone()
-		clone.slots = l.slots.clone()
+		lock = &lockRecord{name: name, lastToken: s.indexOfRemovedLock(name), generation: s.generation}
+		s.locks.SetHint(lock, &s.scratch.hints.lock)
+	case lock.generation != s.generation:
+		clone := *lock
+		clone.holders = lock.holders.clone()
+		clone.queue = lock.queue.clone()
+		clone.slots = lock.slots.clone()
 		clone.generation = s.generation
-		l = &clone
-		s.locks.Set(l)
+		lock = &clone
+		s.locks.Set(lock)
 	}
-	return l
+	return lock
 }
 
 // isUnused reports whether the record of the lock can be deleted.
@@ -219,10 +219,10 @@ func (l *lockRecord) isLimitUndecided() bool {
 }
 
 // scheduleRecheck makes grantAvailableLocks examine the lock at the end of the entry.
-func (s *State) scheduleRecheck(l *lockRecord) {
-	if !l.recheckScheduled {
-		l.recheckScheduled = true
-		s.scratch.locksToRecheck = append(s.scratch.locksToRecheck, l)
+func (s *State) scheduleRecheck(lock *lockRecord) {
+	if !lock.recheckScheduled {
+		lock.recheckScheduled = true
+		s.scratch.locksToRecheck = append(s.scratch.locksToRecheck, lock)
 	}
 }
 
@@ -232,26 +232,26 @@ func (s *State) scheduleRecheck(l *lockRecord) {
 func (s *State) grantAvailableLocks() {
 	// A granted request for several locks adds more of them to this list.
 	for i := 0; i < len(s.scratch.locksToRecheck); i++ {
-		l := s.scratch.locksToRecheck[i]
-		l.recheckScheduled = false
-		s.dropUnusedSlotTable(l)
-		if !s.grantFromQueue(l) {
-			s.addUnfinishedLock(l)
+		lock := s.scratch.locksToRecheck[i]
+		lock.recheckScheduled = false
+		s.dropUnusedSlotTable(lock)
+		if !s.grantFromQueue(lock) {
+			s.addUnfinishedLock(lock)
 			continue
 		}
-		s.removeUnfinishedLock(l)
+		s.removeUnfinishedLock(lock)
 		// A request that has left this queue for another alternative has scheduled the lock again.
-		if l.isUnused() && !l.recheckScheduled {
-			s.deleteLockRecord(l)
+		if lock.isUnused() && !lock.recheckScheduled {
+			s.deleteLockRecord(lock)
 		}
 	}
 	s.scratch.locksToRecheck = s.scratch.locksToRecheck[:0]
 	s.indexChangedLocks()
 }
 
-func (s *State) deleteLockRecord(l *lockRecord) {
-	s.locks.DeleteHint(l, &s.scratch.hints.lock)
-	n := s.mutableNamespace(l.name.namespace)
+func (s *State) deleteLockRecord(lock *lockRecord) {
+	s.locks.DeleteHint(lock, &s.scratch.hints.lock)
+	n := s.mutableNamespace(lock.name.namespace)
 	n.lockCount--
 	s.removeUnusedNamespace(n)
 }
@@ -260,19 +260,19 @@ func (s *State) deleteLockRecord(l *lockRecord) {
 // head still waits for other locks, the shared requests directly behind it are examined
 // too, because they do not delay it. Any other request blocks those behind it.
 // grantFromQueue returns false if the budget ends first.
-func (s *State) grantFromQueue(l *lockRecord) bool {
+func (s *State) grantFromQueue(lock *lockRecord) bool {
 	passed := uint64(0) // the arrival number of the last shared request that was skipped
-	if l.queue != nil {
-		passed = l.queue.passedArrival
+	if lock.queue != nil {
+		passed = lock.queue.passedArrival
 	}
 	for !s.isBudgetExhausted() {
 		s.countTouchedRecords(1)
-		entry := l.queue.nextCandidate(passed)
-		if entry != nil && l.exceedsLimit(entry) {
+		entry := lock.queue.nextCandidate(passed)
+		if entry != nil && lock.exceedsLimit(entry) {
 			s.refuseTooLarge(entry)
 			continue
 		}
-		if entry == nil || !l.hasRoomFor(entry.mode, entry.permits) {
+		if entry == nil || !lock.hasRoomFor(entry.mode, entry.permits) {
 			return true
 		}
 		r := s.mustQueuedRequest(entry.arrivalNumber)
@@ -285,7 +285,7 @@ func (s *State) grantFromQueue(l *lockRecord) bool {
 		default:
 			passed = entry.arrivalNumber
 			if !s.followsOldRule(oldQueueScan) {
-				l.queue.passedArrival = passed
+				lock.queue.passedArrival = passed
 			}
 		}
 	}
@@ -322,10 +322,10 @@ type lockIndexes struct {
 const removedIndexSlots = 4096
 
 // noteLockChange gives the lock a new index at the end of the entry.
-func (s *State) noteLockChange(l *lockRecord) {
-	if !l.changeNoted {
-		l.changeNoted = true
-		s.outcome.changedLocks = append(s.outcome.changedLocks, l)
+func (s *State) noteLockChange(lock *lockRecord) {
+	if !lock.changeNoted {
+		lock.changeNoted = true
+		s.outcome.changedLocks = append(s.outcome.changedLocks, lock)
 	}
 }
 
@@ -341,15 +341,15 @@ func (s *State) indexChangedLocks() {
 		s.nextNumber()
 	}
 	scratch.counterBefore = s.counter
-	for _, l := range changed[scratch.indexedCount:] {
-		l.changeNoted = false
+	for _, lock := range changed[scratch.indexedCount:] {
+		lock.changeNoted = false
 		if !hasOwnIndex {
 			continue
 		}
-		if l.isUnused() {
-			s.keepRemovedLockIndex(l.name)
+		if lock.isUnused() {
+			s.keepRemovedLockIndex(lock.name)
 		} else {
-			l.index = s.counter
+			lock.index = s.counter
 		}
 	}
 	scratch.indexedCount = len(changed)
@@ -393,17 +393,17 @@ func (s *State) indexOfRemovedLock(name lockName) uint64 {
 // see.
 func (s *State) LockIndex(namespace, name string) uint64 {
 	n := lockName{namespace: namespace, lock: name}
-	l := s.lockRecord(n)
-	if l == nil || s.followsOldRule(oldSharedIndex) {
+	lock := s.lockRecord(n)
+	if lock == nil || s.followsOldRule(oldSharedIndex) {
 		return s.indexOfRemovedLock(n)
 	}
-	return max(s.lockIndexes.least, l.index)
+	return max(s.lockIndexes.least, lock.index)
 }
 
 // ChangedLocks yields the locks that the entry has changed. A lock can come twice.
 func (o *Outcome) ChangedLocks(yield func(namespace, lock string) bool) {
-	for _, l := range o.changedLocks {
-		if !yield(l.name.namespace, l.name.lock) {
+	for _, record := range o.changedLocks {
+		if !yield(record.name.namespace, record.name.lock) {
 			return
 		}
 	}

@@ -60,10 +60,10 @@ func (l *lockRecord) lastDelayIfFull(limit int) (last *lockDelay) {
 	return last
 }
 
-func (c *lockDelay) expiryTimer() TimerChange {
+func (delay *lockDelay) expiryTimer() TimerChange {
 	return TimerChange{
-		ID:       TimerID{Kind: TimerLockDelay, Namespace: c.name.namespace, Lock: c.name.lock, Number: c.index},
-		Duration: milliseconds(c.delayMillis), Remaining: milliseconds(c.remainingMillis),
+		ID:       TimerID{Kind: TimerLockDelay, Namespace: delay.name.namespace, Lock: delay.name.lock, Number: delay.index},
+		Duration: milliseconds(delay.delayMillis), Remaining: milliseconds(delay.remainingMillis),
 	}
 }
 
@@ -78,51 +78,51 @@ func lessLockDelay(a, b *lockDelay) bool {
 
 // startLockDelay keeps the part of a holder or intent taken, under the last number of the
 // counter.
-func (s *State) startLockDelay(l *lockRecord, p *lockEntry, delayMillis int64) {
-	c := &lockDelay{index: s.counter, name: l.name, delayMillis: delayMillis, mode: p.mode}
+func (s *State) startLockDelay(lock *lockRecord, entry *lockEntry, delayMillis int64) {
+	delay := &lockDelay{index: s.counter, name: lock.name, delayMillis: delayMillis, mode: entry.mode}
 	limit := maxLockDelays
 	if s.followsOldRule(oldSingleLockDelay) {
-		c.mode, limit = modeExclusive, 1
+		delay.mode, limit = modeExclusive, 1
 	}
-	if c.mode == modePermit {
-		c.permits = p.permits
+	if delay.mode == modePermit {
+		delay.permits = entry.permits
 	}
-	if last := l.lastDelayIfFull(limit); last != nil {
-		c.delayMillis, c.permits = max(c.delayMillis, last.delayMillis), c.permits+last.permits
-		c.slots = last.slots
-		s.removeLockDelay(l, last)
+	if last := lock.lastDelayIfFull(limit); last != nil {
+		delay.delayMillis, delay.permits = max(delay.delayMillis, last.delayMillis), delay.permits+last.permits
+		delay.slots = last.slots
+		s.removeLockDelay(lock, last)
 	}
-	s.keepSlots(l, c, p.slots)
-	l.lockDelays = append(slices.Clip(l.lockDelays), c)
-	l.usedPermits += c.permits
-	l.countPermitEntry(c.mode, p.permitLimit)
-	l.resetPassedArrival()
-	s.indexLockDelay(c, indexed)
-	s.startTimer(c.expiryTimer())
+	s.keepSlots(lock, delay, entry.slots)
+	lock.lockDelays = append(slices.Clip(lock.lockDelays), delay)
+	lock.usedPermits += delay.permits
+	lock.countPermitEntry(delay.mode, entry.permitLimit)
+	lock.resetPassedArrival()
+	s.indexLockDelay(delay, indexed)
+	s.startTimer(delay.expiryTimer())
 }
 
 // endLockDelay ends a lock-delay of a lock. The caller schedules the recheck.
-func (s *State) endLockDelay(l *lockRecord, c *lockDelay) {
-	if c.slots != nil {
-		s.freeSlotRanges(l, c.slots.all)
+func (s *State) endLockDelay(lock *lockRecord, delay *lockDelay) {
+	if delay.slots != nil {
+		s.freeSlotRanges(lock, delay.slots.all)
 	}
-	s.removeLockDelay(l, c)
-	s.recordOpening(l)
+	s.removeLockDelay(lock, delay)
+	s.recordOpening(lock)
 }
 
 // removeLockDelay is endLockDelay, except that the slots stay taken.
-func (s *State) removeLockDelay(l *lockRecord, c *lockDelay) {
-	l.lockDelays = slices.DeleteFunc(slices.Clone(l.lockDelays), func(o *lockDelay) bool { return o == c })
-	l.usedPermits -= c.permits
-	l.uncountPermitEntry(c.mode)
-	s.indexLockDelay(c, unindexed)
-	s.stopTimer(c.expiryTimer())
+func (s *State) removeLockDelay(lock *lockRecord, delay *lockDelay) {
+	lock.lockDelays = slices.DeleteFunc(slices.Clone(lock.lockDelays), func(o *lockDelay) bool { return o == delay })
+	lock.usedPermits -= delay.permits
+	lock.uncountPermitEntry(delay.mode)
+	s.indexLockDelay(delay, unindexed)
+	s.stopTimer(delay.expiryTimer())
 }
 
 // replaceLockDelay replaces the record of a lock-delay, which snapshots may share. Its timer continues.
-func (s *State) replaceLockDelay(l *lockRecord, old, changed *lockDelay) {
-	l.lockDelays = slices.Clone(l.lockDelays)
-	l.lockDelays[slices.Index(l.lockDelays, old)] = changed
+func (s *State) replaceLockDelay(lock *lockRecord, old, changed *lockDelay) {
+	lock.lockDelays = slices.Clone(lock.lockDelays)
+	lock.lockDelays[slices.Index(lock.lockDelays, old)] = changed
 	s.indexLockDelay(old, unindexed)
 	s.indexLockDelay(changed, indexed)
 }
@@ -137,14 +137,14 @@ func (s *State) indexLockDelay(d *lockDelay, change int) {
 // endLockDelays opens a lock that is closed, or the closed parts of a shared or permit lock. Its holders keep their
 // minimum holds.
 func (s *State) endLockDelays(name lockName) {
-	if k := s.lockRecord(name); k == nil || k.firstClosingDelay() == nil {
+	if lock := s.lockRecord(name); lock == nil || lock.firstClosingDelay() == nil {
 		return
 	}
-	l := s.mutableLock(name)
-	for _, c := range slices.Collect(l.closingDelays) {
-		s.endLockDelay(l, c)
+	record := s.mutableLock(name)
+	for _, delay := range slices.Collect(record.closingDelays) {
+		s.endLockDelay(record, delay)
 	}
-	s.scheduleRecheck(l)
+	s.scheduleRecheck(record)
 }
 
 // endLockDelay ends lock-delays when their time has ended on the leader's clock. A
@@ -168,22 +168,22 @@ func (cmd endLockDelay) apply(s *State) *leasepb.Result {
 		if !s.OwnsHash(HashNamespace(name.namespace)) {
 			continue // R1
 		}
-		if c, found := s.derived.lockDelays.Get(&lockDelay{index: ref.Index, name: name}); found {
-			if c.hasHolder {
-				s.removeLockDelay(s.mutableLockSameIndex(name), c) // clients see no change
+		if delay, found := s.derived.lockDelays.Get(&lockDelay{index: ref.Index, name: name}); found {
+			if delay.hasHolder {
+				s.removeLockDelay(s.mutableLockSameIndex(name), delay) // clients see no change
 				continue
 			}
-			l := s.mutableLock(name)
-			if c == l.barrier {
-				s.endBarrier(l)
+			lock := s.mutableLock(name)
+			if delay == lock.barrier {
+				s.endBarrier(lock)
 				continue
 			}
-			if l.isRankTimer(c) {
-				s.forgetRank(l)
+			if lock.isRankTimer(delay) {
+				s.forgetRank(lock)
 				continue
 			}
-			s.endLockDelay(l, c)
-			s.scheduleRecheck(l)
+			s.endLockDelay(lock, delay)
+			s.scheduleRecheck(lock)
 		}
 	}
 	return &leasepb.Result{}

@@ -36,26 +36,26 @@ type lockEntry struct {
 	slots *heldSlots
 }
 
-func (p *lockEntry) isWaiting() bool { return p.token == 0 }
+func (entry *lockEntry) isWaiting() bool { return entry.token == 0 }
 
 // matchesRequest reports whether a request asks for the same mode, permits and limit, and for slots or none.
-func (p *lockEntry) matchesRequest(w requestedLock) bool {
-	return p.mode == w.mode && p.permits == w.permits && p.permitLimit == w.permitLimit &&
-		(p.slots != nil) == w.wantsSlots
+func (entry *lockEntry) matchesRequest(requested requestedLock) bool {
+	return entry.mode == requested.mode && entry.permits == requested.permits && entry.permitLimit == requested.permitLimit &&
+		(entry.slots != nil) == requested.wantsSlots
 }
 
-func (p *lockEntry) grantMessage() *leasepb.Grant {
+func (entry *lockEntry) grantMessage() *leasepb.Grant {
 	return &leasepb.Grant{
-		Namespace: p.lock.namespace,
-		Lock:      p.lock.lock,
-		Mode:      p.mode,
-		Permits:   int64(p.permits),
-		Token:     p.token,
-		Lease:     p.lease[:],
-		Owner:     p.owner,
-		AtUnixMs:  p.grantedAtMillis,
-		Slots:     p.slots.getNumbers(),
-		Resources: p.slots.getResources(),
+		Namespace: entry.lock.namespace,
+		Lock:      entry.lock.lock,
+		Mode:      entry.mode,
+		Permits:   int64(entry.permits),
+		Token:     entry.token,
+		Lease:     entry.lease[:],
+		Owner:     entry.owner,
+		AtUnixMs:  entry.grantedAtMillis,
+		Slots:     entry.slots.getNumbers(),
+		Resources: entry.slots.getResources(),
 	}
 }
 
@@ -72,17 +72,17 @@ func compareLockEntries(a, b *lockEntry) int {
 
 func (s *State) lockEntry(id ID, name lockName) *lockEntry {
 	s.scratch.lookupKeys.lockEntry.lease, s.scratch.lookupKeys.lockEntry.lock = id, name
-	p, _ := s.derived.lockEntries.GetHint(&s.scratch.lookupKeys.lockEntry, &s.scratch.hints.lockEntry)
-	return p
+	entry, _ := s.derived.lockEntries.GetHint(&s.scratch.lookupKeys.lockEntry, &s.scratch.hints.lockEntry)
+	return entry
 }
 
 // mustLockEntry is lockEntry for an entry that must exist.
 func (s *State) mustLockEntry(id ID, name lockName) *lockEntry {
-	p := s.lockEntry(id, name)
-	if p == nil {
+	entry := s.lockEntry(id, name)
+	if entry == nil {
 		s.panicInconsistent("lease %v neither holds nor waits for %v", id, name)
 	}
-	return p
+	return entry
 }
 
 // lockEntriesOf yields the entries of a lease in a namespace, or in all if namespace is "", in
@@ -91,94 +91,94 @@ func (s *State) lockEntriesOf(id ID, namespace string) iter.Seq[*lockEntry] {
 	return func(yield func(*lockEntry) bool) {
 		key := &s.scratch.lookupKeys.lockEntry
 		key.lease, key.lock = id, lockName{namespace: namespace}
-		visit := func(p *lockEntry) bool { return p.isOf(id, namespace) && yield(p) }
+		visit := func(entry *lockEntry) bool { return entry.isOf(id, namespace) && yield(entry) }
 		s.derived.lockEntries.AscendHint(key, visit, &s.scratch.hints.lockEntry)
 	}
 }
 
-func (p *lockEntry) isOf(id ID, namespace string) bool {
-	return p.lease == id && (namespace == "" || p.lock.namespace == namespace)
+func (entry *lockEntry) isOf(id ID, namespace string) bool {
+	return entry.lease == id && (namespace == "" || entry.lock.namespace == namespace)
 }
 
 // grantLock makes a lease the holder of a lock. The token is the index of the grant's
 // event.
-func (s *State) grantLock(le *lease, w requestedLock, owner string, metadata []metadataPair, to trackedAttempts) *lockEntry {
-	l := s.mutableLock(w.lock)
-	p := &lockEntry{
+func (s *State) grantLock(le *lease, requested requestedLock, owner string, metadata []metadataPair, to trackedAttempts) *lockEntry {
+	lock := s.mutableLock(requested.lock)
+	entry := &lockEntry{
 		lease:           le.id,
-		lock:            l.name,
-		mode:            w.mode,
-		permits:         w.permits,
-		permitLimit:     w.permitLimit,
+		lock:            lock.name,
+		mode:            requested.mode,
+		permits:         requested.permits,
+		permitLimit:     requested.permitLimit,
 		owner:           owner,
 		metadata:        metadata,
 		grantedAtMillis: s.scratch.command.GetAtUnixMs(),
 		token:           s.counter + 1,
-		slots:           s.chooseSlots(l, &w),
+		slots:           s.chooseSlots(lock, &requested),
 
 		recipients: to,
 	}
-	s.addHolder(le, l, p)
-	return p
+	s.addHolder(le, lock, entry)
+	return entry
 }
 
 // addHolder makes a lease the holder of a lock, with the token of the given entry.
-func (s *State) addHolder(le *lease, l *lockRecord, p *lockEntry) {
-	if l.holders.len() == 0 {
+func (s *State) addHolder(le *lease, lock *lockRecord, entry *lockEntry) {
+	if lock.holders.len() == 0 {
 		s.derived.heldLockCount++
 	}
-	l.holders.appendEntry(p)
-	if p.mode != modeShared {
-		l.resetPassedArrival()
+	lock.holders.appendEntry(entry)
+	if entry.mode != modeShared {
+		lock.resetPassedArrival()
 	}
-	l.lastToken = p.token
-	l.usedPermits += p.permits
-	s.takeSlots(l, p.slots)
-	l.countPermitEntry(p.mode, p.permitLimit)
+	lock.lastToken = entry.token
+	lock.usedPermits += entry.permits
+	s.takeSlots(lock, entry.slots)
+	lock.countPermitEntry(entry.mode, entry.permitLimit)
 	le.uses.held++
 	if len(le.lostLocks) > 0 {
-		if s.endsLoss(le, p.lock, p.token) {
-			p.recipients = nil
+		if s.endsLoss(le, entry.lock, entry.token) {
+			entry.recipients = nil
 		}
-		s.forgetLostLock(le, p.lock, p.token)
+		s.forgetLostLock(le, entry.lock, entry.token)
 	}
 	s.countTouchedRecords(1)
-	s.derived.recordBytes += p.sizeBytes()
-	s.indexLockEntry(p, indexed)
-	s.recordEvent(leasepb.EventType_EVENT_ACQUIRED, p, "")
+	s.derived.recordBytes += entry.sizeBytes()
+	s.indexLockEntry(entry, indexed)
+	s.recordEvent(leasepb.EventType_EVENT_ACQUIRED, entry, "")
 	if le.holdMillis > 0 {
-		s.startHold(l, p, le.holdMillis)
+		s.startHold(lock, entry, le.holdMillis)
 	}
 }
 
 // removeHolder releases a lock, and cancels the queued requests of the lease that depend
 // on it. grantAvailableLocks grants the lock to others, after the lock-delay if there is
 // one.
-func (s *State) removeHolder(le *lease, p *lockEntry, how endCause) {
-	l := s.mutableLock(p.lock)
-	if !l.holders.removeEntry(p.token) {
-		s.panicInconsistent("lease %v does not hold %v", p.lease, p.lock)
+func (s *State) removeHolder(le *lease, entry *lockEntry, how endCause) {
+	lock := s.mutableLock(entry.lock)
+	if !lock.holders.removeEntry(entry.token) {
+		s.panicInconsistent("lease %v does not hold %v", entry.lease, entry.lock)
 	}
-	s.freeSlots(l, p.slots)
-	l.usedPermits -= p.permits
-	if l.holders.len() == 0 {
+	s.freeSlots(lock, entry.slots)
+	lock.usedPermits -= entry.permits
+	if lock.holders.len() == 0 {
 		s.derived.heldLockCount--
 	}
 	le.uses.held--
 	s.countTouchedRecords(1)
-	s.derived.recordBytes -= p.sizeBytes()
-	s.indexLockEntry(p, unindexed)
-	delayMillis, holdCloses := s.settleHold(l, p, how)
-	s.recordEnd(le, p, how, delayMillis > 0 || holdCloses)
-	s.scheduleRecheck(l)
-	s.noteRemoteRelease(le, p.lock.namespace)
+	s.derived.recordBytes -= entry.sizeBytes()
+	s.indexLockEntry(entry, unindexed)
+	delayMillis, holdCloses := s.settleHold(lock, entry, how)
+	s.recordEnd(le, entry, how, delayMillis > 0 || holdCloses)
+	s.scheduleRecheck(lock)
+	s.noteRemoteRelease(le, entry.lock.namespace)
 	if s.derived.holdDependencies.Len() > 0 {
-		s.cancelDependentRequests(p)
+		s.cancelDependentRequests(entry)
 	}
 	if delayMillis > 0 {
-		s.startLockDelay(l, p, delayMillis)
+		s.startLockDelay(lock, entry, delayMillis)
 	}
-	l.uncountPermitEntry(p.mode)
+	lock.uncountPermitEntry(entry.mode)
 }
 
 // metadataPair is one entry of the metadata that clients attach to leases and holders.

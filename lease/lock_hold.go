@@ -26,12 +26,12 @@ func (s *State) refuseTooManyHolds(a *acquireContext) *leasepb.Result {
 		return nil
 	}
 	for _, want := range s.scratch.requestedLocks {
-		l := s.lockRecord(want.lock)
-		if l == nil || !want.needsGrant || want.mode == modeExclusive {
+		lock := s.lockRecord(want.lock)
+		if lock == nil || !want.needsGrant || want.mode == modeExclusive {
 			continue
 		}
-		entries := l.holders.len() + l.queue.len()
-		if l.intent != nil && !l.intent.alreadyHeld {
+		entries := lock.holders.len() + lock.queue.len()
+		if lock.intent != nil && !lock.intent.alreadyHeld {
 			entries++
 		}
 		if entries >= maxHoldsPerLock {
@@ -51,31 +51,31 @@ func (l *lockRecord) searchLockDelay(index uint64) (at int, found bool) {
 }
 
 // startHold starts the minimum hold of a new holder.
-func (s *State) startHold(l *lockRecord, holder *lockEntry, holdMillis int64) {
-	hold := &lockDelay{index: holder.token, name: l.name, delayMillis: holdMillis, mode: holder.mode, hasHolder: true}
+func (s *State) startHold(lock *lockRecord, holder *lockEntry, holdMillis int64) {
+	hold := &lockDelay{index: holder.token, name: lock.name, delayMillis: holdMillis, mode: holder.mode, hasHolder: true}
 	// A transaction's token is older than the lock-delays that have started since its intent.
-	at, _ := l.searchLockDelay(hold.index)
-	l.lockDelays = slices.Insert(slices.Clip(l.lockDelays), at, hold)
-	l.countPermitEntry(hold.mode, holder.permitLimit)
+	at, _ := lock.searchLockDelay(hold.index)
+	lock.lockDelays = slices.Insert(slices.Clip(lock.lockDelays), at, hold)
+	lock.countPermitEntry(hold.mode, holder.permitLimit)
 	s.indexLockDelay(hold, indexed)
 	s.startTimer(hold.expiryTimer())
 }
 
 // settleHold decides what becomes of the hold of a holder that has just been removed. It returns the lock-delay that
 // the caller must start, or 0, and whether the hold now keeps the holder's share closed instead.
-func (s *State) settleHold(l *lockRecord, gone *lockEntry, how endCause) (delayMillis int64, holdCloses bool) {
-	at, isRunning := l.searchLockDelay(gone.token)
-	if !isRunning || !l.lockDelays[at].hasHolder {
+func (s *State) settleHold(lock *lockRecord, gone *lockEntry, how endCause) (delayMillis int64, holdCloses bool) {
+	at, isRunning := lock.searchLockDelay(gone.token)
+	if !isRunning || !lock.lockDelays[at].hasHolder {
 		return how.lockDelayMillis, false
 	}
-	hold := l.lockDelays[at]
+	hold := lock.lockDelays[at]
 	if how.endsHold || how.report.isTakenBack || how.eventType == leasepb.EventType_EVENT_FORCED {
-		s.removeLockDelay(l, hold)
+		s.removeLockDelay(lock, hold)
 		return how.lockDelayMillis, false
 	}
-	if how.lockDelayMillis > 0 || l.lastDelayIfFull(maxLockDelays) != nil {
+	if how.lockDelayMillis > 0 || lock.lastDelayIfFull(maxLockDelays) != nil {
 		// One timer must cover two times, so it starts again. The last checkpoint bounds the rest of the hold.
-		s.removeLockDelay(l, hold)
+		s.removeLockDelay(lock, hold)
 		return max(how.lockDelayMillis, cmp.Or(hold.remainingMillis, hold.delayMillis)), false
 	}
 	closing := *hold
@@ -83,19 +83,19 @@ func (s *State) settleHold(l *lockRecord, gone *lockEntry, how endCause) (delayM
 	if gone.mode == modePermit {
 		closing.permits = gone.permits
 	}
-	l.usedPermits += closing.permits
-	s.keepSlots(l, &closing, gone.slots)
-	s.replaceLockDelay(l, hold, &closing)
+	lock.usedPermits += closing.permits
+	s.keepSlots(lock, &closing, gone.slots)
+	s.replaceLockDelay(lock, hold, &closing)
 	return 0, true
 }
 
 // checkHold verifies that a lock-delay is marked as beside its holder exactly while that holder is there.
-func (c *stateChecker) checkHold(l *lockRecord, d *lockDelay, ok func(bool, string)) {
+func (c *stateChecker) checkHold(lock *lockRecord, d *lockDelay, ok func(bool, string)) {
 	if c.state.followsOldRule(oldNoHolds) {
 		ok(!d.hasHolder, "has a minimum hold in a format without them")
 		return
 	}
-	holder := l.holders.entryWithNumber(d.index)
+	holder := lock.holders.entryWithNumber(d.index)
 	ok(d.hasHolder == (holder != nil) && (holder == nil || holder.mode == d.mode),
 		"has a minimum hold that does not match its holder")
 }

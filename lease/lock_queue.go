@@ -22,127 +22,127 @@ type entryList struct {
 
 // orderNumber returns the number by which an entryList is sorted: the token of a holder,
 // the arrival number of a queue entry.
-func (p *lockEntry) orderNumber() uint64 { return cmp.Or(p.token, p.arrivalNumber) }
+func (entry *lockEntry) orderNumber() uint64 { return cmp.Or(entry.token, entry.arrivalNumber) }
 
-func (r *entryList) len() int {
-	if r.entryTree != nil {
-		return r.entryTree.Len()
+func (list *entryList) len() int {
+	if list.entryTree != nil {
+		return list.entryTree.Len()
 	}
-	return len(r.entrySlice)
+	return len(list.entrySlice)
 }
 
 // firstEntry returns the entry with the smallest number, or nil.
-func (r *entryList) firstEntry() *lockEntry { return r.firstEntryFrom(0) }
+func (list *entryList) firstEntry() *lockEntry { return list.firstEntryFrom(0) }
 
-func (r *entryList) lastEntry() *lockEntry {
+func (list *entryList) lastEntry() *lockEntry {
 	switch {
-	case r.entryTree != nil:
-		p, _ := r.entryTree.Max()
-		return p
-	case len(r.entrySlice) > 0:
-		return r.entrySlice[len(r.entrySlice)-1]
+	case list.entryTree != nil:
+		entry, _ := list.entryTree.Max()
+		return entry
+	case len(list.entrySlice) > 0:
+		return list.entrySlice[len(list.entrySlice)-1]
 	}
 	return nil
 }
 
 // appendEntry adds an entry with a greater number than all others.
-func (r *entryList) appendEntry(p *lockEntry) {
-	if r.entryTree == nil && len(r.entrySlice) == maxSliceEntries {
-		r.entryTree = newOrderedTree(func(a, b *lockEntry) bool { return a.orderNumber() < b.orderNumber() })
-		for _, q := range r.entrySlice {
-			r.entryTree.Load(q)
+func (list *entryList) appendEntry(entry *lockEntry) {
+	if list.entryTree == nil && len(list.entrySlice) == maxSliceEntries {
+		list.entryTree = newOrderedTree(func(a, b *lockEntry) bool { return a.orderNumber() < b.orderNumber() })
+		for _, moved := range list.entrySlice {
+			list.entryTree.Load(moved)
 		}
-		r.entrySlice = nil
+		list.entrySlice = nil
 	}
-	if r.entryTree != nil {
-		r.entryTree.Load(p)
+	if list.entryTree != nil {
+		list.entryTree.Load(entry)
 		return
 	}
-	r.entrySlice = append(r.entrySlice, p)
+	list.entrySlice = append(list.entrySlice, entry)
 }
 
 // insertEntry adds an entry with a number that no other has.
-func (r *entryList) insertEntry(p *lockEntry) {
-	r.appendEntry(p) // a tree finds the right place
-	for i := len(r.entrySlice) - 1; i > 0 && r.entrySlice[i-1].orderNumber() > p.orderNumber(); i-- {
-		r.entrySlice[i-1], r.entrySlice[i] = p, r.entrySlice[i-1]
+func (list *entryList) insertEntry(entry *lockEntry) {
+	list.appendEntry(entry) // a tree finds the right place
+	for i := len(list.entrySlice) - 1; i > 0 && list.entrySlice[i-1].orderNumber() > entry.orderNumber(); i-- {
+		list.entrySlice[i-1], list.entrySlice[i] = entry, list.entrySlice[i-1]
 	}
 }
 
-func (r *entryList) replaceEntry(p *lockEntry) {
-	if r.entryTree != nil {
-		r.entryTree.Set(p)
-	} else if i, found := r.searchSlice(p.orderNumber()); found {
-		r.entrySlice[i] = p
+func (list *entryList) replaceEntry(entry *lockEntry) {
+	if list.entryTree != nil {
+		list.entryTree.Set(entry)
+	} else if i, found := list.searchSlice(entry.orderNumber()); found {
+		list.entrySlice[i] = entry
 	}
 }
 
 // removeEntry removes the entry with a number, and returns false if there is none.
-func (r *entryList) removeEntry(number uint64) bool {
-	if r.entryTree != nil {
-		_, found := r.entryTree.Delete(&lockEntry{arrivalNumber: number})
-		if r.entryTree.Len() == 0 {
-			r.entryTree = nil
+func (list *entryList) removeEntry(number uint64) bool {
+	if list.entryTree != nil {
+		_, found := list.entryTree.Delete(&lockEntry{arrivalNumber: number})
+		if list.entryTree.Len() == 0 {
+			list.entryTree = nil
 		}
 		return found
 	}
-	i, found := r.searchSlice(number)
+	i, found := list.searchSlice(number)
 	if found {
-		r.entrySlice = slices.Delete(r.entrySlice, i, i+1)
+		list.entrySlice = slices.Delete(list.entrySlice, i, i+1)
 	}
 	return found
 }
 
-func (r *entryList) entryWithNumber(number uint64) *lockEntry {
-	if p := r.firstEntryFrom(number); p != nil && p.orderNumber() == number {
-		return p
+func (list *entryList) entryWithNumber(number uint64) *lockEntry {
+	if entry := list.firstEntryFrom(number); entry != nil && entry.orderNumber() == number {
+		return entry
 	}
 	return nil
 }
 
 // firstEntryFrom returns the first entry with at least the given number, or nil.
-func (r *entryList) firstEntryFrom(number uint64) *lockEntry {
-	if r.entryTree != nil {
-		return firstOf(itemsFrom(r.entryTree, &lockEntry{arrivalNumber: number}))
+func (list *entryList) firstEntryFrom(number uint64) *lockEntry {
+	if list.entryTree != nil {
+		return firstOf(itemsFrom(list.entryTree, &lockEntry{arrivalNumber: number}))
 	}
-	if i, _ := r.searchSlice(number); i < len(r.entrySlice) {
-		return r.entrySlice[i]
+	if i, _ := list.searchSlice(number); i < len(list.entrySlice) {
+		return list.entrySlice[i]
 	}
 	return nil
 }
 
-func (r *entryList) searchSlice(number uint64) (int, bool) {
+func (list *entryList) searchSlice(number uint64) (int, bool) {
 	// Most lists have only one entry.
-	if len(r.entrySlice) > 0 && r.entrySlice[0].orderNumber() >= number {
-		return 0, r.entrySlice[0].orderNumber() == number
+	if len(list.entrySlice) > 0 && list.entrySlice[0].orderNumber() >= number {
+		return 0, list.entrySlice[0].orderNumber() == number
 	}
-	return slices.BinarySearchFunc(r.entrySlice, number, func(p *lockEntry, n uint64) int { return cmp.Compare(p.orderNumber(), n) })
+	return slices.BinarySearchFunc(list.entrySlice, number, func(entry *lockEntry, n uint64) int { return cmp.Compare(entry.orderNumber(), n) })
 }
 
 // allEntries yields the entries in order. yield must not change the list.
-func (r *entryList) allEntries(yield func(*lockEntry) bool) {
-	if r.entryTree != nil {
-		r.entryTree.Scan(yield)
+func (list *entryList) allEntries(yield func(*lockEntry) bool) {
+	if list.entryTree != nil {
+		list.entryTree.Scan(yield)
 		return
 	}
-	slices.Values(r.entrySlice)(yield)
+	slices.Values(list.entrySlice)(yield)
 }
 
 // entriesFrom yields the entries with at least the given number, in order.
-func (r *entryList) entriesFrom(number uint64) iter.Seq[*lockEntry] {
-	if r.entryTree != nil {
-		return itemsFrom(r.entryTree, &lockEntry{arrivalNumber: number})
+func (list *entryList) entriesFrom(number uint64) iter.Seq[*lockEntry] {
+	if list.entryTree != nil {
+		return itemsFrom(list.entryTree, &lockEntry{arrivalNumber: number})
 	}
-	i, _ := r.searchSlice(number)
-	return slices.Values(r.entrySlice[i:])
+	i, _ := list.searchSlice(number)
+	return slices.Values(list.entrySlice[i:])
 }
 
 // clone returns a list that can be changed while another goroutine reads this one.
-func (r *entryList) clone() entryList {
-	if r.entryTree != nil {
-		return entryList{entryTree: r.entryTree.Copy()}
+func (list *entryList) clone() entryList {
+	if list.entryTree != nil {
+		return entryList{entryTree: list.entryTree.Copy()}
 	}
-	return entryList{entrySlice: slices.Clone(r.entrySlice)}
+	return entryList{entrySlice: slices.Clone(list.entrySlice)}
 }
 
 // waitQueue contains the entries that wait for a lock, in order of arrival. Shared
@@ -164,8 +164,8 @@ func (q *waitQueue) len() int {
 	return q.sharedEntries.len() + q.otherEntries.len()
 }
 
-func (q *waitQueue) listFor(p *lockEntry) *entryList {
-	if p.mode == modeShared {
+func (q *waitQueue) listFor(entry *lockEntry) *entryList {
+	if entry.mode == modeShared {
 		return &q.sharedEntries
 	}
 	return &q.otherEntries
@@ -179,17 +179,17 @@ func (q *waitQueue) firstEntryFrom(arrival uint64) *lockEntry {
 	if q == nil {
 		return nil
 	}
-	a, b := q.sharedEntries.firstEntryFrom(arrival), q.otherEntries.firstEntryFrom(arrival)
-	if a == nil || b != nil && b.arrivalNumber < a.arrivalNumber {
-		return b
+	shared, other := q.sharedEntries.firstEntryFrom(arrival), q.otherEntries.firstEntryFrom(arrival)
+	if shared == nil || other != nil && other.arrivalNumber < shared.arrivalNumber {
+		return other
 	}
-	return a
+	return shared
 }
 
 // allEntries yields the entries in order of arrival.
 func (q *waitQueue) allEntries(yield func(*lockEntry) bool) {
-	for p := q.firstEntry(); p != nil && yield(p); {
-		p = q.firstEntryFrom(p.arrivalNumber + 1)
+	for entry := q.firstEntry(); entry != nil && yield(entry); {
+		entry = q.firstEntryFrom(entry.arrivalNumber + 1)
 	}
 }
 
@@ -199,8 +199,8 @@ func (q *waitQueue) onlySharedBefore(arrival uint64) bool {
 	if q == nil {
 		return true
 	}
-	p := q.otherEntries.firstEntry()
-	return p == nil || p.arrivalNumber >= arrival
+	entry := q.otherEntries.firstEntry()
+	return entry == nil || entry.arrivalNumber >= arrival
 }
 
 // nextCandidate returns the entry that grantFromQueue examines next, or nil: the first in
@@ -210,8 +210,8 @@ func (q *waitQueue) nextCandidate(passed uint64) *lockEntry {
 	if first == nil || first.mode != modeShared {
 		return first
 	}
-	if p := q.sharedEntries.firstEntryFrom(passed + 1); p != nil && q.onlySharedBefore(p.arrivalNumber) {
-		return p
+	if entry := q.sharedEntries.firstEntryFrom(passed + 1); entry != nil && q.onlySharedBefore(entry.arrivalNumber) {
+		return entry
 	}
 	return nil
 }

@@ -71,17 +71,17 @@ func (s *State) refuseOutranked(a *acquireContext) *leasepb.Result {
 	if a.cmd.Rank == 0 {
 		return nil
 	}
-	l := s.lockRecord(a.onlyLock())
-	if a.cmd.Rank >= l.rankNumber() {
+	lock := s.lockRecord(a.onlyLock())
+	if a.cmd.Rank >= lock.rankNumber() {
 		return nil
 	}
 	// A lease that held the lock before the greater rank came may be retrying without a key. A refusal would make its
 	// client believe that it has nothing to release, while the greater rank waits for that release.
-	p := s.lockEntry(a.id, l.name)
-	if p != nil && !p.isWaiting() && p.token < l.rank().timer.index && l.rank().lease != a.id {
+	entry := s.lockEntry(a.id, lock.name)
+	if entry != nil && !entry.isWaiting() && entry.token < lock.rank().timer.index && lock.rank().lease != a.id {
 		return nil
 	}
-	return refuseSuperseded(&l.rank().successor)
+	return refuseSuperseded(&lock.rank().successor)
 }
 
 // replacesOwnRequest reports whether an acquire supersedes a waiting request of its own lease instead of joining it.
@@ -112,13 +112,13 @@ func (s *State) noteRank(a *acquireContext, owner string) {
 	} else if a.cmd.Rank != s.lockRecord(name).rankNumber() {
 		return
 	}
-	l := s.mutableLockSameIndex(name)
-	if l.rank() != nil {
-		s.stopTimer(l.rank().timer.expiryTimer())
+	lock := s.mutableLockSameIndex(name)
+	if lock.rank() != nil {
+		s.stopTimer(lock.rank().timer.expiryTimer())
 	}
 	// Under a new index, so that an end or a checkpoint that is already proposed has no effect.
-	timer := &lockDelay{index: s.nextNumber(), name: l.name, delayMillis: rankRetentionMillis}
-	s.setRank(l, &lockRank{successor: a.asSuccessor(owner), timer: timer})
+	timer := &lockDelay{index: s.nextNumber(), name: lock.name, delayMillis: rankRetentionMillis}
+	s.setRank(lock, &lockRank{successor: a.asSuccessor(owner), timer: timer})
 	s.startTimer(timer.expiryTimer())
 }
 
@@ -145,12 +145,12 @@ func (s *State) noteRankOfHolder(a *acquireContext, owner string) {
 }
 
 // setRank replaces the rank of a lock that has had a superseding request. r may be nil.
-func (s *State) setRank(l *lockRecord, r *lockRank) {
-	s.indexRank(l.rank(), unindexed)
-	newest := *l.newest
+func (s *State) setRank(lock *lockRecord, r *lockRank) {
+	s.indexRank(lock.rank(), unindexed)
+	newest := *lock.newest
 	newest.lockRank = r
-	l.newest = &newest
-	s.indexRank(l.rank(), indexed)
+	lock.newest = &newest
+	s.indexRank(lock.rank(), indexed)
 }
 
 func (s *State) indexRank(r *lockRank, change int) {
@@ -161,18 +161,18 @@ func (s *State) indexRank(r *lockRank, change int) {
 	}
 }
 
-func (s *State) forgetRank(l *lockRecord) {
-	s.stopTimer(l.rank().timer.expiryTimer())
-	s.setRank(l, nil)
-	s.scheduleRecheck(l)
+func (s *State) forgetRank(lock *lockRecord) {
+	s.stopTimer(lock.rank().timer.expiryTimer())
+	s.setRank(lock, nil)
+	s.scheduleRecheck(lock)
 }
 
 // copyRanks gives a state without locks the ranks of another.
 func (s *State) copyRanks(from *State) {
-	for l := range from.locks.Scan {
-		if l.rank() != nil {
-			s.mutableLockSameIndex(l.name).newest = l.newest
-			s.indexRank(l.rank(), indexed)
+	for lock := range from.locks.Scan {
+		if lock.rank() != nil {
+			s.mutableLockSameIndex(lock.name).newest = lock.newest
+			s.indexRank(lock.rank(), indexed)
 		}
 	}
 }
@@ -227,9 +227,9 @@ func (r *lockRank) code(c *snapshotCodec, name lockName) {
 	c.codeNumber(&r.timer.remainingMillis)
 }
 
-func (c *stateChecker) checkRank(l *lockRecord) {
-	if r := l.rank(); r != nil {
-		ok := c.subject("lock", l.name)
+func (c *stateChecker) checkRank(lock *lockRecord) {
+	if r := lock.rank(); r != nil {
+		ok := c.subject("lock", lock.name)
 		ok(!c.state.followsOldRule(oldNoRanks) && r.rank >= 1 && r.rank <= maxRank, "has a malformed rank")
 		ok(r.timer.index <= c.state.counter && isValidDelay(r.timer.remainingMillis), "its rank has a malformed timer")
 	}

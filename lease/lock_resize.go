@@ -10,27 +10,27 @@ import "lockd/lease/leasepb"
 // for more permits than the limit are refused, as far as the budget of the entry allows, and
 // else when they are the next in the queue.
 func (s *State) resizeLock(name lockName, limit int32) {
-	if k := s.lockRecord(name); k == nil || k.permitLimit == 0 || k.permitLimit == limit {
+	if lock := s.lockRecord(name); lock == nil || lock.permitLimit == 0 || lock.permitLimit == limit {
 		return // without any holder, the next one sets the limit
 	}
-	l := s.mutableLock(name)
-	isLower := limit < l.permitLimit
-	l.permitLimit = limit
-	s.scheduleRecheck(l)
+	record := s.mutableLock(name)
+	isLower := limit < record.permitLimit
+	record.permitLimit = limit
+	s.scheduleRecheck(record)
 	if !isLower {
 		return
 	}
 	var tooLarge []*lockEntry
-	for p := range l.queue.allEntries {
+	for entry := range record.queue.allEntries {
 		if len(tooLarge) == s.remainingReleases() {
 			break
 		}
-		if l.exceedsLimit(p) {
-			tooLarge = append(tooLarge, p)
+		if record.exceedsLimit(entry) {
+			tooLarge = append(tooLarge, entry)
 		}
 	}
-	for _, p := range tooLarge {
-		s.refuseTooLarge(p)
+	for _, entry := range tooLarge {
+		s.refuseTooLarge(entry)
 	}
 }
 
@@ -38,11 +38,11 @@ func (s *State) resizeLock(name lockName, limit int32) {
 // Another request may have resized it since, and its limit is the later one.
 func (s *State) isRepeatedRequest(a *acquireContext, lock lockName) bool {
 	attempt := attemptIDOf(a.cmd.Attempt)
-	switch p, r := s.lockEntry(a.id, lock), a.existingRequest; {
+	switch entry, r := s.lockEntry(a.id, lock), a.existingRequest; {
 	case a.isRepeat:
 		return true
-	case p != nil && !p.isWaiting():
-		return attempt != (AttemptID{}) && p.recipients.indexOfAttempt(attempt) >= 0
+	case entry != nil && !entry.isWaiting():
+		return attempt != (AttemptID{}) && entry.recipients.indexOfAttempt(attempt) >= 0
 	case r != nil:
 		return r.attempts.indexOfAttempt(attempt) >= 0 || a.transactionID != (TransactionID{}) && r.transactionID == a.transactionID
 	}
@@ -50,10 +50,10 @@ func (s *State) isRepeatedRequest(a *acquireContext, lock lockName) bool {
 }
 
 // exceedsLimit reports whether a queue entry asks for more permits than the lock has.
-func (l *lockRecord) exceedsLimit(p *lockEntry) bool {
-	return p.mode == modePermit && p.permits > l.permitLimit
+func (l *lockRecord) exceedsLimit(entry *lockEntry) bool {
+	return entry.mode == modePermit && entry.permits > l.permitLimit
 }
 
-func (s *State) refuseTooLarge(p *lockEntry) {
-	s.endRequest(s.mustQueuedRequest(p.arrivalNumber), reasonResized, leasepb.Code_MODE_CONFLICT)
+func (s *State) refuseTooLarge(entry *lockEntry) {
+	s.endRequest(s.mustQueuedRequest(entry.arrivalNumber), reasonResized, leasepb.Code_MODE_CONFLICT)
 }

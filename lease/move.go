@@ -72,10 +72,10 @@ type endedMove struct {
 type endedMoves []endedMove
 
 // lastNumberIn returns the greatest number of a move that ended in some ranges, or 0.
-func (h endedMoves) lastNumberIn(in hashRanges) (number uint64) {
-	for _, p := range h {
-		if (hashRanges{p.HashRange}).overlapsWith(in) {
-			number = max(number, p.number)
+func (ended endedMoves) lastNumberIn(in hashRanges) (number uint64) {
+	for _, move := range ended {
+		if (hashRanges{move.HashRange}).overlapsWith(in) {
+			number = max(number, move.number)
 		}
 	}
 	return number
@@ -83,22 +83,22 @@ func (h endedMoves) lastNumberIn(in hashRanges) (number uint64) {
 
 // wasEndedBy reports whether all ranges of a move remember this move and this step as the
 // last.
-func (h endedMoves) wasEndedBy(m rangeMove, step finalStep) bool {
+func (ended endedMoves) wasEndedBy(m rangeMove, step finalStep) bool {
 	var by []HashRange
-	for _, p := range h {
-		if p.number == m.number && p.finalStep == step {
-			by = append(by, p.HashRange)
+	for _, move := range ended {
+		if move.number == m.number && move.finalStep == step {
+			by = append(by, move.HashRange)
 		}
 	}
 	return normalizeRanges(by).containsRanges(m.ranges)
 }
 
 // withEndedMove returns a copy that contains the end of a move.
-func (h endedMoves) withEndedMove(m rangeMove, step finalStep) endedMoves {
+func (ended endedMoves) withEndedMove(m rangeMove, step finalStep) endedMoves {
 	var all endedMoves
-	for _, p := range h {
-		for _, r := range (hashRanges{p.HashRange}).withoutRanges(m.ranges) {
-			all = append(all, endedMove{HashRange: r, number: p.number, finalStep: p.finalStep})
+	for _, move := range ended {
+		for _, r := range (hashRanges{move.HashRange}).withoutRanges(m.ranges) {
+			all = append(all, endedMove{HashRange: r, number: move.number, finalStep: move.finalStep})
 		}
 	}
 	for _, r := range m.ranges {
@@ -106,11 +106,11 @@ func (h endedMoves) withEndedMove(m rangeMove, step finalStep) endedMoves {
 	}
 	slices.SortFunc(all, func(a, b endedMove) int { return cmp.Compare(a.First, b.First) })
 	joined := all[:1]
-	for _, p := range all[1:] {
-		if last := &joined[len(joined)-1]; last.number == p.number && last.finalStep == p.finalStep && last.Last+1 == p.First {
-			last.Last = p.Last
+	for _, move := range all[1:] {
+		if last := &joined[len(joined)-1]; last.number == move.number && last.finalStep == move.finalStep && last.Last+1 == move.First {
+			last.Last = move.Last
 		} else {
-			joined = append(joined, p)
+			joined = append(joined, move)
 		}
 	}
 	return joined
@@ -127,28 +127,30 @@ type stagedRange struct {
 	isComplete    bool           // the last chunk was received
 }
 
-func (g *stagedRange) awaitsRecords() bool { return g.stream.id != 0 && !g.stream.isComplete }
+func (staged *stagedRange) awaitsRecords() bool {
+	return staged.stream.id != 0 && !staged.stream.isComplete
+}
 
-func (g *stagedRange) isWellFormed() bool {
+func (staged *stagedRange) isWellFormed() bool {
 	switch {
-	case g.chunkCount == 0 && (g.stream.id == 0 || g.isComplete), g.chunkCount > 0 && g.awaitsRecords():
+	case staged.chunkCount == 0 && (staged.stream.id == 0 || staged.isComplete), staged.chunkCount > 0 && staged.awaitsRecords():
 		return false
-	case g.isComplete:
-		return len(g.chunks) == 0
+	case staged.isComplete:
+		return len(staged.chunks) == 0
 	}
-	return g.exportedRange == nil && uint64(len(g.chunks)) == g.chunkCount
+	return staged.exportedRange == nil && uint64(len(staged.chunks)) == staged.chunkCount
 }
 
 // FrozenRange returns the range that a move has frozen, or nil.
 func (s *State) FrozenRange(number uint64) *ExportedRange {
-	if i := slices.IndexFunc(s.frozenRanges, func(p *ExportedRange) bool { return p.moveNumber == number }); i >= 0 {
+	if i := slices.IndexFunc(s.frozenRanges, func(exported *ExportedRange) bool { return exported.moveNumber == number }); i >= 0 {
 		return s.frozenRanges[i]
 	}
 	return nil
 }
 
 func (s *State) stagedRange(number uint64) *stagedRange {
-	if i := slices.IndexFunc(s.stagedRanges, func(g *stagedRange) bool { return g.number == number }); i >= 0 {
+	if i := slices.IndexFunc(s.stagedRanges, func(staged *stagedRange) bool { return staged.number == number }); i >= 0 {
 		return s.stagedRanges[i]
 	}
 	return nil
@@ -168,13 +170,13 @@ type OpenMove struct {
 // OpenMoves yields the moves that have not ended here: those with a frozen range, then
 // those with a staged one, each in order of number.
 func (s *State) OpenMoves(yield func(OpenMove) bool) {
-	for _, p := range s.frozenRanges {
-		if !yield(OpenMove{Number: p.moveNumber, Ranges: p.state.activeRanges, IsFrozen: true}) {
+	for _, exported := range s.frozenRanges {
+		if !yield(OpenMove{Number: exported.moveNumber, Ranges: exported.state.activeRanges, IsFrozen: true}) {
 			return
 		}
 	}
-	for _, g := range s.stagedRanges {
-		if !yield(OpenMove{Number: g.number, Ranges: g.ranges, ChunkCount: g.chunkCount, CanActivate: g.exportedRange != nil}) {
+	for _, staged := range s.stagedRanges {
+		if !yield(OpenMove{Number: staged.number, Ranges: staged.ranges, ChunkCount: staged.chunkCount, CanActivate: staged.exportedRange != nil}) {
 			return
 		}
 	}
@@ -186,8 +188,8 @@ func (s *State) OpenMoves(yield func(OpenMove) bool) {
 func (s *State) checkMoves() error {
 	var before uint64
 	var busy hashRanges
-	for i, p := range s.endedMoves {
-		if p.First > p.Last || i > 0 && s.endedMoves[i-1].Last >= p.First || p.number == 0 || p.finalStep < stepActivate || p.finalStep > stepDiscard {
+	for i, move := range s.endedMoves {
+		if move.First > move.Last || i > 0 && s.endedMoves[i-1].Last >= move.First || move.number == 0 || move.finalStep < stepActivate || move.finalStep > stepDiscard {
 			return fmt.Errorf("record %d of ended moves is malformed", i)
 		}
 	}
@@ -209,27 +211,27 @@ func (s *State) checkMoves() error {
 		before, busy = m.number, busy.withRanges(m.ranges)
 		return nil
 	}
-	for i, p := range s.frozenRanges {
-		m := rangeMove{number: p.moveNumber, ranges: p.state.activeRanges}
+	for i, exported := range s.frozenRanges {
+		m := rangeMove{number: exported.moveNumber, ranges: exported.state.activeRanges}
 		if err := open(m, i == 0); err != nil {
 			return err
 		}
-		if err := p.checkInvariants(m); err != nil {
+		if err := exported.checkInvariants(m); err != nil {
 			return err
 		}
-		if p.state.counter > s.counter {
+		if exported.state.counter > s.counter {
 			return fmt.Errorf("move %d: its counter is above that of the group", m.number)
 		}
 	}
-	for i, g := range s.stagedRanges {
-		if err := open(g.rangeMove, i == 0); err != nil {
+	for i, staged := range s.stagedRanges {
+		if err := open(staged.rangeMove, i == 0); err != nil {
 			return err
 		}
-		if !s.isInitialized || !g.isWellFormed() {
-			return fmt.Errorf("the staged range of move %d is malformed", g.number)
+		if !s.isInitialized || !staged.isWellFormed() {
+			return fmt.Errorf("the staged range of move %d is malformed", staged.number)
 		}
-		if g.exportedRange != nil {
-			if err := g.exportedRange.checkInvariants(g.rangeMove); err != nil {
+		if staged.exportedRange != nil {
+			if err := staged.exportedRange.checkInvariants(staged.rangeMove); err != nil {
 				return err
 			}
 		}
@@ -254,31 +256,31 @@ type MoveBatch struct {
 // while it exports, decodes or merges a range.
 func (s *State) NextMoveBatch(of []*leasepb.HashRange, most int) MoveBatch {
 	part := s.rangesWithHoldLimit(s.rangesWithKeyLimit(of, most), most)
-	p := MoveBatch{Ranges: part}
+	batch := MoveBatch{Ranges: part}
 	last, keptRuns := uint64(0), 0
 	for n := range s.namespacesByHash(newHashRanges(part)) {
 		runs := s.countKeptRuns(hashRanges{{First: n.hash, Last: n.hash}})
 		size := n.lockCount + n.leaseCount + runs
-		if p.NamespaceCount > 0 && n.hash != last && p.RecordCount+size > most {
-			p.Ranges = rangesUpTo(part, n.hash-1)
+		if batch.NamespaceCount > 0 && n.hash != last && batch.RecordCount+size > most {
+			batch.Ranges = rangesUpTo(part, n.hash-1)
 			break
 		}
 		last, keptRuns = n.hash, keptRuns+runs
-		p.RecordCount += size
-		p.NamespaceCount++
+		batch.RecordCount += size
+		batch.NamespaceCount++
 	}
-	p.HoldCount = max(0, s.countHolds(p.Ranges)-keptRuns) // namespaces with one hash count their runs twice
+	batch.HoldCount = max(0, s.countHolds(batch.Ranges)-keptRuns) // namespaces with one hash count their runs twice
 	isTooMany := func(n int) bool { return n > s.recordBudget && !s.followsOldRule(oldRecordTimers) }
 	keys := 0
-	for range s.keyRecords.packedIn(newHashRanges(p.Ranges)) {
+	for range s.keyRecords.packedIn(newHashRanges(batch.Ranges)) {
 		if keys++; isTooMany(keys) {
 			break
 		}
 	}
-	if p.CopiesAhead = isTooMany(keys) || isTooMany(s.lanes.Len()); !p.CopiesAhead {
-		p.RecordCount += keys
+	if batch.CopiesAhead = isTooMany(keys) || isTooMany(s.lanes.Len()); !batch.CopiesAhead {
+		batch.RecordCount += keys
 	}
-	return p
+	return batch
 }
 
 // rangesWithKeyLimit returns the first part of some ranges, up to the hash at which they reach so many idempotency
@@ -320,25 +322,25 @@ type ExportedRange struct {
 
 // IsHashFrozen reports whether the namespaces with this hash are frozen in the group.
 func (s *State) IsHashFrozen(hash uint64) bool {
-	return slices.ContainsFunc(s.frozenRanges, func(p *ExportedRange) bool { return p.state.OwnsHash(hash) })
+	return slices.ContainsFunc(s.frozenRanges, func(exported *ExportedRange) bool { return exported.state.OwnsHash(hash) })
 }
 
 // Encode writes the exported range in the format of a snapshot. It contains the group's
 // counter (R16). Equal ranges give equal bytes.
-func (p *ExportedRange) Encode(w io.Writer) error {
-	return (&Snapshot{replicatedState: p.state.replicatedState}).Encode(w)
+func (exported *ExportedRange) Encode(w io.Writer) error {
+	return (&Snapshot{replicatedState: exported.state.replicatedState}).Encode(w)
 }
 
 // Format returns the format that a reader of the encoded range must support.
-func (p *ExportedRange) Format() uint64 { return p.state.format }
+func (exported *ExportedRange) Format() uint64 { return exported.state.format }
 
 // checkMatchesMove returns an error if the state cannot be the exported range of a move.
-func (p *ExportedRange) checkMatchesMove(m rangeMove) error {
-	c := &p.state.replicatedState
+func (exported *ExportedRange) checkMatchesMove(m rangeMove) error {
+	state := &exported.state.replicatedState
 	switch {
-	case !slices.Equal(c.activeRanges, m.ranges):
+	case !slices.Equal(state.activeRanges, m.ranges):
 		return fmt.Errorf("the exported range of move %d does not have the ranges of the move", m.number)
-	case c.isInitialized || len(c.endedMoves)+len(c.frozenRanges)+len(c.stagedRanges) > 0:
+	case state.isInitialized || len(state.endedMoves)+len(state.frozenRanges)+len(state.stagedRanges) > 0:
 		return fmt.Errorf("the exported range of move %d contains records of moves", m.number)
 	}
 	return nil
@@ -346,11 +348,11 @@ func (p *ExportedRange) checkMatchesMove(m rangeMove) error {
 
 // checkInvariants returns an error if the exported range does not match its move, or
 // breaks a rule of the package.
-func (p *ExportedRange) checkInvariants(m rangeMove) error {
-	if err := p.checkMatchesMove(m); err != nil {
+func (exported *ExportedRange) checkInvariants(m rangeMove) error {
+	if err := exported.checkMatchesMove(m); err != nil {
 		return err
 	}
-	if err := p.state.Check(); err != nil {
+	if err := exported.state.Check(); err != nil {
 		return fmt.Errorf("exported range of move %d: %w", m.number, err)
 	}
 	return nil

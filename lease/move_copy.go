@@ -23,12 +23,12 @@ type copiedStream struct {
 	partialPage [][]byte
 }
 
-func (p *copiedStream) code(c *snapshotCodec) {
-	c.codeNumber(&p.id)
-	c.codeNumber(&p.chunkCount)
-	c.codeFlags(&p.isComplete)
+func (stream *copiedStream) code(c *snapshotCodec) {
+	c.codeNumber(&stream.id)
+	c.codeNumber(&stream.chunkCount)
+	c.codeFlags(&stream.isComplete)
 	c.endRecord()
-	codeChunks(c, &p.partialPage)
+	codeChunks(c, &stream.partialPage)
 }
 
 type copyRecords struct{ *leasepb.CopyRecords }
@@ -58,31 +58,31 @@ func (cmd copyRecords) apply(s *State) *leasepb.Result {
 	if refusal := s.refuseStep(m, 0); refusal != nil {
 		return refusal
 	}
-	g := stagedRange{rangeMove: m, stream: copiedStream{id: cmd.Stream}}
+	staged := stagedRange{rangeMove: m, stream: copiedStream{id: cmd.Stream}}
 	if known := s.stagedRange(m.number); known != nil {
-		g = *known
+		staged = *known
 	}
 	switch {
 	case s.activeRanges.overlapsWith(m.ranges) || s.FrozenRange(m.number) != nil:
 		return refuseMoveStep("the group owns some of the ranges already")
 	case s.abandonedRanges.overlapsWith(m.ranges):
 		return refuseMoveStep("the keys of an earlier move are still being deleted")
-	case g.stream.id != cmd.Stream:
+	case staged.stream.id != cmd.Stream:
 		return refuseMoveStep("the move was begun with another stream")
-	case cmd.ChunkIndex < g.stream.chunkCount:
+	case cmd.ChunkIndex < staged.stream.chunkCount:
 		return &leasepb.Result{}
-	case g.stream.isComplete || cmd.ChunkIndex > g.stream.chunkCount:
+	case staged.stream.isComplete || cmd.ChunkIndex > staged.stream.chunkCount:
 		return refuseWith(leasepb.Code_MOVE_GAP, "an earlier chunk is missing, or the stream has ended")
 	}
-	g.stream.chunkCount++
-	g.stream.partialPage = append(slices.Clone(g.stream.partialPage), bytes.Clone(cmd.Chunk))
+	staged.stream.chunkCount++
+	staged.stream.partialPage = append(slices.Clone(staged.stream.partialPage), bytes.Clone(cmd.Chunk))
 	if cmd.EndsPage {
-		if err := s.addPage(m, slices.Concat(g.stream.partialPage...), cmd.DeletedKeys); err != nil {
+		if err := s.addPage(m, slices.Concat(staged.stream.partialPage...), cmd.DeletedKeys); err != nil {
 			return refuseWith(leasepb.Code_INVALID, "the chunks are not a page of this move: "+err.Error())
 		}
-		g.stream.partialPage, g.stream.isComplete = nil, cmd.IsLast
+		staged.stream.partialPage, staged.stream.isComplete = nil, cmd.IsLast
 	}
-	s.setStagedRange(&g)
+	s.setStagedRange(&staged)
 	s.isInitialized = true
 	return &leasepb.Result{}
 }
@@ -141,7 +141,7 @@ func (s *State) deleteAbandonedKeys(in hashRanges, limit int) {
 
 // mayStoreKeyOfOthers reports whether the table may have a remembered key whose home the group does not own.
 func (s *State) mayStoreKeyOfOthers(home uint64) bool {
-	isCopied := func(g *stagedRange) bool { return g.stream.id != 0 && g.ranges.containsHash(home) }
+	isCopied := func(staged *stagedRange) bool { return staged.stream.id != 0 && staged.ranges.containsHash(home) }
 	return !s.followsOldRule(oldRecordTimers) &&
 		(s.abandonedRanges.containsHash(home) || s.IsHashFrozen(home) || slices.ContainsFunc(s.stagedRanges, isCopied))
 }

@@ -16,10 +16,10 @@ import (
 // mergeExportedRange makes an exported range active, and starts its timers as a new leader does (R-time, R25). Leases
 // with records on both sides get a single one. Messages that one side still had to send to the other take effect in
 // this entry.
-func (s *State) mergeExportedRange(p *ExportedRange) {
+func (s *State) mergeExportedRange(exported *ExportedRange) {
 	s.scratch.hasNoBudget = true
 	s.generation++ // another goroutine may encode the exported range, so its records must not change
-	in := p.state
+	in := exported.state
 	s.counter = max(s.counter, in.counter) // S2, R16
 	s.format = max(s.format, in.format)
 	s.raiseIndexes()
@@ -36,17 +36,17 @@ func (s *State) mergeExportedRange(p *ExportedRange) {
 	for r := range in.lanes.Scan {
 		s.mergeLane(r)
 	}
-	u := &moveMerge{groupState: s, mergedState: in}
-	u.mergeLocks()
-	u.mergeRequests()
-	u.mergeLeases()
+	merge := &moveMerge{groupState: s, mergedState: in}
+	merge.mergeLocks()
+	merge.mergeRequests()
+	merge.mergeLeases()
 	addItems(s.transactions, in.transactions)
 	addItems(s.endedLeases, in.endedLeases)
-	u.resolveCommitted()
-	u.resolveReunitedLeases()
-	u.dropEndedLeases()
-	u.endDanglingLeases()
-	for _, id := range u.possiblyUnused {
+	merge.resolveCommitted()
+	merge.resolveReunitedLeases()
+	merge.dropEndedLeases()
+	merge.endDanglingLeases()
+	for _, id := range merge.possiblyUnused {
 		if l := s.liveLease(id); l != nil {
 			s.removeUnusedOneShot(l)
 		}
@@ -72,25 +72,25 @@ type moveMerge struct {
 }
 
 // mergeLocks adds the namespaces and locks, which have records on one side only.
-func (u *moveMerge) mergeLocks() {
-	s, in := u.groupState, u.mergedState
+func (merge *moveMerge) mergeLocks() {
+	s, in := merge.groupState, merge.mergedState
 	addItems(s.derived.namespaces, in.derived.namespaces)
 	addItems(s.derived.namespacesByHash, in.derived.namespacesByHash)
-	for l := range in.locks.Scan {
-		if l.queue != nil {
-			added := *l
-			added.holders = l.holders.clone()
-			added.slots = l.slots.clone()
+	for lock := range in.locks.Scan {
+		if lock.queue != nil {
+			added := *lock
+			added.holders = lock.holders.clone()
+			added.slots = lock.slots.clone()
 			added.queue = nil // mergeRequests fills it
 			added.generation = s.generation
-			l = &added
+			lock = &added
 		}
-		s.locks.SetHint(l, &s.scratch.hints.lock)
-		s.indexLock(l, indexed)
+		s.locks.SetHint(lock, &s.scratch.hints.lock)
+		s.indexLock(lock, indexed)
 	}
-	for p := range in.derived.lockEntries.Scan {
-		if !p.isWaiting() {
-			s.indexLockEntry(p, indexed)
+	for entry := range in.derived.lockEntries.Scan {
+		if !entry.isWaiting() {
+			s.indexLockEntry(entry, indexed)
 		}
 	}
 	s.derived.waiterCount += in.derived.waiterCount
@@ -99,17 +99,17 @@ func (u *moveMerge) mergeLocks() {
 
 // mergeRequests gives the queued requests new arrival numbers, in their order, behind
 // those of the group. The oldest request is then still behind no other.
-func (u *moveMerge) mergeRequests() {
-	s := u.groupState
-	for r := range u.mergedState.queuedRequests.Scan {
+func (merge *moveMerge) mergeRequests() {
+	s := merge.groupState
+	for r := range merge.mergedState.queuedRequests.Scan {
 		added := *r
 		s.lastArrivalNumber++
 		added.arrivalNumber = s.lastArrivalNumber
 		for i := range added.requestedLocks {
-			if w := &added.requestedLocks[i]; w.needsGrant {
-				p := added.newQueueEntry(w)
-				s.lockRecord(w.lock).enqueueEntry(p)
-				s.indexLockEntry(p, indexed)
+			if requested := &added.requestedLocks[i]; requested.needsGrant {
+				entry := added.newQueueEntry(requested)
+				s.lockRecord(requested.lock).enqueueEntry(entry)
+				s.indexLockEntry(entry, indexed)
 			}
 		}
 		s.queuedRequests.Set(&added)
@@ -118,29 +118,29 @@ func (u *moveMerge) mergeRequests() {
 }
 
 // mergeLeases adds the leases. A lease with records on both sides gets a single one.
-func (u *moveMerge) mergeLeases() {
-	s := u.groupState
-	for l := range u.mergedState.leases.Scan {
+func (merge *moveMerge) mergeLeases() {
+	s := merge.groupState
+	for l := range merge.mergedState.leases.Scan {
 		own := s.leaseRecord(l.id)
 		switch {
 		case own == nil && l.isRemote:
 			s.leases.Set(l)
 			s.indexLease(l, indexed)
 			if s.OwnsHash(l.id.HomeHash()) {
-				u.danglingLeases = append(u.danglingLeases, l.id)
+				merge.danglingLeases = append(merge.danglingLeases, l.id)
 			}
 		case own == nil:
-			u.mergeHomeLease(l)
+			merge.mergeHomeLease(l)
 		case own.isRemote && l.isRemote:
 			own = s.mutableLease(own)
 			own.uses = own.uses.plus(l.uses)
 			own.staysIdle = own.staysIdle || l.staysIdle
 			own.copyRegistration(l)
 			s.noteLongAtHome(own, l.isLong())
-			for f := range l.remoteNamespaces.all {
-				s.listNamespace(own, f.namespace, f.decisionNumber)
-				if f.isClosed && !s.followsOldRule(oldReopenedNamespace) {
-					s.closeRemoteNamespace(l.id, f.namespace)
+			for ns := range l.remoteNamespaces.all {
+				s.listNamespace(own, ns.namespace, ns.decisionNumber)
+				if ns.isClosed && !s.followsOldRule(oldReopenedNamespace) {
+					s.closeRemoteNamespace(l.id, ns.namespace)
 				}
 			}
 		case own.isRemote:
@@ -148,40 +148,40 @@ func (u *moveMerge) mergeLeases() {
 			whole.generation = s.generation
 			whole.uses = whole.uses.plus(own.uses)
 			s.indexLease(own, unindexed)
-			u.mergeHomeLease(&whole)
-			u.reunitedLeases = append(u.reunitedLeases, l.id)
+			merge.mergeHomeLease(&whole)
+			merge.reunitedLeases = append(merge.reunitedLeases, l.id)
 		case l.isRemote:
 			own = s.mutableLease(own)
 			own.uses = own.uses.plus(l.uses)
-			u.reunitedLeases = append(u.reunitedLeases, l.id)
+			merge.reunitedLeases = append(merge.reunitedLeases, l.id)
 		default:
 			s.panicInconsistent("lease %v has its home in both merged states", l.id)
 		}
 	}
-	for _, l := range s.leasesIn(u.mergedState.activeRanges) {
+	for _, l := range s.leasesIn(merge.mergedState.activeRanges) {
 		if l.isRemote {
-			u.danglingLeases = append(u.danglingLeases, l.id)
+			merge.danglingLeases = append(merge.danglingLeases, l.id)
 		}
 	}
-	for _, o := range remoteNamespaceKeysIn(s.derived.remoteNamespaces, u.mergedState.activeRanges) {
-		u.unlistLocalNamespace(o.lease, o.namespace)
+	for _, key := range remoteNamespaceKeysIn(s.derived.remoteNamespaces, merge.mergedState.activeRanges) {
+		merge.unlistLocalNamespace(key.lease, key.namespace)
 	}
 }
 
-func (u *moveMerge) mergeHomeLease(l *lease) {
-	u.groupState.leases.SetHint(l, &u.groupState.scratch.hints.lease)
-	u.groupState.indexLease(l, indexed)
-	for f := range l.remoteNamespaces.all {
-		if u.groupState.ownsNamespace(f.namespace) {
-			u.unlistLocalNamespace(l.id, f.namespace)
+func (merge *moveMerge) mergeHomeLease(l *lease) {
+	merge.groupState.leases.SetHint(l, &merge.groupState.scratch.hints.lease)
+	merge.groupState.indexLease(l, indexed)
+	for ns := range l.remoteNamespaces.all {
+		if merge.groupState.ownsNamespace(ns.namespace) {
+			merge.unlistLocalNamespace(l.id, ns.namespace)
 		}
 	}
 }
 
 // unlistLocalNamespace removes a namespace that is now in this group from a lease's list.
-func (u *moveMerge) unlistLocalNamespace(id ID, namespace string) {
-	u.groupState.unlistNamespace(u.groupState.mustMutableLease(id), namespace)
-	u.possiblyUnused = append(u.possiblyUnused, id)
+func (merge *moveMerge) unlistLocalNamespace(id ID, namespace string) {
+	merge.groupState.unlistNamespace(merge.groupState.mustMutableLease(id), namespace)
+	merge.possiblyUnused = append(merge.possiblyUnused, id)
 }
 
 func addItems[T any](to, from *btree.BTreeG[T]) {
@@ -192,8 +192,8 @@ func addItems[T any](to, from *btree.BTreeG[T]) {
 
 // resolveCommitted finishes the committed transactions in the namespaces that are now in
 // this group. It runs before dropEndedLeases, which releases the locks of ended leases.
-func (u *moveMerge) resolveCommitted() {
-	s := u.groupState
+func (merge *moveMerge) resolveCommitted() {
+	s := merge.groupState
 	for _, t := range s.transactions.Items() {
 		for _, namespace := range t.unacknowledged {
 			if s.ownsNamespace(namespace) {
@@ -207,10 +207,10 @@ func (u *moveMerge) resolveCommitted() {
 // resolveReunitedLeases restarts the pending transactions of reunited leases under new
 // numbers. It removes the intents and queue entries of all others: late Prepares have
 // left them (R12).
-func (u *moveMerge) resolveReunitedLeases() {
-	s := u.groupState
+func (merge *moveMerge) resolveReunitedLeases() {
+	s := merge.groupState
 	var rounds []TransactionID
-	for _, id := range u.reunitedLeases {
+	for _, id := range merge.reunitedLeases {
 		l := s.mustMutableLease(id)
 		s.forgetRegainedLocks(l)
 		pending := func(of TransactionID, name lockName) bool {
@@ -221,25 +221,25 @@ func (u *moveMerge) resolveReunitedLeases() {
 			rounds = append(rounds, of)
 			return true
 		}
-		left := slices.DeleteFunc(slices.Collect(s.intentsOf(id, "")), func(x *intent) bool { return pending(x.transactionID, x.lock) })
+		left := slices.DeleteFunc(slices.Collect(s.intentsOf(id, "")), func(in *intent) bool { return pending(in.transactionID, in.lock) })
 		queued := slices.DeleteFunc(slices.Collect(s.queuedRequestsOf(l, "")), func(r *queuedRequest) bool {
 			return !r.isPrepare() || pending(r.transactionID, r.anchorLock())
 		})
-		for _, x := range left {
-			s.resolveIntent(l, x, false, nil)
+		for _, in := range left {
+			s.resolveIntent(l, in, false, nil)
 		}
 		for _, r := range queued {
 			s.cancelRequest(l, r, reasonUndone, leasepb.Code_LOCK_HELD)
 		}
-		u.possiblyUnused = append(u.possiblyUnused, id)
+		merge.possiblyUnused = append(merge.possiblyUnused, id)
 	}
 	s.restartTransactions(rounds)
 }
 
 // dropEndedLeases releases the locks of ended leases in the namespaces that are now in
 // this group, as a Drop does (R22).
-func (u *moveMerge) dropEndedLeases() {
-	s := u.groupState
+func (merge *moveMerge) dropEndedLeases() {
+	s := merge.groupState
 	var drops []*leasepb.DropRemoteLease
 	for e := range s.endedLeases.Scan {
 		drops = append(drops, slices.DeleteFunc(s.DropCommands(e.id), func(d *leasepb.DropRemoteLease) bool { return !s.ownsNamespace(d.Namespace) })...)
@@ -250,9 +250,9 @@ func (u *moveMerge) dropEndedLeases() {
 	}
 }
 
-func (u *moveMerge) endDanglingLeases() {
-	s := u.groupState
-	for _, id := range u.danglingLeases {
+func (merge *moveMerge) endDanglingLeases() {
+	s := merge.groupState
+	for _, id := range merge.danglingLeases {
 		l := s.mustMutableLease(id)
 		s.unlistAll(l) // the home is this group, and has no record of the lease
 		s.endLockEntries(l, "", endCause{eventType: leasepb.EventType_EVENT_RELEASED, reason: reasonRevoked})

@@ -31,30 +31,30 @@ func (s *State) freezeRanges(m rangeMove, copiesAhead bool) {
 	for _, k := range remoteNamespaceKeysIn(s.derived.remoteLeaseNamespaces, m.ranges) {
 		s.removeIdleNamespace(s.leaseRecord(k.lease), k.namespace)
 	}
-	c := &moveSplit{stayingState: s, movingState: New(), rangeMove: m, decisionNumber: s.nextNumber()}
+	split := &moveSplit{stayingState: s, movingState: New(), rangeMove: m, decisionNumber: s.nextNumber()}
 	s.generation++ // from now on, another goroutine may encode the records that move
-	c.movingState.format, c.movingState.activeRanges = s.format, m.ranges
-	c.moveLockEntries()
-	c.moveNamespaces()
-	c.moveHomeLeases()
-	c.createRemoteLeases()
-	c.moveHomeRecords()
-	c.moveHistories()
+	split.movingState.format, split.movingState.activeRanges = s.format, m.ranges
+	split.moveLockEntries()
+	split.moveNamespaces()
+	split.moveHomeLeases()
+	split.createRemoteLeases()
+	split.moveHomeRecords()
+	split.moveHistories()
 	if copiesAhead {
-		s.keyRecords.movePendingTo(c.movingState.keyRecords, m.ranges)
+		s.keyRecords.movePendingTo(split.movingState.keyRecords, m.ranges)
 	} else {
-		c.moveKeysAndLanes()
+		split.moveKeysAndLanes()
 	}
 	if st := s.streamOf(m.number); st != nil {
 		st.isFrozen = true
 	}
-	c.movingState.clock = s.clock
-	c.movingState.counter, c.movingState.lastArrivalNumber = s.counter, s.lastArrivalNumber
-	c.movingState.derived.recordBytes = c.movingState.computeRecordBytes()
-	s.derived.recordBytes -= c.movingState.derived.recordBytes
+	split.movingState.clock = s.clock
+	split.movingState.counter, split.movingState.lastArrivalNumber = s.counter, s.lastArrivalNumber
+	split.movingState.derived.recordBytes = split.movingState.computeRecordBytes()
+	s.derived.recordBytes -= split.movingState.derived.recordBytes
 	s.activeRanges = s.activeRanges.withoutRanges(m.ranges)
 	i, _ := slices.BinarySearchFunc(s.frozenRanges, m.number, func(o *ExportedRange, n uint64) int { return cmp.Compare(o.moveNumber, n) })
-	s.frozenRanges = slices.Insert(slices.Clone(s.frozenRanges), i, &ExportedRange{moveNumber: m.number, state: c.movingState})
+	s.frozenRanges = slices.Insert(slices.Clone(s.frozenRanges), i, &ExportedRange{moveNumber: m.number, state: split.movingState})
 	s.outcome.ActiveRangesChanged = true
 }
 
@@ -71,18 +71,18 @@ func (s *State) endWorkAcrossSplit(m rangeMove) {
 		}
 	}
 	for _, n := range s.namespacesIn(m.ranges) {
-		for l := range s.locksOf(n.name) {
-			if x := l.intent; x != nil && s.OwnsHash(x.lease.HomeHash()) {
-				rounds = append(rounds, x.transactionID)
+		for lock := range s.locksOf(n.name) {
+			if in := lock.intent; in != nil && s.OwnsHash(in.lease.HomeHash()) {
+				rounds = append(rounds, in.transactionID)
 			}
-			for p := range l.queue.allEntries {
-				if !s.OwnsHash(p.lease.HomeHash()) || moves(p.lease.HomeHash()) {
+			for entry := range lock.queue.allEntries {
+				if !s.OwnsHash(entry.lease.HomeHash()) || moves(entry.lease.HomeHash()) {
 					continue // a remote lease, or the lease moves too
 				}
-				r := s.mustQueuedRequest(p.arrivalNumber)
+				r := s.mustQueuedRequest(entry.arrivalNumber)
 				if r.isPrepare() {
 					rounds = append(rounds, r.transactionID)
-				} else if r.anchorLock() == p.lock {
+				} else if r.anchorLock() == entry.lock {
 					requests = append(requests, r)
 				}
 			}
@@ -111,8 +111,8 @@ func (s *State) namespacesIn(in hashRanges) []*namespaceUsage {
 
 func (s *State) locksOf(namespace string) iter.Seq[*lockRecord] {
 	return func(yield func(*lockRecord) bool) {
-		s.locks.Ascend(&lockRecord{name: lockName{namespace: namespace}}, func(l *lockRecord) bool {
-			return l.name.namespace == namespace && yield(l)
+		s.locks.Ascend(&lockRecord{name: lockName{namespace: namespace}}, func(lock *lockRecord) bool {
+			return lock.name.namespace == namespace && yield(lock)
 		})
 	}
 }
@@ -147,94 +147,94 @@ type moveSplit struct {
 }
 
 // moveLockEntries moves the index of the holders and queue entries of the locks in the ranges.
-func (c *moveSplit) moveLockEntries() {
-	from, to := c.stayingState, c.movingState
+func (split *moveSplit) moveLockEntries() {
+	from, to := split.stayingState, split.movingState
 	firstAt := func(hash uint64) *lockEntry { return &lockEntry{lease: smallestLeaseID(hash)} }
-	homeOf := func(p *lockEntry) uint64 { return p.lease.HomeHash() }
+	homeOf := func(entry *lockEntry) uint64 { return entry.lease.HomeHash() }
 	var entries []*lockEntry
-	for p := range itemsIn(from.derived.lockEntries, c.ranges, firstAt, homeOf) {
-		if !p.isGuest() {
-			entries = append(entries, p)
+	for entry := range itemsIn(from.derived.lockEntries, split.ranges, firstAt, homeOf) {
+		if !entry.isGuest() {
+			entries = append(entries, entry)
 		}
 	}
-	for n := range from.namespacesByHash(c.ranges) {
-		for p := range itemsFrom(from.derived.guestEntries, &lockEntry{lock: lockName{namespace: n.name}}) {
-			if p.lock.namespace != n.name {
+	for n := range from.namespacesByHash(split.ranges) {
+		for entry := range itemsFrom(from.derived.guestEntries, &lockEntry{lock: lockName{namespace: n.name}}) {
+			if entry.lock.namespace != n.name {
 				break
 			}
-			entries = append(entries, p)
+			entries = append(entries, entry)
 		}
 	}
-	for _, p := range entries {
-		from.indexLockEntry(p, unindexed)
-		to.indexLockEntry(p, indexed)
+	for _, entry := range entries {
+		from.indexLockEntry(entry, unindexed)
+		to.indexLockEntry(entry, indexed)
 	}
 }
 
-func (c *moveSplit) moveNamespaces() {
-	for _, n := range c.stayingState.namespacesIn(c.ranges) {
-		c.stayingState.derived.namespaces.Delete(n)
-		c.stayingState.derived.namespacesByHash.Delete(n)
-		c.movingState.derived.namespaces.Set(n)
-		c.movingState.derived.namespacesByHash.Set(n)
-		for _, l := range slices.Collect(c.stayingState.locksOf(n.name)) {
-			c.moveLock(l)
+func (split *moveSplit) moveNamespaces() {
+	for _, n := range split.stayingState.namespacesIn(split.ranges) {
+		split.stayingState.derived.namespaces.Delete(n)
+		split.stayingState.derived.namespacesByHash.Delete(n)
+		split.movingState.derived.namespaces.Set(n)
+		split.movingState.derived.namespacesByHash.Set(n)
+		for _, lock := range slices.Collect(split.stayingState.locksOf(n.name)) {
+			split.moveLock(lock)
 		}
 	}
-	slices.SortFunc(c.remoteLeaseIDs, func(a, b ID) int { return bytes.Compare(a[:], b[:]) })
-	c.remoteLeaseIDs = slices.Compact(c.remoteLeaseIDs)
+	slices.SortFunc(split.remoteLeaseIDs, func(a, b ID) int { return bytes.Compare(a[:], b[:]) })
+	split.remoteLeaseIDs = slices.Compact(split.remoteLeaseIDs)
 }
 
-func (c *moveSplit) moveLock(l *lockRecord) {
-	from, to := c.stayingState, c.movingState
-	from.locks.DeleteHint(l, &from.scratch.hints.lock)
-	to.locks.Load(l)
-	from.indexLock(l, unindexed)
-	to.indexLock(l, indexed)
-	for p := range l.allEntries {
-		c.noteRemoteLease(p.lease)
-		if r := from.queuedRequest(p.arrivalNumber); r != nil { // the request may have moved with another of its entries
+func (split *moveSplit) moveLock(lock *lockRecord) {
+	from, to := split.stayingState, split.movingState
+	from.locks.DeleteHint(lock, &from.scratch.hints.lock)
+	to.locks.Load(lock)
+	from.indexLock(lock, unindexed)
+	to.indexLock(lock, indexed)
+	for entry := range lock.allEntries {
+		split.noteRemoteLease(entry.lease)
+		if r := from.queuedRequest(entry.arrivalNumber); r != nil { // the request may have moved with another of its entries
 			from.queuedRequests.Delete(r)
 			to.queuedRequests.Set(r)
 			from.indexQueuedRequest(r, unindexed)
 			to.indexQueuedRequest(r, indexed)
 			for i := range r.attempts {
 				from.stopWaitTimer(r, &r.attempts[i])
-				c.redirectAttempt(r.lease, r.attempts[i].attemptID)
+				split.redirectAttempt(r.lease, r.attempts[i].attemptID)
 			}
 		}
 	}
-	if l.intent != nil {
-		c.noteRemoteLease(l.intent.lease)
+	if lock.intent != nil {
+		split.noteRemoteLease(lock.intent.lease)
 	}
-	if l.barrier != nil {
-		from.stopTimer(l.barrier.expiryTimer())
+	if lock.barrier != nil {
+		from.stopTimer(lock.barrier.expiryTimer())
 	}
-	if l.rank() != nil {
-		from.stopTimer(l.rank().timer.expiryTimer())
+	if lock.rank() != nil {
+		from.stopTimer(lock.rank().timer.expiryTimer())
 	}
-	for _, d := range l.lockDelays {
+	for _, d := range lock.lockDelays {
 		from.stopTimer(d.expiryTimer())
 	}
 }
 
-func (c *moveSplit) noteRemoteLease(id ID) {
-	if last := len(c.remoteLeaseIDs) - 1; !c.ranges.containsHash(id.HomeHash()) && (last < 0 || c.remoteLeaseIDs[last] != id) {
-		c.remoteLeaseIDs = append(c.remoteLeaseIDs, id)
+func (split *moveSplit) noteRemoteLease(id ID) {
+	if last := len(split.remoteLeaseIDs) - 1; !split.ranges.containsHash(id.HomeHash()) && (last < 0 || split.remoteLeaseIDs[last] != id) {
+		split.remoteLeaseIDs = append(split.remoteLeaseIDs, id)
 	}
 }
 
 // redirectAttempt answers a waiting attempt with WRONG_GROUP, so that the router sends it
 // to the new group.
-func (c *moveSplit) redirectAttempt(lease ID, a AttemptID) {
-	c.stayingState.addAttemptResult(AttemptResult{Attempt: a, Lease: lease, refusalCode: leasepb.Code_WRONG_GROUP})
+func (split *moveSplit) redirectAttempt(lease ID, a AttemptID) {
+	split.stayingState.addAttemptResult(AttemptResult{Attempt: a, Lease: lease, refusalCode: leasepb.Code_WRONG_GROUP})
 }
 
 // moveHomeLeases moves the leases with their home in the ranges. A lease with locks that
 // stay keeps a remote lease here.
-func (c *moveSplit) moveHomeLeases() {
-	from, to := c.stayingState, c.movingState
-	leases := from.leasesIn(c.ranges)
+func (split *moveSplit) moveHomeLeases() {
+	from, to := split.stayingState, split.movingState
+	leases := from.leasesIn(split.ranges)
 	from.reserveTimers(len(leases))
 	for _, l := range leases {
 		from.leases.DeleteHint(l, &from.scratch.hints.lease)
@@ -246,8 +246,8 @@ func (c *moveSplit) moveHomeLeases() {
 			stays, namespaces := newRemoteLeaseStub(from, l.id)
 			moved := *l
 			moved.uses = moved.uses.minus(stays.uses)
-			moved.remoteNamespaces = moved.remoteNamespaces.withNumber(c.decisionNumber, namespaces...)
-			stays.remoteNamespaces = namespaceList{}.withNumber(c.decisionNumber, namespaces...)
+			moved.remoteNamespaces = moved.remoteNamespaces.withNumber(split.decisionNumber, namespaces...)
+			stays.remoteNamespaces = namespaceList{}.withNumber(split.decisionNumber, namespaces...)
 			l = &moved
 			stays.generation, stays.staysIdle = from.generation, from.mayStayIdle(l)
 			from.noteLongAtHome(stays, l.isLong())
@@ -262,62 +262,62 @@ func (c *moveSplit) moveHomeLeases() {
 
 // createRemoteLeases creates remote leases in the exported range, for leases that have
 // locks there and their home outside.
-func (c *moveSplit) createRemoteLeases() {
-	for _, id := range c.remoteLeaseIDs {
-		goes, namespaces := newRemoteLeaseStub(c.movingState, id)
-		l := c.stayingState.mustMutableLease(id)
+func (split *moveSplit) createRemoteLeases() {
+	for _, id := range split.remoteLeaseIDs {
+		goes, namespaces := newRemoteLeaseStub(split.movingState, id)
+		l := split.stayingState.mustMutableLease(id)
 		l.uses = l.uses.minus(goes.uses)
 		if l.isRemote {
-			for f := range l.remoteNamespaces.all {
-				if c.ranges.containsHash(HashNamespace(f.namespace)) { // the registration moves with its namespace
-					goes.remoteNamespaces = goes.remoteNamespaces.with(f)
-					c.stayingState.unlistNamespace(l, f.namespace)
+			for ns := range l.remoteNamespaces.all {
+				if split.ranges.containsHash(HashNamespace(ns.namespace)) { // the registration moves with its namespace
+					goes.remoteNamespaces = goes.remoteNamespaces.with(ns)
+					split.stayingState.unlistNamespace(l, ns.namespace)
 				}
 			}
 			if l.uses.total() == 0 && l.remoteNamespaces.len() == 0 {
-				c.stayingState.leases.Delete(l)
-				c.stayingState.indexLease(l, unindexed)
+				split.stayingState.leases.Delete(l)
+				split.stayingState.indexLease(l, unindexed)
 			}
 		} else {
-			goes.remoteNamespaces = namespaceList{}.withNumber(c.decisionNumber, namespaces...)
+			goes.remoteNamespaces = namespaceList{}.withNumber(split.decisionNumber, namespaces...)
 			for _, namespace := range namespaces {
-				c.stayingState.listNamespace(l, namespace, c.decisionNumber)
+				split.stayingState.listNamespace(l, namespace, split.decisionNumber)
 			}
 		}
 		goes.copyRegistration(l)
-		goes.staysIdle = c.stayingState.mayStayIdle(l)
-		c.movingState.noteLongAtHome(goes, l.isLong())
+		goes.staysIdle = split.stayingState.mayStayIdle(l)
+		split.movingState.noteLongAtHome(goes, l.isLong())
 		goes.holdMillis = l.holdMillis
-		c.movingState.leases.Set(goes)
-		c.movingState.indexLease(goes, indexed)
+		split.movingState.leases.Set(goes)
+		split.movingState.indexLease(goes, indexed)
 	}
 }
 
 // moveHomeRecords moves transactions and ended leases with their home.
-func (c *moveSplit) moveHomeRecords() {
-	from, to := c.stayingState, c.movingState
-	for _, t := range from.transactionsIn(c.ranges) {
+func (split *moveSplit) moveHomeRecords() {
+	from, to := split.stayingState, split.movingState
+	for _, t := range from.transactionsIn(split.ranges) {
 		from.transactions.Delete(t)
 		to.transactions.Set(t)
 		for i := range t.attempts {
 			from.stopTimer(t.waitTimer(&t.attempts[i]))
-			c.redirectAttempt(t.lease, t.attempts[i].attemptID)
+			split.redirectAttempt(t.lease, t.attempts[i].attemptID)
 		}
 	}
-	from.outcome.TransactionsToCoordinate = slices.DeleteFunc(from.outcome.TransactionsToCoordinate, func(t TransactionID) bool { return c.ranges.containsHash(t.HomeHash) })
-	for _, e := range from.endedLeasesIn(c.ranges) {
+	from.outcome.TransactionsToCoordinate = slices.DeleteFunc(from.outcome.TransactionsToCoordinate, func(t TransactionID) bool { return split.ranges.containsHash(t.HomeHash) })
+	for _, e := range from.endedLeasesIn(split.ranges) {
 		from.endedLeases.Delete(e)
 		to.endedLeases.Set(e)
 	}
 }
 
 // moveKeysAndLanes moves the keys with their home, and copies all lanes (R31).
-func (c *moveSplit) moveKeysAndLanes() {
-	from, to := c.stayingState, c.movingState
+func (split *moveSplit) moveKeysAndLanes() {
+	from, to := split.stayingState, split.movingState
 	for r := range from.lanes.Scan {
 		to.setLane(r)
 	}
-	from.keyRecords.moveTo(to.keyRecords, c.ranges)
+	from.keyRecords.moveTo(to.keyRecords, split.ranges)
 	for k := range to.keyRecords.Summaries {
 		if !k.state.isPending() {
 			from.stopTimer(k.expiryTimer())
@@ -331,8 +331,8 @@ func newRemoteLeaseStub(side *State, id ID) (stub *lease, namespaces []string) {
 	for at := range side.lockEntriesOf(id, "") {
 		namespaces = insertName(namespaces, at.lock.namespace)
 	}
-	for x := range side.intentsOf(id, "") {
-		namespaces = insertName(namespaces, x.lock.namespace)
+	for in := range side.intentsOf(id, "") {
+		namespaces = insertName(namespaces, in.lock.namespace)
 	}
 	return &lease{id: id, isRemote: true, ttlStarted: true, uses: side.countUses(id)}, namespaces
 }

@@ -76,9 +76,9 @@ func (s *State) applyThaw(m rangeMove) *leasepb.Result {
 		return answer
 	}
 	s.endStream(m.number)
-	if p := s.FrozenRange(m.number); p != nil {
+	if exported := s.FrozenRange(m.number); exported != nil {
 		s.removeFrozenRange(m.number)
-		s.mergeExportedRange(s.withoutOwnLanes(p))
+		s.mergeExportedRange(s.withoutOwnLanes(exported))
 	}
 	s.endedMoves = s.endedMoves.withEndedMove(m, stepThaw)
 	return &leasepb.Result{}
@@ -86,13 +86,13 @@ func (s *State) applyThaw(m rangeMove) *leasepb.Result {
 
 // withoutOwnLanes returns what a Thaw merges. The group has kept its lanes, and restarting them all would double
 // their table.
-func (s *State) withoutOwnLanes(p *ExportedRange) *ExportedRange {
+func (s *State) withoutOwnLanes(exported *ExportedRange) *ExportedRange {
 	if s.followsOldRule(oldCountedLaneCopies) {
-		return p
+		return exported
 	}
-	rest := &State{replicatedState: p.state.replicatedState, derived: p.state.derived}
+	rest := &State{replicatedState: exported.state.replicatedState, derived: exported.state.derived}
 	rest.lanes = newOrderedTree(lessLaneRecord)
-	return &ExportedRange{moveNumber: p.moveNumber, state: rest}
+	return &ExportedRange{moveNumber: exported.moveNumber, state: rest}
 }
 
 func (s *State) applyPurge(m rangeMove) *leasepb.Result {
@@ -111,7 +111,7 @@ func (s *State) applyPurge(m rangeMove) *leasepb.Result {
 }
 
 func (s *State) removeFrozenRange(number uint64) {
-	s.frozenRanges = slices.DeleteFunc(slices.Clone(s.frozenRanges), func(p *ExportedRange) bool { return p.moveNumber == number })
+	s.frozenRanges = slices.DeleteFunc(slices.Clone(s.frozenRanges), func(exported *ExportedRange) bool { return exported.moveNumber == number })
 }
 
 // importChunk adds a chunk to a staged range. With the last chunk, it decodes and checks
@@ -133,32 +133,32 @@ func (cmd importChunk) validate() string {
 // activated.
 func (cmd importChunk) apply(s *State) *leasepb.Result {
 	m := newRangeMove(cmd.Move)
-	g := s.stagedRange(m.number)
+	staged := s.stagedRange(m.number)
 	if answer := s.refuseStep(m, 0); answer != nil {
 		return answer
 	}
-	if g == nil {
-		g = &stagedRange{rangeMove: m}
+	if staged == nil {
+		staged = &stagedRange{rangeMove: m}
 	}
 	switch {
 	case s.activeRanges.overlapsWith(m.ranges) || s.FrozenRange(m.number) != nil:
 		return refuseMoveStep("the group owns some of the ranges already")
-	case g.awaitsRecords():
+	case staged.awaitsRecords():
 		return refuseWith(leasepb.Code_MOVE_GAP, "some of the keys and lanes are missing")
-	case g.isComplete && g.exportedRange == nil:
+	case staged.isComplete && staged.exportedRange == nil:
 		return refuseWith(leasepb.Code_INVALID, "the imported chunks are not an exported range of this move")
-	case cmd.ChunkIndex < g.chunkCount && cmd.ChunkCount != 0 && (!g.isComplete || g.chunkCount != cmd.ChunkCount || g.checksum != cmd.Checksum):
+	case cmd.ChunkIndex < staged.chunkCount && cmd.ChunkCount != 0 && (!staged.isComplete || staged.chunkCount != cmd.ChunkCount || staged.checksum != cmd.Checksum):
 		// The sender would commit the move although its exported range is not staged
 		// here.
 		return refuseWith(leasepb.Code_INVALID, "another exported range of this move was imported before")
-	case cmd.ChunkIndex < g.chunkCount:
+	case cmd.ChunkIndex < staged.chunkCount:
 		return &leasepb.Result{}
-	case g.isComplete || cmd.ChunkIndex > g.chunkCount:
+	case staged.isComplete || cmd.ChunkIndex > staged.chunkCount:
 		return refuseWith(leasepb.Code_MOVE_GAP, "an earlier chunk is missing, or the last one was imported before")
 	}
-	more := *g
+	more := *staged
 	more.chunkCount++
-	more.chunks = append(slices.Clone(g.chunks), bytes.Clone(cmd.Chunk))
+	more.chunks = append(slices.Clone(staged.chunks), bytes.Clone(cmd.Chunk))
 	result := &leasepb.Result{}
 	if cmd.ChunkCount != 0 {
 		var err error
@@ -173,14 +173,14 @@ func (cmd importChunk) apply(s *State) *leasepb.Result {
 }
 
 // setStagedRange stores a staged range in order of number, in place of the earlier one.
-func (s *State) setStagedRange(g *stagedRange) {
-	list := slices.DeleteFunc(slices.Clone(s.stagedRanges), func(o *stagedRange) bool { return o.number == g.number })
-	i, _ := slices.BinarySearchFunc(list, g.number, func(o *stagedRange, n uint64) int { return cmp.Compare(o.number, n) })
-	s.stagedRanges = slices.Insert(list, i, g)
+func (s *State) setStagedRange(staged *stagedRange) {
+	list := slices.DeleteFunc(slices.Clone(s.stagedRanges), func(o *stagedRange) bool { return o.number == staged.number })
+	i, _ := slices.BinarySearchFunc(list, staged.number, func(o *stagedRange, n uint64) int { return cmp.Compare(o.number, n) })
+	s.stagedRanges = slices.Insert(list, i, staged)
 }
 
 func (s *State) removeStagedRange(number uint64) {
-	s.stagedRanges = slices.DeleteFunc(slices.Clone(s.stagedRanges), func(g *stagedRange) bool { return g.number == number })
+	s.stagedRanges = slices.DeleteFunc(slices.Clone(s.stagedRanges), func(staged *stagedRange) bool { return staged.number == number })
 }
 
 type activate struct{ *leasepb.Activate }
@@ -193,21 +193,21 @@ func (cmd activate) apply(s *State) *leasepb.Result {
 
 // applyActivate makes a staged range active if it has the chunks that were committed.
 func (s *State) applyActivate(m rangeMove, chunks, checksum uint64) *leasepb.Result {
-	g := s.stagedRange(m.number)
+	staged := s.stagedRange(m.number)
 	if answer := s.refuseStep(m, stepActivate); answer != nil {
 		return answer
 	}
 	switch {
-	case g == nil || !g.isComplete:
+	case staged == nil || !staged.isComplete:
 		return refuseWith(leasepb.Code_MOVE_GAP, "a chunk is missing")
-	case g.exportedRange == nil || g.chunkCount != chunks || g.checksum != checksum:
+	case staged.exportedRange == nil || staged.chunkCount != chunks || staged.checksum != checksum:
 		return refuseWith(leasepb.Code_INVALID, "the staged range does not have the chunks that were committed")
 	}
 	s.removeStagedRange(m.number)
 	s.deleteAbandonedKeys(m.ranges, math.MaxInt) // only if the range returns within moments, and with few keys
-	s.mergeExportedRange(g.exportedRange)
+	s.mergeExportedRange(staged.exportedRange)
 	s.endedMoves = s.endedMoves.withEndedMove(m, stepActivate)
-	s.inheritRoom(g.exportedRange.state.keyRecords.usedRoom())
+	s.inheritRoom(staged.exportedRange.state.keyRecords.usedRoom())
 	return &leasepb.Result{}
 }
 
@@ -224,8 +224,8 @@ func (s *State) applyDiscard(m rangeMove) *leasepb.Result {
 }
 
 // decodeChunks builds the exported range from all chunks, and checks it.
-func (g *stagedRange) decodeChunks(checksum uint64) (*ExportedRange, error) {
-	encoded := slices.Concat(g.chunks...)
+func (staged *stagedRange) decodeChunks(checksum uint64) (*ExportedRange, error) {
+	encoded := slices.Concat(staged.chunks...)
 	if xxhash.Sum64(encoded) != checksum {
 		return nil, errors.New("wrong checksum of all chunks")
 	}
@@ -233,9 +233,9 @@ func (g *stagedRange) decodeChunks(checksum uint64) (*ExportedRange, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &ExportedRange{moveNumber: g.number, state: state}
-	if problem := p.checkMatchesMove(g.rangeMove); problem != nil {
+	exported := &ExportedRange{moveNumber: staged.number, state: state}
+	if problem := exported.checkMatchesMove(staged.rangeMove); problem != nil {
 		return nil, problem
 	}
-	return p, nil
+	return exported, nil
 }

@@ -54,6 +54,6 @@ func (cmd cancel) sparesOldGrant(s *State) bool {
 	if s.followsOldRule(oldFinalGrants) {
 		return true
 	}
-	p := s.lockEntry(IDFromBytes(cmd.Lease), lockNameOf(cmd.Lock))
-	return p != nil && p.isWaiting() && s.followsOldRule(oldCancelSparesGrant)
+	entry := s.lockEntry(IDFromBytes(cmd.Lease), lockNameOf(cmd.Lock))
+	return entry != nil && entry.isWaiting() && s.followsOldRule(oldCancelSparesGrant)
 }

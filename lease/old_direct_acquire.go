@@ -39,12 +39,12 @@ func (s *State) acquireForRemoteLease(cmd *leasepb.Acquire) *leasepb.Result {
 	update := s.updateOfAcquire(cmd)
 	for _, r := range cmd.Locks {
 		name := lockName{namespace: r.Namespace, lock: r.Lock}
-		p, k := s.lockEntry(id, name), s.lockRecord(name)
-		if r.Resize || p != nil && p.isWaiting() || k != nil && k.intent != nil {
+		entry, lock := s.lockEntry(id, name), s.lockRecord(name)
+		if r.Resize || entry != nil && entry.isWaiting() || lock != nil && lock.intent != nil {
 			return refuseWithoutTransaction()
 		}
 		// Only the home group can tell a late duplicate from a new update (R28).
-		if p != nil && update.changes(p.owner, p.metadata) {
+		if entry != nil && update.changes(entry.owner, entry.metadata) {
 			return refuseWithoutTransaction()
 		}
 	}
@@ -58,10 +58,10 @@ func (s *State) closeRemoteNamespace(id ID, namespace string) {
 	if l == nil || !l.staysIdle {
 		return
 	}
-	if f, found := l.remoteNamespaces.get(namespace); found && !f.isClosed {
-		f.isClosed = true
+	if ns, found := l.remoteNamespaces.get(namespace); found && !ns.isClosed {
+		ns.isClosed = true
 		l = s.mutableLease(l)
-		l.remoteNamespaces = l.remoteNamespaces.with(f)
+		l.remoteNamespaces = l.remoteNamespaces.with(ns)
 	}
 }
 

@@ -7,12 +7,12 @@ import "slices"
 // recheckAllWaitsOfHolders is recheckDependentRequests under oldQueueScan. If a holder's lease has a waiting request
 // that includes a lock which it holds, all locks for which the lease waits are rechecked. The order of the rechecks
 // decides the order of the grants.
-func (s *State) recheckAllWaitsOfHolders(l *lockRecord) {
-	if len(s.preparesDependingOn(l.name)) == 0 {
+func (s *State) recheckAllWaitsOfHolders(lock *lockRecord) {
+	if len(s.preparesDependingOn(lock.name)) == 0 {
 		return
 	}
-	isHeld := func(w requestedLock) bool { return !w.needsGrant }
-	for holder := range l.holders.allEntries {
+	isHeld := func(requested requestedLock) bool { return !requested.needsGrant }
+	for holder := range lock.holders.allEntries {
 		var awaited []lockName
 		dependsOnHeldLock := false
 		for e := range s.lockEntriesOf(holder.lease, "") {

@@ -78,8 +78,8 @@ func (cmd release) apply(s *State) *leasepb.Result {
 		return s.beginRelease(l, cmd.Release)
 	}
 	s.finishByRelease(l, cmd.Locks)
-	if x := s.intentBlockingRelease(l, cmd.Locks); x != nil {
-		return refuseReserved(x)
+	if in := s.intentBlockingRelease(l, cmd.Locks); in != nil {
+		return refuseReserved(in)
 	}
 	return s.releaseLocks(l, cmd.Release)
 }
@@ -94,8 +94,8 @@ func (s *State) withdrawTransactions(l *lease, locks []*leasepb.ReleaseRef) (som
 	for t := range s.pendingTransactionsOf(l) {
 		if len(locks) == 0 || slices.ContainsFunc(locks, func(r *leasepb.ReleaseRef) bool {
 			name := lockName{namespace: r.Namespace, lock: r.Lock}
-			p := s.lockEntry(l.id, name)
-			return t.includesLock(name) && (r.Token == 0 || p != nil && p.token == r.Token || !s.ownsNamespace(r.Namespace))
+			entry := s.lockEntry(l.id, name)
+			return t.includesLock(name) && (r.Token == 0 || entry != nil && entry.token == r.Token || !s.ownsNamespace(r.Namespace))
 		}) {
 			named = append(named, t)
 			room -= len(t.requestedLocks) + len(t.attempts)
@@ -120,34 +120,34 @@ func (s *State) intentBlockingRelease(l *lease, locks []*leasepb.ReleaseRef) *in
 	}
 	for _, r := range locks {
 		name := lockName{r.Namespace, r.Lock}
-		if k := s.lockRecord(name); k != nil && k.intent != nil && k.intent.lease == l.id && (r.Token == 0 || r.Token == k.intent.token) {
-			return k.intent
+		if lock := s.lockRecord(name); lock != nil && lock.intent != nil && lock.intent.lease == l.id && (r.Token == 0 || r.Token == lock.intent.token) {
+			return lock.intent
 		}
-		if p := s.lockEntry(l.id, name); p != nil && s.isQueuedPrepare(p) && r.Token == 0 {
-			return s.queuedPrepare(p)
+		if entry := s.lockEntry(l.id, name); entry != nil && s.isQueuedPrepare(entry) && r.Token == 0 {
+			return s.queuedPrepare(entry)
 		}
 	}
 	if len(locks) > 0 {
 		return nil
 	}
-	if x := firstOf(s.intentsOf(l.id, "")); x != nil {
-		return x
+	if in := firstOf(s.intentsOf(l.id, "")); in != nil {
+		return in
 	}
-	for p := range s.lockEntriesOf(l.id, "") {
-		if s.isQueuedPrepare(p) {
-			return s.queuedPrepare(p)
+	for entry := range s.lockEntriesOf(l.id, "") {
+		if s.isQueuedPrepare(entry) {
+			return s.queuedPrepare(entry)
 		}
 	}
 	return nil
 }
 
-func (s *State) isQueuedPrepare(p *lockEntry) bool {
-	return p.isWaiting() && s.mustQueuedRequest(p.arrivalNumber).isPrepare()
+func (s *State) isQueuedPrepare(entry *lockEntry) bool {
+	return entry.isWaiting() && s.mustQueuedRequest(entry.arrivalNumber).isPrepare()
 }
 
 // queuedPrepare returns the intent that a queued Prepare will become.
-func (s *State) queuedPrepare(p *lockEntry) *intent {
-	return &intent{lockEntry: *p, transactionID: s.mustQueuedRequest(p.arrivalNumber).transactionID}
+func (s *State) queuedPrepare(entry *lockEntry) *intent {
+	return &intent{lockEntry: *entry, transactionID: s.mustQueuedRequest(entry.arrivalNumber).transactionID}
 }
 
 // releaseLocks releases the named locks of a lease, or all if none is named.
@@ -164,25 +164,25 @@ func (s *State) releaseLocks(l *lease, cmd *leasepb.Release) *leasepb.Result {
 	more := false
 	if len(locks) == 0 {
 		room := s.remainingReleases()
-		for p := range s.lockEntriesOf(id, "") {
+		for entry := range s.lockEntriesOf(id, "") {
 			if more = len(entries) >= room; more {
 				break
 			}
-			entries = append(entries, p)
+			entries = append(entries, entry)
 		}
 	}
 	for _, ref := range locks {
 		name := lockName{namespace: ref.Namespace, lock: ref.Lock}
-		p := s.lockEntry(id, name)
+		entry := s.lockEntry(id, name)
 		// A late, repeated release never ends a newer grant of the same lease.
-		if p == nil || (ref.Token != 0 && p.token != ref.Token) {
+		if entry == nil || (ref.Token != 0 && entry.token != ref.Token) {
 			notHeld = append(notHeld, name)
 			continue
 		}
-		if p.isWaiting() {
+		if entry.isWaiting() {
 			notHeld = append(notHeld, name)
 		}
-		entries = append(entries, p)
+		entries = append(entries, entry)
 	}
 	result := s.newResult()
 	result.Cancelled, result.More = withdrawn, more
@@ -197,10 +197,10 @@ func (s *State) releaseLocks(l *lease, cmd *leasepb.Release) *leasepb.Result {
 	}
 	// Queue entries come first, because the release of a lock cancels the requests that
 	// depend on it.
-	for _, p := range entries {
+	for _, entry := range entries {
 		// The request may be cancelled already, with another of its entries.
-		if p.isWaiting() && s.queuedRequest(p.arrivalNumber) != nil {
-			s.cancelRequest(l, s.mustQueuedRequest(p.arrivalNumber), reasonReleased, leasepb.Code_LOCK_HELD)
+		if entry.isWaiting() && s.queuedRequest(entry.arrivalNumber) != nil {
+			s.cancelRequest(l, s.mustQueuedRequest(entry.arrivalNumber), reasonReleased, leasepb.Code_LOCK_HELD)
 			result.Cancelled = true
 		}
 	}
@@ -208,11 +208,11 @@ func (s *State) releaseLocks(l *lease, cmd *leasepb.Release) *leasepb.Result {
 		eventType: leasepb.EventType_EVENT_RELEASED, lockDelayMillis: cmd.LockDelayMs, report: s.commandReport(),
 		endsHold: cmd.LockDelayMs > 0 || s.scratch.endsHold,
 	}
-	for _, p := range entries {
+	for _, entry := range entries {
 		// The command may name a lock twice.
-		if !p.isWaiting() && s.lockEntry(id, p.lock) == p {
-			s.removeHolder(l, p, how)
-			s.scratch.releasedEntries = append(s.scratch.releasedEntries, p)
+		if !entry.isWaiting() && s.lockEntry(id, entry.lock) == entry {
+			s.removeHolder(l, entry, how)
+			s.scratch.releasedEntries = append(s.scratch.releasedEntries, entry)
 		}
 	}
 	s.removeUnusedOneShot(l)

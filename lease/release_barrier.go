@@ -43,29 +43,29 @@ func (s *State) raiseBarrier(name lockName, token uint64) {
 		}
 		return
 	}
-	l := s.mutableLock(name)
-	s.setBarrier(l, &lockDelay{index: s.nextNumber(), name: l.name, delayMillis: barrierMillis, forcedToken: token})
-	l.resetPassedArrival()
-	s.startTimer(l.barrier.expiryTimer())
+	lock := s.mutableLock(name)
+	s.setBarrier(lock, &lockDelay{index: s.nextNumber(), name: lock.name, delayMillis: barrierMillis, forcedToken: token})
+	lock.resetPassedArrival()
+	s.startTimer(lock.barrier.expiryTimer())
 }
 
-func (s *State) setBarrier(l *lockRecord, barrier *lockDelay) {
-	l.barrier = barrier
+func (s *State) setBarrier(lock *lockRecord, barrier *lockDelay) {
+	lock.barrier = barrier
 	s.derived.lockDelays.Set(barrier)
 }
 
-func (s *State) endBarrier(l *lockRecord) {
-	s.derived.lockDelays.Delete(l.barrier)
-	s.stopTimer(l.barrier.expiryTimer())
-	l.barrier = nil
-	s.scheduleRecheck(l)
-	s.recheckDependentRequests(l)
+func (s *State) endBarrier(lock *lockRecord) {
+	s.derived.lockDelays.Delete(lock.barrier)
+	s.stopTimer(lock.barrier.expiryTimer())
+	lock.barrier = nil
+	s.scheduleRecheck(lock)
+	s.recheckDependentRequests(lock)
 }
 
 // HasBarrier reports whether a forced release has closed a lock.
 func (s *State) HasBarrier(namespace, name string) bool {
-	l := s.lockRecord(lockName{namespace: namespace, lock: name})
-	return l != nil && l.barrier != nil
+	lock := s.lockRecord(lockName{namespace: namespace, lock: name})
+	return lock != nil && lock.barrier != nil
 }
 
 // isReserved reports whether an intent or a barrier keeps new holders and intents out.
@@ -73,12 +73,12 @@ func (l *lockRecord) isReserved() bool { return l.intent != nil || l.barrier != 
 
 // refuseReservedLock refuses a request for a reserved lock. For a barrier, the result names the lock instead of a
 // transaction.
-func refuseReservedLock(l *lockRecord) *leasepb.Result {
-	if l.intent != nil {
-		return refuseReserved(l.intent)
+func refuseReservedLock(lock *lockRecord) *leasepb.Result {
+	if lock.intent != nil {
+		return refuseReserved(lock.intent)
 	}
 	r := refuseWith(leasepb.Code_RESERVED, "the lock is being released by force")
-	r.BlockedBy = []*leasepb.LockRef{l.name.lockRefMessage()}
+	r.BlockedBy = []*leasepb.LockRef{lock.name.lockRefMessage()}
 	return r
 }
 

@@ -46,8 +46,8 @@ func (cmd forceRelease) apply(s *State) *leasepb.Result {
 }
 
 // dependsOnIntent reports whether the outcome of an intent's transaction can change what the release finds (R4).
-func (cmd forceRelease) dependsOnIntent(s *State, x *intent) bool {
-	return x != nil && (cmd.Token == 0 || cmd.Token == x.token || s.followsOldRule(oldNoBarrier))
+func (cmd forceRelease) dependsOnIntent(s *State, in *intent) bool {
+	return in != nil && (cmd.Token == 0 || cmd.Token == in.token || s.followsOldRule(oldNoBarrier))
 }
 
 // releaseHolders removes the holder with the command's token, or as many holders as the entry's budget allows. A
@@ -56,36 +56,36 @@ func (cmd forceRelease) dependsOnIntent(s *State, x *intent) bool {
 // first.
 func (cmd forceRelease) releaseHolders(s *State) *leasepb.Result {
 	var holders entryList
-	if k := s.lockRecord(lockNameOf(cmd.Lock)); k != nil {
-		if cmd.dependsOnIntent(s, k.intent) {
-			t := s.transaction(k.intent.transactionID)
+	if lock := s.lockRecord(lockNameOf(cmd.Lock)); lock != nil {
+		if cmd.dependsOnIntent(s, lock.intent) {
+			t := s.transaction(lock.intent.transactionID)
 			if t == nil {
-				return refuseReserved(k.intent)
+				return refuseReserved(lock.intent)
 			}
 			l := s.mustMutableLease(t.lease)
 			s.withdrawTransaction(l, t)
 			s.removeUnusedOneShot(l)
-			k = s.lockRecord(lockNameOf(cmd.Lock))
+			lock = s.lockRecord(lockNameOf(cmd.Lock))
 		}
-		holders = k.holders
+		holders = lock.holders
 	}
 	more := false
 	if cmd.Token != 0 {
-		p := holders.entryWithNumber(cmd.Token)
-		if p == nil {
+		entry := holders.entryWithNumber(cmd.Token)
+		if entry == nil {
 			return refuseWith(leasepb.Code_NOT_HOLDER, "nobody holds the lock under this token")
 		}
-		s.scratch.releasedEntries = append(s.scratch.releasedEntries, p)
+		s.scratch.releasedEntries = append(s.scratch.releasedEntries, entry)
 	} else {
 		room := s.remainingReleases()
-		for p := range holders.allEntries {
-			if cmd.LastToken != 0 && p.token > cmd.LastToken {
+		for entry := range holders.allEntries {
+			if cmd.LastToken != 0 && entry.token > cmd.LastToken {
 				break // granted after the first entry of this release
 			}
 			if more = len(s.scratch.releasedEntries) >= room; more {
 				break
 			}
-			s.scratch.releasedEntries = append(s.scratch.releasedEntries, p)
+			s.scratch.releasedEntries = append(s.scratch.releasedEntries, entry)
 		}
 	}
 	if unnoted := s.unnotedLosses(cmd.ForceRelease); len(unnoted) > 0 {
@@ -99,14 +99,14 @@ func (cmd forceRelease) releaseHolders(s *State) *leasepb.Result {
 	if more && last == 0 {
 		last = holders.lastEntry().token
 	}
-	for _, p := range s.scratch.releasedEntries {
-		l := s.mustMutableLease(p.lease)
+	for _, entry := range s.scratch.releasedEntries {
+		l := s.mustMutableLease(entry.lease)
 		how := endCause{eventType: leasepb.EventType_EVENT_FORCED, reason: cmd.Reason, lockDelayMillis: cmd.delayAfter(s, l)}
 		how.report.forcedBy = s.commandReport().forcedBy
 		if !l.isRemote {
-			s.noteLostLock(l, lostLock{lock: p.lock, token: p.token, reason: cmd.Reason})
+			s.noteLostLock(l, lostLock{lock: entry.lock, token: entry.token, reason: cmd.Reason})
 		}
-		s.removeHolder(l, p, how)
+		s.removeHolder(l, entry, how)
 		s.removeUnusedOneShot(l)
 	}
 	result := resultReleased(s.scratch.releasedEntries)
@@ -161,13 +161,13 @@ func (s *State) unnotedLosses(cmd *leasepb.ForceRelease) (losses []*leasepb.Lost
 	if s.followsOldRule(oldUnreportedLosses) {
 		return nil
 	}
-	isUnnoted := func(p *lockEntry) bool { return p.token > cmd.NotedToken }
-	if !slices.ContainsFunc(s.scratch.releasedEntries, func(p *lockEntry) bool { return isUnnoted(p) && s.leaseRecord(p.lease).isRemote }) {
+	isUnnoted := func(entry *lockEntry) bool { return entry.token > cmd.NotedToken }
+	if !slices.ContainsFunc(s.scratch.releasedEntries, func(entry *lockEntry) bool { return isUnnoted(entry) && s.leaseRecord(entry.lease).isRemote }) {
 		return nil
 	}
-	for _, p := range s.scratch.releasedEntries {
-		if isUnnoted(p) {
-			losses = append(losses, (&lostLock{lock: p.lock, token: p.token, reason: cmd.Reason}).message(p.lease))
+	for _, entry := range s.scratch.releasedEntries {
+		if isUnnoted(entry) {
+			losses = append(losses, (&lostLock{lock: entry.lock, token: entry.token, reason: cmd.Reason}).message(entry.lease))
 		}
 	}
 	return losses

@@ -40,7 +40,7 @@ func (s *State) partEndsSomething(key KeyHash, namespace string, cmd *leasepb.Re
 		return true // the part waits for the transaction, which may be committed (R4)
 	}
 	return slices.ContainsFunc(locks, func(r *leasepb.ReleaseRef) bool {
-		p := s.lockEntry(id, lockName{namespace: r.Namespace, lock: r.Lock})
-		return p != nil && (r.Token == 0 || r.Token == p.token)
+		entry := s.lockEntry(id, lockName{namespace: r.Namespace, lock: r.Lock})
+		return entry != nil && (r.Token == 0 || r.Token == entry.token)
 	})
 }

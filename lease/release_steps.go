@@ -202,8 +202,8 @@ func (s *State) releaseNamespaceOnce(key KeyHash, namespace string, cmd *leasepb
 	}
 	l := s.liveLease(id)
 	locks, more := s.locksToRelease(id, namespace, cmd.Locks)
-	if x := s.intentBlockingPart(l, namespace, locks, len(cmd.Locks) == 0); x != nil {
-		return nil, refuseReserved(x)
+	if in := s.intentBlockingPart(l, namespace, locks, len(cmd.Locks) == 0); in != nil {
+		return nil, refuseReserved(in)
 	}
 
 	s.scratch.releasedEntries = s.scratch.releasedEntries[:0]
@@ -236,11 +236,11 @@ func (s *State) locksToRelease(id ID, namespace string, listed []*leasepb.Releas
 		return nil, false
 	}
 	room := max(1, s.remainingReleases())
-	for p := range s.lockEntriesOf(id, namespace) {
+	for entry := range s.lockEntriesOf(id, namespace) {
 		if len(locks) == room {
 			return locks, true
 		}
-		locks = append(locks, &leasepb.ReleaseRef{Namespace: namespace, Lock: p.lock.lock})
+		locks = append(locks, &leasepb.ReleaseRef{Namespace: namespace, Lock: entry.lock.lock})
 	}
 	return locks, false
 }
@@ -254,8 +254,8 @@ func (s *State) intentBlockingPart(l *lease, namespace string, locks []*leasepb.
 	if l == nil || !l.isRemote {
 		return nil
 	}
-	if x := firstOf(s.intentsOf(l.id, namespace)); x != nil && releasesAll {
-		return x // its transaction may be committed (R4)
+	if in := firstOf(s.intentsOf(l.id, namespace)); in != nil && releasesAll {
+		return in // its transaction may be committed (R4)
 	}
 	if len(locks) == 0 {
 		return nil

@@ -26,8 +26,8 @@ var wholeHashSpace = hashRanges{{First: 0, Last: ^uint64(0)}}
 func mergeGroups(groups []*State, least uint64) (*State, error) {
 	s := New()
 	s.isInitialized, s.format = true, OldestFormat
-	for _, g := range groups {
-		s.runAsEntry(func() { s.mergeExportedRange(&ExportedRange{state: g}) })
+	for _, state := range groups {
+		s.runAsEntry(func() { s.mergeExportedRange(&ExportedRange{state: state}) })
 	}
 	s.runAsEntry(s.abortPendingTransactions)
 	s.runAsEntry(s.startTTLsOfHolders)
@@ -149,13 +149,13 @@ func CombineSurvivors(groups []*State, least uint64) (Survivors, error) {
 	owned, moves := latestRanges(groups)
 	out.Moves = moves
 	var all hashRanges
-	for i, g := range groups {
-		g.runAsEntry(g.cancelQueuedRequests)
-		if err := g.keepRanges(owned[i]); err != nil {
+	for i, s := range groups {
+		s.runAsEntry(s.cancelQueuedRequests)
+		if err := s.keepRanges(owned[i]); err != nil {
 			return out, fmt.Errorf("group %d of %d: %w", i+1, len(groups), err)
 		}
-		all = all.withRanges(g.activeRanges)
-		for t := range g.transactions.Scan {
+		all = all.withRanges(s.activeRanges)
+		for t := range s.transactions.Scan {
 			if t.isPending() {
 				out.AbortedTransactions++
 			} else {
@@ -177,11 +177,11 @@ func CombineSurvivors(groups []*State, least uint64) (Survivors, error) {
 // group that serves a range then has its content: a copy of the range elsewhere may be of a later moment,
 // and contain one lock of a multi-lock.
 func CombineBackups(groups []*State, least uint64) (*State, error) {
-	for _, g := range groups {
-		for _, m := range slices.Collect(g.OpenMoves) {
+	for _, s := range groups {
+		for _, m := range slices.Collect(s.OpenMoves) {
 			isServed := slices.ContainsFunc(groups, func(o *State) bool { return o.activeRanges.overlapsWith(m.Ranges) })
 			if !m.IsFrozen && isServed {
-				if err := g.runStep(func() *leasepb.Result { return g.applyDiscard(rangeMove{number: m.Number, ranges: m.Ranges}) }); err != nil {
+				if err := s.runStep(func() *leasepb.Result { return s.applyDiscard(rangeMove{number: m.Number, ranges: m.Ranges}) }); err != nil {
 					return nil, err
 				}
 			}
@@ -221,18 +221,18 @@ type rangeVersion struct {
 // frozen, and the two copies of a frozen range are equal.
 func latestRanges(groups []*State) (owned []hashRanges, moves []SurvivingMove) {
 	var versions []rangeVersion
-	for i, g := range groups {
-		neverMoved := g.activeRanges
-		for _, e := range g.endedMoves {
+	for i, s := range groups {
+		neverMoved := s.activeRanges
+		for _, e := range s.endedMoves {
 			part := hashRanges{e.HashRange}
-			part = part.withoutRanges(wholeHashSpace.withoutRanges(g.activeRanges))
+			part = part.withoutRanges(wholeHashSpace.withoutRanges(s.activeRanges))
 			neverMoved = neverMoved.withoutRanges(part)
 			versions = append(versions, rangeVersion{ranges: part, group: i, moveNumber: e.number})
 		}
 		versions = append(versions, rangeVersion{ranges: neverMoved, group: i})
 	}
-	for i, g := range groups { // behind what the groups have served since the same move
-		for m := range g.OpenMoves {
+	for i, s := range groups { // behind what the groups have served since the same move
+		for m := range s.OpenMoves {
 			if m.IsFrozen || m.CanActivate {
 				versions = append(versions, rangeVersion{ranges: m.Ranges, group: i, moveNumber: m.Number})
 			}
@@ -249,8 +249,8 @@ func latestRanges(groups []*State) (owned []hashRanges, moves []SurvivingMove) {
 			latest[v.moveNumber] = v.group
 		}
 	}
-	for _, g := range groups {
-		for m := range g.OpenMoves {
+	for _, s := range groups {
+		for m := range s.OpenMoves {
 			if by, known := latest[m.Number]; known {
 				moves = append(moves, SurvivingMove{Number: m.Number, Group: by})
 			}

@@ -18,10 +18,10 @@ func (s *State) WithOnlyLongLeases() *State {
 		kept.indexLease(&fenced, indexed)
 		kept.mutableNamespace(l.homeNamespace).leaseCount++
 	}
-	for l := range s.locks.Scan {
-		for p := range l.holders.allEntries {
-			if kept.liveLease(p.lease) != nil {
-				kept.copyHolder(l, p)
+	for lock := range s.locks.Scan {
+		for entry := range lock.holders.allEntries {
+			if kept.liveLease(entry.lease) != nil {
+				kept.copyHolder(lock, entry)
 			}
 		}
 	}
@@ -31,21 +31,21 @@ func (s *State) WithOnlyLongLeases() *State {
 
 // copyHolder adds a holder of another state's lock, with its token, limit and slots. Unlike a grant, it takes no
 // number from the counter, which a later restore must be able to exceed (R16).
-func (s *State) copyHolder(from *lockRecord, p *lockEntry) {
-	l := s.mutableLockSameIndex(from.name)
-	if l.holders.len() == 0 {
+func (s *State) copyHolder(from *lockRecord, entry *lockEntry) {
+	lock := s.mutableLockSameIndex(from.name)
+	if lock.holders.len() == 0 {
 		s.derived.heldLockCount++
 	}
-	l.holders.appendEntry(p)
-	l.lastToken = from.lastToken
-	l.index = s.counter // a watcher must see that other holders are gone
-	l.usedPermits += p.permits
-	l.countPermitEntry(p.mode, from.permitLimit)
-	if p.slots != nil && l.slots == nil {
-		s.setSlotTable(l, newSlotTable(from.pool()))
+	lock.holders.appendEntry(entry)
+	lock.lastToken = from.lastToken
+	lock.index = s.counter // a watcher must see that other holders are gone
+	lock.usedPermits += entry.permits
+	lock.countPermitEntry(entry.mode, from.permitLimit)
+	if entry.slots != nil && lock.slots == nil {
+		s.setSlotTable(lock, newSlotTable(from.pool()))
 	}
-	s.takeSlots(l, p.slots)
-	s.indexLockEntry(p, indexed)
+	s.takeSlots(lock, entry.slots)
+	s.indexLockEntry(entry, indexed)
 }
 
 // LongLeases returns all long leases with their home in this state, in order of id.

@@ -168,8 +168,8 @@ func (a *AttemptResult) NewGrantWait() (queued time.Duration, isNew bool) {
 		return 0, a.isNewGrant
 	}
 	grantedAt := a.queuedAtMillis
-	for _, p := range a.grantedEntries {
-		grantedAt = max(grantedAt, p.grantedAtMillis)
+	for _, entry := range a.grantedEntries {
+		grantedAt = max(grantedAt, entry.grantedAtMillis)
 	}
 	return milliseconds(grantedAt - a.queuedAtMillis), a.isNewGrant
 }
@@ -376,20 +376,20 @@ func (e *Event) Message() *leasepb.Event {
 }
 
 // recordEvent adds an event about a lock entry, under the next number.
-func (s *State) recordEvent(kind leasepb.EventType, p *lockEntry, reason string) {
+func (s *State) recordEvent(kind leasepb.EventType, entry *lockEntry, reason string) {
 	s.outcome.Events = append(s.outcome.Events, Event{
 		Index:     s.nextNumber(),
 		Type:      kind,
-		Namespace: p.lock.namespace,
-		Lock:      p.lock.lock,
-		Lease:     p.lease,
-		Owner:     p.owner,
-		Mode:      p.mode,
-		Token:     p.token,
+		Namespace: entry.lock.namespace,
+		Lock:      entry.lock.lock,
+		Lease:     entry.lease,
+		Owner:     entry.owner,
+		Mode:      entry.mode,
+		Token:     entry.token,
 		Reason:    reason,
 		AtUnixMs:  s.scratch.command.GetAtUnixMs(),
 
-		GrantedAtUnixMs: p.grantedAtMillis,
-		slots:           p.slots,
+		GrantedAtUnixMs: entry.grantedAtMillis,
+		slots:           entry.slots,
 	})
 }

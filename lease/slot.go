@@ -33,23 +33,23 @@ func validateSlots(r *leasepb.LockRequest) string {
 }
 
 // refuseSlots returns a refusal if a request does not fit the slots of its lock, else nil. own is the entry that the
-// lease has for the lock. It and l may be nil.
-func (s *State) refuseSlots(l *lockRecord, own *lockEntry, w requestedLock) *leasepb.Result {
-	if w.wantsSlots && s.followsOldRule(oldNoSlots) {
+// lease has for the lock. own and lock may be nil.
+func (s *State) refuseSlots(lock *lockRecord, own *lockEntry, requested requestedLock) *leasepb.Result {
+	if requested.wantsSlots && s.followsOldRule(oldNoSlots) {
 		return refuseWith(leasepb.Code_UNAVAILABLE, "the format of the group has no slots yet")
 	}
-	if refusal := refuseOtherPool(l, w); refusal != nil {
+	if refusal := refuseOtherPool(lock, requested); refusal != nil {
 		return refusal
 	}
-	if own == nil || own.mode != w.mode || (own.slots != nil) == w.wantsSlots {
+	if own == nil || own.mode != requested.mode || (own.slots != nil) == requested.wantsSlots {
 		return nil
 	}
-	if w.wantsSlots {
+	if requested.wantsSlots {
 		return refuseWith(leasepb.Code_MODE_CONFLICT,
-			"the lease has "+w.lock.String()+" without slots; ask without them, or release it first")
+			"the lease has "+requested.lock.String()+" without slots; ask without them, or release it first")
 	}
 	return refuseWith(leasepb.Code_MODE_CONFLICT,
-		"the lease has "+w.lock.String()+" with slots; ask with them, or release it first")
+		"the lease has "+requested.lock.String()+" with slots; ask with them, or release it first")
 }
 
 // heldSlots are the slots of one holder or intent. They are never changed, and messages share their lists. An entry
@@ -69,8 +69,8 @@ func newHeldSlots(numbers []int32, pool []string) *heldSlots {
 }
 
 // awaitedSlots returns the slots of a queue entry for the request: none yet.
-func (w *requestedLock) awaitedSlots() *heldSlots {
-	if !w.wantsSlots {
+func (requested *requestedLock) awaitedSlots() *heldSlots {
+	if !requested.wantsSlots {
 		return nil
 	}
 	return new(heldSlots)
@@ -117,12 +117,12 @@ func areValidSlots(numbers []int32, permits int32, poolSize int) bool {
 }
 
 // votedSlots returns the slots that another group has reserved for a request, and whether they fit it.
-func (w *requestedLock) votedSlots(vote *leasepb.PreparedLock) (held *heldSlots, isValid bool) {
-	if !w.wantsSlots {
+func (requested *requestedLock) votedSlots(vote *leasepb.PreparedLock) (held *heldSlots, isValid bool) {
+	if !requested.wantsSlots {
 		return nil, true
 	}
-	pool := w.pool.names()
-	if !areValidSlots(vote.GetSlots(), w.permits, len(pool)) {
+	pool := requested.pool.names()
+	if !areValidSlots(vote.GetSlots(), requested.permits, len(pool)) {
 		return nil, false
 	}
 	return newHeldSlots(slices.Clone(vote.Slots), pool), true
@@ -162,24 +162,24 @@ func (l *lockRecord) poolNames() []string {
 	return l.slots.names
 }
 
-func (s *State) setSlotTable(l *lockRecord, t *slotTable) {
-	s.derived.recordBytes += t.sizeBytes() - l.slots.sizeBytes()
-	l.slots = t
+func (s *State) setSlotTable(lock *lockRecord, t *slotTable) {
+	s.derived.recordBytes += t.sizeBytes() - lock.slots.sizeBytes()
+	lock.slots = t
 }
 
 // adoptPool gives a lock the pool of a permit request that is about to be counted. Only the first one can change it,
 // because refuseOtherPool has refused the others.
-func (s *State) adoptPool(l *lockRecord, w *requestedLock) {
-	if w.mode == modePermit && l.pool() != w.pool {
-		s.setSlotTable(l, newSlotTable(w.pool))
+func (s *State) adoptPool(lock *lockRecord, requested *requestedLock) {
+	if requested.mode == modePermit && lock.pool() != requested.pool {
+		s.setSlotTable(lock, newSlotTable(requested.pool))
 	}
 }
 
 // dropUnusedSlotTable runs at the end of an entry, so that the pool outlasts the moment between a holder or an intent
 // and its lock-delay.
-func (s *State) dropUnusedSlotTable(l *lockRecord) {
-	if l.slots != nil && !l.needsSlotTable() {
-		s.setSlotTable(l, nil)
+func (s *State) dropUnusedSlotTable(lock *lockRecord) {
+	if lock.slots != nil && !lock.needsSlotTable() {
+		s.setSlotTable(lock, nil)
 	}
 }
 
@@ -188,44 +188,44 @@ func (l *lockRecord) needsSlotTable() bool {
 }
 
 // chooseSlots returns the lowest free slots for a request that is being granted, or nil if it asks for none.
-func (s *State) chooseSlots(l *lockRecord, w *requestedLock) *heldSlots {
-	s.adoptPool(l, w)
-	if !w.wantsSlots {
+func (s *State) chooseSlots(lock *lockRecord, requested *requestedLock) *heldSlots {
+	s.adoptPool(lock, requested)
+	if !requested.wantsSlots {
 		return nil
 	}
-	if l.slots == nil {
-		s.setSlotTable(l, newSlotTable(""))
+	if lock.slots == nil {
+		s.setSlotTable(lock, newSlotTable(""))
 	}
-	return newHeldSlots(l.slots.taken.lowestMissing(w.permits), l.slots.names)
+	return newHeldSlots(lock.slots.taken.lowestMissing(requested.permits), lock.slots.names)
 }
 
 // takeSlots marks the slots of a new holder, intent or lock-delay as taken.
-func (s *State) takeSlots(l *lockRecord, held *heldSlots) {
-	if held != nil && !l.slots.taken.add(held.ranges) {
-		s.panicInconsistent("one of the slots %v of %v is taken twice", held.numbers, l.name)
+func (s *State) takeSlots(lock *lockRecord, held *heldSlots) {
+	if held != nil && !lock.slots.taken.add(held.ranges) {
+		s.panicInconsistent("one of the slots %v of %v is taken twice", held.numbers, lock.name)
 	}
 }
 
 // freeSlots is the opposite of takeSlots.
-func (s *State) freeSlots(l *lockRecord, held *heldSlots) {
+func (s *State) freeSlots(lock *lockRecord, held *heldSlots) {
 	if held != nil {
-		s.freeSlotRanges(l, held.ranges)
+		s.freeSlotRanges(lock, held.ranges)
 	}
 }
 
-func (s *State) freeSlotRanges(l *lockRecord, ranges iter.Seq[slotRange]) {
-	if !l.slots.taken.remove(ranges) {
-		s.panicInconsistent("a slot of %v is freed, and was not taken", l.name)
+func (s *State) freeSlotRanges(lock *lockRecord, ranges iter.Seq[slotRange]) {
+	if !lock.slots.taken.remove(ranges) {
+		s.panicInconsistent("a slot of %v is freed, and was not taken", lock.name)
 	}
 }
 
 // keepSlots makes a new lock-delay keep the slots of the holder or intent that it follows, beside those that it has
 // taken over from a joined lock-delay.
-func (s *State) keepSlots(l *lockRecord, delay *lockDelay, held *heldSlots) {
+func (s *State) keepSlots(lock *lockRecord, delay *lockDelay, held *heldSlots) {
 	if held == nil {
 		return
 	}
-	s.takeSlots(l, held)
+	s.takeSlots(lock, held)
 	delay.slots = delay.slots.clone()
 	delay.slots.add(held.ranges) // takeSlots has ruled out an overlap
 }
@@ -233,11 +233,11 @@ func (s *State) keepSlots(l *lockRecord, delay *lockDelay, held *heldSlots) {
 // withoutSlots returns the entries without their slots. The result of a release does not list them, so that its key
 // fits the room that the holders have reserved (R8).
 func withoutSlots(entries []*lockEntry) []*lockEntry {
-	if !slices.ContainsFunc(entries, func(p *lockEntry) bool { return p.slots != nil }) {
+	if !slices.ContainsFunc(entries, func(entry *lockEntry) bool { return entry.slots != nil }) {
 		return entries
 	}
-	return convertAll(entries, func(p *lockEntry) *lockEntry {
-		short := *p
+	return convertAll(entries, func(entry *lockEntry) *lockEntry {
+		short := *entry
 		short.slots = nil
 		return &short
 	})
@@ -249,9 +249,9 @@ const maxListedSlotBytes = 2 << 20
 // grantLister builds the grants of such a list. Those beyond the bound have no slots.
 type grantLister struct{ slotBytes int64 }
 
-func (list *grantLister) grantMessage(p *lockEntry) *leasepb.Grant {
-	g := p.grantMessage()
-	if list.slotBytes += p.slots.packedBytes(); list.slotBytes > maxListedSlotBytes {
+func (list *grantLister) grantMessage(entry *lockEntry) *leasepb.Grant {
+	g := entry.grantMessage()
+	if list.slotBytes += entry.slots.packedBytes(); list.slotBytes > maxListedSlotBytes {
 		g.Slots, g.Resources = nil, nil
 	}
 	return g

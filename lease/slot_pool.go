@@ -67,21 +67,21 @@ func (pool resourcePool) names() []string {
 
 // refuseOtherPool returns a refusal if a permit request names another pool than its lock has, else nil. Having no
 // pool counts as a pool of its own, and a resize changes none: a holder must keep the resource that it was given.
-func refuseOtherPool(l *lockRecord, w requestedLock) *leasepb.Result {
-	if w.mode != modePermit || l == nil || l.permitEntryCount == 0 || l.pool() == w.pool {
+func refuseOtherPool(lock *lockRecord, requested requestedLock) *leasepb.Result {
+	if requested.mode != modePermit || lock == nil || lock.permitEntryCount == 0 || lock.pool() == requested.pool {
 		return nil
 	}
-	if l.isLimitUndecided() {
-		return refuseReserved(l.intent)
+	if lock.isLimitUndecided() {
+		return refuseReserved(lock.intent)
 	}
-	current, requested := l.pool().names(), w.pool.names()
+	current, named := lock.pool().names(), requested.pool.names()
 	same := 0
-	for same < min(len(current), len(requested)) && current[same] == requested[same] {
+	for same < min(len(current), len(named)) && current[same] == named[same] {
 		same++
 	}
 	return refuseWith(leasepb.Code_MODE_CONFLICT, fmt.Sprintf(
 		"%v has %s as long as anyone holds it or waits for it, and the request has %s; ask as the others do",
-		w.lock, describePool(current, same), describePool(requested, same)))
+		requested.lock, describePool(current, same), describePool(named, same)))
 }
 
 // describePool lists the names of a pool for a message. Of a long pool, it lists those around one slot.

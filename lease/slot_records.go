@@ -31,22 +31,22 @@ func codeMode(c *snapshotCodec, mode *leasepb.Mode, hasSlots bool) bool {
 	return hasSlots
 }
 
-func (p *lockEntry) codeModeAndSlots(c *snapshotCodec) {
-	if codeMode(c, &p.mode, p.slots != nil) {
-		held := c.allocated(&p.slots)
+func (entry *lockEntry) codeModeAndSlots(c *snapshotCodec) {
+	if codeMode(c, &entry.mode, entry.slots != nil) {
+		held := c.allocated(&entry.slots)
 		c.codeList(&held.numbers, func(slot *int32, c *snapshotCodec) { c.codeNumber(slot) })
 		c.codeList(&held.resources, func(name *string, c *snapshotCodec) { c.codeText(name) })
 	}
 }
 
-func (w *requestedLock) codeModeAndSlots(c *snapshotCodec) {
-	if !codeMode(c, &w.mode, w.wantsSlots) {
+func (requested *requestedLock) codeModeAndSlots(c *snapshotCodec) {
+	if !codeMode(c, &requested.mode, requested.wantsSlots) {
 		return
 	}
 	if c.isReading {
-		w.wantsSlots = true
+		requested.wantsSlots = true
 	}
-	c.codeSharedText((*string)(&w.pool))
+	c.codeSharedText((*string)(&requested.pool))
 }
 
 func (d *lockDelay) codeModeAndSlots(c *snapshotCodec) {
@@ -84,19 +84,19 @@ func (l *lockRecord) deriveSlots() error {
 // returns an error if some are malformed, or taken twice.
 func (l *lockRecord) computeTakenSlots() (taken *slotSet, err error) {
 	pool := l.poolNames()
-	for p := range l.holdersAndIntent {
-		if p.slots == nil {
+	for entry := range l.holdersAndIntent {
+		if entry.slots == nil {
 			continue
 		}
 		if taken == nil {
 			taken = newSlotSet()
 		}
-		if p.mode != modePermit || !areValidSlots(p.slots.numbers, p.permits, len(pool)) ||
-			!slices.Equal(p.slots.resources, newHeldSlots(p.slots.numbers, pool).resources) {
-			return nil, fmt.Errorf("lock %v: the slots of token %d are malformed", l.name, p.token)
+		if entry.mode != modePermit || !areValidSlots(entry.slots.numbers, entry.permits, len(pool)) ||
+			!slices.Equal(entry.slots.resources, newHeldSlots(entry.slots.numbers, pool).resources) {
+			return nil, fmt.Errorf("lock %v: the slots of token %d are malformed", l.name, entry.token)
 		}
-		if !taken.add(p.slots.ranges) {
-			return nil, fmt.Errorf("lock %v: a slot of token %d is taken twice", l.name, p.token)
+		if !taken.add(entry.slots.ranges) {
+			return nil, fmt.Errorf("lock %v: a slot of token %d is taken twice", l.name, entry.token)
 		}
 	}
 	for _, d := range l.lockDelays {
@@ -115,8 +115,8 @@ func (l *lockRecord) computeTakenSlots() (taken *slotSet, err error) {
 
 // holdersAndIntent yields the holders, and the intent if it adds another one.
 func (l *lockRecord) holdersAndIntent(yield func(*lockEntry) bool) {
-	for p := range l.holders.allEntries {
-		if !yield(p) {
+	for entry := range l.holders.allEntries {
+		if !yield(entry) {
 			return
 		}
 	}
@@ -125,36 +125,36 @@ func (l *lockRecord) holdersAndIntent(yield func(*lockEntry) bool) {
 	}
 }
 
-func (c *stateChecker) checkSlots(l *lockRecord) {
-	if l.slots == nil && l.permitEntryCount == 0 {
+func (c *stateChecker) checkSlots(lock *lockRecord) {
+	if lock.slots == nil && lock.permitEntryCount == 0 {
 		return // deriveSlots creates a table for any slot
 	}
-	ok := c.subject("lock", l.name)
-	want, err := l.computeTakenSlots()
+	ok := c.subject("lock", lock.name)
+	want, err := lock.computeTakenSlots()
 	c.require(err == nil, "%w", err)
-	if l.slots == nil {
+	if lock.slots == nil {
 		ok(want == nil, "has slots, and no table of them")
 		return
 	}
-	ok(!c.state.followsOldRule(oldNoSlots) && l.needsSlotTable(), "has a needless table of slots")
-	ok(slices.Equal(slices.Collect(l.slots.taken.all), slices.Collect(want.all)), "its taken slots are miscounted")
-	pool := l.slots.names
+	ok(!c.state.followsOldRule(oldNoSlots) && lock.needsSlotTable(), "has a needless table of slots")
+	ok(slices.Equal(slices.Collect(lock.slots.taken.all), slices.Collect(want.all)), "its taken slots are miscounted")
+	pool := lock.slots.names
 	if pool == nil {
 		return
 	}
-	last, _ := l.slots.taken.ranges.Max()
-	ok(CheckPool(pool) == nil && len(pool) == int(l.permitLimit) && last.end <= l.permitLimit, "its pool is malformed")
-	for p := range l.holdersAndIntent {
-		ok(p.mode != modePermit || p.slots != nil, "has a pool, and a holder or intent without slots")
+	last, _ := lock.slots.taken.ranges.Max()
+	ok(CheckPool(pool) == nil && len(pool) == int(lock.permitLimit) && last.end <= lock.permitLimit, "its pool is malformed")
+	for entry := range lock.holdersAndIntent {
+		ok(entry.mode != modePermit || entry.slots != nil, "has a pool, and a holder or intent without slots")
 	}
-	for _, d := range l.lockDelays {
+	for _, d := range lock.lockDelays {
 		ok(d.slots.count() == d.permits, "has a pool, and a lock-delay without slots")
 	}
 }
 
 // checkRequestedSlots checks a lock of a queued request or of a transaction.
-func checkRequestedSlots(w *requestedLock, ok func(bool, string)) {
-	if w.wantsSlots {
-		ok(validateSlots(w.message()) == "", "asks for malformed slots")
+func checkRequestedSlots(requested *requestedLock, ok func(bool, string)) {
+	if requested.wantsSlots {
+		ok(validateSlots(requested.message()) == "", "asks for malformed slots")
 	}
 }

@@ -19,19 +19,19 @@ type Snapshot struct {
 
 // Snapshot returns the current state, in O(1).
 func (s *State) Snapshot() *Snapshot {
-	c := s.replicatedState
-	c.leases = s.leases.Copy()
-	c.locks = s.locks.Copy()
-	c.queuedRequests = s.queuedRequests.Copy()
-	c.transactions = s.transactions.Copy()
-	c.endedLeases = s.endedLeases.Copy()
-	c.keyRecords = s.keyRecords.Copy()
-	c.lanes = s.lanes.Copy()
-	c.history = s.history.Snapshot()
-	c.lockIndexes.removed = slices.Clone(s.lockIndexes.removed)
-	c.tickets.bySlot = slices.Clone(s.tickets.bySlot)
+	state := s.replicatedState
+	state.leases = s.leases.Copy()
+	state.locks = s.locks.Copy()
+	state.queuedRequests = s.queuedRequests.Copy()
+	state.transactions = s.transactions.Copy()
+	state.endedLeases = s.endedLeases.Copy()
+	state.keyRecords = s.keyRecords.Copy()
+	state.lanes = s.lanes.Copy()
+	state.history = s.history.Snapshot()
+	state.lockIndexes.removed = slices.Clone(s.lockIndexes.removed)
+	state.tickets.bySlot = slices.Clone(s.tickets.bySlot)
 	s.generation++
-	return &Snapshot{replicatedState: c}
+	return &Snapshot{replicatedState: state}
 }
 
 // ErrCorrupt reports that a snapshot is damaged, or was not written by Encode.

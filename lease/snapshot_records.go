@@ -195,10 +195,10 @@ func (l *lease) code(c *snapshotCodec) {
 	}
 }
 
-func (o *lostLock) code(c *snapshotCodec) {
-	o.lock.code(c)
-	c.codeNumber(&o.token)
-	c.codeText(&o.reason)
+func (lost *lostLock) code(c *snapshotCodec) {
+	lost.lock.code(c)
+	c.codeNumber(&lost.token)
+	c.codeText(&lost.reason)
 	c.endRecord()
 }
 
@@ -207,11 +207,11 @@ func (p *metadataPair) code(c *snapshotCodec) {
 	c.codeText(&p.value)
 }
 
-func (f *remoteNamespace) code(c *snapshotCodec) {
-	c.codeSharedText(&f.namespace)
-	c.codeNumber(&f.decisionNumber)
+func (ns *remoteNamespace) code(c *snapshotCodec) {
+	c.codeSharedText(&ns.namespace)
+	c.codeNumber(&ns.decisionNumber)
 	if !c.followsOldRule(oldNoIdleLeases) {
-		c.codeFlags(&f.isClosed)
+		c.codeFlags(&ns.isClosed)
 	}
 }
 
@@ -269,14 +269,14 @@ func (l *lockRecord) code(c *snapshotCodec) {
 	c.endRecord()
 	if c.isReading {
 		for c.hasRecord(recordHold, false) {
-			p := new(lockEntry)
-			p.codeHolder(c)
-			l.holders.appendEntry(p)
+			entry := new(lockEntry)
+			entry.codeHolder(c)
+			l.holders.appendEntry(entry)
 		}
 	} else {
-		for p := range l.holders.allEntries {
+		for entry := range l.holders.allEntries {
 			c.hasRecord(recordHold, true)
-			p.codeHolder(c)
+			entry.codeHolder(c)
 		}
 	}
 	if c.hasRecord(recordIntent, l.intent != nil) {
@@ -306,27 +306,27 @@ func (l *lockRecord) codeLockDelays(c *snapshotCodec) {
 }
 
 // codeFields writes or reads a lock entry, except the name of its lock.
-func (p *lockEntry) codeFields(c *snapshotCodec) {
-	c.codeBytes(p.lease[:])
-	p.codeModeAndSlots(c)
-	c.codeNumber(&p.permits)
-	c.codeNumber(&p.permitLimit)
-	c.codeNumber(&p.token)
-	c.codeSharedText(&p.owner)
-	codeSigned(c, &p.grantedAtMillis)
-	c.codeList(&p.metadata, (*metadataPair).code)
+func (entry *lockEntry) codeFields(c *snapshotCodec) {
+	c.codeBytes(entry.lease[:])
+	entry.codeModeAndSlots(c)
+	c.codeNumber(&entry.permits)
+	c.codeNumber(&entry.permitLimit)
+	c.codeNumber(&entry.token)
+	c.codeSharedText(&entry.owner)
+	codeSigned(c, &entry.grantedAtMillis)
+	c.codeList(&entry.metadata, (*metadataPair).code)
 }
 
-func (p *lockEntry) codeHolder(c *snapshotCodec) {
-	p.codeFields(c)
-	p.recipients.code(c)
+func (entry *lockEntry) codeHolder(c *snapshotCodec) {
+	entry.codeFields(c)
+	entry.recipients.code(c)
 	c.endRecord()
 }
 
 // codeEnded writes or reads an entry of a lock that may have no record any more.
-func (p *lockEntry) codeEnded(c *snapshotCodec) {
-	p.lock.code(c)
-	p.codeFields(c)
+func (entry *lockEntry) codeEnded(c *snapshotCodec) {
+	entry.lock.code(c)
+	entry.codeFields(c)
 	c.endRecord()
 }
 
@@ -335,10 +335,10 @@ func (t *TransactionID) code(c *snapshotCodec) {
 	c.codeNumber(&t.Number)
 }
 
-func (x *intent) code(c *snapshotCodec) {
-	x.lockEntry.codeFields(c)
-	x.transactionID.code(c)
-	c.codeFlags(&x.alreadyHeld, &x.wasQueued, &x.updatesHolder)
+func (in *intent) code(c *snapshotCodec) {
+	in.lockEntry.codeFields(c)
+	in.transactionID.code(c)
+	c.codeFlags(&in.alreadyHeld, &in.wasQueued, &in.updatesHolder)
 	c.endRecord()
 }
 
@@ -352,35 +352,35 @@ func (as *trackedAttempts) code(c *snapshotCodec) {
 	}
 }
 
-func (w *trackedAttempt) codeID(c *snapshotCodec) {
-	c.codeNumber(&w.attemptID.Boot)
-	c.codeNumber(&w.attemptID.Number)
-	c.codeNumber(&w.sendCount)
+func (attempt *trackedAttempt) codeID(c *snapshotCodec) {
+	c.codeNumber(&attempt.attemptID.Boot)
+	c.codeNumber(&attempt.attemptID.Number)
+	c.codeNumber(&attempt.sendCount)
 }
 
-func (w *trackedAttempt) code(c *snapshotCodec) {
-	w.codeID(c)
-	c.codeNumber(&w.waitMillis)
-	hasKey := w.keyHash != nil
-	c.codeFlags(&hasKey, &w.forLockGroup) // The last is set from format 6 on.
-	if w.forLockGroup {
-		c.codeNumber(&w.namespaceHash)
+func (attempt *trackedAttempt) code(c *snapshotCodec) {
+	attempt.codeID(c)
+	c.codeNumber(&attempt.waitMillis)
+	hasKey := attempt.keyHash != nil
+	c.codeFlags(&hasKey, &attempt.forLockGroup) // The last is set from format 6 on.
+	if attempt.forLockGroup {
+		c.codeNumber(&attempt.namespaceHash)
 	}
 	if hasKey {
-		c.codeBytes(c.allocated(&w.keyHash)[:])
+		c.codeBytes(c.allocated(&attempt.keyHash)[:])
 	}
 }
 
-func (w *requestedLock) code(c *snapshotCodec) {
-	w.lock.code(c)
-	w.codeModeAndSlots(c)
-	c.codeNumber(&w.permits)
-	c.codeNumber(&w.permitLimit)
-	hasRank := w.rank != 0
+func (requested *requestedLock) code(c *snapshotCodec) {
+	requested.lock.code(c)
+	requested.codeModeAndSlots(c)
+	c.codeNumber(&requested.permits)
+	c.codeNumber(&requested.permitLimit)
+	hasRank := requested.rank != 0
 	// Set from formats 1, 3, 3, 6, 7 and 7 on.
-	c.codeFlags(&w.needsGrant, &w.resizes, &w.anyLimit, &w.supersedes, &w.isAlternative, &hasRank)
+	c.codeFlags(&requested.needsGrant, &requested.resizes, &requested.anyLimit, &requested.supersedes, &requested.isAlternative, &hasRank)
 	if hasRank {
-		c.codeNumber(&w.rank)
+		c.codeNumber(&requested.rank)
 	}
 }
 
@@ -436,7 +436,7 @@ func (e *endedLease) code(c *snapshotCodec) {
 		c.codeFlags(&e.report.isTakenBack)
 		c.codeText(&e.report.forcedBy)
 	}
-	e.unacknowledged.code(c, func(f *remoteNamespace, c *snapshotCodec) { c.codeSharedText(&f.namespace) })
+	e.unacknowledged.code(c, func(ns *remoteNamespace, c *snapshotCodec) { c.codeSharedText(&ns.namespace) })
 	if hasKey {
 		c.codeBytes(c.allocated(&e.keyHash)[:])
 	}
@@ -528,29 +528,29 @@ func (k *keyRecord) stateWith(f keyFlags) keyState {
 	return keyDone
 }
 
-func (p *ExportedRange) codeFrozen(c *snapshotCodec) {
+func (exported *ExportedRange) codeFrozen(c *snapshotCodec) {
 	if c.isReading {
-		p.state = New()
+		exported.state = New()
 	}
-	c.codeNumber(&p.moveNumber)
-	c.codeNumber(&p.state.format)
-	if p.state.format > c.format {
-		c.failCorrupt("an exported range of format %d in a snapshot of format %d", p.state.format, c.format)
+	c.codeNumber(&exported.moveNumber)
+	c.codeNumber(&exported.state.format)
+	if exported.state.format > c.format {
+		c.failCorrupt("an exported range of format %d in a snapshot of format %d", exported.state.format, c.format)
 	}
 	c.endRecord()
-	p.codeRecords(c)
+	exported.codeRecords(c)
 }
 
 // codeRecords writes or reads the records in an exported range.
-func (p *ExportedRange) codeRecords(c *snapshotCodec) {
-	p.state.codeLiveRecords(c)
+func (exported *ExportedRange) codeRecords(c *snapshotCodec) {
+	exported.state.codeLiveRecords(c)
 	if !c.hasRecord(recordExportedRangeEnd, true) {
 		c.failCorrupt("an exported range without an end")
 		return
 	}
 	c.endRecord()
 	if c.isReading {
-		c.deriveState(p.state)
+		c.deriveState(exported.state)
 	}
 }
 
@@ -565,24 +565,24 @@ func codeChunks(c *snapshotCodec, chunks *[][]byte) {
 	})
 }
 
-func (g *stagedRange) code(c *snapshotCodec) {
-	c.codeNumber(&g.number)
-	c.codeNumber(&g.chunkCount)
-	c.codeNumber(&g.checksum)
-	hasRecords := g.exportedRange != nil
-	c.codeFlags(&g.isComplete, &hasRecords)
-	c.codeList((*[]HashRange)(&g.ranges), (*HashRange).code)
+func (staged *stagedRange) code(c *snapshotCodec) {
+	c.codeNumber(&staged.number)
+	c.codeNumber(&staged.chunkCount)
+	c.codeNumber(&staged.checksum)
+	hasRecords := staged.exportedRange != nil
+	c.codeFlags(&staged.isComplete, &hasRecords)
+	c.codeList((*[]HashRange)(&staged.ranges), (*HashRange).code)
 	c.endRecord()
-	codeChunks(c, &g.chunks)
-	if c.hasRecord(recordCopiedStream, g.stream.id != 0) {
-		g.stream.code(c)
+	codeChunks(c, &staged.chunks)
+	if c.hasRecord(recordCopiedStream, staged.stream.id != 0) {
+		staged.stream.code(c)
 	}
 	if hasRecords {
 		if c.isReading {
-			g.exportedRange = &ExportedRange{moveNumber: g.number, state: New()}
+			staged.exportedRange = &ExportedRange{moveNumber: staged.number, state: New()}
 			// The range's own format is not stored. Its import has raised the group to that format at least.
-			g.exportedRange.state.format = c.format
+			staged.exportedRange.state.format = c.format
 		}
-		g.exportedRange.codeRecords(c)
+		staged.exportedRange.codeRecords(c)
 	}
 }

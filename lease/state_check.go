@@ -125,9 +125,9 @@ func (c *stateChecker) checkLease(l *lease) {
 	if l.uses != uses {
 		c.require(false, "lease %v: its holders, queue entries and intents are counted as %v, not %v", l.id, l.uses, uses)
 	}
-	for f := range l.remoteNamespaces.all {
-		c.require(s.ownsNamespace(f.namespace) == l.isRemote, "lease %v: namespace %s is on the wrong list of namespaces", l.id, f.namespace)
-		c.require(!l.isRemote || l.staysIdle || s.usesNamespace(l, f.namespace), "remote lease %v has no locks in namespace %s", l.id, f.namespace)
+	for ns := range l.remoteNamespaces.all {
+		c.require(s.ownsNamespace(ns.namespace) == l.isRemote, "lease %v: namespace %s is on the wrong list of namespaces", l.id, ns.namespace)
+		c.require(!l.isRemote || l.staysIdle || s.usesNamespace(l, ns.namespace), "remote lease %v has no locks in namespace %s", l.id, ns.namespace)
 	}
 	c.require(l.isRemote || !l.staysIdle && !l.isRegistered && !l.isLongAtHome,
 		"lease %v has its home here, and a flag of remote leases", l.id)
@@ -166,101 +166,101 @@ func (c *stateChecker) checkLease(l *lease) {
 
 // checkLock verifies that a lock's holders are compatible and in order of token, that its queue is in order and matches
 // the requests, that its intent and lock-delays are well formed, and that its permits and slots add up.
-func (c *stateChecker) checkLock(l *lockRecord) {
+func (c *stateChecker) checkLock(lock *lockRecord) {
 	s := c.state
-	ok := c.subject("lock", l.name)
-	ok(!l.isUnused(), "is unused, and its record was kept")
-	ok(l.queue == nil || l.queue.len() > 0, "has an empty queue")
-	ok(l.unfinishedNumber <= s.counter, "its unfinished work is above the counter")
-	ok(isValidLockName(l.name.namespace, l.name.lock) && s.OwnsHash(HashNamespace(l.name.namespace)), "does not belong to this group")
-	ok(l.lastToken <= s.counter, "its last token is above the counter")
-	ok(!l.recheckScheduled && !l.changeNoted, "was not rechecked at the end of the entry")
-	ok(l.index <= s.counter, "its index is above the counter")
-	ok(l.newest == nil || l.newest.startNumber <= s.counter, "its newest request is above the counter")
+	ok := c.subject("lock", lock.name)
+	ok(!lock.isUnused(), "is unused, and its record was kept")
+	ok(lock.queue == nil || lock.queue.len() > 0, "has an empty queue")
+	ok(lock.unfinishedNumber <= s.counter, "its unfinished work is above the counter")
+	ok(isValidLockName(lock.name.namespace, lock.name.lock) && s.OwnsHash(HashNamespace(lock.name.namespace)), "does not belong to this group")
+	ok(lock.lastToken <= s.counter, "its last token is above the counter")
+	ok(!lock.recheckScheduled && !lock.changeNoted, "was not rechecked at the end of the entry")
+	ok(lock.index <= s.counter, "its index is above the counter")
+	ok(lock.newest == nil || lock.newest.startNumber <= s.counter, "its newest request is above the counter")
 
 	used, permits := int64(0), int32(0)
-	ok(l.lastDelayIfFull(maxLockDelays+1) == nil && len(l.lockDelays) <= maxLockDelays+maxHoldsPerLock,
+	ok(lock.lastDelayIfFull(maxLockDelays+1) == nil && len(lock.lockDelays) <= maxLockDelays+maxHoldsPerLock,
 		"has too many lock-delays")
-	if b := l.barrier; b != nil {
-		ok(!s.followsOldRule(oldNoBarrier) && b.index <= s.counter && isValidDelay(b.remainingMillis), "has a malformed barrier")
+	if delay := lock.barrier; delay != nil {
+		ok(!s.followsOldRule(oldNoBarrier) && delay.index <= s.counter && isValidDelay(delay.remainingMillis), "has a malformed barrier")
 	}
-	for i, d := range l.lockDelays {
-		ok(d.name == l.name && (i == 0 || l.lockDelays[i-1].index < d.index), "its lock-delays are not listed in order")
+	for i, d := range lock.lockDelays {
+		ok(d.name == lock.name && (i == 0 || lock.lockDelays[i-1].index < d.index), "its lock-delays are not listed in order")
 		ok(d.index <= s.counter && isValidDelay(d.delayMillis) && isValidDelay(d.remainingMillis) && (d.permits > 0) == (d.mode == modePermit && !d.hasHolder), "has a malformed lock-delay")
-		c.checkHold(l, d, ok)
+		c.checkHold(lock, d, ok)
 		if d.mode == modePermit {
 			used += int64(d.permits)
 			permits++
 		}
 	}
-	if x := l.intent; x != nil {
-		ok(x.lock == l.name && x.token > 0 && x.token <= s.counter, "its intent is malformed")
-		p := s.lockEntry(x.lease, x.lock)
-		ok(x.alreadyHeld == (p != nil) && (!x.alreadyHeld || p.token == x.token && p.mode == x.mode), "its intent does not match the lease's holder")
-		ok(x.alreadyHeld || l.hasRoomForIntent(x), "its intent excludes a holder")
-		if x.mode == modePermit && !x.alreadyHeld {
+	if in := lock.intent; in != nil {
+		ok(in.lock == lock.name && in.token > 0 && in.token <= s.counter, "its intent is malformed")
+		entry := s.lockEntry(in.lease, in.lock)
+		ok(in.alreadyHeld == (entry != nil) && (!in.alreadyHeld || entry.token == in.token && entry.mode == in.mode), "its intent does not match the lease's holder")
+		ok(in.alreadyHeld || lock.hasRoomForIntent(in), "its intent excludes a holder")
+		if in.mode == modePermit && !in.alreadyHeld {
 			permits++
 		}
 	}
 	var before *lockEntry
-	left := l.holders.len()
-	for p := range l.allEntries {
+	left := lock.holders.len()
+	for entry := range lock.allEntries {
 		waits := left <= 0
 		left--
 		c.lockEntryCount++
-		ok(p.lock == l.name && p.isWaiting() == waits && (p.arrivalNumber != 0) == waits, "an entry is malformed")
-		ok(p.mode == modePermit && p.permits >= 1 && p.permits <= p.permitLimit && p.permitLimit <= MaxPermitLimit ||
-			(p.mode == modeExclusive || p.mode == modeShared) && p.permits == 1 && p.permitLimit == 0, "an entry has invalid permits")
-		if p.mode == modePermit {
+		ok(entry.lock == lock.name && entry.isWaiting() == waits && (entry.arrivalNumber != 0) == waits, "an entry is malformed")
+		ok(entry.mode == modePermit && entry.permits >= 1 && entry.permits <= entry.permitLimit && entry.permitLimit <= MaxPermitLimit ||
+			(entry.mode == modeExclusive || entry.mode == modeShared) && entry.permits == 1 && entry.permitLimit == 0, "an entry has invalid permits")
+		if entry.mode == modePermit {
 			permits++
 		}
 		if !waits {
-			used += int64(p.permits)
-			ok(p.token <= l.lastToken && (before == nil || before.token < p.token), "the tokens of its holders are not sorted")
+			used += int64(entry.permits)
+			ok(entry.token <= lock.lastToken && (before == nil || before.token < entry.token), "the tokens of its holders are not sorted")
 		} else {
-			r := s.queuedRequest(p.arrivalNumber)
-			ok(r != nil && r.lease == p.lease && slices.ContainsFunc(r.requestedLocks, func(w requestedLock) bool {
-				return w.needsGrant && w.lock == l.name && p.matchesRequest(w) && (w.mode != modePermit || w.pool == l.pool())
+			r := s.queuedRequest(entry.arrivalNumber)
+			ok(r != nil && r.lease == entry.lease && slices.ContainsFunc(r.requestedLocks, func(requested requestedLock) bool {
+				return requested.needsGrant && requested.lock == lock.name && entry.matchesRequest(requested) && (requested.mode != modePermit || requested.pool == lock.pool())
 			}), "a queue entry has no request")
-			ok(p.arrivalNumber <= s.lastArrivalNumber && (before == nil || before.arrivalNumber < p.arrivalNumber), "its queue is not sorted")
+			ok(entry.arrivalNumber <= s.lastArrivalNumber && (before == nil || before.arrivalNumber < entry.arrivalNumber), "its queue is not sorted")
 		}
-		before = p
+		before = entry
 	}
-	ok(used == int64(l.usedPermits) && permits == l.permitEntryCount && (permits > 0) == (l.permitLimit > 0), "its permits are miscounted")
-	c.checkSlots(l)
-	if l.holders.len() > 1 {
-		mode := l.holders.firstEntry().mode
+	ok(used == int64(lock.usedPermits) && permits == lock.permitEntryCount && (permits > 0) == (lock.permitLimit > 0), "its permits are miscounted")
+	c.checkSlots(lock)
+	if lock.holders.len() > 1 {
+		mode := lock.holders.firstEntry().mode
 		ok(mode != modeExclusive, "has two exclusive holders")
-		for p := range l.holders.allEntries {
-			ok(p.mode == mode, "is held in two modes")
+		for entry := range lock.holders.allEntries {
+			ok(entry.mode == mode, "is held in two modes")
 		}
 	}
 }
 
-func (l *lockRecord) hasRoomForIntent(x *intent) bool {
+func (l *lockRecord) hasRoomForIntent(in *intent) bool {
 	bare := l.withoutIntent()
-	for _, c := range l.lockDelays { // they may have started after the intent
-		bare.usedPermits -= c.permits
+	for _, delay := range l.lockDelays { // they may have started after the intent
+		bare.usedPermits -= delay.permits
 	}
 	bare.lockDelays = nil
 	if bare.permitLimit > 0 {
 		bare.permitLimit = MaxPermitLimit // a resize may have lowered it after the intent
 	}
-	return x.token > l.lastToken && bare.hasRoomFor(x.mode, x.permits)
+	return in.token > l.lastToken && bare.hasRoomFor(in.mode, in.permits)
 }
 
 func (c *stateChecker) checkRequest(r *queuedRequest) {
 	s := c.state
 	ok := c.subject("request", r.arrivalNumber)
 	waits, sound := false, true
-	for i, w := range r.requestedLocks {
-		p := s.lockEntry(r.lease, w.lock)
-		if p == nil || !p.matchesRequest(w) || p.isWaiting() != w.needsGrant || (w.needsGrant && p.arrivalNumber != r.arrivalNumber) {
+	for i, requested := range r.requestedLocks {
+		entry := s.lockEntry(r.lease, requested.lock)
+		if entry == nil || !entry.matchesRequest(requested) || entry.isWaiting() != requested.needsGrant || (requested.needsGrant && entry.arrivalNumber != r.arrivalNumber) {
 			sound = false
 		}
-		waits = waits || w.needsGrant
+		waits = waits || requested.needsGrant
 		for _, before := range r.requestedLocks[:i] {
-			sound = sound && before.lock != w.lock
+			sound = sound && before.lock != requested.lock
 		}
 	}
 	ok(waits && sound, "its queue entries do not match its locks")
@@ -280,11 +280,11 @@ func (c *stateChecker) checkAttempts(p *pendingAcquire, leastWaitMillis int64, o
 	for i := range p.requestedLocks {
 		checkRequestedSlots(&p.requestedLocks[i], ok)
 	}
-	for i, w := range p.attempts {
-		ok(p.attempts.indexOfAttempt(w.attemptID) == i, "has the same attempt twice")
-		ok(!w.forLockGroup || len(p.requestedLocks) > 0 && !spansNamespaces(p.requestedLocks) &&
-			w.namespaceHash == HashNamespace(p.requestedLocks[0].lock.namespace), "an attempt belongs to another namespace")
-		ok(w.waitMillis >= leastWaitMillis && w.waitMillis <= maxDurationMillis, "the wait of an attempt is out of range")
+	for i, attempt := range p.attempts {
+		ok(p.attempts.indexOfAttempt(attempt.attemptID) == i, "has the same attempt twice")
+		ok(!attempt.forLockGroup || len(p.requestedLocks) > 0 && !spansNamespaces(p.requestedLocks) &&
+			attempt.namespaceHash == HashNamespace(p.requestedLocks[0].lock.namespace), "an attempt belongs to another namespace")
+		ok(attempt.waitMillis >= leastWaitMillis && attempt.waitMillis <= maxDurationMillis, "the wait of an attempt is out of range")
 	}
 	for _, ref := range p.attempts.distinctKeys(p.lease) {
 		c.pendingKeyCount++
@@ -308,20 +308,20 @@ func (c *stateChecker) checkTransaction(t *transaction) {
 	l := s.leaseRecord(t.lease)
 	ok(l != nil && slices.Contains(l.pendingTransactions, t.number), "is not listed by its lease")
 	ok(len(t.unacknowledged) == 0, "is pending, and its record is malformed")
-	ok(!slices.ContainsFunc(t.attempts, func(w trackedAttempt) bool { return w.forLockGroup }),
+	ok(!slices.ContainsFunc(t.attempts, func(attempt trackedAttempt) bool { return attempt.forLockGroup }),
 		"has an attempt that the group of the locks must decide")
 	c.checkAttempts(&t.pendingAcquire, 0, ok)
 }
 
-func (c *stateChecker) checkIntent(x *intent) {
+func (c *stateChecker) checkIntent(in *intent) {
 	s := c.state
-	l := s.lockRecord(x.lock)
-	if l == nil || l.intent != x || s.leaseRecord(x.lease) == nil {
-		c.require(false, "intent of %v on %v: its lock or its lease does not have it", x.transactionID, x.lock)
+	lock := s.lockRecord(in.lock)
+	if lock == nil || lock.intent != in || s.leaseRecord(in.lease) == nil {
+		c.require(false, "intent of %v on %v: its lock or its lease does not have it", in.transactionID, in.lock)
 	}
-	if s.OwnsHash(x.lease.HomeHash()) {
-		t := s.transaction(x.transactionID)
-		c.require(t != nil && t.isPending() && t.lease == x.lease && t.includesLock(x.lock), "intent of %v on %v: the transaction is not pending", x.transactionID, x.lock)
+	if s.OwnsHash(in.lease.HomeHash()) {
+		t := s.transaction(in.transactionID)
+		c.require(t != nil && t.isPending() && t.lease == in.lease && t.includesLock(in.lock), "intent of %v on %v: the transaction is not pending", in.transactionID, in.lock)
 	}
 }
 
@@ -329,8 +329,8 @@ func (c *stateChecker) checkEndedLease(e *endedLease) {
 	s := c.state
 	c.require(s.OwnsHash(e.id.HomeHash()) && s.leaseRecord(e.id) == nil, "ended lease %v still has a live record, or does not have its home in this group", e.id)
 	c.require(e.unacknowledged.len() > 0, "ended lease %v does not wait for any namespace", e.id)
-	for f := range e.unacknowledged.all {
-		c.require(!s.ownsNamespace(f.namespace), "ended lease %v waits for a namespace of this group", e.id)
+	for ns := range e.unacknowledged.all {
+		c.require(!s.ownsNamespace(ns.namespace), "ended lease %v waits for a namespace of this group", e.id)
 	}
 	c.checkEndKey(e)
 }
@@ -345,7 +345,7 @@ func (c *stateChecker) checkEndKey(e *endedLease) {
 
 // checkNotGrantable checks that a request which can be granted waits only for ContinueUnfinished.
 func (c *stateChecker) checkNotGrantable(r *queuedRequest) {
-	c.require(!c.state.canGrantRequest(r) || slices.ContainsFunc(r.requestedLocks, func(w requestedLock) bool { return c.state.lockRecord(w.lock).unfinishedNumber != 0 }),
+	c.require(!c.state.canGrantRequest(r) || slices.ContainsFunc(r.requestedLocks, func(requested requestedLock) bool { return c.state.lockRecord(requested.lock).unfinishedNumber != 0 }),
 		"request %d can be granted, and still waits", r.arrivalNumber)
 }
 

@@ -84,9 +84,9 @@ func (s *State) deriveIndexes() {
 			s.mutableNamespace(l.homeNamespace).leaseCount++
 		}
 	}
-	for l := range s.locks.Scan {
-		s.indexLock(l, indexed)
-		s.mutableNamespace(l.name.namespace).lockCount++
+	for lock := range s.locks.Scan {
+		s.indexLock(lock, indexed)
+		s.mutableNamespace(lock.name.namespace).lockCount++
 	}
 	s.deriveLockEntries()
 	for r := range s.queuedRequests.Scan {
@@ -115,9 +115,9 @@ type sortedEntry struct {
 // sortedLockEntries returns the entries of all locks in the order of their index: by lease, then by lock.
 func (s *State) sortedLockEntries() []sortedEntry {
 	entries := make([]sortedEntry, 0, s.locks.Len())
-	for l := range s.locks.Scan {
-		for p := range l.allEntries {
-			entries = append(entries, sortedEntry{p.lease, p})
+	for lock := range s.locks.Scan {
+		for entry := range lock.allEntries {
+			entries = append(entries, sortedEntry{entry.lease, entry})
 		}
 	}
 	slices.SortFunc(entries, func(a, b sortedEntry) int {
@@ -166,8 +166,8 @@ func (s *State) indexQueuedRequest(r *queuedRequest, change int) {
 		s.derived.furtherAlternatives += change * (len(r.requestedLocks) - 1)
 	}
 	for i := range r.requestedLocks {
-		if w := &r.requestedLocks[i]; !w.needsGrant {
-			changeIndex(s.derived.holdDependencies, r.dependencyOn(w.lock), change)
+		if requested := &r.requestedLocks[i]; !requested.needsGrant {
+			changeIndex(s.derived.holdDependencies, r.dependencyOn(requested.lock), change)
 		}
 	}
 }
@@ -183,8 +183,8 @@ func (s *State) deriveInRecords() error {
 			return err
 		}
 	}
-	for l := range s.locks.Scan {
-		if err := s.deriveLockCounts(l); err != nil {
+	for lock := range s.locks.Scan {
+		if err := s.deriveLockCounts(lock); err != nil {
 			return err
 		}
 	}
@@ -201,14 +201,14 @@ func (s *State) deriveQueueEntries(r *queuedRequest) error {
 		return fmt.Errorf("request %d is for no lock", r.arrivalNumber)
 	}
 	for i := range r.requestedLocks {
-		w := &r.requestedLocks[i]
-		l := s.lockRecord(w.lock)
-		if l == nil || r.arrivalNumber > s.lastArrivalNumber {
-			return fmt.Errorf("request %d is for %v, which has no record, or came after the last one", r.arrivalNumber, w.lock)
+		requested := &r.requestedLocks[i]
+		lock := s.lockRecord(requested.lock)
+		if lock == nil || r.arrivalNumber > s.lastArrivalNumber {
+			return fmt.Errorf("request %d is for %v, which has no record, or came after the last one", r.arrivalNumber, requested.lock)
 		}
-		w.lock = l.name // all entries share one string
-		if w.needsGrant {
-			l.enqueueEntry(r.newQueueEntry(w))
+		requested.lock = lock.name // all entries share one string
+		if requested.needsGrant {
+			lock.enqueueEntry(r.newQueueEntry(requested))
 		}
 	}
 	return nil
@@ -216,40 +216,40 @@ func (s *State) deriveQueueEntries(r *queuedRequest) error {
 
 // deriveLockCounts completes a lock that was read from a snapshot. It counts the permits, computes the taken slots,
 // gives the entries and the intent the lock's name, and counts the intent in its lease.
-func (s *State) deriveLockCounts(l *lockRecord) error {
-	for _, d := range l.lockDelays {
-		l.usedPermits += d.permits
-		l.countPermitEntry(d.mode, 0)
+func (s *State) deriveLockCounts(lock *lockRecord) error {
+	for _, d := range lock.lockDelays {
+		lock.usedPermits += d.permits
+		lock.countPermitEntry(d.mode, 0)
 	}
-	for p := range l.allEntries {
-		p.lock = l.name
-		l.countPermitEntry(p.mode, p.permitLimit)
-		if !p.isWaiting() {
-			l.usedPermits += p.permits
+	for entry := range lock.allEntries {
+		entry.lock = lock.name
+		lock.countPermitEntry(entry.mode, entry.permitLimit)
+		if !entry.isWaiting() {
+			lock.usedPermits += entry.permits
 		}
 	}
-	if x := l.intent; x != nil {
-		owner := s.leaseRecord(x.lease)
+	if in := lock.intent; in != nil {
+		owner := s.leaseRecord(in.lease)
 		if owner == nil {
-			return fmt.Errorf("lease %v has an intent on %v and does not exist", x.lease, l.name)
+			return fmt.Errorf("lease %v has an intent on %v and does not exist", in.lease, lock.name)
 		}
-		x.lock = l.name
+		in.lock = lock.name
 		owner.uses.intents++
-		if !x.alreadyHeld {
-			l.countPermitEntry(x.mode, x.permitLimit)
+		if !in.alreadyHeld {
+			lock.countPermitEntry(in.mode, in.permitLimit)
 		}
 	}
-	return l.deriveSlots()
+	return lock.deriveSlots()
 }
 
 // deriveLeaseCounts counts the holders and queue entries of each lease. It follows deriveIndexes, whose index has them
 // in the order of the leases.
 func (s *State) deriveLeaseCounts() error {
-	for p := range s.derived.lockEntries.Scan {
-		switch owner := s.leaseRecord(p.lease); {
+	for entry := range s.derived.lockEntries.Scan {
+		switch owner := s.leaseRecord(entry.lease); {
 		case owner == nil:
-			return fmt.Errorf("lease %v has an entry for %v and does not exist", p.lease, p.lock)
-		case p.isWaiting():
+			return fmt.Errorf("lease %v has an entry for %v and does not exist", entry.lease, entry.lock)
+		case entry.isWaiting():
 			owner.uses.queued++
 		default:
 			owner.uses.held++
@@ -259,23 +259,23 @@ func (s *State) deriveLeaseCounts() error {
 }
 
 // indexLock does not count the lock by namespace, nor index its entries.
-func (s *State) indexLock(l *lockRecord, change int) {
+func (s *State) indexLock(lock *lockRecord, change int) {
 	d := &s.derived
-	if l.holders.len() > 0 {
+	if lock.holders.len() > 0 {
 		d.heldLockCount += change
 	}
-	d.waiterCount += change * l.queue.len()
-	if l.intent != nil {
-		changeIndex(d.intents, l.intent, change)
+	d.waiterCount += change * lock.queue.len()
+	if lock.intent != nil {
+		changeIndex(d.intents, lock.intent, change)
 	}
-	if l.barrier != nil {
-		changeIndex(d.lockDelays, l.barrier, change)
+	if lock.barrier != nil {
+		changeIndex(d.lockDelays, lock.barrier, change)
 	}
-	s.indexRank(l.rank(), change)
-	for _, delay := range l.lockDelays {
+	s.indexRank(lock.rank(), change)
+	for _, delay := range lock.lockDelays {
 		s.indexLockDelay(delay, change)
 	}
-	if l.unfinishedNumber != 0 {
-		changeIndex(d.unfinishedWork, l.unfinishedWork(), change)
+	if lock.unfinishedNumber != 0 {
+		changeIndex(d.unfinishedWork, lock.unfinishedWork(), change)
 	}
 }

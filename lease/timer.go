@@ -81,8 +81,8 @@ func (s *State) Timers(yield func(TimerChange) bool) {
 			return
 		}
 	}
-	for c := range s.derived.lockDelays.Scan {
-		if !yield(c.expiryTimer()) {
+	for delay := range s.derived.lockDelays.Scan {
+		if !yield(delay.expiryTimer()) {
 			return
 		}
 	}
@@ -198,16 +198,16 @@ func (s *State) checkpointKey(c *leasepb.KeyCheckpoint) {
 func (s *State) checkpointLockDelay(d *lockDelay, remainingMillis int64) {
 	changed := *d
 	changed.remainingMillis = remainingMillis
-	l := s.mutableLockSameIndex(d.name)
-	if d == l.barrier {
-		s.setBarrier(l, &changed)
+	lock := s.mutableLockSameIndex(d.name)
+	if d == lock.barrier {
+		s.setBarrier(lock, &changed)
 		return
 	}
-	if l.isRankTimer(d) {
-		s.setRank(l, &lockRank{successor: l.rank().successor, timer: &changed})
+	if lock.isRankTimer(d) {
+		s.setRank(lock, &lockRank{successor: lock.rank().successor, timer: &changed})
 		return
 	}
-	s.replaceLockDelay(l, d, &changed)
+	s.replaceLockDelay(lock, d, &changed)
 }
 
 // clearLeaseCheckpoints makes all leases start with their full TTL. After a backup was taken,

@@ -58,8 +58,8 @@ func (s *State) VisitTimersIn(ranges []*leasepb.HashRange, visit func(TimerChang
 		}
 	}
 	for n := range s.namespacesByHash(in) {
-		for l := range s.locksOf(n.name) {
-			for _, d := range l.lockDelays {
+		for lock := range s.locksOf(n.name) {
+			for _, d := range lock.lockDelays {
 				visit(d.expiryTimer())
 			}
 		}

@@ -78,22 +78,22 @@ func (t *transaction) isPending() bool { return t.tokens == nil }
 
 // mayWaitForLocks reports whether an attempt may wait for locks that others hold.
 func (t *transaction) mayWaitForLocks() bool {
-	return slices.ContainsFunc(t.attempts, func(w trackedAttempt) bool { return w.waitMillis > 0 })
+	return slices.ContainsFunc(t.attempts, func(attempt trackedAttempt) bool { return attempt.waitMillis > 0 })
 }
 
 // anchorLock returns the lock by which the timer and Cancel identify the transaction.
 func (t *transaction) anchorLock() lockName { return t.requestedLocks[0].lock }
 
-func (t *transaction) waitTimer(w *trackedAttempt) TimerChange {
-	return t.waitTimerFor(t.anchorLock(), w)
+func (t *transaction) waitTimer(attempt *trackedAttempt) TimerChange {
+	return t.waitTimerFor(t.anchorLock(), attempt)
 }
 
 func (t *transaction) includesLock(lock lockName) bool {
-	return slices.ContainsFunc(t.requestedLocks, func(w requestedLock) bool { return w.lock == lock })
+	return slices.ContainsFunc(t.requestedLocks, func(requested requestedLock) bool { return requested.lock == lock })
 }
 
 func (t *transaction) includesNamespace(namespace string) bool {
-	return slices.ContainsFunc(t.requestedLocks, func(w requestedLock) bool { return w.lock.namespace == namespace })
+	return slices.ContainsFunc(t.requestedLocks, func(requested requestedLock) bool { return requested.lock.namespace == namespace })
 }
 
 // matchesPrepare reports whether a Prepare has the lease and some of the locks of the
@@ -105,8 +105,8 @@ func (t *transaction) matchesPrepare(a *acquireContext) bool {
 }
 
 // refusalCode returns the code for an attempt that ends without a grant.
-func (w *trackedAttempt) refusalCode() leasepb.Code {
-	if w.waitMillis == 0 {
+func (attempt *trackedAttempt) refusalCode() leasepb.Code {
+	if attempt.waitMillis == 0 {
 		return leasepb.Code_UNAVAILABLE // only undecided transactions blocked it
 	}
 	return leasepb.Code_LOCK_HELD
@@ -141,7 +141,7 @@ func (s *State) pendingTransactionsOf(l *lease) iter.Seq[*transaction] {
 // the locks, or nil.
 func (s *State) overlappingTransaction(l *lease, wants []requestedLock) *transaction {
 	for t := range s.pendingTransactionsOf(l) {
-		if slices.ContainsFunc(wants, func(w requestedLock) bool { return t.includesLock(w.lock) }) {
+		if slices.ContainsFunc(wants, func(requested requestedLock) bool { return t.includesLock(requested.lock) }) {
 			return t
 		}
 	}
@@ -149,7 +149,7 @@ func (s *State) overlappingTransaction(l *lease, wants []requestedLock) *transac
 }
 
 func spansNamespaces(wants []requestedLock) bool {
-	return slices.ContainsFunc(wants, func(w requestedLock) bool { return w.lock.namespace != wants[0].lock.namespace })
+	return slices.ContainsFunc(wants, func(requested requestedLock) bool { return requested.lock.namespace != wants[0].lock.namespace })
 }
 
 // beginTransaction records an acquire as a transaction. From now on, the record shows
@@ -178,9 +178,9 @@ func (s *State) beginTransaction(a *acquireContext) *leasepb.Result {
 	}
 	s.startTimer(t.waitTimer(&t.attempts[0]))
 	if !isBlocked {
-		for _, w := range t.requestedLocks {
-			if s.ownsNamespace(w.lock.namespace) {
-				s.createIntent(l, w, t.id(), &t.pendingAcquire)
+		for _, requested := range t.requestedLocks {
+			if s.ownsNamespace(requested.lock.namespace) {
+				s.createIntent(l, requested, t.id(), &t.pendingAcquire)
 			}
 		}
 	}
@@ -217,9 +217,9 @@ func (s *State) removePendingTransaction(l *lease, t *transaction) {
 }
 
 // isLocallyBlocked reports whether a lock is in this group and cannot be reserved now.
-func (s *State) isLocallyBlocked(w requestedLock) bool {
-	l := s.lockRecord(w.lock)
-	return l != nil && (w.needsGrant && !l.canGrantNow(w) || !w.needsGrant && l.isReserved())
+func (s *State) isLocallyBlocked(requested requestedLock) bool {
+	lock := s.lockRecord(requested.lock)
+	return lock != nil && (requested.needsGrant && !lock.canGrantNow(requested) || !requested.needsGrant && lock.isReserved())
 }
 
 // joinTransaction adds an attempt to a pending transaction for the same locks. One that does not wait
@@ -299,11 +299,11 @@ func (s *State) Transaction(id TransactionID) *Transaction {
 		v.LeaseIsLong = s.announcesLongLease(s.leaseRecord(t.lease).ttlMillis)
 		v.Round, v.HoldMs = t.round, s.leaseRecord(t.lease).holdMillis
 	}
-	for i, w := range t.requestedLocks {
-		v.Locks = append(v.Locks, w.message())
-		v.IsLocal[i] = s.ownsNamespace(w.lock.namespace)
-		if k := s.lockRecord(w.lock); t.isPending() && v.IsLocal[i] && k != nil && k.intent != nil && k.intent.transactionID == t.id() {
-			v.Tokens[i] = k.intent.token
+	for i, requested := range t.requestedLocks {
+		v.Locks = append(v.Locks, requested.message())
+		v.IsLocal[i] = s.ownsNamespace(requested.lock.namespace)
+		if lock := s.lockRecord(requested.lock); t.isPending() && v.IsLocal[i] && lock != nil && lock.intent != nil && lock.intent.transactionID == t.id() {
+			v.Tokens[i] = lock.intent.token
 		}
 	}
 	return v

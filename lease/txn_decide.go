@@ -75,8 +75,8 @@ func (s *State) restartWithRound(l *lease, t *transaction, of trackedAttempts, n
 	s.setRound(&again, next)
 	again.requestedLocks = slices.Clone(t.requestedLocks)
 	for i := range again.requestedLocks {
-		if w := &again.requestedLocks[i]; w.resizes { // a later resize of another request counts from now on
-			w.resizes, w.anyLimit = false, true
+		if requested := &again.requestedLocks[i]; requested.resizes { // a later resize of another request counts from now on
+			requested.resizes, requested.anyLimit = false, true
 		}
 	}
 	s.removePendingTransaction(l, t)
@@ -95,11 +95,11 @@ func (s *State) restartTransactions(ids []TransactionID) {
 
 // endTryLocks answers the attempts that do not wait, and returns the others.
 func (s *State) endTryLocks(t *transaction, answer AttemptResult) trackedAttempts {
-	left := slices.DeleteFunc(slices.Clone(t.attempts), func(w trackedAttempt) bool { return w.waitMillis == 0 })
+	left := slices.DeleteFunc(slices.Clone(t.attempts), func(attempt trackedAttempt) bool { return attempt.waitMillis == 0 })
 	for i := range t.attempts {
-		if w := &t.attempts[i]; w.waitMillis == 0 {
-			s.endAttempt(t, w, answer)
-			s.dropKeyUnlessShared(t.lease, left, w)
+		if attempt := &t.attempts[i]; attempt.waitMillis == 0 {
+			s.endAttempt(t, attempt, answer)
+			s.dropKeyUnlessShared(t.lease, left, attempt)
 		}
 	}
 	return left
@@ -107,10 +107,10 @@ func (s *State) endTryLocks(t *transaction, answer AttemptResult) trackedAttempt
 
 // endAttempt answers an attempt of a transaction without a grant. If the answer has no refusalCode,
 // that depends on the attempt.
-func (s *State) endAttempt(t *transaction, w *trackedAttempt, answer AttemptResult) {
-	s.stopTimer(t.waitTimer(w))
-	answer.Attempt, answer.Lease = w.attemptID, t.lease
-	answer.refusalCode = cmp.Or(answer.refusalCode, w.refusalCode())
+func (s *State) endAttempt(t *transaction, attempt *trackedAttempt, answer AttemptResult) {
+	s.stopTimer(t.waitTimer(attempt))
+	answer.Attempt, answer.Lease = attempt.attemptID, t.lease
+	answer.refusalCode = cmp.Or(answer.refusalCode, attempt.refusalCode())
 	s.addAttemptResult(answer)
 }
 
@@ -121,15 +121,15 @@ func (s *State) commitTransaction(l *lease, t *transaction, votes []*leasepb.Pre
 	tokens := make([]uint64, len(t.requestedLocks))
 	voted := make([]*leasepb.PreparedLock, len(t.requestedLocks))
 	remoteSlots := make([]*heldSlots, len(t.requestedLocks))
-	for i, w := range t.requestedLocks {
-		voted[i] = voteFor(w.lock, votes)
+	for i, requested := range t.requestedLocks {
+		voted[i] = voteFor(requested.lock, votes)
 		tokens[i] = voted[i].GetToken()
-		if tokens[i] == 0 || s.ownsNamespace(w.lock.namespace) && !s.hasIntentWithToken(t, w.lock, tokens[i]) {
+		if tokens[i] == 0 || s.ownsNamespace(requested.lock.namespace) && !s.hasIntentWithToken(t, requested.lock, tokens[i]) {
 			return refuseWith(leasepb.Code_INVALID, "the votes are not those of the transaction")
 		}
-		if !s.ownsNamespace(w.lock.namespace) {
+		if !s.ownsNamespace(requested.lock.namespace) {
 			var isValid bool
-			if remoteSlots[i], isValid = w.votedSlots(voted[i]); !isValid {
+			if remoteSlots[i], isValid = requested.votedSlots(voted[i]); !isValid {
 				return refuseWith(leasepb.Code_INVALID, "the slots of a vote are missing or malformed")
 			}
 		}
@@ -139,25 +139,25 @@ func (s *State) commitTransaction(l *lease, t *transaction, votes []*leasepb.Pre
 	done.round = Round{}
 	done.decisionNumber = s.newDecisionNumber(t)
 	granted := make([]*lockEntry, len(t.requestedLocks))
-	for i, w := range t.requestedLocks {
-		if s.ownsNamespace(w.lock.namespace) {
-			granted[i] = s.resolveIntent(l, s.lockRecord(w.lock).intent, true, done.recipients)
+	for i, requested := range t.requestedLocks {
+		if s.ownsNamespace(requested.lock.namespace) {
+			granted[i] = s.resolveIntent(l, s.lockRecord(requested.lock).intent, true, done.recipients)
 			continue
 		}
-		granted[i] = s.remoteHolder(t, w, voted[i], remoteSlots[i])
-		done.unacknowledged = insertName(done.unacknowledged, w.lock.namespace)
+		granted[i] = s.remoteHolder(t, requested, voted[i], remoteSlots[i])
+		done.unacknowledged = insertName(done.unacknowledged, requested.lock.namespace)
 	}
 	for _, namespace := range done.unacknowledged {
 		s.listNamespace(l, namespace, done.decisionNumber)
 	}
 	allHeld := true // before the transaction
-	for i, w := range t.requestedLocks {
-		if s.endsLoss(l, w.lock, tokens[i]) {
+	for i, requested := range t.requestedLocks {
+		if s.endsLoss(l, requested.lock, tokens[i]) {
 			done.recipients = nil // for all locks in other groups, because a transaction has only one list
 		}
-		s.forgetLostLock(l, w.lock, tokens[i])
+		s.forgetLostLock(l, requested.lock, tokens[i])
 		wasHeldRemotely := voted[i].GetAtUnixMs() != 0 && !s.followsOldRule(oldRemoteRepeats)
-		allHeld = allHeld && (!w.needsGrant || wasHeldRemotely)
+		allHeld = allHeld && (!requested.needsGrant || wasHeldRemotely)
 	}
 	first := !l.ttlStarted
 	s.startLeaseTTL(l)
@@ -183,16 +183,16 @@ func voteFor(lock lockName, votes []*leasepb.PreparedLock) (vote *leasepb.Prepar
 }
 
 // remoteHolder returns the grant of a lock in another group, as the response to a commit shows it.
-func (s *State) remoteHolder(t *transaction, w requestedLock, v *leasepb.PreparedLock, slots *heldSlots) *lockEntry {
-	p := &lockEntry{
-		lease: t.lease, lock: w.lock, mode: w.mode, permits: w.permits, permitLimit: w.permitLimit,
+func (s *State) remoteHolder(t *transaction, requested requestedLock, v *leasepb.PreparedLock, slots *heldSlots) *lockEntry {
+	entry := &lockEntry{
+		lease: t.lease, lock: requested.lock, mode: requested.mode, permits: requested.permits, permitLimit: requested.permitLimit,
 		owner: t.owner, metadata: t.metadata, token: v.Token, grantedAtMillis: s.scratch.command.GetAtUnixMs(),
 		slots: slots,
 	}
 	if v.AtUnixMs != 0 && !s.followsOldRule(oldVotes) {
-		p.owner, p.grantedAtMillis = v.Owner, v.AtUnixMs
+		entry.owner, entry.grantedAtMillis = v.Owner, v.AtUnixMs
 	}
-	return p
+	return entry
 }
 
 // abortTransaction ends a pending transaction without a grant, and deletes its record. A
@@ -218,12 +218,12 @@ func (s *State) withdrawTransaction(l *lease, t *transaction) {
 
 // undoLocalPrepare removes the intents and queue entries of a transaction in this group.
 func (s *State) undoLocalPrepare(l *lease, t *transaction) {
-	for _, w := range t.requestedLocks {
-		if k := s.lockRecord(w.lock); k != nil && k.intent != nil && k.intent.transactionID == t.id() {
-			s.resolveIntent(l, k.intent, false, nil)
+	for _, requested := range t.requestedLocks {
+		if lock := s.lockRecord(requested.lock); lock != nil && lock.intent != nil && lock.intent.transactionID == t.id() {
+			s.resolveIntent(l, lock.intent, false, nil)
 		}
-		if p := s.lockEntry(l.id, w.lock); p != nil && p.isWaiting() {
-			if r := s.mustQueuedRequest(p.arrivalNumber); r.transactionID == t.id() {
+		if entry := s.lockEntry(l.id, requested.lock); entry != nil && entry.isWaiting() {
+			if r := s.mustQueuedRequest(entry.arrivalNumber); r.transactionID == t.id() {
 				s.cancelRequest(l, r, reasonUndone, leasepb.Code_LOCK_HELD)
 			}
 		}
@@ -231,6 +231,6 @@ func (s *State) undoLocalPrepare(l *lease, t *transaction) {
 }
 
 func (s *State) hasIntentWithToken(t *transaction, name lockName, token uint64) bool {
-	l := s.lockRecord(name)
-	return l != nil && l.intent != nil && l.intent.transactionID == t.id() && l.intent.token == token
+	lock := s.lockRecord(name)
+	return lock != nil && lock.intent != nil && lock.intent.transactionID == t.id() && lock.intent.token == token
 }

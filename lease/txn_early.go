@@ -44,10 +44,10 @@ func (s *State) MayPrepareEarly(cmd *leasepb.Command) bool {
 	}
 	hasLockElsewhere := false
 	for _, r := range a.Locks {
-		w := newRequestedLock(r)
-		w.needsGrant = true
+		requested := newRequestedLock(r)
+		requested.needsGrant = true
 		// A resize changes which requests the lock admits, so the state cannot tell whether it will be free.
-		if w.resizes || s.isLocallyBlocked(w) {
+		if requested.resizes || s.isLocallyBlocked(requested) {
 			return false
 		}
 		if s.ownsNamespace(r.Namespace) {
@@ -100,19 +100,19 @@ func (s *State) continuesEarlyRound(a *acquireContext) bool {
 // locks of this group. It returns nil if a vote is missing or malformed.
 func (s *State) votedEntries(t *transaction, votes []*leasepb.PreparedLock) []*lockEntry {
 	entries := make([]*lockEntry, len(t.requestedLocks))
-	for i, w := range t.requestedLocks {
-		if s.ownsNamespace(w.lock.namespace) {
+	for i, requested := range t.requestedLocks {
+		if s.ownsNamespace(requested.lock.namespace) {
 			continue
 		}
-		v := voteFor(w.lock, votes)
+		v := voteFor(requested.lock, votes)
 		if v.GetToken() == 0 {
 			return nil
 		}
-		slots, isValid := w.votedSlots(v)
+		slots, isValid := requested.votedSlots(v)
 		if !isValid {
 			return nil
 		}
-		entries[i] = s.remoteHolder(t, w, v, slots)
+		entries[i] = s.remoteHolder(t, requested, v, slots)
 	}
 	return entries
 }
@@ -121,15 +121,15 @@ func (s *State) votedEntries(t *transaction, votes []*leasepb.PreparedLock) []*l
 func (s *State) commitEarlyRound(l *lease, t *transaction, number uint64, remote []*lockEntry) *leasepb.Result {
 	t.number, t.decisionNumber = number, number
 	t.attempts, t.recipients = nil, s.rememberedRecipients(t.attempts)
-	for i, w := range t.requestedLocks {
-		p := remote[i]
-		if p == nil {
-			p = s.grantLock(l, w, t.owner, t.metadata, t.recipients)
+	for i, requested := range t.requestedLocks {
+		entry := remote[i]
+		if entry == nil {
+			entry = s.grantLock(l, requested, t.owner, t.metadata, t.recipients)
 		} else {
-			t.unacknowledged = insertName(t.unacknowledged, w.lock.namespace)
+			t.unacknowledged = insertName(t.unacknowledged, requested.lock.namespace)
 		}
-		t.tokens = append(t.tokens, p.token)
-		s.scratch.grantedEntries = append(s.scratch.grantedEntries, p)
+		t.tokens = append(t.tokens, entry.token)
+		s.scratch.grantedEntries = append(s.scratch.grantedEntries, entry)
 	}
 	for _, namespace := range t.unacknowledged {
 		s.listNamespace(l, namespace, t.decisionNumber)
@@ -159,15 +159,15 @@ func (s *State) finishByRelease(l *lease, locks []*leasepb.ReleaseRef) {
 		return
 	}
 	for _, r := range locks {
-		k := s.lockRecord(lockName{r.Namespace, r.Lock})
-		if k == nil || k.intent == nil {
+		lock := s.lockRecord(lockName{r.Namespace, r.Lock})
+		if lock == nil || lock.intent == nil {
 			continue
 		}
-		x := k.intent
-		isReleasedGrant := x.lease == l.id && x.token == r.Token && !x.alreadyHeld
-		if isReleasedGrant && isEarlyNumber(x.transactionID.Number) {
-			s.resolveIntent(l, x, true, nil)
-			s.listNamespace(l, r.Namespace, x.transactionID.Number)
+		in := lock.intent
+		isReleasedGrant := in.lease == l.id && in.token == r.Token && !in.alreadyHeld
+		if isReleasedGrant && isEarlyNumber(in.transactionID.Number) {
+			s.resolveIntent(l, in, true, nil)
+			s.listNamespace(l, r.Namespace, in.transactionID.Number)
 		}
 	}
 }

@@ -37,15 +37,15 @@ func (cmd finish) apply(s *State) *leasepb.Result {
 		return &leasepb.Result{} // a repeat, or the lease was dropped
 	}
 	l = s.mutableLease(l)
-	mine := slices.DeleteFunc(slices.Collect(s.intentsOf(id, cmd.Namespace)), func(x *intent) bool { return x.transactionID != t })
+	mine := slices.DeleteFunc(slices.Collect(s.intentsOf(id, cmd.Namespace)), func(in *intent) bool { return in.transactionID != t })
 	queued := slices.DeleteFunc(slices.Collect(s.queuedRequestsOf(l, cmd.Namespace)), func(r *queuedRequest) bool { return r.transactionID != t })
 	to := s.rememberedRecipients(trackedAttemptsOf(cmd.Recipients))
 	isHolder := false
-	for _, x := range mine {
+	for _, in := range mine {
 		voted := slices.ContainsFunc(cmd.Locks, func(v *leasepb.PreparedLock) bool {
-			return v.GetNamespace() == x.lock.namespace && v.GetLock() == x.lock.lock && v.GetToken() == x.token
+			return v.GetNamespace() == in.lock.namespace && v.GetLock() == in.lock.lock && v.GetToken() == in.token
 		})
-		s.resolveIntent(l, x, cmd.Commit && voted, to)
+		s.resolveIntent(l, in, cmd.Commit && voted, to)
 		isHolder = isHolder || cmd.Commit && voted
 	}
 	for _, r := range queued {
@@ -67,8 +67,8 @@ func (t *transaction) finishCommand(namespace string) *leasepb.Finish {
 		Transaction: t.id().Message(), Lease: t.lease[:], Namespace: namespace, Commit: true, DecisionNumber: t.decisionNumber,
 		Recipients: t.recipients.attemptMessages(),
 	}
-	for i, w := range t.requestedLocks {
-		cmd.Locks = append(cmd.Locks, &leasepb.PreparedLock{Namespace: w.lock.namespace, Lock: w.lock.lock, Token: t.tokens[i]})
+	for i, requested := range t.requestedLocks {
+		cmd.Locks = append(cmd.Locks, &leasepb.PreparedLock{Namespace: requested.lock.namespace, Lock: requested.lock.lock, Token: t.tokens[i]})
 	}
 	return cmd
 }

@@ -30,11 +30,11 @@ type intent struct {
 	updatesHolder bool
 }
 
-func (x *intent) update() holderUpdate {
-	if !x.updatesHolder {
+func (in *intent) update() holderUpdate {
+	if !in.updatesHolder {
 		return holderUpdate{}
 	}
-	return holderUpdate{owner: x.owner, metadata: x.metadata}
+	return holderUpdate{owner: in.owner, metadata: in.metadata}
 }
 
 func lessIntent(a, b *intent) bool {
@@ -47,90 +47,90 @@ func (s *State) intentsOf(id ID, namespace string) iter.Seq[*intent] {
 	return func(yield func(*intent) bool) {
 		key := &s.scratch.lookupKeys.intent
 		key.lease, key.lock = id, lockName{namespace: namespace}
-		s.derived.intents.Ascend(key, func(x *intent) bool { return x.isOf(id, namespace) && yield(x) })
+		s.derived.intents.Ascend(key, func(in *intent) bool { return in.isOf(id, namespace) && yield(in) })
 	}
 }
 
 // createIntent reserves a lock. The caller has checked that the lock can be granted.
-func (s *State) createIntent(le *lease, w requestedLock, t TransactionID, of *pendingAcquire) *intent {
-	l := s.mutableLock(w.lock)
-	x := &intent{transactionID: t, lockEntry: lockEntry{
-		lease: le.id, lock: l.name, mode: w.mode, permits: w.permits, permitLimit: w.permitLimit, owner: of.owner, metadata: of.metadata,
+func (s *State) createIntent(le *lease, requested requestedLock, t TransactionID, of *pendingAcquire) *intent {
+	lock := s.mutableLock(requested.lock)
+	in := &intent{transactionID: t, lockEntry: lockEntry{
+		lease: le.id, lock: lock.name, mode: requested.mode, permits: requested.permits, permitLimit: requested.permitLimit, owner: of.owner, metadata: of.metadata,
 	}}
-	if w.needsGrant {
-		x.token = s.nextNumber()
-		x.slots = s.chooseSlots(l, &w)
-		s.takeSlots(l, x.slots)
-		l.countPermitEntry(x.mode, x.permitLimit)
+	if requested.needsGrant {
+		in.token = s.nextNumber()
+		in.slots = s.chooseSlots(lock, &requested)
+		s.takeSlots(lock, in.slots)
+		lock.countPermitEntry(in.mode, in.permitLimit)
 	} else {
-		x.alreadyHeld, x.token = true, s.mustLockEntry(le.id, w.lock).token
+		in.alreadyHeld, in.token = true, s.mustLockEntry(le.id, requested.lock).token
 		if u := s.updateOfPending(of); !u.isEmpty() {
-			x.updatesHolder, x.owner = true, u.owner
+			in.updatesHolder, in.owner = true, u.owner
 		}
 	}
-	l.intent = x
-	l.resetPassedArrival()
+	lock.intent = in
+	lock.resetPassedArrival()
 	s.countTouchedRecords(1)
 	le.uses.intents++
-	s.derived.recordBytes += x.sizeBytes()
-	s.derived.intents.Set(x)
-	return x
+	s.derived.recordBytes += in.sizeBytes()
+	s.derived.intents.Set(in)
+	return in
 }
 
 // resolveIntent removes an intent. If it is granted, the lease becomes a holder with the
 // given recipients. resolveIntent returns the holder, or nil if the lease does not hold
 // the lock.
-func (s *State) resolveIntent(le *lease, x *intent, granted bool, to trackedAttempts) *lockEntry {
-	l := s.mutableLock(x.lock)
-	l.intent = nil
-	s.freeSlots(l, x.slots) // a holder or a lock-delay takes them again
+func (s *State) resolveIntent(le *lease, in *intent, granted bool, to trackedAttempts) *lockEntry {
+	lock := s.mutableLock(in.lock)
+	lock.intent = nil
+	s.freeSlots(lock, in.slots) // a holder or a lock-delay takes them again
 	s.countTouchedRecords(1)
 	le.uses.intents--
-	s.derived.recordBytes -= x.sizeBytes()
-	s.derived.intents.Delete(x)
-	s.scheduleRecheck(l)
-	s.noteRemoteRelease(le, x.lock.namespace)
+	s.derived.recordBytes -= in.sizeBytes()
+	s.derived.intents.Delete(in)
+	s.scheduleRecheck(lock)
+	s.noteRemoteRelease(le, in.lock.namespace)
 	if s.derived.holdDependencies.Len() > 0 {
-		s.recheckDependentRequests(l)
+		s.recheckDependentRequests(lock)
 	}
-	if x.alreadyHeld {
-		p := s.mustLockEntry(x.lease, x.lock)
+	if in.alreadyHeld {
+		entry := s.mustLockEntry(in.lease, in.lock)
 		if granted {
-			p = s.updateHolder(p, x.update())
-			s.noteRelyingTransaction(p, to)
+			entry = s.updateHolder(entry, in.update())
+			s.noteRelyingTransaction(entry, to)
 		}
-		return p
+		return entry
 	}
 	if s.followsOldRule(oldLostResize) {
-		l.uncountPermitEntry(x.mode)
+		lock.uncountPermitEntry(in.mode)
 	} else {
-		defer l.uncountPermitEntry(x.mode) // last: a holder keeps the lock's limit
+		defer lock.uncountPermitEntry(in.mode) // last: a holder keeps the lock's limit
 	}
 	if !granted {
-		if x.wasQueued {
-			gone := x.lockEntry
+		if in.wasQueued {
+			gone := in.lockEntry
 			gone.token, gone.slots = 0, nil
 			s.recordEvent(leasepb.EventType_EVENT_CANCELLED, &gone, reasonUndone)
 		}
 		return nil
 	}
-	p := x.lockEntry
-	p.grantedAtMillis, p.recipients = s.scratch.command.GetAtUnixMs(), to
-	s.addHolder(le, l, &p)
-	return &p
+	entry := in.lockEntry
+	entry.grantedAtMillis, entry.recipients = s.scratch.command.GetAtUnixMs(), to
+	s.addHolder(le, lock, &entry)
+	return &entry
 }
 
 // recheckDependentRequests schedules a recheck of the queued Prepares that depend on a
 // lock: they also wait until its intent is removed.
-func (s *State) recheckDependentRequests(l *lockRecord) {
+func (s *State) recheckDependentRequests(lock *lockRecord) {
 	if s.followsOldRule(oldQueueScan) {
-		s.recheckAllWaitsOfHolders(l)
+		s.recheckAllWaitsOfHolders(lock)
 		return
 	}
-	for _, r := range s.preparesDependingOn(l.name) {
-		k := s.mutableLock(r.anchorLock())
-		k.queue.passedArrival = min(k.queue.passedArrival, r.arrivalNumber-1)
-		s.scheduleRecheck(k)
+	for _, r := range s.preparesDependingOn(lock.name) {
+		record := s.mutableLock(r.anchorLock())
+		record.queue.passedArrival = min(record.queue.passedArrival, r.arrivalNumber-1)
+		s.scheduleRecheck(record)
 	}
 }
 
@@ -197,14 +197,14 @@ func (cmd prepare) apply(s *State) *leasepb.Result {
 	if a.existingRequest != nil {
 		return s.joinRequest(&a)
 	}
-	for _, w := range s.scratch.requestedLocks {
+	for _, requested := range s.scratch.requestedLocks {
 		// The earlier transaction of the lease may still commit or abort. Until then it
 		// is not known whether the lease must wait for the lock.
-		if l := s.lockRecord(w.lock); l != nil && l.intent != nil && (!w.needsGrant || l.intent.lease == a.id) {
-			return refuseReserved(l.intent)
+		if lock := s.lockRecord(requested.lock); lock != nil && lock.intent != nil && (!requested.needsGrant || lock.intent.lease == a.id) {
+			return refuseReserved(lock.intent)
 		}
-		if l := s.lockRecord(w.lock); !w.needsGrant && l.barrier != nil {
-			return refuseReservedLock(l) // an intent on a held lock would delay the forced release too
+		if lock := s.lockRecord(requested.lock); !requested.needsGrant && lock.barrier != nil {
+			return refuseReservedLock(lock) // an intent on a held lock would delay the forced release too
 		}
 	}
 	if full := s.refuseIfFull(s.growthOf(&a)); full != nil && a.missingCount > 0 {
@@ -232,19 +232,19 @@ func (s *State) createIntents(a *acquireContext) []*lockEntry {
 	l := s.leaseForAcquire(a)
 	a.lease = l
 	request := s.newPendingAcquire(a, l)
-	for _, w := range s.scratch.requestedLocks {
-		s.scratch.grantedEntries = append(s.scratch.grantedEntries, s.promisedEntry(s.createIntent(l, w, a.transactionID, &request)))
+	for _, requested := range s.scratch.requestedLocks {
+		s.scratch.grantedEntries = append(s.scratch.grantedEntries, s.promisedEntry(s.createIntent(l, requested, a.transactionID, &request)))
 	}
 	return s.scratch.grantedEntries
 }
 
 // promisedEntry returns the grant with which a participant votes: the intent, or the
 // holder, as the commit will leave it, if the lease already holds the lock.
-func (s *State) promisedEntry(x *intent) *lockEntry {
-	if x.alreadyHeld && !s.followsOldRule(oldVotes) {
-		return s.mustLockEntry(x.lease, x.lock).withUpdate(x.update())
+func (s *State) promisedEntry(in *intent) *lockEntry {
+	if in.alreadyHeld && !s.followsOldRule(oldVotes) {
+		return s.mustLockEntry(in.lease, in.lock).withUpdate(in.update())
 	}
-	return &x.lockEntry
+	return &in.lockEntry
 }
 
 // repeatPrepareVote returns the vote of a transaction that already has all its intents,
@@ -252,8 +252,8 @@ func (s *State) promisedEntry(x *intent) *lockEntry {
 func (s *State) repeatPrepareVote(a *acquireContext) *leasepb.Result {
 	var intents []*lockEntry
 	for _, r := range a.cmd.Locks {
-		if l := s.lockRecord(lockName{r.Namespace, r.Lock}); l != nil && l.intent != nil && l.intent.transactionID == a.transactionID && l.intent.lease == a.id {
-			intents = append(intents, s.promisedEntry(l.intent))
+		if lock := s.lockRecord(lockName{r.Namespace, r.Lock}); lock != nil && lock.intent != nil && lock.intent.transactionID == a.transactionID && lock.intent.lease == a.id {
+			intents = append(intents, s.promisedEntry(lock.intent))
 		}
 	}
 	if len(intents) != len(a.cmd.Locks) {
@@ -267,11 +267,11 @@ func (s *State) repeatPrepareVote(a *acquireContext) *leasepb.Result {
 // smaller number has ended.
 func (s *State) cancelSupersededRequests(a *acquireContext) *leasepb.Result {
 	for _, r := range a.cmd.Locks {
-		p := s.lockEntry(a.id, lockName{r.Namespace, r.Lock})
-		if p == nil || !p.isWaiting() {
+		entry := s.lockEntry(a.id, lockName{r.Namespace, r.Lock})
+		if entry == nil || !entry.isWaiting() {
 			continue
 		}
-		old := s.mustQueuedRequest(p.arrivalNumber)
+		old := s.mustQueuedRequest(entry.arrivalNumber)
 		switch {
 		case old.transactionID == TransactionID{}, old.transactionID == a.transactionID:
 			continue
@@ -289,20 +289,20 @@ func (s *State) cancelSupersededRequests(a *acquireContext) *leasepb.Result {
 // transactions (R4). It also does so if an intent may have changed a holder's values, which LOCK_HELD would show (R28).
 func (s *State) refuseBlocked(blocked []lockName) *leasepb.Result {
 	for _, name := range blocked {
-		if x := s.lockRecord(name).intent; x != nil && x.updatesHolder {
-			return refuseReserved(x)
+		if in := s.lockRecord(name).intent; in != nil && in.updatesHolder {
+			return refuseReserved(in)
 		}
 	}
 	var reserved *lockRecord
-	for _, w := range s.scratch.requestedLocks {
-		if !slices.Contains(blocked, w.lock) {
+	for _, requested := range s.scratch.requestedLocks {
+		if !slices.Contains(blocked, requested.lock) {
 			continue
 		}
-		l := s.lockRecord(w.lock)
-		if !l.isReserved() || !l.withoutIntent().canGrantNow(w) {
+		lock := s.lockRecord(requested.lock)
+		if !lock.isReserved() || !lock.withoutIntent().canGrantNow(requested) {
 			return refuseHeld(blocked)
 		}
-		reserved = l
+		reserved = lock
 	}
 	return refuseReservedLock(reserved)
 }
@@ -314,10 +314,10 @@ func (l *lockRecord) withoutIntent() *lockRecord {
 	return &without
 }
 
-func refuseReserved(x *intent) *leasepb.Result {
+func refuseReserved(in *intent) *leasepb.Result {
 	r := refuseWith(leasepb.Code_RESERVED, "an unfinished transaction has an intent on the lock")
-	r.Transaction = x.transactionID.Message()
-	r.Lease = x.lease[:]
+	r.Transaction = in.transactionID.Message()
+	r.Lease = in.lease[:]
 	return r
 }
 
@@ -332,8 +332,8 @@ type Intent struct {
 
 // Intents yields all intents, then one lock of each queued Prepare.
 func (s *State) Intents(yield func(Intent) bool) {
-	for x := range s.derived.intents.Scan {
-		if !yield(x.publicView()) {
+	for in := range s.derived.intents.Scan {
+		if !yield(in.publicView()) {
 			return
 		}
 	}
@@ -348,9 +348,9 @@ func (s *State) Intents(yield func(Intent) bool) {
 // ReservedNamespaces returns the namespaces in which a transaction of a lease has intents
 // or queue entries in this group, in order.
 func (s *State) ReservedNamespaces(t TransactionID, of ID) (namespaces []string) {
-	for x := range s.intentsOf(of, "") {
-		if x.transactionID == t {
-			namespaces = insertName(namespaces, x.lock.namespace)
+	for in := range s.intentsOf(of, "") {
+		if in.transactionID == t {
+			namespaces = insertName(namespaces, in.lock.namespace)
 		}
 	}
 	if l := s.leaseRecord(of); l != nil {
@@ -375,6 +375,6 @@ func (l *lockRecord) reservation() []Intent {
 	return []Intent{l.intent.publicView()}
 }
 
-func (x *intent) publicView() Intent {
-	return Intent{Transaction: x.transactionID, Lease: x.lease, Namespace: x.lock.namespace, Lock: x.lock.lock, Token: x.token}
+func (in *intent) publicView() Intent {
+	return Intent{Transaction: in.transactionID, Lease: in.lease, Namespace: in.lock.namespace, Lock: in.lock.lock, Token: in.token}
 }

@@ -37,34 +37,34 @@ func (s *State) Lock(namespace, name string) *leasepb.LockView {
 // LockAfter is Lock with a later page of the holders: those with a greater token than after.
 func (s *State) LockAfter(namespace, name string, after uint64) *leasepb.LockView {
 	n := lockName{namespace: namespace, lock: name}
-	l := s.lockRecord(n)
-	if l == nil {
-		l = &lockRecord{name: n, lastToken: s.indexOfRemovedLock(n)}
+	lock := s.lockRecord(n)
+	if lock == nil {
+		lock = &lockRecord{name: n, lastToken: s.indexOfRemovedLock(n)}
 	}
-	return s.buildLockView(l, after)
+	return s.buildLockView(lock, after)
 }
 
 // buildLockHeader returns a view without the lists of holders and waiting requests.
-func (s *State) buildLockHeader(l *lockRecord) *leasepb.LockView {
+func (s *State) buildLockHeader(lock *lockRecord) *leasepb.LockView {
 	v := &leasepb.LockView{
-		Namespace:   l.name.namespace,
-		Lock:        l.name.lock,
-		Limit:       int64(l.permitLimit),
-		QueueLength: int64(l.queue.len()),
-		LastToken:   l.lastToken,
-		Index:       s.LockIndex(l.name.namespace, l.name.lock),
-		Reserved:    l.intent != nil && !l.intent.alreadyHeld || l.barrier != nil,
+		Namespace:   lock.name.namespace,
+		Lock:        lock.name.lock,
+		Limit:       int64(lock.permitLimit),
+		QueueLength: int64(lock.queue.len()),
+		LastToken:   lock.lastToken,
+		Index:       s.LockIndex(lock.name.namespace, lock.name.lock),
+		Reserved:    lock.intent != nil && !lock.intent.alreadyHeld || lock.barrier != nil,
 
-		HoldersCount: int64(l.holders.len()),
-		Permits:      int64(l.usedPermits),
-		Rank:         l.rankNumber(),
+		HoldersCount: int64(lock.holders.len()),
+		Permits:      int64(lock.usedPermits),
+		Rank:         lock.rankNumber(),
 	}
-	l.showLockDelay(v)
+	lock.showLockDelay(v)
 	switch {
-	case l.holders.len() > 0:
-		v.Mode = l.holders.firstEntry().mode
-	case l.queue.len() > 0:
-		v.Mode = l.queue.firstEntry().mode
+	case lock.holders.len() > 0:
+		v.Mode = lock.holders.firstEntry().mode
+	case lock.queue.len() > 0:
+		v.Mode = lock.queue.firstEntry().mode
 	}
 	return v
 }
@@ -78,31 +78,31 @@ func (l *lockRecord) showLockDelay(v *leasepb.LockView) {
 
 // buildLockView describes a lock with its holders after a token, and the front of its queue. Each list ends at
 // MaxListed entries or maxListedBytes, but has at least one entry if there is any.
-func (s *State) buildLockView(l *lockRecord, holdersAfter uint64) *leasepb.LockView {
-	v := s.buildLockHeader(l)
-	v.HoldersAfter, v.Pool = holdersAfter, l.poolNames()
+func (s *State) buildLockView(lock *lockRecord, holdersAfter uint64) *leasepb.LockView {
+	v := s.buildLockHeader(lock)
+	v.HoldersAfter, v.Pool = holdersAfter, lock.poolNames()
 	size := int64(0)
-	for p := range l.holders.entriesFrom(holdersAfter) {
-		if p.token == holdersAfter {
+	for entry := range lock.holders.entriesFrom(holdersAfter) {
+		if entry.token == holdersAfter {
 			continue
 		}
-		if size += p.sizeBytes(); len(v.Holders) > 0 && (len(v.Holders) == MaxListed || size > maxListedBytes) {
+		if size += entry.sizeBytes(); len(v.Holders) > 0 && (len(v.Holders) == MaxListed || size > maxListedBytes) {
 			v.MoreHolders = true
 			break
 		}
-		v.Holders = append(v.Holders, s.fullHolderMessage(p))
+		v.Holders = append(v.Holders, s.fullHolderMessage(entry))
 	}
 	size = 0
-	for p := range l.queue.allEntries {
-		r := s.mustQueuedRequest(p.arrivalNumber)
+	for entry := range lock.queue.allEntries {
+		r := s.mustQueuedRequest(entry.arrivalNumber)
 		if size += r.sizeBytes() - r.poolBytes(); len(v.Queue) > 0 && (len(v.Queue) == MaxListed || size > maxListedBytes) {
 			break
 		}
 		v.Queue = append(v.Queue, &leasepb.Waiter{
-			Lease:    p.lease[:],
-			Owner:    p.owner,
-			Mode:     p.mode,
-			Permits:  int64(p.permits),
+			Lease:    entry.lease[:],
+			Owner:    entry.owner,
+			Mode:     entry.mode,
+			Permits:  int64(entry.permits),
 			Position: int64(len(v.Queue)) + 1,
 			AtUnixMs: r.queuedAtMillis,
 			Metadata: metadataMessages(r.metadata),
@@ -116,23 +116,23 @@ func (s *State) buildLockView(l *lockRecord, holdersAfter uint64) *leasepb.LockV
 }
 
 // holderMessage describes a holder of a lock, without its metadata.
-func (p *lockEntry) holderMessage() *leasepb.Holder {
+func (entry *lockEntry) holderMessage() *leasepb.Holder {
 	return &leasepb.Holder{
-		Lease: p.lease[:], Owner: p.owner, Mode: p.mode, Permits: int64(p.permits), Token: p.token, AtUnixMs: p.grantedAtMillis, ExpiresInMs: unknownMillis,
-		Slots: p.slots.getNumbers(), Resources: p.slots.getResources(),
+		Lease: entry.lease[:], Owner: entry.owner, Mode: entry.mode, Permits: int64(entry.permits), Token: entry.token, AtUnixMs: entry.grantedAtMillis, ExpiresInMs: unknownMillis,
+		Slots: entry.slots.getNumbers(), Resources: entry.slots.getResources(),
 	}
 }
 
 // IsHeldUnderToken reports whether a lock has a holder with this token.
 func (s *State) IsHeldUnderToken(namespace, name string, token uint64) bool {
-	l := s.lockRecord(lockName{namespace: namespace, lock: name})
-	return l != nil && l.holders.entryWithNumber(token) != nil
+	lock := s.lockRecord(lockName{namespace: namespace, lock: name})
+	return lock != nil && lock.holders.entryWithNumber(token) != nil
 }
 
 // HoldsLock reports whether a lease holds a lock.
 func (s *State) HoldsLock(id ID, namespace, name string) bool {
-	p := s.lockEntry(id, lockName{namespace: namespace, lock: name})
-	return p != nil && !p.isWaiting()
+	entry := s.lockEntry(id, lockName{namespace: namespace, lock: name})
+	return entry != nil && !entry.isWaiting()
 }
 
 // LockListOptions selects locks of a namespace, in order of name.
@@ -164,29 +164,29 @@ func (s *State) Locks(page LockListOptions) (locks []*leasepb.LockView, next str
 	from := lockName{namespace: page.Namespace, lock: max(page.NamePrefix, page.StartAfter)}
 	matches := page.nameMatcher()
 	size, searched := 0, 0
-	for l := range itemsFrom(s.locks, &lockRecord{name: from}) {
-		if l.name.namespace != page.Namespace || !strings.HasPrefix(l.name.lock, page.NamePrefix) {
+	for lock := range itemsFrom(s.locks, &lockRecord{name: from}) {
+		if lock.name.namespace != page.Namespace || !strings.HasPrefix(lock.name.lock, page.NamePrefix) {
 			break
 		}
-		if l.name.lock == page.StartAfter {
+		if lock.name.lock == page.StartAfter {
 			continue
 		}
 		if page.Contains != "" {
 			searched++
 		}
 		endsSearch := searched >= maxSearchedRecords
-		if !endsSearch && !matches(l.name.lock) {
+		if !endsSearch && !matches(lock.name.lock) {
 			continue
 		}
-		met = append(met, l.reservation()...)
-		if !endsSearch && page.HeldOnly && l.holders.len() == 0 {
+		met = append(met, lock.reservation()...)
+		if !endsSearch && page.HeldOnly && lock.holders.len() == 0 {
 			continue
 		}
 		if len(locks) == page.Limit || size > maxPageBytes || searched > maxSearchedRecords {
 			next = locks[len(locks)-1].Lock
 			break
 		}
-		v := s.buildLockView(l, 0)
+		v := s.buildLockView(lock, 0)
 		size += proto.Size(v)
 		locks = append(locks, v)
 	}
@@ -225,13 +225,13 @@ const (
 // namespace is "", and its intents there. Both are in order of lock.
 func (s *State) RemoteLease(id ID, namespace string) (held []*leasepb.Grant, intents []Intent) {
 	var list grantLister
-	for p := range s.lockEntriesOf(id, namespace) {
-		if !p.isWaiting() {
-			held = append(held, list.grantMessage(p))
+	for entry := range s.lockEntriesOf(id, namespace) {
+		if !entry.isWaiting() {
+			held = append(held, list.grantMessage(entry))
 		}
 	}
-	for x := range s.intentsOf(id, namespace) {
-		intents = append(intents, x.publicView())
+	for in := range s.intentsOf(id, namespace) {
+		intents = append(intents, in.publicView())
 	}
 	return held, intents
 }
@@ -239,18 +239,18 @@ func (s *State) RemoteLease(id ID, namespace string) (held []*leasepb.Grant, int
 // RemoteWaits returns the locks for which a lease waits in a namespace, in order. It leaves out transactions, which
 // the home group lists.
 func (s *State) RemoteWaits(id ID, namespace string) (waiting []*leasepb.Grant) {
-	for p := range s.lockEntriesOf(id, namespace) {
-		if p.isWaiting() && !s.isQueuedPrepare(p) {
-			waiting = append(waiting, s.waitMessage(p))
+	for entry := range s.lockEntriesOf(id, namespace) {
+		if entry.isWaiting() && !s.isQueuedPrepare(entry) {
+			waiting = append(waiting, s.waitMessage(entry))
 		}
 	}
 	return waiting
 }
 
 // waitMessage describes an entry of a queue, with the time at which it was queued.
-func (s *State) waitMessage(p *lockEntry) *leasepb.Grant {
-	g := p.grantMessage()
-	g.AtUnixMs = s.mustQueuedRequest(p.arrivalNumber).queuedAtMillis
+func (s *State) waitMessage(entry *lockEntry) *leasepb.Grant {
+	g := entry.grantMessage()
+	g.AtUnixMs = s.mustQueuedRequest(entry.arrivalNumber).queuedAtMillis
 	return g
 }
 
@@ -274,21 +274,21 @@ func (s *State) buildLeaseView(l *lease) *leasepb.LeaseView {
 		RemoteNamespaces: l.remoteNamespaces.names(),
 	}
 	var list grantLister
-	for p := range s.lockEntriesOf(l.id, "") {
-		if p.isWaiting() {
-			v.Waiting = append(v.Waiting, s.waitMessage(p))
+	for entry := range s.lockEntriesOf(l.id, "") {
+		if entry.isWaiting() {
+			v.Waiting = append(v.Waiting, s.waitMessage(entry))
 		} else {
-			v.Locks = append(v.Locks, list.grantMessage(p))
-			v.HoldsMonitoredJob = v.HoldsMonitoredJob || s.isMarkedOnMonitoredJob(p)
+			v.Locks = append(v.Locks, list.grantMessage(entry))
+			v.HoldsMonitoredJob = v.HoldsMonitoredJob || s.isMarkedOnMonitoredJob(entry)
 		}
 		if len(v.Waiting)+len(v.Locks) == maxLockEntriesPerLease {
 			break
 		}
 	}
 	for t := range s.pendingTransactionsOf(l) {
-		for _, w := range t.requestedLocks {
-			if w.needsGrant && len(v.Waiting)+len(v.Locks) < maxLockEntriesPerLease && s.lockEntry(l.id, w.lock) == nil {
-				v.Waiting = append(v.Waiting, (&lockEntry{lease: l.id, lock: w.lock, mode: w.mode, permits: w.permits, permitLimit: w.permitLimit, owner: t.owner}).grantMessage())
+		for _, requested := range t.requestedLocks {
+			if requested.needsGrant && len(v.Waiting)+len(v.Locks) < maxLockEntriesPerLease && s.lockEntry(l.id, requested.lock) == nil {
+				v.Waiting = append(v.Waiting, (&lockEntry{lease: l.id, lock: requested.lock, mode: requested.mode, permits: requested.permits, permitLimit: requested.permitLimit, owner: t.owner}).grantMessage())
 			}
 		}
 	}
@@ -410,11 +410,11 @@ func (s *State) Waits(o WaitListOptions) (waits []*leasepb.LockView, more bool) 
 			listed = []requestedLock{r.firstAlternativeByName()}
 		}
 		for i := range listed {
-			w := &listed[i]
-			if !w.needsGrant || s.canGrantLockTo(r, w) || o.HoldersOnly && s.isOnlyBehindAlternative(w) {
+			requested := &listed[i]
+			if !requested.needsGrant || s.canGrantLockTo(r, requested) || o.HoldersOnly && s.isOnlyBehindAlternative(requested) {
 				continue
 			}
-			v := s.buildWaitView(r, w, o.MaxHolders)
+			v := s.buildWaitView(r, requested, o.MaxHolders)
 			waits, size = append(waits, v), size+proto.Size(v)
 		}
 	}
@@ -423,9 +423,9 @@ func (s *State) Waits(o WaitListOptions) (waits []*leasepb.LockView, more bool) 
 
 // isOnlyBehindAlternative reports whether a request could share a lock with its holders, and the head of the queue is
 // an alternative. That may leave for another lock, so the request does not depend on the holders.
-func (s *State) isOnlyBehindAlternative(w *requestedLock) bool {
-	l := s.lockRecord(w.lock)
-	return l.hasRoomFor(w.mode, w.permits) && s.mustQueuedRequest(l.queue.firstEntry().arrivalNumber).wantsAny()
+func (s *State) isOnlyBehindAlternative(requested *requestedLock) bool {
+	lock := s.lockRecord(requested.lock)
+	return lock.hasRoomFor(requested.mode, requested.permits) && s.mustQueuedRequest(lock.queue.firstEntry().arrivalNumber).wantsAny()
 }
 
 // mayHoldLocks reports whether a lease may hold a lock, here or in another group. A group
@@ -434,21 +434,21 @@ func (l *lease) mayHoldLocks() bool {
 	return l.isRemote || l.uses.held > 0 || l.remoteNamespaces.len() > 0
 }
 
-func (s *State) buildWaitView(r *queuedRequest, w *requestedLock, maxHolders int) *leasepb.LockView {
-	l := s.lockRecord(w.lock)
-	v := s.buildLockHeader(l)
-	for p := range l.holders.allEntries {
+func (s *State) buildWaitView(r *queuedRequest, requested *requestedLock, maxHolders int) *leasepb.LockView {
+	lock := s.lockRecord(requested.lock)
+	v := s.buildLockHeader(lock)
+	for entry := range lock.holders.allEntries {
 		if len(v.Holders) == maxHolders {
 			break
 		}
-		v.Holders = append(v.Holders, s.briefHolderMessage(p))
+		v.Holders = append(v.Holders, s.briefHolderMessage(entry))
 	}
-	v.NextPermits = int64(l.queue.firstEntry().permits)
+	v.NextPermits = int64(lock.queue.firstEntry().permits)
 	waiter := r.waiterIdentity()
-	waiter.Mode, waiter.Permits, waiter.AtUnixMs = w.mode, int64(w.permits), r.queuedAtMillis
-	waiter.Supersede, waiter.Rank = w.supersedes, w.rank
-	waiter.Any = w.isAlternative
-	v.Queue, v.Ahead = []*leasepb.Waiter{waiter}, s.multilockAhead(l, r, w.mode)
+	waiter.Mode, waiter.Permits, waiter.AtUnixMs = requested.mode, int64(requested.permits), r.queuedAtMillis
+	waiter.Supersede, waiter.Rank = requested.supersedes, requested.rank
+	waiter.Any = requested.isAlternative
+	v.Queue, v.Ahead = []*leasepb.Waiter{waiter}, s.multilockAhead(lock, r, requested.mode)
 	return v
 }
 
@@ -469,15 +469,15 @@ func (r *queuedRequest) waiterIdentity() *leasepb.Waiter {
 // multilockAhead returns the multi-lock that keeps a lock from a request without holding it, or nil. It has reserved
 // the lock, or it heads the queue while it waits for another lock. A multi-lock further back is reported once it
 // has reached the head.
-func (s *State) multilockAhead(l *lockRecord, r *queuedRequest, mode leasepb.Mode) *leasepb.Waiter {
-	if x := l.intent; x != nil {
-		return &leasepb.Waiter{Lease: x.lease[:], Owner: x.owner, TransactionNumber: x.transactionID.Number}
+func (s *State) multilockAhead(lock *lockRecord, r *queuedRequest, mode leasepb.Mode) *leasepb.Waiter {
+	if in := lock.intent; in != nil {
+		return &leasepb.Waiter{Lease: in.lease[:], Owner: in.owner, TransactionNumber: in.transactionID.Number}
 	}
-	if l.isNextInQueue(mode, r.arrivalNumber) {
+	if lock.isNextInQueue(mode, r.arrivalNumber) {
 		return nil
 	}
-	head := s.mustQueuedRequest(l.queue.firstEntry().arrivalNumber)
-	isOther := func(name lockName) bool { return name != l.name }
+	head := s.mustQueuedRequest(lock.queue.firstEntry().arrivalNumber)
+	isOther := func(name lockName) bool { return name != lock.name }
 	if head.wantsAny() || !slices.ContainsFunc(s.blockingLocks(head), isOther) {
 		return nil
 	}

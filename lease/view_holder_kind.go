@@ -51,32 +51,32 @@ func marksOf(metadata []*leasepb.MetadataPair) (marks holderkind.Marks) {
 	return marks
 }
 
-func (p *lockEntry) marks() (marks holderkind.Marks) {
-	for _, pair := range p.metadata {
+func (entry *lockEntry) marks() (marks holderkind.Marks) {
+	for _, pair := range entry.metadata {
 		marks.Add(pair.key, pair.value)
 	}
 	return marks
 }
 
 // isMarkedOnMonitoredJob spares unmarked holders the search of the history, which cannot change their kind.
-func (s *State) isMarkedOnMonitoredJob(p *lockEntry) bool {
-	isMarked := slices.ContainsFunc(p.metadata, func(pair metadataPair) bool { return pair.key == holderkind.MarkKey })
-	return isMarked && s.isMonitored(historyName(p.lock))
+func (s *State) isMarkedOnMonitoredJob(entry *lockEntry) bool {
+	isMarked := slices.ContainsFunc(entry.metadata, func(pair metadataPair) bool { return pair.key == holderkind.MarkKey })
+	return isMarked && s.isMonitored(historyName(entry.lock))
 }
 
 // fullHolderMessage describes a holder with its metadata.
-func (s *State) fullHolderMessage(p *lockEntry) *leasepb.Holder {
-	h := p.holderMessage()
-	h.Metadata, h.JobIsMonitored = metadataMessages(p.metadata), s.isMarkedOnMonitoredJob(p)
-	h.HoldMs = s.leaseRecord(p.lease).holdMillis
+func (s *State) fullHolderMessage(entry *lockEntry) *leasepb.Holder {
+	h := entry.holderMessage()
+	h.Metadata, h.JobIsMonitored = metadataMessages(entry.metadata), s.isMarkedOnMonitoredJob(entry)
+	h.HoldMs = s.leaseRecord(entry.lease).holdMillis
 	return h
 }
 
 // briefHolderMessage describes a holder with only the metadata that decides its kind.
-func (s *State) briefHolderMessage(p *lockEntry) *leasepb.Holder {
-	h := p.holderMessage()
-	h.JobIsMonitored, h.HoldMs = s.isMarkedOnMonitoredJob(p), s.leaseRecord(p.lease).holdMillis
-	for _, pair := range p.metadata {
+func (s *State) briefHolderMessage(entry *lockEntry) *leasepb.Holder {
+	h := entry.holderMessage()
+	h.JobIsMonitored, h.HoldMs = s.isMarkedOnMonitoredJob(entry), s.leaseRecord(entry.lease).holdMillis
+	for _, pair := range entry.metadata {
 		if holderkind.IsMark(pair.key) {
 			h.Metadata = append(h.Metadata, &leasepb.MetadataPair{Key: pair.key, Value: pair.value})
 		}

@@ -153,24 +153,24 @@ func (s *State) buildJobView(l *lockhistory.Lock) *leasepb.JobView {
 // buildJobHolders returns a view with only the name and the oldest holders.
 func (s *State) buildJobHolders(name lockName) *leasepb.LockView {
 	v := &leasepb.LockView{Namespace: name.namespace, Lock: name.lock}
-	l := s.lockRecord(name)
-	if l == nil {
+	lock := s.lockRecord(name)
+	if lock == nil {
 		return v
 	}
-	v.HoldersCount = int64(l.holders.len())
-	for p := range l.holders.allEntries {
+	v.HoldersCount = int64(lock.holders.len())
+	for entry := range lock.holders.allEntries {
 		if len(v.Holders) == maxJobHolders {
 			break
 		}
-		v.Holders = append(v.Holders, s.fullHolderMessage(p))
+		v.Holders = append(v.Holders, s.fullHolderMessage(entry))
 	}
 	return v
 }
 
 // addLockDelay adds a lock's oldest lock-delay to its view, if there is one.
 func (s *State) addLockDelay(v *leasepb.LockView, name lockName) {
-	if l := s.lockRecord(name); l != nil {
-		l.showLockDelay(v)
+	if lock := s.lockRecord(name); lock != nil {
+		lock.showLockDelay(v)
 	}
 }
 

@@ -12,7 +12,9 @@ import (
 // includes every one-shot acquire of a single lock, leaves them untouched.
 
 // isGuest reports whether the entry is for a lock outside the home namespace of its lease.
-func (p *lockEntry) isGuest() bool { return HashNamespace(p.lock.namespace) != p.lease.HomeHash() }
+func (entry *lockEntry) isGuest() bool {
+	return HashNamespace(entry.lock.namespace) != entry.lease.HomeHash()
+}
 
 // noGuest is in every index of guest entries, before all namespaces. A tree frees its root when it becomes empty, so
 // without it, a lone guest would allocate a new root with each acquire.
@@ -32,16 +34,16 @@ func lessGuestEntry(a, b *lockEntry) bool {
 }
 
 // indexLockEntry adds, replaces or removes an entry in all indexes.
-func (s *State) indexLockEntry(p *lockEntry, change int) {
+func (s *State) indexLockEntry(entry *lockEntry, change int) {
 	if change == indexed {
-		s.derived.lockEntries.SetHint(p, &s.scratch.hints.lockEntry)
+		s.derived.lockEntries.SetHint(entry, &s.scratch.hints.lockEntry)
 	} else {
-		s.derived.lockEntries.DeleteHint(p, &s.scratch.hints.lockEntry)
+		s.derived.lockEntries.DeleteHint(entry, &s.scratch.hints.lockEntry)
 	}
-	if p.isGuest() {
-		changeIndex(s.derived.guestEntries, p, change)
+	if entry.isGuest() {
+		changeIndex(s.derived.guestEntries, entry, change)
 	}
-	s.indexJobHolder(p, change)
+	s.indexJobHolder(entry, change)
 }
 
 // namespaceLease is a lease that lists a namespace of another group.

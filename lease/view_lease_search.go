@@ -88,48 +88,48 @@ type leaseSearch struct {
 // leaseSource returns the smallest of its ids from an id on.
 type leaseSource func(from ID) (id ID, found bool)
 
-func (q *leaseSearch) page(patterns []LockPattern, namespace string, after ID, limit int) ([]*leasepb.LeaseView, bool) {
-	if len(patterns) == 0 || slices.ContainsFunc(patterns, func(p LockPattern) bool { return !q.addPattern(p) }) {
-		return q.state.Leases(namespace, after, limit)
+func (search *leaseSearch) page(patterns []LockPattern, namespace string, after ID, limit int) ([]*leasepb.LeaseView, bool) {
+	if len(patterns) == 0 || slices.ContainsFunc(patterns, func(p LockPattern) bool { return !search.addPattern(p) }) {
+		return search.state.Leases(namespace, after, limit)
 	}
-	q.addTransactions(patterns)
-	q.addCollected()
-	return q.state.leasePage(q.leasesFrom, namespace, after, limit)
+	search.addTransactions(patterns)
+	search.addCollected()
+	return search.state.leasePage(search.leasesFrom, namespace, after, limit)
 }
 
 // addPattern returns false if the pattern is so wide that all leases should be scanned.
-func (q *leaseSearch) addPattern(p LockPattern) bool {
+func (search *leaseSearch) addPattern(p LockPattern) bool {
 	namespaces, locks := parseNamePattern(p.Namespace), parseNamePattern(p.Lock)
 	if namespaces.matchesAll() && locks.matchesAll() {
 		return false
 	}
-	for n := range itemsFrom(q.state.derived.namespaces, &namespaceUsage{name: namespaces.start}) {
+	for n := range itemsFrom(search.state.derived.namespaces, &namespaceUsage{name: namespaces.start}) {
 		if !namespaces.matches(n.name) {
 			break
 		}
-		if q.steps++; len(q.sources) >= q.budget || q.steps > 2*q.budget {
+		if search.steps++; len(search.sources) >= search.budget || search.steps > 2*search.budget {
 			return false
 		}
-		if locks.matchesAll() || !q.collectLocks(n.name, locks) {
-			q.sources = append(q.sources, q.homeLeases(n.hash), q.guestLeases(n.name))
+		if locks.matchesAll() || !search.collectLocks(n.name, locks) {
+			search.sources = append(search.sources, search.homeLeases(n.hash), search.guestLeases(n.name))
 		}
 	}
-	return q.addRemoteNamespaces(namespaces)
+	return search.addRemoteNamespaces(namespaces)
 }
 
 // collectLocks collects the leases of the matching locks. It returns false if the budget does not suffice.
-func (q *leaseSearch) collectLocks(namespace string, locks namePattern) bool {
-	for l := range itemsFrom(q.state.locks, &lockRecord{name: lockName{namespace: namespace, lock: locks.start}}) {
-		if l.name.namespace != namespace || !locks.matches(l.name.lock) {
+func (search *leaseSearch) collectLocks(namespace string, locks namePattern) bool {
+	for lock := range itemsFrom(search.state.locks, &lockRecord{name: lockName{namespace: namespace, lock: locks.start}}) {
+		if lock.name.namespace != namespace || !locks.matches(lock.name.lock) {
 			break
 		}
-		cost := 1 + l.holders.len() + l.queue.len()
-		if q.steps+cost > q.budget {
+		cost := 1 + lock.holders.len() + lock.queue.len()
+		if search.steps+cost > search.budget {
 			return false
 		}
-		q.steps += cost
-		for p := range l.allEntries {
-			q.collected = append(q.collected, p.lease)
+		search.steps += cost
+		for entry := range lock.allEntries {
+			search.collected = append(search.collected, entry.lease)
 		}
 	}
 	return true
@@ -137,16 +137,16 @@ func (q *leaseSearch) collectLocks(namespace string, locks namePattern) bool {
 
 // addRemoteNamespaces adds the leases that list matching namespaces of other groups. Only those groups know their
 // locks. It returns false if there are too many namespaces.
-func (q *leaseSearch) addRemoteNamespaces(namespaces namePattern) bool {
-	index := q.state.derived.remoteNamespacesByName
-	for from := namespaces.start; len(q.sources) < q.budget; {
+func (search *leaseSearch) addRemoteNamespaces(namespaces namePattern) bool {
+	index := search.state.derived.remoteNamespacesByName
+	for from := namespaces.start; len(search.sources) < search.budget; {
 		name := firstOf(itemsFrom(index, namespaceLease{namespace: from})).namespace
 		if name == "" || !namespaces.matches(name) {
 			return true
 		}
-		q.sources = append(q.sources, func(from ID) (ID, bool) {
-			k := firstOf(itemsFrom(index, namespaceLease{namespace: name, lease: from}))
-			return k.lease, k.namespace == name
+		search.sources = append(search.sources, func(from ID) (ID, bool) {
+			first := firstOf(itemsFrom(index, namespaceLease{namespace: name, lease: from}))
+			return first.lease, first.namespace == name
 		})
 		from = name + "\x00"
 	}
@@ -155,43 +155,45 @@ func (q *leaseSearch) addRemoteNamespaces(namespaces namePattern) bool {
 
 // addTransactions collects the leases that wait in a transaction, which has no entries in this group yet. There is no
 // index for them, because each lasts only as long as its request.
-func (q *leaseSearch) addTransactions(patterns []LockPattern) {
-	isMatch := func(w requestedLock) bool { return matchesAnyPattern(patterns, w.lock.namespace, w.lock.lock) }
-	for t := range q.state.transactions.Scan {
-		if q.steps++; t.isPending() && slices.ContainsFunc(t.requestedLocks, isMatch) {
-			q.collected = append(q.collected, t.lease)
+func (search *leaseSearch) addTransactions(patterns []LockPattern) {
+	isMatch := func(requested requestedLock) bool {
+		return matchesAnyPattern(patterns, requested.lock.namespace, requested.lock.lock)
+	}
+	for t := range search.state.transactions.Scan {
+		if search.steps++; t.isPending() && slices.ContainsFunc(t.requestedLocks, isMatch) {
+			search.collected = append(search.collected, t.lease)
 		}
 	}
 }
 
-func (q *leaseSearch) addCollected() {
+func (search *leaseSearch) addCollected() {
 	compare := func(a, b ID) int { return a.compare(&b) }
-	slices.SortFunc(q.collected, compare)
-	q.sources = append(q.sources, func(from ID) (ID, bool) {
-		if i, _ := slices.BinarySearchFunc(q.collected, from, compare); i < len(q.collected) {
-			return q.collected[i], true
+	slices.SortFunc(search.collected, compare)
+	search.sources = append(search.sources, func(from ID) (ID, bool) {
+		if i, _ := slices.BinarySearchFunc(search.collected, from, compare); i < len(search.collected) {
+			return search.collected[i], true
 		}
 		return ID{}, false
 	})
 }
 
-func (q *leaseSearch) homeLeases(hash uint64) leaseSource {
+func (search *leaseSearch) homeLeases(hash uint64) leaseSource {
 	return func(from ID) (ID, bool) {
 		if from.HomeHash() < hash {
 			from = smallestLeaseID(hash)
 		}
-		if l := firstOf(itemsFrom(q.state.leases, &lease{id: from})); l != nil && l.id.HomeHash() == hash {
+		if l := firstOf(itemsFrom(search.state.leases, &lease{id: from})); l != nil && l.id.HomeHash() == hash {
 			return l.id, true
 		}
 		return ID{}, false
 	}
 }
 
-func (q *leaseSearch) guestLeases(namespace string) leaseSource {
+func (search *leaseSearch) guestLeases(namespace string) leaseSource {
 	return func(from ID) (ID, bool) {
 		key := &lockEntry{lease: from, lock: lockName{namespace: namespace}}
-		if p := firstOf(itemsFrom(q.state.derived.guestEntries, key)); p != nil && p.lock.namespace == namespace {
-			return p.lease, true
+		if entry := firstOf(itemsFrom(search.state.derived.guestEntries, key)); entry != nil && entry.lock.namespace == namespace {
+			return entry.lease, true
 		}
 		return ID{}, false
 	}
@@ -211,26 +213,26 @@ func lessSourceHead(a, b sourceHead) bool {
 }
 
 // leasesFrom yields the leases of all sources that have their home here, each once and in order of id.
-func (q *leaseSearch) leasesFrom(from ID) iter.Seq[*lease] {
+func (search *leaseSearch) leasesFrom(from ID) iter.Seq[*lease] {
 	return func(yield func(*lease) bool) {
 		heads := newOrderedTree(lessSourceHead)
 		advance := func(source int) {
-			q.steps++
-			if id, found := q.sources[source](from); found {
+			search.steps++
+			if id, found := search.sources[source](from); found {
 				heads.Set(sourceHead{id: id, source: source})
 			}
 		}
-		for source := range q.sources {
+		for source := range search.sources {
 			advance(source)
 		}
 		for h, found := heads.PopMin(); found; h, found = heads.PopMin() {
 			if h.id.compare(&from) >= 0 { // else another source has had it
-				l := q.state.leaseRecord(h.id)
+				l := search.state.leaseRecord(h.id)
 				if l != nil && !l.isRemote && !yield(l) {
 					return
 				}
 				var hasNext bool
-				if from, hasNext = q.nextCandidate(h.id); !hasNext {
+				if from, hasNext = search.nextCandidate(h.id); !hasNext {
 					return
 				}
 			}
@@ -241,8 +243,8 @@ func (q *leaseSearch) leasesFrom(from ID) iter.Seq[*lease] {
 
 // nextCandidate returns the smallest id after id that is worth a look. If another group is the home of id, it lists
 // all leases of that namespace.
-func (q *leaseSearch) nextCandidate(id ID) (next ID, found bool) {
-	if hash := id.HomeHash(); !q.state.OwnsHash(hash) {
+func (search *leaseSearch) nextCandidate(id ID) (next ID, found bool) {
+	if hash := id.HomeHash(); !search.state.OwnsHash(hash) {
 		return smallestLeaseID(hash + 1), hash < math.MaxUint64
 	}
 	for i := len(id) - 1; i >= 0; i-- {

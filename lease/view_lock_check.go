@@ -29,7 +29,7 @@ func (c *LockCheck) IsLoss() bool { return errors.Is(c.Err, ErrNotHolder) }
 // (R4). The intents of other leases change nothing, so a keepalive never depends on their home groups.
 func (s *State) HoldsGrant(id ID, namespace, lock string, token uint64) (isHeld bool, met []Intent) {
 	name := lockName{namespace: namespace, lock: lock}
-	if p := s.lockEntry(id, name); p != nil && !p.isWaiting() && (token == 0 || p.token == token) {
+	if entry := s.lockEntry(id, name); entry != nil && !entry.isWaiting() && (token == 0 || entry.token == token) {
 		return true, nil
 	}
 	met = s.lockRecord(name).reservation()

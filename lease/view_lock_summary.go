@@ -21,31 +21,31 @@ type LockSummary struct {
 // SummarizeLock returns the summary of a lock, at a cost that hardly grows with its holders and waiters.
 func (s *State) SummarizeLock(namespace, name string) LockSummary {
 	key := lockName{namespace: namespace, lock: name}
-	l, runs := s.lockRecord(key), s.summarizeRuns(key)
-	if l == nil {
+	lock, runs := s.lockRecord(key), s.summarizeRuns(key)
+	if lock == nil {
 		return LockSummary{Runs: runs}
 	}
 	summary := LockSummary{
-		Holders: l.holders.len(), Waiters: l.queue.len(), Runs: runs,
-		Owners: make([]string, 0, min(l.holders.len(), maxSummaryOwners)),
+		Holders: lock.holders.len(), Waiters: lock.queue.len(), Runs: runs,
+		Owners: make([]string, 0, min(lock.holders.len(), maxSummaryOwners)),
 	}
-	if l.permitLimit > 0 {
-		summary.PermitsUsed, summary.PermitsLimit = int(l.usedPermits), int(l.permitLimit)
+	if lock.permitLimit > 0 {
+		summary.PermitsUsed, summary.PermitsLimit = int(lock.usedPermits), int(lock.permitLimit)
 	}
-	for p := range l.holders.allEntries {
+	for entry := range lock.holders.allEntries {
 		if len(summary.Owners) == maxSummaryOwners {
 			break
 		}
-		summary.Owners = append(summary.Owners, p.owner)
+		summary.Owners = append(summary.Owners, entry.owner)
 	}
-	for p := range l.holders.allEntries {
-		if !s.leaseRecord(p.lease).isLong() {
-			summary.FirstGrantedAtUnixMs = p.grantedAtMillis
+	for entry := range lock.holders.allEntries {
+		if !s.leaseRecord(entry.lease).isLong() {
+			summary.FirstGrantedAtUnixMs = entry.grantedAtMillis
 			break
 		}
 	}
-	if p := l.queue.firstEntry(); p != nil {
-		summary.FirstQueuedAtUnixMs = s.mustQueuedRequest(p.arrivalNumber).queuedAtMillis
+	if entry := lock.queue.firstEntry(); entry != nil {
+		summary.FirstQueuedAtUnixMs = s.mustQueuedRequest(entry.arrivalNumber).queuedAtMillis
 	}
 	return summary
 }

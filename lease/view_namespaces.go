@@ -91,34 +91,34 @@ func (scan *NamespaceScan) readLeases(s *State, limit int) int {
 
 func (scan *NamespaceScan) readLocks(s *State, limit int) int {
 	from := lockName{namespace: scan.summary.Name, lock: scan.nextLock}
-	for l := range itemsFrom(s.locks, &lockRecord{name: from}) {
-		if l.name.namespace != from.namespace {
+	for lock := range itemsFrom(s.locks, &lockRecord{name: from}) {
+		if lock.name.namespace != from.namespace {
 			break
 		}
 		if limit == 0 {
-			scan.nextLock = l.name.lock
+			scan.nextLock = lock.name.lock
 			return 0
 		}
 		limit--
-		scan.summary.addLock(l)
+		scan.summary.addLock(lock)
 	}
 	scan.phase = findingNamespace
 	return limit
 }
 
 // addLock reads only the first holder and the first waiter, because a lock can have a hundred thousand of each.
-func (sum *NamespaceSummary) addLock(l *lockRecord) {
+func (sum *NamespaceSummary) addLock(lock *lockRecord) {
 	sum.Locks++
-	sum.Bytes += l.slots.sizeBytes() + lockDelayBytes*int64(len(l.lockDelays))
-	if waiters := int64(l.queue.len()); waiters > 0 {
-		sum.Bytes += waiters * (l.queue.firstEntry().sizeBytes() + queuedRequestBytes + listItemBytes)
+	sum.Bytes += lock.slots.sizeBytes() + lockDelayBytes*int64(len(lock.lockDelays))
+	if waiters := int64(lock.queue.len()); waiters > 0 {
+		sum.Bytes += waiters * (lock.queue.firstEntry().sizeBytes() + queuedRequestBytes + listItemBytes)
 	}
-	first := l.holders.firstEntry()
+	first := lock.holders.firstEntry()
 	if first == nil {
 		return
 	}
-	sum.Bytes += int64(l.holders.len()) * first.sizeBytes()
+	sum.Bytes += int64(lock.holders.len()) * first.sizeBytes()
 	if at := first.grantedAtMillis; at != 0 && (sum.OldestGrantUnixMs == 0 || at < sum.OldestGrantUnixMs) {
-		sum.OldestLock, sum.OldestGrantUnixMs = l.name.lock, at
+		sum.OldestLock, sum.OldestGrantUnixMs = lock.name.lock, at
 	}
 }

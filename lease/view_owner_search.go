@@ -75,8 +75,8 @@ func (s *State) mayHaveOwner(l *lease, matches func(owner string) bool) bool {
 	if matches(l.owner) || l.remoteNamespaces.len() > 0 || len(l.pendingTransactions) > 0 {
 		return true
 	}
-	for p := range s.lockEntriesOf(l.id, "") {
-		if matches(p.owner) {
+	for entry := range s.lockEntriesOf(l.id, "") {
+		if matches(entry.owner) {
 			return true
 		}
 	}

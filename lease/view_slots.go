@@ -7,13 +7,13 @@ import "lockd/lease/leasepb"
 
 // HolderWithToken returns the holder of a lock that has this token, without its metadata, or nil if there is none.
 func (s *State) HolderWithToken(namespace, name string, token uint64) *leasepb.Holder {
-	l := s.lockRecord(lockName{namespace: namespace, lock: name})
-	if l == nil {
+	lock := s.lockRecord(lockName{namespace: namespace, lock: name})
+	if lock == nil {
 		return nil
 	}
-	p := l.holders.entryWithNumber(token)
-	if p == nil {
+	entry := lock.holders.entryWithNumber(token)
+	if entry == nil {
 		return nil
 	}
-	return p.holderMessage()
+	return entry.holderMessage()
 }

@@ -154,7 +154,7 @@ func (r *Router) addRemoteLocks(ctx context.Context, ring *ring.Ring, leases []*
 		from := len(remoteReads)
 		for _, namespace := range v.RemoteNamespaces {
 			group := ring.GroupForHash(lease.HashNamespace(namespace))
-			at := slices.IndexFunc(remoteReads[from:], func(s *remoteRead) bool { return s.group == group })
+			at := slices.IndexFunc(remoteReads[from:], func(read *remoteRead) bool { return read.group == group })
 			if at < 0 {
 				at = len(remoteReads) - from
 				remoteReads = append(remoteReads, &remoteRead{of: v, group: group})
@@ -162,16 +162,16 @@ func (r *Router) addRemoteLocks(ctx context.Context, ring *ring.Ring, leases []*
 			remoteReads[from+at].namespaces = append(remoteReads[from+at].namespaces, namespace)
 		}
 	}
-	errs := mapParallel(remoteReads, func(s *remoteRead) (err error) {
-		s.answer, err = r.queryNamespace[*leasepb.LeaseView](ctx, s.namespaces[0], &shardpb.RemoteLeaseQuery{Lease: s.of.Lease, Namespaces: s.namespaces})
+	errs := mapParallel(remoteReads, func(read *remoteRead) (err error) {
+		read.answer, err = r.queryNamespace[*leasepb.LeaseView](ctx, read.namespaces[0], &shardpb.RemoteLeaseQuery{Lease: read.of.Lease, Namespaces: read.namespaces})
 		return err
 	})
-	for i, s := range remoteReads {
+	for i, read := range remoteReads {
 		if errs[i] != nil {
-			return nil, fmt.Errorf("read the lease's locks in group %d: %w", s.group, errs[i])
+			return nil, fmt.Errorf("read the lease's locks in group %d: %w", read.group, errs[i])
 		}
-		s.of.Locks = append(s.of.Locks, s.answer.GetLocks()...)
-		s.of.Waiting = append(s.of.Waiting, s.answer.GetWaiting()...)
+		read.of.Locks = append(read.of.Locks, read.answer.GetLocks()...)
+		read.of.Waiting = append(read.of.Waiting, read.answer.GetWaiting()...)
 	}
 	errs = mapParallel(leases, func(v *leasepb.LeaseView) (err error) {
 		if len(v.RemoteNamespaces) > 0 {

@@ -26,17 +26,17 @@ const inquiryPrefix = "\x00inquiry"
 func IsInquiry(payload []byte) bool { return bytes.HasPrefix(payload, []byte(inquiryPrefix)) }
 
 // Encode returns the payload of a request to join.
-func (q Inquiry) Encode() ([]byte, error) {
-	body, err := json.Marshal(q)
+func (inquiry Inquiry) Encode() ([]byte, error) {
+	body, err := json.Marshal(inquiry)
 	return append([]byte(inquiryPrefix), body...), err
 }
 
 // DecodeInquiry decodes a payload for which IsInquiry is true.
-func DecodeInquiry(payload []byte) (q Inquiry, err error) {
-	if err := json.Unmarshal(bytes.TrimPrefix(payload, []byte(inquiryPrefix)), &q); err != nil {
+func DecodeInquiry(payload []byte) (inquiry Inquiry, err error) {
+	if err := json.Unmarshal(bytes.TrimPrefix(payload, []byte(inquiryPrefix)), &inquiry); err != nil {
 		return Inquiry{}, fmt.Errorf("malformed inquiry: %w", err)
 	}
-	return q, nil
+	return inquiry, nil
 }
 
 // Response is the response to an Inquiry.

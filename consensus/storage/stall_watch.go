@@ -192,12 +192,12 @@ type watchedReader struct {
 	name   string
 }
 
-func (f *watchedReader) Read(p []byte) (int, error) {
-	defer f.stalls.end(f.stalls.begin("read", f.name))
-	return f.File.Read(p)
+func (r *watchedReader) Read(p []byte) (int, error) {
+	defer r.stalls.end(r.stalls.begin("read", r.name))
+	return r.File.Read(p)
 }
 
-func (f *watchedReader) ReadAt(p []byte, off int64) (int, error) {
-	defer f.stalls.end(f.stalls.begin("read", f.name))
-	return f.File.ReadAt(p, off)
+func (r *watchedReader) ReadAt(p []byte, off int64) (int, error) {
+	defer r.stalls.end(r.stalls.begin("read", r.name))
+	return r.File.ReadAt(p, off)
 }

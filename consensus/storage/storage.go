@@ -165,8 +165,8 @@ type SnapshotWriter interface {
 
 // LoadRecord reads a node record that SaveRecord has stored. found is false if it was never
 // set.
-func LoadRecord(s Reader, key string, value any) (found bool, err error) {
-	raw, err := s.NodeRecord(key)
+func LoadRecord(r Reader, key string, value any) (found bool, err error) {
+	raw, err := r.NodeRecord(key)
 	if err == nil && raw != nil {
 		if err = json.Unmarshal(raw, value); err != nil {
 			err = fmt.Errorf("%w: %w", ErrCorrupt, err)

@@ -30,94 +30,94 @@ func newFrameQueue(limit int) *frameQueue {
 }
 
 // hasRoomFor reports whether the queue is open and has room for a record of n bytes. The
-// caller holds o.mu.
-func (o *frameQueue) hasRoomFor(n int) bool {
-	return !o.closed && o.queuedBytes+n <= o.maxQueuedBytes
+// caller holds q.mu.
+func (q *frameQueue) hasRoomFor(n int) bool {
+	return !q.closed && q.queuedBytes+n <= q.maxQueuedBytes
 }
 
 // bufferWithRoom returns the buffer to which the caller appends a record of at most n
-// bytes. The caller has checked hasRoomFor, and holds o.mu until it has called
+// bytes. The caller has checked hasRoomFor, and holds q.mu until it has called
 // replaceBuffer.
-func (o *frameQueue) bufferWithRoom(n int) *[]byte {
-	if o.currentFrame.frameBuffer != nil && len(*o.currentFrame.frameBuffer)+n > frameBytes {
-		o.fullFrames = append(o.fullFrames, o.currentFrame)
-		o.currentFrame = outgoingFrame{}
-		o.currentFrameNumber++
+func (q *frameQueue) bufferWithRoom(n int) *[]byte {
+	if q.currentFrame.frameBuffer != nil && len(*q.currentFrame.frameBuffer)+n > frameBytes {
+		q.fullFrames = append(q.fullFrames, q.currentFrame)
+		q.currentFrame = outgoingFrame{}
+		q.currentFrameNumber++
 	}
-	if o.currentFrame.frameBuffer == nil {
-		o.currentFrame.frameBuffer = framePool.Get(n)
+	if q.currentFrame.frameBuffer == nil {
+		q.currentFrame.frameBuffer = framePool.Get(n)
 	}
-	return o.currentFrame.frameBuffer
+	return q.currentFrame.frameBuffer
 }
 
 // replaceBuffer stores b, the buffer of bufferWithRoom with one more record. The caller
-// holds o.mu.
-func (o *frameQueue) replaceBuffer(b []byte) {
-	o.queuedBytes += len(b) - len(*o.currentFrame.frameBuffer)
-	*o.currentFrame.frameBuffer = b
-	o.currentFrame.recordCount++
+// holds q.mu.
+func (q *frameQueue) replaceBuffer(b []byte) {
+	q.queuedBytes += len(b) - len(*q.currentFrame.frameBuffer)
+	*q.currentFrame.frameBuffer = b
+	q.currentFrame.recordCount++
 }
 
 // enqueueRecord adds a record. It returns false if the queue is closed or full.
-func (o *frameQueue) enqueueRecord(r streamRecord) bool {
-	o.mu.Lock()
-	ok := o.hasRoomFor(maxRecordHeaderBytes + len(r.payload))
+func (q *frameQueue) enqueueRecord(r streamRecord) bool {
+	q.mu.Lock()
+	ok := q.hasRoomFor(maxRecordHeaderBytes + len(r.payload))
 	if ok {
-		o.enqueueLocked(r)
+		q.enqueueLocked(r)
 	}
-	o.mu.Unlock()
+	q.mu.Unlock()
 	if ok {
-		o.wakeSender()
+		q.wakeSender()
 	}
 	return ok
 }
 
-func (o *frameQueue) enqueueLocked(r streamRecord) {
-	o.replaceBuffer(appendRecord(*o.bufferWithRoom(maxRecordHeaderBytes + len(r.payload)), r))
+func (q *frameQueue) enqueueLocked(r streamRecord) {
+	q.replaceBuffer(appendRecord(*q.bufferWithRoom(maxRecordHeaderBytes + len(r.payload)), r))
 }
 
-func (o *frameQueue) wakeSender() {
+func (q *frameQueue) wakeSender() {
 	select {
-	case o.wakeSignal <- struct{}{}:
+	case q.wakeSignal <- struct{}{}:
 	default:
 	}
 }
 
 // takeFrame moves the oldest frame into f, and returns false if there is none.
-func (o *frameQueue) takeFrame(f *outgoingFrame) bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
+func (q *frameQueue) takeFrame(f *outgoingFrame) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	switch {
-	case len(o.fullFrames) > 0:
-		*f = o.fullFrames[0]
-		o.fullFrames[0] = outgoingFrame{}
-		o.fullFrames = o.fullFrames[1:]
-		o.lastTakenNumber++
-	case o.currentFrame.frameBuffer != nil:
-		*f = o.currentFrame
-		o.currentFrame = outgoingFrame{}
-		o.lastTakenNumber = o.currentFrameNumber
-		o.currentFrameNumber++
+	case len(q.fullFrames) > 0:
+		*f = q.fullFrames[0]
+		q.fullFrames[0] = outgoingFrame{}
+		q.fullFrames = q.fullFrames[1:]
+		q.lastTakenNumber++
+	case q.currentFrame.frameBuffer != nil:
+		*f = q.currentFrame
+		q.currentFrame = outgoingFrame{}
+		q.lastTakenNumber = q.currentFrameNumber
+		q.currentFrameNumber++
 	default:
 		return false
 	}
-	o.queuedBytes -= len(*f.frameBuffer)
+	q.queuedBytes -= len(*f.frameBuffer)
 	return true
 }
 
 // close closes the queue and returns the number of records that were not taken.
-func (o *frameQueue) close() (left int) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.closeLocked()
+func (q *frameQueue) close() (left int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.closeLocked()
 }
 
-func (o *frameQueue) closeLocked() (left int) {
-	for _, f := range o.fullFrames {
+func (q *frameQueue) closeLocked() (left int) {
+	for _, f := range q.fullFrames {
 		left += f.recordCount
 	}
-	left += o.currentFrame.recordCount
-	o.fullFrames, o.currentFrame, o.queuedBytes, o.closed = nil, outgoingFrame{}, 0, true
+	left += q.currentFrame.recordCount
+	q.fullFrames, q.currentFrame, q.queuedBytes, q.closed = nil, outgoingFrame{}, 0, true
 	return left
 }
 

@@ -220,21 +220,21 @@ type connectionCounter struct {
 	streamsByBoot map[uint64]int
 }
 
-func (p *connectionCounter) streamOpened(h Hello) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.streamsByBoot[h.Boot]++
-	if p.streamsByBoot[h.Boot] == 1 {
-		p.handler.PeerConnected(h)
+func (c *connectionCounter) streamOpened(h Hello) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.streamsByBoot[h.Boot]++
+	if c.streamsByBoot[h.Boot] == 1 {
+		c.handler.PeerConnected(h)
 	}
 }
 
-func (p *connectionCounter) streamClosed(h Hello) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.streamsByBoot[h.Boot]--
-	if p.streamsByBoot[h.Boot] == 0 {
-		delete(p.streamsByBoot, h.Boot)
-		p.handler.PeerDisconnected(h)
+func (c *connectionCounter) streamClosed(h Hello) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.streamsByBoot[h.Boot]--
+	if c.streamsByBoot[h.Boot] == 0 {
+		delete(c.streamsByBoot, h.Boot)
+		c.handler.PeerDisconnected(h)
 	}
 }

@@ -245,14 +245,14 @@ type openRequest struct {
 // Open calls end when the caller of a request loses the right to it, until close is called. With
 // isFiltered, the answer depends on all rules of the caller, and ends when any of them changes.
 func (g *Guard) Open(ctx context.Context, c *Caller, isFiltered bool, end context.CancelCauseFunc) (closeRequest func()) {
-	q := &openRequest{caller: *c, isFiltered: isFiltered, end: end}
-	q.caller.needs = slices.Clone(c.needs)
+	request := &openRequest{caller: *c, isFiltered: isFiltered, end: end}
+	request.caller.needs = slices.Clone(c.needs)
 	if !c.ExpiresAt.IsZero() {
-		q.expiry = time.AfterFunc(time.Until(c.ExpiresAt), func() { end(q.caller.expiryError()) })
+		request.expiry = time.AfterFunc(time.Until(c.ExpiresAt), func() { end(request.caller.expiryError()) })
 	}
 	o := &g.open
 	o.mu.Lock()
-	o.requests[q] = true
+	o.requests[request] = true
 	o.mu.Unlock()
 	if p, err := g.policies.AccessPolicy(ctx); err == nil && p != c.policy { // it may have changed since the check
 		o.recheck(p)
@@ -260,9 +260,9 @@ func (g *Guard) Open(ctx context.Context, c *Caller, isFiltered bool, end contex
 	return func() {
 		o.mu.Lock()
 		defer o.mu.Unlock()
-		delete(o.requests, q)
-		if q.expiry != nil {
-			q.expiry.Stop()
+		delete(o.requests, request)
+		if request.expiry != nil {
+			request.expiry.Stop()
 		}
 	}
 }
@@ -271,15 +271,15 @@ func (g *Guard) Open(ctx context.Context, c *Caller, isFiltered bool, end contex
 func (o *openRequests) recheck(p *access.Policy) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for q := range o.requests {
-		now, lost := q.caller.checkRules(p, time.Now())
+	for request := range o.requests {
+		now, lost := request.caller.checkRules(p, time.Now())
 		switch {
 		case lost != nil:
-			q.end(lost)
-		case q.isFiltered && !slices.Equal(now.Rules, q.caller.Rules):
-			q.end(errAccessLostMeanwhile)
-		case q.expiry != nil:
-			q.expiry.Reset(time.Until(now.ExpiresAt))
+			request.end(lost)
+		case request.isFiltered && !slices.Equal(now.Rules, request.caller.Rules):
+			request.end(errAccessLostMeanwhile)
+		case request.expiry != nil:
+			request.expiry.Reset(time.Until(now.ExpiresAt))
 		}
 	}
 }

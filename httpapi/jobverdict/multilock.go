@@ -26,22 +26,22 @@ type lockUse struct {
 func judgeSeparateRuns(locks []lockCase) (v api.JobVerdict, found bool) {
 	var uses []lockUse
 	for i := range locks {
-		b, isUsed := locks[i].exclusiveUse()
+		use, isUsed := locks[i].exclusiveUse()
 		if !isUsed {
 			continue
 		}
-		for _, a := range uses {
-			if a.mayBeSameRun(b) {
+		for _, earlier := range uses {
+			if earlier.mayBeSameRun(use) {
 				continue
 			}
 			verb := "hold"
-			if a.ended != nil || b.ended != nil {
+			if earlier.ended != nil || use.ended != nil {
 				verb = "took separately"
 			}
-			return b.lock.verdictf(api.VerdictQueued, "no run has both %s and %s, which %s and %s %s",
-				a.lock.fullName(), b.lock.fullName(), quoteOwner(a.owner), quoteOwner(b.owner), verb), true
+			return use.lock.verdictf(api.VerdictQueued, "no run has both %s and %s, which %s and %s %s",
+				earlier.lock.fullName(), use.lock.fullName(), quoteOwner(earlier.owner), quoteOwner(use.owner), verb), true
 		}
-		uses = append(uses, b)
+		uses = append(uses, use)
 	}
 	return api.JobVerdict{}, false
 }
@@ -65,11 +65,11 @@ func (l *lockCase) exclusiveUse() (use lockUse, found bool) {
 }
 
 // mayBeSameRun allows for one run that has released only some of its locks, because groups do that one by one.
-func (a lockUse) mayBeSameRun(b lockUse) bool {
-	if a.ended == nil && b.ended == nil {
-		return bytes.Equal(a.lease, b.lease)
+func (use lockUse) mayBeSameRun(other lockUse) bool {
+	if use.ended == nil && other.ended == nil {
+		return bytes.Equal(use.lease, other.lease)
 	}
-	return a.owner == b.owner && !grantedApart(a, b) && !endedBefore(a.ended, b.ended) && !endedBefore(b.ended, a.ended)
+	return use.owner == other.owner && !grantedApart(use, other) && !endedBefore(use.ended, other.ended) && !endedBefore(other.ended, use.ended)
 }
 
 // grantedApart reports whether two locks of one namespace were granted at different times. One entry grants all that

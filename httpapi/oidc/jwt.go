@@ -53,27 +53,27 @@ func parseJWT(text string) (*parsedJWT, error) {
 		return nil, refuseForeign("the JWT is malformed: it may not have been copied whole")
 	}
 	header := signed.Signatures[0].Header
-	t := &parsedJWT{signed: signed, keyID: header.KeyID, algorithm: header.Algorithm}
+	jwt := &parsedJWT{signed: signed, keyID: header.KeyID, algorithm: header.Algorithm}
 	payload := signed.UnsafePayloadWithoutVerification()
-	if json.Unmarshal(payload, &t.claims) != nil || json.Unmarshal(payload, &t.allClaims) != nil {
+	if json.Unmarshal(payload, &jwt.claims) != nil || json.Unmarshal(payload, &jwt.allClaims) != nil {
 		return nil, refuseForeign("the JWT's claims are malformed: they must be a JSON object, with numbers in " +
 			"exp, nbf and iat, and strings in iss, sub, aud and jti")
 	}
-	return t, nil
+	return jwt, nil
 }
 
-func (t *parsedJWT) hasAudienceOf(issuer *access.Issuer) bool {
-	return t.claims.Audience.Contains(issuer.Audience)
+func (jwt *parsedJWT) hasAudienceOf(issuer *access.Issuer) bool {
+	return jwt.claims.Audience.Contains(issuer.Audience)
 }
 
 // selectIssuer returns the one candidate that has one of the JWT's audiences.
-func (t *parsedJWT) selectIssuer(candidates []*access.Issuer) (*access.Issuer, error) {
+func (jwt *parsedJWT) selectIssuer(candidates []*access.Issuer) (*access.Issuer, error) {
 	var found *access.Issuer
 	var audiences []string
 	for _, issuer := range candidates {
 		audiences = append(audiences, quote(issuer.Audience))
 		switch {
-		case !t.hasAudienceOf(issuer):
+		case !jwt.hasAudienceOf(issuer):
 		case found != nil:
 			return nil, refuse("the JWT has the audiences of the issuers %s and %s: request one for only one of them",
 				found.Name, issuer.Name)
@@ -83,33 +83,33 @@ func (t *parsedJWT) selectIssuer(candidates []*access.Issuer) (*access.Issuer, e
 	}
 	switch {
 	case len(audiences) == 0:
-		return nil, t.refuseIssuer()
+		return nil, jwt.refuseIssuer()
 	case found == nil:
 		return nil, refuseForeign("the JWT's audience is %s: request one for the audience %s",
-			quote(strings.Join(t.claims.Audience, ", ")), strings.Join(audiences, " or "))
+			quote(strings.Join(jwt.claims.Audience, ", ")), strings.Join(audiences, " or "))
 	}
 	return found, nil
 }
 
-func (t *parsedJWT) refuseIssuer() error {
+func (jwt *parsedJWT) refuseIssuer() error {
 	return refuseForeign("the JWT's issuer %s is unknown: lockd access issuer list shows the known ones",
-		quote(t.claims.Issuer))
+		quote(jwt.claims.Issuer))
 }
 
 // maxIDBytes bounds the id of a JWT or a key in a log.
 const maxIDBytes = 128
 
 // id returns the claim jti, fit for a log.
-func (t *parsedJWT) id() string {
-	id := redact.Secrets(t.claims.ID)
+func (jwt *parsedJWT) id() string {
+	id := redact.Secrets(jwt.claims.ID)
 	return strings.ToValidUTF8(id[:min(len(id), maxIDBytes)], "")
 }
 
 // checkClaims returns the value of the issuer's name claim, if the claims are valid now.
-func (t *parsedJWT) checkClaims(issuer *access.Issuer, now time.Time) (subject string, err error) {
-	expiry, notBefore := t.claims.Expiry.Time(), t.claims.NotBefore.Time()
+func (jwt *parsedJWT) checkClaims(issuer *access.Issuer, now time.Time) (subject string, err error) {
+	expiry, notBefore := jwt.claims.Expiry.Time(), jwt.claims.NotBefore.Time()
 	switch {
-	case t.claims.Expiry == nil:
+	case jwt.claims.Expiry == nil:
 		return "", refuse("the JWT has no expiry: the claim exp is required")
 	case expiry.After(latestExpiry):
 		return "", refuse("the JWT's expiry is out of range: the claim exp must be in seconds since 1970")
@@ -120,12 +120,12 @@ func (t *parsedJWT) checkClaims(issuer *access.Issuer, now time.Time) (subject s
 		return "", refuseUntimely("the JWT is not valid before %s, and this node's time is %s",
 			formatTime(notBefore), formatTime(now))
 	}
-	return t.subject(issuer)
+	return jwt.subject(issuer)
 }
 
-func (t *parsedJWT) subject(issuer *access.Issuer) (string, error) {
-	subject, _ := t.allClaims[issuer.NameClaim].(string)
-	isVerified, hasVerification := t.allClaims["email_verified"]
+func (jwt *parsedJWT) subject(issuer *access.Issuer) (string, error) {
+	subject, _ := jwt.allClaims[issuer.NameClaim].(string)
+	isVerified, hasVerification := jwt.allClaims["email_verified"]
 	switch {
 	case subject == "":
 		return "", refuse("the JWT needs a string in the claim %s, which names its caller", quote(issuer.NameClaim))

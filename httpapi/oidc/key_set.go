@@ -69,29 +69,29 @@ func (s *keySet) equal(other *keySet) bool {
 }
 
 // isOfOtherIssuer reports whether a JWT names another issuer than the one that has come with the keys.
-func (s *keySet) isOfOtherIssuer(t *parsedJWT) bool {
-	return s.issuerURL != "" && s.issuerURL != t.claims.Issuer
+func (s *keySet) isOfOtherIssuer(jwt *parsedJWT) bool {
+	return s.issuerURL != "" && s.issuerURL != jwt.claims.Issuer
 }
 
 // verifies reports whether one of the keys has signed a JWT of their issuer.
-func (s *keySet) verifies(t *parsedJWT) bool {
-	if s.isOfOtherIssuer(t) { // two clusters can share a key
+func (s *keySet) verifies(jwt *parsedJWT) bool {
+	if s.isOfOtherIssuer(jwt) { // two clusters can share a key
 		return false
 	}
 	return slices.ContainsFunc(s.keys, func(key jose.JSONWebKey) bool {
-		hasOtherID := t.keyID != "" && key.KeyID != "" && key.KeyID != t.keyID
-		hasOtherAlgorithm := key.Algorithm != "" && key.Algorithm != t.algorithm
+		hasOtherID := jwt.keyID != "" && key.KeyID != "" && key.KeyID != jwt.keyID
+		hasOtherAlgorithm := key.Algorithm != "" && key.Algorithm != jwt.algorithm
 		if hasOtherID || hasOtherAlgorithm {
 			return false
 		}
-		_, err := t.signed.Verify(key.Key)
+		_, err := jwt.signed.Verify(key.Key)
 		return err == nil
 	})
 }
 
 // hasKeyOf reports whether a JWT names one of the keys.
-func (s *keySet) hasKeyOf(t *parsedJWT) bool {
-	return t.keyID != "" && slices.ContainsFunc(s.keys, func(key jose.JSONWebKey) bool { return key.KeyID == t.keyID })
+func (s *keySet) hasKeyOf(jwt *parsedJWT) bool {
+	return jwt.keyID != "" && slices.ContainsFunc(s.keys, func(key jose.JSONWebKey) bool { return key.KeyID == jwt.keyID })
 }
 
 // droppedIn returns the ids of the keys that a later set lacks. An id may be empty.

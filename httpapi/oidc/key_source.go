@@ -59,27 +59,27 @@ func (s *keySource) usesDiscovery() bool { return len(s.issuer.JWKS) == 0 }
 // An unknown key may be one that the issuer has just published. Only a fetch that began after the JWT arrived proves
 // otherwise, so the request waits for one. Refusing it because the last fetch was recent would let anybody lock out the
 // callers of a new key, by sending JWTs with invented key ids.
-func (s *keySource) verify(ctx context.Context, t *parsedJWT, signatures *signatureGate) (*keySet, error) {
+func (s *keySource) verify(ctx context.Context, jwt *parsedJWT, signatures *signatureGate) (*keySet, error) {
 	arrived := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, s.fetcher.maxWait)
 	defer cancel()
 	isUpToDate := !s.usesDiscovery()
 	for {
 		keys := s.keys.Load()
-		isValid, err := signatures.verify(ctx, keys, t)
+		isValid, err := signatures.verify(ctx, keys, jwt)
 		switch {
 		case err != nil:
 			return nil, err
 		case isValid:
 			return keys, nil
-		case keys.isOfOtherIssuer(t) && isUpToDate:
-			return nil, t.refuseIssuer()
-		case keys.isOfOtherIssuer(t): // the cluster's issuer may have a new URL
-		case keys.hasKeyOf(t), isUpToDate && t.keyID == "":
+		case keys.isOfOtherIssuer(jwt) && isUpToDate:
+			return nil, jwt.refuseIssuer()
+		case keys.isOfOtherIssuer(jwt): // the cluster's issuer may have a new URL
+		case keys.hasKeyOf(jwt), isUpToDate && jwt.keyID == "":
 			return nil, refuse("the JWT's signature is not valid")
 		case isUpToDate:
 			return nil, refuse("the issuer %s has no usable key with the JWT's key id %s",
-				s.issuer.Name, quote(t.keyID))
+				s.issuer.Name, quote(jwt.keyID))
 		}
 		attempt := s.startFetch()
 		if ctx.Value(noWaitKey{}) != nil {

@@ -81,8 +81,8 @@ func (a serviceAccount) fetchClusterKeys(ctx context.Context) (*keySet, error) {
 
 // lacksKeyOf reports whether a token is a JWT that none of the keys has signed.
 func (s *keySet) lacksKeyOf(token string) bool {
-	t, err := parseJWT(token)
-	return err == nil && !s.verifies(t)
+	jwt, err := parseJWT(token)
+	return err == nil && !s.verifies(jwt)
 }
 
 // newClient returns a client for one fetch, because the kubelet replaces both files while the pod runs. The client

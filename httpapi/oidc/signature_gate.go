@@ -30,13 +30,13 @@ func newSignatureGate() *signatureGate {
 }
 
 // verify reports whether one of the keys has signed a JWT, or fails with ErrBusy.
-func (g *signatureGate) verify(ctx context.Context, keys *keySet, t *parsedJWT) (bool, error) {
+func (g *signatureGate) verify(ctx context.Context, keys *keySet, jwt *parsedJWT) (bool, error) {
 	if err := g.Enter(ctx); err != nil {
 		return false, fmt.Errorf("%w: %w", ErrBusy, err)
 	}
 	defer g.Leave()
 	turn := overload.BeginTurn()
-	isSigned := keys.verifies(t)
+	isSigned := keys.verifies(jwt)
 	g.noteTurn(turn.End())
 	return isSigned, nil
 }

@@ -74,30 +74,30 @@ func (v *Verifier) MayBeValid(ctx context.Context, p *access.Policy, text string
 func (v *Verifier) verifyUncached(
 	ctx context.Context, p *access.Policy, text string, now time.Time,
 ) (*verifiedJWT, error) {
-	t, err := parseJWT(text)
+	jwt, err := parseJWT(text)
 	if err != nil {
 		return nil, err
 	}
-	issuer, err := v.findIssuer(p, t)
+	issuer, err := v.findIssuer(p, jwt)
 	if err != nil {
 		return nil, err
 	}
 	// The claims come first, so that a JWT that no key could make valid causes no fetch.
-	subject, err := t.checkClaims(issuer, now)
+	subject, err := jwt.checkClaims(issuer, now)
 	if err != nil {
 		return nil, err
 	}
 	source := v.sourceOf(issuer)
-	keys, err := source.verify(ctx, t, v.signatures)
+	keys, err := source.verify(ctx, jwt, v.signatures)
 	if err != nil {
 		return nil, err
 	}
-	c, ok := p.CallerWithJWT(issuer, subject, t.claims.Expiry.Time())
+	c, ok := p.CallerWithJWT(issuer, subject, jwt.claims.Expiry.Time())
 	if !ok {
 		return nil, refuse("the JWT is valid, but no grant covers its name %s: lockd access allow adds one, or "+
 			"the access file does", quote(issuer.Name+":"+subject))
 	}
-	c.JWTID = t.id()
+	c.JWTID = jwt.id()
 	return &verifiedJWT{text: text, caller: c, source: source, keys: keys}, nil
 }
 
@@ -106,10 +106,10 @@ func (v *Verifier) verifyUncached(
 // The URL of an issuer with InCluster is unknown until the API server has responded, and can change. Refusing a JWT for
 // its URL would then make a holder give up its locks. So such an issuer gets each JWT for its audience that no other
 // issuer claims, and its keySource compares the URL.
-func (v *Verifier) findIssuer(p *access.Policy, t *parsedJWT) (*access.Issuer, error) {
-	candidates := p.IssuersWithURL(t.claims.Issuer)
-	if slices.ContainsFunc(candidates, t.hasAudienceOf) {
-		return t.selectIssuer(candidates)
+func (v *Verifier) findIssuer(p *access.Policy, jwt *parsedJWT) (*access.Issuer, error) {
+	candidates := p.IssuersWithURL(jwt.claims.Issuer)
+	if slices.ContainsFunc(candidates, jwt.hasAudienceOf) {
+		return jwt.selectIssuer(candidates)
 	}
 	for i := range p.Issuers {
 		issuer := &p.Issuers[i]
@@ -117,26 +117,26 @@ func (v *Verifier) findIssuer(p *access.Policy, t *parsedJWT) (*access.Issuer, e
 			continue
 		}
 		// With the right URL alone, the refusal says which audience the pod must request.
-		if t.hasAudienceOf(issuer) || v.sourceOf(issuer).keys.Load().issuerURL == t.claims.Issuer {
+		if jwt.hasAudienceOf(issuer) || v.sourceOf(issuer).keys.Load().issuerURL == jwt.claims.Issuer {
 			candidates = append(candidates, issuer)
 		}
 	}
-	return t.selectIssuer(candidates)
+	return jwt.selectIssuer(candidates)
 }
 
 // FormerName returns the caller's name in a JWT that a known key has signed, even if it has expired, or "". It never
 // waits. The name gives no rights.
 func (v *Verifier) FormerName(p *access.Policy, text string) string {
-	t, err := parseJWT(text)
+	jwt, err := parseJWT(text)
 	if err != nil {
 		return ""
 	}
-	issuer, err := v.findIssuer(p, t)
+	issuer, err := v.findIssuer(p, jwt)
 	if err != nil {
 		return ""
 	}
-	subject, err := t.subject(issuer)
-	if err != nil || !v.sourceOf(issuer).keys.Load().verifies(t) {
+	subject, err := jwt.subject(issuer)
+	if err != nil || !v.sourceOf(issuer).keys.Load().verifies(jwt) {
 		return ""
 	}
 	return issuer.Name + ":" + subject

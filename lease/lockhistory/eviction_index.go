@@ -61,38 +61,38 @@ func compareForEviction(a, b *Lock) int {
 	return compareNames(a, b) // locks that have come from different groups can have the same index
 }
 
-func (x *evictionIndex) add(l *Lock) {
-	x.all.Set(l)
-	x.inNamespace.Set(l)
-	x.count(l.Namespace, l.size())
+func (index *evictionIndex) add(l *Lock) {
+	index.all.Set(l)
+	index.inNamespace.Set(l)
+	index.count(l.Namespace, l.size())
 }
 
-func (x *evictionIndex) remove(l *Lock) {
-	x.all.Delete(l)
-	x.inNamespace.Delete(l)
-	x.count(l.Namespace, -l.size())
+func (index *evictionIndex) remove(l *Lock) {
+	index.all.Delete(l)
+	index.inNamespace.Delete(l)
+	index.count(l.Namespace, -l.size())
 }
 
-func (x *evictionIndex) count(namespace string, bytes int64) {
-	x.bytes += bytes
-	size := namespaceSize{namespace, x.namespaceBytes[namespace]}
-	x.largest.Delete(size)
+func (index *evictionIndex) count(namespace string, bytes int64) {
+	index.bytes += bytes
+	size := namespaceSize{namespace, index.namespaceBytes[namespace]}
+	index.largest.Delete(size)
 	if size.bytes += bytes; size.bytes == 0 {
-		delete(x.namespaceBytes, namespace)
+		delete(index.namespaceBytes, namespace)
 		return
 	}
-	x.namespaceBytes[namespace] = size.bytes
-	x.largest.Set(size)
+	index.namespaceBytes[namespace] = size.bytes
+	index.largest.Set(size)
 }
 
 // next returns the lock that pays next. The index must not be empty.
-func (x *evictionIndex) next() (l *Lock) {
-	largest, _ := x.largest.Min()
-	if largest.bytes <= x.bytes/4 {
-		l, _ = x.all.Min()
+func (index *evictionIndex) next() (l *Lock) {
+	largest, _ := index.largest.Min()
+	if largest.bytes <= index.bytes/4 {
+		l, _ = index.all.Min()
 		return l
 	}
-	x.inNamespace.Ascend(&Lock{Namespace: largest.name, spareHolds: math.MaxInt}, func(first *Lock) bool {
+	index.inNamespace.Ascend(&Lock{Namespace: largest.name, spareHolds: math.MaxInt}, func(first *Lock) bool {
 		l = first
 		return false
 	})
@@ -100,11 +100,11 @@ func (x *evictionIndex) next() (l *Lock) {
 }
 
 // nextWithSpareHold is next among the locks that have a spare hold. It returns nil if there is none.
-func (x *evictionIndex) nextWithSpareHold() *Lock {
-	if l := x.next(); l.spareHolds > 0 {
+func (index *evictionIndex) nextWithSpareHold() *Lock {
+	if l := index.next(); l.spareHolds > 0 {
 		return l
 	}
-	if l, _ := x.all.Min(); l.spareHolds > 0 {
+	if l, _ := index.all.Min(); l.spareHolds > 0 {
 		return l
 	}
 	return nil

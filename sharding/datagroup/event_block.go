@@ -151,9 +151,9 @@ func appendText(b []byte, s string) []byte {
 type eventReader []byte
 
 func (r *eventReader) next(length int) []byte {
-	b := (*r)[:length]
+	reader := (*r)[:length]
 	*r = (*r)[length:]
-	return b
+	return reader
 }
 
 func (r *eventReader) uvarint() uint64 {

@@ -99,9 +99,9 @@ func (f *eventFeed) noteMovedRanges(ranges []*leasepb.HashRange, index uint64) {
 // trimmedIndexOf returns the index up to which the feed has no events of a hash.
 func (f *eventFeed) trimmedIndexOf(hash uint64) uint64 {
 	floor := f.trimmedIndex
-	for _, a := range f.missingEvents {
-		if a.index > floor && lease.InRanges(a.ranges, hash) {
-			floor = a.index
+	for _, events := range f.missingEvents {
+		if events.index > floor && lease.InRanges(events.ranges, hash) {
+			floor = events.index
 		}
 	}
 	return floor

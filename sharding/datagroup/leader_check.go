@@ -122,8 +122,8 @@ func (l *shardLeader) checkTransactions() error {
 			return fmt.Errorf("no attempt carries out transaction %s", t.ID)
 		}
 	}
-	for n, d := range l.coordinator.transactionAttempts {
-		if t := l.shard.State.Transaction(n); d.early == nil && (t == nil || t.Committed) {
+	for n, attempt := range l.coordinator.transactionAttempts {
+		if t := l.shard.State.Transaction(n); attempt.early == nil && (t == nil || t.Committed) {
 			return fmt.Errorf("transaction %s has an attempt, and is not pending", n)
 		}
 	}

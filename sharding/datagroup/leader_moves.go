@@ -85,11 +85,11 @@ func (l *shardLeader) followMove(now time.Duration, cmd *leasepb.Command) {
 		}
 	}
 	for _, id := range sortedTransactions(l.coordinator.transactionAttempts) {
-		d := l.coordinator.transactionAttempts[id]
-		if d.early != nil { // its entry has yet to give the caller a result
-			d.proposeAcquire(nil)
+		attempt := l.coordinator.transactionAttempts[id]
+		if attempt.early != nil { // its entry has yet to give the caller a result
+			attempt.proposeAcquire(nil)
 		} else if !l.shard.State.OwnsHash(id.HomeHash) {
-			for _, p := range d.participants {
+			for _, p := range attempt.participants {
 				p.openPrepare.recall()
 			}
 			delete(l.coordinator.transactionAttempts, id)
@@ -97,8 +97,8 @@ func (l *shardLeader) followMove(now time.Duration, cmd *leasepb.Command) {
 	}
 	for _, id := range sortedLeases(l.coordinator.blockedOnTermination) {
 		if !l.shard.State.OwnsHash(id.HomeHash()) {
-			for _, h := range l.coordinator.blockedOnTermination[id] {
-				h.promise.Settle(nil, routing.ErrLeaderChanged)
+			for _, blocked := range l.coordinator.blockedOnTermination[id] {
+				blocked.promise.Settle(nil, routing.ErrLeaderChanged)
 			}
 			delete(l.coordinator.blockedOnTermination, id)
 		}

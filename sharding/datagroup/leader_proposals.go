@@ -299,12 +299,12 @@ func (l *shardLeader) expireLeases() {
 // cancelOverdueWaits cancels requests that have waited for their maximum time (R13).
 func (l *shardLeader) cancelOverdueWaits() {
 	for _, tm := range l.timers.waitTimers.fireExpired(l.now, maxCancels-l.openEntries.cancels) {
-		w := l.waiting.queuedRequests[tm.id]
-		if d := l.coordinator.transactionAttempts[l.shard.State.TransactionOf(w.waitingAttempt.Lease, tm.id)]; d != nil && d.mayBeGranted(l.now, tm.fullDuration) {
+		pending := l.waiting.queuedRequests[tm.id]
+		if attempt := l.coordinator.transactionAttempts[l.shard.State.TransactionOf(pending.waitingAttempt.Lease, tm.id)]; attempt != nil && attempt.mayBeGranted(l.now, tm.fullDuration) {
 			l.timers.waitTimers.rearmTimer(tm, l.now+blockedThreshold)
 			continue
 		}
-		l.proposeCancel(cancelCommand(w.waitingAttempt, leasepb.CancelReason_CANCEL_WAIT_OVER), func(err error) {
+		l.proposeCancel(cancelCommand(pending.waitingAttempt, leasepb.CancelReason_CANCEL_WAIT_OVER), func(err error) {
 			l.rearmTimers(&l.timers.waitTimers, []*leaderTimer[lease.AttemptID]{tm}, err)
 		})
 	}

@@ -24,20 +24,20 @@ type Metrics struct {
 
 // SampleState returns the present values. now is the time of the group's clock. Any goroutine may
 // call it.
-func (c *Metrics) SampleState(now time.Duration, today time.Time) metrics.DataGroupSample {
-	stats := c.LatestStats.Load()
+func (m *Metrics) SampleState(now time.Duration, today time.Time) metrics.DataGroupSample {
+	stats := m.LatestStats.Load()
 	var oldestIntent time.Duration
-	if since := c.oldestIntent.Load(); since != 0 {
+	if since := m.oldestIntent.Load(); since != 0 {
 		oldestIntent = now - time.Duration(since)
 	}
 	return metrics.DataGroupSample{
 		HeldLocks: stats.HeldLocks, Leases: stats.Leases, Waiters: stats.Waiters,
 		IdempotencyKeys: stats.IdempotencyKeys, Bytes: stats.Bytes,
 		OldestWait: ageAt(today, stats.FirstQueuedAtUnixMs), OldestJobWait: ageAt(today, stats.FirstJobQueuedAtUnixMs),
-		GrantCount: c.grantCount.Load(), LastToken: c.LastToken.Load(),
+		GrantCount: m.grantCount.Load(), LastToken: m.LastToken.Load(),
 		Transactions: stats.Transactions, EndedLeases: stats.EndedLeases, Intents: stats.Intents, OldestIntent: oldestIntent,
-		CommitCount: c.decisionCounts[leasepb.Verdict_VERDICT_COMMIT].Load(), AbortCount: c.decisionCounts[leasepb.Verdict_VERDICT_ABORT].Load(),
-		RestartCount: c.decisionCounts[leasepb.Verdict_VERDICT_RESTART].Load(), StatusQueries: c.statusQueries.Load(),
+		CommitCount: m.decisionCounts[leasepb.Verdict_VERDICT_COMMIT].Load(), AbortCount: m.decisionCounts[leasepb.Verdict_VERDICT_ABORT].Load(),
+		RestartCount: m.decisionCounts[leasepb.Verdict_VERDICT_RESTART].Load(), StatusQueries: m.statusQueries.Load(),
 	}
 }
 

@@ -35,40 +35,40 @@ type scan struct {
 type pageReader func(*lease.State) (*shardpb.Page, []lease.Intent)
 
 func (s *Shard) startScan(now time.Duration, namespace string, read pageReader) queryReply {
-	c := &scan{leader: s.leader, namespace: namespace, read: read, startedAt: now}
-	return c.run(now)
+	sc := &scan{leader: s.leader, namespace: namespace, read: read, startedAt: now}
+	return sc.run(now)
 }
 
-func (c *scan) run(now time.Duration) queryReply {
-	s := c.leader.shard
+func (sc *scan) run(now time.Duration) queryReply {
+	s := sc.leader.shard
 	switch {
-	case c.namespace != "" && !s.ownsNamespace(c.namespace):
+	case sc.namespace != "" && !s.ownsNamespace(sc.namespace):
 		return queryReply{err: lease.ErrWrongGroup}
-	case now-c.startedAt > routing.ResponseTimeout:
+	case now-sc.startedAt > routing.ResponseTimeout:
 		return queryReply{err: routing.ErrReserved}
 	case s.openScans >= maxOpenScans:
 		s.noteShed(overload.List, 1)
 		return queryReply{err: consensus.ErrOverloaded}
 	case s.config.Host == nil:
-		page, met := c.readPage(s.State)
-		return c.finish(now, page, met)
+		page, met := sc.readPage(s.State)
+		return sc.finish(now, page, met)
 	}
-	return c.runInBackground()
+	return sc.runInBackground()
 }
 
 // runInBackground copies the state, has another goroutine read the page from the copy, and finishes the scan on the
 // group's goroutine. It returns the promise of the page.
-func (c *scan) runInBackground() queryReply {
-	s := c.leader.shard
+func (sc *scan) runInBackground() queryReply {
+	s := sc.leader.shard
 	group := s.requests.LocalReplica(s.id)
 	if group == nil { // it is being stopped
-		return queryReply{err: c.leader.errNotDone()}
+		return queryReply{err: sc.leader.errNotDone()}
 	}
-	promise := c.leader.newPromise(c.leader.errNotDone())
+	promise := sc.leader.newPromise(sc.leader.errNotDone())
 	var isAbandoned atomic.Bool // saves the work if the caller leaves while the scan waits for a processor
 	promise.OnAbandon = func() {
 		isAbandoned.Store(true)
-		promise.Settle(nil, c.leader.errNotDone())
+		promise.Settle(nil, sc.leader.errNotDone())
 	}
 	state := s.State.CopyForScan()
 	s.openScans++
@@ -76,12 +76,12 @@ func (c *scan) runInBackground() queryReply {
 		var page *shardpb.Page
 		var met []lease.Intent
 		if !isAbandoned.Load() {
-			page, met = c.readPage(state)
+			page, met = sc.readPage(state)
 		}
 		group.PostTask(func(now time.Duration) {
 			s.openScans--
 			if !promise.IsSettled { // as it is if the caller has left, or the leadership has ended
-				c.finish(now, page, met).settle(promise)
+				sc.finish(now, page, met).settle(promise)
 			}
 		})
 	})
@@ -89,9 +89,9 @@ func (c *scan) runInBackground() queryReply {
 }
 
 // readPage returns the page, and those of its intents whose outcome only another group knows.
-func (c *scan) readPage(state *lease.State) (*shardpb.Page, []lease.Intent) {
-	page, met := c.read(state)
-	if c.namespace == "" {
+func (sc *scan) readPage(state *lease.State) (*shardpb.Page, []lease.Intent) {
+	page, met := sc.read(state)
+	if sc.namespace == "" {
 		page.Ranges = rangeMessages(state.ActiveRanges())
 	}
 	return page, slices.DeleteFunc(met, func(x lease.Intent) bool { return state.OwnsHash(x.Transaction.HomeHash) })
@@ -99,14 +99,14 @@ func (c *scan) readPage(state *lease.State) (*shardpb.Page, []lease.Intent) {
 
 // finish responds with a page if the transactions that it met are still pending (R4). One that has ended may have
 // been committed before the copy was made, so the scan then runs again.
-func (c *scan) finish(now time.Duration, page *shardpb.Page, met []lease.Intent) queryReply {
-	l := c.leader
+func (sc *scan) finish(now time.Duration, page *shardpb.Page, met []lease.Intent) queryReply {
+	l := sc.leader
 	isOutdated := slices.ContainsFunc(met, func(x lease.Intent) bool {
 		return !slices.Contains(l.shard.State.Reservation(x.Namespace, x.Lock), x)
 	})
 	return l.participant.readResolved(now, func(now time.Duration) (queryReply, []lease.Intent) {
 		if isOutdated {
-			return c.run(now), nil
+			return sc.run(now), nil
 		}
 		isOutdated = true // the next call means that a transaction has ended
 		l.fillPageTimes(now, page)

@@ -49,28 +49,28 @@ func (l *shardLeader) answerBackupQuery(now time.Duration, q *shardpb.BackupQuer
 		return queryReply{err: routing.ErrUninitializedGroup}
 	}
 	l.now = now
-	x := &l.groupBackup
-	if q.Step == shardpb.BackupStep_BACKUP_HOLD_COMMITS && (q.Backup != x.backupNumber || q.Attempt > x.snapshotAttempt) {
-		if x.backupNumber != 0 && q.Backup != x.backupNumber && !x.isComplete() {
+	backup := &l.groupBackup
+	if q.Step == shardpb.BackupStep_BACKUP_HOLD_COMMITS && (q.Backup != backup.backupNumber || q.Attempt > backup.snapshotAttempt) {
+		if backup.backupNumber != 0 && q.Backup != backup.backupNumber && !backup.isComplete() {
 			return queryReply{err: routing.ErrBackupBusy}
 		}
 		l.endGroupBackup()
 		l.groupBackup = groupBackup{backupNumber: q.Backup, snapshotAttempt: q.Attempt, holdsCommits: true}
 		doublings := min(max(q.Attempt, 1)-1, maxHoldDoublings)
 		l.scheduleTask(min(l.shard.requests.ScaleTimeout(commitHoldTimeout)<<doublings, maxCommitHold), func() {
-			if x.backupNumber == q.Backup && x.snapshotAttempt == q.Attempt {
+			if backup.backupNumber == q.Backup && backup.snapshotAttempt == q.Attempt {
 				l.resumeCommits()
 			}
 		})
 		l.scheduleTask(IdleBackupTimeout, l.endIdleBackup)
 	}
-	if q.Backup != x.backupNumber || q.Attempt != x.snapshotAttempt {
+	if q.Backup != backup.backupNumber || q.Attempt != backup.snapshotAttempt {
 		return queryReply{err: routing.ErrSnapshotInterrupted}
 	}
-	x.lastUsedAt = now
+	backup.lastUsedAt = now
 	switch q.Step {
 	case shardpb.BackupStep_BACKUP_HOLD_COMMITS, shardpb.BackupStep_BACKUP_TAKE_SNAPSHOT, shardpb.BackupStep_BACKUP_RESUME_COMMITS:
-		if !x.holdsCommits {
+		if !backup.holdsCommits {
 			return queryReply{err: routing.ErrSnapshotInterrupted}
 		}
 	}
@@ -78,8 +78,8 @@ func (l *shardLeader) answerBackupQuery(now time.Duration, q *shardpb.BackupQuer
 	case shardpb.BackupStep_BACKUP_HOLD_COMMITS:
 		return queryReply{message: &shardpb.BackupChunk{NoCommitPending: !l.isCommitting()}}
 	case shardpb.BackupStep_BACKUP_TAKE_SNAPSHOT:
-		if x.nextChunk == nil {
-			x.nextChunk, x.stopChunks = iter.Pull(snapshotChunks(l.shard.State.Snapshot()))
+		if backup.nextChunk == nil {
+			backup.nextChunk, backup.stopChunks = iter.Pull(snapshotChunks(l.shard.State.Snapshot()))
 		}
 	case shardpb.BackupStep_BACKUP_RESUME_COMMITS:
 		l.resumeCommits()
@@ -93,13 +93,15 @@ func (l *shardLeader) answerBackupQuery(now time.Duration, q *shardpb.BackupQuer
 }
 
 // isComplete tells whether all chunks were read.
-func (x *groupBackup) isComplete() bool { return x.lastChunkSeq > 0 && len(x.lastChunk) == 0 }
+func (backup *groupBackup) isComplete() bool {
+	return backup.lastChunkSeq > 0 && len(backup.lastChunk) == 0
+}
 
 // isCommitting tells whether the commit of a transaction is proposed, but not yet
 // applied.
 func (l *shardLeader) isCommitting() bool {
-	for _, d := range l.coordinator.transactionAttempts {
-		if d.isCommitting() {
+	for _, attempt := range l.coordinator.transactionAttempts {
+		if attempt.isCommitting() {
 			return true
 		}
 	}
@@ -108,18 +110,18 @@ func (l *shardLeader) isCommitting() bool {
 
 // postponeIfHeld returns false if commits are not held back. Otherwise it calls then when
 // they are resumed.
-func (x *groupBackup) postponeIfHeld(then func()) bool {
-	if x.holdsCommits {
-		x.heldTasks = append(x.heldTasks, then)
+func (backup *groupBackup) postponeIfHeld(then func()) bool {
+	if backup.holdsCommits {
+		backup.heldTasks = append(backup.heldTasks, then)
 	}
-	return x.holdsCommits
+	return backup.holdsCommits
 }
 
 // resumeCommits ends the pause of commits, and runs the postponed tasks.
 func (l *shardLeader) resumeCommits() {
-	x := &l.groupBackup
-	held := x.heldTasks
-	x.holdsCommits, x.heldTasks = false, nil
+	backup := &l.groupBackup
+	held := backup.heldTasks
+	backup.holdsCommits, backup.heldTasks = false, nil
 	for _, then := range held {
 		then()
 	}
@@ -127,15 +129,15 @@ func (l *shardLeader) resumeCommits() {
 
 // nextBackupChunk returns the next chunk, or the last one again if its answer was lost.
 func (l *shardLeader) nextBackupChunk(seq uint64) queryReply {
-	x := &l.groupBackup
+	backup := &l.groupBackup
 	switch {
-	case x.nextChunk == nil, seq == 0, seq != x.lastChunkSeq && seq != x.lastChunkSeq+1:
+	case backup.nextChunk == nil, seq == 0, seq != backup.lastChunkSeq && seq != backup.lastChunkSeq+1:
 		return queryReply{err: routing.ErrSnapshotInterrupted}
-	case seq == x.lastChunkSeq+1:
-		x.lastChunk, _ = x.nextChunk()
-		x.lastChunkSeq = seq
+	case seq == backup.lastChunkSeq+1:
+		backup.lastChunk, _ = backup.nextChunk()
+		backup.lastChunkSeq = seq
 	}
-	return queryReply{message: &shardpb.BackupChunk{Chunk: x.lastChunk}}
+	return queryReply{message: &shardpb.BackupChunk{Chunk: backup.lastChunk}}
 }
 
 func (l *shardLeader) endIdleBackup() {

@@ -62,47 +62,47 @@ type inheritedTimers struct {
 }
 
 // start builds the first page, and lets the heaps build the other timers on demand.
-func (h *inheritedTimers) start(l *shardLeader) {
-	*h = inheritedTimers{leader: l, electedAt: l.now, scan: newTimerScan()}
+func (inherited *inheritedTimers) start(l *shardLeader) {
+	*inherited = inheritedTimers{leader: l, electedAt: l.now, scan: newTimerScan()}
 	l.timers.leaseTimers.buildMissing = func(id lease.ID) {
-		h.buildByID(lease.TimerID{Kind: lease.TimerLease, Lease: id})
+		inherited.buildByID(lease.TimerID{Kind: lease.TimerLease, Lease: id})
 	}
 	l.timers.lockDelayTimers.buildMissing = func(id lockDelayID) {
-		h.buildByID(lease.TimerID{Kind: lease.TimerLockDelay, Namespace: id.namespace, Lock: id.lock, Number: id.index})
+		inherited.buildByID(lease.TimerID{Kind: lease.TimerLockDelay, Namespace: id.namespace, Lock: id.lock, Number: id.index})
 	}
-	h.buildPage()
+	inherited.buildPage()
 }
 
-func (h *inheritedTimers) buildPage() {
-	h.scan.visitPage(h.leader, h.build)
-	if h.scan.isFinished() {
-		h.leader.timers.leaseTimers.buildMissing = nil
-		h.leader.timers.lockDelayTimers.buildMissing = nil
+func (inherited *inheritedTimers) buildPage() {
+	inherited.scan.visitPage(inherited.leader, inherited.build)
+	if inherited.scan.isFinished() {
+		inherited.leader.timers.leaseTimers.buildMissing = nil
+		inherited.leader.timers.lockDelayTimers.buildMissing = nil
 	}
 }
 
-func (h *inheritedTimers) buildByID(id lease.TimerID) {
-	if c, isRunning := h.leader.shard.State.Timer(id); isRunning {
-		h.build(c)
+func (inherited *inheritedTimers) buildByID(id lease.TimerID) {
+	if c, isRunning := inherited.leader.shard.State.Timer(id); isRunning {
+		inherited.build(c)
 	}
 }
 
 // build starts a timer as of the election, unless the leader has it.
-func (h *inheritedTimers) build(c lease.TimerChange) {
-	t := h.leader.timers
+func (inherited *inheritedTimers) build(c lease.TimerChange) {
+	t := inherited.leader.timers
 	switch {
-	case h.isBuilt(c.ID):
+	case inherited.isBuilt(c.ID):
 	case c.ID.Kind == lease.TimerLease:
-		t.leaseTimers.applyChange(h.electedAt, c.ID.Lease, c)
-		t.trackPromise(h.electedAt, c)
+		t.leaseTimers.applyChange(inherited.electedAt, c.ID.Lease, c)
+		t.trackPromise(inherited.electedAt, c)
 	default:
-		t.lockDelayTimers.applyChange(h.electedAt, timerLockDelayID(c.ID), c)
+		t.lockDelayTimers.applyChange(inherited.electedAt, timerLockDelayID(c.ID), c)
 	}
 }
 
-func (h *inheritedTimers) isBuilt(id lease.TimerID) bool {
+func (inherited *inheritedTimers) isBuilt(id lease.TimerID) bool {
 	if id.Kind == lease.TimerLease {
-		return h.leader.timers.leaseTimers.timersByID[id.Lease] != nil
+		return inherited.leader.timers.leaseTimers.timersByID[id.Lease] != nil
 	}
-	return h.leader.timers.lockDelayTimers.timersByID[timerLockDelayID(id)] != nil
+	return inherited.leader.timers.lockDelayTimers.timersByID[timerLockDelayID(id)] != nil
 }

@@ -153,50 +153,50 @@ func (c *coordinator) startRound(id lease.TransactionID, p roundPlan) {
 	if t == nil || t.Committed {
 		return
 	}
-	d := c.addAttempt(t, p)
+	attempt := c.addAttempt(t, p)
 	isBlockedAtHome := func(p *participantNamespace) bool { return p.inHomeGroup && !p.hasVoted() }
-	if d.round == roundAtOnce && slices.ContainsFunc(d.participants, isBlockedAtHome) {
-		d.round = roundWalk // a lock of this group is blocked already
+	if attempt.round == roundAtOnce && slices.ContainsFunc(attempt.participants, isBlockedAtHome) {
+		attempt.round = roundWalk // a lock of this group is blocked already
 	}
-	d.advanceRound(c.leader.now)
+	attempt.advanceRound(c.leader.now)
 }
 
 // addAttempt registers a round that has sent nothing yet.
 func (c *coordinator) addAttempt(t *lease.Transaction, p roundPlan) *transactionAttempt {
-	d := &transactionAttempt{roundPlan: p, leader: c.leader, transaction: t, checkpointedAt: c.leader.now}
+	attempt := &transactionAttempt{roundPlan: p, leader: c.leader, transaction: t, checkpointedAt: c.leader.now}
 	for i, r := range t.Locks {
-		at := slices.IndexFunc(d.participants, func(p *participantNamespace) bool { return p.namespace == r.Namespace })
+		at := slices.IndexFunc(attempt.participants, func(p *participantNamespace) bool { return p.namespace == r.Namespace })
 		if at < 0 {
-			at = len(d.participants)
-			d.participants = append(d.participants, &participantNamespace{namespace: r.Namespace, inHomeGroup: t.IsLocal[i]})
+			at = len(attempt.participants)
+			attempt.participants = append(attempt.participants, &participantNamespace{namespace: r.Namespace, inHomeGroup: t.IsLocal[i]})
 		}
-		d.participants[at].locks = append(d.participants[at].locks, r)
+		attempt.participants[at].locks = append(attempt.participants[at].locks, r)
 	}
-	slices.SortFunc(d.participants, func(a, b *participantNamespace) int { return strings.Compare(a.namespace, b.namespace) })
-	d.addHomeVotes()
-	c.transactionAttempts[t.ID] = d
-	return d
+	slices.SortFunc(attempt.participants, func(a, b *participantNamespace) int { return strings.Compare(a.namespace, b.namespace) })
+	attempt.addHomeVotes()
+	c.transactionAttempts[t.ID] = attempt
+	return attempt
 }
 
 // addHomeVotes counts the intents that the transaction has in this group as votes.
-func (d *transactionAttempt) addHomeVotes() {
-	for i, r := range d.transaction.Locks {
-		if token := d.transaction.Tokens[i]; token != 0 {
-			p := d.participant(r.Namespace)
+func (attempt *transactionAttempt) addHomeVotes() {
+	for i, r := range attempt.transaction.Locks {
+		if token := attempt.transaction.Tokens[i]; token != 0 {
+			p := attempt.participant(r.Namespace)
 			p.votes = append(p.votes, &leasepb.PreparedLock{Namespace: r.Namespace, Lock: r.Lock, Token: token})
 		}
 	}
 }
 
 // participant returns the participant for one of the transaction's namespaces.
-func (d *transactionAttempt) participant(namespace string) *participantNamespace {
+func (attempt *transactionAttempt) participant(namespace string) *participantNamespace {
 	isNamed := func(p *participantNamespace) bool { return p.namespace == namespace }
-	return d.participants[slices.IndexFunc(d.participants, isNamed)]
+	return attempt.participants[slices.IndexFunc(attempt.participants, isNamed)]
 }
 
 // votes returns the votes of all participants.
-func (d *transactionAttempt) votes() (votes []*leasepb.PreparedLock) {
-	for _, p := range d.participants {
+func (attempt *transactionAttempt) votes() (votes []*leasepb.PreparedLock) {
+	for _, p := range attempt.participants {
 		votes = append(votes, p.votes...)
 	}
 	return votes
@@ -204,8 +204,8 @@ func (d *transactionAttempt) votes() (votes []*leasepb.PreparedLock) {
 
 // mayWaitForLocks tells whether the transaction may wait for locks that others hold. A
 // further attempt that joins the transaction can change that.
-func (d *transactionAttempt) mayWaitForLocks() bool {
-	t := d.leader.shard.State.Transaction(d.transaction.ID)
+func (attempt *transactionAttempt) mayWaitForLocks() bool {
+	t := attempt.leader.shard.State.Transaction(attempt.transaction.ID)
 	return t != nil && t.MayWaitForLocks
 }
 
@@ -223,29 +223,29 @@ func (p *participantNamespace) setVotes(grants []*leasepb.Grant) {
 }
 
 // advanceRound sends the next Prepare commands, or proposes the commit if all participants have voted.
-func (d *transactionAttempt) advanceRound(now time.Duration) {
-	if d.deciding {
+func (attempt *transactionAttempt) advanceRound(now time.Duration) {
+	if attempt.deciding {
 		return
 	}
 	open := func(p *participantNamespace) bool { return !p.hasVoted() }
-	if !slices.ContainsFunc(d.participants, open) {
-		d.proposeCommit()
+	if !slices.ContainsFunc(attempt.participants, open) {
+		attempt.proposeCommit()
 		return
 	}
-	switch d.round {
+	switch attempt.round {
 	case roundWalk:
-		d.queueInNamespace(now, d.participants[slices.IndexFunc(d.participants, open)])
+		attempt.queueInNamespace(now, attempt.participants[slices.IndexFunc(attempt.participants, open)])
 		return
 	case roundPivot:
-		if pivot := d.participant(d.pivotNamespace); !pivot.hasVoted() {
-			d.queueInNamespace(now, pivot)
+		if pivot := attempt.participant(attempt.pivotNamespace); !pivot.hasVoted() {
+			attempt.queueInNamespace(now, pivot)
 			return
 		}
 	}
-	d.queuedParticipant, d.wakeAt, d.mayHaveUnknownIntents = nil, 0, false
-	for _, p := range d.participants {
+	attempt.queuedParticipant, attempt.wakeAt, attempt.mayHaveUnknownIntents = nil, 0, false
+	for _, p := range attempt.participants {
 		if !p.hasVoted() && p.openPrepare == nil {
-			d.sendPrepare(p, 0, false)
+			attempt.sendPrepare(p, 0, false)
 		}
 	}
 }
@@ -253,75 +253,75 @@ func (d *transactionAttempt) advanceRound(now time.Duration) {
 // mayBeGranted tells, when the wait of a request is over, whether the transaction may still
 // be granted soon. A wait limits the time for which other holders block the request, and
 // not the time of the messages.
-func (d *transactionAttempt) mayBeGranted(now, wait time.Duration) bool {
-	if now >= d.transactionBegan+wait+routing.LeaderTimeout {
+func (attempt *transactionAttempt) mayBeGranted(now, wait time.Duration) bool {
+	if now >= attempt.transactionBegan+wait+routing.LeaderTimeout {
 		return false
 	}
 	switch {
-	case d.deciding && d.restartPlan == nil:
+	case attempt.deciding && attempt.restartPlan == nil:
 		return true
-	case d.heldByOthers:
+	case attempt.heldByOthers:
 		return false
-	case d.deciding:
+	case attempt.deciding:
 		return true // blocked only by other transactions, which end soon
-	case d.queuedParticipant != nil:
-		return now < d.queuedSince+d.leader.shard.requests.ScaleTimeout(blockedThreshold)
+	case attempt.queuedParticipant != nil:
+		return now < attempt.queuedSince+attempt.leader.shard.requests.ScaleTimeout(blockedThreshold)
 	}
-	return d.wakeAt == 0 // otherwise it pauses after a failure
+	return attempt.wakeAt == 0 // otherwise it pauses after a failure
 }
 
 // queueInNamespace sends a Prepare that waits. If the transaction may not wait for locks,
 // the Prepare only waits for the end of other transactions.
-func (d *transactionAttempt) queueInNamespace(now time.Duration, p *participantNamespace) {
-	if d.queuedParticipant == p {
+func (attempt *transactionAttempt) queueInNamespace(now time.Duration, p *participantNamespace) {
+	if attempt.queuedParticipant == p {
 		return
 	}
-	waitsWithIntents := d.round == roundWalk && slices.ContainsFunc(d.participants, (*participantNamespace).hasVoted)
-	mustProbe := d.mayHaveUnknownIntents && !waitsWithIntents
-	d.mayHaveUnknownIntents = false
+	waitsWithIntents := attempt.round == roundWalk && slices.ContainsFunc(attempt.participants, (*participantNamespace).hasVoted)
+	mustProbe := attempt.mayHaveUnknownIntents && !waitsWithIntents
+	attempt.mayHaveUnknownIntents = false
 	if mustProbe {
-		d.probeNamespace(p)
+		attempt.probeNamespace(p)
 		return
 	}
-	d.queuedParticipant, d.queuedSince, d.backOffAt = p, now, 0
+	attempt.queuedParticipant, attempt.queuedSince, attempt.backOffAt = p, now, 0
 	if waitsWithIntents {
-		if d.reservedAt == 0 {
-			d.reservedAt = now
+		if attempt.reservedAt == 0 {
+			attempt.reservedAt = now
 		}
-		inAll := max(d.patience, d.leader.shard.requests.ScaleTimeout(freshWalkPatience))
-		d.backOffAt = min(d.reservedAt+inAll, now+max(minWalkPatience, d.age(now)))
+		inAll := max(attempt.patience, attempt.leader.shard.requests.ScaleTimeout(freshWalkPatience))
+		attempt.backOffAt = min(attempt.reservedAt+inAll, now+max(minWalkPatience, attempt.age(now)))
 	}
-	d.sendQueuedPrepare()
+	attempt.sendQueuedPrepare()
 }
 
 // sendQueuedPrepare sends the Prepare for queuedParticipant, or repeats it.
-func (d *transactionAttempt) sendQueuedPrepare() {
-	d.scheduleWakeup(d.backOffAt)
+func (attempt *transactionAttempt) sendQueuedPrepare() {
+	attempt.scheduleWakeup(attempt.backOffAt)
 	var queueWait time.Duration
-	if d.mayWaitForLocks() {
+	if attempt.mayWaitForLocks() {
 		queueWait = queuedPrepareWait
 	}
-	d.sendPrepare(d.queuedParticipant, queueWait, true)
+	attempt.sendPrepare(attempt.queuedParticipant, queueWait, true)
 }
 
 // sendPrepare sends a Prepare to a participant. It may wait in the queue for queueWait, and
 // with waitForIntents also for the outcome of other transactions. If it does not queue and gets no
 // response within participantTimeout, the participant counts as unreachable.
-func (d *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time.Duration, waitForIntents bool) {
-	l := d.leader
+func (attempt *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time.Duration, waitForIntents bool) {
+	l := attempt.leader
 	cmd := &leasepb.Command{AtUnixMs: l.shard.requests.WallClock().UnixMilli(), Op: &leasepb.Command_Prepare{Prepare: &leasepb.Prepare{
-		Transaction: d.transaction.ID.Message(), WaitForIntents: waitForIntents, LeaseStays: !d.transaction.OneShot,
-		LeaseIsLong: d.transaction.LeaseIsLong, HoldMs: d.transaction.HoldMs,
+		Transaction: attempt.transaction.ID.Message(), WaitForIntents: waitForIntents, LeaseStays: !attempt.transaction.OneShot,
+		LeaseIsLong: attempt.transaction.LeaseIsLong, HoldMs: attempt.transaction.HoldMs,
 		Acquire: &leasepb.Acquire{
-			Lease: d.transaction.Lease[:], Locks: p.locks, WaitMs: queueWait.Milliseconds(), Attempt: l.shard.requests.NewAttempt(),
-			Owner: d.transaction.Owner, OwnerOfLease: d.transaction.OwnerOfLease, Metadata: d.transaction.Metadata,
-			NamesOwner: d.transaction.NamesOwner,
+			Lease: attempt.transaction.Lease[:], Locks: p.locks, WaitMs: queueWait.Milliseconds(), Attempt: l.shard.requests.NewAttempt(),
+			Owner: attempt.transaction.Owner, OwnerOfLease: attempt.transaction.OwnerOfLease, Metadata: attempt.transaction.Metadata,
+			NamesOwner: attempt.transaction.NamesOwner,
 		},
 	}}}
-	if d.early != nil { // the participant may not have raised its format yet
-		cmd.Format = d.early.command.Format
+	if attempt.early != nil { // the participant may not have raised its format yet
+		cmd.Format = attempt.early.command.Format
 	}
-	if d.transaction.HoldMs > 0 { // a participant that lags would ignore it
+	if attempt.transaction.HoldMs > 0 { // a participant that lags would ignore it
 		cmd.Format = max(cmd.Format, lease.HoldFormat)
 	}
 	l.shard.requests.AddQuotas(cmd)
@@ -335,14 +335,14 @@ func (d *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time
 		if answer != nil {
 			l.transactionWindow.noteVote(p.namespace)
 		}
-		if l.coordinator.transactionAttempts[d.transaction.ID] != d || d.deciding {
+		if l.coordinator.transactionAttempts[attempt.transaction.ID] != attempt || attempt.deciding {
 			return
 		}
-		if d.early != nil {
-			d.handleEarlyVote(p, answer)
+		if attempt.early != nil {
+			attempt.handleEarlyVote(p, answer)
 			return
 		}
-		d.handleVote(now, p, answer)
+		attempt.handleVote(now, p, answer)
 	}
 	p.openPrepare = l.sendMessage(lease.HashNamespace(p.namespace), routing.Message{Command: cmd}, timeout, onVote)
 	if !waitForIntents {
@@ -351,149 +351,149 @@ func (d *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time
 }
 
 // handleVote handles a participant's answer, or nil if it did not reply in time.
-func (d *transactionAttempt) handleVote(now time.Duration, p *participantNamespace, r *leasepb.Result) {
+func (attempt *transactionAttempt) handleVote(now time.Duration, p *participantNamespace, r *leasepb.Result) {
 	if r == nil {
-		d.retryPrepare(now, p)
+		attempt.retryPrepare(now, p)
 		return
 	}
 	switch r.Code {
 	case leasepb.Code_OK:
 		p.setVotes(r.Grants)
 		if !p.hasVoted() {
-			d.retryOrAbort(now)
+			attempt.retryOrAbort(now)
 			return
 		}
-		d.probedParticipant = nil
-		if d.queuedParticipant == p {
-			d.queuedParticipant = nil
+		attempt.probedParticipant = nil
+		if attempt.queuedParticipant == p {
+			attempt.queuedParticipant = nil
 		}
-		d.advanceRound(now)
+		attempt.advanceRound(now)
 	case leasepb.Code_LOCK_HELD:
-		d.heldByOthers, d.blockingLocks = true, r.BlockingLocks
-		d.handleRefusal(now, p, d.mayWaitForLocks())
+		attempt.heldByOthers, attempt.blockingLocks = true, r.BlockingLocks
+		attempt.handleRefusal(now, p, attempt.mayWaitForLocks())
 	case leasepb.Code_RESERVED:
 		if len(r.BlockingLocks) > 0 {
-			d.blockingLocks = r.BlockingLocks
+			attempt.blockingLocks = r.BlockingLocks
 		}
-		d.handleRefusal(now, p, d.mayWaitForLocks() || d.round != roundWalk)
+		attempt.handleRefusal(now, p, attempt.mayWaitForLocks() || attempt.round != roundWalk)
 	case leasepb.Code_LEASE_NOT_FOUND, leasepb.Code_DROPPED:
-		d.retryOrAbort(now)
+		attempt.retryOrAbort(now)
 	default:
-		d.proposeDecision(&leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_ABORT, Code: r.Code, Detail: r.Detail}, nil)
+		attempt.proposeDecision(&leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_ABORT, Code: r.Code, Detail: r.Detail}, nil)
 	}
 }
 
 // handleRefusal continues with an ordered round, or aborts the transaction.
-func (d *transactionAttempt) handleRefusal(now time.Duration, p *participantNamespace, again bool) {
+func (attempt *transactionAttempt) handleRefusal(now time.Duration, p *participantNamespace, again bool) {
 	switch {
 	case !again:
 		var refs []*leasepb.LockRef
-		for _, v := range d.blockingLocks {
+		for _, v := range attempt.blockingLocks {
 			refs = append(refs, &leasepb.LockRef{Namespace: v.Namespace, Lock: v.Lock})
 		}
-		d.proposeDecision(&leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_ABORT, Code: leasepb.Code_LOCK_HELD, BlockedBy: refs, TryLocksOnly: true,
+		attempt.proposeDecision(&leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_ABORT, Code: leasepb.Code_LOCK_HELD, BlockedBy: refs, TryLocksOnly: true,
 			Detail: "others hold the lock or came first; try again later, or ask with a longer wait"}, nil)
-	case d.probedParticipant == p:
-		d.probedParticipant = nil
-		d.advanceRound(now)
-	case d.queuedParticipant == p && d.mayWaitForLocks(): // the Prepare was cancelled, or replaced by a late one
-		d.retryPrepare(now, p)
+	case attempt.probedParticipant == p:
+		attempt.probedParticipant = nil
+		attempt.advanceRound(now)
+	case attempt.queuedParticipant == p && attempt.mayWaitForLocks(): // the Prepare was cancelled, or replaced by a late one
+		attempt.retryPrepare(now, p)
 	default:
-		d.proposeRestart(roundPlan{round: roundWalk})
+		attempt.proposeRestart(roundPlan{round: roundWalk})
 	}
 }
 
 // retryPrepare handles a Prepare that ended without a vote. One that queues is repeated in the same round, because a
 // new round would lose the place that it may still have in the queue.
-func (d *transactionAttempt) retryPrepare(now time.Duration, p *participantNamespace) {
-	if d.queuedParticipant != p || !d.mayWaitForLocks() {
-		d.retryOrAbort(now)
+func (attempt *transactionAttempt) retryPrepare(now time.Duration, p *participantNamespace) {
+	if attempt.queuedParticipant != p || !attempt.mayWaitForLocks() {
+		attempt.retryOrAbort(now)
 		return
 	}
-	d.scheduleWakeup(consensus.EarlierTime(d.backOffAt, now+transactionRetryPause))
+	attempt.scheduleWakeup(consensus.EarlierTime(attempt.backOffAt, now+transactionRetryPause))
 }
 
 // retryOrAbort ends a round that cannot succeed. A transaction that may wait begins another after a pause.
-func (d *transactionAttempt) retryOrAbort(now time.Duration) {
-	if !d.mayWaitForLocks() {
-		d.proposeDecision(&leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_ABORT, Code: leasepb.Code_UNAVAILABLE, TryLocksOnly: true, Detail: "a group does not answer; try again"}, nil)
+func (attempt *transactionAttempt) retryOrAbort(now time.Duration) {
+	if !attempt.mayWaitForLocks() {
+		attempt.proposeDecision(&leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_ABORT, Code: leasepb.Code_UNAVAILABLE, TryLocksOnly: true, Detail: "a group does not answer; try again"}, nil)
 		return
 	}
-	d.queuedParticipant = nil
-	d.scheduleWakeup(now + retryPause(d.failures))
-	d.failures++
+	attempt.queuedParticipant = nil
+	attempt.scheduleWakeup(now + retryPause(attempt.failures))
+	attempt.failures++
 }
 
 // scheduleWakeup sets the time of handleWakeup, 0 for never. The coordinator also wakes for the next checkpoint.
-func (d *transactionAttempt) scheduleWakeup(at time.Duration) {
-	d.wakeAt = at
-	c := &d.leader.coordinator
-	c.attemptWakeAt = consensus.EarlierTime(c.attemptWakeAt, consensus.EarlierTime(at, d.checkpointDueAt()))
+func (attempt *transactionAttempt) scheduleWakeup(at time.Duration) {
+	attempt.wakeAt = at
+	c := &attempt.leader.coordinator
+	c.attemptWakeAt = consensus.EarlierTime(c.attemptWakeAt, consensus.EarlierTime(at, attempt.checkpointDueAt()))
 }
 
 // handleWakeup continues the transaction: its pause is over, or it has waited in a queue
 // with intents for too long.
-func (d *transactionAttempt) handleWakeup(now time.Duration) {
-	d.wakeAt = 0
-	if d.early != nil {
-		d.proposeAcquire(nil)
+func (attempt *transactionAttempt) handleWakeup(now time.Duration) {
+	attempt.wakeAt = 0
+	if attempt.early != nil {
+		attempt.proposeAcquire(nil)
 		return
 	}
-	if d.queuedParticipant == nil {
-		d.proposeRestart(roundPlan{round: roundWalk})
+	if attempt.queuedParticipant == nil {
+		attempt.proposeRestart(roundPlan{round: roundWalk})
 		return
 	}
-	if d.backOffAt == 0 || now < d.backOffAt {
-		d.sendQueuedPrepare()
+	if attempt.backOffAt == 0 || now < attempt.backOffAt {
+		attempt.sendQueuedPrepare()
 		return
 	}
-	d.heldByOthers = true
-	d.proposeRestart(roundPlan{round: roundPivot, pivotNamespace: d.queuedParticipant.namespace})
+	attempt.heldByOthers = true
+	attempt.proposeRestart(roundPlan{round: roundPivot, pivotNamespace: attempt.queuedParticipant.namespace})
 }
 
-func (d *transactionAttempt) proposeRestart(p roundPlan) {
-	p.transactionBegan, p.heldByOthers, p.blockingLocks = d.transactionBegan, d.heldByOthers, d.blockingLocks
-	p.failures = d.failures
-	age := d.age(d.leader.now)
-	p.inheritedAge, p.patience = d.inheritedAge, age
+func (attempt *transactionAttempt) proposeRestart(p roundPlan) {
+	p.transactionBegan, p.heldByOthers, p.blockingLocks = attempt.transactionBegan, attempt.heldByOthers, attempt.blockingLocks
+	p.failures = attempt.failures
+	age := attempt.age(attempt.leader.now)
+	p.inheritedAge, p.patience = attempt.inheritedAge, age
 	next := lease.Round{Kind: p.round, PivotNamespace: p.pivotNamespace, Age: age, Patience: age}
-	d.proposeDecision(&leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_RESTART, NextRound: next.Message()}, &p)
+	attempt.proposeDecision(&leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_RESTART, NextRound: next.Message()}, &p)
 }
 
-func (d *transactionAttempt) proposeCommit() {
-	l := d.leader
+func (attempt *transactionAttempt) proposeCommit() {
+	l := attempt.leader
 	if l.groupBackup.postponeIfHeld(func() {
-		if l.coordinator.transactionAttempts[d.transaction.ID] == d {
-			d.advanceRound(l.now)
+		if l.coordinator.transactionAttempts[attempt.transaction.ID] == attempt {
+			attempt.advanceRound(l.now)
 		}
 	}) {
-		d.wakeAt = 0 // all locks are reserved: no restart now
+		attempt.wakeAt = 0 // all locks are reserved: no restart now
 		return
 	}
-	d.proposeDecision(&leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_COMMIT, Locks: d.votes()}, nil)
+	attempt.proposeDecision(&leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_COMMIT, Locks: attempt.votes()}, nil)
 }
 
 // proposeWithdrawal aborts the transaction for a release that has met one of its intents.
-func (d *transactionAttempt) proposeWithdrawal() {
+func (attempt *transactionAttempt) proposeWithdrawal() {
 	abort := &leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_ABORT, Code: leasepb.Code_LOCK_HELD, Detail: WithdrawnDetail}
-	d.proposeDecision(abort, nil)
+	attempt.proposeDecision(abort, nil)
 }
 
 // proposeDecision proposes a decision, again if that fails, until it is applied.
-func (d *transactionAttempt) proposeDecision(cmd *leasepb.Decide, next *roundPlan) {
-	l := d.leader
-	d.deciding, d.restartPlan, d.proposedVerdict, d.wakeAt, d.decidedAt = true, next, cmd.Verdict, 0, l.now
-	cmd.Transaction = d.transaction.ID.Message()
+func (attempt *transactionAttempt) proposeDecision(cmd *leasepb.Decide, next *roundPlan) {
+	l := attempt.leader
+	attempt.deciding, attempt.restartPlan, attempt.proposedVerdict, attempt.wakeAt, attempt.decidedAt = true, next, cmd.Verdict, 0, l.now
+	cmd.Transaction = attempt.transaction.ID.Message()
 	l.proposeCommand(&leasepb.Command{Op: &leasepb.Command_Decide{Decide: cmd}}, func(err error) {
 		switch {
-		case l.coordinator.transactionAttempts[d.transaction.ID] != d:
+		case l.coordinator.transactionAttempts[attempt.transaction.ID] != attempt:
 		case err == nil: // refused: the votes were not those of this round
-			d.deciding = false
-			d.retryOrAbort(l.now)
+			attempt.deciding = false
+			attempt.retryOrAbort(l.now)
 		case routing.CertainlyNotDone(err):
 			l.scheduleTask(transactionRetryPause, func() {
-				if l.coordinator.transactionAttempts[d.transaction.ID] == d {
-					d.proposeDecision(cmd, next)
+				if l.coordinator.transactionAttempts[attempt.transaction.ID] == attempt {
+					attempt.proposeDecision(cmd, next)
 				}
 			})
 		}
@@ -504,19 +504,19 @@ func (d *transactionAttempt) proposeDecision(cmd *leasepb.Decide, next *roundPla
 // aborted ones, and answers the requests that waited for the outcome.
 func (c *coordinator) endAttempts(ids []lease.TransactionID) {
 	for _, n := range ids {
-		d := c.transactionAttempts[n]
-		if d == nil {
+		attempt := c.transactionAttempts[n]
+		if attempt == nil {
 			continue
 		}
 		delete(c.transactionAttempts, n)
-		for _, p := range d.participants {
+		for _, p := range attempt.participants {
 			p.openPrepare.recall()
 		}
 		t := c.leader.shard.State.Transaction(n)
 		if t == nil {
-			for _, p := range d.participants {
+			for _, p := range attempt.participants {
 				if !p.inHomeGroup && (p.hasVoted() || p.openPrepare != nil) {
-					c.sendResolveIntents(d.transaction, p.namespace, func(time.Duration, *leasepb.Result, error) {})
+					c.sendResolveIntents(attempt.transaction, p.namespace, func(time.Duration, *leasepb.Result, error) {})
 				}
 			}
 		}
@@ -524,7 +524,7 @@ func (c *coordinator) endAttempts(ids []lease.TransactionID) {
 			w.Settle(c.transactionOutcome(t), nil)
 		}
 		delete(c.outcomePromises, n)
-		c.departNow(d.transaction.Lease)
+		c.departNow(attempt.transaction.Lease)
 	}
 }
 
@@ -708,9 +708,9 @@ func (c *coordinator) followTransactions(cmd *leasepb.Command, o *lease.Outcome)
 	var next *roundPlan
 	if op := cmd.GetDecide(); op != nil {
 		n := lease.TransactionIDOf(op.Transaction)
-		if d := c.transactionAttempts[n]; d != nil {
-			next = d.restartPlan
-			c.leader.observePhase(phaseDecide, c.leader.now-d.decidedAt)
+		if attempt := c.transactionAttempts[n]; attempt != nil {
+			next = attempt.restartPlan
+			c.leader.observePhase(phaseDecide, c.leader.now-attempt.decidedAt)
 		}
 		if o.Result.Code == leasepb.Code_OK {
 			c.leader.shard.Metrics.decisionCounts[op.Verdict].Add(1)
@@ -739,8 +739,8 @@ func (c *coordinator) followTransactions(cmd *leasepb.Command, o *lease.Outcome)
 	}
 	for _, e := range o.FullyReleasedLeases {
 		delete(c.terminatingLeases, e.Lease)
-		for _, h := range c.blockedOnTermination[e.Lease] {
-			h.promise.Settle(proto.CloneOf(e.Result), nil)
+		for _, blocked := range c.blockedOnTermination[e.Lease] {
+			blocked.promise.Settle(proto.CloneOf(e.Result), nil)
 		}
 		delete(c.blockedOnTermination, e.Lease)
 	}

@@ -55,90 +55,90 @@ func (c *coordinator) startEarlyRound(cmd *leasepb.Command, done func(result any
 		return false
 	}
 	cmd.Format, cmd.GetAcquire().EarlyRound = l.shard.State.Format(), round
-	d := c.addAttempt(t, roundPlan{round: roundAtOnce})
-	d.early, d.transactionBegan = &earlyRound{command: cmd, done: done}, l.now
-	for _, p := range d.participants {
+	attempt := c.addAttempt(t, roundPlan{round: roundAtOnce})
+	attempt.early, attempt.transactionBegan = &earlyRound{command: cmd, done: done}, l.now
+	for _, p := range attempt.participants {
 		if !p.inHomeGroup {
-			d.sendPrepare(p, 0, false)
+			attempt.sendPrepare(p, 0, false)
 		}
 	}
-	d.scheduleWakeup(l.now + min(l.shard.requests.ScaleTimeout(earlyRoundPatience), maxEarlyRoundPatience))
+	attempt.scheduleWakeup(l.now + min(l.shard.requests.ScaleTimeout(earlyRoundPatience), maxEarlyRoundPatience))
 	return true
 }
 
 // handleEarlyVote handles a participant's result, or nil if it did not respond in time.
-func (d *transactionAttempt) handleEarlyVote(p *participantNamespace, r *leasepb.Result) {
+func (attempt *transactionAttempt) handleEarlyVote(p *participantNamespace, r *leasepb.Result) {
 	if r != nil && r.Code == leasepb.Code_OK {
 		p.setVotes(r.Grants)
 	}
-	if !p.hasVoted() && d.early.refuser == nil {
-		d.early.refuser, d.early.refusal = p, r
+	if !p.hasVoted() && attempt.early.refuser == nil {
+		attempt.early.refuser, attempt.early.refusal = p, r
 	}
 	isAwaited := func(p *participantNamespace) bool { return !p.inHomeGroup && !p.hasVoted() }
-	if d.early.refuser != nil || d.leader.groupBackup.holdsCommits {
-		d.proposeAcquire(nil)
-	} else if !slices.ContainsFunc(d.participants, isAwaited) {
-		d.proposeAcquire(d.votes())
+	if attempt.early.refuser != nil || attempt.leader.groupBackup.holdsCommits {
+		attempt.proposeAcquire(nil)
+	} else if !slices.ContainsFunc(attempt.participants, isAwaited) {
+		attempt.proposeAcquire(attempt.votes())
 	}
 }
 
 // proposeAcquire proposes the entry of an early round, unless that is done. With votes, the entry may commit.
-func (d *transactionAttempt) proposeAcquire(votes []*leasepb.PreparedLock) {
-	l, early := d.leader, d.early
+func (attempt *transactionAttempt) proposeAcquire(votes []*leasepb.PreparedLock) {
+	l, early := attempt.leader, attempt.early
 	if early.isProposed {
 		return
 	}
-	early.isProposed, d.wakeAt, d.decidedAt = true, 0, l.now
+	early.isProposed, attempt.wakeAt, attempt.decidedAt = true, 0, l.now
 	early.command.GetAcquire().EarlyRound.Votes = votes
 	l.proposeForResult(early.command, func(result any, err error) {
 		// If the outcome is unknown, the round must stay pending for as long as this leader responds to queries.
 		if l.shard.leader == l && routing.CertainlyNotDone(err) {
-			l.coordinator.endAttempts([]lease.TransactionID{d.transaction.ID})
+			l.coordinator.endAttempts([]lease.TransactionID{attempt.transaction.ID})
 		}
 		early.done(result, err)
 	})
 }
 
 // isCommitting reports whether an entry that may commit the transaction is proposed, but not yet applied.
-func (d *transactionAttempt) isCommitting() bool {
-	if d.early != nil {
-		return len(d.early.command.GetAcquire().EarlyRound.Votes) > 0
+func (attempt *transactionAttempt) isCommitting() bool {
+	if attempt.early != nil {
+		return len(attempt.early.command.GetAcquire().EarlyRound.Votes) > 0
 	}
-	return d.deciding && d.proposedVerdict == leasepb.Verdict_VERDICT_COMMIT
+	return attempt.deciding && attempt.proposedVerdict == leasepb.Verdict_VERDICT_COMMIT
 }
 
 // followEarlyRound updates the coordinator after the entry of an early round.
 func (c *coordinator) followEarlyRound(id lease.TransactionID) {
 	l := c.leader
-	t, d := l.shard.State.Transaction(id), c.transactionAttempts[id]
+	t, attempt := l.shard.State.Transaction(id), c.transactionAttempts[id]
 	switch {
-	case d == nil || d.early == nil:
+	case attempt == nil || attempt.early == nil:
 	case t == nil: // the entry had another result, or has begun a transaction under another number
 		c.endAttempts([]lease.TransactionID{id})
 	case t.Committed:
-		l.observePhase(phaseDecide, l.now-d.decidedAt)
+		l.observePhase(phaseDecide, l.now-attempt.decidedAt)
 		l.shard.Metrics.decisionCounts[leasepb.Verdict_VERDICT_COMMIT].Add(1)
 		c.delayFinish(t)
 	default:
-		d.continueEarlyRound(t)
+		attempt.continueEarlyRound(t)
 	}
 }
 
 // continueEarlyRound makes the round an ordinary one, and handles what has happened while it had no record.
-func (d *transactionAttempt) continueEarlyRound(t *lease.Transaction) {
-	l, early := d.leader, d.early
-	d.early, d.transaction = nil, t
+func (attempt *transactionAttempt) continueEarlyRound(t *lease.Transaction) {
+	l, early := attempt.leader, attempt.early
+	attempt.early, attempt.transaction = nil, t
 	for i, r := range t.Locks {
-		d.participant(r.Namespace).inHomeGroup = t.IsLocal[i] // a freeze may have taken the namespace away
+		attempt.participant(r.Namespace).inHomeGroup = t.IsLocal[i] // a freeze may have taken the namespace away
 	}
-	d.addHomeVotes()
+	attempt.addHomeVotes()
 	switch {
 	case len(l.coordinator.outcomePromises[t.ID]) > 0:
-		d.proposeWithdrawal()
+		attempt.proposeWithdrawal()
 	case early.refuser != nil:
-		d.handleVote(l.now, early.refuser, early.refusal)
+		attempt.handleVote(l.now, early.refuser, early.refusal)
 	default:
-		d.advanceRound(l.now)
+		attempt.advanceRound(l.now)
 	}
 }
 

@@ -50,9 +50,9 @@ func (l *shardLeader) inFlight(now time.Duration) *shardpb.InFlight {
 		for _, r := range t.Locks {
 			m.Locks = append(m.Locks, &leasepb.LockRef{Namespace: r.Namespace, Lock: r.Lock})
 		}
-		if d := l.coordinator.transactionAttempts[n]; d != nil {
-			m.Round, m.AgeMs = roundNames[d.round], d.age(now).Milliseconds()
-			for _, p := range d.participants {
+		if attempt := l.coordinator.transactionAttempts[n]; attempt != nil {
+			m.Round, m.AgeMs = roundNames[attempt.round], attempt.age(now).Milliseconds()
+			for _, p := range attempt.participants {
 				if !p.hasVoted() {
 					m.WaitingFor = append(m.WaitingFor, p.namespace)
 				}
@@ -66,8 +66,8 @@ func (l *shardLeader) inFlight(now time.Duration) *shardpb.InFlight {
 			break // the queued ones come last: their transactions tell
 		}
 		m := &shardpb.InDoubt{Home: x.Transaction.HomeHash, Number: x.Transaction.Number, Lease: x.Lease[:], Namespace: x.Namespace, Lock: x.Lock, AgeMs: unknownAge}
-		if w := l.participant.intentResolvers[x.Transaction]; w != nil {
-			m.AgeMs = (now - w.firstSeenAt).Milliseconds()
+		if resolver := l.participant.intentResolvers[x.Transaction]; resolver != nil {
+			m.AgeMs = (now - resolver.firstSeenAt).Milliseconds()
 		}
 		v.Intents = append(v.Intents, m)
 	}

@@ -91,12 +91,12 @@ type blockedRequest struct {
 
 // answerRequest answers with the reservedResult if there is one and the caller allows it, else with
 // an error.
-func (h *blockedRequest) answerRequest(mayBeResult bool, err error) {
-	if h.reservedResult != nil && mayBeResult {
-		h.promise.Settle(h.reservedResult, nil)
+func (blocked *blockedRequest) answerRequest(mayBeResult bool, err error) {
+	if blocked.reservedResult != nil && mayBeResult {
+		blocked.promise.Settle(blocked.reservedResult, nil)
 		return
 	}
-	h.promise.Settle(nil, err)
+	blocked.promise.Settle(nil, err)
 }
 
 // newPromise returns a promise that fails with err if the leadership ends before it is settled.
@@ -151,9 +151,9 @@ func (p *participant) evaluateRead(now time.Duration, r *blockedRead) {
 		}
 		queried[x.Transaction] = true
 		r.openQueries++
-		w := p.ensureResolver(now, x.Transaction, x.Lease)
-		w.blockedReads = append(w.blockedReads, r)
-		p.queryStatus(now, w)
+		resolver := p.ensureResolver(now, x.Transaction, x.Lease)
+		resolver.blockedReads = append(resolver.blockedReads, r)
+		p.queryStatus(now, resolver)
 	}
 	if r.openQueries == 0 {
 		answer.settle(r.promise)
@@ -175,54 +175,54 @@ func (p *participant) noteReadAnswer(now time.Duration, r *blockedRead, over boo
 
 // blockRequest lets a request wait for the end of a transaction (R4). With abort, the home
 // group is asked to abort the transaction.
-func (p *participant) blockRequest(now time.Duration, id lease.TransactionID, of lease.ID, h *blockedRequest, abort bool) *routing.Promise {
-	w := p.ensureResolver(now, id, of)
-	h.promise, h.blockedSince = p.leader.newPromise(p.leader.errNotDone()), now
-	w.blockedRequests = append(w.blockedRequests, h)
-	w.wantsAbort = w.wantsAbort || abort
-	p.queryStatus(now, w)
-	p.scheduleResolver(w, h.blockedUntil)
-	return h.promise
+func (p *participant) blockRequest(now time.Duration, id lease.TransactionID, of lease.ID, blocked *blockedRequest, abort bool) *routing.Promise {
+	resolver := p.ensureResolver(now, id, of)
+	blocked.promise, blocked.blockedSince = p.leader.newPromise(p.leader.errNotDone()), now
+	resolver.blockedRequests = append(resolver.blockedRequests, blocked)
+	resolver.wantsAbort = resolver.wantsAbort || abort
+	p.queryStatus(now, resolver)
+	p.scheduleResolver(resolver, blocked.blockedUntil)
+	return blocked.promise
 }
 
 // ensureResolver returns the resolver of a transaction, and creates it if necessary.
 func (p *participant) ensureResolver(now time.Duration, id lease.TransactionID, of lease.ID) *intentResolver {
-	w := p.intentResolvers[id]
-	if w == nil {
-		w = &intentResolver{transactionID: id, leaseID: of, firstSeenAt: now, queryStatusAt: now + statusQueryDelay}
-		p.intentResolvers[id] = w
-		p.resolversByLease[of] = append(p.resolversByLease[of], w)
-		p.scheduleResolver(w, w.queryStatusAt)
+	resolver := p.intentResolvers[id]
+	if resolver == nil {
+		resolver = &intentResolver{transactionID: id, leaseID: of, firstSeenAt: now, queryStatusAt: now + statusQueryDelay}
+		p.intentResolvers[id] = resolver
+		p.resolversByLease[of] = append(p.resolversByLease[of], resolver)
+		p.scheduleResolver(resolver, resolver.queryStatusAt)
 	}
-	return w
+	return resolver
 }
 
-func (p *participant) removeResolver(w *intentResolver) {
-	delete(p.intentResolvers, w.transactionID)
-	if p.resolversByLease[w.leaseID] = slices.DeleteFunc(p.resolversByLease[w.leaseID], func(o *intentResolver) bool { return o == w }); len(p.resolversByLease[w.leaseID]) == 0 {
-		delete(p.resolversByLease, w.leaseID)
+func (p *participant) removeResolver(resolver *intentResolver) {
+	delete(p.intentResolvers, resolver.transactionID)
+	if p.resolversByLease[resolver.leaseID] = slices.DeleteFunc(p.resolversByLease[resolver.leaseID], func(o *intentResolver) bool { return o == resolver }); len(p.resolversByLease[resolver.leaseID]) == 0 {
+		delete(p.resolversByLease, resolver.leaseID)
 	}
-	p.dueResolvers.Delete(w)
+	p.dueResolvers.Delete(resolver)
 	if len(p.intentResolvers) == 0 { // else resolveDueIntents measures the others soon
 		p.leader.shard.Metrics.oldestIntent.Store(0)
 	}
 }
 
 // scheduleResolver schedules a resolver for a time, unless it is scheduled earlier.
-func (p *participant) scheduleResolver(w *intentResolver, at time.Duration) {
-	if w.resolveAt != 0 && w.resolveAt <= at || p.intentResolvers[w.transactionID] != w {
+func (p *participant) scheduleResolver(resolver *intentResolver, at time.Duration) {
+	if resolver.resolveAt != 0 && resolver.resolveAt <= at || p.intentResolvers[resolver.transactionID] != resolver {
 		return
 	}
-	p.dueResolvers.Delete(w)
-	w.resolveAt = max(at, 1)
-	p.dueResolvers.Set(w)
-	p.scheduleResolving(w.resolveAt)
+	p.dueResolvers.Delete(resolver)
+	resolver.resolveAt = max(at, 1)
+	p.dueResolvers.Set(resolver)
+	p.scheduleResolving(resolver.resolveAt)
 }
 
 // noteReserved records that a transaction which was queued here has intents now.
-func (p *participant) noteReserved(now time.Duration, w *intentResolver) {
-	w.firstSeenAt, w.queryStatusAt = now, min(w.queryStatusAt, now+statusQueryDelay)
-	p.scheduleResolver(w, w.queryStatusAt)
+func (p *participant) noteReserved(now time.Duration, resolver *intentResolver) {
+	resolver.firstSeenAt, resolver.queryStatusAt = now, min(resolver.queryStatusAt, now+statusQueryDelay)
+	p.scheduleResolver(resolver, resolver.queryStatusAt)
 }
 
 func (p *participant) scheduleResolving(at time.Duration) {
@@ -230,24 +230,24 @@ func (p *participant) scheduleResolving(at time.Duration) {
 }
 
 // queryStatus asks the home group for the outcome, unless a query is in flight.
-func (p *participant) queryStatus(now time.Duration, w *intentResolver) {
-	if w.queryInFlight || p.leader.shard.State.OwnsHash(w.transactionID.HomeHash) {
+func (p *participant) queryStatus(now time.Duration, resolver *intentResolver) {
+	if resolver.queryInFlight || p.leader.shard.State.OwnsHash(resolver.transactionID.HomeHash) {
 		return
 	}
-	w.queryInFlight = true
-	readers := w.blockedReads
-	w.blockedReads = nil
-	q := &shardpb.TransactionQuery{Home: w.transactionID.HomeHash, Number: w.transactionID.Number, Abort: w.wantsAbort}
+	resolver.queryInFlight = true
+	readers := resolver.blockedReads
+	resolver.blockedReads = nil
+	q := &shardpb.TransactionQuery{Home: resolver.transactionID.HomeHash, Number: resolver.transactionID.Number, Abort: resolver.wantsAbort}
 	p.leader.shard.Metrics.statusQueries.Add(1)
-	p.leader.sendMessage(w.transactionID.HomeHash, routing.Message{Query: q}, participantTimeout, func(heardAt time.Duration, answer *shardpb.TransactionOutcome, _ error) {
-		w.queryInFlight = false
-		p.handleStatus(heardAt, now, w, readers, answer)
+	p.leader.sendMessage(resolver.transactionID.HomeHash, routing.Message{Query: q}, participantTimeout, func(heardAt time.Duration, answer *shardpb.TransactionOutcome, _ error) {
+		resolver.queryInFlight = false
+		p.handleStatus(heardAt, now, resolver, readers, answer)
 	})
 }
 
 // statusQueryInterval returns the time between two status queries for a pending transaction.
-func (p *participant) statusQueryInterval(w *intentResolver) time.Duration {
-	if p.leader.shard.State.HasIntents(w.transactionID, w.leaseID) {
+func (p *participant) statusQueryInterval(resolver *intentResolver) time.Duration {
+	if p.leader.shard.State.HasIntents(resolver.transactionID, resolver.leaseID) {
 		return statusQueryDelay
 	}
 	return queuedQueryInterval
@@ -256,30 +256,30 @@ func (p *participant) statusQueryInterval(w *intentResolver) time.Duration {
 // handleStatus handles the home group's answer to the query that was sent at asked. The answer is
 // nil if the home group did not reply. If the transaction has ended, handleStatus proposes the
 // Finish commands.
-func (p *participant) handleStatus(now, asked time.Duration, w *intentResolver, readers []*blockedRead, o *shardpb.TransactionOutcome) {
+func (p *participant) handleStatus(now, asked time.Duration, resolver *intentResolver, readers []*blockedRead, o *shardpb.TransactionOutcome) {
 	if o.GetOutcome() == shardpb.Outcome_OUTCOME_PENDING {
-		w.lastPendingAt, w.retries = asked, 0
+		resolver.lastPendingAt, resolver.retries = asked, 0
 		for _, r := range readers {
 			p.noteReadAnswer(now, r, false)
 		}
-		w.queryStatusAt = now + p.statusQueryInterval(w)
-		if len(w.blockedReads) > 0 || w.wantsAbort { // reads that arrived during the query
-			p.queryStatus(now, w)
+		resolver.queryStatusAt = now + p.statusQueryInterval(resolver)
+		if len(resolver.blockedReads) > 0 || resolver.wantsAbort { // reads that arrived during the query
+			p.queryStatus(now, resolver)
 		}
-		p.scheduleResolver(w, w.queryStatusAt)
+		p.scheduleResolver(resolver, resolver.queryStatusAt)
 		return
 	}
-	w.blockedReads = append(readers, w.blockedReads...)
-	w.queryStatusAt = now + retryPause(w.retries) // in case the Finish is not applied
-	w.retries++
-	p.scheduleResolver(w, w.queryStatusAt)
+	resolver.blockedReads = append(readers, resolver.blockedReads...)
+	resolver.queryStatusAt = now + retryPause(resolver.retries) // in case the Finish is not applied
+	resolver.retries++
+	p.scheduleResolver(resolver, resolver.queryStatusAt)
 	if o == nil {
 		return
 	}
-	for _, namespace := range p.leader.shard.State.ReservedNamespaces(w.transactionID, w.leaseID) {
-		p.leader.proposeCommand(finishCommand(w.transactionID, w.leaseID, namespace, o), func(error) {})
+	for _, namespace := range p.leader.shard.State.ReservedNamespaces(resolver.transactionID, resolver.leaseID) {
+		p.leader.proposeCommand(finishCommand(resolver.transactionID, resolver.leaseID, namespace, o), func(error) {})
 	}
-	p.unblockIfSettled(now, w)
+	p.unblockIfSettled(now, resolver)
 }
 
 // finishCommand returns the command that carries out the outcome of a transaction in a namespace.
@@ -298,15 +298,15 @@ func finishCommand(id lease.TransactionID, of lease.ID, namespace string, o *sha
 
 // unblockIfSettled removes the resolver of a transaction without intents and queue entries
 // in this group, and answers the requests that it blocked.
-func (p *participant) unblockIfSettled(now time.Duration, w *intentResolver) {
-	if len(p.leader.shard.State.ReservedNamespaces(w.transactionID, w.leaseID)) > 0 {
+func (p *participant) unblockIfSettled(now time.Duration, resolver *intentResolver) {
+	if len(p.leader.shard.State.ReservedNamespaces(resolver.transactionID, resolver.leaseID)) > 0 {
 		return
 	}
-	p.removeResolver(w)
-	for _, h := range w.blockedRequests {
-		h.answerRequest(!h.isPrepare, routing.ErrSettled)
+	p.removeResolver(resolver)
+	for _, blocked := range resolver.blockedRequests {
+		blocked.answerRequest(!blocked.isPrepare, routing.ErrSettled)
 	}
-	for _, r := range w.blockedReads {
+	for _, r := range resolver.blockedReads {
 		p.noteReadAnswer(now, r, true)
 	}
 }
@@ -320,33 +320,33 @@ func (p *participant) resolveDueIntents() {
 	p.nextResolveAt = 0
 	p.endOverdueReads()
 	var due []*intentResolver
-	for w, some := p.dueResolvers.Min(); some && w.resolveAt <= p.leader.now; w, some = p.dueResolvers.Min() {
-		p.dueResolvers.Delete(w)
-		w.resolveAt = 0
-		due = append(due, w)
+	for resolver, some := p.dueResolvers.Min(); some && resolver.resolveAt <= p.leader.now; resolver, some = p.dueResolvers.Min() {
+		p.dueResolvers.Delete(resolver)
+		resolver.resolveAt = 0
+		due = append(due, resolver)
 	}
-	for _, w := range due {
-		w.blockedRequests = slices.DeleteFunc(w.blockedRequests, func(h *blockedRequest) bool {
-			if h.blockedUntil <= p.leader.now {
+	for _, resolver := range due {
+		resolver.blockedRequests = slices.DeleteFunc(resolver.blockedRequests, func(blocked *blockedRequest) bool {
+			if blocked.blockedUntil <= p.leader.now {
 				// Unless the home group has confirmed that the transaction was pending after the
 				// request arrived, the request fails as unavailable (R4).
-				h.answerRequest(w.lastPendingAt >= h.blockedSince || p.leader.shard.State.OwnsHash(w.transactionID.HomeHash), routing.ErrReserved)
+				blocked.answerRequest(resolver.lastPendingAt >= blocked.blockedSince || p.leader.shard.State.OwnsHash(resolver.transactionID.HomeHash), routing.ErrReserved)
 				return true
 			}
-			p.scheduleResolver(w, h.blockedUntil)
+			p.scheduleResolver(resolver, blocked.blockedUntil)
 			return false
 		})
-		if p.leader.shard.State.OwnsHash(w.transactionID.HomeHash) || w.queryInFlight {
+		if p.leader.shard.State.OwnsHash(resolver.transactionID.HomeHash) || resolver.queryInFlight {
 			continue // the end is an entry of this group, or the answer schedules the resolver
 		}
-		if w.queryStatusAt <= p.leader.now {
-			w.queryStatusAt = p.leader.now + p.statusQueryInterval(w)
-			p.queryStatus(p.leader.now, w)
+		if resolver.queryStatusAt <= p.leader.now {
+			resolver.queryStatusAt = p.leader.now + p.statusQueryInterval(resolver)
+			p.queryStatus(p.leader.now, resolver)
 		}
-		p.scheduleResolver(w, max(w.queryStatusAt, p.leader.now+resolverGranularity))
+		p.scheduleResolver(resolver, max(resolver.queryStatusAt, p.leader.now+resolverGranularity))
 	}
-	if w, some := p.dueResolvers.Min(); some {
-		p.scheduleResolving(w.resolveAt)
+	if resolver, some := p.dueResolvers.Min(); some {
+		p.scheduleResolving(resolver.resolveAt)
 	}
 	p.leader.shard.Metrics.oldestIntent.Store(int64(p.oldestIntent()))
 }
@@ -358,8 +358,8 @@ func (p *participant) oldestIntent() (oldest time.Duration) {
 		if x.Token == 0 {
 			break // queued Prepares come last
 		}
-		if w := p.intentResolvers[x.Transaction]; w != nil && !p.leader.shard.State.OwnsHash(x.Transaction.HomeHash) && (oldest == 0 || w.firstSeenAt < oldest) {
-			oldest = w.firstSeenAt
+		if resolver := p.intentResolvers[x.Transaction]; resolver != nil && !p.leader.shard.State.OwnsHash(x.Transaction.HomeHash) && (oldest == 0 || resolver.firstSeenAt < oldest) {
+			oldest = resolver.firstSeenAt
 		}
 	}
 	return oldest
@@ -378,12 +378,12 @@ func (p *participant) endOverdueReads() {
 		return r.promise.IsSettled
 	})
 	for _, id := range sortedLeases(p.leader.coordinator.blockedOnTermination) {
-		p.leader.coordinator.blockedOnTermination[id] = slices.DeleteFunc(p.leader.coordinator.blockedOnTermination[id], func(h *blockedRequest) bool {
-			if h.blockedUntil > p.leader.now {
-				p.scheduleResolving(h.blockedUntil)
+		p.leader.coordinator.blockedOnTermination[id] = slices.DeleteFunc(p.leader.coordinator.blockedOnTermination[id], func(blocked *blockedRequest) bool {
+			if blocked.blockedUntil > p.leader.now {
+				p.scheduleResolving(blocked.blockedUntil)
 				return false
 			}
-			h.promise.Settle(nil, routing.ErrLeaderChanged)
+			blocked.promise.Settle(nil, routing.ErrLeaderChanged)
 			return true
 		})
 		if len(p.leader.coordinator.blockedOnTermination[id]) == 0 {
@@ -407,8 +407,8 @@ func (p *participant) trackIntents(now time.Duration, cmd *leasepb.Command, o *l
 		}
 		of = holder // an earlier round of the transaction was in the queue
 	case *leasepb.Command_Finish:
-		if w := p.intentResolvers[lease.TransactionIDOf(op.Finish.Transaction)]; w != nil {
-			p.unblockIfSettled(now, w)
+		if resolver := p.intentResolvers[lease.TransactionIDOf(op.Finish.Transaction)]; resolver != nil {
+			p.unblockIfSettled(now, resolver)
 		}
 		return
 	case *leasepb.Command_EndLostLeases:
@@ -428,8 +428,8 @@ func (p *participant) trackIntents(now time.Duration, cmd *leasepb.Command, o *l
 	}
 	some := slices.Clone(p.resolversByLease[of])
 	for _, id := range o.DecidedTransactions {
-		if w := p.intentResolvers[id]; w != nil && w.leaseID != of {
-			some = append(some, w)
+		if resolver := p.intentResolvers[id]; resolver != nil && resolver.leaseID != of {
+			some = append(some, resolver)
 		}
 	}
 	p.unblockSettled(now, some)
@@ -438,8 +438,8 @@ func (p *participant) trackIntents(now time.Duration, cmd *leasepb.Command, o *l
 // unblockSettled calls unblockIfSettled for resolvers, ordered by transaction.
 func (p *participant) unblockSettled(now time.Duration, some []*intentResolver) {
 	slices.SortFunc(some, func(a, b *intentResolver) int { return a.transactionID.Compare(b.transactionID) })
-	for _, w := range some {
-		p.unblockIfSettled(now, w)
+	for _, resolver := range some {
+		p.unblockIfSettled(now, resolver)
 	}
 }
 
@@ -451,20 +451,20 @@ func (c *coordinator) answerStatusQuery(q *shardpb.TransactionQuery) queryReply 
 		return queryReply{err: lease.ErrWrongGroup}
 	}
 	id := lease.TransactionID{HomeHash: q.Home, Number: q.Number}
-	t, d := c.leader.shard.State.Transaction(id), c.transactionAttempts[id]
+	t, attempt := c.leader.shard.State.Transaction(id), c.transactionAttempts[id]
 	switch {
-	case d != nil && d.early != nil: // it has no record yet, and can still commit (R44)
+	case attempt != nil && attempt.early != nil: // it has no record yet, and can still commit (R44)
 		if q.Abort {
-			d.proposeAcquire(nil) // continueEarlyRound aborts it
+			attempt.proposeAcquire(nil) // continueEarlyRound aborts it
 		}
 	case t == nil || t.Committed:
 		return queryReply{message: c.transactionOutcome(t)}
-	case d == nil: // no attempt coordinates it
+	case attempt == nil: // no attempt coordinates it
 		c.leader.proposeCommand(&leasepb.Command{Op: &leasepb.Command_Decide{Decide: &leasepb.Decide{
 			Transaction: t.ID.Message(), Verdict: leasepb.Verdict_VERDICT_ABORT,
 		}}}, func(error) {})
-	case q.Abort && !d.deciding:
-		d.proposeWithdrawal()
+	case q.Abort && !attempt.deciding:
+		attempt.proposeWithdrawal()
 	}
 	if !q.Abort {
 		return queryReply{message: &shardpb.TransactionOutcome{Outcome: shardpb.Outcome_OUTCOME_PENDING}}
@@ -490,9 +490,9 @@ func (c *coordinator) transactionOutcome(t *lease.Transaction) *shardpb.Transact
 func (p *participant) startResolvers() {
 	for x := range p.leader.shard.State.Intents {
 		if !p.leader.shard.State.OwnsHash(x.Transaction.HomeHash) {
-			w := p.ensureResolver(p.leader.now, x.Transaction, x.Lease)
-			w.queryStatusAt = p.leader.now
-			p.scheduleResolver(w, p.leader.now)
+			resolver := p.ensureResolver(p.leader.now, x.Transaction, x.Lease)
+			resolver.queryStatusAt = p.leader.now
+			p.scheduleResolver(resolver, p.leader.now)
 		}
 	}
 }

@@ -65,30 +65,30 @@ func (c *coordinator) resumeRound(t *lease.Transaction) {
 // A round waits without a time limit only while it has no intents. The new coordinator does not know whether it has
 // any, and silence after a queueing Prepare would not tell: the Prepare may be queued, or its group may be down. A
 // refusal of the probe proves that the round has not passed this namespace. Without a response, it restarts.
-func (d *transactionAttempt) probeNamespace(p *participantNamespace) {
-	d.probedParticipant = p
-	d.sendPrepare(p, 0, false)
+func (attempt *transactionAttempt) probeNamespace(p *participantNamespace) {
+	attempt.probedParticipant = p
+	attempt.sendPrepare(p, 0, false)
 }
 
 // remainingPatience returns for how long the round may still wait with intents.
-func (d *transactionAttempt) remainingPatience(now time.Duration) time.Duration {
-	if d.reservedAt == 0 {
-		return d.patience
+func (attempt *transactionAttempt) remainingPatience(now time.Duration) time.Duration {
+	if attempt.reservedAt == 0 {
+		return attempt.patience
 	}
-	return max(0, d.reservedAt+d.patience-now)
+	return max(0, attempt.reservedAt+attempt.patience-now)
 }
 
 // checkpointDueAt returns when the times of the round should be written next, or 0 if they need not be. All results
 // are multiples of the interval, so that many rounds share an entry and a wake-up.
-func (d *transactionAttempt) checkpointDueAt() time.Duration {
-	if d.deciding || d.round == roundAtOnce {
+func (attempt *transactionAttempt) checkpointDueAt() time.Duration {
+	if attempt.deciding || attempt.round == roundAtOnce {
 		return 0
 	}
 	var pause time.Duration
-	if d.reservedAt == 0 {
-		pause = d.age(d.checkpointedAt) / unrecordedAgeDivisor
+	if attempt.reservedAt == 0 {
+		pause = attempt.age(attempt.checkpointedAt) / unrecordedAgeDivisor
 	}
-	return (d.checkpointedAt + pause).Truncate(roundCheckpointInterval) + roundCheckpointInterval
+	return (attempt.checkpointedAt + pause).Truncate(roundCheckpointInterval) + roundCheckpointInterval
 }
 
 // wakeAttempts continues the transactions that have paused or waited for long enough, and proposes the checkpoints

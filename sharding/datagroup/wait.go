@@ -34,87 +34,87 @@ func newWaitingRequests(l *shardLeader) waitingRequests {
 // adoptWaitingAttempts makes a detached pendingAcquire for each queue entry that has none. Their
 // requests were sent to an earlier leader or to another group, and the serving nodes will
 // send them again to this leader.
-func (q *waitingRequests) adoptWaitingAttempts(now time.Duration) {
-	for w := range q.leader.shard.State.WaitingAttempts {
-		if q.queuedRequests[w.Attempt] != nil {
+func (waiting *waitingRequests) adoptWaitingAttempts(now time.Duration) {
+	for w := range waiting.leader.shard.State.WaitingAttempts {
+		if waiting.queuedRequests[w.Attempt] != nil {
 			continue
 		}
-		q.queuedRequests[w.Attempt] = &pendingAcquire{leader: q.leader, waitingAttempt: w, waitingSince: now}
+		waiting.queuedRequests[w.Attempt] = &pendingAcquire{leader: waiting.leader, waitingAttempt: w, waitingSince: now}
 		if !w.IsPrepare {
-			q.grace.cancelWaitAfter(q.grace.afterTakeover(), w)
+			waiting.grace.cancelWaitAfter(waiting.grace.afterTakeover(), w)
 		}
 	}
-	q.grace.startTimers(now)
+	waiting.grace.startTimers(now)
 }
 
 // failAll fails the requests, ordered by attempt: the order of a map would differ from run to run.
-func (q *waitingRequests) failAll(err error) {
-	for _, a := range slices.SortedFunc(maps.Keys(q.queuedRequests), compareAttempts) {
-		q.queuedRequests[a].Settle(nil, err)
+func (waiting *waitingRequests) failAll(err error) {
+	for _, a := range slices.SortedFunc(maps.Keys(waiting.queuedRequests), compareAttempts) {
+		waiting.queuedRequests[a].Settle(nil, err)
 	}
 }
 
 // enqueueRequest returns the request of an acquire or a Prepare that a later entry will answer.
-func (q *waitingRequests) enqueueRequest(now time.Duration, cmd *leasepb.Command, o *lease.Outcome) *pendingAcquire {
+func (waiting *waitingRequests) enqueueRequest(now time.Duration, cmd *leasepb.Command, o *lease.Outcome) *pendingAcquire {
 	attempt := attemptID(o.Result.Attempt)
-	if before := q.queuedRequests[attempt]; before != nil {
+	if before := waiting.queuedRequests[attempt]; before != nil {
 		before.Settle(nil, routing.ErrLeaderChanged) // every request gets an answer, also an earlier send
 	}
-	w := &pendingAcquire{leader: q.leader, waitingSince: now, hasKey: cmd.Key != nil}
-	q.queuedRequests[attempt] = w
-	q.grace.reattach(now, attempt)
+	pending := &pendingAcquire{leader: waiting.leader, waitingSince: now, hasKey: cmd.Key != nil}
+	waiting.queuedRequests[attempt] = pending
+	waiting.grace.reattach(now, attempt)
 	if p := cmd.GetPrepare(); p != nil {
-		q.replaceEarlierPrepares(w, p)
-		return w
+		waiting.replaceEarlierPrepares(pending, p)
+		return pending
 	}
 	for i := range o.Timers {
 		if id := &o.Timers[i].ID; id.Kind == lease.TimerWait && timerAttemptID(*id) == attempt {
-			w.waitingAttempt = lease.WaitingAttempt{
+			pending.waitingAttempt = lease.WaitingAttempt{
 				Attempt: attempt, SendCount: o.Result.Attempt.GetSendCount(),
 				Lease: id.Lease, Namespace: id.Namespace, Lock: id.Lock,
 			}
 		}
 	}
 	if len(cmd.HeldLeases) > 0 {
-		q.heldLeases[attempt] = &holdingWaiter{
-			lease: w.waitingAttempt.Lease, held: cmd.HeldLeases, isTransaction: o.Result.Transaction != nil,
+		waiting.heldLeases[attempt] = &holdingWaiter{
+			lease: pending.waitingAttempt.Lease, held: cmd.HeldLeases, isTransaction: o.Result.Transaction != nil,
 		}
 	}
-	return w
+	return pending
 }
 
-// replaceEarlierPrepares makes w the only attempt of its queued Prepare. The others are from earlier coordinators
+// replaceEarlierPrepares makes pending the only attempt of its queued Prepare. The others are from earlier coordinators
 // of the transaction, and would otherwise accumulate.
-func (q *waitingRequests) replaceEarlierPrepares(w *pendingAcquire, p *leasepb.Prepare) {
-	w.intentResolver = q.leader.participant.intentResolvers[lease.TransactionIDOf(p.Transaction)]
-	for _, queued := range q.leader.shard.State.AttemptsOfPrepare(p) {
+func (waiting *waitingRequests) replaceEarlierPrepares(pending *pendingAcquire, p *leasepb.Prepare) {
+	pending.intentResolver = waiting.leader.participant.intentResolvers[lease.TransactionIDOf(p.Transaction)]
+	for _, queued := range waiting.leader.shard.State.AttemptsOfPrepare(p) {
 		if queued.Attempt == attemptID(p.Acquire.Attempt) {
-			w.waitingAttempt = queued
+			pending.waitingAttempt = queued
 		} else {
-			q.grace.cancelWaitAfter(&detachment{reason: leasepb.CancelReason_CANCEL_NODE_GONE}, queued)
+			waiting.grace.cancelWaitAfter(&detachment{reason: leasepb.CancelReason_CANCEL_NODE_GONE}, queued)
 		}
 	}
 }
 
 // noteGrantedSend reattaches an attempt whose later send has found its grant.
-func (q *waitingRequests) noteGrantedSend(now time.Duration, cmd *leasepb.Command, r *leasepb.Result) {
+func (waiting *waitingRequests) noteGrantedSend(now time.Duration, cmd *leasepb.Command, r *leasepb.Result) {
 	op := cmd.GetAcquire()
 	if op == nil || r.Code != leasepb.Code_OK {
 		return
 	}
 	a := attemptID(op.Attempt)
-	d := q.grace.detachments[a]
+	d := waiting.grace.detachments[a]
 	if d != nil && d.grantedAt != 0 && op.Attempt.GetSendCount() > d.cancel.GetCancel().Attempt.SendCount {
-		q.grace.reattach(now, a)
+		waiting.grace.reattach(now, a)
 	}
 }
 
 // takeOwnResult gives a command its final result if its entry has queued it and ended its wait too, as
 // after a resize or a return to its place (R43). No later entry would answer it.
-func (q *waitingRequests) takeOwnResult(o *lease.Outcome) {
+func (waiting *waitingRequests) takeOwnResult(o *lease.Outcome) {
 	own := attemptID(o.Result.Attempt)
 	i := slices.IndexFunc(o.AttemptResults, func(a lease.AttemptResult) bool { return a.Attempt == own })
-	if i >= 0 && o.Result.Code == leasepb.Code_QUEUED && q.queuedRequests[own] == nil {
+	if i >= 0 && o.Result.Code == leasepb.Code_QUEUED && waiting.queuedRequests[own] == nil {
 		o.Result = o.AttemptResults[i].Result()
 		o.AttemptResults = slices.Delete(o.AttemptResults, i, i+1)
 	}
@@ -123,8 +123,8 @@ func (q *waitingRequests) takeOwnResult(o *lease.Outcome) {
 // answerRequests responds to the waiting attempts that an entry has granted or ended, and forgets them. A grant gets
 // the time that it has waited. If an attempt has no open call, takeBackUndelivered decides whether its grant stays
 // (R13). proposed is when this leader appended the entry.
-func (q *waitingRequests) answerRequests(now, proposed time.Duration, o *lease.Outcome) {
-	q.grace.startTimers(now)
+func (waiting *waitingRequests) answerRequests(now, proposed time.Duration, o *lease.Outcome) {
+	waiting.grace.startTimers(now)
 	var grants []answeredGrant
 	var keyed []keyedResponse
 	if key := o.Result.NewKey; key != nil && len(o.AttemptResults) > 0 {
@@ -132,57 +132,57 @@ func (q *waitingRequests) answerRequests(now, proposed time.Duration, o *lease.O
 		grants = append(grants, answeredGrant{keyIndex: key.Index})
 		keyed = append(keyed, keyedResponse{result: o.Result})
 	}
-	marker := q.leader.newGrantMarker(proposed, o)
+	marker := waiting.leader.newGrantMarker(proposed, o)
 	for i := range o.AttemptResults {
 		a := &o.AttemptResults[i]
-		w, r, detached := q.queuedRequests[a.Attempt], a.Result(), q.grace.remove(a.Attempt)
-		if w == nil { // the same entry brought the queue entry here and ended it
-			w, detached = &pendingAcquire{leader: q.leader, waitingSince: now}, q.grace.afterTakeover()
+		pending, r, detached := waiting.queuedRequests[a.Attempt], a.Result(), waiting.grace.remove(a.Attempt)
+		if pending == nil { // the same entry brought the queue entry here and ended it
+			pending, detached = &pendingAcquire{leader: waiting.leader, waitingSince: now}, waiting.grace.afterTakeover()
 		}
-		delete(q.queuedRequests, a.Attempt)
-		delete(q.heldLeases, a.Attempt)
+		delete(waiting.queuedRequests, a.Attempt)
+		delete(waiting.heldLeases, a.Attempt)
 		if r.Code == leasepb.Code_WRONG_GROUP {
-			w.Settle(nil, routing.ErrNamespaceMoving)
+			pending.Settle(nil, routing.ErrNamespaceMoving)
 			continue
 		}
-		q.leader.completeResult(now, r)
+		waiting.leader.completeResult(now, r)
 		if r.Code == leasepb.Code_OK {
 			// WaitedMs lets the client count the TTL from the grant instead of from its
 			// request. It must not reach beyond the proposal: a new leader starts the TTL
 			// at its election, which can be any moment after that (S3). The TTL of a
 			// one-shot lease that was already running did not wait for this grant.
 			if a.IsFirstGrant() || !r.OneShot {
-				r.WaitedMs = max(0, proposed-w.waitingSince).Milliseconds()
+				r.WaitedMs = max(0, proposed-pending.waitingSince).Milliseconds()
 			}
 			if detached == nil {
 				marker.mark(a, r)
 			}
-			if w.intentResolver != nil {
-				q.leader.participant.noteReserved(now, w.intentResolver)
+			if pending.intentResolver != nil {
+				waiting.leader.participant.noteReserved(now, pending.intentResolver)
 			}
 			if !a.IsVote() && (detached != nil || r.NewKey != nil) {
 				grants = append(grants, newAnsweredGrant(a.Attempt, a.SendCount, r, detached))
 			}
 		}
 		if r.NewKey != nil && detached == nil {
-			keyed = append(keyed, keyedResponse{result: r, request: w})
+			keyed = append(keyed, keyedResponse{result: r, request: pending})
 			continue
 		}
-		w.Settle(withoutNewKey(r), nil)
+		pending.Settle(withoutNewKey(r), nil)
 	}
 	respondToKeyed(keyed)
-	q.takeBackUndelivered(now, grants)
+	waiting.takeBackUndelivered(now, grants)
 }
 
 // cancelRemoteGrants continues an applied Cancel in the other groups in which the acquire may have locks.
 // The answer comes when they have applied it.
-func (q *waitingRequests) cancelRemoteGrants(cmd *leasepb.Cancel, r *leasepb.Result) *routing.Promise {
+func (waiting *waitingRequests) cancelRemoteGrants(cmd *leasepb.Cancel, r *leasepb.Result) *routing.Promise {
 	r.Attempt = cmp.Or(r.Attempt, cmd.Attempt) // the result names the recipient of a keyed grant
-	d, cancels := q.leader.newPromise(routing.ErrLeaderChanged), lease.UndoGrant(r, false, q.leader.shard.requests.WallClock().UnixMilli())
+	d, cancels := waiting.leader.newPromise(routing.ErrLeaderChanged), lease.UndoGrant(r, false, waiting.leader.shard.requests.WallClock().UnixMilli())
 	open := len(cancels)
 	for _, cancel := range cancels {
 		to, m := lease.HashNamespace(cancel.GetCancel().Lock.Namespace), routing.Message{Command: cancel}
-		q.leader.sendMessage(to, m, routing.GoneWithin, func(_ time.Duration, r *leasepb.Result, err error) {
+		waiting.leader.sendMessage(to, m, routing.GoneWithin, func(_ time.Duration, r *leasepb.Result, err error) {
 			if r.GetCode() == leasepb.Code_RESERVED { // no leader was there to wait for the intent, so the lock stays
 				err = routing.ErrLeaderChanged
 			}

@@ -19,8 +19,8 @@ type grantMarker struct {
 
 func (l *shardLeader) newGrantMarker(proposed time.Duration, o *lease.Outcome) (m grantMarker) {
 	for _, id := range o.DecidedTransactions {
-		if d := l.coordinator.transactionAttempts[id]; d != nil {
-			m.transactionAge = max(0, d.age(proposed))
+		if attempt := l.coordinator.transactionAttempts[id]; attempt != nil {
+			m.transactionAge = max(0, attempt.age(proposed))
 		}
 	}
 	return m

@@ -29,20 +29,24 @@ type pendingAcquire struct {
 }
 
 // Abandon notes that the serving node has closed the call.
-func (w *pendingAcquire) Abandon() { w.detach(w.leader.waiting.grace.afterClosedCall(w.hasKey)) }
+func (pending *pendingAcquire) Abandon() {
+	pending.detach(pending.leader.waiting.grace.afterClosedCall(pending.hasKey))
+}
 
 // LoseLink notes that the link to the serving node is lost. That node may send the request again.
-func (w *pendingAcquire) LoseLink() { w.detach(w.leader.waiting.grace.afterLostLink()) }
+func (pending *pendingAcquire) LoseLink() {
+	pending.detach(pending.leader.waiting.grace.afterLostLink())
+}
 
 // detach begins the grace period d of an acquire that still waits and has lost its call. A Prepare gets none.
-func (w *pendingAcquire) detach(d *detachment) {
+func (pending *pendingAcquire) detach(d *detachment) {
 	switch {
-	case w.IsSettled:
-	case !w.waitingAttempt.IsPrepare:
-		w.leader.waiting.grace.cancelWaitAfter(d, w.waitingAttempt)
-	case w.intentResolver != nil:
+	case pending.IsSettled:
+	case !pending.waitingAttempt.IsPrepare:
+		pending.leader.waiting.grace.cancelWaitAfter(d, pending.waitingAttempt)
+	case pending.intentResolver != nil:
 		// A Prepare ends with its transaction, and outlasts the coordinator that sent it. The transaction
 		// may be over, so query the home group soon (R12).
-		w.leader.participant.noteReserved(w.leader.now, w.intentResolver)
+		pending.leader.participant.noteReserved(pending.leader.now, pending.intentResolver)
 	}
 }

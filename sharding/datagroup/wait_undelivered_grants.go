@@ -37,7 +37,7 @@ func newAnsweredGrant(a lease.AttemptID, sendCount uint64, r *leasepb.Result, d 
 // takeBackUndelivered schedules the Cancels of the grants that an entry has made to detached attempts. Attempts
 // with the same key have one client. Their grant stays if one of them was attached, and otherwise until the
 // last grace period ends.
-func (q *waitingRequests) takeBackUndelivered(now time.Duration, grants []answeredGrant) {
+func (waiting *waitingRequests) takeBackUndelivered(now time.Duration, grants []answeredGrant) {
 	lastOfKey := make(map[uint64]*answeredGrant)
 	for i := range grants {
 		if g := &grants[i]; g.keyIndex != 0 && g.outlasts(lastOfKey[g.keyIndex]) {
@@ -49,8 +49,8 @@ func (q *waitingRequests) takeBackUndelivered(now time.Duration, grants []answer
 		if g.detachment == nil || g.keyIndex != 0 && lastOfKey[g.keyIndex] != g {
 			continue
 		}
-		if cancel := q.cancelOfGrant(g); cancel != nil {
-			q.grace.takeBackAfter(*g.detachment, g.attempt, cancel, now)
+		if cancel := waiting.cancelOfGrant(g); cancel != nil {
+			waiting.grace.takeBackAfter(*g.detachment, g.attempt, cancel, now)
 		}
 	}
 }
@@ -97,24 +97,24 @@ func withoutNewKey(r *leasepb.Result) *leasepb.Result {
 
 // callerGone takes back the locks that a command was granted after its caller had closed the call or, without
 // isClosed, after the link to the caller's node was lost.
-func (q *waitingRequests) callerGone(command []byte, r *leasepb.Result, isClosed bool) {
+func (waiting *waitingRequests) callerGone(command []byte, r *leasepb.Result, isClosed bool) {
 	cmd, err := lease.DecodeCommand(command)
 	op := cmd.GetAcquire()
 	if err != nil || op == nil || r.Code != leasepb.Code_OK {
 		return
 	}
-	d := q.grace.afterLostLink()
+	d := waiting.grace.afterLostLink()
 	if isClosed {
-		d = q.grace.afterClosedCall(cmd.Key != nil)
+		d = waiting.grace.afterClosedCall(cmd.Key != nil)
 	}
 	g := newAnsweredGrant(attemptID(op.Attempt), op.Attempt.GetSendCount(), r, d)
-	if cancel := q.cancelOfGrant(&g); cancel != nil {
-		q.grace.takeBackAfter(*d, g.attempt, cancel, q.leader.now)
+	if cancel := waiting.cancelOfGrant(&g); cancel != nil {
+		waiting.grace.takeBackAfter(*d, g.attempt, cancel, waiting.leader.now)
 	}
 }
 
 // cancelOfGrant returns the Cancel that takes back an undelivered grant, or nil if the grant must stay.
-func (q *waitingRequests) cancelOfGrant(g *answeredGrant) *leasepb.Command {
+func (waiting *waitingRequests) cancelOfGrant(g *answeredGrant) *leasepb.Command {
 	r := g.result
 	if r.HasIdempotencyKey && r.NewKey == nil {
 		return nil // a replay, whose first response may have been delivered

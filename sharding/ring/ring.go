@@ -66,12 +66,12 @@ func New(weights []GroupWeight) *Ring {
 // FromSegments returns a ring in which neighbouring segments of one group are merged.
 func FromSegments(arcs []Segment) *Ring {
 	r := &Ring{}
-	for _, a := range arcs {
-		if n := len(r.segments); n > 0 && (r.segments[n-1].Group == a.Group || r.segments[n-1].LastHash == a.LastHash) {
-			r.segments[n-1].LastHash = a.LastHash
+	for _, s := range arcs {
+		if n := len(r.segments); n > 0 && (r.segments[n-1].Group == s.Group || r.segments[n-1].LastHash == s.LastHash) {
+			r.segments[n-1].LastHash = s.LastHash
 			continue
 		}
-		r.segments = append(r.segments, a)
+		r.segments = append(r.segments, s)
 	}
 	return r
 }
@@ -97,8 +97,8 @@ func (r *Ring) GroupForHash(hash uint64) consensus.GroupID {
 // Groups returns the groups that have a part of the ring, in ascending order.
 func (r *Ring) Groups() []consensus.GroupID {
 	var groups []consensus.GroupID
-	for _, a := range r.segments {
-		groups = append(groups, a.Group)
+	for _, s := range r.segments {
+		groups = append(groups, s.Group)
 	}
 	slices.Sort(groups)
 	return slices.Compact(groups)
@@ -107,11 +107,11 @@ func (r *Ring) Groups() []consensus.GroupID {
 // GroupRanges returns the hashes of a group as disjoint ranges in ascending order.
 func (r *Ring) GroupRanges(group consensus.GroupID) (ranges []*leasepb.HashRange) {
 	first := uint64(0)
-	for _, a := range r.segments {
-		if a.Group == group {
-			ranges = append(ranges, &leasepb.HashRange{First: first, Last: a.LastHash})
+	for _, s := range r.segments {
+		if s.Group == group {
+			ranges = append(ranges, &leasepb.HashRange{First: first, Last: s.LastHash})
 		}
-		first = a.LastHash + 1
+		first = s.LastHash + 1
 	}
 	return ranges
 }
@@ -122,14 +122,14 @@ func (r *Ring) OwnedParts(ranges []*leasepb.HashRange, group consensus.GroupID) 
 	for _, x := range ranges {
 		i, _ := slices.BinarySearchFunc(r.segments, x.First, byLastHash)
 		first := x.First
-		for _, a := range r.segments[i:] {
-			if a.Group == group {
-				parts = append(parts, &leasepb.HashRange{First: first, Last: min(a.LastHash, x.Last)})
+		for _, s := range r.segments[i:] {
+			if s.Group == group {
+				parts = append(parts, &leasepb.HashRange{First: first, Last: min(s.LastHash, x.Last)})
 			}
-			if a.LastHash >= x.Last {
+			if s.LastHash >= x.Last {
 				break
 			}
-			first = a.LastHash + 1
+			first = s.LastHash + 1
 		}
 	}
 	return parts
@@ -144,9 +144,9 @@ func (r *Ring) WithRanges(ranges []*leasepb.HashRange, group consensus.GroupID) 
 	for _, cut := range ranges {
 		arcs = append(arcs, Segment{cut.First - 1, r.GroupForHash(cut.First - 1)}, Segment{cut.Last, group})
 	}
-	for i, a := range arcs {
-		next, _ := slices.BinarySearchFunc(ranges, a.LastHash, func(x *leasepb.HashRange, h uint64) int { return cmp.Compare(x.Last, h) })
-		if next < len(ranges) && ranges[next].First <= a.LastHash {
+	for i, s := range arcs {
+		next, _ := slices.BinarySearchFunc(ranges, s.LastHash, func(x *leasepb.HashRange, h uint64) int { return cmp.Compare(x.Last, h) })
+		if next < len(ranges) && ranges[next].First <= s.LastHash {
 			arcs[i].Group = group
 		}
 	}
@@ -166,16 +166,16 @@ func (r *Ring) MovesTo(to *Ring, most int) []Move {
 	type pair struct{ from, to consensus.GroupID }
 	ranges := make(map[pair][]*leasepb.HashRange)
 	for i, j, first := 0, 0, uint64(0); i < len(r.segments) && j < len(to.segments); {
-		a, b := r.segments[i], to.segments[j]
-		last := min(a.LastHash, b.LastHash)
-		if a.Group != b.Group {
-			p := pair{a.Group, b.Group}
+		s, segment := r.segments[i], to.segments[j]
+		last := min(s.LastHash, segment.LastHash)
+		if s.Group != segment.Group {
+			p := pair{s.Group, segment.Group}
 			ranges[p] = append(ranges[p], &leasepb.HashRange{First: first, Last: last})
 		}
-		if a.LastHash == last {
+		if s.LastHash == last {
 			i++
 		}
-		if b.LastHash == last {
+		if segment.LastHash == last {
 			j++
 		}
 		first = last + 1

@@ -36,8 +36,8 @@ type Batch struct {
 }
 
 // NewBatch prepares a command with a Batch, which it changes. An error means that no operation is carried out.
-func (c *Requests) NewBatch(cmd *leasepb.Command) (*Batch, error) {
-	t := c.Topology()
+func (rs *Requests) NewBatch(cmd *leasepb.Command) (*Batch, error) {
+	t := rs.Topology()
 	if !t.AcceptsCommands() {
 		return nil, ErrNoCluster
 	}
@@ -47,13 +47,13 @@ func (c *Requests) NewBatch(cmd *leasepb.Command) (*Batch, error) {
 			lease.ErrRefused, lease.MaxBatchOperations, n)
 	}
 	b := &Batch{
-		requests: c, batch: cmd.GetBatch(), format: max(cmd.Format, formats.Oldest), atUnixMs: cmd.AtUnixMs,
+		requests: rs, batch: cmd.GetBatch(), format: max(cmd.Format, formats.Oldest), atUnixMs: cmd.AtUnixMs,
 		results: make([]lease.BatchResult, len(operations)),
 	}
 	if b.atUnixMs == 0 {
-		b.atUnixMs = c.WallClock().UnixMilli()
+		b.atUnixMs = rs.WallClock().UnixMilli()
 	}
-	now := c.Now()
+	now := rs.Now()
 	for i, op := range operations {
 		if !op.IsRelease {
 			b.results[i].Err = t.checkGrantPause(now, op.Namespace)
@@ -91,18 +91,18 @@ func (b *Batch) Start() []*LeaderRequest {
 
 // Continue takes a request that has ended, with the error of its runner. If a move has ended the request, Continue
 // returns new ones for its undecided operations.
-func (b *Batch) Continue(e *LeaderRequest, err error) []*LeaderRequest {
-	part := e.job.(*batchPart)
+func (b *Batch) Continue(req *LeaderRequest, err error) []*LeaderRequest {
+	part := req.job.(*batchPart)
 	if err != nil {
 		r := response{kind: abandoned, err: err}
 		if errors.Is(err, api.ErrOutcomeUnknown) {
 			r.kind = interrupted
 		}
-		part.handleResponse(b.requests.Now(), &e.search, r)
+		part.handleResponse(b.requests.Now(), &req.search, r)
 	}
 	b.running--
 	b.isInDoubt = b.isInDoubt || part.hasEndedInDoubt
-	next := b.divide(part.pending, part.state, e.search)
+	next := b.divide(part.pending, part.state, req.search)
 	if b.running == 0 && b.ownLane != nil && !b.isInDoubt {
 		b.requests.lanes.put(b.ownLane)
 	}
@@ -149,7 +149,7 @@ func (b *Batch) divide(pending []int, st state, search leaderSearch) (requests [
 }
 
 func indexOfPart(requests []*LeaderRequest, group consensus.GroupID, isForFullNamespaces bool) int {
-	return slices.IndexFunc(requests, func(e *LeaderRequest) bool {
-		return e.Group() == group && e.job.(*batchPart).isForFullNamespaces == isForFullNamespaces
+	return slices.IndexFunc(requests, func(req *LeaderRequest) bool {
+		return req.Group() == group && req.job.(*batchPart).isForFullNamespaces == isForFullNamespaces
 	})
 }

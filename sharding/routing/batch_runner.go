@@ -8,19 +8,19 @@ import (
 
 // RunBatch runs the requests of a batch side by side, and blocks until all have completed. It starts no goroutine. If
 // ctx is cancelled, the requests are notified as in RunAndWait.
-func (c *Requests) RunBatch(ctx context.Context, b *Batch) []lease.BatchResult {
+func (rs *Requests) RunBatch(ctx context.Context, b *Batch) []lease.BatchResult {
 	requests := b.Start()
 	for len(requests) == 1 {
-		requests = b.Continue(requests[0], c.RunAndWait(ctx, requests[0], nil))
+		requests = b.Continue(requests[0], rs.RunAndWait(ctx, requests[0], nil))
 	}
 	if len(requests) > 0 {
-		c.runSideBySide(ctx, b, requests)
+		rs.runSideBySide(ctx, b, requests)
 	}
 	return b.Results()
 }
 
 // runSideBySide runs requests, and those that replace them after a move, until the batch has none left.
-func (c *Requests) runSideBySide(ctx context.Context, b *Batch, requests []*LeaderRequest) {
+func (rs *Requests) runSideBySide(ctx context.Context, b *Batch, requests []*LeaderRequest) {
 	type ending struct {
 		request *LeaderRequest
 		err     error
@@ -30,8 +30,8 @@ func (c *Requests) runSideBySide(ctx context.Context, b *Batch, requests []*Lead
 	var cancels []func()
 	gone := ctx.Done()
 	for b.running > 0 {
-		for _, e := range requests {
-			cancels = append(cancels, c.Run(e, func(err error) { ended <- ending{e, err} }))
+		for _, req := range requests {
+			cancels = append(cancels, rs.Run(req, func(err error) { ended <- ending{req, err} }))
 		}
 		requests = nil
 		select {

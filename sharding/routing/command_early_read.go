@@ -33,15 +33,15 @@ type earlyRead struct {
 }
 
 // startEarlyRead reads the lease of an acquire. The read ends by itself within maxEarlyReadAge.
-func (c *Requests) startEarlyRead(now time.Duration, a *leasepb.Acquire) *earlyRead {
+func (rs *Requests) startEarlyRead(now time.Duration, a *leasepb.Acquire) *earlyRead {
 	q := &shardpb.ConfirmLeaseQuery{Lease: a.Lease}
 	for _, l := range a.Locks {
 		q.Grants = append(q.Grants, &leasepb.Grant{Namespace: l.Namespace, Lock: l.Lock})
 	}
 	read := &earlyRead{query: QueryRequest{Query: q}, beganAt: now}
-	request := c.NewRequestByHash(lease.IDFromBytes(a.Lease).HomeHash(), &read.query)
-	request.search.deadline = now + c.ScaleTimeout(maxEarlyReadAge)
-	read.start(c, request, &read.dispatchErr)
+	request := rs.NewRequestByHash(lease.IDFromBytes(a.Lease).HomeHash(), &read.query)
+	request.search.deadline = now + rs.ScaleTimeout(maxEarlyReadAge)
+	read.start(rs, request, &read.dispatchErr)
 	return read
 }
 

@@ -18,18 +18,18 @@ import (
 
 // NoteFullNamespaces replaces the set of the namespaces that have reached Quotas.NamespaceBytes, or their share of
 // a crowded group. The caller must not change the map afterwards.
-func (c *Requests) NoteFullNamespaces(full map[string]bool) { c.fullNamespaces.Store(&full) }
+func (rs *Requests) NoteFullNamespaces(full map[string]bool) { rs.fullNamespaces.Store(&full) }
 
-func (c *Requests) currentFullNamespaces() map[string]bool {
-	if full := c.fullNamespaces.Load(); full != nil {
+func (rs *Requests) currentFullNamespaces() map[string]bool {
+	if full := rs.fullNamespaces.Load(); full != nil {
 		return *full
 	}
 	return nil
 }
 
 // fullNamespaceOf returns a full namespace in which a command asks for a lease or a lock, or "".
-func (c *Requests) fullNamespaceOf(cmd *leasepb.Command) string {
-	full := c.currentFullNamespaces()
+func (rs *Requests) fullNamespaceOf(cmd *leasepb.Command) string {
+	full := rs.currentFullNamespaces()
 	if create := cmd.GetCreateLease(); create != nil && full[create.Namespace] {
 		return create.Namespace
 	}

@@ -41,11 +41,11 @@ type fullNotice struct {
 }
 
 // NoteFullNode records the limits of the groups with a replica on a node.
-func (c *Requests) NoteFullNode(node consensus.NodeID, limits GroupLimits) {
-	c.fullNodes.mu.Lock()
-	defer c.fullNodes.mu.Unlock()
-	now, notices := c.Now(), make(map[consensus.NodeID]fullNotice)
-	if old := c.fullNodes.notices.Load(); old != nil {
+func (rs *Requests) NoteFullNode(node consensus.NodeID, limits GroupLimits) {
+	rs.fullNodes.mu.Lock()
+	defer rs.fullNodes.mu.Unlock()
+	now, notices := rs.Now(), make(map[consensus.NodeID]fullNotice)
+	if old := rs.fullNodes.notices.Load(); old != nil {
 		maps.Copy(notices, *old)
 	}
 	notices[node] = fullNotice{GroupLimits: limits, expiresAt: now + FullNoticeLifetime}
@@ -53,20 +53,20 @@ func (c *Requests) NoteFullNode(node consensus.NodeID, limits GroupLimits) {
 		return n.GroupLimits == GroupLimits{} || n.expiresAt <= now
 	})
 	if len(notices) == 0 {
-		c.fullNodes.notices.Store(nil)
+		rs.fullNodes.notices.Store(nil)
 		return
 	}
-	c.fullNodes.notices.Store(&notices)
+	rs.fullNodes.notices.Store(&notices)
 }
 
 // lowerQuotaForFullNodes lowers the group quota of a command if a full node has a replica of a group in which the
 // command creates records. The replicas decide by the entry alone, and so all decide alike, whatever their own memory.
-func (c *Requests) lowerQuotaForFullNodes(cmd *leasepb.Command) {
-	notices, t := c.fullNodes.notices.Load(), c.Topology()
+func (rs *Requests) lowerQuotaForFullNodes(cmd *leasepb.Command) {
+	notices, t := rs.fullNodes.notices.Load(), rs.Topology()
 	if notices == nil || t == nil {
 		return
 	}
-	now := c.Now()
+	now := rs.Now()
 	cmd.MaxKeyBytes = cmp.Or(cmd.MaxGroupBytes, lease.MaxGroupBytes) // it would otherwise sink with MaxGroupBytes
 	for _, hash := range growingHashes(cmd) {
 		for _, id := range t.Group(t.Ring.GroupForHash(hash)).GetReplicas() {

@@ -121,27 +121,27 @@ func NewCall(answered func(answer proto.Message, err error)) *Call {
 // its side requests, nothing is sent. g is this node's replica, or nil if the group is remote.
 func (c *Call) Send(now time.Duration, g GroupClient, peers PeerCaller, lr *LeaderRequest) {
 	c.Replica, c.group = g, lr.Group()
-	q := lr.ReplicaRequest(now)
+	req := lr.ReplicaRequest(now)
 	switch t := lr.target; {
-	case q.awaited != nil:
+	case req.awaited != nil:
 		c.Replica = nil
-		q.awaited.then(func() { c.Respond(nil, nil) })
+		req.awaited.then(func() { c.Respond(nil, nil) })
 	case !t.Local:
-		raw, err := q.Encode(c.group, t.Term)
+		raw, err := req.Encode(c.group, t.Term)
 		if err != nil {
 			c.Respond(nil, err)
 			return
 		}
 		c.cancelRemote = peers.Call(t.Node, raw, c.onReceive)
-	case q.Query != nil:
-		QueryReplica(g, q.Query, c.onApplied)
-	case len(q.Command) > lease.MaxCommandBytes:
+	case req.Query != nil:
+		QueryReplica(g, req.Query, c.onApplied)
+	case len(req.Command) > lease.MaxCommandBytes:
 		c.Respond(nil, ErrMalformed) // no replica could read it
 	default:
 		if withPlace := lr.search.requests.WithPlace; withPlace != nil {
-			q.Command = withPlace(c.group, q.Command)
+			req.Command = withPlace(c.group, req.Command)
 		}
-		g.Propose(consensus.Proposal{Data: q.Command, RequiredTerm: t.Term, Done: c.onApplied})
+		g.Propose(consensus.Proposal{Data: req.Command, RequiredTerm: t.Term, Done: c.onApplied})
 	}
 }
 
@@ -182,11 +182,11 @@ type ReplicaRequest struct {
 }
 
 // Encode returns the message with the question for the replica of another node.
-func (a *ReplicaRequest) Encode(group consensus.GroupID, term uint64) ([]byte, error) {
+func (request *ReplicaRequest) Encode(group consensus.GroupID, term uint64) ([]byte, error) {
 	req := &shardpb.Request{Group: uint64(group), Term: term}
-	switch q := a.Query.(type) {
+	switch q := request.Query.(type) {
 	case nil:
-		req.Ask = &shardpb.Request_Command{Command: a.Command}
+		req.Ask = &shardpb.Request_Command{Command: request.Command}
 	case *shardpb.KeepaliveQuery:
 		req.Ask, req.RenewedLocks = &shardpb.Request_Renew{Renew: q.Leases}, q.Locks
 		req.RenewsInBackground = q.InBackground

@@ -124,9 +124,9 @@ func (s *leaderSearch) noteFailure(now time.Duration, t Target, err error) {
 	s.isStopped = t.Local && errors.Is(err, consensus.ErrStopped)
 	refusal, ok := errors.AsType[*consensus.NotLeaderError](err)
 	if ok && refusal.Leader != 0 && refusal.Leader != s.requests.Self {
-		if h := (Target{Group: s.group, Node: refusal.Leader, Term: refusal.Term}); h.Term > s.hint.Term && h != t {
-			s.hint = h
-			s.requests.remoteLeaders.noteLeader(h)
+		if target := (Target{Group: s.group, Node: refusal.Leader, Term: refusal.Term}); target.Term > s.hint.Term && target != t {
+			s.hint = target
+			s.requests.remoteLeaders.noteLeader(target)
 			return
 		}
 	}

@@ -16,11 +16,11 @@ type sideRequests struct {
 
 // start runs a request. If the request cannot start or loses its group, its job gets no response, and the error is
 // stored in dispatchErr. start must not be called after then.
-func (s *sideRequests) start(c *Requests, e *LeaderRequest, dispatchErr *error) {
+func (s *sideRequests) start(rs *Requests, req *LeaderRequest, dispatchErr *error) {
 	s.mu.Lock()
 	s.running++
 	s.mu.Unlock()
-	c.Dispatch(e, func(err error) {
+	rs.Dispatch(req, func(err error) {
 		*dispatchErr = err
 		s.mu.Lock()
 		s.running--

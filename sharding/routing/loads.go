@@ -90,15 +90,15 @@ func (l *Loads) History(now time.Duration, node consensus.NodeID) []*shardpb.Nod
 }
 
 // OwnLoad returns a sample of this node's load, or nil if it has no meter. It does not block.
-func (c *Requests) OwnLoad() *shardpb.NodeLoad {
-	meter, t := c.Loads.Meter(), c.Topology()
+func (rs *Requests) OwnLoad() *shardpb.NodeLoad {
+	meter, t := rs.Loads.Meter(), rs.Topology()
 	if meter == nil || t == nil {
 		return nil
 	}
 	load := meter.Read()
-	load.Boot, load.UptimeMs, load.LedGroups = c.Boot, c.Now().Milliseconds(), 0
+	load.Boot, load.UptimeMs, load.LedGroups = rs.Boot, rs.Now().Milliseconds(), 0
 	for _, g := range t.DataGroups {
-		if replica := c.LocalReplica(consensus.GroupID(g.Group)); replica != nil && replica.Status().IsLeading {
+		if replica := rs.LocalReplica(consensus.GroupID(g.Group)); replica != nil && replica.Status().IsLeading {
 			load.LedGroups++
 		}
 	}

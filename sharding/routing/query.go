@@ -18,33 +18,33 @@ type QueryRequest struct {
 	state   state // 0 before the first response
 }
 
-func (j *QueryRequest) buildRequest(time.Duration, Target) ReplicaRequest {
-	return ReplicaRequest{Query: j.Query, Command: j.Command}
+func (query *QueryRequest) buildRequest(time.Duration, Target) ReplicaRequest {
+	return ReplicaRequest{Query: query.Query, Command: query.Command}
 }
 
-func (j *QueryRequest) initialState() state {
-	if _, changesTTL := j.Query.(*shardpb.ChangeTTL); changesTTL || j.Command != nil {
+func (query *QueryRequest) initialState() state {
+	if _, changesTTL := query.Query.(*shardpb.ChangeTTL); changesTTL || query.Command != nil {
 		return updating
 	}
 	return reading
 }
 
-func (j *QueryRequest) handleResponse(now time.Duration, s *leaderSearch, r response) bool {
-	j.advance(now, s, r)
-	return j.state == finished
+func (query *QueryRequest) handleResponse(now time.Duration, s *leaderSearch, r response) bool {
+	query.advance(now, s, r)
+	return query.state == finished
 }
 
 // advance looks up a response in retryTable, stores the result or the error if it ends the request, and returns the
 // action.
-func (j *QueryRequest) advance(now time.Duration, s *leaderSearch, r response) action {
-	if r.kind == overloaded && j.Command != nil {
+func (query *QueryRequest) advance(now time.Duration, s *leaderSearch, r response) action {
+	if r.kind == overloaded && query.Command != nil {
 		r.kind = notApplied // commands of the system group are too rare to add to the load
 	}
-	j.state = cmp.Or(j.state, j.initialState())
-	a := j.state.advance(now, s, r)
+	query.state = cmp.Or(query.state, query.initialState())
+	a := query.state.advance(now, s, r)
 	if a == complete {
-		j.answer = r.message
+		query.answer = r.message
 	}
-	j.Err = r.errorFor(a)
+	query.Err = r.errorFor(a)
 	return a
 }

@@ -20,21 +20,21 @@ type BlockingQuery struct {
 }
 
 // handleResponse implements job. When the wait is over, it continues with ImmediateQuery instead of failing.
-func (j *BlockingQuery) handleResponse(now time.Duration, s *leaderSearch, r response) bool {
+func (query *BlockingQuery) handleResponse(now time.Duration, s *leaderSearch, r response) bool {
 	if r.isAbandonment() && !r.hasClientLeft && !errors.Is(r.err, ErrStopping) && !s.isFinalStep {
 		r.kind = waitOver
 	}
-	if j.advance(now, s, r) == readNow {
-		j.Query = j.ImmediateQuery
+	if query.advance(now, s, r) == readNow {
+		query.Query = query.ImmediateQuery
 		s.beginFinalStep(s.hash, now+ResponseTimeout)
 	}
-	return j.state == finished
+	return query.state == finished
 }
 
 // NewBlockingRequest is NewRequestByHash for a blocking query.
-func (c *Requests) NewBlockingRequest(hash uint64, j *BlockingQuery) *LeaderRequest {
-	e := c.NewRequestByHash(hash, j)
-	e.waits = true
-	e.search.patience, e.search.deadline = j.WaitUntil, j.WaitUntil // the group may elect a leader meanwhile
-	return e
+func (rs *Requests) NewBlockingRequest(hash uint64, query *BlockingQuery) *LeaderRequest {
+	req := rs.NewRequestByHash(hash, query)
+	req.waits = true
+	req.search.patience, req.search.deadline = query.WaitUntil, query.WaitUntil // the group may elect a leader meanwhile
+	return req
 }

@@ -39,51 +39,51 @@ var (
 
 // handleResponse implements job. It notes which ranges a response covers, and continues with the group of the first one
 // that is left.
-func (j *NamespaceScan) handleResponse(now time.Duration, s *leaderSearch, r response) bool {
+func (scan *NamespaceScan) handleResponse(now time.Duration, s *leaderSearch, r response) bool {
 	if r.kind != result {
-		return j.QueryRequest.handleResponse(now, s, r)
+		return scan.QueryRequest.handleResponse(now, s, r)
 	}
 	answer, ok := r.message.(rangedAnswer)
 	if !ok {
-		return j.QueryRequest.handleResponse(now, s, r.as(unexpected, ErrUnexpectedResponse))
+		return scan.QueryRequest.handleResponse(now, s, r.as(unexpected, ErrUnexpectedResponse))
 	}
-	j.addAnswer(answer)
+	scan.addAnswer(answer)
 	switch {
-	case len(j.uncovered) == 0:
+	case len(scan.uncovered) == 0:
 		return true
-	case j.uncovered[0].First == s.hash:
-		return j.QueryRequest.handleResponse(now, s, r.as(wrongGroup, lease.ErrWrongGroup))
+	case scan.uncovered[0].First == s.hash:
+		return scan.QueryRequest.handleResponse(now, s, r.as(wrongGroup, lease.ErrWrongGroup))
 	}
-	s.moveTo(j.uncovered[0].First)
+	s.moveTo(scan.uncovered[0].First)
 	return false
 }
 
-func (j *NamespaceScan) addAnswer(answer rangedAnswer) {
-	left := j.uncovered
-	j.uncovered = lease.SubtractRanges(left, lease.RangesOf(answer.GetRanges()))
-	if !slices.Equal(left, j.uncovered) {
-		j.answers = append(j.answers, answer)
+func (scan *NamespaceScan) addAnswer(answer rangedAnswer) {
+	left := scan.uncovered
+	scan.uncovered = lease.SubtractRanges(left, lease.RangesOf(answer.GetRanges()))
+	if !slices.Equal(left, scan.uncovered) {
+		scan.answers = append(scan.answers, answer)
 	}
 }
 
 // NewNamespaceScans returns one request for each group of the ring, with its scan. They can
 // run in parallel.
-func (c *Requests) NewNamespaceScans(query proto.Message) (requests []*LeaderRequest, scans []*NamespaceScan) {
-	ring := c.Topology().Ring
+func (rs *Requests) NewNamespaceScans(query proto.Message) (requests []*LeaderRequest, scans []*NamespaceScan) {
+	ring := rs.Topology().Ring
 	for _, group := range ring.Groups() {
-		j := &NamespaceScan{Query: query, Group: group, uncovered: lease.RangesOf(ring.GroupRanges(group))}
-		requests, scans = append(requests, c.NewRequestByHash(j.uncovered[0].First, j)), append(scans, j)
+		scan := &NamespaceScan{Query: query, Group: group, uncovered: lease.RangesOf(ring.GroupRanges(group))}
+		requests, scans = append(requests, rs.NewRequestByHash(scan.uncovered[0].First, scan)), append(scans, scan)
 	}
 	return requests, scans
 }
 
 // ScanResponses returns the answers of all groups, or the first error.
 func ScanResponses[T proto.Message](scans []*NamespaceScan) (answers []T, err error) {
-	for _, j := range scans {
-		if j.Err != nil {
-			return nil, j.Err
+	for _, scan := range scans {
+		if scan.Err != nil {
+			return nil, scan.Err
 		}
-		for _, a := range j.answers {
+		for _, a := range scan.answers {
 			t, ok := a.(T)
 			if !ok {
 				return nil, ErrUnexpectedResponse

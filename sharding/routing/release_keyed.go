@@ -50,80 +50,80 @@ type keyedRelease struct {
 	err    error
 }
 
-func newKeyedRelease(c *Requests, cmd *leasepb.Command) *keyedRelease {
-	j := &keyedRelease{requests: c, cmd: cmd, result: &leasepb.Result{}}
-	j.step = j.newStep(leasepb.ReleaseStep_RELEASE_STEP_BEGIN)
-	return j
+func newKeyedRelease(rs *Requests, cmd *leasepb.Command) *keyedRelease {
+	release := &keyedRelease{requests: rs, cmd: cmd, result: &leasepb.Result{}}
+	release.step = release.newStep(leasepb.ReleaseStep_RELEASE_STEP_BEGIN)
+	return release
 }
 
-func (j *keyedRelease) newStep(kind leasepb.ReleaseStep) *leasepb.Release {
-	whole := j.cmd.GetRelease()
+func (release *keyedRelease) newStep(kind leasepb.ReleaseStep) *leasepb.Release {
+	whole := release.cmd.GetRelease()
 	return &leasepb.Release{
-		Lease: whole.Lease, Locks: whole.Locks, Multi: true, LockDelayMs: whole.LockDelayMs, Step: kind, ReleaseNumber: j.number,
-		EndsSomething: j.endsSomething || j.hasEffect(),
+		Lease: whole.Lease, Locks: whole.Locks, Multi: true, LockDelayMs: whole.LockDelayMs, Step: kind, ReleaseNumber: release.number,
+		EndsSomething: release.endsSomething || release.hasEffect(),
 	}
 }
 
 // buildRequest implements job.
-func (j *keyedRelease) buildRequest(now time.Duration, t Target) ReplicaRequest {
-	if j.withoutSteps != nil {
-		return j.withoutSteps.buildRequest(now, t)
+func (release *keyedRelease) buildRequest(now time.Duration, t Target) ReplicaRequest {
+	if release.withoutSteps != nil {
+		return release.withoutSteps.buildRequest(now, t)
 	}
-	if j.current == nil {
+	if release.current == nil {
 		cmd := &leasepb.Command{
-			AtUnixMs: j.cmd.AtUnixMs, Key: j.cmd.Key, Ending: j.cmd.Ending, Op: &leasepb.Command_Release{Release: j.step},
+			AtUnixMs: release.cmd.AtUnixMs, Key: release.cmd.Key, Ending: release.cmd.Ending, Op: &leasepb.Command_Release{Release: release.step},
 		}
-		j.requests.AddQuotas(cmd)
-		j.current = newCommand(j.requests, cmd, now)
+		release.requests.AddQuotas(cmd)
+		release.current = newCommand(release.requests, cmd, now)
 	}
-	return j.current.buildRequest(now, t)
+	return release.current.buildRequest(now, t)
 }
 
 // handleResponse implements job. It passes the response to the current step. When that has ended, it merges the result,
 // and either completes the release or chooses the next step and its group.
-func (j *keyedRelease) handleResponse(now time.Duration, s *leaderSearch, resp response) bool {
-	if j.withoutSteps != nil {
-		return j.withoutSteps.handleResponse(now, s, resp)
+func (release *keyedRelease) handleResponse(now time.Duration, s *leaderSearch, resp response) bool {
+	if release.withoutSteps != nil {
+		return release.withoutSteps.handleResponse(now, s, resp)
 	}
-	if j.current == nil { // it was abandoned between two steps
-		j.fail(resp.err)
+	if release.current == nil { // it was abandoned between two steps
+		release.fail(resp.err)
 		return true
 	}
-	if !j.current.handleResponse(now, s, resp) {
+	if !release.current.handleResponse(now, s, resp) {
 		return false
 	}
-	r, err := j.current.answer()
-	refusal := j.current.result
-	j.current = nil
+	r, err := release.current.answer()
+	refusal := release.current.result
+	release.current = nil
 	switch {
-	case isLackOfRoom(err) && !j.step.EndsSomething:
-		j.handleLackOfRoom(refusal, err)
+	case isLackOfRoom(err) && !release.step.EndsSomething:
+		release.handleLackOfRoom(refusal, err)
 	case err != nil:
-		j.fail(err)
+		release.fail(err)
 	case r.HasKeyWithoutSteps:
-		j.withoutSteps = newMultiGroupRelease(j.requests, j.requests.Topology().Ring, j.cmd)
-		s.moveTo(j.withoutSteps.hashOfRelease(j.withoutSteps.pendingReleases[0]))
+		release.withoutSteps = newMultiGroupRelease(release.requests, release.requests.Topology().Ring, release.cmd)
+		s.moveTo(release.withoutSteps.hashOfRelease(release.withoutSteps.pendingReleases[0]))
 		return false
-	case j.step.Step == leasepb.ReleaseStep_RELEASE_STEP_FORGET:
-		j.err = nothingToRelease()
-	case j.step.Step == leasepb.ReleaseStep_RELEASE_STEP_PROBE:
-		j.endsSomething = r.EndsSomething
-		j.unprobed = slices.Concat(r.RemoteNamespaces, j.unprobed)
-		j.continueProbe()
+	case release.step.Step == leasepb.ReleaseStep_RELEASE_STEP_FORGET:
+		release.err = nothingToRelease()
+	case release.step.Step == leasepb.ReleaseStep_RELEASE_STEP_PROBE:
+		release.endsSomething = r.EndsSomething
+		release.unprobed = slices.Concat(r.RemoteNamespaces, release.unprobed)
+		release.continueProbe()
 	default:
-		j.mergeResult(r)
-		if len(j.pending) == 0 && j.hasEffect() {
+		release.mergeResult(r)
+		if len(release.pending) == 0 && release.hasEffect() {
 			return true
 		}
-		j.step = j.nextStep()
+		release.step = release.nextStep()
 	}
-	if j.err != nil {
+	if release.err != nil {
 		return true
 	}
-	if len(j.step.Namespaces) > 0 {
-		s.moveTo(lease.HashNamespace(j.step.Namespaces[0]))
+	if len(release.step.Namespaces) > 0 {
+		s.moveTo(lease.HashNamespace(release.step.Namespaces[0]))
 	} else {
-		s.moveTo(lease.IDFromBytes(j.step.Lease).HomeHash())
+		s.moveTo(lease.IDFromBytes(release.step.Lease).HomeHash())
 	}
 	return false
 }
@@ -131,8 +131,8 @@ func (j *keyedRelease) handleResponse(now time.Duration, s *leaderSearch, resp r
 // fail ends the job after the failure of a step. Once BEGIN is stored, an error proves nothing about the whole (S6):
 // another copy may have done the remaining parts, and a part that is unfinished does not list what it has released.
 // Only before FORGET is every part known to be empty.
-func (j *keyedRelease) fail(err error) {
-	j.err = unknownOrError(j.number != 0 && j.step.Step != leasepb.ReleaseStep_RELEASE_STEP_FORGET, err)
+func (release *keyedRelease) fail(err error) {
+	release.err = unknownOrError(release.number != 0 && release.step.Step != leasepb.ReleaseStep_RELEASE_STEP_FORGET, err)
 }
 
 func isLackOfRoom(err error) bool {
@@ -140,70 +140,72 @@ func isLackOfRoom(err error) bool {
 }
 
 // handleLackOfRoom starts to probe the namespaces that are left after a refused BEGIN or PART.
-func (j *keyedRelease) handleLackOfRoom(refusal *leasepb.Result, err error) {
+func (release *keyedRelease) handleLackOfRoom(refusal *leasepb.Result, err error) {
 	switch {
-	case j.number != 0:
-		j.pending = slices.Concat(j.step.Namespaces, j.pending)
-		j.unprobed = j.pending
-	case j.lackOfRoom == nil:
-		j.unprobed = refusal.RemoteNamespaces
+	case release.number != 0:
+		release.pending = slices.Concat(release.step.Namespaces, release.pending)
+		release.unprobed = release.pending
+	case release.lackOfRoom == nil:
+		release.unprobed = refusal.RemoteNamespaces
 	default: // BEGIN was refused again after a probe that found nothing
-		j.err = err
+		release.err = err
 		return
 	}
-	j.lackOfRoom = err
-	j.continueProbe()
+	release.lackOfRoom = err
+	release.continueProbe()
 }
 
 // continueProbe chooses the next step of a probe or after it, or refuses the release.
-func (j *keyedRelease) continueProbe() {
+func (release *keyedRelease) continueProbe() {
 	switch {
-	case j.endsSomething:
-		j.step = j.nextStep()
-	case len(j.unprobed) > 0:
-		j.step = j.newStep(leasepb.ReleaseStep_RELEASE_STEP_PROBE)
-		j.step.Namespaces, j.unprobed = j.splitByGroup(j.unprobed)
-	case j.number == 0:
+	case release.endsSomething:
+		release.step = release.nextStep()
+	case len(release.unprobed) > 0:
+		release.step = release.newStep(leasepb.ReleaseStep_RELEASE_STEP_PROBE)
+		release.step.Namespaces, release.unprobed = release.splitByGroup(release.unprobed)
+	case release.number == 0:
 		// Without a number, the probe cannot see the parts of a copy that has overtaken it. BEGIN finds that copy.
-		j.step = j.nextStep()
+		release.step = release.nextStep()
 	default:
 		// The record at home must stay. Some parts have stored nothing, so a copy in progress can still succeed, and
 		// its late copies must get the same number.
-		j.err = j.lackOfRoom
+		release.err = release.lackOfRoom
 	}
 }
 
-func (j *keyedRelease) hasEffect() bool { return j.result.Cancelled || len(j.result.Released) > 0 }
+func (release *keyedRelease) hasEffect() bool {
+	return release.result.Cancelled || len(release.result.Released) > 0
+}
 
-func (j *keyedRelease) mergeResult(r *leasepb.Result) {
-	if j.step.Step == leasepb.ReleaseStep_RELEASE_STEP_BEGIN {
-		j.number = r.ReleaseNumber
+func (release *keyedRelease) mergeResult(r *leasepb.Result) {
+	if release.step.Step == leasepb.ReleaseStep_RELEASE_STEP_BEGIN {
+		release.number = r.ReleaseNumber
 	}
-	j.pending = slices.Concat(r.RemoteNamespaces, j.pending)
-	j.result.Released = append(j.result.Released, r.Released...)
-	j.result.ReleasedCount += max(r.ReleasedCount, int64(len(r.Released)))
-	j.result.NotHeld = append(j.result.NotHeld, r.NotHeld...)
-	j.result.Cancelled = j.result.Cancelled || r.Cancelled
+	release.pending = slices.Concat(r.RemoteNamespaces, release.pending)
+	release.result.Released = append(release.result.Released, r.Released...)
+	release.result.ReleasedCount += max(r.ReleasedCount, int64(len(r.Released)))
+	release.result.NotHeld = append(release.result.NotHeld, r.NotHeld...)
+	release.result.Cancelled = release.result.Cancelled || r.Cancelled
 }
 
 // nextStep returns BEGIN until that has succeeded, then the parts, and then FORGET.
-func (j *keyedRelease) nextStep() *leasepb.Release {
+func (release *keyedRelease) nextStep() *leasepb.Release {
 	switch {
-	case j.number == 0:
-		return j.newStep(leasepb.ReleaseStep_RELEASE_STEP_BEGIN)
-	case len(j.pending) == 0:
-		forget := j.newStep(leasepb.ReleaseStep_RELEASE_STEP_FORGET)
+	case release.number == 0:
+		return release.newStep(leasepb.ReleaseStep_RELEASE_STEP_BEGIN)
+	case len(release.pending) == 0:
+		forget := release.newStep(leasepb.ReleaseStep_RELEASE_STEP_FORGET)
 		forget.EndsSomething = false
 		return forget
 	}
-	part := j.newStep(leasepb.ReleaseStep_RELEASE_STEP_PART)
-	part.Namespaces, j.pending = j.splitByGroup(j.pending)
+	part := release.newStep(leasepb.ReleaseStep_RELEASE_STEP_PART)
+	part.Namespaces, release.pending = release.splitByGroup(release.pending)
 	return part
 }
 
 // splitByGroup separates the namespaces for one step, which are the first and others of its group, from the rest.
-func (j *keyedRelease) splitByGroup(namespaces []string) (taken, rest []string) {
-	ring := j.requests.Topology().Ring
+func (release *keyedRelease) splitByGroup(namespaces []string) (taken, rest []string) {
+	ring := release.requests.Topology().Ring
 	group := ring.GroupForHash(lease.HashNamespace(namespaces[0]))
 	for _, namespace := range namespaces {
 		if len(taken) < lease.MaxPartNamespaces && ring.GroupForHash(lease.HashNamespace(namespace)) == group {
@@ -215,17 +217,17 @@ func (j *keyedRelease) splitByGroup(namespaces []string) (taken, rest []string) 
 	return taken, rest
 }
 
-func (j *keyedRelease) mergedResult() (*leasepb.Result, error) {
+func (release *keyedRelease) mergedResult() (*leasepb.Result, error) {
 	switch {
-	case j.withoutSteps != nil:
+	case release.withoutSteps != nil:
 		// An earlier copy has stored the key, and may have released locks. Only the groups' verdicts on the request
 		// itself are certain, and only if no step has had an effect (S6).
-		result, err := j.withoutSteps.mergedResult()
+		result, err := release.withoutSteps.mergedResult()
 		isVerdict := errors.Is(err, lease.ErrNotHolder) || errors.Is(err, lease.ErrLeaseNotFound) ||
 			errors.Is(err, lease.ErrIdempotencyMismatch)
-		return result, unknownOrError(err != nil && (!isVerdict || j.hasEffect()), err)
-	case j.err != nil:
-		return nil, j.err
+		return result, unknownOrError(err != nil && (!isVerdict || release.hasEffect()), err)
+	case release.err != nil:
+		return nil, release.err
 	}
-	return j.result, nil
+	return release.result, nil
 }

@@ -45,96 +45,96 @@ type multiGroupRelease struct {
 	err         error
 }
 
-func newMultiGroupRelease(c *Requests, ring *ring.Ring, cmd *leasepb.Command) *multiGroupRelease {
-	j := &multiGroupRelease{requests: c, ring: ring, cmd: cmd, originalRelease: cmd.GetRelease(), result: &leasepb.Result{}}
-	j.remembersWithdrawal = cmd.Key != nil && !j.originalRelease.Multi
-	if len(j.originalRelease.Locks) == 0 {
-		j.pendingReleases = []*leasepb.Release{{Lease: j.originalRelease.Lease, Multi: true}} // the answer names the other groups
+func newMultiGroupRelease(rs *Requests, ring *ring.Ring, cmd *leasepb.Command) *multiGroupRelease {
+	release := &multiGroupRelease{requests: rs, ring: ring, cmd: cmd, originalRelease: cmd.GetRelease(), result: &leasepb.Result{}}
+	release.remembersWithdrawal = cmd.Key != nil && !release.originalRelease.Multi
+	if len(release.originalRelease.Locks) == 0 {
+		release.pendingReleases = []*leasepb.Release{{Lease: release.originalRelease.Lease, Multi: true}} // the answer names the other groups
 	}
-	for _, ref := range j.originalRelease.Locks {
-		j.planRelease(ref)
+	for _, ref := range release.originalRelease.Locks {
+		release.planRelease(ref)
 	}
-	return j
+	return release
 }
 
 // planRelease adds a lock to the part of its group. The part of the home group comes first: if the
 // lease has ended, no other group must be asked.
-func (j *multiGroupRelease) planRelease(ref *leasepb.ReleaseRef) {
-	group := j.ring.GroupForHash(lease.HashNamespace(ref.Namespace))
-	for _, p := range j.pendingReleases {
-		if j.groupOfRelease(p) == group {
+func (release *multiGroupRelease) planRelease(ref *leasepb.ReleaseRef) {
+	group := release.ring.GroupForHash(lease.HashNamespace(ref.Namespace))
+	for _, p := range release.pendingReleases {
+		if release.groupOfRelease(p) == group {
 			p.Locks = append(p.Locks, ref)
 			return
 		}
 	}
-	at := len(j.pendingReleases)
-	if group == j.homeGroup() {
+	at := len(release.pendingReleases)
+	if group == release.homeGroup() {
 		at = 0
 	}
-	j.pendingReleases = slices.Insert(j.pendingReleases, at, j.newPart(ref))
+	release.pendingReleases = slices.Insert(release.pendingReleases, at, release.newPart(ref))
 }
 
 // newPart returns a part that begins with a lock.
-func (j *multiGroupRelease) newPart(first *leasepb.ReleaseRef) *leasepb.Release {
+func (release *multiGroupRelease) newPart(first *leasepb.ReleaseRef) *leasepb.Release {
 	return &leasepb.Release{
-		Lease: j.originalRelease.Lease, Multi: j.originalRelease.Multi, Namespace: first.Namespace,
+		Lease: release.originalRelease.Lease, Multi: release.originalRelease.Multi, Namespace: first.Namespace,
 		Locks: []*leasepb.ReleaseRef{first},
 	}
 }
 
-func (j *multiGroupRelease) homeGroup() consensus.GroupID {
-	return j.ring.GroupForHash(lease.IDFromBytes(j.originalRelease.Lease).HomeHash())
+func (release *multiGroupRelease) homeGroup() consensus.GroupID {
+	return release.ring.GroupForHash(lease.IDFromBytes(release.originalRelease.Lease).HomeHash())
 }
 
-func (j *multiGroupRelease) groupOfRelease(p *leasepb.Release) consensus.GroupID {
-	return j.ring.GroupForHash(j.hashOfRelease(p))
+func (release *multiGroupRelease) groupOfRelease(p *leasepb.Release) consensus.GroupID {
+	return release.ring.GroupForHash(release.hashOfRelease(p))
 }
 
-func (j *multiGroupRelease) hashOfRelease(p *leasepb.Release) uint64 {
+func (release *multiGroupRelease) hashOfRelease(p *leasepb.Release) uint64 {
 	if p.Namespace == "" || p.Withdraw {
-		return lease.IDFromBytes(j.originalRelease.Lease).HomeHash()
+		return lease.IDFromBytes(release.originalRelease.Lease).HomeHash()
 	}
 	return lease.HashNamespace(p.Namespace)
 }
 
 // buildRequest implements job.
-func (j *multiGroupRelease) buildRequest(now time.Duration, t Target) ReplicaRequest {
-	if j.currentRequest == nil {
-		j.currentRequest = j.requestForRelease(now, j.pendingReleases[0])
+func (release *multiGroupRelease) buildRequest(now time.Duration, t Target) ReplicaRequest {
+	if release.currentRequest == nil {
+		release.currentRequest = release.requestForRelease(now, release.pendingReleases[0])
 	}
-	return j.currentRequest.buildRequest(now, t)
+	return release.currentRequest.buildRequest(now, t)
 }
 
-func (j *multiGroupRelease) requestForRelease(now time.Duration, part *leasepb.Release) job {
+func (release *multiGroupRelease) requestForRelease(now time.Duration, part *leasepb.Release) job {
 	if part.Withdraw && len(part.Locks) == 0 {
 		return &QueryRequest{Query: &shardpb.LeaseQuery{Lease: part.Lease}}
 	}
-	return j.commandForRelease(now, part)
+	return release.commandForRelease(now, part)
 }
 
-func (j *multiGroupRelease) commandForRelease(now time.Duration, part *leasepb.Release) *command {
+func (release *multiGroupRelease) commandForRelease(now time.Duration, part *leasepb.Release) *command {
 	if !part.Withdraw {
-		part.LockDelayMs = j.originalRelease.LockDelayMs
+		part.LockDelayMs = release.originalRelease.LockDelayMs
 	}
 	cmd := &leasepb.Command{
-		AtUnixMs: j.cmd.AtUnixMs, Format: j.cmd.Format, Ending: j.cmd.Ending, Op: &leasepb.Command_Release{Release: part},
+		AtUnixMs: release.cmd.AtUnixMs, Format: release.cmd.Format, Ending: release.cmd.Ending, Op: &leasepb.Command_Release{Release: part},
 	}
-	if !part.Withdraw || j.remembersWithdrawal {
-		cmd.Key = proto.CloneOf(j.cmd.Key)
-		j.requests.AddQuotas(cmd)
+	if !part.Withdraw || release.remembersWithdrawal {
+		cmd.Key = proto.CloneOf(release.cmd.Key)
+		release.requests.AddQuotas(cmd)
 	}
-	asked := newCommand(j.requests, cmd, now)
+	asked := newCommand(release.requests, cmd, now)
 	if part.WaitForIntents {
 		asked.blockedSince = now // a transaction has blocked this part before
 	}
 	return asked
 }
 
-func (j *multiGroupRelease) currentResult() (*leasepb.Result, error) {
-	if asked, ok := j.currentRequest.(*command); ok {
+func (release *multiGroupRelease) currentResult() (*leasepb.Result, error) {
+	if asked, ok := release.currentRequest.(*command); ok {
 		return asked.result, asked.err
 	}
-	err := j.currentRequest.(*QueryRequest).Err
+	err := release.currentRequest.(*QueryRequest).Err
 	if errors.Is(err, lease.ErrLeaseNotFound) {
 		return &leasepb.Result{Code: leasepb.Code_LEASE_NOT_FOUND}, nil
 	}
@@ -142,40 +142,40 @@ func (j *multiGroupRelease) currentResult() (*leasepb.Result, error) {
 }
 
 // handleResponse implements job.
-func (j *multiGroupRelease) handleResponse(now time.Duration, s *leaderSearch, resp response) bool {
-	if j.currentRequest == nil { // it was abandoned between two parts
-		j.err = unknownOrError(j.anyReleased, resp.err)
+func (release *multiGroupRelease) handleResponse(now time.Duration, s *leaderSearch, resp response) bool {
+	if release.currentRequest == nil { // it was abandoned between two parts
+		release.err = unknownOrError(release.anyReleased, resp.err)
 		return true
 	}
-	if !j.currentRequest.handleResponse(now, s, resp) {
+	if !release.currentRequest.handleResponse(now, s, resp) {
 		return false
 	}
-	part := j.pendingReleases[0]
-	r, err := j.currentResult()
-	j.pendingReleases, j.currentRequest = j.pendingReleases[1:], nil
+	part := release.pendingReleases[0]
+	r, err := release.currentResult()
+	release.pendingReleases, release.currentRequest = release.pendingReleases[1:], nil
 	if err != nil {
-		j.err = unknownOrError(j.anyReleased, err) // an earlier part may have released locks
+		release.err = unknownOrError(release.anyReleased, err) // an earlier part may have released locks
 		return true
 	}
-	j.mergeResult(part, r)
-	if j.err != nil || len(j.pendingReleases) == 0 {
-		j.finishResult()
+	release.mergeResult(part, r)
+	if release.err != nil || len(release.pendingReleases) == 0 {
+		release.finishResult()
 		return true
 	}
-	s.moveTo(j.hashOfRelease(j.pendingReleases[0]))
+	s.moveTo(release.hashOfRelease(release.pendingReleases[0]))
 	return false
 }
 
 // mergeResult adds the answer to a part, and plans the parts that follow from it.
-func (j *multiGroupRelease) mergeResult(part *leasepb.Release, r *leasepb.Result) {
-	j.result.Released = append(j.result.Released, r.Released...)
-	j.result.ReleasedCount += max(r.ReleasedCount, int64(len(r.Released)))
-	j.result.Cancelled = j.result.Cancelled || r.Cancelled
-	j.planReleaseAll(r.RemoteNamespaces)
+func (release *multiGroupRelease) mergeResult(part *leasepb.Release, r *leasepb.Result) {
+	release.result.Released = append(release.result.Released, r.Released...)
+	release.result.ReleasedCount += max(r.ReleasedCount, int64(len(r.Released)))
+	release.result.Cancelled = release.result.Cancelled || r.Cancelled
+	release.planReleaseAll(r.RemoteNamespaces)
 	var notHeld []*leasepb.LockRef
 	switch r.Code {
 	case leasepb.Code_OK:
-		j.anyReleased = j.anyReleased || r.Cancelled || len(r.Released) > 0
+		release.anyReleased = release.anyReleased || r.Cancelled || len(r.Released) > 0
 		notHeld = r.NotHeld
 	case leasepb.Code_NOT_HOLDER:
 		notHeld = toLockRefs(part.Locks)
@@ -184,36 +184,36 @@ func (j *multiGroupRelease) mergeResult(part *leasepb.Release, r *leasepb.Result
 		// lease can hold the lock: by the transaction, if it was committed, or since before it.
 		again := proto.CloneOf(part)
 		again.WaitForIntents = true
-		j.pendingReleases = append([]*leasepb.Release{j.withdrawal(part.Locks), again}, j.pendingReleases...)
+		release.pendingReleases = append([]*leasepb.Release{release.withdrawal(part.Locks), again}, release.pendingReleases...)
 		return
 	default:
-		j.err = lease.ResultError(r)
+		release.err = lease.ResultError(r)
 		return
 	}
-	home := j.groupOfRelease(part) == j.homeGroup()
-	j.leaseAlive = j.leaseAlive || home
+	home := release.groupOfRelease(part) == release.homeGroup()
+	release.leaseAlive = release.leaseAlive || home
 	if part.Withdraw {
-		if r.Cancelled && j.remembersWithdrawal {
-			again := proto.CloneOf(j.originalRelease)
+		if r.Cancelled && release.remembersWithdrawal {
+			again := proto.CloneOf(release.originalRelease)
 			again.Namespace, again.WaitForIntents, again.WasWithdrawn = again.Locks[0].Namespace, true, true
-			j.pendingReleases = []*leasepb.Release{again}
+			release.pendingReleases = []*leasepb.Release{again}
 		}
 		return
 	}
-	if j.originalRelease.Multi {
-		j.result.NotHeld = append(j.result.NotHeld, notHeld...)
+	if release.originalRelease.Multi {
+		release.result.NotHeld = append(release.result.NotHeld, notHeld...)
 	}
 	if !home && !part.WaitForIntents { // a patient part follows a withdrawal
-		j.planWithdrawal(notHeld, part, r)
+		release.planWithdrawal(notHeld, part, r)
 	}
 }
 
 // planReleaseAll adds a part for each other group in which the lease has locks.
-func (j *multiGroupRelease) planReleaseAll(namespaces []string) {
+func (release *multiGroupRelease) planReleaseAll(namespaces []string) {
 	for _, namespace := range namespaces {
-		p := &leasepb.Release{Lease: j.originalRelease.Lease, Multi: true, Namespace: namespace}
-		if !slices.ContainsFunc(j.pendingReleases, func(other *leasepb.Release) bool { return j.groupOfRelease(other) == j.groupOfRelease(p) }) {
-			j.pendingReleases = append(j.pendingReleases, p)
+		p := &leasepb.Release{Lease: release.originalRelease.Lease, Multi: true, Namespace: namespace}
+		if !slices.ContainsFunc(release.pendingReleases, func(other *leasepb.Release) bool { return release.groupOfRelease(other) == release.groupOfRelease(p) }) {
+			release.pendingReleases = append(release.pendingReleases, p)
 		}
 	}
 }
@@ -221,7 +221,7 @@ func (j *multiGroupRelease) planReleaseAll(namespaces []string) {
 // planWithdrawal lets the home group abort the transactions that ask for locks which the
 // lease does not hold. A release with a token means a granted lock, and not a later request
 // for it. Then the home group is only asked whether the lease exists.
-func (j *multiGroupRelease) planWithdrawal(locks []*leasepb.LockRef, part *leasepb.Release, r *leasepb.Result) {
+func (release *multiGroupRelease) planWithdrawal(locks []*leasepb.LockRef, part *leasepb.Release, r *leasepb.Result) {
 	var asked []*leasepb.ReleaseRef
 	for _, ref := range locks {
 		i := slices.IndexFunc(part.Locks, func(l *leasepb.ReleaseRef) bool { return l.Namespace == ref.Namespace && l.Lock == ref.Lock })
@@ -229,14 +229,14 @@ func (j *multiGroupRelease) planWithdrawal(locks []*leasepb.LockRef, part *lease
 			asked = append(asked, &leasepb.ReleaseRef{Namespace: ref.Namespace, Lock: ref.Lock})
 		}
 	}
-	if len(locks) == 0 || len(asked) == 0 && (j.leaseAlive || r.Code == leasepb.Code_OK) {
+	if len(locks) == 0 || len(asked) == 0 && (release.leaseAlive || r.Code == leasepb.Code_OK) {
 		return
 	}
-	j.pendingReleases = append([]*leasepb.Release{j.withdrawal(asked)}, j.pendingReleases...)
+	release.pendingReleases = append([]*leasepb.Release{release.withdrawal(asked)}, release.pendingReleases...)
 }
 
-func (j *multiGroupRelease) withdrawal(locks []*leasepb.ReleaseRef) *leasepb.Release {
-	return &leasepb.Release{Lease: j.originalRelease.Lease, Multi: true, Withdraw: true, Locks: locks}
+func (release *multiGroupRelease) withdrawal(locks []*leasepb.ReleaseRef) *leasepb.Release {
+	return &leasepb.Release{Lease: release.originalRelease.Lease, Multi: true, Withdraw: true, Locks: locks}
 }
 
 func toLockRefs(locks []*leasepb.ReleaseRef) (refs []*leasepb.LockRef) {
@@ -247,19 +247,19 @@ func toLockRefs(locks []*leasepb.ReleaseRef) (refs []*leasepb.LockRef) {
 }
 
 // finishResult sets the result or the error of the whole release.
-func (j *multiGroupRelease) finishResult() {
-	if !j.originalRelease.Multi && len(j.result.Released) > 0 {
-		j.result.Cancelled = false // the cancelled transaction relied on the released lock
+func (release *multiGroupRelease) finishResult() {
+	if !release.originalRelease.Multi && len(release.result.Released) > 0 {
+		release.result.Cancelled = false // the cancelled transaction relied on the released lock
 	}
 	switch {
-	case j.err != nil && j.anyReleased && j.remembersWithdrawal:
-		j.err = api.ErrOutcomeUnknown // the group of the lock has not stored the key
-	case j.err != nil && j.anyReleased:
+	case release.err != nil && release.anyReleased && release.remembersWithdrawal:
+		release.err = api.ErrOutcomeUnknown // the group of the lock has not stored the key
+	case release.err != nil && release.anyReleased:
 		// The lease ended during the release, or a group refused a part. The released locks
 		// stay released.
-		j.err = nil
-	case j.err == nil && !j.anyReleased && !j.result.Cancelled:
-		j.err = nothingToRelease()
+		release.err = nil
+	case release.err == nil && !release.anyReleased && !release.result.Cancelled:
+		release.err = nothingToRelease()
 	}
 }
 
@@ -268,9 +268,9 @@ func nothingToRelease() error {
 		Detail: "the lease does not hold the lock under this token; there is nothing to release"})
 }
 
-func (j *multiGroupRelease) mergedResult() (*leasepb.Result, error) {
-	if j.err != nil {
-		return nil, j.err
+func (release *multiGroupRelease) mergedResult() (*leasepb.Result, error) {
+	if release.err != nil {
+		return nil, release.err
 	}
-	return j.result, nil
+	return release.result, nil
 }

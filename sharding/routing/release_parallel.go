@@ -55,47 +55,47 @@ func isParallel(cmd *leasepb.Command, several bool) bool {
 var _ delegatingJob = (*parallelRelease)(nil)
 
 // needsLeader implements delegatingJob.
-func (j *parallelRelease) needsLeader() bool { return j.asksForLease }
+func (release *parallelRelease) needsLeader() bool { return release.asksForLease }
 
 // buildRequest implements job.
-func (j *parallelRelease) buildRequest(now time.Duration, t Target) ReplicaRequest {
-	if j.asksForLease {
-		return j.whole.buildRequest(now, t)
+func (release *parallelRelease) buildRequest(now time.Duration, t Target) ReplicaRequest {
+	if release.asksForLease {
+		return release.whole.buildRequest(now, t)
 	}
-	c := j.whole.requests
-	j.running = new(sideRequests)
-	for _, release := range j.whole.pendingReleases {
-		p := &releasePart{release: release, command: j.whole.commandForRelease(now, release)}
-		j.parts = append(j.parts, p)
-		j.running.start(c, c.NewRequestByHash(j.whole.hashOfRelease(release), p.command), &p.dispatchErr)
+	rs := release.whole.requests
+	release.running = new(sideRequests)
+	for _, part := range release.whole.pendingReleases {
+		p := &releasePart{release: part, command: release.whole.commandForRelease(now, part)}
+		release.parts = append(release.parts, p)
+		release.running.start(rs, rs.NewRequestByHash(release.whole.hashOfRelease(part), p.command), &p.dispatchErr)
 	}
-	j.whole.pendingReleases = nil
-	return ReplicaRequest{awaited: j.running}
+	release.whole.pendingReleases = nil
+	return ReplicaRequest{awaited: release.running}
 }
 
 // handleResponse implements job. When the parts that were sent have completed, it merges their results. Then it
 // completes the release, plans further parts, or asks the home group whether the lease exists.
-func (j *parallelRelease) handleResponse(now time.Duration, s *leaderSearch, r response) bool {
-	whole := j.whole
+func (release *parallelRelease) handleResponse(now time.Duration, s *leaderSearch, r response) bool {
+	whole := release.whole
 	switch {
-	case j.asksForLease:
+	case release.asksForLease:
 		return whole.handleResponse(now, s, r)
 	case r.isAbandonment():
-		whole.err = unknownOrError(j.running != nil, r.err)
+		whole.err = unknownOrError(release.running != nil, r.err)
 		return true
 	}
-	refusal, failure := j.mergeParts()
+	refusal, failure := release.mergeParts()
 	switch {
 	case errors.Is(failure, api.ErrOutcomeUnknown):
 		whole.err = failure
 	case whole.anyReleased:
-		return j.continueAfterEffect(refusal, failure)
+		return release.continueAfterEffect(refusal, failure)
 	case refusal != nil || failure != nil:
 		whole.err = cmp.Or(refusal, failure)
 	case whole.leaseAlive:
 		whole.finishResult()
 	default:
-		j.asksForLease, whole.pendingReleases = true, []*leasepb.Release{whole.withdrawal(nil)}
+		release.asksForLease, whole.pendingReleases = true, []*leasepb.Release{whole.withdrawal(nil)}
 		s.moveTo(whole.hashOfRelease(whole.pendingReleases[0]))
 		return false
 	}
@@ -104,9 +104,9 @@ func (j *parallelRelease) handleResponse(now time.Duration, s *leaderSearch, r r
 
 // mergeParts merges the parts that have just completed. refusal is the verdict of a group, and is that the lease has
 // ended only if there is no other. failure is the error of a part without a verdict, preferably an unknown outcome.
-func (j *parallelRelease) mergeParts() (refusal, failure error) {
-	whole := j.whole
-	for _, p := range j.parts[j.merged:] {
+func (release *parallelRelease) mergeParts() (refusal, failure error) {
+	whole := release.whole
+	for _, p := range release.parts[release.merged:] {
 		if err := cmp.Or(p.dispatchErr, p.command.err); err != nil {
 			if failure == nil || errors.Is(err, api.ErrOutcomeUnknown) {
 				failure = err
@@ -119,14 +119,14 @@ func (j *parallelRelease) mergeParts() (refusal, failure error) {
 		}
 		whole.err = nil
 	}
-	j.merged, whole.pendingReleases = len(j.parts), nil // asksForLease replaces the queries that mergeResult plans
+	release.merged, whole.pendingReleases = len(release.parts), nil // asksForLease replaces the queries that mergeResult plans
 	return refusal, failure
 }
 
 // continueAfterEffect completes a release that has ended a grant, or plans its further parts. It succeeds only if each
 // lock is released or known not to be held.
-func (j *parallelRelease) continueAfterEffect(refusal, failure error) (done bool) {
-	whole := j.whole
+func (release *parallelRelease) continueAfterEffect(refusal, failure error) (done bool) {
+	whole := release.whole
 	switch {
 	case errors.Is(refusal, lease.ErrIdempotencyMismatch):
 		whole.err = fmt.Errorf("%w; groups that did not know the key have released their locks", refusal)
@@ -135,26 +135,26 @@ func (j *parallelRelease) continueAfterEffect(refusal, failure error) (done bool
 		whole.err = api.ErrOutcomeUnknown
 		return true
 	}
-	rest := slices.DeleteFunc(slices.Clone(whole.originalRelease.Locks), j.wasReleased)
+	rest := slices.DeleteFunc(slices.Clone(whole.originalRelease.Locks), release.wasReleased)
 	whole.result.NotHeld = toLockRefs(rest)
 	if whole.cmd.Key != nil {
-		j.planOwnParts(rest)
+		release.planOwnParts(rest)
 	}
 	return len(whole.pendingReleases) == 0
 }
 
-func (j *parallelRelease) wasReleased(ref *leasepb.ReleaseRef) bool {
-	return slices.ContainsFunc(j.whole.result.Released, func(g *leasepb.Grant) bool {
+func (release *parallelRelease) wasReleased(ref *leasepb.ReleaseRef) bool {
+	return slices.ContainsFunc(release.whole.result.Released, func(g *leasepb.Grant) bool {
 		return g.Namespace == ref.Namespace && g.Lock == ref.Lock
 	})
 }
 
 // planOwnParts plans a part for each namespace of the locks that has not led one.
-func (j *parallelRelease) planOwnParts(locks []*leasepb.ReleaseRef) {
-	whole := j.whole
+func (release *parallelRelease) planOwnParts(locks []*leasepb.ReleaseRef) {
+	whole := release.whole
 	for _, ref := range locks {
 		isOfNamespace := func(part *leasepb.Release) bool { return part.Namespace == ref.Namespace }
-		if slices.ContainsFunc(j.parts, func(p *releasePart) bool { return isOfNamespace(p.release) }) {
+		if slices.ContainsFunc(release.parts, func(p *releasePart) bool { return isOfNamespace(p.release) }) {
 			continue
 		}
 		if i := slices.IndexFunc(whole.pendingReleases, isOfNamespace); i >= 0 {

@@ -27,33 +27,33 @@ type Promise struct {
 }
 
 // Abandon implements PendingResponse.
-func (d *Promise) Abandon() {
-	if !d.IsSettled && d.OnAbandon != nil {
-		d.OnAbandon()
+func (p *Promise) Abandon() {
+	if !p.IsSettled && p.OnAbandon != nil {
+		p.OnAbandon()
 	}
 }
 
 // LoseLink implements PendingResponse.
-func (d *Promise) LoseLink() { d.Abandon() }
+func (p *Promise) LoseLink() { p.Abandon() }
 
 var _ PendingResponse = (*Promise)(nil)
 
 // Then implements PendingResponse.
-func (d *Promise) Then(f func(proto.Message, error)) {
-	if d.IsSettled {
-		f(d.Respond, d.Err)
+func (p *Promise) Then(f func(proto.Message, error)) {
+	if p.IsSettled {
+		f(p.Respond, p.Err)
 		return
 	}
-	d.OnSettled = f
+	p.OnSettled = f
 }
 
 // Settle gives the answer. Only the first call has an effect.
-func (d *Promise) Settle(answer proto.Message, err error) {
-	if d.IsSettled {
+func (p *Promise) Settle(answer proto.Message, err error) {
+	if p.IsSettled {
 		return
 	}
-	d.IsSettled, d.Respond, d.Err = true, answer, err
-	if d.OnSettled != nil {
-		d.OnSettled(answer, err)
+	p.IsSettled, p.Respond, p.Err = true, answer, err
+	if p.OnSettled != nil {
+		p.OnSettled(answer, err)
 	}
 }

@@ -46,13 +46,13 @@ type Timer interface {
 // NewRunner returns a runner that calls done each time that a request has completed. done gets an error only if the
 // request could not start or has lost its group. All other errors belong to the request's job. done can be called on
 // any goroutine, and before Start returns.
-func (c *Requests) NewRunner(done func(error)) *RequestRunner {
-	return &RequestRunner{requests: c, done: done}
+func (rs *Requests) NewRunner(done func(error)) *RequestRunner {
+	return &RequestRunner{requests: rs, done: done}
 }
 
 // Run starts a request without blocking. cancel notifies the request that its response is no longer needed.
-func (c *Requests) Run(request *LeaderRequest, done func(error)) (cancel func()) {
-	r := c.NewRunner(done)
+func (rs *Requests) Run(request *LeaderRequest, done func(error)) (cancel func()) {
+	r := rs.NewRunner(done)
 	r.Start(request)
 	return func() { r.Notify(RequestEvent{Cancelled: context.Canceled}) }
 }
@@ -61,11 +61,11 @@ func (c *Requests) Run(request *LeaderRequest, done func(error)) (cancel func())
 //
 // If ctx is cancelled or stopping is closed, the request is notified once, and RunAndWait continues to wait: only the
 // request can find out whether it had an effect.
-func (c *Requests) RunAndWait(ctx context.Context, request *LeaderRequest, stopping <-chan struct{}) error {
-	r, ok := c.idleRunners.Get().(*RequestRunner)
+func (rs *Requests) RunAndWait(ctx context.Context, request *LeaderRequest, stopping <-chan struct{}) error {
+	r, ok := rs.idleRunners.Get().(*RequestRunner)
 	if !ok {
 		ended := make(chan error, 1)
-		r = c.NewRunner(func(err error) { ended <- err })
+		r = rs.NewRunner(func(err error) { ended <- err })
 		r.ended = ended
 	}
 	r.Start(request)
@@ -73,7 +73,7 @@ func (c *Requests) RunAndWait(ctx context.Context, request *LeaderRequest, stopp
 	for {
 		select {
 		case err := <-r.ended:
-			c.idleRunners.Put(r)
+			rs.idleRunners.Put(r)
 			return err
 		case <-gone:
 			gone = nil

@@ -76,12 +76,12 @@ func NewRequests(c Config) *Requests {
 
 // Topology returns the topology by which this node routes, or nil before the first is
 // adopted.
-func (c *Requests) Topology() *Topology { return c.AdoptedTopology.Current() }
+func (rs *Requests) Topology() *Topology { return rs.AdoptedTopology.Current() }
 
 // NewLeaseID returns an id that no lease has, for one with its home in a namespace.
-func (c *Requests) NewLeaseID(namespace string) lease.ID {
+func (rs *Requests) NewLeaseID(namespace string) lease.ID {
 	var random [12]byte
-	MustReadRandom(c.RandomSource, random[:])
+	MustReadRandom(rs.RandomSource, random[:])
 	return lease.NewID(namespace, random)
 }
 
@@ -93,8 +93,8 @@ func MustReadRandom(from io.Reader, to []byte) {
 }
 
 // NewAttempt returns a number for a request that no other request of this process has.
-func (c *Requests) NewAttempt() *leasepb.Attempt {
-	return &leasepb.Attempt{Boot: c.Boot, Id: c.session.lastNumber.Add(1)}
+func (rs *Requests) NewAttempt() *leasepb.Attempt {
+	return &leasepb.Attempt{Boot: rs.Boot, Id: rs.session.lastNumber.Add(1)}
 }
 
 // clientSession numbers the requests of this process (R27).
@@ -126,22 +126,22 @@ func (s *clientSession) takeHeard(group consensus.GroupID) []*leasepb.HeardReque
 }
 
 // NewLeaderRequest makes a request to the leader of a group.
-func (c *Requests) NewLeaderRequest(group consensus.GroupID, j job) *LeaderRequest {
-	return &LeaderRequest{search: leaderSearch{requests: c, group: group, deadline: c.Now() + ResponseTimeout}, job: j}
+func (rs *Requests) NewLeaderRequest(group consensus.GroupID, j job) *LeaderRequest {
+	return &LeaderRequest{search: leaderSearch{requests: rs, group: group, deadline: rs.Now() + ResponseTimeout}, job: j}
 }
 
 // NewRequestByHash makes a request to the leader of the group that has a hash. The
 // request follows when the hash moves.
-func (c *Requests) NewRequestByHash(hash uint64, j job) *LeaderRequest {
-	e := c.NewLeaderRequest(c.Topology().Ring.GroupForHash(hash), j)
-	e.search.followsHash, e.search.hash = true, hash
-	return e
+func (rs *Requests) NewRequestByHash(hash uint64, j job) *LeaderRequest {
+	req := rs.NewLeaderRequest(rs.Topology().Ring.GroupForHash(hash), j)
+	req.search.followsHash, req.search.hash = true, hash
+	return req
 }
 
 // NewCommand makes the leader request of a client's command, which it changes. When the
 // request is done, answer returns the result.
-func (c *Requests) NewCommand(cmd *leasepb.Command) (e *LeaderRequest, answer func() (*leasepb.Result, error), err error) {
-	t, began := c.Topology(), c.Now()
+func (rs *Requests) NewCommand(cmd *leasepb.Command) (req *LeaderRequest, answer func() (*leasepb.Result, error), err error) {
+	t, began := rs.Topology(), rs.Now()
 	if !t.AcceptsCommands() {
 		return nil, nil, ErrNoCluster
 	}
@@ -154,50 +154,50 @@ func (c *Requests) NewCommand(cmd *leasepb.Command) (e *LeaderRequest, answer fu
 	if hasHold(cmd) {
 		cmd.Format = max(cmd.Format, lease.HoldFormat)
 	}
-	c.AddQuotas(cmd)
+	rs.AddQuotas(cmd)
 	if cmd.AtUnixMs == 0 {
-		cmd.AtUnixMs = c.WallClock().UnixMilli()
+		cmd.AtUnixMs = rs.WallClock().UnixMilli()
 	}
 	if a := cmd.GetAcquire(); lease.IsForOneNamespace(a) {
 		a.ForLockGroup = true
 	}
 	home, several := homeOf(t.Ring, cmd)
 	if needsSteps(cmd) {
-		j := newKeyedRelease(c, cmd)
-		return c.NewRequestByHash(home, j), j.mergedResult, nil
+		release := newKeyedRelease(rs, cmd)
+		return rs.NewRequestByHash(home, release), release.mergedResult, nil
 	}
 	if isParallel(cmd, several) {
-		j := &parallelRelease{whole: newMultiGroupRelease(c, t.Ring, cmd)}
-		return c.NewRequestByHash(home, j), j.whole.mergedResult, nil
+		release := &parallelRelease{whole: newMultiGroupRelease(rs, t.Ring, cmd)}
+		return rs.NewRequestByHash(home, release), release.whole.mergedResult, nil
 	}
 	if several {
-		j := newMultiGroupRelease(c, t.Ring, cmd)
-		return c.NewRequestByHash(j.hashOfRelease(j.pendingReleases[0]), j), j.mergedResult, nil
+		release := newMultiGroupRelease(rs, t.Ring, cmd)
+		return rs.NewRequestByHash(release.hashOfRelease(release.pendingReleases[0]), release), release.mergedResult, nil
 	}
-	j := newCommand(c, cmd, began)
-	if j.fullNamespace = c.fullNamespaceOf(cmd); j.fullNamespace != "" {
+	command := newCommand(rs, cmd, began)
+	if command.fullNamespace = rs.fullNamespaceOf(cmd); command.fullNamespace != "" {
 		forbidGrowth(cmd)
 	}
-	e = c.NewRequestByHash(home, j)
-	e.search.deadline = j.waitEnd + ResponseTimeout
-	e.waits = j.waitEnd > began
-	return e, j.answer, nil
+	req = rs.NewRequestByHash(home, command)
+	req.search.deadline = command.waitEnd + ResponseTimeout
+	req.waits = command.waitEnd > began
+	return req, command.answer, nil
 }
 
 // NewTTLChange makes the leader request that renews a lease and gives it another TTL. When
 // the request is done, answer returns its error.
-func (c *Requests) NewTTLChange(id lease.ID, ttl time.Duration) (e *LeaderRequest, answer func() error, err error) {
-	if !c.Topology().AcceptsCommands() {
+func (rs *Requests) NewTTLChange(id lease.ID, ttl time.Duration) (req *LeaderRequest, answer func() error, err error) {
+	if !rs.Topology().AcceptsCommands() {
 		return nil, nil, ErrNoCluster
 	}
-	j := &QueryRequest{Query: &shardpb.ChangeTTL{Lease: id[:], TtlMs: ttl.Milliseconds()}}
-	return c.NewRequestByHash(id.HomeHash(), j), func() error { return j.Err }, nil
+	query := &QueryRequest{Query: &shardpb.ChangeTTL{Lease: id[:], TtlMs: ttl.Milliseconds()}}
+	return rs.NewRequestByHash(id.HomeHash(), query), func() error { return query.Err }, nil
 }
 
 // NewLockRead makes the leader request of a linearizable read of a lock. When the request
 // is done, answer returns the lock.
-func (c *Requests) NewLockRead(read api.LockRead) (e *LeaderRequest, answer func() (*leasepb.LockView, error), err error) {
-	t := c.Topology()
+func (rs *Requests) NewLockRead(read api.LockRead) (req *LeaderRequest, answer func() (*leasepb.LockView, error), err error) {
+	t := rs.Topology()
 	if t == nil {
 		return nil, nil, ErrNoCluster
 	}
@@ -205,25 +205,27 @@ func (c *Requests) NewLockRead(read api.LockRead) (e *LeaderRequest, answer func
 	if read.Lease != (lease.ID{}) {
 		q.Lease = read.Lease[:]
 	}
-	j := &BlockingQuery{Query: q, ImmediateQuery: q, WaitUntil: c.Now() + read.Wait}
+	query := &BlockingQuery{Query: q, ImmediateQuery: q, WaitUntil: rs.Now() + read.Wait}
 	if hash := lease.HashNamespace(read.Namespace); read.Wait == 0 {
-		e = c.NewRequestByHash(hash, &j.QueryRequest)
+		req = rs.NewRequestByHash(hash, &query.QueryRequest)
 	} else {
-		j.Query = &shardpb.LockQuery{
+		query.Query = &shardpb.LockQuery{
 			Namespace: q.Namespace, Lock: q.Lock, Token: q.Token, Lease: q.Lease, HoldersAfter: q.HoldersAfter,
 			Wait: true, After: read.AfterIndex,
 		}
-		e = c.NewBlockingRequest(hash, j)
+		req = rs.NewBlockingRequest(hash, query)
 	}
-	return e, func() (*leasepb.LockView, error) { return TypedResponse[*leasepb.LockView](e.Group(), &j.QueryRequest) }, nil
+	return req, func() (*leasepb.LockView, error) {
+		return TypedResponse[*leasepb.LockView](req.Group(), &query.QueryRequest)
+	}, nil
 }
 
 // Send runs a leader request of one of this node's groups, and calls heard on the goroutine of that
 // group when it has ended, unless the node stops.
-func (c *Requests) Send(from consensus.GroupID, e *LeaderRequest, within time.Duration, heard func(now time.Duration, err error)) (cancel func()) {
-	e.search.deadline = c.Now() + within
-	return c.Dispatch(e, func(err error) {
-		if g := c.LocalReplica(from); g != nil {
+func (rs *Requests) Send(from consensus.GroupID, req *LeaderRequest, within time.Duration, heard func(now time.Duration, err error)) (cancel func()) {
+	req.search.deadline = rs.Now() + within
+	return rs.Dispatch(req, func(err error) {
+		if g := rs.LocalReplica(from); g != nil {
 			g.PostTask(func(now time.Duration) { heard(now, err) })
 		}
 	})
@@ -231,13 +233,13 @@ func (c *Requests) Send(from consensus.GroupID, e *LeaderRequest, within time.Du
 
 // FindGroup returns the view of a group: this node's replica, or a RemoteGroup if there is
 // none or one that may never learn of the leader. It returns nil if this node does not know the group.
-func (c *Requests) FindGroup(id consensus.GroupID) GroupView {
-	here := c.LocalReplica(id)
-	if here != nil && (id == SystemGroup || c.followsLeader(id, here.Status())) {
+func (rs *Requests) FindGroup(id consensus.GroupID) GroupView {
+	here := rs.LocalReplica(id)
+	if here != nil && (id == SystemGroup || rs.followsLeader(id, here.Status())) {
 		return here
 	}
-	if t := c.Topology(); t != nil && t.Group(id) != nil {
-		return RemoteGroup{requests: c, id: id}
+	if t := rs.Topology(); t != nil && t.Group(id) != nil {
+		return RemoteGroup{requests: rs, id: id}
 	}
 	return here
 }
@@ -245,16 +247,16 @@ func (c *Requests) FindGroup(id consensus.GroupID) GroupView {
 // followsLeader reports whether this node's replica knows the leader of its group, or will learn of it. One that was
 // removed while its node was down hears so only if it campaigns. A learner never does, and a voter may not during a
 // change. Even a campaign is in vain if the replica that has taken its place leads, or the log has been compacted.
-func (c *Requests) followsLeader(id consensus.GroupID, st consensus.ReplicaStatus) bool {
-	if !IsMember(c.Self, st) {
+func (rs *Requests) followsLeader(id consensus.GroupID, st consensus.ReplicaStatus) bool {
+	if !IsMember(rs.Self, st) {
 		return false
 	}
 	if st.Leader != 0 {
 		return true
 	}
-	t := c.Topology()
+	t := rs.Topology()
 	mayBeReplaced := t != nil && len(t.Group(id).GetReplicas()) > t.ReplicationFactor
-	return slices.Contains(st.Voters, c.Self) && !st.IsChangingMembers && !mayBeReplaced
+	return slices.Contains(st.Voters, rs.Self) && !st.IsChangingMembers && !mayBeReplaced
 }
 
 // IsMember reports whether a node's replica takes part in its group, as far as it knows. A new
@@ -278,29 +280,29 @@ type Quotas struct {
 }
 
 // AddQuotas adds the quotas of this node to a command that may create records.
-func (c *Requests) AddQuotas(cmd *leasepb.Command) {
+func (rs *Requests) AddQuotas(cmd *leasepb.Command) {
 	switch cmd.Op.(type) {
 	case *leasepb.Command_CreateLease, *leasepb.Command_Acquire, *leasepb.Command_Prepare, *leasepb.Command_Batch:
-		cmd.MaxGroupBytes, cmd.MaxLeasesPerCaller = c.Quotas.GroupBytes, c.Quotas.LeasesPerCaller
-		c.lowerQuotaForFullNodes(cmd)
+		cmd.MaxGroupBytes, cmd.MaxLeasesPerCaller = rs.Quotas.GroupBytes, rs.Quotas.LeasesPerCaller
+		rs.lowerQuotaForFullNodes(cmd)
 	case *leasepb.Command_Release, *leasepb.Command_ForceRelease, *leasepb.Command_ClearRank:
 		if cmd.Key != nil { // a release that ends nothing needs room for its key (R8)
-			cmd.MaxGroupBytes = c.Quotas.GroupBytes
-			c.lowerQuotaForFullNodes(cmd)
+			cmd.MaxGroupBytes = rs.Quotas.GroupBytes
+			rs.lowerQuotaForFullNodes(cmd)
 		}
 	}
 }
 
 // NewSystemRequest makes the leader request that has the system group apply cmd, perhaps
 // twice.
-func (c *Requests) NewSystemRequest(cmd *shardpb.SystemCommand) (e *LeaderRequest, answer func() (*shardpb.SystemApplied, error), err error) {
-	if !c.Topology().AcceptsCommands() {
+func (rs *Requests) NewSystemRequest(cmd *shardpb.SystemCommand) (req *LeaderRequest, answer func() (*shardpb.SystemApplied, error), err error) {
+	if !rs.Topology().AcceptsCommands() {
 		return nil, nil, ErrNoCluster
 	}
-	cmd.Format, cmd.AtUnixMs = max(cmd.Format, formats.Oldest), c.WallClock().UnixMilli()
-	j := &QueryRequest{Command: shardpb.MustMarshal(cmd)}
-	return c.NewLeaderRequest(SystemGroup, j), func() (*shardpb.SystemApplied, error) {
-		applied, err := TypedResponse[*shardpb.SystemApplied](SystemGroup, j)
+	cmd.Format, cmd.AtUnixMs = max(cmd.Format, formats.Oldest), rs.WallClock().UnixMilli()
+	query := &QueryRequest{Command: shardpb.MustMarshal(cmd)}
+	return rs.NewLeaderRequest(SystemGroup, query), func() (*shardpb.SystemApplied, error) {
+		applied, err := TypedResponse[*shardpb.SystemApplied](SystemGroup, query)
 		if err == nil && applied.Refused != "" {
 			return nil, RefusalError(applied)
 		}
@@ -309,10 +311,10 @@ func (c *Requests) NewSystemRequest(cmd *shardpb.SystemCommand) (e *LeaderReques
 }
 
 // TypedResponse returns the answer to a query that has ended, or its error.
-func TypedResponse[T proto.Message](id consensus.GroupID, j *QueryRequest) (T, error) {
-	t, ok := j.answer.(T)
-	if j.Err == nil && !ok {
-		return t, fmt.Errorf("group %d gave an answer of type %T: %w", id, j.answer, ErrUnexpectedResponse)
+func TypedResponse[T proto.Message](id consensus.GroupID, query *QueryRequest) (T, error) {
+	t, ok := query.answer.(T)
+	if query.Err == nil && !ok {
+		return t, fmt.Errorf("group %d gave an answer of type %T: %w", id, query.answer, ErrUnexpectedResponse)
 	}
-	return t, j.Err
+	return t, query.Err
 }

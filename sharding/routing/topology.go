@@ -135,34 +135,34 @@ type TopologyCache struct {
 func NewTopologyCache() *TopologyCache { return &TopologyCache{changed: make(chan struct{})} }
 
 // Current returns the present Topology, or nil before this node knows one.
-func (a *TopologyCache) Current() *Topology { return a.published.Load() }
+func (cache *TopologyCache) Current() *Topology { return cache.published.Load() }
 
 // Watch returns the present Topology, and a channel that is closed when a newer one
 // is published.
-func (a *TopologyCache) Watch() (*Topology, <-chan struct{}) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.published.Load(), a.changed
+func (cache *TopologyCache) Watch() (*Topology, <-chan struct{}) {
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
+	return cache.published.Load(), cache.changed
 }
 
 // Publish replaces the present Topology.
-func (a *TopologyCache) Publish(t *Topology) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.published.Store(t)
-	a.wakeLocked()
+func (cache *TopologyCache) Publish(t *Topology) {
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
+	cache.published.Store(t)
+	cache.wakeLocked()
 }
 
 // Wake closes the channels of Watch although the Topology stays, for watchers that derive something from it.
-func (a *TopologyCache) Wake() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.wakeLocked()
+func (cache *TopologyCache) Wake() {
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
+	cache.wakeLocked()
 }
 
-func (a *TopologyCache) wakeLocked() {
-	close(a.changed)
-	a.changed = make(chan struct{})
+func (cache *TopologyCache) wakeLocked() {
+	close(cache.changed)
+	cache.changed = make(chan struct{})
 }
 
 // CheckGrantPauses returns an error if an acquire asks for a lock that is not granted yet.

@@ -60,71 +60,71 @@ type groupProgress struct {
 }
 
 func newClusterController(s *StateMachine, now time.Duration) *clusterController {
-	o := &clusterController{
+	ctl := &clusterController{
 		system: s, openRequests: make(map[uint64]func()),
 		liveness: newLiveness(now, s.requests.Self, s.requests.ScaleTimeout), inspectAt: now + inspectionPause,
 		balancer: leaderBalancer{calmSince: now}, pinEndsAt: make(map[uint64]time.Duration),
 		vacancies: make(map[uint64]*routing.Promise), loadWatch: loadWatch{policy: spreadPolicy{quietSince: now}},
 	}
 	for _, w := range []*worker{
-		&o.groupChanger, &o.replicaChanger, &o.inspector, &o.lostLeasesEnder, &o.pinEnder, &o.spreader,
+		&ctl.groupChanger, &ctl.replicaChanger, &ctl.inspector, &ctl.lostLeasesEnder, &ctl.pinEnder, &ctl.spreader,
 	} {
-		w.clusterController = o
+		w.clusterController = ctl
 	}
-	o.replicaPlan.systemJob = o.newReplicaJob(uint64(routing.SystemGroup))
-	o.replicaPlan.snapshotsOfNode = make(map[uint64]int)
-	return o
+	ctl.replicaPlan.systemJob = ctl.newReplicaJob(uint64(routing.SystemGroup))
+	ctl.replicaPlan.snapshotsOfNode = make(map[uint64]int)
+	return ctl
 }
 
 // stop ends the controller with its leadership. Later answers are ignored.
-func (o *clusterController) stop() {
-	o.stopped = true
-	for _, number := range slices.Sorted(maps.Keys(o.openRequests)) {
-		o.openRequests[number]()
+func (ctl *clusterController) stop() {
+	ctl.stopped = true
+	for _, number := range slices.Sorted(maps.Keys(ctl.openRequests)) {
+		ctl.openRequests[number]()
 	}
-	for _, member := range slices.Sorted(maps.Keys(o.vacancies)) {
-		o.vacancies[member].Settle(nil, routing.ErrLeaderChanged)
+	for _, member := range slices.Sorted(maps.Keys(ctl.vacancies)) {
+		ctl.vacancies[member].Settle(nil, routing.ErrLeaderChanged)
 	}
 }
 
 // isDue reports whether a time has come, and schedules a wakeup if it has not.
-func (o *clusterController) isDue(at time.Duration) bool {
-	if o.now < at {
-		o.wakeAt = consensus.EarlierTime(o.wakeAt, at)
+func (ctl *clusterController) isDue(at time.Duration) bool {
+	if ctl.now < at {
+		ctl.wakeAt = consensus.EarlierTime(ctl.wakeAt, at)
 	}
-	return o.now >= at
+	return ctl.now >= at
 }
 
 // collectProposals begins the next step of each worker that is ready.
-func (o *clusterController) collectProposals(now time.Duration) (proposals []consensus.Proposal, wake time.Duration) {
-	o.now, o.wakeAt = now, 0
-	if now >= o.liveness.observeAt {
-		members := o.liveness.withAbsentNodes(o.systemProgress(), o.system.State.System.GetReplicas())
-		o.liveness.observe(now, o.system.State.Index, members)
-		o.spreader.watchLoads()
+func (ctl *clusterController) collectProposals(now time.Duration) (proposals []consensus.Proposal, wake time.Duration) {
+	ctl.now, ctl.wakeAt = now, 0
+	if now >= ctl.liveness.observeAt {
+		members := ctl.liveness.withAbsentNodes(ctl.systemProgress(), ctl.system.State.System.GetReplicas())
+		ctl.liveness.observe(now, ctl.system.State.Index, members)
+		ctl.spreader.watchLoads()
 	}
-	o.advanceMoves()
-	if o.lostLeasesEnder.isReady() {
-		o.lostLeasesEnder.endLostLeases()
+	ctl.advanceMoves()
+	if ctl.lostLeasesEnder.isReady() {
+		ctl.lostLeasesEnder.endLostLeases()
 	}
-	o.pinEnder.endExpiredPins()
-	if o.liveness.isKnown {
-		o.advanceChanges()
+	ctl.pinEnder.endExpiredPins()
+	if ctl.liveness.isKnown {
+		ctl.advanceChanges()
 	}
-	proposals, o.proposals = o.proposals, nil
-	return proposals, consensus.EarlierTime(o.wakeAt, o.liveness.observeAt)
+	proposals, ctl.proposals = ctl.proposals, nil
+	return proposals, consensus.EarlierTime(ctl.wakeAt, ctl.liveness.observeAt)
 }
 
-func (o *clusterController) advanceChanges() {
-	ofGroups, ofReplicas := o.runnableChanges()
-	if ofGroups != nil && o.groupChanger.isReady() {
-		o.groupChanger.advanceGroupChange(ofGroups)
+func (ctl *clusterController) advanceChanges() {
+	ofGroups, ofReplicas := ctl.runnableChanges()
+	if ofGroups != nil && ctl.groupChanger.isReady() {
+		ctl.groupChanger.advanceGroupChange(ofGroups)
 	}
-	switch w := &o.replicaChanger; {
+	switch w := &ctl.replicaChanger; {
 	case ofReplicas == nil:
-		o.replicaPlan.forgetPlan()
-		if w.isReady() && o.now >= o.repairAt && o.liveness.isDecided(o.now) {
-			o.repairAt = o.now + livenessInterval // placements take too long for each turn
+		ctl.replicaPlan.forgetPlan()
+		if w.isReady() && ctl.now >= ctl.repairAt && ctl.liveness.isDecided(ctl.now) {
+			ctl.repairAt = ctl.now + livenessInterval // placements take too long for each turn
 			w.queueRepair()
 		}
 	case ofReplicas.State == shardpb.ChangeState_CHANGE_RUNNING:
@@ -132,16 +132,16 @@ func (o *clusterController) advanceChanges() {
 	case w.isReady():
 		w.startChange(ofReplicas)
 	}
-	if !o.isCalm() {
-		o.balancer = leaderBalancer{calmSince: o.now}
-	} else if o.inspector.isReady() && o.isInspectionDue() {
-		o.inspector.inspectGroups()
+	if !ctl.isCalm() {
+		ctl.balancer = leaderBalancer{calmSince: ctl.now}
+	} else if ctl.inspector.isReady() && ctl.isInspectionDue() {
+		ctl.inspector.inspectGroups()
 	}
 }
 
 // isCalm reports whether no change is under way or being queued, and no node is coming or going.
-func (o *clusterController) isCalm() bool {
-	return o.system.currentChange() == nil && o.replicaChanger.pending == 0 && o.liveness.isDecided(o.now)
+func (ctl *clusterController) isCalm() bool {
+	return ctl.system.currentChange() == nil && ctl.replicaChanger.pending == 0 && ctl.liveness.isDecided(ctl.now)
 }
 
 // runnableChanges returns the change of the groups and the change of the replicas to work on, or nil.
@@ -149,16 +149,16 @@ func (o *clusterController) isCalm() bool {
 // Changes run in their order, with two exceptions. A repair does not wait for a change of the groups, which can take
 // long. And no change of the replicas waits for one that has stalled, since a group without a quorum would then keep
 // all others from getting their replicas back.
-func (o *clusterController) runnableChanges() (ofGroups, ofReplicas *shardpb.Change) {
-	s := o.system.State
-	first, running := o.system.currentChange(), o.system.runningReplicaChange()
+func (ctl *clusterController) runnableChanges() (ofGroups, ofReplicas *shardpb.Change) {
+	s := ctl.system.State
+	first, running := ctl.system.currentChange(), ctl.system.runningReplicaChange()
 	if first == nil || ChangesReplicas(first) {
 		return nil, cmp.Or(running, first)
 	}
-	if p := &o.groupProgress; p.changeID != first.Id || p.epoch != s.Epoch {
-		*p = groupProgress{changeID: first.Id, epoch: s.Epoch, since: o.now}
+	if p := &ctl.groupProgress; p.changeID != first.Id || p.epoch != s.Epoch {
+		*p = groupProgress{changeID: first.Id, epoch: s.Epoch, since: ctl.now}
 	}
-	hasStalled := o.now >= o.groupProgress.since+o.scaled(stalledAfter)
+	hasStalled := ctl.now >= ctl.groupProgress.since+ctl.scaled(stalledAfter)
 	return first, cmp.Or(running, find(s.Changes, func(c *shardpb.Change) bool {
 		return !IsFinished(c) && ChangesReplicas(c) && (hasStalled || c.Kind == shardpb.ChangeKind_CHANGE_REPAIR)
 	}))

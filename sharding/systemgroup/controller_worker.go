@@ -24,8 +24,8 @@ const (
 	maxGroupRequests = 64
 )
 
-func (o *clusterController) scaled(d time.Duration) time.Duration {
-	return o.system.requests.ScaleTimeout(d)
+func (ctl *clusterController) scaled(d time.Duration) time.Duration {
+	return ctl.system.requests.ScaleTimeout(d)
 }
 
 // backoff returns first, doubled for each failure, but at most limit.
@@ -65,10 +65,10 @@ func (w *worker) proposeCommand(cmd *shardpb.SystemCommand) {
 }
 
 // propose appends a command to the log in this term, or not at all.
-func (o *clusterController) propose(cmd *shardpb.SystemCommand, done func(applied any, err error)) {
-	cmd.AtUnixMs = o.system.requests.WallClock().UnixMilli()
-	proposal := consensus.Proposal{Data: shardpb.MustMarshal(cmd), RequiredTerm: o.system.term, Done: done}
-	o.proposals = append(o.proposals, proposal)
+func (ctl *clusterController) propose(cmd *shardpb.SystemCommand, done func(applied any, err error)) {
+	cmd.AtUnixMs = ctl.system.requests.WallClock().UnixMilli()
+	proposal := consensus.Proposal{Data: shardpb.MustMarshal(cmd), RequiredTerm: ctl.system.term, Done: done}
+	ctl.proposals = append(ctl.proposals, proposal)
 }
 
 func (w *worker) stepTimeout() time.Duration { return w.scaled(controllerStepTimeout) }

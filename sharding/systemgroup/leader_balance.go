@@ -33,9 +33,9 @@ type leaderBalancer struct {
 }
 
 // mayBalance reports whether the cluster has been calm for long enough.
-func (o *clusterController) mayBalance() bool {
-	after := o.system.config.BalanceAfter
-	return after != 0 && o.now >= o.balancer.calmSince+after
+func (ctl *clusterController) mayBalance() bool {
+	after := ctl.system.config.BalanceAfter
+	return after != 0 && ctl.now >= ctl.balancer.calmSince+after
 }
 
 // balanceLeaders gathers the leaders on one node, or spreads them evenly.
@@ -62,10 +62,10 @@ func (w *worker) balanceLeaders(groups []ledGroup) {
 }
 
 // eligibleLeaders tells for each node whether it may get leaderships.
-func (c *clusterController) eligibleLeaders() map[uint64]bool {
+func (ctl *clusterController) eligibleLeaders() map[uint64]bool {
 	isEligible := make(map[uint64]bool)
-	for _, n := range c.system.State.Nodes {
-		isEligible[n.Id] = IsLeaderEligible(n) && !c.system.requests.Links.LacksLinks(n.Id)
+	for _, n := range ctl.system.State.Nodes {
+		isEligible[n.Id] = IsLeaderEligible(n) && !ctl.system.requests.Links.LacksLinks(n.Id)
 	}
 	return isEligible
 }

@@ -33,19 +33,19 @@ func (s *StateMachine) canGather() bool {
 }
 
 // gatherLeaders returns the transfers to one node, or none while it is not certain which node, or that it has room.
-func (c *clusterController) gatherLeaders(
+func (ctl *clusterController) gatherLeaders(
 	groups []ledGroup, isEligible map[uint64]bool, isAllowed func(leaderTransfer) bool,
 ) []leaderTransfer {
-	if len(groups) <= len(c.system.State.Groups) {
+	if len(groups) <= len(ctl.system.State.Groups) {
 		return nil // the groups that have not responded may be led by another node
 	}
 	to := gatheringNode(groups, isEligible)
-	if !canTakeAll(c.nodeLoads(), to) {
+	if !canTakeAll(ctl.nodeLoads(), to) {
 		return nil
 	}
 	transfers := planGathering(groups, to, isAllowed)
 	if slices.ContainsFunc(transfers, func(t leaderTransfer) bool { return t.group != routing.SystemGroup }) {
-		c.system.config.Logger.Info().Str("leader", c.system.findNode(to).GetName()).
+		ctl.system.config.Logger.Info().Str("leader", ctl.system.findNode(to).GetName()).
 			Msg("gathering the Raft leaders on one node")
 	}
 	return transfers

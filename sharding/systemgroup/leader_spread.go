@@ -37,10 +37,10 @@ func (s *StateMachine) setLeaderSpread(c *shardpb.SetLeaderSpread) *shardpb.Syst
 }
 
 // nodeLoads returns the loads of all members.
-func (c *clusterController) nodeLoads() (nodes []nodeLoad) {
-	for _, n := range c.system.State.Nodes {
-		samples := c.system.requests.Loads.History(c.now, consensus.NodeID(n.Id))
-		nodes = append(nodes, nodeLoad{Node: n, isUp: c.liveness.isUp(n.Id), samples: samples})
+func (ctl *clusterController) nodeLoads() (nodes []nodeLoad) {
+	for _, n := range ctl.system.State.Nodes {
+		samples := ctl.system.requests.Loads.History(ctl.now, consensus.NodeID(n.Id))
+		nodes = append(nodes, nodeLoad{Node: n, isUp: ctl.liveness.isUp(n.Id), samples: samples})
 	}
 	return nodes
 }

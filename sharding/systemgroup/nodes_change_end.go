@@ -32,9 +32,9 @@ func (w *worker) concludeNodeChange(c *shardpb.Change) {
 // A join that is done makes the new node ready, upon which a script stops the next old machine. If the previous one still
 // had its votes then, groups would lose their majority. It takes the controller a while to notice a silence, so a
 // member counts as alive only if it has acknowledged the entry of the join, and nothing speaks against it since.
-func (o *clusterController) findMemberInDoubt(join *shardpb.Change) *shardpb.Node {
-	requests, states, members := o.system.requests, o.changeHostState(), o.systemProgress()
-	return find(o.system.State.Nodes, func(n *shardpb.Node) bool {
+func (ctl *clusterController) findMemberInDoubt(join *shardpb.Change) *shardpb.Node {
+	requests, states, members := ctl.system.requests, ctl.changeHostState(), ctl.systemProgress()
+	return find(ctl.system.State.Nodes, func(n *shardpb.Node) bool {
 		if state := states(n.Id); state != ring.HostUp {
 			return state == ring.HostDown
 		}
@@ -47,8 +47,8 @@ func (o *clusterController) findMemberInDoubt(join *shardpb.Change) *shardpb.Nod
 }
 
 // systemProgress returns the progress of the other members of the system group, or nil if the node is stopping.
-func (o *clusterController) systemProgress() []consensus.PeerProgress {
-	if g := o.system.requests.LocalReplica(routing.SystemGroup); g != nil {
+func (ctl *clusterController) systemProgress() []consensus.PeerProgress {
+	if g := ctl.system.requests.LocalReplica(routing.SystemGroup); g != nil {
 		return g.Progress()
 	}
 	return nil
@@ -62,14 +62,14 @@ func (w *worker) reportWaiting(c *shardpb.Change, detail string) {
 }
 
 // describeTolerance says how many more nodes may fail, from the voters that the groups have reported.
-func (o *clusterController) describeTolerance() string {
-	states, tolerated := o.changeHostState(), math.MaxInt
-	for _, j := range o.replicaPlan.allJobs() {
+func (ctl *clusterController) describeTolerance() string {
+	states, tolerated := ctl.changeHostState(), math.MaxInt
+	for _, j := range ctl.replicaPlan.allJobs() {
 		if j.members == nil {
 			return fmt.Sprintf("group %d does not respond, and may have lost its majority", j.group)
 		}
 		up := count(j.members.Voters, func(n uint64) bool {
-			return o.system.findNode(n) != nil && states(n) == ring.HostUp && !slices.Contains(j.members.Behind, n)
+			return ctl.system.findNode(n) != nil && states(n) == ring.HostUp && !slices.Contains(j.members.Behind, n)
 		})
 		tolerated = min(tolerated, up-len(j.members.Voters)/2-1)
 	}
@@ -77,13 +77,13 @@ func (o *clusterController) describeTolerance() string {
 }
 
 // describeDrain says what a drained node still has, or returns "".
-func (o *clusterController) describeDrain(n *shardpb.Node) string {
-	kept := o.system.countDataReplicas(n.Id)
+func (ctl *clusterController) describeDrain(n *shardpb.Node) string {
+	kept := ctl.system.countDataReplicas(n.Id)
 	if kept == 0 {
 		return ""
 	}
 	detail := fmt.Sprintf("%d of its data groups could not move, because no other node can take them", kept)
-	if led := count(o.replicaPlan.jobs, func(j *replicaJob) bool { return j.members.GetLeader() == n.Id }); led > 0 {
+	if led := count(ctl.replicaPlan.jobs, func(j *replicaJob) bool { return j.members.GetLeader() == n.Id }); led > 0 {
 		detail += fmt.Sprintf(", and it still leads %d of those groups", led)
 	}
 	return detail

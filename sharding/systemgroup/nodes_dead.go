@@ -26,24 +26,24 @@ func (w *worker) removeDeadNode(hosted map[uint64]hostedReplicas) {
 }
 
 // isRemovalDue reports whether the controller should remove a node.
-func (o *clusterController) isRemovalDue(n *shardpb.Node, replicas hostedReplicas) bool {
-	after := o.system.config.RemoveAfter
-	if after == 0 || o.liveness.hostState(o.now, after)(n.Id) != ring.HostReplaceable {
+func (ctl *clusterController) isRemovalDue(n *shardpb.Node, replicas hostedReplicas) bool {
+	after := ctl.system.config.RemoveAfter
+	if after == 0 || ctl.liveness.hostState(ctl.now, after)(n.Id) != ring.HostReplaceable {
 		return false
 	}
-	return replicas.present == 0 && o.system.pendingChange(n.Id) == nil && o.reasonToKeep(n) == ""
+	return replicas.present == 0 && ctl.system.pendingChange(n.Id) == nil && ctl.reasonToKeep(n) == ""
 }
 
 // reasonToKeep returns why a silent node without replicas of data groups stays a member, or "".
-func (o *clusterController) reasonToKeep(n *shardpb.Node) string {
-	s := o.system.State
-	up := slices.DeleteFunc(dataHosts(s, o.changeHostState()), func(h ring.Host) bool { return h.State != ring.HostUp })
+func (ctl *clusterController) reasonToKeep(n *shardpb.Node) string {
+	s := ctl.system.State
+	up := slices.DeleteFunc(dataHosts(s, ctl.changeHostState()), func(h ring.Host) bool { return h.State != ring.HostUp })
 	needed := max(int(s.Replication), defaultReplicas)
 	inZone := slices.DeleteFunc(slices.Clone(up), func(h ring.Host) bool { return h.Zone != n.Zone })
 	// The machines of a zone that was away do not return at the same moment. The first must not get the others removed.
 	isSteady := func(h ring.Host) bool {
-		at, hasReturned := o.liveness.returnedAt[h.Node]
-		return !hasReturned || o.now-at >= o.system.config.RemoveAfter
+		at, hasReturned := ctl.liveness.returnedAt[h.Node]
+		return !hasReturned || ctl.now-at >= ctl.system.config.RemoveAfter
 	}
 	switch {
 	case n.RemovalCancelled:
@@ -59,9 +59,9 @@ func (o *clusterController) reasonToKeep(n *shardpb.Node) string {
 }
 
 // describeSilences lists the nodes that did not respond when the controller last looked.
-func (o *clusterController) describeSilences(now time.Duration) (silences []*shardpb.Silence) {
-	o.now = now
-	s, state := o.system.State, o.liveness.hostState(now, time.Nanosecond)
+func (ctl *clusterController) describeSilences(now time.Duration) (silences []*shardpb.Silence) {
+	ctl.now = now
+	s, state := ctl.system.State, ctl.liveness.hostState(now, time.Nanosecond)
 	present := currentPlacement(s)
 	hosted := countReplicas(present, ring.Place(present, dataHosts(s, state), int(s.Replication)))
 	for _, n := range s.Nodes {
@@ -69,10 +69,10 @@ func (o *clusterController) describeSilences(now time.Duration) (silences []*sha
 			continue
 		}
 		replicas := hosted[n.Id]
-		isReplaceable := replicas.wanted < replicas.present || o.losesSystemVote(n, state)
+		isReplaceable := replicas.wanted < replicas.present || ctl.losesSystemVote(n, state)
 		silences = append(silences, &shardpb.Silence{
-			Node: n.Id, SilentMs: o.liveness.silence(now, n.Id).Milliseconds(),
-			NextStep: o.describeNextStep(n, replicas.present > 0, isReplaceable),
+			Node: n.Id, SilentMs: ctl.liveness.silence(now, n.Id).Milliseconds(),
+			NextStep: ctl.describeNextStep(n, replicas.present > 0, isReplaceable),
 		})
 	}
 	return silences
@@ -80,16 +80,16 @@ func (o *clusterController) describeSilences(now time.Duration) (silences []*sha
 
 // describeNextStep says what will happen to a silent node. isReplaceable is set if another node can take one of its
 // replicas or votes.
-func (o *clusterController) describeNextStep(n *shardpb.Node, hasData, isReplaceable bool) string {
-	config := &o.system.config
-	willBeReplaced := isReplaceable && config.ReplaceAfter != 0 && !o.isRepairDeclined(n.Id)
-	switch removal := pendingRemoval(o.system.State, n); {
+func (ctl *clusterController) describeNextStep(n *shardpb.Node, hasData, isReplaceable bool) string {
+	config := &ctl.system.config
+	willBeReplaced := isReplaceable && config.ReplaceAfter != 0 && !ctl.isRepairDeclined(n.Id)
+	switch removal := pendingRemoval(ctl.system.State, n); {
 	case removal != nil:
 		return fmt.Sprintf("change c%d removes it", removal.Id)
-	case isReplaceable && o.system.runningReplicaChange() != nil:
-		return fmt.Sprintf("change c%d moves its replicas to other nodes", o.system.runningReplicaChange().Id)
+	case isReplaceable && ctl.system.runningReplicaChange() != nil:
+		return fmt.Sprintf("change c%d moves its replicas to other nodes", ctl.system.runningReplicaChange().Id)
 	case willBeReplaced:
-		return "its replicas move to other nodes " + o.describeDelay(n, config.ReplaceAfter)
+		return "its replicas move to other nodes " + ctl.describeDelay(n, config.ReplaceAfter)
 	case hasData && !isReplaceable:
 		return "it keeps its replicas, because no other node can take them: start it, or add a node"
 	case hasData && config.ReplaceAfter == 0:
@@ -99,15 +99,15 @@ func (o *clusterController) describeNextStep(n *shardpb.Node, hasData, isReplace
 	case config.RemoveAfter == 0:
 		return "it has no data left, and stays a member until it returns or you remove it"
 	}
-	if reason := o.reasonToKeep(n); reason != "" {
+	if reason := ctl.reasonToKeep(n); reason != "" {
 		return "it has no data left, and stays a member because " + reason
 	}
-	return "it leaves the cluster " + o.describeDelay(n, config.RemoveAfter)
+	return "it leaves the cluster " + ctl.describeDelay(n, config.RemoveAfter)
 }
 
 // describeDelay says when a node will have been silent for some time.
-func (o *clusterController) describeDelay(n *shardpb.Node, silence time.Duration) string {
-	if left := (silence - o.liveness.silence(o.now, n.Id)).Round(time.Second); left > 0 {
+func (ctl *clusterController) describeDelay(n *shardpb.Node, silence time.Duration) string {
+	if left := (silence - ctl.liveness.silence(ctl.now, n.Id)).Round(time.Second); left > 0 {
 		return "in " + left.String()
 	}
 	return "as soon as no other change or returning node holds that up"

@@ -24,25 +24,25 @@ import (
 const rejoinFormat = 12
 
 // vacateName responds to a VacateQuery, with a *shardpb.Vacancy or a promise of one.
-func (o *clusterController) vacateName(now time.Duration, q *shardpb.VacateQuery) any {
-	o.now = now
-	old, verdict := o.findDisplaceable(q)
+func (ctl *clusterController) vacateName(now time.Duration, q *shardpb.VacateQuery) any {
+	ctl.now = now
+	old, verdict := ctl.findDisplaceable(q)
 	if verdict != nil {
 		return verdict
 	}
-	if o.vacancies[old.Id] != nil {
+	if ctl.vacancies[old.Id] != nil {
 		return mustWait("an earlier request for the name %s is being checked", old.Name)
 	}
 	promise := &routing.Promise{}
-	o.vacancies[old.Id] = promise
+	ctl.vacancies[old.Id] = promise
 	respond := func(v *shardpb.Vacancy) {
-		delete(o.vacancies, old.Id)
+		delete(ctl.vacancies, old.Id)
 		promise.Settle(v, nil)
 	}
-	groups := append(slices.Clone(o.system.State.Groups), o.system.State.System)
-	w := &worker{clusterController: o}
+	groups := append(slices.Clone(ctl.system.State.Groups), ctl.system.State.System)
+	w := &worker{clusterController: ctl}
 	w.queryGroups(membersQueries(groups), func(members []*shardpb.Members) {
-		if verdict := o.checkDisplacement(q, old, groups, members); verdict != nil {
+		if verdict := ctl.checkDisplacement(q, old, groups, members); verdict != nil {
 			respond(verdict)
 			return
 		}
@@ -50,7 +50,7 @@ func (o *clusterController) vacateName(now time.Duration, q *shardpb.VacateQuery
 			respond(&shardpb.Vacancy{Member: old.Id})
 			return
 		}
-		o.proposeDisplacement(q.Add, old, respond)
+		ctl.proposeDisplacement(q.Add, old, respond)
 	})
 	return promise
 }
@@ -60,8 +60,8 @@ func mustWait(format string, args ...any) *shardpb.Vacancy {
 }
 
 // findDisplaceable returns the silent member that has the name of a process, or else the response to its query.
-func (o *clusterController) findDisplaceable(q *shardpb.VacateQuery) (*shardpb.Node, *shardpb.Vacancy) {
-	s, atUnixMs := o.system, o.system.requests.WallClock().UnixMilli()
+func (ctl *clusterController) findDisplaceable(q *shardpb.VacateQuery) (*shardpb.Node, *shardpb.Vacancy) {
+	s, atUnixMs := ctl.system, ctl.system.requests.WallClock().UnixMilli()
 	old := s.findNodeByName(q.Add.Node.Name)
 	isAdmitted := string(old.GetNonce()) == string(q.Add.Node.Nonce)
 	if old == nil || isAdmitted || s.wasRemoved(q.Add.Node) || s.invitationRefusal(q.Add, atUnixMs) != nil {
@@ -72,14 +72,14 @@ func (o *clusterController) findDisplaceable(q *shardpb.VacateQuery) (*shardpb.N
 		return nil, &shardpb.Vacancy{Refused: refused.Refused}
 	}
 	// The predecessor of an emptied node was gone when that started, so a member that has responded ever since is a twin.
-	hasWaited := time.Duration(q.Rejoin.GetWaitedMs())*time.Millisecond >= o.scaled(returnedAfter)
+	hasWaited := time.Duration(q.Rejoin.GetWaitedMs())*time.Millisecond >= ctl.scaled(returnedAfter)
 	switch removal := pendingRemoval(s.State, old); {
 	case removal != nil:
 		return nil, mustWait("change c%d removes the former node %s", removal.Id, old.Name)
-	case hasWaited && o.liveness.hasReturned(o.now, old.Id):
+	case hasWaited && ctl.liveness.hasReturned(ctl.now, old.Id):
 		return nil, &shardpb.Vacancy{Refused: fmt.Sprintf("node %q is running at %s with its data, and keeps its name: "+
 			"give this node another --name", old.Name, old.PeerListen)}
-	case o.changeHostState()(old.Id) != ring.HostReplaceable:
+	case ctl.changeHostState()(old.Id) != ring.HostReplaceable:
 		return nil, mustWait("the member %s does not count as down yet", old.Name)
 	case old.RemovalCancelled:
 		return nil, mustWait("the removal of the member %[1]s was cancelled: start it with its old data, "+
@@ -92,10 +92,10 @@ func (o *clusterController) findDisplaceable(q *shardpb.VacateQuery) (*shardpb.N
 
 // checkDisplacement returns nil if old may still be removed, and no group needs it. members has nil for the groups
 // that have not responded.
-func (o *clusterController) checkDisplacement(
+func (ctl *clusterController) checkDisplacement(
 	q *shardpb.VacateQuery, old *shardpb.Node, groups []*shardpb.Group, members []*shardpb.Members,
 ) *shardpb.Vacancy {
-	current, verdict := o.findDisplaceable(q)
+	current, verdict := ctl.findDisplaceable(q)
 	if verdict != nil {
 		return verdict
 	}
@@ -115,10 +115,10 @@ func (o *clusterController) checkDisplacement(
 	return nil
 }
 
-func (o *clusterController) proposeDisplacement(
+func (ctl *clusterController) proposeDisplacement(
 	add *shardpb.AddNode, old *shardpb.Node, respond func(*shardpb.Vacancy),
 ) {
-	o.propose(newDisplacement(add, old), func(result any, err error) {
+	ctl.propose(newDisplacement(add, old), func(result any, err error) {
 		applied, _ := result.(*shardpb.SystemApplied)
 		switch {
 		case err != nil:
@@ -126,7 +126,7 @@ func (o *clusterController) proposeDisplacement(
 		case applied.GetRefused() != "":
 			respond(mustWait("the member %s cannot be removed: %s", old.Name, applied.Refused))
 		default:
-			o.system.config.Logger.Warn().Str("member", old.Name).
+			ctl.system.config.Logger.Warn().Str("member", old.Name).
 				Msg("displacing a silent member, because a node without data has requested its name")
 			respond(&shardpb.Vacancy{Member: old.Id})
 		}

@@ -71,23 +71,23 @@ type streamProgress struct {
 
 // advanceMove starts the next step of a move.
 func (r *rangeMover) advanceMove(m *shardpb.Move) {
-	v := &r.progress
-	if v.moveNumber != m.Number {
+	progress := &r.progress
+	if progress.moveNumber != m.Number {
 		timeout := r.scaled(backoff(freezeTimeout, maxFreezeTimeout, r.rangePlan.cancelledMoves))
-		*v = moveProgress{moveNumber: m.Number, stepTimeout: timeout + time.Duration(r.records)*freezeTimeoutPerRecord}
+		*progress = moveProgress{moveNumber: m.Number, stepTimeout: timeout + time.Duration(r.records)*freezeTimeoutPerRecord}
 	}
 	from, to := consensus.GroupID(m.From), consensus.GroupID(m.To)
 	which := &leasepb.Move{Number: m.Number, Ranges: m.Ranges}
 	// The system group stands for a group that was lost during the move.
-	v.targetActive = v.targetActive || to == routing.SystemGroup
+	progress.targetActive = progress.targetActive || to == routing.SystemGroup
 	switch m.State {
 	case shardpb.MoveState_MOVE_OPEN:
 		r.transferRanges(m, which)
 	case shardpb.MoveState_MOVE_COMMITTED:
-		if !v.targetActive {
+		if !progress.targetActive {
 			activate := &leasepb.Activate{Move: which, ChunkCount: m.ChunkCount, Checksum: m.Checksum}
 			r.applyMoveStep(to, &leasepb.Command{Op: &leasepb.Command_Activate{Activate: activate}},
-				func() { v.targetActive = true })
+				func() { progress.targetActive = true })
 			return
 		}
 		r.applyMoveStep(from, &leasepb.Command{Op: &leasepb.Command_Purge{Purge: &leasepb.Purge{Move: which}}}, r.closeMove)
@@ -102,40 +102,40 @@ func (r *rangeMover) advanceMove(m *shardpb.Move) {
 // group, copies their content to the target group in chunks, and commits the move. It
 // cancels the move if there is no progress for stepTimeout.
 func (r *rangeMover) transferRanges(m *shardpb.Move, which *leasepb.Move) {
-	v := &r.progress
-	if v.lastStepAt != 0 && r.now >= v.lastStepAt+v.stepTimeout {
+	progress := &r.progress
+	if progress.lastStepAt != 0 && r.now >= progress.lastStepAt+progress.stepTimeout {
 		r.rangePlan.cancelledMoves++
 		r.proposeEndMove(&shardpb.EndMove{Number: m.Number, State: shardpb.MoveState_MOVE_CANCELLED})
 		return
 	}
-	if v.lastStepAt == 0 {
-		v.lastStepAt = max(r.now, 1)
+	if progress.lastStepAt == 0 {
+		progress.lastStepAt = max(r.now, 1)
 	}
 	from, to := consensus.GroupID(m.From), consensus.GroupID(m.To)
 	switch {
-	case v.stream.isLost:
+	case progress.stream.isLost:
 		r.proposeEndMove(&shardpb.EndMove{Number: m.Number, State: shardpb.MoveState_MOVE_CANCELLED})
-	case m.CopiesAhead && !v.stream.isComplete && (!v.stream.isCaughtUp || v.sourceFrozen):
+	case m.CopiesAhead && !progress.stream.isComplete && (!progress.stream.isCaughtUp || progress.sourceFrozen):
 		r.copyRecords(m)
-	case !v.isCheckpointed && from != routing.SystemGroup:
+	case !progress.isCheckpointed && from != routing.SystemGroup:
 		r.checkpointTimers(m)
-	case !v.sourceFrozen:
+	case !progress.sourceFrozen:
 		freeze := &leasepb.Freeze{Move: which, CopiesAhead: m.CopiesAhead}
 		r.applyMoveStep(from, &leasepb.Command{Op: &leasepb.Command_Freeze{Freeze: freeze}},
-			func() { v.sourceFrozen = true })
-	case v.allStaged:
+			func() { progress.sourceFrozen = true })
+	case progress.allStaged:
 		r.proposeEndMove(&shardpb.EndMove{
 			Number: m.Number, State: shardpb.MoveState_MOVE_COMMITTED,
-			ChunkCount: v.fetchedChunk.ChunkCount, Checksum: v.fetchedChunk.Checksum,
+			ChunkCount: progress.fetchedChunk.ChunkCount, Checksum: progress.fetchedChunk.Checksum,
 		})
-	case v.fetchedChunk == nil:
-		query := &routing.Message{Query: &shardpb.ExportedChunkQuery{Move: m.Number, ChunkIndex: v.nextChunkSeq}}
+	case progress.fetchedChunk == nil:
+		query := &routing.Message{Query: &shardpb.ExportedChunkQuery{Move: m.Number, ChunkIndex: progress.nextChunkSeq}}
 		askOrRetry(&r.worker, from, query, r.remainingStepTime(), func(p *shardpb.ExportedChunk) {
 			if p.ChunkCount == 0 {
 				r.retryLater()
 				return
 			}
-			v.fetchedChunk, v.lastStepAt = p, r.now
+			progress.fetchedChunk, progress.lastStepAt = p, r.now
 		})
 	default:
 		r.importChunk(to, which)
@@ -170,18 +170,18 @@ func (r *rangeMover) copyRecords(m *shardpb.Move) {
 }
 
 func (r *rangeMover) importChunk(to consensus.GroupID, which *leasepb.Move) {
-	v := &r.progress
-	last := v.nextChunkSeq+1 == v.fetchedChunk.ChunkCount
-	cmd := &leasepb.Import{Move: which, ChunkIndex: v.nextChunkSeq, Chunk: v.fetchedChunk.Chunk}
+	progress := &r.progress
+	last := progress.nextChunkSeq+1 == progress.fetchedChunk.ChunkCount
+	cmd := &leasepb.Import{Move: which, ChunkIndex: progress.nextChunkSeq, Chunk: progress.fetchedChunk.Chunk}
 	if last {
-		cmd.ChunkCount, cmd.Checksum = v.fetchedChunk.ChunkCount, v.fetchedChunk.Checksum
+		cmd.ChunkCount, cmd.Checksum = progress.fetchedChunk.ChunkCount, progress.fetchedChunk.Checksum
 	}
-	r.applyMoveStep(to, &leasepb.Command{Format: v.fetchedChunk.Format, Op: &leasepb.Command_Import{Import: cmd}}, func() {
+	r.applyMoveStep(to, &leasepb.Command{Format: progress.fetchedChunk.Format, Op: &leasepb.Command_Import{Import: cmd}}, func() {
 		if last {
-			v.allStaged = true
+			progress.allStaged = true
 			return
 		}
-		v.nextChunkSeq, v.fetchedChunk = v.nextChunkSeq+1, nil
+		progress.nextChunkSeq, progress.fetchedChunk = progress.nextChunkSeq+1, nil
 	})
 }
 

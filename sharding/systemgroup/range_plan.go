@@ -61,19 +61,19 @@ type silentGroup struct {
 }
 
 // advanceMoves begins the next step of each move in the log.
-func (o *clusterController) advanceMoves() {
-	p, moves := &o.rangePlan, o.system.State.Moves
+func (ctl *clusterController) advanceMoves() {
+	p, moves := &ctl.rangePlan, ctl.system.State.Moves
 	p.movers = slices.DeleteFunc(p.movers, func(r *rangeMover) bool {
 		return !slices.ContainsFunc(moves, r.carries) && r.isReady() // a refused move keeps its groups for a pause
 	})
 	for i, m := range moves {
 		// A restored cluster can begin with several moves of one group.
-		if slices.ContainsFunc(moves[:i], func(e *shardpb.Move) bool { return o.system.blocksMove(e, m.From, m.To) }) {
+		if slices.ContainsFunc(moves[:i], func(e *shardpb.Move) bool { return ctl.system.blocksMove(e, m.From, m.To) }) {
 			continue
 		}
 		r := find(p.movers, func(r *rangeMover) bool { return r.carries(m) })
 		if r == nil {
-			r = o.addMover(m.From, m.To)
+			r = ctl.addMover(m.From, m.To)
 		}
 		if r.isReady() {
 			r.advanceMove(m)
@@ -81,9 +81,9 @@ func (o *clusterController) advanceMoves() {
 	}
 }
 
-func (o *clusterController) addMover(from, to uint64) *rangeMover {
-	r := &rangeMover{clusterController: o, from: from, to: to}
-	o.rangePlan.movers = append(o.rangePlan.movers, r)
+func (ctl *clusterController) addMover(from, to uint64) *rangeMover {
+	r := &rangeMover{clusterController: ctl, from: from, to: to}
+	ctl.rangePlan.movers = append(ctl.rangePlan.movers, r)
 	return r
 }
 
@@ -97,26 +97,26 @@ func (r *rangeMover) carries(m *shardpb.Move) bool {
 
 // moveRanges opens moves between groups that have none. It returns true when the ring is that of the change's goal,
 // and all moves are closed.
-func (o *clusterController) moveRanges(c *shardpb.Change) (isDone bool) {
-	p, s := &o.rangePlan, o.system.State
+func (ctl *clusterController) moveRanges(c *shardpb.Change) (isDone bool) {
+	p, s := &ctl.rangePlan, ctl.system.State
 	goal := rangeGoal{c.Id, c.Cancelled, s.LastGroup}
 	if p.goal != goal {
 		*p = rangePlan{movers: p.movers, silentGroups: make(map[consensus.GroupID]silentGroup)}
 	}
 	if p.goal == goal {
-		o.openMoves(c)
+		ctl.openMoves(c)
 	}
 	// The ring is compared again at the end, because a move of an earlier goal may have been committed meanwhile.
 	if p.goal != goal || len(p.shifts)+len(p.movers) == 0 {
-		p.goal, p.shifts = goal, o.system.ring.MovesTo(targetRing(s, c), maxRangesPerMove)
-		o.openMoves(c)
+		p.goal, p.shifts = goal, ctl.system.ring.MovesTo(targetRing(s, c), maxRangesPerMove)
+		ctl.openMoves(c)
 	}
 	return len(p.shifts)+len(p.movers)+len(s.Moves) == 0
 }
 
 // openMoves starts a mover for each shift whose groups are free, up to the limit, and drops the finished shifts.
-func (o *clusterController) openMoves(c *shardpb.Change) {
-	p := &o.rangePlan
+func (ctl *clusterController) openMoves(c *shardpb.Change) {
+	p := &ctl.rangePlan
 	if len(p.movers) >= maxOpenMoves {
 		return
 	}
@@ -125,17 +125,17 @@ func (o *clusterController) openMoves(c *shardpb.Change) {
 		isBusy[consensus.GroupID(r.from)], isBusy[consensus.GroupID(r.to)] = true, true
 	}
 	for id, g := range p.silentGroups {
-		isBusy[id] = isBusy[id] || !o.isDue(g.retryAt)
+		isBusy[id] = isBusy[id] || !ctl.isDue(g.retryAt)
 	}
 	p.shifts = slices.DeleteFunc(p.shifts, func(s ring.Move) (isFinished bool) {
 		if len(p.movers) >= maxOpenMoves || isBusy[s.From] || isBusy[s.To] {
 			return false
 		}
-		if s.Ranges = o.system.ring.OwnedParts(s.Ranges, s.From); len(s.Ranges) == 0 {
+		if s.Ranges = ctl.system.ring.OwnedParts(s.Ranges, s.From); len(s.Ranges) == 0 {
 			return true
 		}
 		isBusy[s.From], isBusy[s.To] = true, true
-		o.addMover(uint64(s.From), uint64(s.To)).open(c, s)
+		ctl.addMover(uint64(s.From), uint64(s.To)).open(c, s)
 		return false
 	})
 }
@@ -180,8 +180,8 @@ func (p *rangePlan) isTooBusyFor(records uint64) bool {
 	return records > maxRecordsPerMove && moving > 0 && moving+records > MaxMovedRecords
 }
 
-func (o *clusterController) avoidGroup(id consensus.GroupID) {
-	g := o.rangePlan.silentGroups[id]
-	pause := o.scaled(backoff(maxRetryPause/2, controllerStepTimeout, g.failures))
-	o.rangePlan.silentGroups[id] = silentGroup{failures: g.failures + 1, retryAt: o.now + pause}
+func (ctl *clusterController) avoidGroup(id consensus.GroupID) {
+	g := ctl.rangePlan.silentGroups[id]
+	pause := ctl.scaled(backoff(maxRetryPause/2, controllerStepTimeout, g.failures))
+	ctl.rangePlan.silentGroups[id] = silentGroup{failures: g.failures + 1, retryAt: ctl.now + pause}
 }

@@ -125,15 +125,15 @@ type lostLeasesProgress struct {
 // It first waits until all moves are closed, and openMove refuses new ones. A lease in a frozen or staged range is in
 // neither group's records: it would be missed, and be renewed later without the lock that it has lost (S1).
 func (w *worker) endLostLeases() {
-	p, v := w.system.waitingPause(), &w.lostLeasesProgress
-	if p == nil || len(w.system.State.Moves) > 0 || !w.isDue(v.retryAt) {
+	p, progress := w.system.waitingPause(), &w.lostLeasesProgress
+	if p == nil || len(w.system.State.Moves) > 0 || !w.isDue(progress.retryAt) {
 		return
 	}
-	if v.pauseNumber != p.Number {
-		*v = lostLeasesProgress{pauseNumber: p.Number}
+	if progress.pauseNumber != p.Number {
+		*progress = lostLeasesProgress{pauseNumber: p.Number}
 	}
 	next := find(w.system.State.Groups, func(g *shardpb.Group) bool {
-		return g.Group != p.Group && !slices.Contains(v.endedGroups, g.Group)
+		return g.Group != p.Group && !slices.Contains(progress.endedGroups, g.Group)
 	})
 	if next == nil {
 		w.proposeCommand(newPauseCommand(&shardpb.ShortenGrantPause{Number: p.Number, LeftMs: p.LeftMs, Begins: true}))
@@ -145,9 +145,9 @@ func (w *worker) endLostLeases() {
 	m := &routing.Message{Command: cmd}
 	askGroupLeader(w, consensus.GroupID(next.Group), m, w.stepTimeout(), func(_ *leasepb.Result, err error) {
 		if err != nil {
-			v.retryAt = w.now + lostLeasesRetryPause
+			progress.retryAt = w.now + lostLeasesRetryPause
 			return
 		}
-		v.endedGroups = append(v.endedGroups, next.Group)
+		progress.endedGroups = append(progress.endedGroups, next.Group)
 	})
 }

@@ -118,8 +118,8 @@ func (w *worker) endCancelledRepair(c *shardpb.Change) {
 
 // scheduleSystemGroup runs the job of the system group, and reports whether the data groups may continue. They let
 // it go first unless it has to wait, because each node that it admits changes their plan.
-func (o *clusterController) scheduleSystemGroup(c *shardpb.Change, states func(uint64) ring.HostState) bool {
-	j, want := o.replicaPlan.systemJob, o.systemHosts(states)
+func (ctl *clusterController) scheduleSystemGroup(c *shardpb.Change, states func(uint64) ring.HostState) bool {
+	j, want := ctl.replicaPlan.systemJob, ctl.systemHosts(states)
 	if !slices.Equal(j.want, want) {
 		j.restart(want)
 	}
@@ -130,8 +130,8 @@ func (o *clusterController) scheduleSystemGroup(c *shardpb.Change, states func(u
 }
 
 // updatePlan places the replicas anew if the goal or the hosts have changed.
-func (o *clusterController) updatePlan(c *shardpb.Change, hosts []ring.Host) {
-	p, s := &o.replicaPlan, o.system.State
+func (ctl *clusterController) updatePlan(c *shardpb.Change, hosts []ring.Host) {
+	p, s := &ctl.replicaPlan, ctl.system.State
 	goal := replicaGoal{c.Id, c.Cancelled, s.Replication, s.LastGroup, len(s.Groups)}
 	if c.Kind == shardpb.ChangeKind_CHANGE_ADD_NODE && p.goal.changeID != 0 {
 		p.goal.changeID = c.Id // the change before has done the work for all nodes that had joined
@@ -163,7 +163,7 @@ func (o *clusterController) updatePlan(c *shardpb.Change, hosts []ring.Host) {
 	for _, g := range s.Groups {
 		j := earlier[g.Group]
 		if j == nil {
-			j = o.newReplicaJob(g.Group)
+			j = ctl.newReplicaJob(g.Group)
 		}
 		var want []ring.Host
 		for _, n := range wanted[g.Group] {
@@ -213,12 +213,12 @@ func (p *replicaPlan) forgetPlan() {
 }
 
 // areNodesJoining reports whether several nodes are joining, and more may follow.
-func (o *clusterController) areNodesJoining() bool {
-	p, s := &o.replicaPlan, o.system.State
+func (ctl *clusterController) areNodesJoining() bool {
+	p, s := &ctl.replicaPlan, ctl.system.State
 	if p.lastNode != s.LastNode {
-		p.lastNode, p.lastJoinAt = s.LastNode, o.now
+		p.lastNode, p.lastJoinAt = s.LastNode, ctl.now
 	}
-	return count(s.Changes, isPendingJoin) > 1 && !o.isDue(p.lastJoinAt+o.scaled(joinPause))
+	return count(s.Changes, isPendingJoin) > 1 && !ctl.isDue(p.lastJoinAt+ctl.scaled(joinPause))
 }
 
 func isPendingJoin(c *shardpb.Change) bool {
@@ -226,9 +226,9 @@ func isPendingJoin(c *shardpb.Change) bool {
 }
 
 // startJobs begins the next step of data groups, as far as the limits allow.
-func (o *clusterController) startJobs(c *shardpb.Change) {
-	p := &o.replicaPlan
-	areJoining := o.areNodesJoining()
+func (ctl *clusterController) startJobs(c *shardpb.Change) {
+	p := &ctl.replicaPlan
+	areJoining := ctl.areNodesJoining()
 	free, freeForSilent := maxGroupRequests, maxSilentRequests
 	for _, j := range p.jobs {
 		if j.isPending() {

@@ -40,13 +40,13 @@ func (w *worker) queueRepair() {
 }
 
 // isJoinDue reports whether a member without a pending change has yet to be added.
-func (o *clusterController) isJoinDue(n *shardpb.Node) bool {
-	if !slices.Contains(o.system.State.System.Replicas, n.Id) { // as a founder that did not vote in the first term
-		return !o.isRepairDeclined(n.Id)
+func (ctl *clusterController) isJoinDue(n *shardpb.Node) bool {
+	if !slices.Contains(ctl.system.State.System.Replicas, n.Id) { // as a founder that did not vote in the first term
+		return !ctl.isRepairDeclined(n.Id)
 	}
 	// An operator cancels a join to let another change pass. The node would stay unready if it were not repeated then.
-	isDeclined := o.isRepairDeclined(n.Id) && o.system.wasLastRepairCancelled()
-	return n.AwaitsShare && o.liveness.isUp(n.Id) && !isDeclined
+	isDeclined := ctl.isRepairDeclined(n.Id) && ctl.system.wasLastRepairCancelled()
+	return n.AwaitsShare && ctl.liveness.isUp(n.Id) && !isDeclined
 }
 
 func (w *worker) proposeRepair(kind shardpb.ChangeKind, node string) {
@@ -54,8 +54,8 @@ func (w *worker) proposeRepair(kind shardpb.ChangeKind, node string) {
 }
 
 // newChangeCommand returns the command that queues a change of a node on the controller's own initiative.
-func (o *clusterController) newChangeCommand(c *shardpb.Change) *shardpb.SystemCommand {
-	c.Nonce = fmt.Appendf(nil, "%s-%d", c.Name, o.system.State.Index)
+func (ctl *clusterController) newChangeCommand(c *shardpb.Change) *shardpb.SystemCommand {
+	c.Nonce = fmt.Appendf(nil, "%s-%d", c.Name, ctl.system.State.Index)
 	return &shardpb.SystemCommand{Op: &shardpb.SystemCommand_QueueChange{QueueChange: &shardpb.QueueChange{Change: c}}}
 }
 
@@ -65,35 +65,35 @@ func (s *StateMachine) pendingChange(node uint64) *shardpb.Change {
 }
 
 // changeHostState is the hostState during a change, which takes the replicas of every node that is down.
-func (o *clusterController) changeHostState() func(node uint64) ring.HostState {
-	return o.liveness.hostState(o.now, o.scaled(downAfter))
+func (ctl *clusterController) changeHostState() func(node uint64) ring.HostState {
+	return ctl.liveness.hostState(ctl.now, ctl.scaled(downAfter))
 }
 
 // idleHostState is the hostState while no change is under way.
-func (o *clusterController) idleHostState() func(node uint64) ring.HostState {
-	return o.liveness.hostState(o.now, cmp.Or(o.system.config.ReplaceAfter, math.MaxInt64))
+func (ctl *clusterController) idleHostState() func(node uint64) ring.HostState {
+	return ctl.liveness.hostState(ctl.now, cmp.Or(ctl.system.config.ReplaceAfter, math.MaxInt64))
 }
 
 // isReplaceDue tells whether other nodes should take over what a silent node has.
-func (o *clusterController) isReplaceDue(n *shardpb.Node, replicas hostedReplicas) bool {
-	after := o.system.config.ReplaceAfter
-	if after == 0 || o.liveness.silence(o.now, n.Id) < after {
+func (ctl *clusterController) isReplaceDue(n *shardpb.Node, replicas hostedReplicas) bool {
+	after := ctl.system.config.ReplaceAfter
+	if after == 0 || ctl.liveness.silence(ctl.now, n.Id) < after {
 		return false
 	}
-	return replicas.wanted < replicas.present || o.losesSystemVote(n, o.idleHostState())
+	return replicas.wanted < replicas.present || ctl.losesSystemVote(n, ctl.idleHostState())
 }
 
 // losesSystemVote reports whether a node votes in the system group, and would not after a change.
-func (o *clusterController) losesSystemVote(n *shardpb.Node, state func(node uint64) ring.HostState) bool {
-	voters := o.systemVoters()
+func (ctl *clusterController) losesSystemVote(n *shardpb.Node, state func(node uint64) ring.HostState) bool {
+	voters := ctl.systemVoters()
 	return slices.Contains(voters, n.Id) &&
-		!slices.Contains(o.votersAmong(o.systemHosts(state), uint64(routing.SystemGroup), voters), n.Id)
+		!slices.Contains(ctl.votersAmong(ctl.systemHosts(state), uint64(routing.SystemGroup), voters), n.Id)
 }
 
 // isReturnDue tells whether a node that has been up for a while should get replicas, since it has
 // none, or since groups have too few.
-func (o *clusterController) isReturnDue(n *shardpb.Node, replicas hostedReplicas) bool {
-	return o.liveness.hasReturned(o.now, n.Id) && (replicas.wanted > 0 && replicas.present == 0 || replicas.missing > 0)
+func (ctl *clusterController) isReturnDue(n *shardpb.Node, replicas hostedReplicas) bool {
+	return ctl.liveness.hasReturned(ctl.now, n.Id) && (replicas.wanted > 0 && replicas.present == 0 || replicas.missing > 0)
 }
 
 // hostedReplicas counts replicas of data groups on a node: those that it has, and those that it
@@ -121,8 +121,8 @@ func countReplicas(present, wanted ring.Placement) map[uint64]hostedReplicas {
 }
 
 // systemVoters returns the voters of the system group, or nil if the node is stopping.
-func (o *clusterController) systemVoters() []uint64 {
-	g := o.system.requests.LocalReplica(routing.SystemGroup)
+func (ctl *clusterController) systemVoters() []uint64 {
+	g := ctl.system.requests.LocalReplica(routing.SystemGroup)
 	if g == nil {
 		return nil
 	}
@@ -139,8 +139,8 @@ type ledGroup struct {
 }
 
 // isInspectionDue also reports true as soon as the cluster has been calm for long enough to balance the leaders.
-func (o *clusterController) isInspectionDue() bool {
-	return o.now >= o.inspectAt || !o.balancer.hasInspected && o.mayBalance()
+func (ctl *clusterController) isInspectionDue() bool {
+	return ctl.now >= ctl.inspectAt || !ctl.balancer.hasInspected && ctl.mayBalance()
 }
 
 // inspectGroups asks all groups for their members. It queues a repair if a group has fewer voters
@@ -179,18 +179,18 @@ func (w *worker) queryLeaders(then func([]ledGroup)) {
 
 // addVoter queues a repair for a learner that should vote, in addition or in place of a voter that is gone.
 // queueRepair misses a displaced voter, and a dead one whose replica has no other node to go to.
-func (o *clusterController) addVoter(groups []ledGroup) bool {
-	state := o.idleHostState()
-	hosts := dataHosts(o.system.State, state)
+func (ctl *clusterController) addVoter(groups []ledGroup) bool {
+	state := ctl.idleHostState()
+	hosts := dataHosts(ctl.system.State, state)
 	isGone := func(n uint64) bool {
-		return o.system.findNode(n) == nil || state(n) == ring.HostReplaceable && !o.isRepairDeclined(n)
+		return ctl.system.findNode(n) == nil || state(n) == ring.HostReplaceable && !ctl.isRepairDeclined(n)
 	}
 	for _, g := range groups {
-		voters := o.idleVoters(g, hosts)
+		voters := ctl.idleVoters(g, hosts)
 		i := slices.IndexFunc(voters, func(n uint64) bool { return !slices.Contains(g.Voters, n) })
 		isShort := len(voters) > len(g.Voters) || slices.ContainsFunc(g.Voters, isGone)
-		if isShort && i >= 0 && !o.isRepairDeclined(voters[i]) {
-			o.replicaChanger.proposeRepair(shardpb.ChangeKind_CHANGE_REPAIR, o.system.findNode(voters[i]).GetName())
+		if isShort && i >= 0 && !ctl.isRepairDeclined(voters[i]) {
+			ctl.replicaChanger.proposeRepair(shardpb.ChangeKind_CHANGE_REPAIR, ctl.system.findNode(voters[i]).GetName())
 			return true
 		}
 	}
@@ -198,23 +198,23 @@ func (o *clusterController) addVoter(groups []ledGroup) bool {
 }
 
 // idleVoters returns the replicas of a group that should vote. hosts are the dataHosts by idleHostState.
-func (o *clusterController) idleVoters(g ledGroup, hosts []ring.Host) []uint64 {
+func (ctl *clusterController) idleVoters(g ledGroup, hosts []ring.Host) []uint64 {
 	if g.Group.Group == uint64(routing.SystemGroup) {
-		hosts = o.systemHosts(o.idleHostState())
+		hosts = ctl.systemHosts(ctl.idleHostState())
 	}
 	own := slices.DeleteFunc(slices.Clone(hosts), func(h ring.Host) bool { return !slices.Contains(g.Replicas, h.Node) })
-	return o.votersAmong(own, g.Group.Group, g.Voters)
+	return ctl.votersAmong(own, g.Group.Group, g.Voters)
 }
 
 // removeSurplus queues a repair if a group has a replica too many, or one of a displaced member. A cancelled change
 // leaves it there if the group had no leader at that time. The replicas that a cancelled repair has left stay: an
 // operator wants them where they are.
-func (o *clusterController) removeSurplus(groups []ledGroup) bool {
-	s := o.system.State
-	if o.system.wasLastRepairCancelled() {
+func (ctl *clusterController) removeSurplus(groups []ledGroup) bool {
+	s := ctl.system.State
+	if ctl.system.wasLastRepairCancelled() {
 		return false
 	}
-	hosts := dataHosts(s, o.idleHostState())
+	hosts := dataHosts(s, ctl.idleHostState())
 	wanted := ring.Place(currentPlacement(s), hosts, int(s.Replication))
 	for _, g := range groups {
 		on, isData := wanted[g.Group.Group]
@@ -222,13 +222,13 @@ func (o *clusterController) removeSurplus(groups []ledGroup) bool {
 			continue
 		}
 		want := slices.DeleteFunc(slices.Clone(hosts), func(h ring.Host) bool { return !slices.Contains(on, h.Node) })
-		needed := slices.Concat(on, o.votersAmong(want, g.Group.Group, g.Voters))
+		needed := slices.Concat(on, ctl.votersAmong(want, g.Group.Group, g.Voters))
 		i := slices.IndexFunc(g.Replicas, func(n uint64) bool {
-			return !slices.Contains(needed, n) && (len(g.Replicas) > len(on) || o.system.findNode(n) == nil)
+			return !slices.Contains(needed, n) && (len(g.Replicas) > len(on) || ctl.system.findNode(n) == nil)
 		})
 		if i >= 0 {
-			n := cmp.Or(o.system.heirOf(g.Replicas[i]), o.system.findNode(uint64(o.system.requests.Self)))
-			o.replicaChanger.proposeRepair(shardpb.ChangeKind_CHANGE_REPAIR, n.GetName())
+			n := cmp.Or(ctl.system.heirOf(g.Replicas[i]), ctl.system.findNode(uint64(ctl.system.requests.Self)))
+			ctl.replicaChanger.proposeRepair(shardpb.ChangeKind_CHANGE_REPAIR, n.GetName())
 			return true
 		}
 	}
@@ -243,9 +243,9 @@ func (s *StateMachine) wasLastRepairCancelled() bool {
 
 // isRepairDeclined tells whether an operator has cancelled the last repair of a node, and the node
 // has neither fallen silent nor returned since.
-func (o *clusterController) isRepairDeclined(node uint64) bool {
-	c := o.system.lastChange(func(c *shardpb.Change) bool { return c.Node == node && isRepair(c) })
-	return c != nil && c.State == shardpb.ChangeState_CHANGE_CANCELLED && c.Id > o.liveness.changedAt[node]
+func (ctl *clusterController) isRepairDeclined(node uint64) bool {
+	c := ctl.system.lastChange(func(c *shardpb.Change) bool { return c.Node == node && isRepair(c) })
+	return c != nil && c.State == shardpb.ChangeState_CHANGE_CANCELLED && c.Id > ctl.liveness.changedAt[node]
 }
 
 // lastChange returns the newest change that matches, or nil.

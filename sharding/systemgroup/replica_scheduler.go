@@ -45,8 +45,8 @@ func currentPlacement(s *shardpb.SystemState) ring.Placement {
 }
 
 // countReplicaSteps returns the number of replicas that a change adds and removes.
-func (o *clusterController) countReplicaSteps(c *shardpb.Change) (n uint64) {
-	now := o.system.State
+func (ctl *clusterController) countReplicaSteps(c *shardpb.Change) (n uint64) {
+	now := ctl.system.State
 	s := &StateMachine{State: &shardpb.SystemState{ // without the ring, which is large
 		Nodes: now.Nodes, Groups: now.Groups, Changes: now.Changes, Replication: now.Replication, Format: now.Format,
 		System: proto.CloneOf(now.System),
@@ -59,7 +59,7 @@ func (o *clusterController) countReplicaSteps(c *shardpb.Change) (n uint64) {
 		}
 	}
 	present := currentPlacement(s.State)
-	hosts := dataHosts(s.State, o.changeHostState())
+	hosts := dataHosts(s.State, ctl.changeHostState())
 	for g, on := range ring.Place(present, hosts, int(s.State.Replication)) {
 		n += countMissing(present[g], on) + countMissing(on, present[g])
 	}
@@ -103,19 +103,19 @@ func withIntent(h ring.Host, s *shardpb.SystemState, n *shardpb.Node) ring.Host 
 
 // systemHosts returns the nodes that should have a replica of the system group. A node that is
 // being removed only learns, because it stops as soon as it learns that it was removed.
-func (o *clusterController) systemHosts(state func(node uint64) ring.HostState) (hosts []ring.Host) {
-	for _, n := range o.system.State.Nodes {
-		if n.Retired && o.retireDeadline == 0 {
-			o.retireDeadline = o.now + o.scaled(retireTimeout) // an earlier leader has told the node
+func (ctl *clusterController) systemHosts(state func(node uint64) ring.HostState) (hosts []ring.Host) {
+	for _, n := range ctl.system.State.Nodes {
+		if n.Retired && ctl.retireDeadline == 0 {
+			ctl.retireDeadline = ctl.now + ctl.scaled(retireTimeout) // an earlier leader has told the node
 		}
 		h := ring.Host{Node: n.Id, Weight: 1, State: state(n.Id), Zone: n.Zone}
 		switch {
-		case n.Leaving && n.Retired && o.now >= o.retireDeadline:
+		case n.Leaving && n.Retired && ctl.now >= ctl.retireDeadline:
 			continue
 		case n.Leaving:
 			h.State = ring.HostLeaving
 		default:
-			h = withIntent(h, o.system.State, n)
+			h = withIntent(h, ctl.system.State, n)
 		}
 		hosts = append(hosts, h)
 	}
@@ -139,8 +139,8 @@ type replicaJob struct {
 	awaitedSnapshot snapshotRoute // the limits do not allow it yet
 }
 
-func (o *clusterController) newReplicaJob(group uint64) *replicaJob {
-	return &replicaJob{clusterController: o, group: group}
+func (ctl *clusterController) newReplicaJob(group uint64) *replicaJob {
+	return &replicaJob{clusterController: ctl, group: group}
 }
 
 // restart gives the job another goal. A step in progress continues.
@@ -390,9 +390,9 @@ func (j *replicaJob) handOverToDrainedVoter(m *shardpb.Members, voters []uint64)
 
 // findSuccessor returns one of some voters to which the leadership can be transferred, or 0. It
 // must be eligible and caught up.
-func (o *clusterController) findSuccessor(m *shardpb.Members, of []uint64) uint64 {
+func (ctl *clusterController) findSuccessor(m *shardpb.Members, of []uint64) uint64 {
 	for _, n := range m.Voters {
-		if n != m.Leader && slices.Contains(m.CaughtUp, n) && slices.Contains(of, n) && IsLeaderEligible(o.system.findNode(n)) {
+		if n != m.Leader && slices.Contains(m.CaughtUp, n) && slices.Contains(of, n) && IsLeaderEligible(ctl.system.findNode(n)) {
 			return n
 		}
 	}

@@ -58,8 +58,8 @@ func (j *replicaJob) giveUpDeadLearners(m *shardpb.Members, voters []uint64) {
 //
 // A voter outside hosts stays while the host that is to replace it cannot vote, because it is down or has not been
 // placed yet. The number of voters is odd, so a group of three would otherwise keep every grant on one disk.
-func (o *clusterController) votersAmong(hosts []ring.Host, group uint64, voters []uint64) []uint64 {
-	replication, most := int(o.system.State.Replication), len(voters)
+func (ctl *clusterController) votersAmong(hosts []ring.Host, group uint64, voters []uint64) []uint64 {
+	replication, most := int(ctl.system.State.Replication), len(voters)
 	choose := func(among []ring.Host) []uint64 { return ring.ChooseSystemVoters(voters, among, replication) }
 	if group != uint64(routing.SystemGroup) {
 		choose = func(among []ring.Host) []uint64 { return ring.ChooseVoters(voters, among) }
@@ -69,7 +69,7 @@ func (o *clusterController) votersAmong(hosts []ring.Host, group uint64, voters 
 	if len(chosen) >= most {
 		return chosen
 	}
-	more := choose(slices.Concat(hosts, o.departingVoters(hosts, voters)))
+	more := choose(slices.Concat(hosts, ctl.departingVoters(hosts, voters)))
 	if len(more) > len(chosen) && len(more) <= most {
 		return more
 	}
@@ -77,15 +77,15 @@ func (o *clusterController) votersAmong(hosts []ring.Host, group uint64, voters 
 }
 
 // departingVoters returns the voters outside hosts, except those whose name is being removed from the cluster.
-func (o *clusterController) departingVoters(hosts []ring.Host, voters []uint64) (departing []ring.Host) {
+func (ctl *clusterController) departingVoters(hosts []ring.Host, voters []uint64) (departing []ring.Host) {
 	for _, id := range voters {
-		heir := o.system.heirOf(id)
+		heir := ctl.system.heirOf(id)
 		isHost := slices.ContainsFunc(hosts, func(h ring.Host) bool { return h.Node == id })
-		if isHost || heir == nil || heir.Leaving || pendingRemoval(o.system.State, heir) != nil {
+		if isHost || heir == nil || heir.Leaving || pendingRemoval(ctl.system.State, heir) != nil {
 			continue
 		}
 		h := ring.Host{Node: id, State: ring.HostReplaceable, Zone: heir.Zone}
-		if heir.Id == id && o.liveness.isUp(id) {
+		if heir.Id == id && ctl.liveness.isUp(id) {
 			h.State = ring.HostDraining
 		}
 		departing = append(departing, h)

@@ -232,9 +232,9 @@ func (s *Store) Write(writes []storage.GroupWrite, sync bool) error {
 func (s *Store) WriteUnsynced(writes []storage.GroupWrite) error { return s.applyWrites(writes, false) }
 
 func (s *Store) applyWrites(writes []storage.GroupWrite, sync bool) error {
-	return s.commit(sync, func(m *diskImage) error {
+	return s.commit(sync, func(image *diskImage) error {
 		for i := range writes {
-			if err := s.applyWrite(m, &writes[i]); err != nil {
+			if err := s.applyWrite(image, &writes[i]); err != nil {
 				return err
 			}
 		}
@@ -242,16 +242,16 @@ func (s *Store) applyWrites(writes []storage.GroupWrite, sync bool) error {
 	})
 }
 
-func (m *diskImage) groupState(group uint64) storage.GroupState {
-	if g, ok := m.groups[group]; ok {
+func (image *diskImage) groupState(group uint64) storage.GroupState {
+	if g, ok := image.groups[group]; ok {
 		return g.state
 	}
 	return storage.NewGroupState(group)
 }
 
 // applyWrite checks a write and adds it to an image.
-func (s *Store) applyWrite(m *diskImage, w *storage.GroupWrite) error {
-	state, entries := m.groupState(w.Group), m.groups[w.Group].entries
+func (s *Store) applyWrite(image *diskImage, w *storage.GroupWrite) error {
+	state, entries := image.groupState(w.Group), image.groups[w.Group].entries
 	next, err := state.AfterWrite(w)
 	if err != nil {
 		return err
@@ -272,7 +272,7 @@ func (s *Store) applyWrite(m *diskImage, w *storage.GroupWrite) error {
 		e.Data = bytes.Clone(e.Data) // the caller may reuse its memory
 		entries = append(entries, e)
 	}
-	m.groups[w.Group] = groupImage{state: next, entries: entries[next.FirstIndex-first:]}
+	image.groups[w.Group] = groupImage{state: next, entries: entries[next.FirstIndex-first:]}
 	return nil
 }
 
@@ -301,8 +301,8 @@ func (s *Store) Entries(group, lo, hi, maxBytes uint64) ([]raftpb.Entry, error) 
 }
 
 func (s *Store) DropGroup(group uint64) error {
-	err := s.commit(true, func(m *diskImage) error {
-		delete(m.groups, group)
+	err := s.commit(true, func(image *diskImage) error {
+		delete(image.groups, group)
 		return nil
 	})
 	if err != nil {
@@ -321,9 +321,9 @@ func (s *Store) NodeRecord(key string) ([]byte, error) {
 }
 
 func (s *Store) SetNodeRecord(key string, value []byte) error {
-	return s.commit(true, func(m *diskImage) error {
-		m.nodeRecords = maps.Clone(m.nodeRecords)
-		m.nodeRecords[key] = append([]byte{}, value...)
+	return s.commit(true, func(image *diskImage) error {
+		image.nodeRecords = maps.Clone(image.nodeRecords)
+		image.nodeRecords[key] = append([]byte{}, value...)
 		return nil
 	})
 }
