@@ -65,7 +65,9 @@ func (d *durabilityTracker) submitWrite(now time.Duration, part storage.GroupWri
 		d.durableIndex = min(d.durableIndex, write.firstIndex-1) // this write replaces the entries behind it
 	}
 	d.pendingWrites = append(d.pendingWrites, write)
-	return ReplicaWrite{WriteNumber: d.lastWriteNumber, GroupWrite: part, Sync: vote || write.lastIndex > 0 || part.Snapshot != nil}
+	return ReplicaWrite{
+		WriteNumber: d.lastWriteNumber, GroupWrite: part, Sync: vote || write.lastIndex > 0 || part.Snapshot != nil,
+	}
 }
 
 // noteEntryTerm records the term of the last entry in the latest write. commitBefore is the commit

@@ -292,7 +292,8 @@ func (r *Replica) checkMemberChange(now time.Duration, c MemberChange) (steps []
 // nearly the whole log. Otherwise the group could not commit entries until they have caught
 // up. The voters before the change do not matter, so that dead ones can be replaced.
 func (r *Replica) checkNewVoters(now time.Duration, voters []NodeID) error {
-	if len(voters) == len(r.members.voters) && !slices.ContainsFunc(voters, func(id NodeID) bool { return !slices.Contains(r.members.voters, id) }) {
+	if len(voters) == len(r.members.voters) &&
+		!slices.ContainsFunc(voters, func(id NodeID) bool { return !slices.Contains(r.members.voters, id) }) {
 		return nil // only learners change
 	}
 	ready := 1 // this leader

@@ -265,13 +265,15 @@ type refusedMessages struct {
 func (refused *refusedMessages) recordRefusal(now time.Duration, group GroupID, m *raftpb.Message, why error) {
 	total := refused.refusedCount.Add(1)
 	if refused.onRefusal != nil {
-		refused.onRefusal(fmt.Sprintf("node %d", NodeOf(m.From)), fmt.Errorf("group %d: %s of term %d: %w", group, m.Type, m.Term, why))
+		refused.onRefusal(fmt.Sprintf("node %d", NodeOf(m.From)),
+			fmt.Errorf("group %d: %s of term %d: %w", group, m.Type, m.Term, why))
 	}
 	until := refused.silentUntil.Load()
 	if int64(now) < until || !refused.silentUntil.CompareAndSwap(until, int64(now+refusalLogInterval)) {
 		return
 	}
-	refused.log.Warningf("group %d: refused %s of term %d from node %d to node %d: %v (%d messages refused since the start)",
+	refused.log.Warningf(
+		"group %d: refused %s of term %d from node %d to node %d: %v (%d messages refused since the start)",
 		group, m.Type, m.Term, NodeOf(m.From), NodeOf(m.To), why, total)
 }
 

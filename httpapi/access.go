@@ -27,7 +27,8 @@ var errOperatorOnly = errors.New("while the cluster is open, tokens, rules and k
 
 func (rc *requestContext) checkOperator(r *http.Request) error {
 	_, isOperator := access.CallerOf(r.Context())
-	if rc.matchedRoute.needs == access.Admin && rc.matchedRoute.method != http.MethodGet && rc.caller.InOpenCluster && !isOperator {
+	if rc.matchedRoute.needs == access.Admin && rc.matchedRoute.method != http.MethodGet && rc.caller.InOpenCluster &&
+		!isOperator {
 		return errOperatorOnly
 	}
 	return nil

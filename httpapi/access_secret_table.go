@@ -105,7 +105,9 @@ func (rc *requestContext) judgeSecrets(r *http.Request, secrets []string) (acces
 }
 
 // verifySecrets returns the valid secrets with their leases, and refuses the others, of which no group may hear.
-func (rc *requestContext) verifySecrets(r *http.Request, secrets []string) (ids []lease.ID, proven []string, err error) {
+func (rc *requestContext) verifySecrets(
+	r *http.Request, secrets []string,
+) (ids []lease.ID, proven []string, err error) {
 	proofs, err := rc.server.loadLeaseProofs(r.Context())
 	if err != nil {
 		return nil, nil, err

@@ -44,7 +44,8 @@ func (s *Server) executeBatch(rc *requestContext, r *http.Request, req *batchReq
 		return err
 	}
 	batch.NewLease = &leasepb.NewLease{
-		Owner: string(req.Owner), TtlMs: roundUpToMillis(req.TTL), Metadata: req.Metadata, MadeBy: rc.caller.LeaseMaker(),
+		Owner: string(req.Owner), TtlMs: roundUpToMillis(req.TTL), Metadata: req.Metadata,
+		MadeBy: rc.caller.LeaseMaker(),
 	}
 	rc.markJWTLease(batch.NewLease)
 	rc.bySecret.restrictBatch(req.Operations)

@@ -34,7 +34,9 @@ func (s *Server) deliverBatch(rc *requestContext, r *http.Request, ops batchOper
 
 // withholdGrants replaces the grants of a batch with an error. The other results stand: refusing the whole request
 // would deny its releases.
-func (s *Server) withholdGrants(rc *requestContext, r *http.Request, ops batchOperations, isRepeatable bool, why error) {
+func (s *Server) withholdGrants(
+	rc *requestContext, r *http.Request, ops batchOperations, isRepeatable bool, why error,
+) {
 	if isRepeatable {
 		why = api.ErrOutcomeUnknown // the lane has recorded the grants, so no refusal would be final
 	} else {
@@ -115,6 +117,8 @@ func (s *Server) releaseUndeliveredBatch(rc *requestContext, r *http.Request, op
 		if err == nil && (results[i].Err == nil || errors.Is(results[i].Err, lease.ErrLeaseNotFound)) {
 			continue
 		}
-		s.releaseUndeliveredGrant(rc, r, &pendingGrant{result: &leasepb.Result{Lease: id}, isOneShot: true}, untilResponse)
+		s.releaseUndeliveredGrant(rc, r, &pendingGrant{
+			result: &leasepb.Result{Lease: id}, isOneShot: true,
+		}, untilResponse)
 	}
 }

@@ -75,7 +75,8 @@ func (s *Server) changeByNumber(kind api.ChangeKind, name string, most number) h
 			return invalidFieldf(name, "is needed, from 1 to %d", most)
 		}
 		return s.requestChange(rc, r, api.ChangeRequest{
-			Kind: kind, Node: rc.pathVars[0], Add: int(members["add"]), Replicas: uint32(members["replicas"]), Weight: uint32(members["weight"]),
+			Kind: kind, Node: rc.pathVars[0], Add: int(members["add"]), Replicas: uint32(members["replicas"]),
+			Weight: uint32(members["weight"]),
 		})
 	})
 }
@@ -133,7 +134,8 @@ func (s *Server) transferLeadership(rc *requestContext, r *http.Request) error {
 	if err := checkNodeName(req.Node); err != nil {
 		return err
 	}
-	return rc.reply(&api.GroupLeader{Group: group, Leader: req.Node}, s.service.TransferLeadership(r.Context(), group, req.Node))
+	return rc.reply(&api.GroupLeader{Group: group, Leader: req.Node},
+		s.service.TransferLeadership(r.Context(), group, req.Node))
 }
 
 func (s *Server) getChanges(rc *requestContext, r *http.Request) error {
@@ -185,11 +187,15 @@ func (s *Server) resetGroup(rc *requestContext, r *http.Request) error {
 	case !req.AcceptDataLoss:
 		return invalidField("accept_data_loss", "must be true: all locks and leases of the group are lost")
 	}
-	return rc.queueOnce(r, api.GroupReset{Group: group, Lost: req.Lost, ClosedFor: time.Duration(req.ClosedFor)}, s.service.ResetGroup)
+	return rc.queueOnce(r, api.GroupReset{
+		Group: group, Lost: req.Lost, ClosedFor: time.Duration(req.ClosedFor),
+	}, s.service.ResetGroup)
 }
 
 // queueOnce queues a change with the request's Idempotency-Key, and answers with its id.
-func (rc *requestContext) queueOnce[T any](r *http.Request, change T, queue func(context.Context, T, *leasepb.IdempotencyKey) (id string, err error)) error {
+func (rc *requestContext) queueOnce[T any](
+	r *http.Request, change T, queue func(context.Context, T, *leasepb.IdempotencyKey) (id string, err error),
+) error {
 	key, err := rc.idempotencyKey(r, func() []byte { return fmt.Appendf(nil, "%+v", change) })
 	if err != nil {
 		return err

@@ -35,17 +35,18 @@ func (s *Server) createLease(rc *requestContext, r *http.Request, req *createLea
 	var random [12]byte
 	rand.Read(random[:]) // never fails
 	id := lease.NewID(rc.namespace, random)
-	made, err := s.executeWithKey(r.Context(), rc, r, &leasepb.Command{Op: &leasepb.Command_CreateLease{CreateLease: &leasepb.CreateLease{
-		Lease:     id[:],
-		Namespace: rc.namespace,
-		New: &leasepb.NewLease{
-			Owner:       string(req.Owner),
-			TtlMs:       roundUpToMillis(cmp.Or(req.TTL, defaultTTL)),
-			Metadata:    req.Metadata,
-			LockDelayMs: roundUpToMillis(req.LockDelay),
-			MadeBy:      rc.caller.LeaseMaker(),
-		},
-	}}})
+	made, err := s.executeWithKey(r.Context(), rc, r,
+		&leasepb.Command{Op: &leasepb.Command_CreateLease{CreateLease: &leasepb.CreateLease{
+			Lease:     id[:],
+			Namespace: rc.namespace,
+			New: &leasepb.NewLease{
+				Owner:       string(req.Owner),
+				TtlMs:       roundUpToMillis(cmp.Or(req.TTL, defaultTTL)),
+				Metadata:    req.Metadata,
+				LockDelayMs: roundUpToMillis(req.LockDelay),
+				MadeBy:      rc.caller.LeaseMaker(),
+			},
+		}}})
 	if err != nil {
 		return err
 	}
@@ -111,11 +112,12 @@ func (s *Server) getLeases(rc *requestContext, r *http.Request) error {
 		return q.err
 	}
 	rc.namespace = namespace
-	leases, next, err := readMatchingPage(rc, after, limit, func(after string, limit int) ([]*leasepb.LeaseView, string, error) {
-		return s.readLeases(rc, r, filter, namespace, after, limit)
-	}, func(v *leasepb.LeaseView) (string, bool) {
-		return lease.IDFromBytes(v.Lease).String(), rc.filterLease(v)
-	}, filter.matcher())
+	leases, next, err := readMatchingPage(rc, after, limit,
+		func(after string, limit int) ([]*leasepb.LeaseView, string, error) {
+			return s.readLeases(rc, r, filter, namespace, after, limit)
+		}, func(v *leasepb.LeaseView) (string, bool) {
+			return lease.IDFromBytes(v.Lease).String(), rc.filterLease(v)
+		}, filter.matcher())
 	if err != nil {
 		return err
 	}
@@ -202,7 +204,9 @@ func (s *Server) revokeLease(rc *requestContext, r *http.Request, req *revokeReq
 		return err
 	}
 	rc.pathVars[0] = string(*req.Lease) // an Idempotency-Key has the same scope on both routes
-	ended, err := s.executeWithKey(r.Context(), rc, r, &leasepb.Command{Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: id[:]}}})
+	ended, err := s.executeWithKey(r.Context(), rc, r, &leasepb.Command{
+		Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: id[:]}},
+	})
 	if err != nil {
 		return err
 	}

@@ -79,7 +79,10 @@ func (s *Server) getEvents(rc *requestContext, r *http.Request) error {
 
 func parseEventsRead(rc *requestContext, r *http.Request) (api.EventsRead, error) {
 	q := queryOf(r)
-	watch := api.EventsRead{Namespace: rc.namespace, Prefix: q.text("prefix"), After: api.LastIndex, Until: q.number("until", 1, maxSafeInteger, 0), IdleInterval: eventIdleInterval}
+	watch := api.EventsRead{
+		Namespace: rc.namespace, Prefix: q.text("prefix"), After: api.LastIndex,
+		Until: q.number("until", 1, maxSafeInteger, 0), IdleInterval: eventIdleInterval,
+	}
 	if last := r.Header.Get("Last-Event-ID"); last != "" {
 		var err error
 		watch.After, err = parseUint("Last-Event-ID", last, 0, maxSafeInteger)

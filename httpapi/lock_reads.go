@@ -64,7 +64,10 @@ func (s *Server) getLock(rc *requestContext, r *http.Request) error {
 
 func parseLockRead(rc *requestContext, r *http.Request) (api.LockRead, error) {
 	q := queryOf(r)
-	read := api.LockRead{Namespace: rc.namespace, Lock: rc.pathVars[1], Stale: q.Get("consistency") == "stale", AfterIndex: q.number("index", 0, maxSafeInteger, 0)}
+	read := api.LockRead{
+		Namespace: rc.namespace, Lock: rc.pathVars[1], Stale: q.Get("consistency") == "stale",
+		AfterIndex: q.number("index", 0, maxSafeInteger, 0),
+	}
 	read.HoldersAfter = q.number("holders_after", 0, maxSafeInteger, 0)
 	if q.Has("consistency") && !read.Stale && q.Get("consistency") != "linearizable" {
 		q.note(invalidField("consistency", `must be "linearizable" or "stale"`))
@@ -106,7 +109,9 @@ func (s *Server) verifyToken(rc *requestContext, r *http.Request) error {
 	if req.Token == 0 {
 		return invalidField("token", "is needed")
 	}
-	read := api.LockRead{Namespace: rc.namespace, Lock: rc.pathVars[1], Token: uint64(req.Token), HoldersAfter: uint64(req.HoldersAfter)}
+	read := api.LockRead{
+		Namespace: rc.namespace, Lock: rc.pathVars[1], Token: uint64(req.Token), HoldersAfter: uint64(req.HoldersAfter),
+	}
 	view, _, err := s.service.ReadLock(r.Context(), read)
 	if err != nil {
 		return err
@@ -135,7 +140,10 @@ func (s *Server) verifyToken(rc *requestContext, r *http.Request) error {
 
 func (s *Server) getLocks(rc *requestContext, r *http.Request) error {
 	q := queryOf(r)
-	page := api.LocksPage{Namespace: rc.namespace, Prefix: q.text("prefix"), After: q.text("after"), HeldOnly: q.isTrue("held"), Limit: q.pageLimit()}
+	page := api.LocksPage{
+		Namespace: rc.namespace, Prefix: q.text("prefix"), After: q.text("after"), HeldOnly: q.isTrue("held"),
+		Limit: q.pageLimit(),
+	}
 	contains := q.text("contains")
 	page.IgnoreCase = pagequery.Of(r.Context()).IgnoreCase
 	if q.err != nil {
@@ -147,12 +155,13 @@ func (s *Server) getLocks(rc *requestContext, r *http.Request) error {
 	if rc.caller.MayRead(page.Namespace, "") {
 		page.Contains = contains
 	}
-	locks, next, err := readMatchingPage(rc, page.After, page.Limit, func(after string, limit int) ([]*leasepb.LockView, string, error) {
-		page.After, page.Limit = after, limit
-		return s.service.ListLocks(r.Context(), page)
-	}, func(v *leasepb.LockView) (string, bool) {
-		return v.Lock, rc.caller.MayRead(v.Namespace, v.Lock)
-	}, lockMatcher(contains, page.IgnoreCase, page.HeldOnly))
+	locks, next, err := readMatchingPage(rc, page.After, page.Limit,
+		func(after string, limit int) ([]*leasepb.LockView, string, error) {
+			page.After, page.Limit = after, limit
+			return s.service.ListLocks(r.Context(), page)
+		}, func(v *leasepb.LockView) (string, bool) {
+			return v.Lock, rc.caller.MayRead(v.Namespace, v.Lock)
+		}, lockMatcher(contains, page.IgnoreCase, page.HeldOnly))
 	if err != nil {
 		return err
 	}
@@ -194,7 +203,10 @@ var errTooManyHidden = &api.UnavailableError{RetryAfter: time.Second, Reason: "t
 // until this one is full, so that next is never the key of a hidden item. visible returns the
 // key of an item, and whether it may be seen. After maxFilterTime, or when the client has gone,
 // it returns an error.
-func (rc *requestContext) readVisiblePage[T any](after string, limit int, read func(after string, limit int) ([]T, string, error), visible func(T) (key string, ok bool)) (page []T, next string, err error) {
+func (rc *requestContext) readVisiblePage[T any](
+	after string, limit int, read func(after string, limit int) ([]T, string, error),
+	visible func(T) (key string, ok bool),
+) (page []T, next string, err error) {
 	last, endsVisibly := "", true
 	for readLimit, isFirst := limit, true; ; readLimit, isFirst = api.MaxPageItems, false {
 		if rc.clientContext.Err() != nil {

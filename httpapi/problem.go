@@ -134,7 +134,8 @@ func (rc *requestContext) closeIfCutOff(err error) {
 }
 
 func (rc *requestContext) logUnexpected(err error) {
-	rc.server.cfg.Logger.Error().Err(err).Str("request_id", rc.requestID).Str("route", rc.routeName()).Msg("unexpected error")
+	rc.server.cfg.Logger.Error().Err(err).Str("request_id", rc.requestID).Str("route", rc.routeName()).
+		Msg("unexpected error")
 }
 
 // errorDetail replaces errors that do not tell the user how to continue.

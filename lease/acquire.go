@@ -234,7 +234,9 @@ func (s *State) grantOrWait(a *acquireContext) *leasepb.Result {
 
 // hasLockElsewhere reports whether one of the requested locks belongs to another group.
 func (s *State) hasLockElsewhere(wants []requestedLock) bool {
-	return slices.ContainsFunc(wants, func(requested requestedLock) bool { return !s.ownsNamespace(requested.lock.namespace) })
+	return slices.ContainsFunc(wants, func(requested requestedLock) bool {
+		return !s.ownsNamespace(requested.lock.namespace)
+	})
 }
 
 // repeatGrant handles an acquire for locks that the lease already holds. It returns the existing tokens: a new one

@@ -51,7 +51,9 @@ func (s *State) continueAny(a *acquireContext) *leasepb.Result {
 	if a.existingRequest != nil {
 		return s.joinRequest(a)
 	}
-	held := slices.IndexFunc(s.scratch.requestedLocks, func(requested requestedLock) bool { return !requested.needsGrant })
+	held := slices.IndexFunc(s.scratch.requestedLocks, func(requested requestedLock) bool {
+		return !requested.needsGrant
+	})
 	if held < 0 {
 		return refuseReleasedSince()
 	}
@@ -86,7 +88,9 @@ func (s *State) grantAnyOrWait(a *acquireContext) *leasepb.Result {
 
 // firstAvailable returns the index of the first alternative that a queued request can be granted now, or -1.
 func (s *State) firstAvailable(r *queuedRequest) int {
-	return slices.IndexFunc(r.requestedLocks, func(requested requestedLock) bool { return s.canGrantLockTo(r, &requested) })
+	return slices.IndexFunc(r.requestedLocks, func(requested requestedLock) bool {
+		return s.canGrantLockTo(r, &requested)
+	})
 }
 
 // dequeueForGrant removes a request that can be granted from its queues, and returns the locks to grant.
@@ -110,7 +114,8 @@ func (c *stateChecker) checkAlternatives(r *queuedRequest) {
 	for _, requested := range r.requestedLocks {
 		ok(requested.isAlternative == r.wantsAny(), "has both alternatives and other locks")
 		if requested.isAlternative {
-			ok(requested.needsGrant && requested.mode == modeExclusive && !requested.supersedes && !r.isPrepare(), "has a malformed alternative")
+			ok(requested.needsGrant && requested.mode == modeExclusive && !requested.supersedes && !r.isPrepare(),
+				"has a malformed alternative")
 			ok(HashNamespace(requested.lock.namespace) == r.lease.HomeHash(), "has an alternative outside its home")
 		}
 	}

@@ -49,7 +49,8 @@ func (a *acquireContext) isRetryOf(t *transaction) bool {
 // isRetryOfTransaction reports whether an acquire retries a pending transaction that asks for the same permits.
 func (s *State) isRetryOfTransaction(a *acquireContext, requested requestedLock) bool {
 	isPrepare := a.transactionID != (TransactionID{})
-	if requested.mode != modePermit || a.lease == nil || isPrepare || a.cmd.ForLockGroup || s.followsOldRule(oldRetryChecksLimit) {
+	if requested.mode != modePermit || a.lease == nil || isPrepare || a.cmd.ForLockGroup ||
+		s.followsOldRule(oldRetryChecksLimit) {
 		return false
 	}
 	t := s.overlappingTransaction(a.lease, []requestedLock{requested})
@@ -146,5 +147,8 @@ func (s *State) isKeyPendingElsewhere(a *acquireContext, among trackedAttempts) 
 
 // sameLocks reports whether two requests ask for the same locks. Both lists are short.
 func sameLocks(a, b []requestedLock) bool {
-	return len(a) == len(b) && !slices.ContainsFunc(b, func(requested requestedLock) bool { return !slices.ContainsFunc(a, requested.asksForSame) })
+	return len(a) == len(b) &&
+		!slices.ContainsFunc(b, func(requested requestedLock) bool {
+			return !slices.ContainsFunc(a, requested.asksForSame)
+		})
 }

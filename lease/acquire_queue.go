@@ -131,7 +131,8 @@ func (requested requestedLock) message() *leasepb.LockRequest {
 	return &leasepb.LockRequest{
 		Namespace: requested.lock.namespace, Lock: requested.lock.lock,
 		Mode: requested.mode, Permits: int64(requested.permits), Limit: int64(requested.permitLimit),
-		Resize: requested.resizes, AnyLimit: requested.anyLimit, Slots: requested.wantsSlots, Pool: requested.pool.names(),
+		Resize: requested.resizes, AnyLimit: requested.anyLimit, Slots: requested.wantsSlots,
+		Pool: requested.pool.names(),
 	}
 }
 
@@ -314,7 +315,8 @@ func (r *queuedRequest) dependencyOn(lock lockName) holdDependency {
 // requestsDependingOn returns the queued requests of a lease that depend on a lock.
 func (s *State) requestsDependingOn(lock lockName, of ID) (requests []*queuedRequest) {
 	for _, prepares := range []bool{false, true} {
-		for dep := range itemsFrom(s.derived.holdDependencies, holdDependency{lock: lock, prepares: prepares, lease: of}) {
+		first := holdDependency{lock: lock, prepares: prepares, lease: of}
+		for dep := range itemsFrom(s.derived.holdDependencies, first) {
 			if dep.lock != lock || dep.prepares != prepares || dep.lease != of {
 				break
 			}

@@ -39,7 +39,9 @@ func (s *State) rememberedRecipients(of trackedAttempts) trackedAttempts {
 		case !attempt.hasIdempotencyKey():
 			recipients = append(recipients, attempt.asRecipient())
 		case recipients.indexOfAttempt(attempt.keyHash.recipientID()) < 0:
-			recipients = append(recipients, trackedAttempt{attemptID: attempt.keyHash.recipientID(), sendCount: s.counter + 1})
+			recipients = append(recipients, trackedAttempt{
+				attemptID: attempt.keyHash.recipientID(), sendCount: s.counter + 1,
+			})
 		}
 	}
 	return recipients
@@ -89,7 +91,8 @@ func (s *State) noteRepeatedGrant(entry *lockEntry, a *acquireContext) {
 	switch {
 	case s.isFinal(a.cmd):
 		s.clearRecipients(entry)
-	case i < 0 && attempt.keyHash != nil && !attempt.hasIdempotencyKey() && len(entry.recipients) > 0 && len(entry.recipients) < maxAttemptsPerRequest:
+	case i < 0 && attempt.keyHash != nil && !attempt.hasIdempotencyKey() && len(entry.recipients) > 0 &&
+		len(entry.recipients) < maxAttemptsPerRequest:
 		s.setRecipients(entry, append(slices.Clip(entry.recipients), attempt.asRecipient()))
 	case i < 0 || attempt.hasIdempotencyKey():
 		s.clearRecipients(entry)
@@ -116,7 +119,8 @@ func (s *State) releaseUndeliveredGrant(cmd *leasepb.Cancel, names []lockName) *
 	id := IDFromBytes(cmd.Lease)
 	for _, name := range names {
 		entry := s.lockEntry(id, name)
-		if lock := s.lockRecord(name); lock != nil && lock.intent != nil && lock.intent.lease == id && (cmd.ForLockGroup || entry != nil) {
+		if lock := s.lockRecord(name); lock != nil && lock.intent != nil && lock.intent.lease == id &&
+			(cmd.ForLockGroup || entry != nil) {
 			return refuseReserved(lock.intent)
 		}
 	}

@@ -231,7 +231,8 @@ func (c *stateChecker) checkSuperseding(r *queuedRequest) {
 		}
 		ok, lock := c.subject("request", r.arrivalNumber), c.state.lockRecord(requested.lock)
 		ok(len(r.requestedLocks) == 1 && !r.isPrepare(), "supersedes, and is a multi-lock")
-		ok(lock != nil && lock.newest != nil && lock.newest.lease == r.lease, "supersedes, and is not the newest of its lock")
+		ok(lock != nil && lock.newest != nil && lock.newest.lease == r.lease,
+			"supersedes, and is not the newest of its lock")
 		ok(requested.rank == 0 || requested.rank >= lock.rankNumber(), "waits with a smaller rank than its lock has")
 		for _, attempt := range r.attempts {
 			if attempt.keyHash != nil {

@@ -89,8 +89,9 @@ func (s *State) cancelAttemptsOfKey(cmd acquire, k *keyRecord) {
 	attempts, anchor := s.attemptsOfKey(cmd, k)
 	for _, attempt := range attempts {
 		cancel{&leasepb.Cancel{
-			Lease: k.lease[:], Lock: anchor.lockRefMessage(), Attempt: attempt.attemptID.attemptMessage(attempt.sendCount),
-			Reason: leasepb.CancelReason_CANCEL_CLIENT_GONE,
+			Lease: k.lease[:], Lock: anchor.lockRefMessage(),
+			Attempt: attempt.attemptID.attemptMessage(attempt.sendCount),
+			Reason:  leasepb.CancelReason_CANCEL_CLIENT_GONE,
 		}}.cancelWait(s)
 	}
 	for i := range s.outcome.AttemptResults {

@@ -239,7 +239,8 @@ func (s *State) repeatCommand(action keyAction, op operation, k *keyRecord) *lea
 
 // isKeyReused reports whether another attempt brought the idempotency key of this one.
 func (s *State) isKeyReused(of ID, attempt *trackedAttempt) bool {
-	return attempt.keyHash != nil && s.isKeyOfOther(s.keyRecord(attempt.keyRef(of).homeHash, *attempt.keyHash), attempt.attemptID)
+	return attempt.keyHash != nil &&
+		s.isKeyOfOther(s.keyRecord(attempt.keyRef(of).homeHash, *attempt.keyHash), attempt.attemptID)
 }
 
 // isKeyOfOther reports whether another attempt than a has brought a key.

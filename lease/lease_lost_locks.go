@@ -182,7 +182,10 @@ func (cmd endLostLeases) apply(s *State) *leasepb.Result {
 	s.invalidateAllTickets() // no Drop will come from the lost group
 	// The votes that pending transactions got in the lost namespaces do not count any more.
 	s.abortTransactions(slices.DeleteFunc(s.transactions.Items(), func(t *transaction) bool {
-		return !t.isPending() || !slices.ContainsFunc(t.requestedLocks, func(requested requestedLock) bool { return lost.containsHash(HashNamespace(requested.lock.namespace)) })
+		return !t.isPending() ||
+			!slices.ContainsFunc(t.requestedLocks, func(requested requestedLock) bool {
+				return lost.containsHash(HashNamespace(requested.lock.namespace))
+			})
 	}))
 	for _, k := range remoteNamespaceKeysIn(s.derived.remoteNamespaces, lost) {
 		if l := s.liveLease(k.lease); l != nil && s.remainingReleases() > 0 {

@@ -62,7 +62,8 @@ func (k *keyRecord) sizes() keySizes {
 	}
 	size, oldSize := keyBytes, oldKeyBytes+lockEntryBytes*int64(len(k.lockEntries))
 	for _, entry := range k.lockEntries {
-		size += keyEntryBytes + len(entry.lock.namespace) + len(entry.lock.lock) + len(entry.owner) + int(entry.slots.packedBytes())
+		size += keyEntryBytes + len(entry.lock.namespace) + len(entry.lock.lock) + len(entry.owner) +
+			int(entry.slots.packedBytes())
 	}
 	for _, name := range k.notHeldLocks {
 		size += 2 + len(name.namespace) + len(name.lock)
@@ -197,7 +198,8 @@ func (cmd forceRelease) endsNothing(s *State) bool {
 	if cmd.Token != 0 || lock == nil {
 		return cmd.Token == 0
 	}
-	opensLock := cmd.LockDelayMs != nil && *cmd.LockDelayMs == 0 && (lock.firstClosingDelay() != nil || lock.barrier != nil)
+	opensLock := cmd.LockDelayMs != nil && *cmd.LockDelayMs == 0 &&
+		(lock.firstClosingDelay() != nil || lock.barrier != nil)
 	return lock.holders.len() == 0 && lock.intent == nil && !opensLock
 }
 

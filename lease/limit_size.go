@@ -62,7 +62,8 @@ func (l *lease) sizeBytes() int64 {
 }
 
 func (entry *lockEntry) sizeBytes() int64 {
-	return lockEntryBytes + int64(len(entry.lock.lock)+len(entry.owner)) + metadataBytes(entry.metadata) + entry.slots.sizeBytes()
+	return lockEntryBytes + int64(len(entry.lock.lock)+len(entry.owner)) + metadataBytes(entry.metadata) +
+		entry.slots.sizeBytes()
 }
 
 func (r *queuedRequest) sizeBytes() int64 {

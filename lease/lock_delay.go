@@ -62,7 +62,9 @@ func (l *lockRecord) lastDelayIfFull(limit int) (last *lockDelay) {
 
 func (delay *lockDelay) expiryTimer() TimerChange {
 	return TimerChange{
-		ID:       TimerID{Kind: TimerLockDelay, Namespace: delay.name.namespace, Lock: delay.name.lock, Number: delay.index},
+		ID: TimerID{
+			Kind: TimerLockDelay, Namespace: delay.name.namespace, Lock: delay.name.lock, Number: delay.index,
+		},
 		Duration: milliseconds(delay.delayMillis), Remaining: milliseconds(delay.remainingMillis),
 	}
 }

@@ -40,7 +40,8 @@ func (entry *lockEntry) isWaiting() bool { return entry.token == 0 }
 
 // matchesRequest reports whether a request asks for the same mode, permits and limit, and for slots or none.
 func (entry *lockEntry) matchesRequest(requested requestedLock) bool {
-	return entry.mode == requested.mode && entry.permits == requested.permits && entry.permitLimit == requested.permitLimit &&
+	return entry.mode == requested.mode && entry.permits == requested.permits &&
+		entry.permitLimit == requested.permitLimit &&
 		(entry.slots != nil) == requested.wantsSlots
 }
 
@@ -102,7 +103,9 @@ func (entry *lockEntry) isOf(id ID, namespace string) bool {
 
 // grantLock makes a lease the holder of a lock. The token is the index of the grant's
 // event.
-func (s *State) grantLock(le *lease, requested requestedLock, owner string, metadata []metadataPair, to trackedAttempts) *lockEntry {
+func (s *State) grantLock(
+	le *lease, requested requestedLock, owner string, metadata []metadataPair, to trackedAttempts,
+) *lockEntry {
 	lock := s.mutableLock(requested.lock)
 	entry := &lockEntry{
 		lease:           le.id,

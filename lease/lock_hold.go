@@ -52,7 +52,9 @@ func (l *lockRecord) searchLockDelay(index uint64) (at int, found bool) {
 
 // startHold starts the minimum hold of a new holder.
 func (s *State) startHold(lock *lockRecord, holder *lockEntry, holdMillis int64) {
-	hold := &lockDelay{index: holder.token, name: lock.name, delayMillis: holdMillis, mode: holder.mode, hasHolder: true}
+	hold := &lockDelay{
+		index: holder.token, name: lock.name, delayMillis: holdMillis, mode: holder.mode, hasHolder: true,
+	}
 	// A transaction's token is older than the lock-delays that have started since its intent.
 	at, _ := lock.searchLockDelay(hold.index)
 	lock.lockDelays = slices.Insert(slices.Clip(lock.lockDelays), at, hold)

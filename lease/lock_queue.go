@@ -116,7 +116,9 @@ func (list *entryList) searchSlice(number uint64) (int, bool) {
 	if len(list.entrySlice) > 0 && list.entrySlice[0].orderNumber() >= number {
 		return 0, list.entrySlice[0].orderNumber() == number
 	}
-	return slices.BinarySearchFunc(list.entrySlice, number, func(entry *lockEntry, n uint64) int { return cmp.Compare(entry.orderNumber(), n) })
+	return slices.BinarySearchFunc(list.entrySlice, number, func(entry *lockEntry, n uint64) int {
+		return cmp.Compare(entry.orderNumber(), n)
+	})
 }
 
 // allEntries yields the entries in order. yield must not change the list.

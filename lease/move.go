@@ -107,7 +107,8 @@ func (ended endedMoves) withEndedMove(m rangeMove, step finalStep) endedMoves {
 	slices.SortFunc(all, func(a, b endedMove) int { return cmp.Compare(a.First, b.First) })
 	joined := all[:1]
 	for _, move := range all[1:] {
-		if last := &joined[len(joined)-1]; last.number == move.number && last.finalStep == move.finalStep && last.Last+1 == move.First {
+		if last := &joined[len(joined)-1]; last.number == move.number && last.finalStep == move.finalStep &&
+			last.Last+1 == move.First {
 			last.Last = move.Last
 		} else {
 			joined = append(joined, move)
@@ -133,7 +134,8 @@ func (staged *stagedRange) awaitsRecords() bool {
 
 func (staged *stagedRange) isWellFormed() bool {
 	switch {
-	case staged.chunkCount == 0 && (staged.stream.id == 0 || staged.isComplete), staged.chunkCount > 0 && staged.awaitsRecords():
+	case staged.chunkCount == 0 && (staged.stream.id == 0 || staged.isComplete),
+		staged.chunkCount > 0 && staged.awaitsRecords():
 		return false
 	case staged.isComplete:
 		return len(staged.chunks) == 0
@@ -143,14 +145,16 @@ func (staged *stagedRange) isWellFormed() bool {
 
 // FrozenRange returns the range that a move has frozen, or nil.
 func (s *State) FrozenRange(number uint64) *ExportedRange {
-	if i := slices.IndexFunc(s.frozenRanges, func(exported *ExportedRange) bool { return exported.moveNumber == number }); i >= 0 {
+	isOfMove := func(exported *ExportedRange) bool { return exported.moveNumber == number }
+	if i := slices.IndexFunc(s.frozenRanges, isOfMove); i >= 0 {
 		return s.frozenRanges[i]
 	}
 	return nil
 }
 
 func (s *State) stagedRange(number uint64) *stagedRange {
-	if i := slices.IndexFunc(s.stagedRanges, func(staged *stagedRange) bool { return staged.number == number }); i >= 0 {
+	isOfMove := func(staged *stagedRange) bool { return staged.number == number }
+	if i := slices.IndexFunc(s.stagedRanges, isOfMove); i >= 0 {
 		return s.stagedRanges[i]
 	}
 	return nil
@@ -176,7 +180,11 @@ func (s *State) OpenMoves(yield func(OpenMove) bool) {
 		}
 	}
 	for _, staged := range s.stagedRanges {
-		if !yield(OpenMove{Number: staged.number, Ranges: staged.ranges, ChunkCount: staged.chunkCount, CanActivate: staged.exportedRange != nil}) {
+		open := OpenMove{
+			Number: staged.number, Ranges: staged.ranges, ChunkCount: staged.chunkCount,
+			CanActivate: staged.exportedRange != nil,
+		}
+		if !yield(open) {
 			return
 		}
 	}
@@ -189,7 +197,8 @@ func (s *State) checkMoves() error {
 	var before uint64
 	var busy hashRanges
 	for i, move := range s.endedMoves {
-		if move.First > move.Last || i > 0 && s.endedMoves[i-1].Last >= move.First || move.number == 0 || move.finalStep < stepActivate || move.finalStep > stepDiscard {
+		if move.First > move.Last || i > 0 && s.endedMoves[i-1].Last >= move.First || move.number == 0 ||
+			move.finalStep < stepActivate || move.finalStep > stepDiscard {
 			return fmt.Errorf("record %d of ended moves is malformed", i)
 		}
 	}
@@ -322,7 +331,9 @@ type ExportedRange struct {
 
 // IsHashFrozen reports whether the namespaces with this hash are frozen in the group.
 func (s *State) IsHashFrozen(hash uint64) bool {
-	return slices.ContainsFunc(s.frozenRanges, func(exported *ExportedRange) bool { return exported.state.OwnsHash(hash) })
+	return slices.ContainsFunc(s.frozenRanges, func(exported *ExportedRange) bool {
+		return exported.state.OwnsHash(hash)
+	})
 }
 
 // Encode writes the exported range in the format of a snapshot. It contains the group's

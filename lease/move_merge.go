@@ -221,7 +221,9 @@ func (merge *moveMerge) resolveReunitedLeases() {
 			rounds = append(rounds, of)
 			return true
 		}
-		left := slices.DeleteFunc(slices.Collect(s.intentsOf(id, "")), func(in *intent) bool { return pending(in.transactionID, in.lock) })
+		left := slices.DeleteFunc(slices.Collect(s.intentsOf(id, "")), func(in *intent) bool {
+			return pending(in.transactionID, in.lock)
+		})
 		queued := slices.DeleteFunc(slices.Collect(s.queuedRequestsOf(l, "")), func(r *queuedRequest) bool {
 			return !r.isPrepare() || pending(r.transactionID, r.anchorLock())
 		})

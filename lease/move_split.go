@@ -54,7 +54,9 @@ func (s *State) freezeRanges(m rangeMove, copiesAhead bool) {
 	s.derived.recordBytes -= split.movingState.derived.recordBytes
 	s.activeRanges = s.activeRanges.withoutRanges(m.ranges)
 	i, _ := slices.BinarySearchFunc(s.frozenRanges, m.number, func(o *ExportedRange, n uint64) int { return cmp.Compare(o.moveNumber, n) })
-	s.frozenRanges = slices.Insert(slices.Clone(s.frozenRanges), i, &ExportedRange{moveNumber: m.number, state: split.movingState})
+	s.frozenRanges = slices.Insert(slices.Clone(s.frozenRanges), i, &ExportedRange{
+		moveNumber: m.number, state: split.movingState,
+	})
 	s.outcome.ActiveRangesChanged = true
 }
 
@@ -193,7 +195,8 @@ func (split *moveSplit) moveLock(lock *lockRecord) {
 	to.indexLock(lock, indexed)
 	for entry := range lock.allEntries {
 		split.noteRemoteLease(entry.lease)
-		if r := from.queuedRequest(entry.arrivalNumber); r != nil { // the request may have moved with another of its entries
+		if r := from.queuedRequest(entry.arrivalNumber); r != nil {
+			// The request may have moved with another of its entries.
 			from.queuedRequests.Delete(r)
 			to.queuedRequests.Set(r)
 			from.indexQueuedRequest(r, unindexed)
@@ -219,7 +222,8 @@ func (split *moveSplit) moveLock(lock *lockRecord) {
 }
 
 func (split *moveSplit) noteRemoteLease(id ID) {
-	if last := len(split.remoteLeaseIDs) - 1; !split.ranges.containsHash(id.HomeHash()) && (last < 0 || split.remoteLeaseIDs[last] != id) {
+	if last := len(split.remoteLeaseIDs) - 1; !split.ranges.containsHash(id.HomeHash()) &&
+		(last < 0 || split.remoteLeaseIDs[last] != id) {
 		split.remoteLeaseIDs = append(split.remoteLeaseIDs, id)
 	}
 }
@@ -304,7 +308,8 @@ func (split *moveSplit) moveHomeRecords() {
 			split.redirectAttempt(t.lease, t.attempts[i].attemptID)
 		}
 	}
-	from.outcome.TransactionsToCoordinate = slices.DeleteFunc(from.outcome.TransactionsToCoordinate, func(t TransactionID) bool { return split.ranges.containsHash(t.HomeHash) })
+	from.outcome.TransactionsToCoordinate = slices.DeleteFunc(from.outcome.TransactionsToCoordinate,
+		func(t TransactionID) bool { return split.ranges.containsHash(t.HomeHash) })
 	for _, e := range from.endedLeasesIn(split.ranges) {
 		from.endedLeases.Delete(e)
 		to.endedLeases.Set(e)

@@ -111,7 +111,9 @@ func (s *State) applyPurge(m rangeMove) *leasepb.Result {
 }
 
 func (s *State) removeFrozenRange(number uint64) {
-	s.frozenRanges = slices.DeleteFunc(slices.Clone(s.frozenRanges), func(exported *ExportedRange) bool { return exported.moveNumber == number })
+	s.frozenRanges = slices.DeleteFunc(slices.Clone(s.frozenRanges), func(exported *ExportedRange) bool {
+		return exported.moveNumber == number
+	})
 }
 
 // importChunk adds a chunk to a staged range. With the last chunk, it decodes and checks
@@ -147,7 +149,8 @@ func (cmd importChunk) apply(s *State) *leasepb.Result {
 		return refuseWith(leasepb.Code_MOVE_GAP, "some of the keys and lanes are missing")
 	case staged.isComplete && staged.exportedRange == nil:
 		return refuseWith(leasepb.Code_INVALID, "the imported chunks are not an exported range of this move")
-	case cmd.ChunkIndex < staged.chunkCount && cmd.ChunkCount != 0 && (!staged.isComplete || staged.chunkCount != cmd.ChunkCount || staged.checksum != cmd.Checksum):
+	case cmd.ChunkIndex < staged.chunkCount && cmd.ChunkCount != 0 &&
+		(!staged.isComplete || staged.chunkCount != cmd.ChunkCount || staged.checksum != cmd.Checksum):
 		// The sender would commit the move although its exported range is not staged
 		// here.
 		return refuseWith(leasepb.Code_INVALID, "another exported range of this move was imported before")
@@ -174,13 +177,19 @@ func (cmd importChunk) apply(s *State) *leasepb.Result {
 
 // setStagedRange stores a staged range in order of number, in place of the earlier one.
 func (s *State) setStagedRange(staged *stagedRange) {
-	list := slices.DeleteFunc(slices.Clone(s.stagedRanges), func(o *stagedRange) bool { return o.number == staged.number })
-	i, _ := slices.BinarySearchFunc(list, staged.number, func(o *stagedRange, n uint64) int { return cmp.Compare(o.number, n) })
+	list := slices.DeleteFunc(slices.Clone(s.stagedRanges), func(o *stagedRange) bool {
+		return o.number == staged.number
+	})
+	i, _ := slices.BinarySearchFunc(list, staged.number, func(o *stagedRange, n uint64) int {
+		return cmp.Compare(o.number, n)
+	})
 	s.stagedRanges = slices.Insert(list, i, staged)
 }
 
 func (s *State) removeStagedRange(number uint64) {
-	s.stagedRanges = slices.DeleteFunc(slices.Clone(s.stagedRanges), func(staged *stagedRange) bool { return staged.number == number })
+	s.stagedRanges = slices.DeleteFunc(slices.Clone(s.stagedRanges), func(staged *stagedRange) bool {
+		return staged.number == number
+	})
 }
 
 type activate struct{ *leasepb.Activate }

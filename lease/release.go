@@ -95,7 +95,8 @@ func (s *State) withdrawTransactions(l *lease, locks []*leasepb.ReleaseRef) (som
 		if len(locks) == 0 || slices.ContainsFunc(locks, func(r *leasepb.ReleaseRef) bool {
 			name := lockName{namespace: r.Namespace, lock: r.Lock}
 			entry := s.lockEntry(l.id, name)
-			return t.includesLock(name) && (r.Token == 0 || entry != nil && entry.token == r.Token || !s.ownsNamespace(r.Namespace))
+			return t.includesLock(name) &&
+				(r.Token == 0 || entry != nil && entry.token == r.Token || !s.ownsNamespace(r.Namespace))
 		}) {
 			named = append(named, t)
 			room -= len(t.requestedLocks) + len(t.attempts)
@@ -120,7 +121,8 @@ func (s *State) intentBlockingRelease(l *lease, locks []*leasepb.ReleaseRef) *in
 	}
 	for _, r := range locks {
 		name := lockName{r.Namespace, r.Lock}
-		if lock := s.lockRecord(name); lock != nil && lock.intent != nil && lock.intent.lease == l.id && (r.Token == 0 || r.Token == lock.intent.token) {
+		if lock := s.lockRecord(name); lock != nil && lock.intent != nil && lock.intent.lease == l.id &&
+			(r.Token == 0 || r.Token == lock.intent.token) {
 			return lock.intent
 		}
 		if entry := s.lockEntry(l.id, name); entry != nil && s.isQueuedPrepare(entry) && r.Token == 0 {

@@ -44,7 +44,9 @@ func (s *State) raiseBarrier(name lockName, token uint64) {
 		return
 	}
 	lock := s.mutableLock(name)
-	s.setBarrier(lock, &lockDelay{index: s.nextNumber(), name: lock.name, delayMillis: barrierMillis, forcedToken: token})
+	s.setBarrier(lock, &lockDelay{
+		index: s.nextNumber(), name: lock.name, delayMillis: barrierMillis, forcedToken: token,
+	})
 	lock.resetPassedArrival()
 	s.startTimer(lock.barrier.expiryTimer())
 }

@@ -162,12 +162,16 @@ func (s *State) unnotedLosses(cmd *leasepb.ForceRelease) (losses []*leasepb.Lost
 		return nil
 	}
 	isUnnoted := func(entry *lockEntry) bool { return entry.token > cmd.NotedToken }
-	if !slices.ContainsFunc(s.scratch.releasedEntries, func(entry *lockEntry) bool { return isUnnoted(entry) && s.leaseRecord(entry.lease).isRemote }) {
+	if !slices.ContainsFunc(s.scratch.releasedEntries, func(entry *lockEntry) bool {
+		return isUnnoted(entry) && s.leaseRecord(entry.lease).isRemote
+	}) {
 		return nil
 	}
 	for _, entry := range s.scratch.releasedEntries {
 		if isUnnoted(entry) {
-			losses = append(losses, (&lostLock{lock: entry.lock, token: entry.token, reason: cmd.Reason}).message(entry.lease))
+			losses = append(losses, (&lostLock{
+				lock: entry.lock, token: entry.token, reason: cmd.Reason,
+			}).message(entry.lease))
 		}
 	}
 	return losses

@@ -181,7 +181,8 @@ func CombineBackups(groups []*State, least uint64) (*State, error) {
 		for _, m := range slices.Collect(s.OpenMoves) {
 			isServed := slices.ContainsFunc(groups, func(o *State) bool { return o.activeRanges.overlapsWith(m.Ranges) })
 			if !m.IsFrozen && isServed {
-				if err := s.runStep(func() *leasepb.Result { return s.applyDiscard(rangeMove{number: m.Number, ranges: m.Ranges}) }); err != nil {
+				move := rangeMove{number: m.Number, ranges: m.Ranges}
+				if err := s.runStep(func() *leasepb.Result { return s.applyDiscard(move) }); err != nil {
 					return nil, err
 				}
 			}

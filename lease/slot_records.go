@@ -143,7 +143,8 @@ func (c *stateChecker) checkSlots(lock *lockRecord) {
 		return
 	}
 	last, _ := lock.slots.taken.ranges.Max()
-	ok(CheckPool(pool) == nil && len(pool) == int(lock.permitLimit) && last.end <= lock.permitLimit, "its pool is malformed")
+	ok(CheckPool(pool) == nil && len(pool) == int(lock.permitLimit) && last.end <= lock.permitLimit,
+		"its pool is malformed")
 	for entry := range lock.holdersAndIntent {
 		ok(entry.mode != modePermit || entry.slots != nil, "has a pool, and a holder or intent without slots")
 	}

@@ -378,7 +378,8 @@ func (requested *requestedLock) code(c *snapshotCodec) {
 	c.codeNumber(&requested.permitLimit)
 	hasRank := requested.rank != 0
 	// Set from formats 1, 3, 3, 6, 7 and 7 on.
-	c.codeFlags(&requested.needsGrant, &requested.resizes, &requested.anyLimit, &requested.supersedes, &requested.isAlternative, &hasRank)
+	c.codeFlags(&requested.needsGrant, &requested.resizes, &requested.anyLimit, &requested.supersedes,
+		&requested.isAlternative, &hasRank)
 	if hasRank {
 		c.codeNumber(&requested.rank)
 	}

@@ -126,8 +126,10 @@ func (c *stateChecker) checkLease(l *lease) {
 		c.require(false, "lease %v: its holders, queue entries and intents are counted as %v, not %v", l.id, l.uses, uses)
 	}
 	for ns := range l.remoteNamespaces.all {
-		c.require(s.ownsNamespace(ns.namespace) == l.isRemote, "lease %v: namespace %s is on the wrong list of namespaces", l.id, ns.namespace)
-		c.require(!l.isRemote || l.staysIdle || s.usesNamespace(l, ns.namespace), "remote lease %v has no locks in namespace %s", l.id, ns.namespace)
+		c.require(s.ownsNamespace(ns.namespace) == l.isRemote,
+			"lease %v: namespace %s is on the wrong list of namespaces", l.id, ns.namespace)
+		c.require(!l.isRemote || l.staysIdle || s.usesNamespace(l, ns.namespace),
+			"remote lease %v has no locks in namespace %s", l.id, ns.namespace)
 	}
 	c.require(l.isRemote || !l.staysIdle && !l.isRegistered && !l.isLongAtHome,
 		"lease %v has its home here, and a flag of remote leases", l.id)
@@ -172,7 +174,8 @@ func (c *stateChecker) checkLock(lock *lockRecord) {
 	ok(!lock.isUnused(), "is unused, and its record was kept")
 	ok(lock.queue == nil || lock.queue.len() > 0, "has an empty queue")
 	ok(lock.unfinishedNumber <= s.counter, "its unfinished work is above the counter")
-	ok(isValidLockName(lock.name.namespace, lock.name.lock) && s.OwnsHash(HashNamespace(lock.name.namespace)), "does not belong to this group")
+	ok(isValidLockName(lock.name.namespace, lock.name.lock) && s.OwnsHash(HashNamespace(lock.name.namespace)),
+		"does not belong to this group")
 	ok(lock.lastToken <= s.counter, "its last token is above the counter")
 	ok(!lock.recheckScheduled && !lock.changeNoted, "was not rechecked at the end of the entry")
 	ok(lock.index <= s.counter, "its index is above the counter")
@@ -182,10 +185,12 @@ func (c *stateChecker) checkLock(lock *lockRecord) {
 	ok(lock.lastDelayIfFull(maxLockDelays+1) == nil && len(lock.lockDelays) <= maxLockDelays+maxHoldsPerLock,
 		"has too many lock-delays")
 	if delay := lock.barrier; delay != nil {
-		ok(!s.followsOldRule(oldNoBarrier) && delay.index <= s.counter && isValidDelay(delay.remainingMillis), "has a malformed barrier")
+		ok(!s.followsOldRule(oldNoBarrier) && delay.index <= s.counter && isValidDelay(delay.remainingMillis),
+			"has a malformed barrier")
 	}
 	for i, d := range lock.lockDelays {
-		ok(d.name == lock.name && (i == 0 || lock.lockDelays[i-1].index < d.index), "its lock-delays are not listed in order")
+		ok(d.name == lock.name && (i == 0 || lock.lockDelays[i-1].index < d.index),
+			"its lock-delays are not listed in order")
 		ok(d.index <= s.counter && isValidDelay(d.delayMillis) && isValidDelay(d.remainingMillis) && (d.permits > 0) == (d.mode == modePermit && !d.hasHolder), "has a malformed lock-delay")
 		c.checkHold(lock, d, ok)
 		if d.mode == modePermit {
@@ -196,7 +201,8 @@ func (c *stateChecker) checkLock(lock *lockRecord) {
 	if in := lock.intent; in != nil {
 		ok(in.lock == lock.name && in.token > 0 && in.token <= s.counter, "its intent is malformed")
 		entry := s.lockEntry(in.lease, in.lock)
-		ok(in.alreadyHeld == (entry != nil) && (!in.alreadyHeld || entry.token == in.token && entry.mode == in.mode), "its intent does not match the lease's holder")
+		ok(in.alreadyHeld == (entry != nil) && (!in.alreadyHeld || entry.token == in.token && entry.mode == in.mode),
+			"its intent does not match the lease's holder")
 		ok(in.alreadyHeld || lock.hasRoomForIntent(in), "its intent excludes a holder")
 		if in.mode == modePermit && !in.alreadyHeld {
 			permits++
@@ -208,25 +214,33 @@ func (c *stateChecker) checkLock(lock *lockRecord) {
 		waits := left <= 0
 		left--
 		c.lockEntryCount++
-		ok(entry.lock == lock.name && entry.isWaiting() == waits && (entry.arrivalNumber != 0) == waits, "an entry is malformed")
-		ok(entry.mode == modePermit && entry.permits >= 1 && entry.permits <= entry.permitLimit && entry.permitLimit <= MaxPermitLimit ||
-			(entry.mode == modeExclusive || entry.mode == modeShared) && entry.permits == 1 && entry.permitLimit == 0, "an entry has invalid permits")
+		ok(entry.lock == lock.name && entry.isWaiting() == waits && (entry.arrivalNumber != 0) == waits,
+			"an entry is malformed")
+		hasPermits := entry.permits >= 1 && entry.permits <= entry.permitLimit && entry.permitLimit <= MaxPermitLimit
+		isPlain := entry.permits == 1 && entry.permitLimit == 0
+		ok(entry.mode == modePermit && hasPermits ||
+			(entry.mode == modeExclusive || entry.mode == modeShared) && isPlain, "an entry has invalid permits")
 		if entry.mode == modePermit {
 			permits++
 		}
 		if !waits {
 			used += int64(entry.permits)
-			ok(entry.token <= lock.lastToken && (before == nil || before.token < entry.token), "the tokens of its holders are not sorted")
+			ok(entry.token <= lock.lastToken && (before == nil || before.token < entry.token),
+				"the tokens of its holders are not sorted")
 		} else {
 			r := s.queuedRequest(entry.arrivalNumber)
-			ok(r != nil && r.lease == entry.lease && slices.ContainsFunc(r.requestedLocks, func(requested requestedLock) bool {
-				return requested.needsGrant && requested.lock == lock.name && entry.matchesRequest(requested) && (requested.mode != modePermit || requested.pool == lock.pool())
-			}), "a queue entry has no request")
-			ok(entry.arrivalNumber <= s.lastArrivalNumber && (before == nil || before.arrivalNumber < entry.arrivalNumber), "its queue is not sorted")
+			ok(r != nil && r.lease == entry.lease &&
+				slices.ContainsFunc(r.requestedLocks, func(requested requestedLock) bool {
+					return requested.needsGrant && requested.lock == lock.name && entry.matchesRequest(requested) &&
+						(requested.mode != modePermit || requested.pool == lock.pool())
+				}), "a queue entry has no request")
+			ok(entry.arrivalNumber <= s.lastArrivalNumber &&
+				(before == nil || before.arrivalNumber < entry.arrivalNumber), "its queue is not sorted")
 		}
 		before = entry
 	}
-	ok(used == int64(lock.usedPermits) && permits == lock.permitEntryCount && (permits > 0) == (lock.permitLimit > 0), "its permits are miscounted")
+	ok(used == int64(lock.usedPermits) && permits == lock.permitEntryCount && (permits > 0) == (lock.permitLimit > 0),
+		"its permits are miscounted")
 	c.checkSlots(lock)
 	if lock.holders.len() > 1 {
 		mode := lock.holders.firstEntry().mode
@@ -255,7 +269,8 @@ func (c *stateChecker) checkRequest(r *queuedRequest) {
 	waits, sound := false, true
 	for i, requested := range r.requestedLocks {
 		entry := s.lockEntry(r.lease, requested.lock)
-		if entry == nil || !entry.matchesRequest(requested) || entry.isWaiting() != requested.needsGrant || (requested.needsGrant && entry.arrivalNumber != r.arrivalNumber) {
+		if entry == nil || !entry.matchesRequest(requested) || entry.isWaiting() != requested.needsGrant ||
+			(requested.needsGrant && entry.arrivalNumber != r.arrivalNumber) {
 			sound = false
 		}
 		waits = waits || requested.needsGrant
@@ -283,8 +298,10 @@ func (c *stateChecker) checkAttempts(p *pendingAcquire, leastWaitMillis int64, o
 	for i, attempt := range p.attempts {
 		ok(p.attempts.indexOfAttempt(attempt.attemptID) == i, "has the same attempt twice")
 		ok(!attempt.forLockGroup || len(p.requestedLocks) > 0 && !spansNamespaces(p.requestedLocks) &&
-			attempt.namespaceHash == HashNamespace(p.requestedLocks[0].lock.namespace), "an attempt belongs to another namespace")
-		ok(attempt.waitMillis >= leastWaitMillis && attempt.waitMillis <= maxDurationMillis, "the wait of an attempt is out of range")
+			attempt.namespaceHash == HashNamespace(p.requestedLocks[0].lock.namespace),
+			"an attempt belongs to another namespace")
+		ok(attempt.waitMillis >= leastWaitMillis && attempt.waitMillis <= maxDurationMillis,
+			"the wait of an attempt is out of range")
 	}
 	for _, ref := range p.attempts.distinctKeys(p.lease) {
 		c.pendingKeyCount++
@@ -321,7 +338,8 @@ func (c *stateChecker) checkIntent(in *intent) {
 	}
 	if s.OwnsHash(in.lease.HomeHash()) {
 		t := s.transaction(in.transactionID)
-		c.require(t != nil && t.isPending() && t.lease == in.lease && t.includesLock(in.lock), "intent of %v on %v: the transaction is not pending", in.transactionID, in.lock)
+		c.require(t != nil && t.isPending() && t.lease == in.lease && t.includesLock(in.lock),
+			"intent of %v on %v: the transaction is not pending", in.transactionID, in.lock)
 	}
 }
 
@@ -345,7 +363,9 @@ func (c *stateChecker) checkEndKey(e *endedLease) {
 
 // checkNotGrantable checks that a request which can be granted waits only for ContinueUnfinished.
 func (c *stateChecker) checkNotGrantable(r *queuedRequest) {
-	c.require(!c.state.canGrantRequest(r) || slices.ContainsFunc(r.requestedLocks, func(requested requestedLock) bool { return c.state.lockRecord(requested.lock).unfinishedNumber != 0 }),
+	c.require(!c.state.canGrantRequest(r) || slices.ContainsFunc(r.requestedLocks, func(requested requestedLock) bool {
+		return c.state.lockRecord(requested.lock).unfinishedNumber != 0
+	}),
 		"request %d can be granted, and still waits", r.arrivalNumber)
 }
 

@@ -204,7 +204,8 @@ func (s *State) deriveQueueEntries(r *queuedRequest) error {
 		requested := &r.requestedLocks[i]
 		lock := s.lockRecord(requested.lock)
 		if lock == nil || r.arrivalNumber > s.lastArrivalNumber {
-			return fmt.Errorf("request %d is for %v, which has no record, or came after the last one", r.arrivalNumber, requested.lock)
+			return fmt.Errorf("request %d is for %v, which has no record, or came after the last one", r.arrivalNumber,
+				requested.lock)
 		}
 		requested.lock = lock.name // all entries share one string
 		if requested.needsGrant {

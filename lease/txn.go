@@ -93,7 +93,9 @@ func (t *transaction) includesLock(lock lockName) bool {
 }
 
 func (t *transaction) includesNamespace(namespace string) bool {
-	return slices.ContainsFunc(t.requestedLocks, func(requested requestedLock) bool { return requested.lock.namespace == namespace })
+	return slices.ContainsFunc(t.requestedLocks, func(requested requestedLock) bool {
+		return requested.lock.namespace == namespace
+	})
 }
 
 // matchesPrepare reports whether a Prepare has the lease and some of the locks of the
@@ -149,7 +151,9 @@ func (s *State) overlappingTransaction(l *lease, wants []requestedLock) *transac
 }
 
 func spansNamespaces(wants []requestedLock) bool {
-	return slices.ContainsFunc(wants, func(requested requestedLock) bool { return requested.lock.namespace != wants[0].lock.namespace })
+	return slices.ContainsFunc(wants, func(requested requestedLock) bool {
+		return requested.lock.namespace != wants[0].lock.namespace
+	})
 }
 
 // beginTransaction records an acquire as a transaction. From now on, the record shows
@@ -219,7 +223,8 @@ func (s *State) removePendingTransaction(l *lease, t *transaction) {
 // isLocallyBlocked reports whether a lock is in this group and cannot be reserved now.
 func (s *State) isLocallyBlocked(requested requestedLock) bool {
 	lock := s.lockRecord(requested.lock)
-	return lock != nil && (requested.needsGrant && !lock.canGrantNow(requested) || !requested.needsGrant && lock.isReserved())
+	return lock != nil &&
+		(requested.needsGrant && !lock.canGrantNow(requested) || !requested.needsGrant && lock.isReserved())
 }
 
 // joinTransaction adds an attempt to a pending transaction for the same locks. One that does not wait
@@ -302,7 +307,8 @@ func (s *State) Transaction(id TransactionID) *Transaction {
 	for i, requested := range t.requestedLocks {
 		v.Locks = append(v.Locks, requested.message())
 		v.IsLocal[i] = s.ownsNamespace(requested.lock.namespace)
-		if lock := s.lockRecord(requested.lock); t.isPending() && v.IsLocal[i] && lock != nil && lock.intent != nil && lock.intent.transactionID == t.id() {
+		if lock := s.lockRecord(requested.lock); t.isPending() && v.IsLocal[i] && lock != nil && lock.intent != nil &&
+			lock.intent.transactionID == t.id() {
 			v.Tokens[i] = lock.intent.token
 		}
 	}

@@ -75,7 +75,8 @@ func (s *State) restartWithRound(l *lease, t *transaction, of trackedAttempts, n
 	s.setRound(&again, next)
 	again.requestedLocks = slices.Clone(t.requestedLocks)
 	for i := range again.requestedLocks {
-		if requested := &again.requestedLocks[i]; requested.resizes { // a later resize of another request counts from now on
+		if requested := &again.requestedLocks[i]; requested.resizes {
+			// A later resize of another request counts from now on.
 			requested.resizes, requested.anyLimit = false, true
 		}
 	}
@@ -95,7 +96,9 @@ func (s *State) restartTransactions(ids []TransactionID) {
 
 // endTryLocks answers the attempts that do not wait, and returns the others.
 func (s *State) endTryLocks(t *transaction, answer AttemptResult) trackedAttempts {
-	left := slices.DeleteFunc(slices.Clone(t.attempts), func(attempt trackedAttempt) bool { return attempt.waitMillis == 0 })
+	left := slices.DeleteFunc(slices.Clone(t.attempts), func(attempt trackedAttempt) bool {
+		return attempt.waitMillis == 0
+	})
 	for i := range t.attempts {
 		if attempt := &t.attempts[i]; attempt.waitMillis == 0 {
 			s.endAttempt(t, attempt, answer)
@@ -124,7 +127,8 @@ func (s *State) commitTransaction(l *lease, t *transaction, votes []*leasepb.Pre
 	for i, requested := range t.requestedLocks {
 		voted[i] = voteFor(requested.lock, votes)
 		tokens[i] = voted[i].GetToken()
-		if tokens[i] == 0 || s.ownsNamespace(requested.lock.namespace) && !s.hasIntentWithToken(t, requested.lock, tokens[i]) {
+		if tokens[i] == 0 ||
+			s.ownsNamespace(requested.lock.namespace) && !s.hasIntentWithToken(t, requested.lock, tokens[i]) {
 			return refuseWith(leasepb.Code_INVALID, "the votes are not those of the transaction")
 		}
 		if !s.ownsNamespace(requested.lock.namespace) {
@@ -183,11 +187,14 @@ func voteFor(lock lockName, votes []*leasepb.PreparedLock) (vote *leasepb.Prepar
 }
 
 // remoteHolder returns the grant of a lock in another group, as the response to a commit shows it.
-func (s *State) remoteHolder(t *transaction, requested requestedLock, v *leasepb.PreparedLock, slots *heldSlots) *lockEntry {
+func (s *State) remoteHolder(
+	t *transaction, requested requestedLock, v *leasepb.PreparedLock, slots *heldSlots,
+) *lockEntry {
 	entry := &lockEntry{
-		lease: t.lease, lock: requested.lock, mode: requested.mode, permits: requested.permits, permitLimit: requested.permitLimit,
-		owner: t.owner, metadata: t.metadata, token: v.Token, grantedAtMillis: s.scratch.command.GetAtUnixMs(),
-		slots: slots,
+		lease: t.lease, lock: requested.lock, mode: requested.mode, permits: requested.permits,
+		permitLimit: requested.permitLimit, owner: t.owner, metadata: t.metadata, token: v.Token,
+		grantedAtMillis: s.scratch.command.GetAtUnixMs(),
+		slots:           slots,
 	}
 	if v.AtUnixMs != 0 && !s.followsOldRule(oldVotes) {
 		entry.owner, entry.grantedAtMillis = v.Owner, v.AtUnixMs
@@ -219,7 +226,8 @@ func (s *State) withdrawTransaction(l *lease, t *transaction) {
 // undoLocalPrepare removes the intents and queue entries of a transaction in this group.
 func (s *State) undoLocalPrepare(l *lease, t *transaction) {
 	for _, requested := range t.requestedLocks {
-		if lock := s.lockRecord(requested.lock); lock != nil && lock.intent != nil && lock.intent.transactionID == t.id() {
+		if lock := s.lockRecord(requested.lock); lock != nil && lock.intent != nil &&
+			lock.intent.transactionID == t.id() {
 			s.resolveIntent(l, lock.intent, false, nil)
 		}
 		if entry := s.lockEntry(l.id, requested.lock); entry != nil && entry.isWaiting() {

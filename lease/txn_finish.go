@@ -37,7 +37,9 @@ func (cmd finish) apply(s *State) *leasepb.Result {
 		return &leasepb.Result{} // a repeat, or the lease was dropped
 	}
 	l = s.mutableLease(l)
-	mine := slices.DeleteFunc(slices.Collect(s.intentsOf(id, cmd.Namespace)), func(in *intent) bool { return in.transactionID != t })
+	mine := slices.DeleteFunc(slices.Collect(s.intentsOf(id, cmd.Namespace)), func(in *intent) bool {
+		return in.transactionID != t
+	})
 	queued := slices.DeleteFunc(slices.Collect(s.queuedRequestsOf(l, cmd.Namespace)), func(r *queuedRequest) bool { return r.transactionID != t })
 	to := s.rememberedRecipients(trackedAttemptsOf(cmd.Recipients))
 	isHolder := false
@@ -68,7 +70,9 @@ func (t *transaction) finishCommand(namespace string) *leasepb.Finish {
 		Recipients: t.recipients.attemptMessages(),
 	}
 	for i, requested := range t.requestedLocks {
-		cmd.Locks = append(cmd.Locks, &leasepb.PreparedLock{Namespace: requested.lock.namespace, Lock: requested.lock.lock, Token: t.tokens[i]})
+		cmd.Locks = append(cmd.Locks, &leasepb.PreparedLock{
+			Namespace: requested.lock.namespace, Lock: requested.lock.lock, Token: t.tokens[i],
+		})
 	}
 	return cmd
 }

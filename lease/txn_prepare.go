@@ -55,7 +55,8 @@ func (s *State) intentsOf(id ID, namespace string) iter.Seq[*intent] {
 func (s *State) createIntent(le *lease, requested requestedLock, t TransactionID, of *pendingAcquire) *intent {
 	lock := s.mutableLock(requested.lock)
 	in := &intent{transactionID: t, lockEntry: lockEntry{
-		lease: le.id, lock: lock.name, mode: requested.mode, permits: requested.permits, permitLimit: requested.permitLimit, owner: of.owner, metadata: of.metadata,
+		lease: le.id, lock: lock.name, mode: requested.mode, permits: requested.permits,
+		permitLimit: requested.permitLimit, owner: of.owner, metadata: of.metadata,
 	}}
 	if requested.needsGrant {
 		in.token = s.nextNumber()
@@ -200,7 +201,8 @@ func (cmd prepare) apply(s *State) *leasepb.Result {
 	for _, requested := range s.scratch.requestedLocks {
 		// The earlier transaction of the lease may still commit or abort. Until then it
 		// is not known whether the lease must wait for the lock.
-		if lock := s.lockRecord(requested.lock); lock != nil && lock.intent != nil && (!requested.needsGrant || lock.intent.lease == a.id) {
+		if lock := s.lockRecord(requested.lock); lock != nil && lock.intent != nil &&
+			(!requested.needsGrant || lock.intent.lease == a.id) {
 			return refuseReserved(lock.intent)
 		}
 		if lock := s.lockRecord(requested.lock); !requested.needsGrant && lock.barrier != nil {
@@ -233,7 +235,8 @@ func (s *State) createIntents(a *acquireContext) []*lockEntry {
 	a.lease = l
 	request := s.newPendingAcquire(a, l)
 	for _, requested := range s.scratch.requestedLocks {
-		s.scratch.grantedEntries = append(s.scratch.grantedEntries, s.promisedEntry(s.createIntent(l, requested, a.transactionID, &request)))
+		s.scratch.grantedEntries = append(s.scratch.grantedEntries,
+			s.promisedEntry(s.createIntent(l, requested, a.transactionID, &request)))
 	}
 	return s.scratch.grantedEntries
 }
@@ -252,7 +255,8 @@ func (s *State) promisedEntry(in *intent) *lockEntry {
 func (s *State) repeatPrepareVote(a *acquireContext) *leasepb.Result {
 	var intents []*lockEntry
 	for _, r := range a.cmd.Locks {
-		if lock := s.lockRecord(lockName{r.Namespace, r.Lock}); lock != nil && lock.intent != nil && lock.intent.transactionID == a.transactionID && lock.intent.lease == a.id {
+		if lock := s.lockRecord(lockName{r.Namespace, r.Lock}); lock != nil && lock.intent != nil &&
+			lock.intent.transactionID == a.transactionID && lock.intent.lease == a.id {
 			intents = append(intents, s.promisedEntry(lock.intent))
 		}
 	}
@@ -376,5 +380,8 @@ func (l *lockRecord) reservation() []Intent {
 }
 
 func (in *intent) publicView() Intent {
-	return Intent{Transaction: in.transactionID, Lease: in.lease, Namespace: in.lock.namespace, Lock: in.lock.lock, Token: in.token}
+	return Intent{
+		Transaction: in.transactionID, Lease: in.lease, Namespace: in.lock.namespace, Lock: in.lock.lock,
+		Token: in.token,
+	}
 }

@@ -118,7 +118,8 @@ func (s *State) buildLockView(lock *lockRecord, holdersAfter uint64) *leasepb.Lo
 // holderMessage describes a holder of a lock, without its metadata.
 func (entry *lockEntry) holderMessage() *leasepb.Holder {
 	return &leasepb.Holder{
-		Lease: entry.lease[:], Owner: entry.owner, Mode: entry.mode, Permits: int64(entry.permits), Token: entry.token, AtUnixMs: entry.grantedAtMillis, ExpiresInMs: unknownMillis,
+		Lease: entry.lease[:], Owner: entry.owner, Mode: entry.mode, Permits: int64(entry.permits), Token: entry.token,
+		AtUnixMs: entry.grantedAtMillis, ExpiresInMs: unknownMillis,
 		Slots: entry.slots.getNumbers(), Resources: entry.slots.getResources(),
 	}
 }
@@ -287,8 +288,12 @@ func (s *State) buildLeaseView(l *lease) *leasepb.LeaseView {
 	}
 	for t := range s.pendingTransactionsOf(l) {
 		for _, requested := range t.requestedLocks {
-			if requested.needsGrant && len(v.Waiting)+len(v.Locks) < maxLockEntriesPerLease && s.lockEntry(l.id, requested.lock) == nil {
-				v.Waiting = append(v.Waiting, (&lockEntry{lease: l.id, lock: requested.lock, mode: requested.mode, permits: requested.permits, permitLimit: requested.permitLimit, owner: t.owner}).grantMessage())
+			if requested.needsGrant && len(v.Waiting)+len(v.Locks) < maxLockEntriesPerLease &&
+				s.lockEntry(l.id, requested.lock) == nil {
+				v.Waiting = append(v.Waiting, (&lockEntry{
+					lease: l.id, lock: requested.lock, mode: requested.mode, permits: requested.permits,
+					permitLimit: requested.permitLimit, owner: t.owner,
+				}).grantMessage())
 			}
 		}
 	}
@@ -411,7 +416,8 @@ func (s *State) Waits(o WaitListOptions) (waits []*leasepb.LockView, more bool) 
 		}
 		for i := range listed {
 			requested := &listed[i]
-			if !requested.needsGrant || s.canGrantLockTo(r, requested) || o.HoldersOnly && s.isOnlyBehindAlternative(requested) {
+			if !requested.needsGrant || s.canGrantLockTo(r, requested) ||
+				o.HoldersOnly && s.isOnlyBehindAlternative(requested) {
 				continue
 			}
 			v := s.buildWaitView(r, requested, o.MaxHolders)
@@ -425,7 +431,8 @@ func (s *State) Waits(o WaitListOptions) (waits []*leasepb.LockView, more bool) 
 // an alternative. That may leave for another lock, so the request does not depend on the holders.
 func (s *State) isOnlyBehindAlternative(requested *requestedLock) bool {
 	lock := s.lockRecord(requested.lock)
-	return lock.hasRoomFor(requested.mode, requested.permits) && s.mustQueuedRequest(lock.queue.firstEntry().arrivalNumber).wantsAny()
+	return lock.hasRoomFor(requested.mode, requested.permits) &&
+		s.mustQueuedRequest(lock.queue.firstEntry().arrivalNumber).wantsAny()
 }
 
 // mayHoldLocks reports whether a lease may hold a lock, here or in another group. A group

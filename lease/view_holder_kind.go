@@ -60,7 +60,9 @@ func (entry *lockEntry) marks() (marks holderkind.Marks) {
 
 // isMarkedOnMonitoredJob spares unmarked holders the search of the history, which cannot change their kind.
 func (s *State) isMarkedOnMonitoredJob(entry *lockEntry) bool {
-	isMarked := slices.ContainsFunc(entry.metadata, func(pair metadataPair) bool { return pair.key == holderkind.MarkKey })
+	isMarked := slices.ContainsFunc(entry.metadata, func(pair metadataPair) bool {
+		return pair.key == holderkind.MarkKey
+	})
 	return isMarked && s.isMonitored(historyName(entry.lock))
 }
 

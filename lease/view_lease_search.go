@@ -88,7 +88,9 @@ type leaseSearch struct {
 // leaseSource returns the smallest of its ids from an id on.
 type leaseSource func(from ID) (id ID, found bool)
 
-func (search *leaseSearch) page(patterns []LockPattern, namespace string, after ID, limit int) ([]*leasepb.LeaseView, bool) {
+func (search *leaseSearch) page(
+	patterns []LockPattern, namespace string, after ID, limit int,
+) ([]*leasepb.LeaseView, bool) {
 	if len(patterns) == 0 || slices.ContainsFunc(patterns, func(p LockPattern) bool { return !search.addPattern(p) }) {
 		return search.state.Leases(namespace, after, limit)
 	}
@@ -119,7 +121,8 @@ func (search *leaseSearch) addPattern(p LockPattern) bool {
 
 // collectLocks collects the leases of the matching locks. It returns false if the budget does not suffice.
 func (search *leaseSearch) collectLocks(namespace string, locks namePattern) bool {
-	for lock := range itemsFrom(search.state.locks, &lockRecord{name: lockName{namespace: namespace, lock: locks.start}}) {
+	startAt := &lockRecord{name: lockName{namespace: namespace, lock: locks.start}}
+	for lock := range itemsFrom(search.state.locks, startAt) {
 		if lock.name.namespace != namespace || !locks.matches(lock.name.lock) {
 			break
 		}
@@ -192,7 +195,8 @@ func (search *leaseSearch) homeLeases(hash uint64) leaseSource {
 func (search *leaseSearch) guestLeases(namespace string) leaseSource {
 	return func(from ID) (ID, bool) {
 		key := &lockEntry{lease: from, lock: lockName{namespace: namespace}}
-		if entry := firstOf(itemsFrom(search.state.derived.guestEntries, key)); entry != nil && entry.lock.namespace == namespace {
+		if entry := firstOf(itemsFrom(search.state.derived.guestEntries, key)); entry != nil &&
+			entry.lock.namespace == namespace {
 			return entry.lease, true
 		}
 		return ID{}, false

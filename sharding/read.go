@@ -163,7 +163,9 @@ func (r *Router) addRemoteLocks(ctx context.Context, ring *ring.Ring, leases []*
 		}
 	}
 	errs := mapParallel(remoteReads, func(read *remoteRead) (err error) {
-		read.answer, err = r.queryNamespace[*leasepb.LeaseView](ctx, read.namespaces[0], &shardpb.RemoteLeaseQuery{Lease: read.of.Lease, Namespaces: read.namespaces})
+		read.answer, err = r.queryNamespace[*leasepb.LeaseView](ctx, read.namespaces[0], &shardpb.RemoteLeaseQuery{
+			Lease: read.of.Lease, Namespaces: read.namespaces,
+		})
 		return err
 	})
 	for i, read := range remoteReads {

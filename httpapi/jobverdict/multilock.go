@@ -39,7 +39,8 @@ func judgeSeparateRuns(locks []lockCase) (v api.JobVerdict, found bool) {
 				verb = "took separately"
 			}
 			return use.lock.verdictf(api.VerdictQueued, "no run has both %s and %s, which %s and %s %s",
-				earlier.lock.fullName(), use.lock.fullName(), quoteOwner(earlier.owner), quoteOwner(use.owner), verb), true
+				earlier.lock.fullName(), use.lock.fullName(), quoteOwner(earlier.owner), quoteOwner(use.owner),
+				verb), true
 		}
 		uses = append(uses, use)
 	}
@@ -69,7 +70,8 @@ func (use lockUse) mayBeSameRun(other lockUse) bool {
 	if use.ended == nil && other.ended == nil {
 		return bytes.Equal(use.lease, other.lease)
 	}
-	return use.owner == other.owner && !grantedApart(use, other) && !endedBefore(use.ended, other.ended) && !endedBefore(other.ended, use.ended)
+	return use.owner == other.owner && !grantedApart(use, other) && !endedBefore(use.ended, other.ended) &&
+		!endedBefore(other.ended, use.ended)
 }
 
 // grantedApart reports whether two locks of one namespace were granted at different times. One entry grants all that

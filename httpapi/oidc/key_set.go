@@ -91,7 +91,8 @@ func (s *keySet) verifies(jwt *parsedJWT) bool {
 
 // hasKeyOf reports whether a JWT names one of the keys.
 func (s *keySet) hasKeyOf(jwt *parsedJWT) bool {
-	return jwt.keyID != "" && slices.ContainsFunc(s.keys, func(key jose.JSONWebKey) bool { return key.KeyID == jwt.keyID })
+	return jwt.keyID != "" &&
+		slices.ContainsFunc(s.keys, func(key jose.JSONWebKey) bool { return key.KeyID == jwt.keyID })
 }
 
 // droppedIn returns the ids of the keys that a later set lacks. An id may be empty.

@@ -300,7 +300,8 @@ func (l *shardLeader) expireLeases() {
 func (l *shardLeader) cancelOverdueWaits() {
 	for _, tm := range l.timers.waitTimers.fireExpired(l.now, maxCancels-l.openEntries.cancels) {
 		pending := l.waiting.queuedRequests[tm.id]
-		if attempt := l.coordinator.transactionAttempts[l.shard.State.TransactionOf(pending.waitingAttempt.Lease, tm.id)]; attempt != nil && attempt.mayBeGranted(l.now, tm.fullDuration) {
+		attempt := l.coordinator.transactionAttempts[l.shard.State.TransactionOf(pending.waitingAttempt.Lease, tm.id)]
+		if attempt != nil && attempt.mayBeGranted(l.now, tm.fullDuration) {
 			l.timers.waitTimers.rearmTimer(tm, l.now+blockedThreshold)
 			continue
 		}

@@ -36,7 +36,8 @@ func (m *Metrics) SampleState(now time.Duration, today time.Time) metrics.DataGr
 		OldestWait: ageAt(today, stats.FirstQueuedAtUnixMs), OldestJobWait: ageAt(today, stats.FirstJobQueuedAtUnixMs),
 		GrantCount: m.grantCount.Load(), LastToken: m.LastToken.Load(),
 		Transactions: stats.Transactions, EndedLeases: stats.EndedLeases, Intents: stats.Intents, OldestIntent: oldestIntent,
-		CommitCount: m.decisionCounts[leasepb.Verdict_VERDICT_COMMIT].Load(), AbortCount: m.decisionCounts[leasepb.Verdict_VERDICT_ABORT].Load(),
+		CommitCount:  m.decisionCounts[leasepb.Verdict_VERDICT_COMMIT].Load(),
+		AbortCount:   m.decisionCounts[leasepb.Verdict_VERDICT_ABORT].Load(),
 		RestartCount: m.decisionCounts[leasepb.Verdict_VERDICT_RESTART].Load(), StatusQueries: m.statusQueries.Load(),
 	}
 }

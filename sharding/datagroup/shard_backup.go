@@ -50,7 +50,8 @@ func (l *shardLeader) answerBackupQuery(now time.Duration, q *shardpb.BackupQuer
 	}
 	l.now = now
 	backup := &l.groupBackup
-	if q.Step == shardpb.BackupStep_BACKUP_HOLD_COMMITS && (q.Backup != backup.backupNumber || q.Attempt > backup.snapshotAttempt) {
+	if q.Step == shardpb.BackupStep_BACKUP_HOLD_COMMITS &&
+		(q.Backup != backup.backupNumber || q.Attempt > backup.snapshotAttempt) {
 		if backup.backupNumber != 0 && q.Backup != backup.backupNumber && !backup.isComplete() {
 			return queryReply{err: routing.ErrBackupBusy}
 		}

@@ -68,7 +68,9 @@ func (inherited *inheritedTimers) start(l *shardLeader) {
 		inherited.buildByID(lease.TimerID{Kind: lease.TimerLease, Lease: id})
 	}
 	l.timers.lockDelayTimers.buildMissing = func(id lockDelayID) {
-		inherited.buildByID(lease.TimerID{Kind: lease.TimerLockDelay, Namespace: id.namespace, Lock: id.lock, Number: id.index})
+		inherited.buildByID(lease.TimerID{
+			Kind: lease.TimerLockDelay, Namespace: id.namespace, Lock: id.lock, Number: id.index,
+		})
 	}
 	inherited.buildPage()
 }

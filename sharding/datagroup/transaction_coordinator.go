@@ -165,14 +165,20 @@ func (c *coordinator) startRound(id lease.TransactionID, p roundPlan) {
 func (c *coordinator) addAttempt(t *lease.Transaction, p roundPlan) *transactionAttempt {
 	attempt := &transactionAttempt{roundPlan: p, leader: c.leader, transaction: t, checkpointedAt: c.leader.now}
 	for i, r := range t.Locks {
-		at := slices.IndexFunc(attempt.participants, func(p *participantNamespace) bool { return p.namespace == r.Namespace })
+		at := slices.IndexFunc(attempt.participants, func(p *participantNamespace) bool {
+			return p.namespace == r.Namespace
+		})
 		if at < 0 {
 			at = len(attempt.participants)
-			attempt.participants = append(attempt.participants, &participantNamespace{namespace: r.Namespace, inHomeGroup: t.IsLocal[i]})
+			attempt.participants = append(attempt.participants, &participantNamespace{
+				namespace: r.Namespace, inHomeGroup: t.IsLocal[i],
+			})
 		}
 		attempt.participants[at].locks = append(attempt.participants[at].locks, r)
 	}
-	slices.SortFunc(attempt.participants, func(a, b *participantNamespace) int { return strings.Compare(a.namespace, b.namespace) })
+	slices.SortFunc(attempt.participants, func(a, b *participantNamespace) int {
+		return strings.Compare(a.namespace, b.namespace)
+	})
 	attempt.addHomeVotes()
 	c.transactionAttempts[t.ID] = attempt
 	return attempt
@@ -276,7 +282,8 @@ func (attempt *transactionAttempt) queueInNamespace(now time.Duration, p *partic
 	if attempt.queuedParticipant == p {
 		return
 	}
-	waitsWithIntents := attempt.round == roundWalk && slices.ContainsFunc(attempt.participants, (*participantNamespace).hasVoted)
+	waitsWithIntents := attempt.round == roundWalk &&
+		slices.ContainsFunc(attempt.participants, (*participantNamespace).hasVoted)
 	mustProbe := attempt.mayHaveUnknownIntents && !waitsWithIntents
 	attempt.mayHaveUnknownIntents = false
 	if mustProbe {
@@ -310,11 +317,14 @@ func (attempt *transactionAttempt) sendQueuedPrepare() {
 func (attempt *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time.Duration, waitForIntents bool) {
 	l := attempt.leader
 	cmd := &leasepb.Command{AtUnixMs: l.shard.requests.WallClock().UnixMilli(), Op: &leasepb.Command_Prepare{Prepare: &leasepb.Prepare{
-		Transaction: attempt.transaction.ID.Message(), WaitForIntents: waitForIntents, LeaseStays: !attempt.transaction.OneShot,
+		Transaction: attempt.transaction.ID.Message(), WaitForIntents: waitForIntents,
+		LeaseStays:  !attempt.transaction.OneShot,
 		LeaseIsLong: attempt.transaction.LeaseIsLong, HoldMs: attempt.transaction.HoldMs,
 		Acquire: &leasepb.Acquire{
-			Lease: attempt.transaction.Lease[:], Locks: p.locks, WaitMs: queueWait.Milliseconds(), Attempt: l.shard.requests.NewAttempt(),
-			Owner: attempt.transaction.Owner, OwnerOfLease: attempt.transaction.OwnerOfLease, Metadata: attempt.transaction.Metadata,
+			Lease: attempt.transaction.Lease[:], Locks: p.locks, WaitMs: queueWait.Milliseconds(),
+			Attempt: l.shard.requests.NewAttempt(),
+			Owner:   attempt.transaction.Owner, OwnerOfLease: attempt.transaction.OwnerOfLease,
+			Metadata:   attempt.transaction.Metadata,
 			NamesOwner: attempt.transaction.NamesOwner,
 		},
 	}}}
@@ -379,7 +389,9 @@ func (attempt *transactionAttempt) handleVote(now time.Duration, p *participantN
 	case leasepb.Code_LEASE_NOT_FOUND, leasepb.Code_DROPPED:
 		attempt.retryOrAbort(now)
 	default:
-		attempt.proposeDecision(&leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_ABORT, Code: r.Code, Detail: r.Detail}, nil)
+		attempt.proposeDecision(&leasepb.Decide{
+			Verdict: leasepb.Verdict_VERDICT_ABORT, Code: r.Code, Detail: r.Detail,
+		}, nil)
 	}
 }
 
@@ -391,12 +403,14 @@ func (attempt *transactionAttempt) handleRefusal(now time.Duration, p *participa
 		for _, v := range attempt.blockingLocks {
 			refs = append(refs, &leasepb.LockRef{Namespace: v.Namespace, Lock: v.Lock})
 		}
-		attempt.proposeDecision(&leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_ABORT, Code: leasepb.Code_LOCK_HELD, BlockedBy: refs, TryLocksOnly: true,
+		attempt.proposeDecision(&leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_ABORT, Code: leasepb.Code_LOCK_HELD,
+			BlockedBy: refs, TryLocksOnly: true,
 			Detail: "others hold the lock or came first; try again later, or ask with a longer wait"}, nil)
 	case attempt.probedParticipant == p:
 		attempt.probedParticipant = nil
 		attempt.advanceRound(now)
-	case attempt.queuedParticipant == p && attempt.mayWaitForLocks(): // the Prepare was cancelled, or replaced by a late one
+	case attempt.queuedParticipant == p && attempt.mayWaitForLocks():
+		// The Prepare was cancelled, or replaced by a late one.
 		attempt.retryPrepare(now, p)
 	default:
 		attempt.proposeRestart(roundPlan{round: roundWalk})
@@ -416,7 +430,10 @@ func (attempt *transactionAttempt) retryPrepare(now time.Duration, p *participan
 // retryOrAbort ends a round that cannot succeed. A transaction that may wait begins another after a pause.
 func (attempt *transactionAttempt) retryOrAbort(now time.Duration) {
 	if !attempt.mayWaitForLocks() {
-		attempt.proposeDecision(&leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_ABORT, Code: leasepb.Code_UNAVAILABLE, TryLocksOnly: true, Detail: "a group does not answer; try again"}, nil)
+		attempt.proposeDecision(&leasepb.Decide{
+			Verdict: leasepb.Verdict_VERDICT_ABORT, Code: leasepb.Code_UNAVAILABLE, TryLocksOnly: true,
+			Detail: "a group does not answer; try again",
+		}, nil)
 		return
 	}
 	attempt.queuedParticipant = nil
@@ -452,7 +469,8 @@ func (attempt *transactionAttempt) handleWakeup(now time.Duration) {
 }
 
 func (attempt *transactionAttempt) proposeRestart(p roundPlan) {
-	p.transactionBegan, p.heldByOthers, p.blockingLocks = attempt.transactionBegan, attempt.heldByOthers, attempt.blockingLocks
+	p.transactionBegan = attempt.transactionBegan
+	p.heldByOthers, p.blockingLocks = attempt.heldByOthers, attempt.blockingLocks
 	p.failures = attempt.failures
 	age := attempt.age(attempt.leader.now)
 	p.inheritedAge, p.patience = attempt.inheritedAge, age
@@ -482,7 +500,8 @@ func (attempt *transactionAttempt) proposeWithdrawal() {
 // proposeDecision proposes a decision, again if that fails, until it is applied.
 func (attempt *transactionAttempt) proposeDecision(cmd *leasepb.Decide, next *roundPlan) {
 	l := attempt.leader
-	attempt.deciding, attempt.restartPlan, attempt.proposedVerdict, attempt.wakeAt, attempt.decidedAt = true, next, cmd.Verdict, 0, l.now
+	attempt.deciding, attempt.restartPlan, attempt.proposedVerdict = true, next, cmd.Verdict
+	attempt.wakeAt, attempt.decidedAt = 0, l.now
 	cmd.Transaction = attempt.transaction.ID.Message()
 	l.proposeCommand(&leasepb.Command{Op: &leasepb.Command_Decide{Decide: cmd}}, func(err error) {
 		switch {
@@ -516,7 +535,8 @@ func (c *coordinator) endAttempts(ids []lease.TransactionID) {
 		if t == nil {
 			for _, p := range attempt.participants {
 				if !p.inHomeGroup && (p.hasVoted() || p.openPrepare != nil) {
-					c.sendResolveIntents(attempt.transaction, p.namespace, func(time.Duration, *leasepb.Result, error) {})
+					c.sendResolveIntents(attempt.transaction, p.namespace,
+						func(time.Duration, *leasepb.Result, error) {})
 				}
 			}
 		}

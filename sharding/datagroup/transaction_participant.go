@@ -175,7 +175,9 @@ func (p *participant) noteReadAnswer(now time.Duration, r *blockedRead, over boo
 
 // blockRequest lets a request wait for the end of a transaction (R4). With abort, the home
 // group is asked to abort the transaction.
-func (p *participant) blockRequest(now time.Duration, id lease.TransactionID, of lease.ID, blocked *blockedRequest, abort bool) *routing.Promise {
+func (p *participant) blockRequest(
+	now time.Duration, id lease.TransactionID, of lease.ID, blocked *blockedRequest, abort bool,
+) *routing.Promise {
 	resolver := p.ensureResolver(now, id, of)
 	blocked.promise, blocked.blockedSince = p.leader.newPromise(p.leader.errNotDone()), now
 	resolver.blockedRequests = append(resolver.blockedRequests, blocked)
@@ -189,7 +191,9 @@ func (p *participant) blockRequest(now time.Duration, id lease.TransactionID, of
 func (p *participant) ensureResolver(now time.Duration, id lease.TransactionID, of lease.ID) *intentResolver {
 	resolver := p.intentResolvers[id]
 	if resolver == nil {
-		resolver = &intentResolver{transactionID: id, leaseID: of, firstSeenAt: now, queryStatusAt: now + statusQueryDelay}
+		resolver = &intentResolver{
+			transactionID: id, leaseID: of, firstSeenAt: now, queryStatusAt: now + statusQueryDelay,
+		}
 		p.intentResolvers[id] = resolver
 		p.resolversByLease[of] = append(p.resolversByLease[of], resolver)
 		p.scheduleResolver(resolver, resolver.queryStatusAt)
@@ -199,7 +203,9 @@ func (p *participant) ensureResolver(now time.Duration, id lease.TransactionID, 
 
 func (p *participant) removeResolver(resolver *intentResolver) {
 	delete(p.intentResolvers, resolver.transactionID)
-	if p.resolversByLease[resolver.leaseID] = slices.DeleteFunc(p.resolversByLease[resolver.leaseID], func(o *intentResolver) bool { return o == resolver }); len(p.resolversByLease[resolver.leaseID]) == 0 {
+	isThis := func(other *intentResolver) bool { return other == resolver }
+	p.resolversByLease[resolver.leaseID] = slices.DeleteFunc(p.resolversByLease[resolver.leaseID], isThis)
+	if len(p.resolversByLease[resolver.leaseID]) == 0 {
 		delete(p.resolversByLease, resolver.leaseID)
 	}
 	p.dueResolvers.Delete(resolver)
@@ -237,12 +243,15 @@ func (p *participant) queryStatus(now time.Duration, resolver *intentResolver) {
 	resolver.queryInFlight = true
 	readers := resolver.blockedReads
 	resolver.blockedReads = nil
-	q := &shardpb.TransactionQuery{Home: resolver.transactionID.HomeHash, Number: resolver.transactionID.Number, Abort: resolver.wantsAbort}
+	q := &shardpb.TransactionQuery{
+		Home: resolver.transactionID.HomeHash, Number: resolver.transactionID.Number, Abort: resolver.wantsAbort,
+	}
 	p.leader.shard.Metrics.statusQueries.Add(1)
-	p.leader.sendMessage(resolver.transactionID.HomeHash, routing.Message{Query: q}, participantTimeout, func(heardAt time.Duration, answer *shardpb.TransactionOutcome, _ error) {
-		resolver.queryInFlight = false
-		p.handleStatus(heardAt, now, resolver, readers, answer)
-	})
+	p.leader.sendMessage(resolver.transactionID.HomeHash, routing.Message{Query: q}, participantTimeout,
+		func(heardAt time.Duration, answer *shardpb.TransactionOutcome, _ error) {
+			resolver.queryInFlight = false
+			p.handleStatus(heardAt, now, resolver, readers, answer)
+		})
 }
 
 // statusQueryInterval returns the time between two status queries for a pending transaction.
@@ -256,7 +265,9 @@ func (p *participant) statusQueryInterval(resolver *intentResolver) time.Duratio
 // handleStatus handles the home group's answer to the query that was sent at asked. The answer is
 // nil if the home group did not reply. If the transaction has ended, handleStatus proposes the
 // Finish commands.
-func (p *participant) handleStatus(now, asked time.Duration, resolver *intentResolver, readers []*blockedRead, o *shardpb.TransactionOutcome) {
+func (p *participant) handleStatus(
+	now, asked time.Duration, resolver *intentResolver, readers []*blockedRead, o *shardpb.TransactionOutcome,
+) {
 	if o.GetOutcome() == shardpb.Outcome_OUTCOME_PENDING {
 		resolver.lastPendingAt, resolver.retries = asked, 0
 		for _, r := range readers {
@@ -320,7 +331,11 @@ func (p *participant) resolveDueIntents() {
 	p.nextResolveAt = 0
 	p.endOverdueReads()
 	var due []*intentResolver
-	for resolver, some := p.dueResolvers.Min(); some && resolver.resolveAt <= p.leader.now; resolver, some = p.dueResolvers.Min() {
+	for {
+		resolver, found := p.dueResolvers.Min()
+		if !found || resolver.resolveAt > p.leader.now {
+			break
+		}
 		p.dueResolvers.Delete(resolver)
 		resolver.resolveAt = 0
 		due = append(due, resolver)
@@ -330,7 +345,8 @@ func (p *participant) resolveDueIntents() {
 			if blocked.blockedUntil <= p.leader.now {
 				// Unless the home group has confirmed that the transaction was pending after the
 				// request arrived, the request fails as unavailable (R4).
-				blocked.answerRequest(resolver.lastPendingAt >= blocked.blockedSince || p.leader.shard.State.OwnsHash(resolver.transactionID.HomeHash), routing.ErrReserved)
+				blocked.answerRequest(resolver.lastPendingAt >= blocked.blockedSince ||
+					p.leader.shard.State.OwnsHash(resolver.transactionID.HomeHash), routing.ErrReserved)
 				return true
 			}
 			p.scheduleResolver(resolver, blocked.blockedUntil)
@@ -358,7 +374,8 @@ func (p *participant) oldestIntent() (oldest time.Duration) {
 		if x.Token == 0 {
 			break // queued Prepares come last
 		}
-		if resolver := p.intentResolvers[x.Transaction]; resolver != nil && !p.leader.shard.State.OwnsHash(x.Transaction.HomeHash) && (oldest == 0 || resolver.firstSeenAt < oldest) {
+		if resolver := p.intentResolvers[x.Transaction]; resolver != nil &&
+			!p.leader.shard.State.OwnsHash(x.Transaction.HomeHash) && (oldest == 0 || resolver.firstSeenAt < oldest) {
 			oldest = resolver.firstSeenAt
 		}
 	}
@@ -378,14 +395,15 @@ func (p *participant) endOverdueReads() {
 		return r.promise.IsSettled
 	})
 	for _, id := range sortedLeases(p.leader.coordinator.blockedOnTermination) {
-		p.leader.coordinator.blockedOnTermination[id] = slices.DeleteFunc(p.leader.coordinator.blockedOnTermination[id], func(blocked *blockedRequest) bool {
-			if blocked.blockedUntil > p.leader.now {
-				p.scheduleResolving(blocked.blockedUntil)
-				return false
-			}
-			blocked.promise.Settle(nil, routing.ErrLeaderChanged)
-			return true
-		})
+		p.leader.coordinator.blockedOnTermination[id] = slices.DeleteFunc(p.leader.coordinator.blockedOnTermination[id],
+			func(blocked *blockedRequest) bool {
+				if blocked.blockedUntil > p.leader.now {
+					p.scheduleResolving(blocked.blockedUntil)
+					return false
+				}
+				blocked.promise.Settle(nil, routing.ErrLeaderChanged)
+				return true
+			})
 		if len(p.leader.coordinator.blockedOnTermination[id]) == 0 {
 			delete(p.leader.coordinator.blockedOnTermination, id)
 		}

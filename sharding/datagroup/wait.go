@@ -39,7 +39,9 @@ func (waiting *waitingRequests) adoptWaitingAttempts(now time.Duration) {
 		if waiting.queuedRequests[w.Attempt] != nil {
 			continue
 		}
-		waiting.queuedRequests[w.Attempt] = &pendingAcquire{leader: waiting.leader, waitingAttempt: w, waitingSince: now}
+		waiting.queuedRequests[w.Attempt] = &pendingAcquire{
+			leader: waiting.leader, waitingAttempt: w, waitingSince: now,
+		}
 		if !w.IsPrepare {
 			waiting.grace.cancelWaitAfter(waiting.grace.afterTakeover(), w)
 		}
@@ -55,7 +57,9 @@ func (waiting *waitingRequests) failAll(err error) {
 }
 
 // enqueueRequest returns the request of an acquire or a Prepare that a later entry will answer.
-func (waiting *waitingRequests) enqueueRequest(now time.Duration, cmd *leasepb.Command, o *lease.Outcome) *pendingAcquire {
+func (waiting *waitingRequests) enqueueRequest(
+	now time.Duration, cmd *leasepb.Command, o *lease.Outcome,
+) *pendingAcquire {
 	attempt := attemptID(o.Result.Attempt)
 	if before := waiting.queuedRequests[attempt]; before != nil {
 		before.Settle(nil, routing.ErrLeaderChanged) // every request gets an answer, also an earlier send
@@ -137,7 +141,8 @@ func (waiting *waitingRequests) answerRequests(now, proposed time.Duration, o *l
 		a := &o.AttemptResults[i]
 		pending, r, detached := waiting.queuedRequests[a.Attempt], a.Result(), waiting.grace.remove(a.Attempt)
 		if pending == nil { // the same entry brought the queue entry here and ended it
-			pending, detached = &pendingAcquire{leader: waiting.leader, waitingSince: now}, waiting.grace.afterTakeover()
+			pending = &pendingAcquire{leader: waiting.leader, waitingSince: now}
+			detached = waiting.grace.afterTakeover()
 		}
 		delete(waiting.queuedRequests, a.Attempt)
 		delete(waiting.heldLeases, a.Attempt)
@@ -178,7 +183,8 @@ func (waiting *waitingRequests) answerRequests(now, proposed time.Duration, o *l
 // The answer comes when they have applied it.
 func (waiting *waitingRequests) cancelRemoteGrants(cmd *leasepb.Cancel, r *leasepb.Result) *routing.Promise {
 	r.Attempt = cmp.Or(r.Attempt, cmd.Attempt) // the result names the recipient of a keyed grant
-	d, cancels := waiting.leader.newPromise(routing.ErrLeaderChanged), lease.UndoGrant(r, false, waiting.leader.shard.requests.WallClock().UnixMilli())
+	d := waiting.leader.newPromise(routing.ErrLeaderChanged)
+	cancels := lease.UndoGrant(r, false, waiting.leader.shard.requests.WallClock().UnixMilli())
 	open := len(cancels)
 	for _, cancel := range cancels {
 		to, m := lease.HashNamespace(cancel.GetCancel().Lock.Namespace), routing.Message{Command: cancel}

@@ -145,7 +145,9 @@ func (r *Ring) WithRanges(ranges []*leasepb.HashRange, group consensus.GroupID) 
 		arcs = append(arcs, Segment{cut.First - 1, r.GroupForHash(cut.First - 1)}, Segment{cut.Last, group})
 	}
 	for i, s := range arcs {
-		next, _ := slices.BinarySearchFunc(ranges, s.LastHash, func(x *leasepb.HashRange, h uint64) int { return cmp.Compare(x.Last, h) })
+		next, _ := slices.BinarySearchFunc(ranges, s.LastHash, func(x *leasepb.HashRange, h uint64) int {
+			return cmp.Compare(x.Last, h)
+		})
 		if next < len(ranges) && ranges[next].First <= s.LastHash {
 			arcs[i].Group = group
 		}

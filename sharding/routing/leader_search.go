@@ -124,7 +124,8 @@ func (s *leaderSearch) noteFailure(now time.Duration, t Target, err error) {
 	s.isStopped = t.Local && errors.Is(err, consensus.ErrStopped)
 	refusal, ok := errors.AsType[*consensus.NotLeaderError](err)
 	if ok && refusal.Leader != 0 && refusal.Leader != s.requests.Self {
-		if target := (Target{Group: s.group, Node: refusal.Leader, Term: refusal.Term}); target.Term > s.hint.Term && target != t {
+		if target := (Target{Group: s.group, Node: refusal.Leader, Term: refusal.Term}); target.Term > s.hint.Term &&
+			target != t {
 			s.hint = target
 			s.requests.remoteLeaders.noteLeader(target)
 			return

@@ -35,6 +35,7 @@ func (query *BlockingQuery) handleResponse(now time.Duration, s *leaderSearch, r
 func (rs *Requests) NewBlockingRequest(hash uint64, query *BlockingQuery) *LeaderRequest {
 	req := rs.NewRequestByHash(hash, query)
 	req.waits = true
-	req.search.patience, req.search.deadline = query.WaitUntil, query.WaitUntil // the group may elect a leader meanwhile
+	// The group may elect a leader meanwhile.
+	req.search.patience, req.search.deadline = query.WaitUntil, query.WaitUntil
 	return req
 }

@@ -59,7 +59,8 @@ func newKeyedRelease(rs *Requests, cmd *leasepb.Command) *keyedRelease {
 func (release *keyedRelease) newStep(kind leasepb.ReleaseStep) *leasepb.Release {
 	whole := release.cmd.GetRelease()
 	return &leasepb.Release{
-		Lease: whole.Lease, Locks: whole.Locks, Multi: true, LockDelayMs: whole.LockDelayMs, Step: kind, ReleaseNumber: release.number,
+		Lease: whole.Lease, Locks: whole.Locks, Multi: true, LockDelayMs: whole.LockDelayMs, Step: kind,
+		ReleaseNumber: release.number,
 		EndsSomething: release.endsSomething || release.hasEffect(),
 	}
 }
@@ -71,7 +72,8 @@ func (release *keyedRelease) buildRequest(now time.Duration, t Target) ReplicaRe
 	}
 	if release.current == nil {
 		cmd := &leasepb.Command{
-			AtUnixMs: release.cmd.AtUnixMs, Key: release.cmd.Key, Ending: release.cmd.Ending, Op: &leasepb.Command_Release{Release: release.step},
+			AtUnixMs: release.cmd.AtUnixMs, Key: release.cmd.Key, Ending: release.cmd.Ending,
+			Op: &leasepb.Command_Release{Release: release.step},
 		}
 		release.requests.AddQuotas(cmd)
 		release.current = newCommand(release.requests, cmd, now)
@@ -132,7 +134,8 @@ func (release *keyedRelease) handleResponse(now time.Duration, s *leaderSearch, 
 // another copy may have done the remaining parts, and a part that is unfinished does not list what it has released.
 // Only before FORGET is every part known to be empty.
 func (release *keyedRelease) fail(err error) {
-	release.err = unknownOrError(release.number != 0 && release.step.Step != leasepb.ReleaseStep_RELEASE_STEP_FORGET, err)
+	release.err = unknownOrError(release.number != 0 && release.step.Step != leasepb.ReleaseStep_RELEASE_STEP_FORGET,
+		err)
 }
 
 func isLackOfRoom(err error) bool {

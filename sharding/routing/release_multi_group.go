@@ -46,10 +46,13 @@ type multiGroupRelease struct {
 }
 
 func newMultiGroupRelease(rs *Requests, ring *ring.Ring, cmd *leasepb.Command) *multiGroupRelease {
-	release := &multiGroupRelease{requests: rs, ring: ring, cmd: cmd, originalRelease: cmd.GetRelease(), result: &leasepb.Result{}}
+	release := &multiGroupRelease{
+		requests: rs, ring: ring, cmd: cmd, originalRelease: cmd.GetRelease(), result: &leasepb.Result{},
+	}
 	release.remembersWithdrawal = cmd.Key != nil && !release.originalRelease.Multi
 	if len(release.originalRelease.Locks) == 0 {
-		release.pendingReleases = []*leasepb.Release{{Lease: release.originalRelease.Lease, Multi: true}} // the answer names the other groups
+		// The answer names the other groups.
+		release.pendingReleases = []*leasepb.Release{{Lease: release.originalRelease.Lease, Multi: true}}
 	}
 	for _, ref := range release.originalRelease.Locks {
 		release.planRelease(ref)
@@ -117,7 +120,8 @@ func (release *multiGroupRelease) commandForRelease(now time.Duration, part *lea
 		part.LockDelayMs = release.originalRelease.LockDelayMs
 	}
 	cmd := &leasepb.Command{
-		AtUnixMs: release.cmd.AtUnixMs, Format: release.cmd.Format, Ending: release.cmd.Ending, Op: &leasepb.Command_Release{Release: part},
+		AtUnixMs: release.cmd.AtUnixMs, Format: release.cmd.Format, Ending: release.cmd.Ending,
+		Op: &leasepb.Command_Release{Release: part},
 	}
 	if !part.Withdraw || release.remembersWithdrawal {
 		cmd.Key = proto.CloneOf(release.cmd.Key)
@@ -184,7 +188,8 @@ func (release *multiGroupRelease) mergeResult(part *leasepb.Release, r *leasepb.
 		// lease can hold the lock: by the transaction, if it was committed, or since before it.
 		again := proto.CloneOf(part)
 		again.WaitForIntents = true
-		release.pendingReleases = append([]*leasepb.Release{release.withdrawal(part.Locks), again}, release.pendingReleases...)
+		release.pendingReleases = append([]*leasepb.Release{release.withdrawal(part.Locks), again},
+			release.pendingReleases...)
 		return
 	default:
 		release.err = lease.ResultError(r)
@@ -212,7 +217,9 @@ func (release *multiGroupRelease) mergeResult(part *leasepb.Release, r *leasepb.
 func (release *multiGroupRelease) planReleaseAll(namespaces []string) {
 	for _, namespace := range namespaces {
 		p := &leasepb.Release{Lease: release.originalRelease.Lease, Multi: true, Namespace: namespace}
-		if !slices.ContainsFunc(release.pendingReleases, func(other *leasepb.Release) bool { return release.groupOfRelease(other) == release.groupOfRelease(p) }) {
+		if !slices.ContainsFunc(release.pendingReleases, func(other *leasepb.Release) bool {
+			return release.groupOfRelease(other) == release.groupOfRelease(p)
+		}) {
 			release.pendingReleases = append(release.pendingReleases, p)
 		}
 	}

@@ -119,7 +119,8 @@ func (release *parallelRelease) mergeParts() (refusal, failure error) {
 		}
 		whole.err = nil
 	}
-	release.merged, whole.pendingReleases = len(release.parts), nil // asksForLease replaces the queries that mergeResult plans
+	// asksForLease replaces the queries that mergeResult plans.
+	release.merged, whole.pendingReleases = len(release.parts), nil
 	return refusal, failure
 }
 

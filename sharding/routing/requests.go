@@ -127,7 +127,9 @@ func (s *clientSession) takeHeard(group consensus.GroupID) []*leasepb.HeardReque
 
 // NewLeaderRequest makes a request to the leader of a group.
 func (rs *Requests) NewLeaderRequest(group consensus.GroupID, j job) *LeaderRequest {
-	return &LeaderRequest{search: leaderSearch{requests: rs, group: group, deadline: rs.Now() + ResponseTimeout}, job: j}
+	return &LeaderRequest{
+		search: leaderSearch{requests: rs, group: group, deadline: rs.Now() + ResponseTimeout}, job: j,
+	}
 }
 
 // NewRequestByHash makes a request to the leader of the group that has a hash. The
@@ -140,7 +142,9 @@ func (rs *Requests) NewRequestByHash(hash uint64, j job) *LeaderRequest {
 
 // NewCommand makes the leader request of a client's command, which it changes. When the
 // request is done, answer returns the result.
-func (rs *Requests) NewCommand(cmd *leasepb.Command) (req *LeaderRequest, answer func() (*leasepb.Result, error), err error) {
+func (rs *Requests) NewCommand(
+	cmd *leasepb.Command,
+) (req *LeaderRequest, answer func() (*leasepb.Result, error), err error) {
 	t, began := rs.Topology(), rs.Now()
 	if !t.AcceptsCommands() {
 		return nil, nil, ErrNoCluster
@@ -172,7 +176,8 @@ func (rs *Requests) NewCommand(cmd *leasepb.Command) (req *LeaderRequest, answer
 	}
 	if several {
 		release := newMultiGroupRelease(rs, t.Ring, cmd)
-		return rs.NewRequestByHash(release.hashOfRelease(release.pendingReleases[0]), release), release.mergedResult, nil
+		hash := release.hashOfRelease(release.pendingReleases[0])
+		return rs.NewRequestByHash(hash, release), release.mergedResult, nil
 	}
 	command := newCommand(rs, cmd, began)
 	if command.fullNamespace = rs.fullNamespaceOf(cmd); command.fullNamespace != "" {
@@ -196,7 +201,9 @@ func (rs *Requests) NewTTLChange(id lease.ID, ttl time.Duration) (req *LeaderReq
 
 // NewLockRead makes the leader request of a linearizable read of a lock. When the request
 // is done, answer returns the lock.
-func (rs *Requests) NewLockRead(read api.LockRead) (req *LeaderRequest, answer func() (*leasepb.LockView, error), err error) {
+func (rs *Requests) NewLockRead(
+	read api.LockRead,
+) (req *LeaderRequest, answer func() (*leasepb.LockView, error), err error) {
 	t := rs.Topology()
 	if t == nil {
 		return nil, nil, ErrNoCluster
@@ -222,7 +229,9 @@ func (rs *Requests) NewLockRead(read api.LockRead) (req *LeaderRequest, answer f
 
 // Send runs a leader request of one of this node's groups, and calls heard on the goroutine of that
 // group when it has ended, unless the node stops.
-func (rs *Requests) Send(from consensus.GroupID, req *LeaderRequest, within time.Duration, heard func(now time.Duration, err error)) (cancel func()) {
+func (rs *Requests) Send(
+	from consensus.GroupID, req *LeaderRequest, within time.Duration, heard func(now time.Duration, err error),
+) (cancel func()) {
 	req.search.deadline = rs.Now() + within
 	return rs.Dispatch(req, func(err error) {
 		if g := rs.LocalReplica(from); g != nil {
@@ -295,7 +304,9 @@ func (rs *Requests) AddQuotas(cmd *leasepb.Command) {
 
 // NewSystemRequest makes the leader request that has the system group apply cmd, perhaps
 // twice.
-func (rs *Requests) NewSystemRequest(cmd *shardpb.SystemCommand) (req *LeaderRequest, answer func() (*shardpb.SystemApplied, error), err error) {
+func (rs *Requests) NewSystemRequest(
+	cmd *shardpb.SystemCommand,
+) (req *LeaderRequest, answer func() (*shardpb.SystemApplied, error), err error) {
 	if !rs.Topology().AcceptsCommands() {
 		return nil, nil, ErrNoCluster
 	}

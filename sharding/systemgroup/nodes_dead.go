@@ -37,7 +37,9 @@ func (ctl *clusterController) isRemovalDue(n *shardpb.Node, replicas hostedRepli
 // reasonToKeep returns why a silent node without replicas of data groups stays a member, or "".
 func (ctl *clusterController) reasonToKeep(n *shardpb.Node) string {
 	s := ctl.system.State
-	up := slices.DeleteFunc(dataHosts(s, ctl.changeHostState()), func(h ring.Host) bool { return h.State != ring.HostUp })
+	up := slices.DeleteFunc(dataHosts(s, ctl.changeHostState()), func(h ring.Host) bool {
+		return h.State != ring.HostUp
+	})
 	needed := max(int(s.Replication), defaultReplicas)
 	inZone := slices.DeleteFunc(slices.Clone(up), func(h ring.Host) bool { return h.Zone != n.Zone })
 	// The machines of a zone that was away do not return at the same moment. The first must not get the others removed.

@@ -74,7 +74,9 @@ func (r *rangeMover) advanceMove(m *shardpb.Move) {
 	progress := &r.progress
 	if progress.moveNumber != m.Number {
 		timeout := r.scaled(backoff(freezeTimeout, maxFreezeTimeout, r.rangePlan.cancelledMoves))
-		*progress = moveProgress{moveNumber: m.Number, stepTimeout: timeout + time.Duration(r.records)*freezeTimeoutPerRecord}
+		*progress = moveProgress{
+			moveNumber: m.Number, stepTimeout: timeout + time.Duration(r.records)*freezeTimeoutPerRecord,
+		}
 	}
 	from, to := consensus.GroupID(m.From), consensus.GroupID(m.To)
 	which := &leasepb.Move{Number: m.Number, Ranges: m.Ranges}
@@ -176,7 +178,9 @@ func (r *rangeMover) importChunk(to consensus.GroupID, which *leasepb.Move) {
 	if last {
 		cmd.ChunkCount, cmd.Checksum = progress.fetchedChunk.ChunkCount, progress.fetchedChunk.Checksum
 	}
-	r.applyMoveStep(to, &leasepb.Command{Format: progress.fetchedChunk.Format, Op: &leasepb.Command_Import{Import: cmd}}, func() {
+	r.applyMoveStep(to, &leasepb.Command{
+		Format: progress.fetchedChunk.Format, Op: &leasepb.Command_Import{Import: cmd},
+	}, func() {
 		if last {
 			progress.allStaged = true
 			return

@@ -68,7 +68,9 @@ func (ctl *clusterController) advanceMoves() {
 	})
 	for i, m := range moves {
 		// A restored cluster can begin with several moves of one group.
-		if slices.ContainsFunc(moves[:i], func(e *shardpb.Move) bool { return ctl.system.blocksMove(e, m.From, m.To) }) {
+		if slices.ContainsFunc(moves[:i], func(e *shardpb.Move) bool {
+			return ctl.system.blocksMove(e, m.From, m.To)
+		}) {
 			continue
 		}
 		r := find(p.movers, func(r *rangeMover) bool { return r.carries(m) })

@@ -93,7 +93,8 @@ func (ctl *clusterController) losesSystemVote(n *shardpb.Node, state func(node u
 // isReturnDue tells whether a node that has been up for a while should get replicas, since it has
 // none, or since groups have too few.
 func (ctl *clusterController) isReturnDue(n *shardpb.Node, replicas hostedReplicas) bool {
-	return ctl.liveness.hasReturned(ctl.now, n.Id) && (replicas.wanted > 0 && replicas.present == 0 || replicas.missing > 0)
+	return ctl.liveness.hasReturned(ctl.now, n.Id) &&
+		(replicas.wanted > 0 && replicas.present == 0 || replicas.missing > 0)
 }
 
 // hostedReplicas counts replicas of data groups on a node: those that it has, and those that it

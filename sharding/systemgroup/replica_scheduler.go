@@ -392,7 +392,8 @@ func (j *replicaJob) handOverToDrainedVoter(m *shardpb.Members, voters []uint64)
 // must be eligible and caught up.
 func (ctl *clusterController) findSuccessor(m *shardpb.Members, of []uint64) uint64 {
 	for _, n := range m.Voters {
-		if n != m.Leader && slices.Contains(m.CaughtUp, n) && slices.Contains(of, n) && IsLeaderEligible(ctl.system.findNode(n)) {
+		if n != m.Leader && slices.Contains(m.CaughtUp, n) && slices.Contains(of, n) &&
+			IsLeaderEligible(ctl.system.findNode(n)) {
 			return n
 		}
 	}
