@@ -4,8 +4,7 @@
 // The package does not know raft or groups: it calls the cluster through the
 // interface Service. It makes no decisions about locks. What it keeps between
 // requests is local to the node and lost in a restart, such as caches, the counts
-// behind quotas, and the places of waiting requests (wait_room.go). A handler may
-// start goroutines, as lock_keepalive.go does to read several locks in parallel.
+// behind quotas, and the places of waiting requests (wait_room.go).
 //
 // Rules that it keeps:
 //  1. Requests are parsed strictly. A misspelled parameter or member is an error;

@@ -139,3 +139,11 @@ func (s *State) refuseIfFull(g growth) *leasepb.Result {
 	}
 	return refuseWith(s.groupFullCode(), fmt.Sprintf("its records have %d MiB, the most that is allowed; release locks, add groups to the cluster, or raise max-group-bytes", most>>20))
 }
+
+// groupFullCode returns the code with which a full group refuses.
+func (s *State) groupFullCode() leasepb.Code {
+	if s.followsOldRule(oldGroupSize) {
+		return leasepb.Code_QUOTA_EXCEEDED
+	}
+	return leasepb.Code_GROUP_FULL
+}

@@ -9,7 +9,7 @@ package lease
 // Code that only old logs or old nodes reach is in the other files named old_*.go.
 //
 // To change what an entry does, name the released behaviour here, with the last released format as its value. Then add
-// a log that fails without the rule. If Format itself is released, first take the steps of "Open a new format".
+// a log that fails without the rule. If Format itself is released, first take the steps of "Begin the next version".
 // CONTRIBUTING.md has both recipes. No other code may compare the group's format. Only old_keys.go looks at the format
 // that an entry names, to learn what its sender knew.
 

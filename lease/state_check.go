@@ -191,7 +191,10 @@ func (c *stateChecker) checkLock(lock *lockRecord) {
 	for i, d := range lock.lockDelays {
 		ok(d.name == lock.name && (i == 0 || lock.lockDelays[i-1].index < d.index),
 			"its lock-delays are not listed in order")
-		ok(d.index <= s.counter && isValidDelay(d.delayMillis) && isValidDelay(d.remainingMillis) && (d.permits > 0) == (d.mode == modePermit && !d.hasHolder), "has a malformed lock-delay")
+		hasValidTimes := isValidDelay(d.delayMillis) && isValidDelay(d.remainingMillis)
+		takesPermits := d.mode == modePermit && !d.hasHolder // a holder counts its permits itself
+		isWellFormed := d.index <= s.counter && hasValidTimes && (d.permits > 0) == takesPermits
+		ok(isWellFormed, "has a malformed lock-delay")
 		c.checkHold(lock, d, ok)
 		if d.mode == modePermit {
 			used += int64(d.permits)

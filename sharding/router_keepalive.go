@@ -133,8 +133,8 @@ func (r *Router) collectRenewals(
 	return finished
 }
 
-// The Go and Python clients of all releases wait for a keepalive for a sixth of the TTL, and at most for
-// maxClientTimeout. A batch normally uses half of that time, and leaves the rest to the network.
+// The Go and Python clients wait for a keepalive for a sixth of the TTL, and at most for maxClientTimeout. A batch
+// normally uses half of that time, and leaves the rest to the network.
 const (
 	clientTimeoutsPerTTL = 6
 	maxClientTimeout     = 3 * time.Second
