@@ -9,11 +9,8 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// An acquire finds a lock taken, and may wait. A later entry must grant it, perhaps under another leader, so the wait
-// is part of the replicated state. This file adds such a request to the queues of its locks, and later grants or
-// cancels it. Either way, each attempt gets a result: an attempt is one request of a client, and several of one lease
-// can share a wait (R13). The part of a multi-lock that a transaction asks of this group, a Prepare, waits in the same
-// queues.
+// This file adds a waiting acquire to the queues of its locks, and later grants or cancels it. Read the comment on
+// queuedRequest first: it explains the whole mechanism, and the words request, attempt and send.
 
 // maxAttemptsPerRequest bounds the attempts that share one queued request. Each is a
 // connected client, and needs an entry of its own when its wait ends.
@@ -29,26 +26,27 @@ func attemptIDOf(a *leasepb.Attempt) AttemptID {
 	return AttemptID{Boot: a.GetBoot(), Number: a.GetId()}
 }
 
-func (a AttemptID) attemptMessage(try uint64) *leasepb.Attempt {
-	return &leasepb.Attempt{Boot: a.Boot, Id: a.Number, SendCount: try}
+func (a AttemptID) attemptMessage(sendCount uint64) *leasepb.Attempt {
+	return &leasepb.Attempt{Boot: a.Boot, Id: a.Number, SendCount: sendCount}
 }
 
-// trackedAttempt is an attempt that waits, or a recipient of a grant.
+// trackedAttempt is one call of a client that waits for locks. A holder also lists the attempts that were granted it,
+// its recipients, so that a grant which reached no client can be taken back (acquire_recipients.go).
 type trackedAttempt struct {
 	attemptID AttemptID
-	// sendCount is the number of the latest send. If an answer is lost, the process sends
-	// the request again with the remaining wait, and ignores answers to earlier sends. An
-	// earlier send must not wait on, or it would be granted a lock that no client uses.
+	// sendCount is the number of the latest send. If a response is lost, the client's node sends the attempt again with
+	// the remaining wait, and ignores responses to earlier sends. An earlier send must not keep waiting, or it would be
+	// granted a lock that no client uses.
 	sendCount  uint64
 	waitMillis int64
-	keyHash    *KeyHash // under which the outcome is remembered, or nil
-	// forLockGroup is that of the acquire. The key is then stored with the namespace of the locks, which has
-	// namespaceHash, and not with the home of the lease.
+	keyHash    *KeyHash // the key under which the outcome is remembered for retries (see keyRecord), or nil
+	// forLockGroup is set if the acquire was sent to the group of its locks, and not to the home group of its lease.
+	// The key is then stored with the namespace of the locks, whose hash is namespaceHash.
 	forLockGroup  bool
 	namespaceHash uint64
 }
 
-// keyRef returns where the key of an attempt of a lease is stored. The attempt must have one.
+// keyRef returns where the attempt's key is stored, given the attempt's lease. The attempt must have a key.
 func (attempt trackedAttempt) keyRef(of ID) keyRef {
 	if attempt.forLockGroup {
 		return keyRef{homeHash: attempt.namespaceHash, hash: *attempt.keyHash}
@@ -56,7 +54,8 @@ func (attempt trackedAttempt) keyRef(of ID) keyRef {
 	return keyRef{homeHash: of.HomeHash(), hash: *attempt.keyHash}
 }
 
-// hasIdempotencyKey reports whether the key is the client's, who can ask for the grant again.
+// hasIdempotencyKey reports whether the client chose the key, and so can fetch the grant with a retry. Otherwise the
+// attempt has no key, or only the number that its node gave it (R27).
 func (attempt trackedAttempt) hasIdempotencyKey() bool {
 	return attempt.keyHash != nil && *attempt.keyHash != attempt.attemptID.sessionKey()
 }
@@ -93,6 +92,7 @@ func (as trackedAttempts) distinctKeys(of ID) []keyRef {
 	return keys
 }
 
+// requestedLock is one of the locks that an acquire names, and how the acquire wants to hold it.
 type requestedLock struct {
 	lock        lockName
 	mode        leasepb.Mode
@@ -100,17 +100,19 @@ type requestedLock struct {
 	permitLimit int32
 	// resizes is set if permitLimit replaces the limit of the lock.
 	resizes bool
-	// anyLimit is set if an earlier entry of the same transaction has resized the lock.
+	// anyLimit is set if the request accepts the lock's current limit, because an earlier entry of the same transaction
+	// has resized the lock already.
 	anyLimit bool
-	// needsGrant is set if the lease did not hold the lock when the request came.
+	// needsGrant is set if the lease did not hold the lock when the request came. Only such locks get a queue entry.
 	needsGrant bool
-	// supersedes is set if the request replaces, and is replaced by, others that have it (R33).
+	// supersedes is set if the request replaces a waiting request that also supersedes, and can be replaced in turn
+	// (R33).
 	supersedes bool
 	// isAlternative is set if the request is granted only one of its locks (R40).
 	isAlternative bool
-	wantsSlots    bool
-	pool          resourcePool
-	rank          uint64 // of a request that supersedes, or 0 (R41)
+	wantsSlots    bool         // each permit gets a number (R32)
+	pool          resourcePool // the names of those numbers
+	rank          uint64       // of a request that supersedes, or 0 (R41)
 }
 
 func newRequestedLock(r *leasepb.LockRequest) requestedLock {
@@ -165,7 +167,8 @@ func (s *State) newPendingAcquire(a *acquireContext, l *lease) pendingAcquire {
 	}
 }
 
-// waitTimerFor returns the timer of an attempt. anchor is a lock by which Cancel finds it.
+// waitTimerFor returns the timer that ends an attempt's wait. The Cancel entry that follows it finds the attempt by its
+// lease and one of its locks, the anchor.
 func (p *pendingAcquire) waitTimerFor(anchor lockName, attempt *trackedAttempt) TimerChange {
 	return TimerChange{
 		ID: TimerID{
@@ -176,17 +179,50 @@ func (p *pendingAcquire) waitTimerFor(anchor lockName, attempt *trackedAttempt) 
 	}
 }
 
-// queuedRequest is an acquire, or a Prepare, that waits. It has an entry in the queue of
-// each lock that its lease did not hold, all with the same arrival number. It is granted
-// when all of these locks can be granted at once, or one of its alternatives (acquire_any.go).
-// Arrival numbers are counted over the whole group, so the oldest request is behind no other
-// in any queue, and requests cannot deadlock.
+// queuedRequest is an acquire that waits for locks. The log entry that grants it may come much later, and under another
+// leader, so the wait is part of the replicated state.
 //
-// Attempts of a lease for the same locks share one request, each with its own wait. The
-// request stays until the last of them ends. Its owner and metadata are those that an attempt
-// has named last, and its other fields are those of the first attempt.
+// # Requests, attempts and sends
 //
-// A queuedRequest is never changed in place.
+// One wait has three levels:
+//
+//   - The request is this record: what a lease wants, and its place in the queues.
+//   - An attempt (trackedAttempt) is one call of a client that waits for the request. A client's retry, or a second
+//     worker that wants the same locks under the same lease, joins the request as a further attempt (acquire_join.go).
+//     It thereby keeps the place, and the lease never waits behind itself. Each attempt has its own timer, and gets its
+//     own result.
+//   - A send is one transmission of an attempt from the client's node to the leader. The node sends the attempt again
+//     if it loses the response or the leader changes, and only the latest send counts (R27).
+//
+// The request's owner and metadata are those that an attempt has named last. Its other fields come from the first
+// attempt.
+//
+// # Order
+//
+// A request gets one arrival number, and a lockEntry with that number in the queue of each lock that its lease does not
+// hold yet. Arrival numbers are counted over the whole group, so all queues agree about the order of two requests. The
+// oldest request is behind no other in any queue, and the queues alone cannot cause a deadlock.
+//
+// # Life of a request
+//
+//  1. enqueueRequest stores the request, and returns a timer for its attempt to the leader.
+//  2. Whatever may make a lock available calls scheduleRecheck. At the end of that log entry, grantAvailableLocks
+//     examines the head of the lock's queue. If the entry's budget of work runs out, a later entry continues
+//     (limit_work.go).
+//  3. A request can be granted when each of its locks has room for it, and no conflicting request is ahead of it there
+//     (canGrantRequest). Until then it holds none of the locks that it waits for. A request for alternatives needs only
+//     one of them (acquire_any.go).
+//  4. grantQueuedRequest replaces the queue entries with holders, and gives all attempts the same grant.
+//
+// An attempt whose wait has run out, or whose client has gone, is removed by a Cancel entry (acquire_cancel.go). The
+// grant may reach the log first, so the client learns the outcome only from the log (R13). The request ends with its
+// last attempt. It also ends with its lease, or if the lease releases a lock that the request includes
+// (holdDependency).
+//
+// A transaction waits in the same queues. Its request is a Prepare, which has no timer, and whose grant only reserves
+// the locks (see transaction).
+//
+// A queuedRequest is never changed in place, because snapshots share it.
 type queuedRequest struct {
 	pendingAcquire
 	arrivalNumber  uint64
@@ -197,7 +233,8 @@ type queuedRequest struct {
 
 func lessQueuedRequest(a, b *queuedRequest) bool { return a.arrivalNumber < b.arrivalNumber }
 
-// anchorLock returns the lock by which the timer and Cancel identify the request.
+// anchorLock returns the first lock for which the request waits. Timers and Cancel entries name that lock to identify
+// the request.
 func (r *queuedRequest) anchorLock() lockName {
 	for i := range r.requestedLocks {
 		if r.requestedLocks[i].needsGrant {
@@ -211,11 +248,12 @@ func (r *queuedRequest) waitTimer(attempt *trackedAttempt) TimerChange {
 	return r.waitTimerFor(r.anchorLock(), attempt)
 }
 
-// isPrepare reports whether the request gets intents instead of holders.
+// isPrepare reports whether the request is part of a transaction. Its grant then creates intents, which reserve the
+// locks, instead of holders.
 func (r *queuedRequest) isPrepare() bool { return r.transactionID != (TransactionID{}) }
 
-// isForLockGroup reports whether a request has no record with the home of its lease, so that it can wait in another
-// group than that.
+// isForLockGroup reports whether all attempts were sent to the group of the locks. The home group of the lease then
+// stores nothing about the request, so it can keep waiting if a move separates the locks from that group.
 func (r *queuedRequest) isForLockGroup() bool {
 	return !slices.ContainsFunc(r.attempts, func(attempt trackedAttempt) bool { return !attempt.forLockGroup })
 }
@@ -292,8 +330,9 @@ func (s *State) enqueueRequest(l *lease, r *queuedRequest) {
 	}
 }
 
-// holdDependency records that a queued request depends on a lock which its lease already
-// holds. Releasing the lock cancels the request.
+// holdDependency records that a queued request includes a lock which its lease already holds. If a lease holds x and
+// waits for x and y, the request is only in the queue of y. A release of x must cancel it, because its grant would no
+// longer cover both locks, and finds it through this record.
 type holdDependency struct {
 	lock          lockName
 	prepares      bool // the request is a queued Prepare
@@ -337,8 +376,8 @@ func (s *State) preparesDependingOn(lock lockName) (requests []*queuedRequest) {
 	return requests
 }
 
-// dequeueRequest removes a request, and calls each with every entry that it had in a
-// queue.
+// dequeueRequest removes a request and stops its timers, but gives its attempts no result. It calls each, unless that
+// is nil, with every entry that the request had in a queue.
 func (s *State) dequeueRequest(l *lease, r *queuedRequest, each func(*lockEntry)) {
 	for i := range r.requestedLocks {
 		requested := &r.requestedLocks[i]
@@ -384,7 +423,7 @@ func (s *State) canGrantRequest(r *queuedRequest) bool {
 		case requested.needsGrant && !s.canGrantLockTo(r, requested):
 			return false
 		case !requested.needsGrant && r.isPrepare() && s.lockRecord(requested.lock).isReserved():
-			return false
+			return false // a Prepare needs an intent even on a lock that its lease holds (R10)
 		}
 	}
 	return true
@@ -399,12 +438,13 @@ func (s *State) canGrantLockTo(r *queuedRequest, requested *requestedLock) bool 
 	return lock.hasRoomFor(requested.mode, requested.permits) && lock.isNextInQueue(requested.mode, r.arrivalNumber)
 }
 
-// grantQueuedRequest grants the locks of a request, or creates the intents of a Prepare,
-// and answers the attempts.
+// grantQueuedRequest grants the locks of a request, or creates the intents of a Prepare, and gives each attempt its
+// result.
 func (s *State) grantQueuedRequest(r *queuedRequest) {
 	l := s.mustMutableLease(r.lease)
 	for _, requested := range r.requestedLocks {
-		// A resize since the request stays in force.
+		// A semaphore forgets its limit when its last entry leaves. Count one more entry until the grant is complete,
+		// or the grant would bring back the request's limit, and undo a resize that came while it waited.
 		if requested.needsGrant && requested.mode == modePermit && !s.followsOldRule(oldLostResize) {
 			lock := s.mutableLock(requested.lock)
 			lock.countPermitEntry(requested.mode, requested.permitLimit)
@@ -412,7 +452,8 @@ func (s *State) grantQueuedRequest(r *queuedRequest) {
 		}
 	}
 	wanted := s.dequeueForGrant(l, r)
-	granted, to := make([]*lockEntry, len(wanted)), s.rememberedRecipients(r.attempts)
+	granted := make([]*lockEntry, len(wanted))
+	recipients := s.rememberedRecipients(r.attempts)
 	for i, requested := range wanted {
 		switch {
 		case r.isPrepare():
@@ -420,22 +461,25 @@ func (s *State) grantQueuedRequest(r *queuedRequest) {
 			in.wasQueued = requested.needsGrant
 			granted[i] = s.promisedEntry(in)
 		case requested.needsGrant:
-			granted[i] = s.grantLock(l, requested, r.owner, r.metadata, to)
+			granted[i] = s.grantLock(l, requested, r.owner, r.metadata, recipients)
 		default:
 			granted[i] = s.updateHolder(s.mustLockEntry(l.id, requested.lock), s.updateOfPending(&r.pendingAcquire))
 		}
 	}
-	first := !l.ttlStarted && !r.isPrepare()
-	if first {
-		s.startLeaseTTL(l)
+	isFirstGrant := !l.ttlStarted && !r.isPrepare()
+	if isFirstGrant {
+		s.startLeaseTTL(l) // the TTL of a one-shot lease does not run while it waits
 	}
 	s.answerWithGrant(l, r.attempts, AttemptResult{
-		grantedEntries: granted, isFirstGrant: first, isVote: r.isPrepare(), queuedAtMillis: r.queuedAtMillis,
+		grantedEntries: granted, isFirstGrant: isFirstGrant, isVote: r.isPrepare(), queuedAtMillis: r.queuedAtMillis,
 	})
 }
 
-// answerWithGrant answers attempts that waited. The answer has the fields that they have in common. The grant
-// is new to one of them at most: the oldest that is no retry of another attempt.
+// answerWithGrant gives a grant to the attempts that waited for it, and stores it under their keys. answer has the
+// fields that all their results share.
+//
+// The grant is reported as new to one attempt at most: the oldest that is no retry of another attempt. The others see
+// it as repeated.
 func (s *State) answerWithGrant(l *lease, attempts trackedAttempts, answer AttemptResult) {
 	first := slices.IndexFunc(attempts, func(attempt trackedAttempt) bool { return !s.isKeyReused(l.id, &attempt) })
 	answer.Lease, answer.lease, answer.isNewGrant = l.id, l, !answer.isRepeated && !answer.isVote
@@ -455,8 +499,8 @@ func (s *State) answerWithGrant(l *lease, attempts trackedAttempts, answer Attem
 	}
 }
 
-// cancelRequest ends a request and all its attempts without a grant. The caller must then
-// call removeUnusedOneShot, unless the lease ends anyway.
+// cancelRequest ends a request and all its attempts without a grant. A one-shot lease, which an acquire has created for
+// itself, may have no use left then. So the caller must call removeUnusedOneShot, unless the lease ends anyway.
 func (s *State) cancelRequest(l *lease, r *queuedRequest, reason string, code leasepb.Code) {
 	var blocked []lockName
 	detail := ""
@@ -509,9 +553,9 @@ func (s *State) blockingLocks(r *queuedRequest) (blocked []lockName) {
 // cancelDependentRequests cancels the queued requests of a lease that depend on a lock
 // which was just released. They could no longer be granted as a whole.
 func (s *State) cancelDependentRequests(ended *lockEntry) {
-	counting := s.requestsDependingOn(ended.lock, ended.lease)
-	slices.SortFunc(counting, func(a, b *queuedRequest) int { return a.anchorLock().compare(b.anchorLock()) })
-	for _, r := range counting {
+	dependent := s.requestsDependingOn(ended.lock, ended.lease)
+	slices.SortFunc(dependent, func(a, b *queuedRequest) int { return a.anchorLock().compare(b.anchorLock()) })
+	for _, r := range dependent {
 		l := s.mustMutableLease(r.lease)
 		if l.endRecord != nil {
 			s.cancelRequestOfEndedLease(l, r, l.endRecord.endCause())

@@ -6,13 +6,41 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// A busy client sends many acquires and releases in one request, a batch, and a group applies its share in one entry.
+// batch applies independent acquires and releases in order, each at most once (R31).
+//
+// A busy client sends up to MaxBatchOperations of them in one request. The serving node divides them by group
+// (sharding/routing), and each group applies its share as this command. An operation keeps its position in the client's
+// batch. It has exactly the effect of the single command, whose code it runs, or none at all. A released lock goes to
+// its queue before the next operation.
+//
+// # Lanes
+//
 // If the response is lost, the client sends the batch again, and no operation may take effect twice. An idempotency key
-// for each would need too much memory. So the client numbers its batches in a sequence, called a lane, and the group
-// replays the outcomes that it has recorded for the lane's latest batch (R31, batch_lane.go).
-
-// batch applies independent acquires and releases in order, each at most once (R31). An operation has exactly the
-// effect of the single command, whose code it runs, or none at all.
+// for each would need memory in proportion to their rate. So the client numbers its batches in a sequence, called a
+// lane, and sends a lane's next batch only when every operation of the previous one has a final result. A group
+// therefore needs one laneRecord for each lane (batch_lane.go): the latest sequence number, a hash of that batch, and
+// the outcome at each position. beginBatch compares a batch with that record:
+//
+//   - A greater number replaces the record.
+//   - A smaller number is a late copy, and has no effect.
+//   - An equal number is a retry. Recorded outcomes are replayed, refusals too, and the other positions are applied. A
+//     grant that has ended since is replayed as NOT_HOLDER. A batch with another hash is refused.
+//
+// A refusal is final only if no copy of the batch can still succeed. So if the serving node refuses an operation, that
+// refusal is part of the entry and is recorded, because another node may accept a copy. WRONG_GROUP is never recorded,
+// and is checked before the replay, because only the owner of a namespace knows whether a grant has ended. Each send
+// has new lease ids, so no lease returns after its end.
+//
+// A lane's record expires as a key does (key_retention.go), and the records have a budget of their own.
+//
+// # What a batch cannot do
+//
+// An operation never waits. It is refused as NOT_BATCHABLE, changes nothing, and needs a command of its own if:
+//
+//   - earlier operations have reached the entry's bound on work;
+//   - it would have to wait for an intent, or for the barrier of a forced release;
+//   - it is a release that would cancel a waiting request or abort a transaction;
+//   - it is a release that finds no holder, and the lease has its home in another group.
 type batch struct{ *leasepb.Batch }
 
 func (cmd batch) validate() string {

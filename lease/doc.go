@@ -26,6 +26,10 @@
 //	history*                  past holds; the last runs of closed locks count in a node's memory budget
 //	old_*                     the rules of earlier formats
 //
+// Five mechanisms span many files. Each is explained whole above its main type: queues at queuedRequest
+// (acquire_queue.go), keys and retries at keyRecord (key_record.go), batches at batch (batch.go), transactions at
+// transaction (txn.go), and moves at rangeMove (move.go).
+//
 // # Records
 //
 // Only Apply and a restore (restore.go) change records. A Snapshot shares them with the State, so a record is either

@@ -7,14 +7,8 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// A command is applied, but its response is lost, so the client or its node sends it again. Applied a second time, an
-// acquire could make a second lease, and a release could end a later grant.
-//
-// Client sessions (raft thesis, section 6.3). A group remembers the outcome of each command of a
-// client under a key, so that a repeat is a look-up. The key is the client's Idempotency-Key (R8), or
-// else the number that the serving process gave the request (R27). A record is deleted after
-// KeyRetention; that of a numbered request earlier, when the process reports that it has heard the
-// answer.
+// This file applies a command that has an Idempotency-Key (R8) or a number (R27) at most once. The comment on keyRecord
+// explains the whole mechanism.
 
 // keyedOperation is an operation of a client that can have an idempotency key.
 type keyedOperation interface {

@@ -8,12 +8,6 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// A retry can arrive while its request waits, or after it has ended. key.go decides it from the request's record, and
-// this file stores and deletes those records. A record is pending while its request waits, and is kept for at least
-// KeyRetention after a success, unless it is known to be needed no more. A refusal usually leaves no record, so that a
-// retry begins anew. It does leave one if a node has sent a request without an Idempotency-Key more than once, because
-// an earlier copy may still arrive (R27), or if a retry could supersede a newer request (R33).
-
 // KeyHash is the hash of an Idempotency-Key, or of the body that came with it.
 type KeyHash [16]byte
 
@@ -35,7 +29,45 @@ const (
 	replayAlways                           // a release of any kind
 )
 
-// keyRecord is what a group remembers of a request. It has the data from which a retry is decided, not the response.
+// keyRecord is what a group remembers of a request, so that its retries take effect once.
+//
+// A command is applied, but its response is lost, so the client or its node sends it again. Applied a second time, an
+// acquire could make a second lease, and a release could end a later grant. So the log entry that carries out a request
+// also stores this record, and a retry that finds it is a lookup. These are the client sessions of the raft thesis,
+// section 6.3. The record has the data from which a retry is decided, not the response.
+//
+// # Two kinds of key
+//
+//   - The client's Idempotency-Key covers retries by the client, through any node (R8, applyWithKey). The record has a
+//     hash of the body too, so another request under the same key is refused.
+//   - Without one, the key is the number that the serving node gave the request (R27, applyNumbered). It covers only
+//     that node's retries. The node counts its sends, and a send has no effect after a later one.
+//
+// A key is stored in the namespace by which the request found its group, and moves with that namespace. A retry
+// therefore reaches the log that has the record.
+//
+// # Life of a record
+//
+//  1. The first copy of a request finds no record, and is applied (applyAndRemember).
+//  2. While the request waits, its record is pending. A retry joins the wait, even if the lease holds the locks by now.
+//  3. After a success, a retry gets the first result, for as long as replayRule allows. An acquire is replayed only
+//     while the granted locks are still held, because its client would start to work.
+//  4. The record expires after KeyRetention at the earliest, by a clock in the replicated state (R37,
+//     key_retention.go). The record of a numbered request is deleted sooner, when the node's next command reports that
+//     the response has arrived.
+//
+// A refusal usually leaves no record, and neither does a grant that is taken back (R13), so that a retry begins anew. A
+// record does stay if a copy of the request could still do harm: if the node has sent it more than once or has
+// cancelled it (R27), if the client has withdrawn the key (R30), or if a retry could supersede a newer request (R33).
+//
+// Retries, late copies, cancellations and withdrawals can reach the log in any order. The table keyRules in
+// key_states.go has the action for each of them in each state of the record.
+//
+// # Limits
+//
+// No record is forgotten to make room. A group that is full of keys refuses new acquires and leases, but still lets
+// holders release (limit_keys.go). A release of several locks stores a record in each of its namespaces, unless it
+// names all its tokens (release_steps.go). The operations of a batch have no keys (see batch).
 type keyRecord struct {
 	hash       KeyHash
 	bodyHash   KeyHash

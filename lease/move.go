@@ -10,32 +10,53 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// When a group is added or removed, namespaces change their group while clients use them. If two groups served a
-// namespace at the same time, each could grant the same lock. This file has the records by which a group knows how far
-// each move has come.
-//
-// A move transfers the namespaces of some hash ranges from one group to another (R1).
-// Every step is a log entry with the move's number and ranges:
-//
-// 	Freeze   active here  → frozen, and exported
-// 	Import   absent here  → staged, a chunk of the exported range at a time
-// 	Activate staged       → active
-// 	Purge    frozen       → absent
-// 	Thaw     frozen       → active
-// 	Discard  staged       → absent
-//
-// Many keys and lanes are copied before the Freeze (move_copy.go).
-//
-// Each part of the hash space remembers the last move that ended there, and refuses all
-// steps of that move and of earlier ones. Only a repeat of the step that ended the move
-// is answered as done. A Thaw or Discard that arrives before the step that it undoes is
-// remembered too, so that the late Freeze or Import is refused.
+// This file has the records by which a group knows how far each move has come. The comment on rangeMove explains the
+// whole mechanism.
 
 // MaxChunkBytes is the greatest size of an Import's chunk, in bytes. The command must fit
 // in a log entry together with all ranges of the move.
 const MaxChunkBytes = 256 << 10
 
-// rangeMove identifies the move of a step.
+// rangeMove identifies a move, which transfers the namespaces of some hash ranges from one group to another.
+//
+// When a group is added or removed, namespaces change their group while clients use them. If two groups served a
+// namespace at the same time, each could grant the same lock. So a group serves only the ranges that its own log has
+// made active (R1), and the old group stops before the new one starts.
+//
+// # Steps
+//
+// The leader of the system group numbers the move, and drives it (sharding/systemgroup/range_mover.go). Every step is a
+// log entry with the move's number and ranges (move_steps.go):
+//
+//	step      group  the ranges
+//	Freeze    old    active → frozen
+//	Import    new    absent → staged, a chunk at a time
+//	Activate  new    staged → active
+//	Purge     old    frozen → absent
+//
+// Freeze takes the records of the ranges out of the live state, into an ExportedRange, where no command can change them
+// (R7, move_split.go). Import copies their encoding into a stagedRange, and decodes it with the last chunk, so that
+// Activate cannot fail.
+//
+// The system group then commits the move in its own log. That is the point of no return: only the old group can serve
+// the ranges before it, and only the new one after it. Activate merges the records into the live state, raises the
+// group's counter so that tokens keep growing (R16), and starts the timers as a new leader would (R23, move_merge.go).
+// Only then does the old group purge its copy.
+//
+// Until the commit, the move can be cancelled instead:
+//
+//	Thaw      old    frozen → active
+//	Discard   new    staged → absent
+//
+// Clients of the ranges wait from the Freeze until the Activate or Thaw. To keep that short, a move with many records
+// of retries copies those before the Freeze (move_copy.go).
+//
+// # Late and repeated steps
+//
+// A step can arrive twice, or long after its move. Each part of the hash space therefore remembers the last move that
+// ended there (endedMoves), and refuses all steps of that move and of earlier ones. Only a retry of the step that ended
+// the move is reported as done. A Thaw or Discard that arrives before the step that it undoes is remembered too, so
+// that the late Freeze or Import is refused.
 type rangeMove struct {
 	number uint64
 	ranges hashRanges

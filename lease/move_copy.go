@@ -8,19 +8,32 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// A busy range has far more keys than locks. Its move copies keys and lanes ahead, while the old group still serves
-// the range, so that the freeze does not grow with the traffic (R37). move_stream.go produces the copies.
+// A group remembers recent requests, so that their retries take effect once: in keys (see keyRecord), and in the lanes
+// of batches (see batch). These records must follow a range when it moves (see rangeMove). But a busy range has far
+// more keys than locks, and its clients wait for as long as it is frozen. So such a move copies the keys and lanes
+// ahead, while the old group still serves the range (R37):
 //
-// No step of such a move visits all keys. The new group stores the copies directly in its table, and the old group
-// leaves the originals in its own. A key is invisible while its group does not own its home. The side that loses, by
-// Purge or Discard, abandons its keys, and AgeRecords entries delete them.
+//  1. The old group's leader sends the records in pages, and notes which ones change afterwards (move_stream.go).
+//  2. It sends those changes until few are left. Then the range is frozen.
+//  3. The last changes follow. Only then does the new group import the frozen range, which has the remaining records,
+//     and the keys of waiting requests.
+//
+// This file is the receiving side. A stream is all that one leader sends ahead for one move. It consists of pages, each
+// of which is encoded as a small snapshot with only keys and lanes. A page travels in one or more chunks, and each
+// chunk is one CopyRecords entry in the new group's log.
+//
+// No step of such a move may visit all keys, because the whole group would wait for it. So the new group stores the
+// copies directly in its table of keys, and the old group leaves the originals in its own. Both sets can exist at once,
+// because a group ignores a key while it does not own the key's namespace. In the end, one set is useless: the old
+// group's after a Purge, or the new group's after a Discard. Those keys are called abandoned, and the entries that
+// expire records (AgeRecords) delete them, a bounded number at a time.
 
-// copiedStream is what a staged range has received of a recordStream.
+// copiedStream is how much of a stream the new group has received. It is part of the move's stagedRange.
 type copiedStream struct {
-	id          uint64 // 0 if the move does not copy ahead
-	chunkCount  uint64
-	isComplete  bool
-	partialPage [][]byte
+	id          uint64   // the term of the leader that sends it; 0 if the move does not copy ahead
+	chunkCount  uint64   // received so far, and so the index of the next chunk
+	isComplete  bool     // the last page has arrived, and the frozen range may follow
+	partialPage [][]byte // the chunks of a page whose end has not arrived yet
 }
 
 func (stream *copiedStream) code(c *snapshotCodec) {
@@ -31,6 +44,7 @@ func (stream *copiedStream) code(c *snapshotCodec) {
 	codeChunks(c, &stream.partialPage)
 }
 
+// copyRecords is the command that delivers one chunk of a stream to the new group.
 type copyRecords struct{ *leasepb.CopyRecords }
 
 func (cmd copyRecords) validate() string {
@@ -70,7 +84,7 @@ func (cmd copyRecords) apply(s *State) *leasepb.Result {
 	case staged.stream.id != cmd.Stream:
 		return refuseMoveStep("the move was begun with another stream")
 	case cmd.ChunkIndex < staged.stream.chunkCount:
-		return &leasepb.Result{}
+		return &leasepb.Result{} // a retry
 	case staged.stream.isComplete || cmd.ChunkIndex > staged.stream.chunkCount:
 		return refuseWith(leasepb.Code_MOVE_GAP, "an earlier chunk is missing, or the stream has ended")
 	}
@@ -87,7 +101,8 @@ func (cmd copyRecords) apply(s *State) *leasepb.Result {
 	return &leasepb.Result{}
 }
 
-// addPage changes nothing if it returns an error.
+// addPage stores the keys and lanes of a complete page. deleted names keys of which the group must keep no copy,
+// because the old group has deleted them or their request is waiting. addPage changes nothing if it returns an error.
 func (s *State) addPage(m rangeMove, encoded []byte, deleted []*leasepb.RememberedKeyRef) error {
 	page, err := DecodeSnapshot(bytes.NewReader(encoded))
 	if err != nil {
@@ -96,12 +111,13 @@ func (s *State) addPage(m rangeMove, encoded []byte, deleted []*leasepb.Remember
 	if !slices.Equal(page.activeRanges, m.ranges) || page.keyRecords.pending.Len() > 0 {
 		return errors.New("it has other ranges, or a pending key")
 	}
-	s.counter = max(s.counter, page.counter) // the records contain its numbers
+	s.counter = max(s.counter, page.counter) // no number in a record may be above the group's counter
 	before := s.keyRecords.usedRoom()
 	for _, ref := range deleted {
 		s.deleteKeyAt(keyRef{homeHash: ref.HomeHash, hash: KeyHash(ref.Hash)})
 	}
 	s.adoptKeys(page)
+	// The limits for keys grow by what the copies take, so that they do not crowd out the group's own clients.
 	s.inheritRoom(s.keyRecords.usedRoom().minus(before))
 	for r := range page.lanes.Scan {
 		s.mergeLane(r)
@@ -113,7 +129,7 @@ func (s *State) addPage(m rangeMove, encoded []byte, deleted []*leasepb.Remember
 func (s *State) abandonKeys(in hashRanges) {
 	for range s.keyRecords.packedIn(in) {
 		s.abandonedRanges = s.abandonedRanges.withRanges(in)
-		return
+		return // one key is enough to know that there is work
 	}
 }
 
@@ -123,9 +139,11 @@ func (s *State) deleteAbandonedKeys(in hashRanges, limit int) {
 		return
 	}
 	others := s.abandonedRanges.withoutRanges(in)
+	selected := s.abandonedRanges.withoutRanges(others)
 	var refs []keyRef
-	for p := range s.keyRecords.packedIn(s.abandonedRanges.withoutRanges(others)) {
-		if refs = append(refs, p.keyRef); len(refs) == limit {
+	for p := range s.keyRecords.packedIn(selected) {
+		refs = append(refs, p.keyRef)
+		if len(refs) == limit {
 			break
 		}
 	}
@@ -133,13 +151,15 @@ func (s *State) deleteAbandonedKeys(in hashRanges, limit int) {
 	for _, ref := range refs {
 		s.deleteKeyAt(ref)
 	}
-	s.inheritRoom(s.keyRecords.usedRoom().minus(before))
+	s.inheritRoom(s.keyRecords.usedRoom().minus(before)) // gives back the room of the deleted keys
 	if len(refs) < limit {
-		s.abandonedRanges = others
+		s.abandonedRanges = others // no key is left in these ranges
 	}
 }
 
-// mayStoreKeyOfOthers reports whether the table may have a remembered key whose home the group does not own.
+// mayStoreKeyOfOthers reports whether a move explains why the table has a key for a namespace that the group does not
+// own. home is the hash of that namespace. The key may be abandoned, the original in a frozen range, or a copy in a
+// staged one.
 func (s *State) mayStoreKeyOfOthers(home uint64) bool {
 	isCopied := func(staged *stagedRange) bool { return staged.stream.id != 0 && staged.ranges.containsHash(home) }
 	return !s.followsOldRule(oldRecordTimers) &&

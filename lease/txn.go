@@ -10,16 +10,7 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// A multi-lock can name locks in several groups, and must get all of them or none, although no log entry reaches more
-// than one group. So it becomes a transaction: each group first reserves its locks with intents, and then the home
-// group of the lease decides for all. This is two-phase commit, after Gray (Notes on Data Base Operating Systems,
-// 1978). The log of the home group is the memory of the coordinator. This file is the coordinator's side, and
-// txn_prepare.go is the participants'.
-//
-// Every command may arrive late, and twice. The acquire that begins a transaction is
-// recognized by its attempt. Decide names a pending transaction, and numbers are never
-// used again. A repeated Prepare finds its intents. Finish changes only intents with a
-// token of its transaction, and Drop only the locks of an ended lease.
+// This file has the home group's record of a transaction. The comment on transaction explains the whole mechanism.
 
 const (
 	// maxPendingTransactions bounds the pending transactions of one lease.
@@ -56,8 +47,49 @@ func (t TransactionID) Compare(o TransactionID) int {
 	return cmp.Or(cmp.Compare(t.HomeHash, o.HomeHash), cmp.Compare(t.Number, o.Number))
 }
 
-// transaction is an acquire for locks in several groups, or one that waits in several
-// namespaces. The record is never changed in place.
+// transaction is an acquire for locks in several groups, or one that waits in several namespaces.
+//
+// Such a multi-lock must get all of its locks or none, although no log entry reaches more than one group. So it uses
+// two-phase commit, after Gray (Notes on Data Base Operating Systems, 1978). The coordinator is the leader of the
+// lease's home group, and this record is its memory, from which a new leader continues. The participants are the
+// namespaces of the locks, and not their groups, because a namespace can move meanwhile. This package applies the
+// entries, and sharding/datagroup sends the messages between them.
+//
+// # Steps
+//
+//	entry     group        effect
+//	Acquire   home         stores this record as pending, so that the end of the lease can find the intents
+//	Prepare   participant  reserves each lock with an intent, and votes with its token (txn_prepare.go)
+//	Decide    home         commits, aborts or starts another round (txn_decide.go)
+//	Finish    participant  turns the intents that were voted for into holders, and removes others (txn_finish.go)
+//	Finished  home         deletes the record, once all participants have acknowledged their Finish
+//
+// Prepare must be logged before the commit, or the participant's next leader could grant the lock to someone else. The
+// commit is in the home group, because the lease's expiry and the request's key are ordered there too. Committing in
+// one round, with the home's entry beside the Prepares, would make every reader of that entry recover the decision from
+// the participants, and those would have to remember refusals and releases.
+//
+// The client gets its response at the commit, before the participants know of it. A lock with an intent may thus be
+// held already. So it is granted to nobody else (R9), and a request that meets the intent makes its leader query the
+// home group first (R4). Only the home group decides, and a transaction of which it knows nothing is over (R12).
+//
+// # Rounds
+//
+// A transaction first tries all participants at once. If a lock is taken and the request may wait, it continues in
+// further rounds, whose Prepares wait in the ordinary queues. Their order prevents deadlocks between transactions (R17,
+// txn_round.go). Each round has a new number.
+//
+// Most multi-locks create their lease and find their locks free. Their Prepares precede the record, in an early round,
+// and the Acquire that carries the votes also commits (R44, txn_early.go). The client then waits for two entries
+// instead of three.
+//
+// # Late and repeated commands
+//
+// Every command may arrive late, and twice. The acquire that begins a transaction is recognized by its attempt. Decide
+// names a pending transaction, and numbers are never used again. A repeated Prepare finds its intents. Finish grants
+// only intents with a token that was voted for (R3), and Drop removes only the locks of an ended lease.
+//
+// The record is never changed in place.
 type transaction struct {
 	pendingAcquire
 	number uint64
