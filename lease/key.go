@@ -77,6 +77,17 @@ func (s *State) applyWithKey(key *leasepb.IdempotencyKey, op keyedOperation) *le
 	return result
 }
 
+// keyHashes returns the hashes by which the key and the body are recognized.
+func (s *State) keyHashes(home uint64, k *leasepb.IdempotencyKey) (hash, body KeyHash) {
+	hash, body = KeyHash(k.Hash), KeyHash(k.BodyHash)
+	// Hash and BodyHash cover the exact text of the request. A key that format 1 stored under them is still found by
+	// them, or a retry after the upgrade would be granted a second time.
+	if len(k.CanonicalHash) == 0 || s.keyRecord(home, hash) != nil || s.followsOldRule(oldSpelledKeys) {
+		return hash, body
+	}
+	return KeyHash(k.CanonicalHash), KeyHash(k.CanonicalBodyHash)
+}
+
 // isForSameRequest reports whether op, which would store retry, repeats the request of an Idempotency-Key.
 func (k *keyRecord) isForSameRequest(retry *keyRecord, op operation) bool {
 	if k.isNumbered() || (k.isSuperseding() && !isSuperseding(op)) {

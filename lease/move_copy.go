@@ -15,7 +15,7 @@ import (
 //
 //  1. The old group's leader sends the records in pages, and notes which ones change afterwards (move_stream.go).
 //  2. It sends those changes until few are left. Then the range is frozen.
-//  3. The last changes follow. Only then does the new group import the frozen range, which has the remaining records,
+//  3. The last changes follow. Only then does the new group import the frozen range, which has the leases and locks,
 //     and the keys of waiting requests.
 //
 // This file is the receiving side. A stream is all that one leader sends ahead for one move. It consists of pages, each

@@ -19,17 +19,6 @@ import (
 // voids the key, and the serving node sends the withdrawal to the home group as well. A grant from before format 6 has
 // no recipients, and stays.
 
-// keyHashes returns the hashes by which the key and the body are recognized.
-func (s *State) keyHashes(home uint64, k *leasepb.IdempotencyKey) (hash, body KeyHash) {
-	hash, body = KeyHash(k.Hash), KeyHash(k.BodyHash)
-	// Hash and BodyHash cover the exact text of the request. A key that format 1 stored under them is still found by
-	// them, or a retry after the upgrade would be granted a second time.
-	if len(k.CanonicalHash) == 0 || s.keyRecord(home, hash) != nil || s.followsOldRule(oldSpelledKeys) {
-		return hash, body
-	}
-	return KeyHash(k.CanonicalHash), KeyHash(k.CanonicalBodyHash)
-}
-
 // hasKeyAtHome reports whether an acquire from before RegistrationFormat has stored a key with the home of a lease.
 // Its retry must go there, or it would take effect a second time (R8).
 func (s *State) hasKeyAtHome(l *lease, key *leasepb.IdempotencyKey) bool {
