@@ -13,7 +13,7 @@ import (
 func measureRuns(ctx context.Context, h *harness, o options, m measurement, s measuredServer) []cost {
 	ctx, cancel := context.WithTimeout(ctx, 2*proc.Patience)
 	defer cancel()
-	s.prepareLeaders(ctx, h)
+	s.prepareLeaders(h)
 	namespaces := []string{namespaceName(0)}
 	if s.name == etcdName {
 		defer compactEtcd(ctx, h, s)

@@ -32,12 +32,12 @@ var costMeasurers = map[string]func(context.Context, *harness, options, measurem
 	restartWorkload: measureRestart,
 }
 
-// prepareLeaders spreads the leaders of lockd, or directs the clients to the leader of etcd.
-func (s *measuredServer) prepareLeaders(ctx context.Context, h *harness) {
+// prepareLeaders waits until lockd has placed its leaders, or directs the clients to the leader of etcd.
+func (s *measuredServer) prepareLeaders(h *harness) {
 	if s.name == etcdName {
 		s.addrs = etcdLeaderFirst(h, *s)
 	} else {
-		balanceLeaders(ctx, h, *s)
+		awaitLeaders(h, *s)
 	}
 }
 
@@ -63,7 +63,7 @@ func measureCurlCosts(ctx context.Context, h *harness, o options, m measurement,
 
 // measureCPUPerPair returns the microseconds that all nodes together spend on a pair.
 func measureCPUPerPair(ctx context.Context, h *harness, o options, m measurement, s measuredServer) float64 {
-	s.prepareLeaders(ctx, h)
+	s.prepareLeaders(h)
 	if s.name == etcdName {
 		defer compactEtcd(ctx, h, s)
 	}
@@ -78,6 +78,7 @@ const idleDurations = 5
 
 // measureIdleCosts observes a cluster that has never had a lock.
 func measureIdleCosts(ctx context.Context, h *harness, o options, m measurement, s measuredServer) []cost {
+	s.prepareLeaders(h)
 	config := o.loadConfig(m, s)
 	config.Duration *= idleDurations
 	report, err := load.MeasurePairs(ctx, config, nil)
@@ -96,14 +97,12 @@ const pairsBeforeRestart = 50_000
 
 // measureRestart stops a node with SIGTERM, and measures the time until it is ready again.
 func measureRestart(ctx context.Context, h *harness, o options, m measurement, s measuredServer) []cost {
-	if s.name == etcdName {
-		s.addrs = etcdLeaderFirst(h, s)
-	}
+	s.prepareLeaders(h)
 	runPairs(ctx, h, o, m, s)
 	var stop, start, awaitReady func()
 	var processID func() int
 	if s.cluster != nil {
-		n := s.cluster.Nodes[len(s.cluster.Nodes)-1]
+		n := nodesByLeaderships(h, s)[0] // a follower as in etcd, if the leaders are gathered
 		stop = func() {
 			n.Signal(syscall.SIGTERM)
 			n.AwaitExit(proc.Patience)

@@ -12,13 +12,8 @@ import (
 // measureFailover runs pairs, and kills or freezes the node that leads the most groups after a third of the measured
 // time. The node returns only when every worker has completed its last pair, so the longest pair is the gap.
 func measureFailover(ctx context.Context, h *harness, o options, m measurement, s measuredServer) []*load.Report {
-	counts := leaderCounts(dataGroups(h, s))
-	victim := s.cluster.Nodes[0]
-	for _, n := range s.cluster.Nodes {
-		if counts[n.Name] > counts[victim.Name] {
-			victim = n
-		}
-	}
+	nodes := nodesByLeaderships(h, s)
+	victim := nodes[len(nodes)-1]
 	disable, restore := victim.Kill, victim.Start
 	if m.workload == freezeWorkload {
 		disable, restore = func() { victim.Signal(syscall.SIGSTOP) }, victim.Resume

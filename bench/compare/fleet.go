@@ -29,7 +29,7 @@ func measureFleet(ctx context.Context, h *harness, o options, m measurement, s m
 			h.Fatalf("%v, %s: %v", m, s.name, err)
 		}
 	}
-	s.prepareLeaders(ctx, h)
+	s.prepareLeaders(h)
 	config := o.loadConfig(m, s)
 	config.Warmup, config.Duration = fleetRenewalInterval, fleetTTL
 	w := lockWorkload{locksPerPair: 1, ttl: fleetTTL}

@@ -12,18 +12,26 @@ import (
 )
 
 // The clients in this file stand for callers without a library. Each serves one worker and takes one lock at a time.
-// One that keeps its connection renews at the leader. One that reconnects is like a script, which knows no leader, so
-// it takes each lock at the next node.
+// One that keeps its connection moves to the leader, unless it stands for a caller behind a load balancer. One that
+// reconnects is like a script, which knows no leader, so it takes each lock at the next node.
 
 // restClient renews and releases a lock of lockd by sending its grant back.
 type restClient struct {
 	*httpConnection
-	server measuredServer
-	node   int // index of the node that gets the acquires
+	server        measuredServer
+	node          int // index of the node that gets the acquires
+	ignoresLeader bool
+	acquireBody   []byte
 }
 
-func newRESTClient(s measuredServer, w lockWorkload) *restClient {
-	c := &restClient{httpConnection: newHTTPConnection(s, w), server: s}
+func newRESTClient(s measuredServer, w lockWorkload, firstNode int) *restClient {
+	c := &restClient{
+		httpConnection: newHTTPConnection(s, w), server: s, node: firstNode, ignoresLeader: w.ignoresLeader,
+		acquireBody: []byte(`{"ttl":"10m"}`),
+	}
+	if w.isPlainREST {
+		c.sendsKeys, c.acquireBody = true, []byte(`{"ttl":"30s","wait":"50s","owner":"worker on host-17"}`)
+	}
 	if s.secret != "" {
 		c.authorization = "Bearer " + s.secret
 	}
@@ -36,13 +44,13 @@ func (c *restClient) lock(_ context.Context, names []string) (grant, error) {
 	node := c.server.addrs[c.node]
 	namespace, lock, _ := strings.Cut(names[0], "/")
 	path := "/v1/namespaces/" + namespace + "/locks/" + lock
-	response, header, err := c.post(node, path+"/acquire", []byte(`{"ttl":"10m"}`))
+	response, header, err := c.post(node, path+"/acquire", c.acquireBody)
 	if err != nil {
 		return grant{}, err
 	}
 	if c.reconnects {
 		c.node = (c.node + 1) % len(c.server.addrs)
-	} else if leader := header.Get("Lockd-Leader"); leader != "" {
+	} else if leader := header.Get("Lockd-Leader"); leader != "" && !c.ignoresLeader {
 		node = c.server.ca.url(leader)
 		if !slices.Contains(c.server.addrs, node) {
 			return grant{}, fmt.Errorf("the leader %s is not among the nodes %v", node, c.server.addrs)

@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"sync/atomic"
 	"testing"
 )
@@ -31,7 +32,7 @@ func TestOnlyCurlConnectsForEachRequest(t *testing.T) {
 	for name, want := range map[string]int32{curlWorkload: 2 * requestsOfCurl, "grant-keepalive": 1} {
 		s, connections := fixedServer(t, http.StatusOK, "{}")
 		w := lockWorkloads[name]
-		work := newPairRunner(w, []string{"a"}).pairFunc(0, newRESTClient(s, w).lock)
+		work := newPairRunner(w, []string{"a"}).pairFunc(0, newRESTClient(s, w, 0).lock)
 		for range 2 {
 			if err := work(t.Context()); err != nil {
 				t.Fatal(err)
@@ -39,6 +40,28 @@ func TestOnlyCurlConnectsForEachRequest(t *testing.T) {
 		}
 		if got := connections.Load(); got != want {
 			t.Errorf("%s: %d connections, want %d", name, got, want)
+		}
+	}
+}
+
+func TestOnlyRestFollowsTheLeader(t *testing.T) {
+	for name, want := range map[string]int32{"rest": 1, "restany": 0} {
+		s, connectionsOfLeader := fixedServer(t, http.StatusOK, "{}")
+		leader := strings.TrimPrefix(s.addrs[0], "http://")
+		follower := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Header.Get("Idempotency-Key") == "" {
+				t.Errorf("%s: %s has no key", name, r.URL)
+			}
+			w.Header().Set("Lockd-Leader", leader)
+		}))
+		t.Cleanup(follower.Close)
+		s.addrs = append(s.addrs, follower.URL)
+		c := newRESTClient(s, lockWorkloads[name], 1)
+		if err := lockAndRelease(t.Context(), c.lock, []string{"a/b"}, 0); err != nil {
+			t.Fatal(err)
+		}
+		if got := connectionsOfLeader.Load(); got != want {
+			t.Errorf("%s: %d connections to the leader, want %d", name, got, want)
 		}
 	}
 }

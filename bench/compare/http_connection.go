@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"crypto/rand"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ type httpConnection struct {
 	tlsConfig     *tls.Config // nil with --open
 	authorization string      // the value of the header, or ""
 	reconnects    bool        // each request gets a new connection
+	sendsKeys     bool        // each request gets a new Idempotency-Key
 
 	conn   net.Conn // nil while not connected
 	host   string
@@ -79,6 +81,9 @@ func (c *httpConnection) exchange(path string, body []byte) (http.Header, error)
 	fmt.Fprintf(&c.buffer, "POST %s HTTP/1.1\r\nHost: %s\r\n", path, c.host)
 	if c.authorization != "" {
 		fmt.Fprintf(&c.buffer, "Authorization: %s\r\n", c.authorization)
+	}
+	if c.sendsKeys {
+		fmt.Fprintf(&c.buffer, "Idempotency-Key: %s\r\n", rand.Text())
 	}
 	fmt.Fprintf(&c.buffer, "Content-Length: %d\r\n\r\n%s", len(body), body)
 	if _, err := c.buffer.WriteTo(c.conn); err != nil {

@@ -1,10 +1,6 @@
 package main
 
 import (
-	"context"
-	"fmt"
-	"maps"
-	"net/http"
 	"slices"
 	"time"
 
@@ -12,33 +8,55 @@ import (
 	"lockd/internal/testing/proc"
 )
 
+// A cluster places its own leaders, but only after a calm time, and so perhaps during a measurement. The benchmarks
+// wait for that. Moving the leaders here would measure a placement that no user gets.
+
+// leaderSettleTime is how long leaders must have stayed where they are, before the cluster counts as content with them.
+// The controller waits for 8 s (systemgroup.DefaultBalanceAfter), and then needs a few more.
+const leaderSettleTime = 12 * time.Second
+
+// leaderWatch notices when the leaders of a cluster have stopped moving.
+type leaderWatch struct {
+	leaders   []string // by group
+	changedAt time.Time
+}
+
+// isSettled records the current leaders, and reports whether they have been the same for leaderSettleTime.
+func (w *leaderWatch) isSettled(groups []api.Group, now time.Time) bool {
+	var leaders []string
+	for _, g := range groups {
+		leaders = append(leaders, g.Leader)
+	}
+	if slices.Contains(leaders, "") || !slices.Equal(leaders, w.leaders) {
+		w.leaders, w.changedAt = leaders, now
+	}
+	return now.Sub(w.changedAt) >= leaderSettleTime
+}
+
+// awaitLeaders returns when the cluster has placed its leaders.
+func awaitLeaders(h *harness, s measuredServer) {
+	for deadline := time.Now().Add(2 * proc.Patience); time.Now().Before(deadline); time.Sleep(250 * time.Millisecond) {
+		groups := allGroups(h, s)
+		// Gathered leaders have nowhere to go, unless the baseline is a release that spreads them.
+		isGathered := groups[0].Leader != "" && len(leaderCounts(groups)) == 1 && s.name == lockdName
+		if s.leaders.isSettled(groups, time.Now()) || isGathered {
+			return
+		}
+	}
+	h.Fatalf("%s: the leaders keep moving: %+v", s.name, allGroups(h, s))
+}
+
 // dataGroups returns the groups that hold locks, as the first node knows them.
 func dataGroups(h *harness, s measuredServer) []api.Group {
 	return slices.DeleteFunc(allGroups(h, s), func(g api.Group) bool { return g.ID == 0 })
 }
 
-// balanceLeaders spreads the leaders of the data groups evenly. The cluster does that too, but only after a quiet
-// time, and so perhaps during a measurement.
-func balanceLeaders(ctx context.Context, h *harness, s measuredServer) {
-	var failure proc.Response
-	for deadline := time.Now().Add(proc.Patience); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
-		groups := dataGroups(h, s)
-		if isBalanced(groups, len(s.addrs)) {
-			return
-		}
-		for i, leader := range evenLeaders(groups) {
-			if leader == groups[i].Leader {
-				continue
-			}
-			path := fmt.Sprintf("/v1/cluster/groups/%d/leader", groups[i].ID)
-			// A node that has just started refuses, so the next pass retries.
-			r := s.send(ctx, 0, http.MethodPost, path, map[string]string{"node": leader})
-			if r.StatusCode != http.StatusOK {
-				failure = r
-			}
-		}
-	}
-	h.Fatalf("%s: the leaders stay uneven: %+v; last failed transfer: %+v", s.name, dataGroups(h, s), failure)
+// nodesByLeaderships returns the nodes in ascending order of the data groups that they lead.
+func nodesByLeaderships(h *harness, s measuredServer) []*proc.Node {
+	counts := leaderCounts(dataGroups(h, s))
+	return slices.SortedFunc(slices.Values(s.cluster.Nodes), func(a, b *proc.Node) int {
+		return counts[a.Name] - counts[b.Name]
+	})
 }
 
 func leaderCounts(groups []api.Group) map[string]int {
@@ -47,46 +65,4 @@ func leaderCounts(groups []api.Group) map[string]int {
 		counts[g.Leader]++
 	}
 	return counts
-}
-
-// isBalanced reports whether each group has a leader, and no node leads two groups more than another.
-func isBalanced(groups []api.Group, nodes int) bool {
-	byNode := leaderCounts(groups)
-	counts := slices.Collect(maps.Values(byNode))
-	if len(counts) < nodes {
-		counts = append(counts, 0)
-	}
-	return byNode[""] == 0 && slices.Max(counts)-slices.Min(counts) <= 1
-}
-
-// evenLeaders chooses a leader among the replicas of each group. In each pass, every node gets one more group: a free
-// one, or one from a node that can get another in its place. A greedy choice could leave a node without any.
-func evenLeaders(groups []api.Group) []string {
-	leaders := make([]string, len(groups))
-	var take func(node string, tried map[int]bool) bool
-	take = func(node string, tried map[int]bool) bool {
-		for i, g := range groups {
-			if tried[i] || leaders[i] == node || !slices.Contains(g.Replicas, node) {
-				continue
-			}
-			tried[i] = true
-			if leaders[i] == "" || take(leaders[i], tried) {
-				leaders[i] = node
-				return true
-			}
-		}
-		return false
-	}
-	var nodes []string
-	for _, g := range groups {
-		nodes = append(nodes, g.Replicas...)
-	}
-	slices.Sort(nodes)
-	nodes = slices.Compact(nodes)
-	for range groups {
-		for _, node := range nodes {
-			take(node, map[int]bool{})
-		}
-	}
-	return leaders
 }

@@ -2,27 +2,30 @@ package main
 
 import (
 	"testing"
+	"time"
 
 	"lockd/api"
 )
 
-func TestEvenLeaders(t *testing.T) {
-	for name, replicas := range map[string][][]string{
-		"a greedy choice leaves c out": {{"a", "c"}, {"a", "b"}, {"b", "a"}},
-		"more groups than nodes":       {{"a", "b", "c"}, {"a", "b", "c"}, {"a", "b", "c"}, {"a", "b", "c"}},
+func TestLeadersSettleOnceTheyStopMoving(t *testing.T) {
+	var watch leaderWatch
+	now := time.Now()
+	for i, step := range []struct {
+		after     time.Duration
+		leaders   [2]string
+		isSettled bool
+	}{
+		{0, [2]string{"a", ""}, false},
+		{leaderSettleTime, [2]string{"a", ""}, false},
+		{leaderSettleTime, [2]string{"a", "b"}, false},
+		{leaderSettleTime - 1, [2]string{"a", "b"}, false},
+		{1, [2]string{"a", "b"}, true},
+		{time.Hour, [2]string{"b", "a"}, false},
 	} {
-		var groups []api.Group
-		for _, nodes := range replicas {
-			groups = append(groups, api.Group{Leader: "a", Replicas: nodes})
-		}
-		if isBalanced(groups, 3) {
-			t.Errorf("%s: one leader of all groups counts as balanced", name)
-		}
-		for i, leader := range evenLeaders(groups) {
-			groups[i].Leader = leader
-		}
-		if counts := leaderCounts(groups); !isBalanced(groups, 3) || len(counts) != 3 {
-			t.Errorf("%s: %+v", name, groups)
+		now = now.Add(step.after)
+		groups := []api.Group{{Leader: step.leaders[0]}, {Leader: step.leaders[1]}}
+		if got := watch.isSettled(groups, now); got != step.isSettled {
+			t.Errorf("step %d: settled is %v", i, got)
 		}
 	}
 }

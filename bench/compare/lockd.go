@@ -28,7 +28,7 @@ func startCluster(h *harness, o options, name, binary string, args ...string) me
 
 // startNodes creates a cluster and waits until it is ready. start starts one node, and returns its process id.
 func startNodes(h *harness, o options, cluster proc.Options, start func(*proc.Node) int) measuredServer {
-	s := measuredServer{ca: o.ca, cluster: proc.NewCluster(h, cluster)}
+	s := measuredServer{ca: o.ca, cluster: proc.NewCluster(h, cluster), leaders: &leaderWatch{}}
 	if s.ca != nil {
 		s.secureNodes(h)
 	}

@@ -118,7 +118,8 @@ func defaultMeasurements(minimalClient bool) []measurement {
 		}
 	}
 	return []measurement{
-		of("pair", 1), of("pair", 256), of("pair-separate", 256), of("python", 8),
+		of("pair", 1), of("pair", 256), of("pair-separate", 256),
+		of("rest", 256), of("restany", 256), of("python", 8),
 		of("hot", 256), of("hot-separate", 256), of("contend-separate", 16),
 		of("multi-same", 1), of("multi-same-separate", 64),
 		of("multi", 1), of("multi-separate", 64), of("transfer-separate", 64), of("hold-separate", 64),
@@ -144,7 +145,7 @@ func newMeasurement(workload string, clients int, minimalClient bool) measuremen
 	// The minimal client runs the workloads of lockd bench, of which only pair is the same as here.
 	if w, found := findLockWorkload(workload); found && !w.isLockdOnly && (!minimalClient || workload == "pair") {
 		m.servers = append(m.servers, etcdName)
-		if !w.isHandOff && !w.isPython && !w.isRenewal && !w.usesGateway && !w.isSlow() {
+		if w.runsOnRedis() {
 			m.servers = append(m.servers, redisName)
 		}
 	}
@@ -290,8 +291,8 @@ func checkReport(m measurement, r *load.Report) error {
 func (r *measurementResult) measureServer(
 	ctx context.Context, h *harness, o options, m measurement, s measuredServer,
 ) (reports []*load.Report) {
-	if s.cluster != nil && m.stage() != sizesStage { // a transfer would disturb the waiters
-		balanceLeaders(ctx, h, s)
+	if s.cluster != nil {
+		awaitLeaders(h, s)
 	}
 	if s.name == etcdName {
 		s.addrs = etcdLeaderFirst(h, s)

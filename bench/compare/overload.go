@@ -47,7 +47,7 @@ func measureOverload(ctx context.Context, h *harness, o options, m measurement, 
 	cgroup.Prefer(h, os.Getpid())
 	namespaces := []string{namespaceName(0)}
 	if s.cluster != nil {
-		balanceLeaders(ctx, h, s)
+		awaitLeaders(h, s)
 		namespaces = namespacesAcrossGroups(h, s, len(dataGroups(h, s)))
 	} else {
 		s.addrs = etcdLeaderFirst(h, s)

@@ -41,7 +41,9 @@ func (l limit) withStretch(stretch float64) limit {
 // performanceGoals apply to measurements through the Go client.
 var performanceGoals = []performanceGoal{
 	rateGoal("own locks, one shared client", "pair/256", etcdName, atLeast(4).withStretch(6)),
-	rateGoal("own locks, 256 separate clients", "pair-separate/256", etcdName, atLeast(1.8).withStretch(2.5)),
+	rateGoal("own locks, 256 separate clients", "pair-separate/256", etcdName, atLeast(2).withStretch(2.5)),
+	rateGoal("own locks, 256 plain REST clients at the leader", "rest/256", etcdName, atLeast(1.8)),
+	rateGoal("own locks, 256 plain REST clients at all nodes", "restany/256", etcdName, atLeast(1.5)),
 	rateGoal("own locks, one client", "pair/1", etcdName, atLeast(1.45)),
 	rateGoal("own locks, 8 Python processes", "python/8", etcdName, atLeast(1.15)),
 	{"own locks, 64 threads of one Java client, relative to 64 Go clients without batches",
@@ -51,8 +53,8 @@ var performanceGoals = []performanceGoal{
 	rateGoal("hand-offs among 16 clients", "contend-separate/16", etcdName, atLeast(3.5).withStretch(6)),
 	rateGoal("multi-locks in one namespace, one client", "multi-same/1", etcdName, atLeast(1.15)),
 	rateGoal("multi-locks in one namespace, 64 clients", "multi-same-separate/64", etcdName, atLeast(1.15)),
-	rateGoal("multi-locks over three groups, one client", "multi/1", etcdName, atLeast(.6).withStretch(.8)),
-	rateGoal("multi-locks over three groups, 64 clients", "multi-separate/64", etcdName, atLeast(.75).withStretch(1.2)),
+	rateGoal("multi-locks over three groups, one client", "multi/1", etcdName, atLeast(.9)),
+	rateGoal("multi-locks over three groups, 64 clients", "multi-separate/64", etcdName, atLeast(1.1).withStretch(1.2)),
 	rateGoal("own locks, one goroutine", "pair/1", baselineName, atLeast(1)),
 	rateGoal("own locks, one shared client", "pair/256", baselineName, atLeast(1)),
 	rateGoal("own locks, 256 separate clients", "pair-separate/256", baselineName, atLeast(1)),
@@ -68,9 +70,11 @@ var performanceGoals = []performanceGoal{
 
 // costGoals limit etcd's costs divided by lockd's. Each measurement has its limits in the order of its costs.
 var costGoals = map[string][]limit{
-	"fleet/2000": {atLeast(.6), atLeast(1.5)}, // CPU time, memory
-	"slow/500":   {atLeast(1.25)},
-	"run/40":     {atLeast(.55)},
+	"quiet/0":     {atLeast(1.4)},               // CPU time
+	"fleet/2000":  {atLeast(1.2), atLeast(1.5)}, // CPU time, memory
+	"restart/256": {atLeast(2.5)},               // time until it is ready
+	"slow/500":    {atLeast(1.25)},
+	"run/40":      {atLeast(.55)},
 }
 
 // longHolds is the measurement whose log entries per pair must meet longHoldEntriesLimit.

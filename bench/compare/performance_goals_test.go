@@ -113,7 +113,7 @@ func TestCostGoalsAreLeadsOverEtcd(t *testing.T) {
 		t.Errorf("without etcd: %q", got)
 	}
 	r.costs[etcdName] = [][]cost{{{"CPU", "ms", 100}, {"memory", "MB", 200}}}
-	want := "| CPU, etcd relative to lockd | 0.25 | at least 0.60 | missed | | |\n" +
+	want := "| CPU, etcd relative to lockd | 0.25 | at least 1.20 | missed | | |\n" +
 		"| memory, etcd relative to lockd | 2.00 | at least 1.50 | met | | |\n"
 	if got := r.costGoalRows(m); got != want {
 		t.Errorf("got %q, want %q", got, want)
@@ -149,7 +149,7 @@ func TestGoalsOfTheGoClient(t *testing.T) {
 	for _, want := range []string{
 		"shared client, relative to etcd | 4.50 | at least 4.00 | met | at least 6.00 | missed |",
 		"shared client, relative to baseline | 9.00 | at least 1.00 | met | | |",
-		"one client, relative to etcd | 0.50 | at least 0.60 | missed |",
+		"one client, relative to etcd | 0.50 | at least 0.90 | missed |",
 		"held for 0.5 s | 15.20 | at most 12.10 | missed |",
 		"held lock | 0.90 | at most 1.40 | met | at most 0.70 | missed |",
 		"relative to 3 | 2.90 | at least 2.40 | met | at least 2.80 | met |",

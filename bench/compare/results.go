@@ -56,6 +56,8 @@ var descriptions = map[string]string{
 	"pair/1":                 "one client, own locks",
 	"pair/256":               "256 goroutines of one client, own locks",
 	"pair-separate/256":      "256 clients, own locks",
+	"rest/256":               "256 plain REST clients at the leader, own locks",
+	"restany/256":            "the same, spread over all nodes",
 	"python/8":               "8 Python processes, own locks",
 	"hot/256":                "256 goroutines of one client, 1,000 common locks",
 	"hot-separate/256":       "256 clients, 1,000 common locks",

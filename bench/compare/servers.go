@@ -19,6 +19,7 @@ type measuredServer struct {
 	addrs      []string // URLs, except for Redis
 	processIDs []int
 	cluster    *proc.Cluster        // nil for other services than lockd
+	leaders    *leaderWatch         // of cluster
 	etcdNodes  map[string]*etcdNode // by address
 	isProfiled bool                 // the nodes are from buildWithProfiler
 	java       *javaProcess         // a client of this cluster, if a measurement needs it

@@ -113,8 +113,8 @@ func (r *workerRound) newClient(ctx context.Context) (serviceClient, error) {
 		return newEtcdClient(s, r.runner.lockWorkload)
 	case s.name == redisName:
 		return newRedisClient(s)
-	case r.runner.isRenewal, r.runner.isLikeCurl:
-		return newRESTClient(s, r.runner.lockWorkload), nil
+	case r.runner.isRenewal, r.runner.isLikeCurl, r.runner.isPlainREST:
+		return newRESTClient(s, r.runner.lockWorkload, len(r.clients)%len(s.addrs)), nil
 	default:
 		return newWorkloadClient(s, r.runner.lockWorkload), nil
 	}

@@ -42,6 +42,11 @@ type lockWorkload struct {
 	usesGateway bool
 	// isLikeCurl adds one renewal to each pair, and opens a new connection for each request.
 	isLikeCurl bool
+	// isPlainREST replaces lockd's Go client with the minimal HTTP client, whose requests have a wait and an
+	// idempotency key, as the manual's do. It excludes Redis.
+	isPlainREST bool
+	// ignoresLeader keeps each such worker at one node, as a load balancer does.
+	ignoresLeader bool
 	// isRecorded adds an exit status to lockd's releases, so that each pair becomes an entry in the history.
 	isRecorded bool
 	// isOrdinary keeps the Go clients from using batches, which they do even for a lone call.
@@ -73,6 +78,8 @@ var lockWorkloads = map[string]lockWorkload{
 	"multi-same":      {locksPerPair: 3, isOneNamespace: true},
 	"grant-keepalive": {locksPerPair: 1, isSeparate: true, isRenewal: true},
 	"json-keepalive":  {locksPerPair: 1, isSeparate: true, isRenewal: true, usesGateway: true},
+	"rest":            {locksPerPair: 1, isSeparate: true, isPlainREST: true},
+	"restany":         {locksPerPair: 1, isSeparate: true, isPlainREST: true, ignoresLeader: true},
 	"recorded":        {locksPerPair: 1, isRecorded: true},
 	ordinaryWorkload:  {locksPerPair: 1, isSeparate: true, isOrdinary: true},
 	curlWorkload:      {locksPerPair: 1, isSeparate: true, isLikeCurl: true, usesGateway: true},
@@ -94,6 +101,10 @@ func findLockWorkload(name string) (w lockWorkload, found bool) {
 }
 
 func (w lockWorkload) collides() bool { return w.commonLocks > 0 }
+
+func (w lockWorkload) runsOnRedis() bool {
+	return !w.isHandOff && !w.isPython && !w.isRenewal && !w.usesGateway && !w.isPlainREST && !w.isSlow()
+}
 
 // isSlow reports whether the holds are so long that a separate client of lockd opens no stream.
 func (w lockWorkload) isSlow() bool { return w.holdTime > time.Second }
