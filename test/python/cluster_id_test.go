@@ -31,6 +31,7 @@ client = lockd.Client([theirs, ours])
 nodes = client._nodes
 with client.lock("id/skip", wait=0) as l:
     say(held(ours, "id/skip"), held(theirs, "id/skip"))
+    l._grant._valid_until -= 2  # a renewal's promise is rounded down by up to a second
     client._nodes, first_end, l._grant._renew_at = nodes, l._grant._valid_until, 0
     while l._grant._valid_until == first_end and not l.wait_lost(0.01):
         pass

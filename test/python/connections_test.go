@@ -38,6 +38,7 @@ lockd._HEDGE_DELAY = 0.5
 def renew():
     grant = locks[0]._grant
     with client._changed:
+        grant._valid_until -= 2  # a renewal's promise is rounded down by up to a second
         end, grant._renew_at = grant._valid_until, 0
     until(lambda: grant._valid_until > end)
 lockd._random.uniform = lambda low, high: low  # the pause before a retry

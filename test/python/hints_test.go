@@ -66,6 +66,7 @@ for namespace in "abca":
 		}, "cycle()\ncycle()", []string{learned, learned}},
 		{"keepalives do not follow them", healthy, `
 with client.lock("a/lock") as l:
+    l._grant._valid_until -= 2  # a renewal's promise is rounded down by up to a second
     end, l._grant._renew_at = l._grant._valid_until, 0
     client._current_engine().renewer.step_by(0)
     while l._grant._valid_until == end:

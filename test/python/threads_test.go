@@ -23,6 +23,8 @@ def on_lost(lock):
     raise SystemExit
 grants = [client.lock(name, on_lost=on_lost)._grant for name in ("threads/a", "threads/b")]
 refuse_threads()
+for grant in grants:
+    grant._valid_until -= 2  # a renewal's promise is rounded down by up to a second
 ends = {grant: grant._valid_until for grant in grants}
 grants[0]._renew_at = 0
 until(lambda: all(grant._valid_until > end for grant, end in ends.items()))
