@@ -23,8 +23,9 @@ import (
 
 const containerBytes = 256 << 20
 
-// More clients wait than three small nodes have memory for. In the soak, their groups are full too. A holder still
-// renews and releases its lock, each time on a new connection, and other locks are granted.
+// More clients wait than three small nodes have memory for. In the soak, they meet gathered leaders, and their groups
+// are full too. A holder still renews and releases its lock, each time on a new connection, and other locks are
+// granted.
 func TestCrowdInSmallContainers(t *testing.T) {
 	nodes := startSmallNodes(t)
 	if got := metricOf(t, nodes[0], "lockd_node_budget_bytes"); got != containerBytes*7/16 {
@@ -39,6 +40,9 @@ func TestCrowdInSmallContainers(t *testing.T) {
 	held := proc.PostJSON(url, bystander+"/acquire", map[string]any{"ttl": "1h"}).RequireStatus(t, 200)
 	lease := held.StringField("lease")
 
+	if soak.Enabled() {
+		proc.Eventually(t, patience, "the leaders gather", func() bool { return countLeadingNodes(url) == 1 })
+	}
 	waiters := soak.Size(4000, 9000)
 	refusals := startCrowd(t, nodes, waiters)
 	var slowest time.Duration
@@ -63,6 +67,7 @@ func TestCrowdInSmallContainers(t *testing.T) {
 	}
 	renewUntil(waiters / 2)
 	if soak.Enabled() {
+		proc.Eventually(t, patience, "the leaders spread", func() bool { return countLeadingNodes(url) == len(nodes) })
 		fillGroupOf(t, nodes[0], "jobs")
 		renewUntil(5 * waiters)
 	}
@@ -113,6 +118,20 @@ func startSmallNodes(t *testing.T) (addrs []string) {
 		})
 	}
 	return addrs
+}
+
+// countLeadingNodes returns the number of nodes that lead groups, or 0 while that is unknown.
+func countLeadingNodes(url string) int {
+	groups, _ := proc.GetJSON(url, "/v1/cluster").Body["groups"].([]any) // nil if the request has failed
+	leaders := make(map[string]bool)
+	for _, group := range groups {
+		leader, _ := group.(map[string]any)["leader"].(string)
+		if leader == "" {
+			return 0
+		}
+		leaders[leader] = true
+	}
+	return len(leaders)
 }
 
 // startCrowd lets clients wait for jobs/hot and retry until the test ends. It returns the count of their 503s and 429s.
