@@ -34,7 +34,7 @@ func clusterCommand() *cobra.Command {
 		cobra.ExactArgs(1), c.removeNode)
 	remove.Flags().BoolVar(&c.force, "force", false,
 		"remove the node even if too few nodes remain for a group's replicas, or a group would lose its quorum")
-	drain := c.change("drain NODE", "move all replicas off a node, but keep it in the cluster",
+	drain := c.change("drain NODE", "move all Raft leaders and replicas off a node, but keep it in the cluster",
 		cobra.ExactArgs(1), c.drainNode)
 	drain.Flags().BoolVar(&c.undo, "undo", false, "cancel an earlier drain, so that the node gets replicas again")
 	reset := c.verb("reset GROUP", "replace a data group that has permanently lost its majority with an empty one",
@@ -66,7 +66,8 @@ func clusterCommand() *cobra.Command {
 			cobra.ExactArgs(2), c.setWeight),
 		c.change("replicas NUMBER", "set the number of replicas per group", cobra.ExactArgs(1), c.setReplicas),
 		groups,
-		c.verb("leader GROUP NODE", "make a node the Raft leader of a group; the system group is 0",
+		c.verb("leader GROUP NODE",
+			"make a node a group's Raft leader, which may move on after two minutes; the system group is 0",
 			cobra.ExactArgs(2), c.withGroup(c.transferLeadership)),
 		c.verb("moves", "list the namespace moves in progress", cli.NoArgs, c.showMoves),
 		c.verb("backup FILE", "save all locks and leases to an archive for lockd restore; give - for standard output",
