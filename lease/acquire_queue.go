@@ -81,7 +81,7 @@ func (as trackedAttempts) attemptMessages() []*leasepb.Attempt {
 	})
 }
 
-// distinctKeys returns the idempotency keys of the attempts, each once.
+// distinctKeys returns the keys of the attempts, of both kinds (see keyRecord), each once.
 func (as trackedAttempts) distinctKeys(of ID) []keyRef {
 	var keys []keyRef
 	for _, attempt := range as {
@@ -138,8 +138,8 @@ func (requested requestedLock) message() *leasepb.LockRequest {
 	}
 }
 
-// asksForSame reports whether two requests want the same lock in the same mode.
-// needsGrant, resizes and anyLimit may differ.
+// asksForSame reports whether two requests want the same lock in the same way. Only needsGrant, resizes and anyLimit
+// may differ.
 func (requested requestedLock) asksForSame(o requestedLock) bool {
 	requested.needsGrant, requested.resizes, requested.anyLimit = o.needsGrant, o.resizes, o.anyLimit
 	return requested == o
@@ -203,6 +203,9 @@ func (p *pendingAcquire) waitTimerFor(anchor lockName, attempt *trackedAttempt) 
 // hold yet. Arrival numbers are counted over the whole group, so all queues agree about the order of two requests. The
 // oldest request is behind no other in any queue, and the queues alone cannot cause a deadlock.
 //
+// The number is usually new. But a request can take over that of a request which it supersedes (R33), or that of its
+// caller's previous wait (R43). A move gives the requests new numbers, in the same order.
+//
 // # Life of a request
 //
 //  1. enqueueRequest stores the request, and returns a timer for its attempt to the leader.
@@ -216,8 +219,11 @@ func (p *pendingAcquire) waitTimerFor(anchor lockName, attempt *trackedAttempt) 
 //
 // An attempt whose wait has run out, or whose client has gone, is removed by a Cancel entry (acquire_cancel.go). The
 // grant may reach the log first, so the client learns the outcome only from the log (R13). The request ends with its
-// last attempt. It also ends with its lease, or if the lease releases a lock that the request includes
-// (holdDependency).
+// last attempt. cancelRequest also ends it, with all its attempts, if:
+//
+//   - its lease ends, or releases a lock that the request includes (see holdDependency);
+//   - a newer request supersedes it, or a resize leaves a semaphore fewer permits than it wants;
+//   - a move separates it from the home of its lease, and it cannot wait apart from that (move_split.go).
 //
 // A transaction waits in the same queues. Its request is a Prepare, which has no timer, and whose grant only reserves
 // the locks (see transaction).
@@ -302,7 +308,8 @@ func (s *State) queuedRequestsOf(l *lease, namespace string) iter.Seq[*queuedReq
 	}
 }
 
-// enqueueRequest adds a new request to the queues of its locks, and starts the timer of its only attempt.
+// enqueueRequest adds a new request to the queues of its locks. Unless it is a Prepare, it starts the timer of its only
+// attempt.
 func (s *State) enqueueRequest(l *lease, r *queuedRequest) {
 	for i := range r.requestedLocks {
 		requested := &r.requestedLocks[i]
@@ -524,8 +531,7 @@ func (s *State) cancelRequest(l *lease, r *queuedRequest, reason string, code le
 	}
 }
 
-// endRequest is cancelRequest for a lease that does not end, unless the request was the last use
-// of a one-shot lease.
+// endRequest cancels a request, and removes its lease if that is a one-shot lease without another use.
 func (s *State) endRequest(r *queuedRequest, reason string, code leasepb.Code) {
 	l := s.mustMutableLease(r.lease)
 	s.cancelRequest(l, r, reason, code)

@@ -28,14 +28,18 @@ import (
 //
 // A refusal is final only if no copy of the batch can still succeed. So if the serving node refuses an operation, that
 // refusal is part of the entry and is recorded, because another node may accept a copy. WRONG_GROUP is never recorded,
-// and is checked before the replay, because only the owner of a namespace knows whether a grant has ended. Each send
-// has new lease ids, so no lease returns after its end.
+// and is checked before the replay, because only the owner of a namespace knows whether a grant has ended.
 //
-// A lane's record expires as a key does (key_retention.go), and the records have a budget of their own.
+// Each acquire creates a lease. The serving node chooses new ids for these whenever it sends the command, so that a
+// retry cannot create a lease again that has ended.
+//
+// A lane's record expires as a key does (key_retention.go). The records have a budget of their own, and an operation
+// that does not fit into it is refused as UNAVAILABLE, which is not final.
 //
 // # What a batch cannot do
 //
-// An operation never waits. It is refused as NOT_BATCHABLE, changes nothing, and needs a command of its own if:
+// An acquire cannot have a minimum hold (R52), and no operation waits. An operation is refused as NOT_BATCHABLE,
+// changes nothing, and needs a command of its own if:
 //
 //   - earlier operations have reached the entry's bound on work;
 //   - it would have to wait for an intent, or for the barrier of a forced release;

@@ -51,23 +51,25 @@ const (
 //  1. The first copy of a request finds no record, and is applied (applyAndRemember).
 //  2. While the request waits, its record is pending. A retry joins the wait, even if the lease holds the locks by now.
 //  3. After a success, a retry gets the first result, for as long as replayRule allows. An acquire is replayed only
-//     while the granted locks are still held, because its client would start to work.
+//     while the granted locks are still held, or its client would start to work without them.
 //  4. The record expires after KeyRetention at the earliest, by a clock in the replicated state (R37,
 //     key_retention.go). The record of a numbered request is deleted sooner, when the node's next command reports that
 //     the response has arrived.
 //
 // A refusal usually leaves no record, and neither does a grant that is taken back (R13), so that a retry begins anew. A
 // record does stay if a copy of the request could still do harm: if the node has sent it more than once or has
-// cancelled it (R27), if the client has withdrawn the key (R30), or if a retry could supersede a newer request (R33).
+// cancelled it (R27), if the client has withdrawn the key or an operator has ended the wait (R30), or if a retry could
+// supersede a newer request (R33).
 //
 // Retries, late copies, cancellations and withdrawals can reach the log in any order. The table keyRules in
 // key_states.go has the action for each of them in each state of the record.
 //
 // # Limits
 //
-// No record is forgotten to make room. A group that is full of keys refuses new acquires and leases, but still lets
-// holders release (limit_keys.go). A release of several locks stores a record in each of its namespaces, unless it
-// names all its tokens (release_steps.go). The operations of a batch have no keys (see batch).
+// No record is forgotten to make room. A group that is full of keys refuses new acquires and leases, except in
+// namespaces with few keys, but still lets holders release (limit_keys.go). A release of several locks with an
+// Idempotency-Key stores a record at the lease's home and in each of its namespaces in other groups, unless it names
+// all its tokens (release_steps.go). The operations of a batch have no keys (see batch).
 type keyRecord struct {
 	hash       KeyHash
 	bodyHash   KeyHash

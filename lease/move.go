@@ -48,8 +48,8 @@ const MaxChunkBytes = 256 << 10
 //	Thaw      old    frozen → active
 //	Discard   new    staged → absent
 //
-// Clients of the ranges wait from the Freeze until the Activate or Thaw. To keep that short, a move with many records
-// of retries copies those before the Freeze (move_copy.go).
+// Clients of the ranges wait from the Freeze until the Activate or Thaw. To keep that short, a move copies the keys and
+// lanes (see keyRecord and batch) before the Freeze if there are many of them (move_copy.go).
 //
 // # Late and repeated steps
 //

@@ -101,8 +101,9 @@ func (cmd copyRecords) apply(s *State) *leasepb.Result {
 	return &leasepb.Result{}
 }
 
-// addPage stores the keys and lanes of a complete page. deleted names keys of which the group must keep no copy,
-// because the old group has deleted them or their request is waiting. addPage changes nothing if it returns an error.
+// addPage stores the keys and lanes of a complete page. It removes its copies of the keys in deleted: the old group has
+// deleted those, or their request is waiting and moves with the frozen range. If it returns an error, it has changed
+// nothing.
 func (s *State) addPage(m rangeMove, encoded []byte, deleted []*leasepb.RememberedKeyRef) error {
 	page, err := DecodeSnapshot(bytes.NewReader(encoded))
 	if err != nil {

@@ -64,20 +64,24 @@ func (t TransactionID) Compare(o TransactionID) int {
 //	Finish    participant  turns the intents that were voted for into holders, and removes others (txn_finish.go)
 //	Finished  home         deletes the record, once all participants have acknowledged their Finish
 //
+// Locks in the home group need fewer entries: the Acquire reserves them if all are free, and the commit grants them.
+// Only a commit keeps the record until Finished. An abort deletes it immediately.
+//
 // Prepare must be logged before the commit, or the participant's next leader could grant the lock to someone else. The
-// commit is in the home group, because the lease's expiry and the request's key are ordered there too. Committing in
-// one round, with the home's entry beside the Prepares, would make every reader of that entry recover the decision from
-// the participants, and those would have to remember refusals and releases.
+// commit is in the home group, because the lease's expiry and the request's key are ordered there too. It follows the
+// votes. If it were logged in parallel with the Prepares, every reader of that entry would have to recover the decision
+// from the participants, and those would have to remember refusals and releases.
 //
 // The client gets its response at the commit, before the participants know of it. A lock with an intent may thus be
 // held already. So it is granted to nobody else (R9), and a request that meets the intent makes its leader query the
-// home group first (R4). Only the home group decides, and a transaction of which it knows nothing is over (R12).
+// home group first (R4). Only the home group decides. A transaction that has no record there is over (R12), unless the
+// home's leader is still running it as an early round (see below).
 //
 // # Rounds
 //
-// A transaction first tries all participants at once. If a lock is taken and the request may wait, it continues in
-// further rounds, whose Prepares wait in the ordinary queues. Their order prevents deadlocks between transactions (R17,
-// txn_round.go). Each round has a new number.
+// A transaction first tries all participants in parallel, unless a lock in the home group is already taken. If a lock
+// is taken and the request may wait, it uses rounds whose Prepares wait in the ordinary queues, in one namespace after
+// the other. That order prevents deadlocks between transactions (R17, txn_round.go). Each round has a new number.
 //
 // Most multi-locks create their lease and find their locks free. Their Prepares precede the record, in an early round,
 // and the Acquire that carries the votes also commits (R44, txn_early.go). The client then waits for two entries
@@ -87,7 +91,8 @@ func (t TransactionID) Compare(o TransactionID) int {
 //
 // Every command may arrive late, and twice. The acquire that begins a transaction is recognized by its attempt. Decide
 // names a pending transaction, and numbers are never used again. A repeated Prepare finds its intents. Finish grants
-// only intents with a token that was voted for (R3), and Drop removes only the locks of an ended lease.
+// only intents with a token that was voted for (R3). The end of the lease sends a Drop to each participant
+// (dropRemoteLease), and a late one is harmless, because lease ids are never used again either.
 //
 // The record is never changed in place.
 type transaction struct {
