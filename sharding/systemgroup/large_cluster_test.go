@@ -198,7 +198,7 @@ func TestChangesCompleteOnASlowNetwork(t *testing.T) {
 
 func TestDrainSaysWhatCouldNotMove(t *testing.T) {
 	for want, nodes := range map[string][]string{
-		"4 of its data groups could not move, because no other node can take them": {"n1", "n2", "n3"},
+		"it keeps its replicas in 4 of the data groups, because no other node can take them": {"n1", "n2", "n3"},
 		"": {"n1", "n2", "n3", "n4"},
 	} {
 		change := newRealm(t, 4, nodes...).ask(&shardpb.Change{Kind: shardpb.ChangeKind_CHANGE_DRAIN_NODE, Name: "n1"})

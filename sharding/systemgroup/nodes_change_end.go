@@ -76,13 +76,14 @@ func (ctl *clusterController) describeTolerance() string {
 	return ring.DescribeToleratedFailures(tolerated) + " now"
 }
 
-// describeDrain says what a drained node still has, or returns "".
+// describeDrain says what a drained node still has, or returns "". With three nodes, every drain keeps the replicas, so
+// the text must not read like a failure.
 func (ctl *clusterController) describeDrain(n *shardpb.Node) string {
 	kept := ctl.system.countDataReplicas(n.Id)
 	if kept == 0 {
 		return ""
 	}
-	detail := fmt.Sprintf("%d of its data groups could not move, because no other node can take them", kept)
+	detail := fmt.Sprintf("it keeps its replicas in %d of the data groups, because no other node can take them", kept)
 	if led := count(ctl.replicaPlan.jobs, func(j *replicaJob) bool { return j.members.GetLeader() == n.Id }); led > 0 {
 		detail += fmt.Sprintf(", and it still leads %d of those groups", led)
 	}
