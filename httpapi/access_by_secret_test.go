@@ -68,6 +68,9 @@ func newSecretFixture(t *testing.T) *secretFixture {
 	f := &secretFixture{svc: &makersService{fakeService: new(fakeService)}, issuer: testissuer.New(t)}
 	f.svc.policy = f.policy()
 	f.node, f.expired = start(t, f.svc), bearer(f.issuer.JWT("job", -time.Hour))
+	// The routes that a secret opens do not wait for the issuer's keys, and an expired JWT names its caller only once
+	// the node has them. This request waits for them.
+	f.ask("GET", "/v1/whoami", "", bearer(f.issuer.Sign(nil))...).wantStatus(http.StatusOK)
 	return f
 }
 
@@ -299,8 +302,6 @@ func TestR42RetryAwaitsTheKeyOfItsJWT(t *testing.T) {
 // The node still knows the maker of the first lease, and the expired JWT names that of the second.
 func TestR42WithdrawalOfANewKeyNeedsALivingLease(t *testing.T) {
 	f := newSecretFixture(t)
-	// An expired JWT names its caller only once the node has the issuer's keys, for which this request waits.
-	f.ask("GET", "/v1/whoami", "", bearer(f.issuer.Sign(nil))...).wantStatus(http.StatusOK)
 	var isKeyKnown atomic.Bool
 	var executed atomic.Int64
 	f.svc.do = func(ctx context.Context, _ *leasepb.Command) (*leasepb.Result, error) {
