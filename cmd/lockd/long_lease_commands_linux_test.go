@@ -87,7 +87,7 @@ func TestCommandsWithFencedLongLeases(t *testing.T) {
 		leases[lock] = strings.TrimSpace(mustRun(t, "acquire", "--ttl=14d", "--addr", node.url, lock))
 	}
 	node.stop()
-	mustRun(t, "restore", "--from-data-dir", old, "--data-dir", restored, "--fence-leases", "--closed-for=1s")
+	mustRun(t, "restore", "--from-data-dir", old, "--data-dir", restored, "--closed-for=1s")
 	node = start(t, io.Discard, "--data-dir", restored)
 	defer node.stop()
 	proc.Eventually(t, time.Minute, "the end of the time without grants", func() bool {

@@ -33,8 +33,7 @@ type restoreOptions struct {
 	backupPath string
 	dataDirs   []string
 	sharding.RestoreOptions
-	closedFor   time.Duration // becomes GrantPause if the flag is given
-	fenceLeases bool
+	closedFor time.Duration // becomes GrantPause if the flag is given
 	// hasGroups and hasReplicas report whether a flag, a variable or the file has set them.
 	hasGroups, hasReplicas bool
 	wantsSecured           bool // the command line has --secure
@@ -65,8 +64,6 @@ func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 	f.BoolVar(&r.KeepLeases, "keep-leases", false,
 		"let old clients keep renewing their leases. If the data lacks their latest locks, they do not notice, "+
 			"and those locks can get a second holder")
-	f.BoolVar(&r.fenceLeases, "fence-leases", true,
-		"the restored leases can neither renew nor acquire, so that their clients stop; false means --keep-leases")
 	bindGraceFlag(f, &r.LeaseKeyGrace)
 	f.Func(lastTokenFlag,
 		"highest fencing `token` that any client has seen; needed only if the clock is wrong, or was wrong when "+
@@ -81,7 +78,7 @@ func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 		if err := r.config.load(line.Flags, os.Environ()); err != nil {
 			return err
 		}
-		if err := cmp.Or(r.takeOperand(line), r.checkSource(), r.chooseProtection(line.Flags)); err != nil {
+		if err := cmp.Or(r.takeOperand(line), r.checkSource(), r.choosePause(line.Flags)); err != nil {
 			return cli.UsageError{Err: err}
 		}
 		warnOfOtherSettings(line, restoreSettings)
@@ -103,12 +100,8 @@ func (r *restoreOptions) takeOperand(line *cli.Call) error {
 	return err
 }
 
-// chooseProtection sets the pause and the treatment of the leases from their flags.
-func (r *restoreOptions) chooseProtection(flags *pflag.FlagSet) error {
-	if r.KeepLeases && r.fenceLeases && flags.Changed("fence-leases") {
-		return errors.New("--fence-leases and --keep-leases exclude each other")
-	}
-	r.KeepLeases = r.KeepLeases || !r.fenceLeases
+// choosePause sets the pause from --closed-for.
+func (r *restoreOptions) choosePause(flags *pflag.FlagSet) error {
 	if !flags.Changed("closed-for") {
 		return nil
 	}

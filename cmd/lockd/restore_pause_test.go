@@ -142,7 +142,7 @@ func TestRestoreChoosesThePauseAndWarnsIfItMayBeTooShort(t *testing.T) {
 		{"minority", "4h", "first 4h0m0s", texts{unknown}},
 		{"minority", "24h", "first 24h0m0s", nil},
 	} {
-		for _, leases := range []string{"", "--keep-leases", "--fence-leases"} {
+		for _, leases := range []string{"", "--keep-leases"} {
 			t.Run(c.source+","+c.closedFor+","+leases, func(t *testing.T) {
 				args := append([]string{"restore", "--data-dir", t.TempDir()}, sources[c.source]...)
 				args = append(args, strings.Fields(leases)...)

@@ -119,7 +119,7 @@ func TestRestoreFencesLeases(t *testing.T) {
 		isFenced   bool
 	}{
 		{"open", "old", []string{"--closed-for=0"}, true},
-		{"unfenced", "old", []string{"--closed-for=0", "--fence-leases=false"}, false},
+		{"unfenced", "old", []string{"--closed-for=0", "--keep-leases"}, false},
 		{"kept", "old", []string{"--closed-for=1s", "--keep-leases"}, false},
 		{"closed", "old", []string{"--closed-for=1s"}, true},
 		{"again", "closed", []string{"--closed-for=0", "--keep-leases"}, true},
@@ -146,9 +146,8 @@ func TestRestoreFencesTheLeasesOfCopies(t *testing.T) {
 	path := func(name string) string { return filepath.Join(dir, name) }
 	node := start(t, io.Discard, "--data-dir", path("old"))
 	_, grant := node.acquire(t, `{"ttl":"5m"}`)
-	mustRun(t, "cluster", "backup", path("old.zip"), "--addr", node.url)
 	node.stop()
-	fromCopy, fromBackup := "--from-data-dir="+path("old"), "--from="+path("old.zip")
+	fromCopy := "--from-data-dir=" + path("old")
 
 	requireTexts(t, mustRun(t, "restore", fromCopy, "--data-dir", path("kept"), "--keep-leases"),
 		"restore again without --keep-leases")
@@ -157,14 +156,6 @@ func TestRestoreFencesTheLeasesOfCopies(t *testing.T) {
 	node = start(t, io.Discard, "--data-dir", path("fenced"))
 	checkRestoredLease(t, node, grant["lease"].(string), true)
 	node.stop()
-
-	for _, flags := range [][]string{{fromCopy, "--keep-leases"}, {fromBackup, "--keep-leases"}} {
-		args := []string{"restore", "--fence-leases", "--data-dir", path("refused")}
-		status, _, stderr := lockd(t, append(args, flags...)...)
-		if status != cli.ExitUsage || !strings.Contains(stderr, "--fence-leases") {
-			t.Errorf("%v: %d, %s", flags, status, stderr)
-		}
-	}
 }
 
 // checkRestoredLease uses a restored lease that holds jobs/nightly in all ways that prove it alive.
