@@ -31,7 +31,7 @@ func (l *lockCase) judgeLastRun(ctx context.Context) api.JobVerdict {
 	v := l.judgeHold(last)
 	if age := now().Sub(last.EndedAt.Time); v.Harmless && l.query.isScheduled() && age > standsFor(l.query.Hold) {
 		return l.verdictf(api.VerdictOutdated, "%s, which was %s ago and so does not stand for this run; %s",
-			describeHold(last), formatSpan(age), l.describeOpening())
+			describeHold(last), longlease.FormatSpan(age), l.describeOpening())
 	}
 	return v
 }
@@ -75,7 +75,7 @@ func describeHold(h *api.Hold) string {
 		remark = ", and did not run the job"
 	}
 	return fmt.Sprintf("%s %s %s for %s (%s)%s", quoteOwner(h.Owner), verb,
-		h.AcquiredAt.UTC().Format(time.DateTime+" MST"), formatSpan(h.Duration()), h.DescribeEnd(), remark)
+		h.AcquiredAt.UTC().Format(time.DateTime+" MST"), longlease.FormatSpan(h.Duration()), h.DescribeEnd(), remark)
 }
 
 func (l *lockCase) describeOpening() string {
@@ -87,11 +87,4 @@ func (l *lockCase) describeOpening() string {
 	default:
 		return l.fullName() + " is not free"
 	}
-}
-
-func formatSpan(d time.Duration) string {
-	if d < time.Second {
-		return d.Round(time.Millisecond).String()
-	}
-	return longlease.FormatSpan(d)
 }

@@ -133,7 +133,7 @@ func (l *lockCase) judgeRun(h *leasepb.Holder) api.JobVerdict {
 	if isSilent(h) {
 		return l.verdictf(api.VerdictSilent, "%s is held by %s, which has been silent for %s, with a TTL of %s: "+
 			"it is dead or cut off, and may still be working",
-			l.fullName(), quoteOwner(h.Owner), formatSpan(silence), formatSpan(ttl))
+			l.fullName(), quoteOwner(h.Owner), longlease.FormatSpan(silence), longlease.FormatSpan(ttl))
 	}
 	l.follow(h)
 	earlier := l.query.renewal

@@ -9,7 +9,6 @@ import (
 	"unicode/utf8"
 
 	"lockd/api"
-	"lockd/internal/jobtext"
 	"lockd/internal/longlease"
 )
 
@@ -80,8 +79,8 @@ func (m moment) Machine() string { return m.UTC().Format("2006-01-02T15:04:05Z")
 // Elapsed returns the time since then in words.
 func (m moment) Elapsed() string { return durationInWords(time.Since(m.Time)) }
 
-// Roughly returns the time since then as lockd jobs does, such as "3h".
-func (m moment) Roughly() string { return jobtext.Roughly(time.Since(m.Time)) }
+// Roughly returns the time since then as lockd jobs does, such as "3h12m".
+func (m moment) Roughly() string { return longlease.FormatSpan(time.Since(m.Time)) }
 
 // lastSign is the last sign of life of a client, for the template "sign".
 //

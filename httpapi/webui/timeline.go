@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"lockd/api"
-	"lockd/internal/jobtext"
+	"lockd/internal/longlease"
 )
 
 const (
@@ -106,7 +106,7 @@ func newTimeline(j *api.Job, holds []api.Hold, readErr error, now time.Time) *ti
 		t.LimitX = t.position(now.Add(-limit))
 		t.addLateStretches(j, holds, limit)
 	}
-	t.Span, t.KnownFrom = jobtext.Roughly(t.span), t.position(knownFrom)
+	t.Span, t.KnownFrom = longlease.FormatSpan(t.span), t.position(knownFrom)
 	for _, h := range holds {
 		if h.NoRun {
 			t.add("freeze", "held without a run until "+t.ago(h.EndedAt.Time), h.AcquiredAt.Time, h.EndedAt.Time)
@@ -182,7 +182,7 @@ func (t *timeline) position(at time.Time) float64 {
 
 func roundPercent(x float64) float64 { return math.Round(x*10) / 10 }
 
-func (t *timeline) ago(at time.Time) string { return jobtext.Roughly(t.now.Sub(at)) + " ago" }
+func (t *timeline) ago(at time.Time) string { return longlease.FormatSpan(t.now.Sub(at)) + " ago" }
 
 func (t *timeline) describeRun(h *api.Hold) string {
 	return outcomeOf(h).Name + " " + t.ago(h.EndedAt.Time)

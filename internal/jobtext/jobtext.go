@@ -3,11 +3,9 @@
 package jobtext
 
 import (
-	"fmt"
-	"time"
-
 	"lockd/api"
 	"lockd/internal/hostleases"
+	"lockd/internal/longlease"
 )
 
 // plainFailureReason is what lockd run reports if it knows no more than the exit status.
@@ -16,7 +14,7 @@ const plainFailureReason = "the command failed"
 // Run returns a text such as "failed with status 3 on web-2, after 4m". Reason has the rest.
 func Run(run api.Hold) string {
 	run.Reason, run.ForcedBy = "", ""
-	return run.DescribeEnd() + Place(run.Owner) + ", after " + Roughly(run.Duration())
+	return run.DescribeEnd() + Place(run.Owner) + ", after " + longlease.FormatSpan(run.Duration())
 }
 
 // Reason returns why a run has failed, or "" if that adds nothing to Run. It cuts a reason that is too long for a list.
@@ -40,19 +38,4 @@ func Place(owner string) string {
 		return " on " + host
 	}
 	return " (" + owner + ")"
-}
-
-// Roughly returns a time in one unit, rounded down. It counts hours for three days, so that the age of a daily job can
-// be compared with a limit such as 26h.
-func Roughly(d time.Duration) string {
-	const day = 24 * time.Hour
-	switch {
-	case d < 2*time.Minute:
-		return fmt.Sprintf("%ds", max(d, 0)/time.Second) // a node's clock may be ahead
-	case d < 2*time.Hour:
-		return fmt.Sprintf("%dm", d/time.Minute)
-	case d < 3*day:
-		return fmt.Sprintf("%dh", d/time.Hour)
-	}
-	return fmt.Sprintf("%dd", d/day)
 }

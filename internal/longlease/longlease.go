@@ -32,15 +32,32 @@ func FormatTTL(ttl time.Duration) string {
 	return fmt.Sprintf("%dd%v", ttl/day, ttl%day)
 }
 
-// FormatSpan rounds a time for people: to seconds, or above a day to hours, as in "13d4h".
+// FormatSpan rounds a time for people to at most two units, as in 350ms, 4m12s, 2h or 13d4h. It counts hours for three
+// days, so that the age of a daily job can be compared with a limit such as 26h. A negative time is the age of something
+// that a faster clock has dated, and counts as zero.
 func FormatSpan(d time.Duration) string {
-	if d = d.Round(time.Second); d <= day {
-		return d.String()
+	if millis := max(d, 0).Round(time.Millisecond); millis < time.Second {
+		return millis.String()
 	}
-	if d = d.Round(time.Hour); d%day == 0 {
-		return fmt.Sprintf("%dd", d/day)
+	seconds := d.Round(time.Second)
+	if seconds < time.Minute {
+		return seconds.String()
 	}
-	return fmt.Sprintf("%dd%dh", d/day, d%day/time.Hour)
+	if seconds < time.Hour {
+		return twoUnits(seconds/time.Minute, "m", seconds%time.Minute/time.Second, "s")
+	}
+	if minutes := d.Round(time.Minute); minutes < 3*day {
+		return twoUnits(minutes/time.Hour, "h", minutes%time.Hour/time.Minute, "m")
+	}
+	hours := d.Round(time.Hour)
+	return twoUnits(hours/day, "d", hours%day/time.Hour, "h")
+}
+
+func twoUnits(large time.Duration, largeUnit string, small time.Duration, smallUnit string) string {
+	if small == 0 {
+		return fmt.Sprintf("%d%s", large, largeUnit)
+	}
+	return fmt.Sprintf("%d%s%d%s", large, largeUnit, small, smallUnit)
 }
 
 // FormatEnd returns a text such as "2027-01-14 09:30:00 CET (in 14d)", in the time zone of now.

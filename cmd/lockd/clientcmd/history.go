@@ -8,7 +8,6 @@ import (
 	"io"
 	"net/url"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -195,21 +194,7 @@ func describePastHold(h *api.Hold) string {
 }
 
 func holdRow(h *api.Hold, end string) []string {
-	return []string{formatLocalTime(h.AcquiredAt), formatHeld(h.Duration()), h.Owner, formatNumber(h.Token), end}
+	return []string{formatLocalTime(h.AcquiredAt), longlease.FormatSpan(h.Duration()), h.Owner, formatNumber(h.Token), end}
 }
 
 func formatLocalTime(t api.Time) string { return t.Local().Format(time.DateTime) }
-
-// formatHeld returns the length of a hold in at most two units, such as 350ms, 4m12s, 2h0m or 13d4h.
-func formatHeld(d time.Duration) string {
-	if d < time.Second {
-		return d.Round(time.Millisecond).String()
-	}
-	if d = d.Round(time.Second); d < time.Hour {
-		return d.String()
-	}
-	if d > 72*time.Hour {
-		return longlease.FormatSpan(d)
-	}
-	return strings.TrimSuffix(d.Round(time.Minute).String(), "0s")
-}

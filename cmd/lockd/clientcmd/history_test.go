@@ -89,17 +89,6 @@ a plain release within its first second is not recorded
 	}
 }
 
-func TestFormatHeld(t *testing.T) {
-	for length, want := range map[string]string{
-		"0s": "0s", "350ms": "350ms", "1.4s": "1s", "59m59.7s": "1h0m", "3h10m20s": "3h10m", "50h0m40s": "50h1m",
-	} {
-		d, err := time.ParseDuration(length)
-		if got := formatHeld(d); err != nil || got != want {
-			t.Errorf("%s: %q, want %q; %v", length, got, want, err)
-		}
-	}
-}
-
 // lockd status shows a lock whatever the node does with the request for its history.
 func TestStatusAndTheHistoryRoute(t *testing.T) {
 	const state = `{"namespace":"jobs","lock":"x","holders":[],"holders_count":0,"last_token":7,"unknown":1}`

@@ -66,7 +66,7 @@ func noMonitoredJobsText(namespace, prefix string) string {
 func evictionText(page *api.JobPage, now time.Time) string {
 	return fmt.Sprintf("the history forgot monitored jobs for lack of room, most recently %s ago; "+
 		"they are missing until they run again, so compare this list with your schedulers",
-		formatRoughly(now.Sub(page.LastEvictedAt.Time)))
+		longlease.FormatSpan(now.Sub(page.LastEvictedAt.Time)))
 }
 
 func writeJobs(out io.Writer, jobs []api.Job, now time.Time) {
@@ -74,7 +74,7 @@ func writeJobs(out io.Writer, jobs []api.Job, now time.Time) {
 	for _, j := range jobs {
 		success := "none recorded"
 		if !j.LastSuccessAt.IsZero() {
-			success = formatRoughly(now.Sub(j.LastSuccessAt.Time)) + " ago"
+			success = longlease.FormatSpan(now.Sub(j.LastSuccessAt.Time)) + " ago"
 		}
 		rows = append(rows, []string{fullName(j.LockName), string(j.State), success, j.OverdueAfter, runsText(&j, now)})
 	}
@@ -97,7 +97,7 @@ func writeUnmonitoredJobs(out io.Writer, jobs []api.Job, now time.Time) {
 func runsText(j *api.Job, now time.Time) string {
 	var parts []string
 	if j.LastRun != nil {
-		parts = append(parts, formatRoughly(now.Sub(j.LastRun.EndedAt.Time))+" ago: "+jobtext.Run(*j.LastRun))
+		parts = append(parts, longlease.FormatSpan(now.Sub(j.LastRun.EndedAt.Time))+" ago: "+jobtext.Run(*j.LastRun))
 		if reason := jobtext.Reason(*j.LastRun); reason != "" {
 			parts = append(parts, reason)
 		}
@@ -107,7 +107,7 @@ func runsText(j *api.Job, now time.Time) string {
 	}
 	if len(j.Holders) > 0 {
 		h := &j.Holders[0]
-		text := "now held" + jobtext.Place(h.Owner) + " for " + formatRoughly(now.Sub(h.AcquiredAt.Time))
+		text := "now held" + jobtext.Place(h.Owner) + " for " + longlease.FormatSpan(now.Sub(h.AcquiredAt.Time))
 		if slices.ContainsFunc(j.Holders, api.Holder.HasLongLease) {
 			text = "now " + longlease.HeldBy(now, j.Holders)
 		} else if h.IsSilent() {
@@ -126,5 +126,3 @@ func runsText(j *api.Job, now time.Time) string {
 	}
 	return strings.Join(parts, "; ")
 }
-
-func formatRoughly(d time.Duration) string { return jobtext.Roughly(d) }

@@ -196,7 +196,7 @@ func elapsedSince(t api.Time) string {
 	if t.IsZero() {
 		return ""
 	}
-	return longlease.FormatSpan(max(time.Since(t.Time), 0))
+	return longlease.FormatSpan(time.Since(t.Time))
 }
 
 func writeLock(out io.Writer, l *api.LockState, pause *api.Closure) {

@@ -8,6 +8,7 @@ import (
 
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/cmdline"
+	"lockd/internal/longlease"
 	"lockd/internal/scheduled"
 )
 
@@ -44,7 +45,7 @@ func (o *runOptions) applyEvery(flags *pflag.FlagSet) error {
 		return nil
 	}
 	if o.every < minPeriod || o.every > maxPeriod {
-		return cli.Usagef("--every %s is not from 1s to 366d", formatExactly(o.every))
+		return cli.Usagef("--every %s is not from 1s to 366d", longlease.FormatTTL(o.every))
 	}
 	if o.maxWait.Duration > 0 || o.supersedes() {
 		return cli.Usagef("--every excludes --wait, --latest and --rank: a host that waits would repeat the job")
@@ -54,9 +55,10 @@ func (o *runOptions) applyEvery(flags *pflag.FlagSet) error {
 			"a lock of its own, as in: lockd run --every 1d jobs/nightly -- lockd run --shared db/shop -- COMMAND")
 	}
 	times := timesForPeriod(o.every)
-	implied := map[string]string{"hold": formatExactly(times.hold), "max-time": formatExactly(times.maxTime)}
+	implied := map[string]string{"hold": times.hold.String(), "max-time": times.maxTime.String()}
 	if _, isSet := overdueAfterOf(o.metadata); !isSet {
-		implied["overdue-after"] = formatExactly(times.overdueAfter)
+		// The nodes store and show this value as it is written, so it is 26h, and not 26h0m0s.
+		implied["overdue-after"] = strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(times.overdueAfter.String())
 	}
 	if !o.isAtTerminal { // a person who tries the line twice has to see why nothing happens
 		implied["quiet"] = "true"
@@ -73,11 +75,6 @@ func (o *runOptions) applyEvery(flags *pflag.FlagSet) error {
 		}
 	}
 	return nil
-}
-
-// formatExactly returns a time as people write it in a flag: 26h, not 26h0m0s.
-func formatExactly(d time.Duration) string {
-	return strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(d.String())
 }
 
 // warnOfMissingHold warns of a monitored job whose -q suggests that several hosts start it, although none would skip

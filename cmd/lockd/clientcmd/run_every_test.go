@@ -12,6 +12,7 @@ import (
 
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/literal"
+	"lockd/internal/longlease"
 	"lockd/internal/testing/manual"
 )
 
@@ -42,8 +43,8 @@ func TestEverySetsTheFlagsThatAreLeftOut(t *testing.T) {
 		"--every 1h":                           "30m 2h 2h --every",
 		"--every 3h":                           "1h30m 5h 2h --every",
 		"--every 24h":                          "2h 26h 22h --every",
-		"--every 168h":                         "2h 170h 166h --every",
-		"--every 672h --overdue-after 746h":    "2h 746h 670h --every",
+		"--every 168h":                         "2h 170h 6d22h --every",
+		"--every 672h --overdue-after 746h":    "2h 746h 27d22h --every",
 		"--every 24h --overdue-after never":    "2h never 22h --every",
 		"--every 24h --meta overdue_after=74h": "2h 74h 22h --every",
 		"--every 24h --meta overdue-after=74h": "2h 74h 22h --every",
@@ -59,7 +60,7 @@ func TestEverySetsTheFlagsThatAreLeftOut(t *testing.T) {
 		}
 		limit, _ := overdueAfterOf(o.metadata)
 		got := fmt.Sprintf("%s %s %s %s",
-			formatExactly(o.hold), limit, formatExactly(o.maxTime.Duration), o.maxTimeSetBy)
+			longlease.FormatSpan(o.hold), limit, longlease.FormatSpan(o.maxTime.Duration), o.maxTimeSetBy)
 		if got != want || !o.noWait || !o.isJob || o.ttl != 30*time.Second {
 			t.Errorf("%s: got %q, want %q, in %+v", flags, got, want, o)
 		}
@@ -75,14 +76,17 @@ func TestTablesOfEveryAreTrue(t *testing.T) {
 			t.Errorf("%s has only the rows %q", name, rows)
 		}
 		for _, cells := range rows {
-			period, err := literal.ParseDuration(cells[1])
-			if err != nil {
-				t.Fatal(err)
+			var shown []time.Duration
+			for _, cell := range cells[1:] {
+				d, err := literal.ParseDuration(cell)
+				if err != nil {
+					t.Fatal(err)
+				}
+				shown = append(shown, d)
 			}
-			times := timesForPeriod(period)
-			want := []string{formatExactly(times.hold), formatExactly(times.overdueAfter), formatExactly(times.maxTime)}
-			if !slices.Equal(cells[2:], want) {
-				t.Errorf("%s has %q, want %q", name, cells[1:], want)
+			times := timesForPeriod(shown[0])
+			if want := []time.Duration{times.hold, times.overdueAfter, times.maxTime}; !slices.Equal(shown[1:], want) {
+				t.Errorf("%s has %q, want %v", name, cells[1:], want)
 			}
 		}
 	}
