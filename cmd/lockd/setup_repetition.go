@@ -10,12 +10,10 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -23,7 +21,7 @@ import (
 	"time"
 
 	"lockd/api"
-	"lockd/client"
+	"lockd/cmd/lockd/clientcmd"
 	"lockd/cmd/lockd/datadir"
 	"lockd/internal/access"
 )
@@ -267,23 +265,5 @@ func (s *setup) readCluster(ctx context.Context) (*api.Cluster, error) {
 func (s *setup) queryNode(ctx context.Context, path string, result any) error {
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout/2)
 	defer cancel()
-	const addr = "http://localhost"
-	node := client.New(addr)
-	defer node.Close()
-	node.Credentials, node.ClusterID = client.Credentials{}, ""
-	node.HTTPClient = &http.Client{Transport: &http.Transport{
-		DisableKeepAlives: true,
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(s.config.DataDir, datadir.AdminSocket))
-		},
-	}}
-	resp, err := node.SendTo(ctx, addr, client.Request{Path: path})
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if result == nil {
-		return nil
-	}
-	return json.NewDecoder(resp.Body).Decode(result)
+	return clientcmd.QueryAdminSocket(ctx, s.config.DataDir, path, result)
 }

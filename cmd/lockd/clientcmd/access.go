@@ -5,9 +5,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -17,7 +15,6 @@ import (
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/cmdline"
-	"lockd/cmd/lockd/datadir"
 )
 
 // accessCall is a call of lockd access.
@@ -96,17 +93,6 @@ until it is revoked, or for 90 days if it has the rule admin.` + rotateSaveHelp
 		c.verb("rotate-authority", "replace the CA that signs the nodes' certificates", cli.NoArgs, c.rotateAuthority))
 	c.checkFlagsFirst(cmd)
 	return cmd
-}
-
-// adminHTTPClient returns a client that sends all requests to the admin socket of a node.
-func adminHTTPClient(dir string) *http.Client {
-	return &http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		conn, err := new(net.Dialer).DialContext(ctx, "unix", filepath.Join(dir, datadir.AdminSocket))
-		if err != nil {
-			return nil, fmt.Errorf("%w; name the directory of a running node with --data-dir", err)
-		}
-		return conn, nil
-	}}}
 }
 
 // changeAccess returns a request that changes tokens or rules. Its key makes the retries of the client safe.

@@ -41,7 +41,7 @@ func (c *accessCall) findOperatorsCA(ctx context.Context) (string, error) {
 		return "", errUnknownCA
 	}
 	// A response through the admin socket does not prove that the file belongs to this cluster.
-	lacksTLS := func(addr string) bool { return !isHTTPS(addr) }
+	lacksTLS := func(addr Address) bool { return !addr.IsHTTPS() }
 	if slices.ContainsFunc(c.nodes.addrs, lacksTLS) {
 		route, err := c.findClientRoute(ctx)
 		if err != nil {

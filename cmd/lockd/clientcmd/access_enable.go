@@ -36,8 +36,7 @@ func (c *accessCall) secureCluster(ctx context.Context) error {
 	if !c.yes {
 		fmt.Fprintf(c.Stderr, "%s will get certificates and check the rules of each caller, for good. Until all nodes "+
 			"have a certificate, no other node can join. Type yes to go on: ", strings.Join(names, ", "))
-		var answer string
-		if fmt.Scanln(&answer); answer != "yes" { // an error leaves no answer
+		if readYes(ctx, c.Stderr) != nil {
 			return errors.New("nothing was changed; --yes skips the question")
 		}
 	}

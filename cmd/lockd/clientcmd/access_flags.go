@@ -7,7 +7,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"lockd/client"
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/cmdline"
 )
@@ -91,8 +90,7 @@ func (c *accessCall) findLocalNode(line *cli.Call) error {
 			return err
 		}
 		// The user means another cluster, and the change to this one could not be undone.
-		addrs, err := client.ParseAddrs(strings.Join(c.nodes.addrs, ","))
-		if err != nil || slices.ContainsFunc(addrs, isElsewhere) {
+		if c.nodes.mayBeElsewhere() {
 			if err := line.RefuseUnused("run this command on a node's machine, with --data-dir", "addr"); err != nil {
 				return err
 			}

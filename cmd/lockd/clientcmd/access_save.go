@@ -14,7 +14,6 @@ import (
 	"lockd/api"
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/access"
-	"lockd/internal/platform"
 )
 
 const saveHelp = `
@@ -59,20 +58,12 @@ func (c *accessCall) prepareClientDir(ctx context.Context, replaced access.Token
 	if c.savedTokenHash, err = checkRecipient(c.saveDir, replaced); err != nil {
 		return fmt.Errorf("--save: %w", err)
 	}
-	if err := checkWritable(filepath.Join(c.saveDir, tokenFileName), c.savedTokenHash != ""); err != nil {
-		return fmt.Errorf("--save: %w", err)
+	// A trial takes all steps of saving but the last, so it notices a full disk or a foreign owner too.
+	if err := c.writeFile(tokenFileName, []byte("\n"), (*Replacement).Discard); err != nil {
+		return err
 	}
 	c.keepsAddresses = replaced != "" && !isMissing(filepath.Join(c.saveDir, addressesFileName)) // people edit it
 	return nil
-}
-
-// checkWritable takes all steps of replacing a file but the last, so it notices a full disk or a foreign owner too.
-func checkWritable(path string, mayGiveAway bool) error {
-	part, err := writeReplacement(path, []byte("\n"), mayGiveAway)
-	if err != nil {
-		return err
-	}
-	return os.Remove(part)
 }
 
 // checkSavedToken returns an error if saving would destroy a token other than the replaced one.
@@ -130,83 +121,34 @@ func (c *accessCall) saveClientDir(token string) error {
 }
 
 func (c *accessCall) saveFile(name string, content []byte) error {
+	return c.writeFile(name, content, (*Replacement).Commit)
+}
+
+// writeFile writes the next version of a file in the directory of --save, and passes it to finish.
+func (c *accessCall) writeFile(name string, content []byte, finish func(*Replacement) error) (err error) {
+	path := filepath.Join(c.saveDir, name)
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("--save: %s: %w", path, err)
+		}
+	}()
+	dir, err := os.OpenRoot(c.saveDir)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
 	// Another user may have created the file or the directory since checkRecipient has looked.
 	mayGiveAway := name != tokenFileName || c.savedTokenHash != ""
-	if err := replaceKeepingOwner(filepath.Join(c.saveDir, name), content, mayGiveAway); err != nil {
-		return fmt.Errorf("--save: %w", err)
-	}
-	return nil
-}
-
-// replaceKeepingOwner replaces a file in one step, because a client may read it at any time. The file keeps its owner
-// and permissions, or root would lock the client out. A new file is private to the owner of its directory.
-//
-// It never writes through an existing name, where the directory's owner could have put a link to one of root's files.
-// Without mayGiveAway, it fails if root's new file would belong to another user.
-func replaceKeepingOwner(path string, content []byte, mayGiveAway bool) error {
-	part, err := writeReplacement(path, content, mayGiveAway)
+	model, err := findModel(path, mayGiveAway)
 	if err != nil {
 		return err
 	}
-	if err := os.Rename(part, path); err != nil {
-		return errors.Join(err, os.Remove(part))
-	}
-	return platform.SyncDir(filepath.Dir(path))
-}
-
-// writeReplacement writes a new file that is ready to be renamed to path, and returns its name.
-func writeReplacement(path string, content []byte, mayGiveAway bool) (part string, err error) {
-	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*.part")
+	replacement, err := BeginReplacement(dir, name)
 	if err != nil {
-		return "", err
-	}
-	_, err = f.Write(content)
-	if err = errors.Join(err, inheritAccess(f, path, mayGiveAway), f.Sync(), f.Close()); err != nil {
-		return "", errors.Join(err, os.Remove(f.Name()))
-	}
-	return f.Name(), nil
-}
-
-// inheritAccess gives a new file the owner and the permissions that replaceKeepingOwner promises for path.
-func inheritAccess(f *os.File, path string, mayGiveAway bool) error {
-	if !platform.HasFileModes {
-		return nil
-	}
-	checkOwner := func(from fs.FileInfo) error {
-		if owner, _ := platform.FileOwner(from); os.Geteuid() == 0 && owner != 0 && !mayGiveAway {
-			return recipientError(path, owner)
-		}
-		return nil
-	}
-	inheritOwner := func(from fs.FileInfo) error {
-		if err := checkOwner(from); err != nil {
-			return err
-		}
-		return f.Chown(platform.FileOwner(from))
-	}
-	old, err := os.Lstat(path)
-	if err == nil && old.Mode()&fs.ModeSymlink != 0 {
-		// Whoever owns a link chooses the permissions, for example those of a file of root that everybody can read.
-		if err := checkOwner(old); err != nil {
-			return err
-		}
-		old, err = os.Stat(path)
-	}
-	if err == nil {
-		if err := inheritOwner(old); err != nil {
-			return err // before the file becomes readable
-		}
-		if err := copyACL(f, path); err != nil {
-			return err
-		}
-		return f.Chmod(old.Mode().Perm())
-	}
-	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	dir, err := os.Stat(filepath.Dir(path))
-	if err != nil || os.Geteuid() != 0 { // only root can give a file away
-		return err
+	if err := replacement.Write(content, model); err != nil {
+		return errors.Join(err, replacement.Discard())
 	}
-	return inheritOwner(dir)
+	return finish(replacement)
 }

@@ -66,6 +66,36 @@ func readWithOwner(path string) (token string, owner int, err error) {
 	return strings.TrimSpace(strings.TrimPrefix(string(text), "\ufeff")), owner, err
 }
 
+// findModel returns the model of Replacement.Write for a path: the old file, else for root the directory, else nil.
+// Without mayGiveAway, it fails if root's new file would belong to another user.
+func findModel(path string, mayGiveAway bool) (fs.FileInfo, error) {
+	isRoot := os.Geteuid() == 0
+	checkOwner := func(info fs.FileInfo) error {
+		if owner, _ := platform.FileOwner(info); isRoot && owner != 0 && !mayGiveAway {
+			return recipientError(path, owner)
+		}
+		return nil
+	}
+	model, err := os.Lstat(path)
+	if err == nil && model.Mode()&fs.ModeSymlink != 0 {
+		// Whoever owns a link chooses the permissions, for example those of a file of root that everybody can read.
+		if err := checkOwner(model); err != nil {
+			return nil, err
+		}
+		model, err = os.Stat(path)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		if !isRoot { // only root can give a file away
+			return nil, nil
+		}
+		model, err = os.Stat(filepath.Dir(path))
+	}
+	if err != nil {
+		return nil, err
+	}
+	return model, checkOwner(model)
+}
+
 func recipientError(path string, owner int) error {
 	return fmt.Errorf("%s belongs to another user (uid %d), who would get the token: name a new directory, "+
 		"and give it to the client's user afterwards", path, owner)

@@ -44,13 +44,13 @@ func (c *accessCall) findClientRoute(ctx context.Context) (*clientRoute, error) 
 	if err != nil {
 		return nil, err
 	}
-	isDetour := func(addr string) bool {
-		return isElsewhere(addr) && !slices.Contains(hosts, strings.TrimPrefix(addr, "https://"))
+	isDetour := func(addr Address) bool {
+		return addr.IsElsewhere() && !slices.Contains(hosts, strings.TrimPrefix(addr.String(), "https://"))
 	}
 	if len(hosts) == 0 || slices.ContainsFunc(c.nodes.addrs, isDetour) {
-		return &clientRoute{addrs: c.nodes.addrs, ca: ca}, nil
+		return &clientRoute{addrs: c.nodes.addrTexts(), ca: ca}, nil
 	}
-	usesTLS := ca != nil || slices.ContainsFunc(c.nodes.addrs, isHTTPS)
+	usesTLS := ca != nil || slices.ContainsFunc(c.nodes.addrs, Address.IsHTTPS)
 	if !usesTLS {
 		if ca, err = c.findIssuingCA(ctx, hosts); err != nil {
 			return nil, err
@@ -59,7 +59,7 @@ func (c *accessCall) findClientRoute(ctx context.Context) (*clientRoute, error) 
 	route, scheme := &clientRoute{ca: ca, doubt: verifyAnyNode(ctx, hosts, ca)}, "https://"
 	// Clients send a token over plain HTTP only to their own machine.
 	lacksTLS := !usesTLS && route.doubt != nil && !errors.As(route.doubt, new(*tls.CertificateVerificationError))
-	if lacksTLS && !slices.ContainsFunc(hosts, isElsewhere) {
+	if lacksTLS && !slices.ContainsFunc(hosts, IsElsewhere) {
 		route.doubt, scheme = nil, "http://"
 	}
 	for _, host := range hosts {

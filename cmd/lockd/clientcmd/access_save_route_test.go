@@ -6,14 +6,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"lockd/client"
 )
 
 func TestClientsKeepToTheCallersProxy(t *testing.T) {
 	const proxy = "https://me:hunter2@proxy.invalid/lockd"
 	c := new(accessCall)
-	c.nodes.addrs, c.callTimeout, c.client = []string{proxy}, defaultCallTimeout, client.New(proxy)
+	c.nodes.addrLists, c.callTimeout = []string{proxy}, defaultCallTimeout
+	c.client = c.nodes.newClient(func(text string) { t.Error(text) })
 	defer c.client.Close()
 	c.client.HTTPClient = &http.Client{Transport: handlerTransport(func(w http.ResponseWriter, _ *http.Request) {
 		io.WriteString(w, `{"nodes": [{"name": "n1", "listen": "n1.invalid:8080"}]}`)

@@ -5,16 +5,17 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
-	"net/netip"
 	"net/url"
-	"strconv"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
 
 	"lockd/api"
 	"lockd/client"
+	"lockd/cmd/lockd/datadir"
 )
 
 // Only the first node of a secured cluster has an admin token, and that expires. Whoever can open a node's admin socket
@@ -25,6 +26,33 @@ import (
 
 // adminSocketURL is the address of requests to the admin socket, which has no TLS, and refuses the names of others.
 const adminSocketURL = "http://localhost"
+
+var adminSocketAddr = Address{scheme: "http://", rest: "localhost", url: url.URL{Scheme: "http", Host: "localhost"}}
+
+// adminHTTPClient returns a client that sends all requests to the admin socket of the node in a data directory.
+func adminHTTPClient(dataDir string) *http.Client {
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(dataDir, datadir.AdminSocket))
+	}
+	return &http.Client{Transport: &http.Transport{DialContext: dial}}
+}
+
+// newAdminClient returns a client for that socket, on which the user's variables have no effect.
+func newAdminClient(dataDir string) *client.Client {
+	c := client.New(adminSocketURL)
+	c.Credentials, c.ClusterID, c.IgnoreLeaderHints = client.Credentials{}, "", true
+	c.HTTPClient = adminHTTPClient(dataDir)
+	return c
+}
+
+// QueryAdminSocket reads a path once from the node in a data directory. It decodes the response unless result is nil.
+func QueryAdminSocket(ctx context.Context, dataDir, path string, result any) error {
+	c := newAdminClient(dataDir)
+	defer c.HTTPClient.CloseIdleConnections()
+	defer c.Close()
+	_, err := queryOnce(ctx, c, adminSocketURL, path, result)
+	return err
+}
 
 // whoamiTimeout is how long the local node may take to identify a caller. After that, the command keeps to its token.
 const whoamiTimeout = 3 * time.Second
@@ -41,18 +69,17 @@ func (c *call) approachLocalNode(ctx context.Context) error {
 		return nil
 	}
 	if c.nodes.hasToken() { // other routes than whoami may be open to anyone
-		if _, _, err := whoami(ctx, c.client, c.nodes.addrs[0]); !c.isAdminTokenUseless(err) {
+		if _, _, err := whoami(ctx, c.client, c.nodes.addrs[0].String()); !c.isAdminTokenUseless(err) {
 			return c.checkNotWaiting(err)
 		}
 	}
-	socket := client.New(adminSocketURL)
-	socket.Credentials, socket.HTTPClient = client.Credentials{}, adminHTTPClient(dir)
-	socket.IgnoreLeaderHints, socket.ClusterID = true, c.nodes.clusterID
+	socket := newAdminClient(dir)
+	socket.ClusterID = c.nodes.clusterID
 	// An error means that the node is down, or that this user may not open the socket. The command then reports what
 	// the node's address responds.
 	caller, listenAddr, err := whoami(ctx, socket, adminSocketURL)
 	// Any other address that the user has named may be a tunnel to another cluster, whether or not it responds now.
-	meansLocalNode := !c.nodes.namesAddrs() || reachesListener(c.nodes.addrs[0], listenAddr)
+	meansLocalNode := !c.nodes.namesAddrs() || c.nodes.addrs[0].reaches(listenAddr)
 	if !meansLocalNode {
 		socket.Close()
 		return nil
@@ -63,7 +90,7 @@ func (c *call) approachLocalNode(ctx context.Context) error {
 	}
 	socket.ObserveCall, socket.ObserveWarning = c.client.ObserveCall, c.client.ObserveWarning
 	c.client.Close()
-	c.client, c.dataDir, c.nodes.addrs = socket, dir, []string{adminSocketURL}
+	c.client, c.dataDir, c.nodes.addrs = socket, dir, []Address{adminSocketAddr}
 	return nil
 }
 
@@ -75,25 +102,6 @@ func (c *call) checkNotWaiting(err error) error {
 		return nil
 	}
 	return fmt.Errorf("the node on this machine serves no requests: %w", problem)
-}
-
-// reachesListener reports whether a loopback address or URL leads to the listener at listenAddr.
-func reachesListener(addr, listenAddr string) bool {
-	if !strings.Contains(addr, "://") {
-		addr = "http://" + addr
-	}
-	target, targetErr := url.Parse(addr)
-	listener, listenerErr := netip.ParseAddrPort(listenAddr)
-	if targetErr != nil || listenerErr != nil {
-		return false
-	}
-	port := target.Port()
-	if port == "" {
-		port = map[string]string{"http": "80", "https": "443"}[target.Scheme]
-	}
-	host, ip := target.Hostname(), listener.Addr()
-	isSameHost := ip.IsUnspecified() || host == ip.String() || host == "localhost" && ip.IsLoopback()
-	return isSameHost && port == strconv.Itoa(int(listener.Port()))
 }
 
 // isAdminTokenUseless reports whether an error of whoami means that the local node refuses its admin token, or cannot
@@ -118,11 +126,19 @@ func (c *call) isAdminTokenUseless(err error) bool {
 func whoami(ctx context.Context, c *client.Client, addr string) (caller api.AccessCaller, listen string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, whoamiTimeout)
 	defer cancel()
-	resp, err := c.SendTo(ctx, addr, client.Request{Path: "/v1/whoami"})
+	header, err := queryOnce(ctx, c, addr, "/v1/whoami", &caller)
+	return caller, header.Get(api.ListenHeader), err
+}
+
+// queryOnce reads a path from one node, without retries. It decodes the response unless result is nil.
+func queryOnce(ctx context.Context, c *client.Client, addr, path string, result any) (http.Header, error) {
+	resp, err := c.SendTo(ctx, addr, client.Request{Path: path})
 	if err != nil {
-		return caller, "", err
+		return nil, err
 	}
 	defer resp.Body.Close()
-	err = json.NewDecoder(resp.Body).Decode(&caller)
-	return caller, resp.Header.Get(api.ListenHeader), err
+	if result == nil {
+		return resp.Header, nil
+	}
+	return resp.Header, json.NewDecoder(resp.Body).Decode(result)
 }

@@ -38,7 +38,7 @@ func benchCommand(f *pflag.FlagSet) cli.RunFunc {
 	f.IntSliceVar(&b.ServerPIDs, "server-pids", nil,
 		"`ids` of local processes whose CPU time and written bytes to report")
 	return c.runnable(func(ctx context.Context) error {
-		b.Addrs, b.Credentials, b.IgnoreLeaderHints = c.nodes.addrs, c.nodes.credentials, c.nodes.ignoreLeaderHints
+		b.Addrs, b.Credentials, b.IgnoreLeaderHints = c.nodes.addrTexts(), c.nodes.credentials, c.nodes.ignoreLeaderHints
 		b.ClusterID = c.nodes.clusterID
 		if err := b.Validate(); err != nil {
 			return cli.UsageError{Err: err}

@@ -73,7 +73,7 @@ func (c *call) runnable(run func(context.Context) error) cli.RunFunc {
 		cmdline.WarnEmpty(line.Stderr, line.Flags)
 		var httpClient *http.Client
 		if c.dataDir != "" {
-			c.nodes.addrs, httpClient = []string{adminSocketURL}, adminHTTPClient(c.dataDir)
+			c.nodes.addrLists, httpClient = []string{adminSocketURL}, adminHTTPClient(c.dataDir)
 			c.nodes.flags = nil // the verb has warned of them
 			c.nodes.githubAudience, c.nodes.clientDir = "", ""
 		}
@@ -84,7 +84,7 @@ func (c *call) runnable(run func(context.Context) error) cli.RunFunc {
 			c.client.Credentials = client.Credentials{} // a broken token must not prevent its own recovery
 		}
 		defer func() { c.client.Close() }()
-		if len(c.nodes.addrs) == 0 {
+		if c.nodes.addrErr == nil && len(c.nodes.addrs) == 0 {
 			return cli.Usagef("addr: name at least one address, as --addr or LOCKD_ADDR")
 		}
 		if err := c.nodes.checkClient(c.client); err != nil && !c.dropBrokenTokenFile(err) {
@@ -111,7 +111,7 @@ func (c *call) dropBrokenTokenFile(cause error) bool {
 		return false
 	}
 	// The secret must not cross the network unencrypted where the token may not.
-	isExposed := func(addr string) bool { return isElsewhere(addr) && !isHTTPS(addr) }
+	isExposed := func(addr Address) bool { return addr.IsElsewhere() && !addr.IsHTTPS() }
 	credentials.AccessToken, credentials.AccessTokenFile = "", ""
 	if slices.ContainsFunc(c.nodes.addrs, isExposed) || c.nodes.checkClient(c.client) != nil {
 		return false
@@ -125,15 +125,15 @@ func (c *call) verb(usage, summary string, args cobra.PositionalArgs, run func(c
 	return cli.NewCommand(usage, summary, args, func(*pflag.FlagSet) cli.RunFunc { return c.runnable(run) })
 }
 
-// addNodes adds nodes by URL, which are tried after the current ones. They are left out if they must
-// not get the access token.
-func (c *call) addNodes(urls ...string) {
-	for _, url := range urls {
-		if r, err := http.NewRequest(http.MethodGet, url, nil); err == nil && c.client.Authorize(r) == nil {
-			c.nodes.addrs = append(c.nodes.addrs, url)
+// addNodes adds nodes, which are tried after the current ones. They are left out if they must not get the access token.
+func (c *call) addNodes(addrs ...Address) {
+	for _, addr := range addrs {
+		r, err := http.NewRequest(http.MethodGet, addr.url.String(), nil)
+		if err == nil && c.client.Authorize(r) == nil {
+			c.nodes.addrs = append(c.nodes.addrs, addr)
 		}
 	}
-	next := client.New(c.nodes.addrs...)
+	next := client.New(c.nodes.addrTexts()...)
 	next.Credentials, next.ObserveTokenExpiry = c.client.Credentials, c.client.ObserveTokenExpiry
 	next.IgnoreLeaderHints, next.ObserveCall = c.client.IgnoreLeaderHints, c.client.ObserveCall
 	next.ClusterID, next.ObserveWarning = c.client.ClusterID, c.client.ObserveWarning
@@ -154,6 +154,9 @@ var errServiceDown = errors.New("\"lockd cluster status\" shows which nodes are 
 
 // errNoNode replaces errServiceDown if no node has responded, because "lockd cluster status" would fail too.
 var errNoNode = errors.New("no node was reached; --addr, LOCKD_ADDR or LOCKD_CLIENT_DIR sets their addresses")
+
+// errNoAdminSocket replaces errNoNode for a command that uses an admin socket.
+var errNoAdminSocket = errors.New("name the directory of a running node with --data-dir")
 
 // errNoAdminToken is joined to a 401 of a caller that may be an operator without a valid admin token.
 var errNoAdminToken = errors.New(`if you operate this secured cluster and have no valid admin token, ` +
@@ -198,9 +201,11 @@ func (c *call) ask(ctx context.Context, r client.Request, to any) (json.RawMessa
 		err = errors.Join(err, errOutcomeUnknown)
 	case isOutage && !hasResponse && c.nodes.addrsFile != "":
 		err = errors.Join(err, fmt.Errorf("no node was reached; their addresses are in %s", c.nodes.addrsFile))
-	case isOutage && !hasResponse && c.dataDir == "":
+	case isOutage && !hasResponse && c.dataDir != "":
+		err = errors.Join(err, errNoAdminSocket)
+	case isOutage && !hasResponse:
 		err = errors.Join(err, errNoNode)
-	case isOutage && hasResponse && !strings.HasPrefix(r.Path, "/v1/cluster"):
+	case isOutage && !strings.HasPrefix(r.Path, "/v1/cluster"):
 		err = errors.Join(err, errServiceDown)
 	}
 	return nil, c.nodes.explainRefusal(err)

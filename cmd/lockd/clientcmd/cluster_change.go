@@ -131,7 +131,7 @@ func (c *clusterCall) withChangeQuery(path string) string {
 // the plan.
 func (c *clusterCall) submitChange(ctx context.Context, method, path string, body any) error {
 	r := client.Request{Method: method, Path: c.withChangeQuery(path), Body: body}
-	var others []string
+	var others []Address
 	if !c.dryRun {
 		r.IdempotencyKey = rand.Text()
 		if c.wait {
@@ -167,7 +167,7 @@ const (
 
 // followChange shows the progress of a change until it ends. If the command fails or is
 // interrupted, the change continues, and the error says so.
-func (c *clusterCall) followChange(ctx context.Context, id string, others []string) error {
+func (c *clusterCall) followChange(ctx context.Context, id string, others []Address) error {
 	c.addNodes(others...)
 	show := &changeProgress{output: c.Stderr, isTerminal: cli.IsANSITerminal(c.Stderr)}
 	v, answer, err := c.pollChange(ctx, id, show)

@@ -76,7 +76,7 @@ func TestClusterReportsUnknownOutcomes(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				for _, dry := range []bool{false, true} {
 					c := clusterCall{dryRun: dry}
-					c.nodes.addrs = []string{"127.0.0.1:0"}
+					c.nodes.addrLists = []string{"127.0.0.1:0"}
 					err := c.runnable(func(ctx context.Context) error {
 						c.client.HTTPClient = &http.Client{Transport: handlerTransport(answer)}
 						return c.addGroups(ctx)

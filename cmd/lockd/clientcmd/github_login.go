@@ -175,7 +175,7 @@ func newJWTRequest(audience string) (*http.Request, error) {
 			"which pull requests from forks do not get", githubURLVariable, githubTokenVariable)
 	}
 	request, err := http.NewRequest(http.MethodGet, address, nil)
-	if err != nil || request.URL.Scheme != "https" && (request.URL.Scheme != "http" || isElsewhere(address)) {
+	if err != nil || request.URL.Scheme != "https" && (request.URL.Scheme != "http" || IsElsewhere(request.URL.Host)) {
 		return nil, fmt.Errorf("%s is not an https:// URL", githubURLVariable)
 	}
 	query := request.URL.Query()

@@ -38,9 +38,11 @@ func isForbidden(path string) bool {
 
 // localDataDir returns the data directory that has the credentials for loopback addresses. The package's counts only
 // for the default address: another port may be a tunnel or another user's program, which must not get the admin token.
-func localDataDir(addrs []string) (dir, notice string) {
-	if len(addrs) == 1 && addrs[0] == defaultAddr {
+func localDataDir(addrs []Address) (dir, notice string) {
+	if isDefault(addrs) {
 		return findDataDir()
 	}
 	return datadir.Find(), ""
 }
+
+func isDefault(addrs []Address) bool { return len(addrs) == 1 && addrs[0].String() == defaultAddr }

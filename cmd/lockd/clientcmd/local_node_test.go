@@ -37,7 +37,7 @@ func TestCommandsFindThePackagesNode(t *testing.T) {
 			if tt.ownNode != "" {
 				makeDefaultDataDir(t, tt.ownNode)
 			}
-			o := nodeOptions{addrs: []string{tt.addr}}
+			o := nodeOptions{addrLists: []string{tt.addr}}
 			o.credentials.AccessToken = tt.token
 			if err := o.parseAddrs(); err != nil {
 				t.Fatal(err)

@@ -1,7 +1,6 @@
 package clientcmd
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,11 +21,7 @@ import (
 // requests failed, or "". Unless there is an --owner, others see the user, the host and activity. It
 // reports if the access token ends soon.
 func (o *lockOptions) newClient(activity string, report func(string)) (*client.Client, func() string) {
-	if addrs, err := client.ParseAddrs(strings.Join(o.nodes.addrs, ",")); err == nil && len(addrs) == 0 {
-		// Package client has the same default, but the credentials and the command's variables must match it.
-		o.nodes.addrs = []string{cmp.Or(os.Getenv("LOCKD_ADDR"), defaultAddr)}
-		report("warning: --addr has no effect: its value is empty")
-	}
+	o.nodes.ignoreEmptyAddr(report)
 	c := o.nodes.newClient(report)
 	c.TTL, c.MaxWait, c.Metadata = o.ttl, o.maxWait.Duration, o.markedMetadata()
 	if c.Owner = o.owner; o.owner == "" {

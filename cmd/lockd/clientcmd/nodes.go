@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -26,7 +24,8 @@ import (
 // for the access token itself, because every user of the machine can see the arguments of
 // a process.
 type nodeOptions struct {
-	addrs             []string // lists as the user gave them, until newClient has parsed them
+	addrLists         []string  // as the user gave them
+	addrs             []Address // set by newClient
 	addrErr           error
 	hasAddrFlag       bool   // --addr names an address
 	clientDir         string // from LOCKD_CLIENT_DIR
@@ -68,7 +67,7 @@ func (o *nodeOptions) bindFlags(f *pflag.FlagSet) {
 	o.credentials.AccessToken = standard.AccessToken
 	o.githubAudience = os.Getenv(githubAudienceVariable)
 	o.clientDir = client.DirectoryFromEnvironment()
-	f.StringArrayVar(&o.addrs, "addr", []string{cmp.Or(os.Getenv("LOCKD_ADDR"), defaultAddr)},
+	f.StringArrayVar(&o.addrLists, "addr", []string{cmp.Or(os.Getenv("LOCKD_ADDR"), defaultAddr)},
 		"REST `addresses` of nodes, tried in order (LOCKD_ADDR), in place of those in LOCKD_CLIENT_DIR")
 	addr := f.Lookup("addr")
 	addr.Value = addrValue{addr.Value.(listValue), &o.hasAddrFlag}
@@ -144,17 +143,29 @@ func (o *nodeOptions) namesCredentials() bool {
 // namesAddrs reports whether the addresses are from --addr or LOCKD_ADDR, even if they equal the default.
 func (o *nodeOptions) namesAddrs() bool { return o.hasAddrFlag || namesAddr(os.Getenv("LOCKD_ADDR")) }
 
-func (o *nodeOptions) parseAddrs() error {
-	var all []string
-	for _, list := range o.addrs {
-		addrs, err := client.ParseAddrs(list)
-		if err != nil {
-			return cli.Usagef("--addr or LOCKD_ADDR: %w", err)
-		}
-		all = append(all, addrs...)
+func (o *nodeOptions) parseAddrs() (err error) {
+	if o.addrs, err = parseAddresses(o.addrLists...); err != nil {
+		return cli.Usagef("--addr or LOCKD_ADDR: %w", err)
 	}
-	o.addrs = all
 	return nil
+}
+
+// addrTexts returns the addresses as client.New takes them.
+func (o *nodeOptions) addrTexts() []string { return addressTexts(o.addrs) }
+
+// mayBeElsewhere reports whether the flags name a node that is not certainly on this machine. It needs no client.
+func (o *nodeOptions) mayBeElsewhere() bool {
+	addrs, err := parseAddresses(o.addrLists...)
+	return err != nil || slices.ContainsFunc(addrs, Address.IsElsewhere)
+}
+
+// ignoreEmptyAddr takes an empty --addr for none, and warns. Package client has the same default, but the credentials
+// and the variables of lockd run's command must match it.
+func (o *nodeOptions) ignoreEmptyAddr(report func(string)) {
+	if !slices.ContainsFunc(o.addrLists, namesAddr) {
+		o.addrLists = []string{cmp.Or(os.Getenv("LOCKD_ADDR"), defaultAddr)}
+		report("warning: --addr has no effect: its value is empty")
+	}
 }
 
 // applyTLSFlags selects HTTPS if the command line has a flag that plain HTTP would ignore: the node would not be
@@ -164,14 +175,12 @@ func (o *nodeOptions) applyTLSFlags(report func(string)) error {
 		if o.flags == nil || !o.flags.Changed(name) || o.flags.Lookup(name).Value.String() == "" {
 			continue
 		}
-		isHarmless := name == "cacert" && !slices.ContainsFunc(o.addrs, isElsewhere)
-		for i, addr := range o.addrs {
-			if !isHarmless && !strings.Contains(addr, "://") {
-				o.addrs[i] = "https://" + addr
-			}
+		isHarmless := name == "cacert" && !slices.ContainsFunc(o.addrs, Address.IsElsewhere)
+		if !isHarmless {
+			preferHTTPS(o.addrs)
 		}
 		switch {
-		case slices.ContainsFunc(o.addrs, isHTTPS):
+		case slices.ContainsFunc(o.addrs, Address.IsHTTPS):
 		case isHarmless:
 			report("warning: --cacert has no effect: name an https:// address")
 		default:
@@ -213,7 +222,7 @@ func (o *nodeOptions) explainRefusal(err error) error {
 // useLocalNode completes the options for nodes on this machine: their data directory has the
 // admin token, and the authority for their certificates.
 func (o *nodeOptions) useLocalNode(report func(string)) {
-	if slices.ContainsFunc(o.addrs, isElsewhere) {
+	if slices.ContainsFunc(o.addrs, Address.IsElsewhere) {
 		return
 	}
 	dir, notice := localDataDir(o.addrs)
@@ -230,7 +239,7 @@ func (o *nodeOptions) useLocalNode(report func(string)) {
 	if needsToken {
 		o.credentials.AccessTokenFile = localNodeFile(dir, datadir.AdminToken)
 		// Another loopback port may be a tunnel to another cluster, unless the user has named the directory too.
-		if slices.Equal(o.addrs, []string{defaultAddr}) || len(o.addrs) == 1 && os.Getenv("LOCKD_DATA_DIR") != "" {
+		if isDefault(o.addrs) || len(o.addrs) == 1 && os.Getenv("LOCKD_DATA_DIR") != "" {
 			o.localDir = dir
 		}
 	}
@@ -239,22 +248,7 @@ func (o *nodeOptions) useLocalNode(report func(string)) {
 		return
 	}
 	o.credentials.CACertFile = authorities
-	for i, addr := range o.addrs {
-		if !strings.Contains(addr, "://") {
-			o.addrs[i] = "https://" + addr
-		}
-	}
-}
-
-func isHTTPS(addr string) bool { return strings.HasPrefix(addr, "https://") }
-
-// isElsewhere reports whether a node is not certainly on this machine.
-func isElsewhere(addr string) bool {
-	if !strings.Contains(addr, "://") {
-		addr = "http://" + addr
-	}
-	u, err := url.Parse(addr)
-	return err != nil || u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback()
+	preferHTTPS(o.addrs)
 }
 
 // localNodeFile returns the path of a file in the data directory of a node on this machine, if
@@ -274,7 +268,7 @@ func localNodeFile(dir, name string) string {
 // environment returns the variables with which another program reaches the same nodes.
 func (o *nodeOptions) environment() []string {
 	variables := []string{
-		"LOCKD_ADDR=" + strings.Join(o.addrs, ","),
+		"LOCKD_ADDR=" + strings.Join(o.addrTexts(), ","),
 		"LOCKD_CACERT=" + o.credentials.CACertFile,
 		"LOCKD_CLIENT_CERT=" + o.credentials.ClientCertFile,
 		"LOCKD_CLIENT_KEY=" + o.credentials.ClientKeyFile,

@@ -64,18 +64,22 @@ func (o *nodeOptions) useClientDir() error {
 	if err != nil || len(inVariable) > 0 {
 		return err
 	}
-	o.addrs, o.addrsFile = addrs, filepath.Join(o.clientDir, addressesFileName)
+	o.addrLists, o.addrsFile = addrs, filepath.Join(o.clientDir, addressesFileName)
 	return nil
 }
 
 // addrsForClient returns the arguments of client.New. There are none if the addresses are just those in the directory,
 // because the client then reads the file again when no node responds.
 func (o *nodeOptions) addrsForClient() []string {
-	if o.addrsFile == "" {
-		return o.addrs
+	if o.addrErr != nil {
+		return o.addrLists // without arguments, a mistyped address would lead to the default one
 	}
-	if inFile, err := client.AddrsFromEnvironment(); err != nil || !slices.Equal(inFile, o.addrs) {
-		return o.addrs // a flag has added https://, or the file has just changed
+	addrs := o.addrTexts()
+	if o.addrsFile == "" {
+		return addrs
+	}
+	if inFile, err := client.AddrsFromEnvironment(); err != nil || !slices.Equal(inFile, addrs) {
+		return addrs // a flag has added https://, or the file has just changed
 	}
 	return nil
 }

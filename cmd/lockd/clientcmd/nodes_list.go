@@ -14,7 +14,6 @@ import (
 	"strings"
 
 	"lockd/api"
-	"lockd/client"
 )
 
 const stampFormat = "# lockd keeps this list current unless you edit it: cluster %s version %d checksum %x"
@@ -31,7 +30,7 @@ type addressList struct {
 // addressLine is a line as it was written, with its addresses.
 type addressLine struct {
 	text  string
-	addrs []string
+	addrs []Address
 }
 
 // listStamp says which api.NodeAddresses a list was equal to.
@@ -50,7 +49,7 @@ func parseAddressList(text string) (addressList, error) {
 			list.stamp = stamp
 			continue
 		}
-		addrs, err := client.ParseAddrs(commentPattern.ReplaceAllString(line, ""))
+		addrs, err := parseAddresses(commentPattern.ReplaceAllString(line, ""))
 		if err != nil {
 			return addressList{}, err
 		}
@@ -68,23 +67,10 @@ func (l addressList) String() string {
 	return text.String()
 }
 
-// hostOf returns an address as a node would advertise it. One with a path or a password equals no node's.
-func hostOf(addr string) string {
-	return strings.TrimRight(strings.TrimPrefix(addr, schemeOf(addr)), "/")
-}
-
-// schemeOf returns "https://", "http://" or "".
-func schemeOf(addr string) string {
-	if scheme, _, ok := strings.Cut(addr, "://"); ok {
-		return scheme + "://"
-	}
-	return ""
-}
-
 func (l addressList) hosts() (hosts []string) {
 	for _, line := range l.lines {
 		for _, addr := range line.addrs {
-			hosts = append(hosts, hostOf(addr))
+			hosts = append(hosts, addr.advertised())
 		}
 	}
 	return hosts
@@ -120,14 +106,18 @@ func (l addressList) follow(nodes *api.NodeAddresses, isAuthority bool) (next ad
 	if !l.isStamped() || !isSameCluster && !isAuthority {
 		return l, false
 	}
-	return addressList{l.linesFor(nodes.Addresses), stamp}, true
+	lines, err := l.linesFor(nodes.Addresses)
+	if err != nil { // no client could read a list with that node's address
+		return l, false
+	}
+	return addressList{lines, stamp}, true
 }
 
 // linesFor returns the lines with only the given hosts. Those that remain keep their order and their comments, and new
 // ones come last, with the scheme of the first address. The first line is an address, for those who read it with head.
-func (l addressList) linesFor(hosts []string) (lines []addressLine) {
-	isGone := func(addr string) bool { return !slices.Contains(hosts, hostOf(addr)) }
-	var first string
+func (l addressList) linesFor(hosts []string) (lines []addressLine, err error) {
+	isGone := func(addr Address) bool { return !slices.Contains(hosts, addr.advertised()) }
+	var first Address
 	for _, line := range l.lines {
 		if len(line.addrs) > 0 {
 			first = cmp.Or(first, line.addrs[0])
@@ -136,16 +126,21 @@ func (l addressList) linesFor(hosts []string) (lines []addressLine) {
 		if len(kept) == len(line.addrs) {
 			lines = append(lines, line)
 		} else if len(kept) > 0 {
-			lines = append(lines, addressLine{strings.Join(kept, ",") + commentPattern.FindString(line.text), kept})
+			text := strings.Join(addressTexts(kept), ",") + commentPattern.FindString(line.text)
+			lines = append(lines, addressLine{text, kept})
 		}
 	}
 	listed := l.hosts()
 	for _, host := range hosts {
-		if !slices.Contains(listed, host) {
-			addr := schemeOf(first) + host
-			lines, listed = append(lines, addressLine{addr, []string{addr}}), append(listed, host)
+		if slices.Contains(listed, host) {
+			continue
 		}
+		addr, err := first.sibling(host)
+		if err != nil {
+			return nil, err
+		}
+		lines, listed = append(lines, addressLine{addr.String(), []Address{addr}}), append(listed, host)
 	}
 	top := slices.IndexFunc(lines, func(line addressLine) bool { return len(line.addrs) > 0 })
-	return slices.Concat(lines[top:top+1], lines[:top], lines[top+1:])
+	return slices.Concat(lines[top:top+1], lines[:top], lines[top+1:]), nil
 }

@@ -53,7 +53,7 @@ func TestJobsUserUpdatesOnlyItsOwnAddressFile(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 		wantFile(t, path, want)
-		if !isMissing(filepath.Join(dir, addressesPartName)) {
+		if !isMissing(filepath.Join(dir, addressesFileName+partSuffix)) {
 			t.Errorf("%s: a part is left", name)
 		}
 	}
@@ -86,23 +86,18 @@ func grantRead(t *testing.T, path string, user uint32) {
 
 func TestReplacedFileKeepsItsACL(t *testing.T) {
 	const reader, member = 12345, 54321 // the second is in the file's group
-	for name, replace := range map[string]func(dir, path string) error{
-		"by a job": func(dir, _ string) error {
-			_, err := updateAddressFile(dir, nodesAt("C", 1, "a:1"), false)
-			return err
-		},
-		"by --save": func(_, path string) error { return replaceKeepingOwner(path, []byte("new"), false) },
-	} {
-		dir, path := newAddressFile(t, "a:1\n")
-		requireNoError(t, os.Chmod(filepath.Dir(dir), 0o755), os.Chmod(dir, 0o755), os.Chown(path, 0, member))
-		grantRead(t, path, reader)
-		requireNoError(t, replace(dir, path))
-		for user, mayRead := range map[int]bool{reader: true, member: false} {
-			asUser(t, user, func() {
-				if _, err := os.ReadFile(path); (err == nil) != mayRead {
-					t.Errorf("%s: user %d may read: %v, but gets %v", name, user, mayRead, err)
-				}
-			})
-		}
+	dir, path := newAddressFile(t, "a:1\n")
+	requireNoError(t, os.Chmod(filepath.Dir(dir), 0o755), os.Chmod(dir, 0o755), os.Chown(path, 0, member))
+	grantRead(t, path, reader)
+	nodes := nodesAt("C", 1, "a:1")
+	_, err := updateAddressFile(dir, nodes, false)
+	requireNoError(t, err)
+	wantFile(t, path, stamped("a:1\n", nodes))
+	for user, mayRead := range map[int]bool{reader: true, member: false} {
+		asUser(t, user, func() {
+			if _, err := os.ReadFile(path); (err == nil) != mayRead {
+				t.Errorf("user %d may read: %v, but gets %v", user, mayRead, err)
+			}
+		})
 	}
 }

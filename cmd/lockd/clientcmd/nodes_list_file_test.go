@@ -58,7 +58,7 @@ func TestAddressFileKeepsItsOwnerAndMode(t *testing.T) {
 func TestAddressFileIsNeverWrittenThroughALink(t *testing.T) {
 	nodes := nodesAt("C", 1, "a:1")
 	_, target := newAddressFile(t, "a:1\n")
-	for _, name := range []string{addressesFileName, addressesPartName} {
+	for _, name := range []string{addressesFileName, addressesFileName + partSuffix} {
 		dir, _ := newAddressFile(t, "a:1\n")
 		link := filepath.Join(dir, name)
 		requireNoError(t, os.RemoveAll(link), os.Symlink(target, link))
@@ -75,7 +75,7 @@ func TestAddressFileIsNeverWrittenThroughALink(t *testing.T) {
 func TestAddressFileIsUpdatedAfterACrash(t *testing.T) {
 	nodes := nodesAt("C", 1, "a:1")
 	dir, path := newAddressFile(t, "a:1\n")
-	part, crashedAt := filepath.Join(dir, addressesPartName), time.Now().Add(-time.Hour)
+	part, crashedAt := filepath.Join(dir, addressesFileName+partSuffix), time.Now().Add(-time.Hour)
 	requireNoError(t, os.WriteFile(part, []byte("a:"), 0o600), os.Chtimes(part, crashedAt, crashedAt))
 	_, err := updateAddressFile(dir, nodes, false)
 	requireNoError(t, err)
@@ -91,7 +91,7 @@ func TestConcurrentJobsLeaveTheNewestList(t *testing.T) {
 		running.Go(func() {
 			nodes := nodesAt("C", version+1, fmt.Sprint("a:1 b:", version+1))
 			list, err := updateAddressFile(dir, nodes, false)
-			for errors.Is(err, errListIsBusy) {
+			for errors.Is(err, errFileIsBusy) {
 				list, err = updateAddressFile(dir, nodes, false)
 			}
 			if err != nil || !list.isStamped() || !slices.Contains(list.hosts(), "a:1") {

@@ -5,7 +5,6 @@ package clientcmd
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"path/filepath"
@@ -70,10 +69,16 @@ func (o *nodeOptions) followNodes(c *client.Client, interval time.Duration, repo
 // refreshAddresses updates the file from the node at addr. A failed query is no error: the command reports an outage
 // itself, and the next refresh tries again.
 func (o *nodeOptions) refreshAddresses(c *client.Client, addr string) error {
-	caller, err := queryCaller(c, addr)
-	nodes := caller.Nodes
+	server, err := parseAddress(addr)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), refreshTimeout)
+	defer cancel()
+	caller, _, err := whoami(ctx, c, addr)
+	nodes := caller.Nodes // nil if the node cannot vouch for a list
 	// A list without the one address that is known to work may be of no use from this host.
-	if err != nil || nodes == nil || !slices.Contains(nodes.Addresses, hostOf(addr)) {
+	if err != nil || nodes == nil || !slices.Contains(nodes.Addresses, server.advertised()) {
 		return nil
 	}
 	// A cluster with another id that knows the access token was restored from this one, and is no emptied node.
@@ -81,19 +86,6 @@ func (o *nodeOptions) refreshAddresses(c *client.Client, addr string) error {
 	isAuthority := caller.TokenID != "" && len(nodes.Addresses) > 1
 	_, err = updateAddressFile(o.clientDir, nodes, isAuthority)
 	return err
-}
-
-// queryCaller sends one request, without retries. The result has no Nodes if the node cannot vouch for a list.
-func queryCaller(c *client.Client, addr string) (caller api.AccessCaller, err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), refreshTimeout)
-	defer cancel()
-	resp, err := c.SendTo(ctx, addr, client.Request{Path: "/v1/whoami"})
-	if err != nil {
-		return caller, err
-	}
-	defer resp.Body.Close()
-	err = json.NewDecoder(resp.Body).Decode(&caller)
-	return caller, err
 }
 
 // followNodes is nodeOptions.followNodes for the client of a call.
@@ -109,7 +101,7 @@ func (c *accessCall) refreshSavedAddresses() {
 	ctx, cancel := context.WithTimeout(context.Background(), whoamiTimeout)
 	defer cancel()
 	var caller api.AccessCaller
-	if err := c.client.Do(ctx, client.Request{Path: "/v1/whoami"}, &caller); err != nil || caller.Nodes == nil {
+	if err := c.read(ctx, "/v1/whoami", &caller); err != nil || caller.Nodes == nil {
 		if c.keepsAddresses { // a new list is current, and its first job stamps it
 			cmdline.Warnf(c.Stderr, `the node has not reported the cluster's addresses: compare %s with `+
 				`"lockd cluster status" before you copy it`, path)

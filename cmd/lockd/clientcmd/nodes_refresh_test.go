@@ -62,7 +62,7 @@ func TestRefreshTakesOnlyAUsableList(t *testing.T) {
 				tt.whoami(w, r)
 			}))
 			defer node.Close()
-			want := stamped(node.URL+"\nhttp://gone:1\n", nodesAt("C", 1, hostOf(node.URL)+" gone:1"))
+			want := stamped(node.URL+"\nhttp://gone:1\n", nodesAt("C", 1, node.Listener.Addr().String()+" gone:1"))
 			dir, path := newAddressFile(t, want)
 			c := client.New(node.URL)
 			defer c.Close()
@@ -75,7 +75,7 @@ func TestRefreshTakesOnlyAUsableList(t *testing.T) {
 			}
 			refresh()
 			if tt.takenFrom != "" {
-				want = stamped(node.URL+"\nhttp://b:1\n", nodesAt(tt.takenFrom, 2, hostOf(node.URL)+" b:1"))
+				want = stamped(node.URL+"\nhttp://b:1\n", nodesAt(tt.takenFrom, 2, node.Listener.Addr().String()+" b:1"))
 			}
 			wantFile(t, path, want)
 			if queries.Load() != tt.wantQueries {
@@ -101,13 +101,13 @@ func TestRunningCommandOutlivesItsNodes(t *testing.T) {
 		case queries <- struct{}{}:
 		default:
 		}
-		caller := api.AccessCaller{Nodes: nodesAt("C", 2, r.Host+" "+hostOf(next.URL))}
+		caller := api.AccessCaller{Nodes: nodesAt("C", 2, r.Host+" "+next.Listener.Addr().String())}
 		if err := json.NewEncoder(w).Encode(caller); err != nil {
 			t.Error(err)
 		}
 	}))
 	defer old.Close()
-	dir, _ := newAddressFile(t, stamped(old.URL+"\n", nodesAt("C", 1, hostOf(old.URL))))
+	dir, _ := newAddressFile(t, stamped(old.URL+"\n", nodesAt("C", 1, old.Listener.Addr().String())))
 	t.Setenv("LOCKD_ADDR", "")
 	t.Setenv(directoryVariable, dir)
 	o, report := nodeOptions{clientDir: dir}, func(text string) { t.Errorf("the command prints: %s", text) }

@@ -44,7 +44,7 @@ func TestOtherNodesAreOfTheSameCluster(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.client = c.nodes.newClient(func(text string) { t.Error(text) })
-		if got := c.otherNodes(t.Context()); !slices.Equal(got, tt.want) {
+		if got := addressTexts(c.otherNodes(t.Context())); !slices.Equal(got, tt.want) {
 			t.Errorf("%q: %q, want %q", tt.args, got, tt.want)
 		}
 		isPassedOn := slices.Contains(c.nodes.environment(), "LOCKD_IGNORE_LEADER_HINTS=true")

@@ -71,7 +71,7 @@ func (o *runOptions) newCommand(s *supervisor.Supervisor, command, names []strin
 // outerRunsVariable.
 func (o *runOptions) copiedVariables() []string {
 	return []string{
-		"_LOCKD_RUN_ADDR=" + strings.Join(o.nodes.addrs, ","),
+		"_LOCKD_RUN_ADDR=" + strings.Join(o.nodes.addrTexts(), ","),
 		"_LOCKD_RUN_TOKEN_FILE=" + o.nodes.credentials.AccessTokenFile,
 	}
 }

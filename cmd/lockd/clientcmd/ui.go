@@ -114,13 +114,7 @@ func (c *uiCall) newProxy(ctx context.Context) (*pageproxy.Proxy, error) {
 	}
 	config := pageproxy.Config{Authorize: c.client.Authorize, Send: c.sendOnce}
 	for _, addr := range c.nodes.addrs {
-		if !strings.Contains(addr, "://") {
-			addr = "http://" + addr
-		}
-		node, err := url.Parse(addr)
-		if err != nil {
-			return nil, errors.New("a node's address is malformed") // the original quotes the password
-		}
+		node := addr.URL()
 		if !slices.ContainsFunc(config.Nodes, func(u *url.URL) bool { return u.String() == node.String() }) {
 			config.Nodes = append(config.Nodes, node)
 		}
