@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"lockd/cmd/lockd/cli"
-	"lockd/cmd/lockd/clientcmd"
+	"lockd/cmd/lockd/clientcmd/accesscmd"
 	"lockd/cmd/lockd/nodesetup"
 )
 
@@ -112,7 +112,7 @@ func (s *setup) run(ctx context.Context) (err error) {
 	if err := errors.Join(s.finishJoin(), s.config.withdrawPermission()); err != nil {
 		return err
 	}
-	return clientcmd.ReportNewNode(ctx, s.Call, s.config.DataDir, !s.joins())
+	return accesscmd.ReportNewNode(ctx, s.Call, s.config.DataDir, !s.joins())
 }
 
 // createAndStart is the command on a machine without a node.

@@ -21,7 +21,7 @@ import (
 	"time"
 
 	"lockd/api"
-	"lockd/cmd/lockd/clientcmd"
+	"lockd/cmd/lockd/clientcmd/connect"
 	"lockd/cmd/lockd/datadir"
 	"lockd/internal/access"
 )
@@ -265,5 +265,5 @@ func (s *setup) readCluster(ctx context.Context) (*api.Cluster, error) {
 func (s *setup) queryNode(ctx context.Context, path string, result any) error {
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout/2)
 	defer cancel()
-	return clientcmd.QueryAdminSocket(ctx, s.config.DataDir, path, result)
+	return connect.QueryAdminSocket(ctx, s.config.DataDir, path, result)
 }

@@ -15,6 +15,9 @@ import (
 var layers = [][]string{
 	{"client/lockdtest", "cmd/lockd"},
 	{"cmd/lockd/clientcmd"},
+	{"cmd/lockd/clientcmd/accesscmd"},
+	{"cmd/lockd/clientcmd/clustercmd"},
+	{"cmd/lockd/clientcmd/connect"},
 	{"bench/load", "consulapi", "httpapi", "httpapi/webui", "cmd/lockd/listener", "sharding"},
 	{"sharding/datagroup", "sharding/systemgroup"},
 	{"internal/jobtext", "cmd/lockd/listener/handshake", "sharding/routing"},

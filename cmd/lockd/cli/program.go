@@ -178,3 +178,20 @@ func commandsNamed(parent *cobra.Command, name string) (paths []string) {
 	}
 	return paths
 }
+
+// NoArgsOrHelp checks the arguments of a command that has verbs. It takes "help" for --help. A verb of that name
+// would not do: cobra lists it in the help even if it is hidden.
+func NoArgsOrHelp(cmd *cobra.Command, args []string) error {
+	if len(args) > 0 && args[0] == "help" {
+		return pflag.ErrHelp
+	}
+	return NoArgs(cmd, args)
+}
+
+// OptionalArgOrHelp is NoArgsOrHelp for a command that may have one argument.
+func OptionalArgOrHelp(cmd *cobra.Command, args []string) error {
+	if len(args) > 0 && args[0] == "help" {
+		return pflag.ErrHelp
+	}
+	return cobra.MaximumNArgs(1)(cmd, args)
+}

@@ -18,6 +18,7 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/cmd/lockd/clientcmd/connect"
 	"lockd/internal/longlease"
 )
 
@@ -31,9 +32,9 @@ func acquireCommand(f *pflag.FlagSet) cli.RunFunc {
 	ttl.Usage = "`time` to live (TTL), required: the lock is released unless lockd keepalive renews it within this " +
 		"time; at most " + o.maxTTLText()
 	out := new(call)
-	bindOutputFlag(f, &out.output)
+	connect.BindOutputFlag(f, &out.Output)
 	return func(ctx context.Context, line *cli.Call) error {
-		if err := cmp.Or(checkLimits(line, line.Args), o.check(line.Args), checkOutput(line)); err != nil {
+		if err := cmp.Or(checkLimits(line, line.Args), o.check(line.Args), connect.CheckOutput(line)); err != nil {
 			return err
 		}
 		if !line.Flags.Changed("ttl") {
@@ -49,7 +50,7 @@ func acquireCommand(f *pflag.FlagSet) cli.RunFunc {
 				`check for the lease before you continue: [ -n "$LOCKD_LEASE" ] || exit 0`)
 		}
 		c, _ := o.newClient("", report)
-		defer o.nodes.github.close()
+		defer o.nodes.Close()
 		l, err := o.lock(ctx, c, line.Args, report)
 		if err != nil {
 			return o.acquireError(errors.Join(err, c.Close(), o.doubtOfLongLease(err)))
@@ -58,12 +59,12 @@ func acquireCommand(f *pflag.FlagSet) cli.RunFunc {
 		brokenPipe := make(chan os.Signal, 1)
 		signal.Notify(brokenPipe, syscall.SIGPIPE)
 		defer signal.Stop(brokenPipe)
-		if o.anyOne && out.output != "json" { // standard output has only the lease
+		if o.anyOne && out.Output != "json" { // standard output has only the lease
 			report("acquired " + l.Name())
 		}
 		var textErr error
 		grant := grantOf(l, o.grantedNames(l, line.Args))
-		jsonErr := out.print(grant, func(to io.Writer) { _, textErr = fmt.Fprintln(to, l.Lease()) })
+		jsonErr := out.Print(grant, func(to io.Writer) { _, textErr = fmt.Fprintln(to, l.Lease()) })
 		if err := cmp.Or(textErr, jsonErr); err != nil {
 			return errors.Join(err, l.Unlock()) // else the lease is lost
 		}

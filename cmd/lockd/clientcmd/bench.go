@@ -19,8 +19,8 @@ import (
 // benchCommand is lockd bench: it measures a running cluster.
 func benchCommand(f *pflag.FlagSet) cli.RunFunc {
 	var b load.Config
-	c := &call{needsToken: true}
-	c.bindFlags(f)
+	c := &call{NeedsToken: true}
+	c.BindFlags(f)
 	f.StringVar(&b.Workload, "workload", "pair", "`name` of the workload: "+strings.Join(load.Workloads(), ", "))
 	f.IntVar(&b.ClientCount, "clients", 16,
 		"`number` of concurrent clients; a single client measures the Raft leader's node and another node "+
@@ -37,9 +37,9 @@ func benchCommand(f *pflag.FlagSet) cli.RunFunc {
 	f.DurationVar(&b.Warmup, "warmup", 2*time.Second, "`time` to run before measuring")
 	f.IntSliceVar(&b.ServerPIDs, "server-pids", nil,
 		"`ids` of local processes whose CPU time and written bytes to report")
-	return c.runnable(func(ctx context.Context) error {
-		b.Addrs, b.Credentials, b.IgnoreLeaderHints = c.nodes.addrTexts(), c.nodes.credentials, c.nodes.ignoreLeaderHints
-		b.ClusterID = c.nodes.clusterID
+	return c.Runnable(func(ctx context.Context) error {
+		b.Addrs, b.Credentials, b.IgnoreLeaderHints = c.Nodes.AddrTexts(), c.Nodes.Credentials, c.Nodes.IgnoreLeaderHints
+		b.ClusterID = c.Nodes.ClusterID
 		if err := b.Validate(); err != nil {
 			return cli.UsageError{Err: err}
 		}
@@ -48,9 +48,9 @@ func benchCommand(f *pflag.FlagSet) cli.RunFunc {
 		reports, err := runProfiled(ctx, b, *profile)
 		progress.Close()
 		if err != nil {
-			return c.nodes.explainRefusal(err)
+			return c.Nodes.ExplainRefusal(err)
 		}
-		return c.print(reports, func(out io.Writer) { load.WriteTable(out, reports) })
+		return c.Print(reports, func(out io.Writer) { load.WriteTable(out, reports) })
 	})
 }
 

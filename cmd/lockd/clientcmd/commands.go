@@ -1,17 +1,23 @@
 // Package clientcmd has the commands that are clients of the REST API: they take locks, and show and
 // change a running cluster. Everything that they do, other programs can do with the same requests.
 //
+// The commands for locks, leases and jobs are here, in files that begin with their names. Packages clustercmd and
+// accesscmd have lockd cluster and lockd access, and package connect has what all of them share.
+//
 // The commands print tables for people, or with --output json the answers of the nodes. They run
 // on the goroutine of their caller.
 package clientcmd
 
 import (
+	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"lockd/cmd/lockd/cli"
+	"lockd/cmd/lockd/clientcmd/accesscmd"
+	"lockd/cmd/lockd/clientcmd/clustercmd"
+	"lockd/cmd/lockd/clientcmd/connect"
 )
 
 // Commands returns all commands.
@@ -55,26 +61,9 @@ func Commands() []*cobra.Command {
 			cobra.ExactArgs(1), watchCommand),
 		uiCommand(),
 		bench,
-		clusterCommand(),
-		accessCommand(),
+		clustercmd.Command(),
+		accesscmd.Command(),
 	}
-}
-
-// noArgsOrHelp checks the arguments of a command that has verbs. It takes "help" for --help. A verb of that name
-// would not do: cobra lists it in the help even if it is hidden.
-func noArgsOrHelp(cmd *cobra.Command, args []string) error {
-	if len(args) > 0 && args[0] == "help" {
-		return pflag.ErrHelp
-	}
-	return cli.NoArgs(cmd, args)
-}
-
-// optionalArgOrHelp is noArgsOrHelp for a command that may have one argument.
-func optionalArgOrHelp(cmd *cobra.Command, args []string) error {
-	if len(args) > 0 && args[0] == "help" {
-		return pflag.ErrHelp
-	}
-	return cobra.MaximumNArgs(1)(cmd, args)
 }
 
 // noLeaseArgs refuses a lock or a lease as an argument. It does not quote it, because a lease is a secret.
@@ -84,3 +73,16 @@ func noLeaseArgs(_ *cobra.Command, args []string) error {
 	}
 	return cli.Usagef("takes no argument: put the lease that lockd acquire has printed in %s", leaseVariable)
 }
+
+// lockVariables are set for the command of lockd run, and by scripts that use lockd acquire.
+var lockVariables = []string{
+	"LOCKD_TOKEN", "LOCKD_FENCING_TOKEN", "LOCKD_LOCK", leaseVariable, slotVariable, resourceVariable,
+}
+
+// IsVariable reports whether only these commands use an environment variable, so that it is no setting of a node.
+func IsVariable(name string) bool {
+	return slices.Contains(lockVariables, name) || connect.IsVariable(name)
+}
+
+// call is a command for locks, leases or jobs.
+type call struct{ connect.Command }

@@ -32,7 +32,7 @@ func (c *call) pointToDefaultNamespace(
 func (c *call) hasLock(ctx context.Context, name api.LockName) (bool, error) {
 	var page api.ListPage
 	query := url.Values{"prefix": {name.Lock}, "limit": {"1"}}
-	err := c.read(ctx, "/v1/namespaces/"+url.PathEscape(name.Namespace)+"/locks?"+query.Encode(), &page)
+	err := c.Read(ctx, "/v1/namespaces/"+url.PathEscape(name.Namespace)+"/locks?"+query.Encode(), &page)
 	return len(page.Locks) > 0 && page.Locks[0].Lock == name.Lock, err
 }
 

@@ -45,35 +45,6 @@ const benchHelp = `Benchmark a running cluster. Depending on --workload, each cl
 
 The workloads keepalive, keepalive-batch and foreign always run as with --minimal-client.`
 
-const clusterHelp = `Inspect and change a running cluster. The locks are spread over several Raft groups. Each group has
-a copy of its data, called a replica, on several nodes. Group 0 is the system group, which stores
-the cluster's membership. The others are data groups, which store the locks.
-
-A command such as drain or remove puts a change into the cluster's queue, and waits until the change
-has finished. To return immediately, add --wait=false. Ctrl-C ends only the wait, and the change
-continues. To stop the change, use lockd cluster cancel.`
-
-const accessHelp = `Manage who may do what in a secured cluster: access tokens, rules and the cluster's CA.
-
-A rule allows one kind of request. Write it as VERB, VERB:NAMESPACE or VERB:NAMESPACE/LOCK. Either
-name may end with "*". A caller may do whatever at least one of its rules allows. The verbs are:
-
-    read     read and watch locks, leases and the cluster's status
-    lock     acquire locks, and read them
-    force    take locks away from their holders, and read them
-    operate  change the cluster, and read its status
-    backup   download backups
-    metrics  read metrics
-    admin    everything, including changing access tokens and rules`
-
-const allowHelp = `Set the rules for callers that have no access token. NAME is the name in their client certificate or
-JWT, or "anyone" for callers without credentials. Messages call these rules an access grant.
-
-The rules that you give replace all earlier rules of NAME. If you give none, its rules are removed.
-So "lockd access allow anyone" ends anonymous access, although it reads as the opposite.
-
-A node with the setting access-file refuses this command. Change that file instead.`
-
 const clearRankHelp = `Make a lock forget the greatest --rank that it has seen. A lock turns smaller ranks away for 24
 hours, so use this if your numbers have started again, as after a CI workflow was renamed.
 Afterwards, an old job that somebody reruns is no longer turned away, and deploys again.`

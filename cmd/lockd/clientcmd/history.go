@@ -46,26 +46,26 @@ const (
 // historyCommand is lockd history: it shows the last holds of a lock.
 func historyCommand(f *pflag.FlagSet) cli.RunFunc {
 	c := new(call)
-	c.bindFlags(f)
-	return c.runnable(func(ctx context.Context) error {
+	c.BindFlags(f)
+	return c.Runnable(func(ctx context.Context) error {
 		name, err := client.ParseName(c.Args[0])
 		if err != nil {
 			return cli.UsageError{Err: err}
 		}
 		// The holders are read first. Otherwise a hold that ends between the two reads would be in neither.
 		var l api.LockState
-		if c.output != "json" {
-			if _, err := c.ask(ctx, client.Request{Lock: name}, &l); err != nil {
+		if c.Output != "json" {
+			if _, err := c.Ask(ctx, client.Request{Lock: name}, &l); err != nil {
 				return err
 			}
 		}
 		var history api.LockHistory
-		text, err := c.ask(ctx, client.Request{Lock: name, Path: "/history"}, &history)
+		text, err := c.Ask(ctx, client.Request{Lock: name, Path: "/history"}, &history)
 		if err != nil {
 			return err
 		}
 		silences := c.readFatalSilences(ctx, shownHolders(&l))
-		if err := c.print(text, func(out io.Writer) { writeHistory(out, &l, silences, &history, time.Now()) }); err != nil {
+		if err := c.Print(text, func(out io.Writer) { writeHistory(out, &l, silences, &history, time.Now()) }); err != nil {
 			return err
 		}
 		c.warnIfNamespace(ctx, c.Args[0])
@@ -92,7 +92,7 @@ func (c *call) readFatalSilences(ctx context.Context, holders []api.Holder) map[
 		// The lease has its home in another group, so the holder comes without its TTL or its silence.
 		var lease api.LeaseState
 		var ttl time.Duration
-		err := c.read(ctx, "/v1/leases/"+url.PathEscape(h.LeaseID), &lease)
+		err := c.Read(ctx, "/v1/leases/"+url.PathEscape(h.LeaseID), &lease)
 		if problem, ok := errors.AsType[*client.Error](err); ok && problem.Status/100 == 4 {
 			continue // the lease has just ended, or the caller may read only the lock
 		}
@@ -113,7 +113,7 @@ func (c *call) readFatalSilences(ctx context.Context, holders []api.Holder) map[
 // readLastHold returns the newest hold of a lock's history with its JSON, or nil if the cluster has recorded none.
 func (c *call) readLastHold(ctx context.Context, name api.LockName) (*api.Hold, json.RawMessage, error) {
 	var history api.LockHistory
-	text, err := c.ask(ctx, client.Request{Lock: name, Path: "/history"}, &history)
+	text, err := c.Ask(ctx, client.Request{Lock: name, Path: "/history"}, &history)
 	if err != nil || len(history.Holds) == 0 {
 		return nil, nil, err
 	}
@@ -140,7 +140,7 @@ func writeHistory(out io.Writer, l *api.LockState, silences map[string]int64, hi
 			end += ", with " + longlease.Describe(now, holder.ExpiresInMillis)
 		}
 		if silence, isFatal := silences[holder.LeaseID]; isFatal {
-			end += ", but probably dead: silent for " + formatMillis(silence)
+			end += ", but probably dead: silent for " + cli.FormatMillis(silence)
 		}
 		rows = append(rows, holdRow(&soFar, end))
 	}
@@ -151,7 +151,7 @@ func writeHistory(out io.Writer, l *api.LockState, silences map[string]int64, hi
 	if len(rows) == 0 {
 		fmt.Fprintf(out, "%s has no recorded history\n", cli.SanitizeText(l.Namespace+"/"+l.Lock))
 	} else {
-		writeTable(out, holdHeadings, rows)
+		cli.WriteTable(out, holdHeadings, rows)
 		if len(notes) > 0 {
 			fmt.Fprintln(out)
 		}
@@ -163,7 +163,7 @@ func writeHistory(out io.Writer, l *api.LockState, silences map[string]int64, hi
 
 func historyNotes(l *api.LockState, history *api.LockHistory) (notes []string) {
 	if more := l.HoldersCount - len(shownHolders(l)); more > 0 {
-		holders := countedNoun(uint64(more), "more current holder", "more current holders")
+		holders := cli.CountedNoun(uint64(more), "more current holder", "more current holders")
 		notes = append(notes, `"lockd status NAME" shows `+holders)
 	}
 	listsSuccess := slices.ContainsFunc(history.Holds, func(h api.Hold) bool { return h.Succeeded() })
@@ -183,7 +183,7 @@ func writeLastHold(out io.Writer, h *api.Hold) {
 		heading += " (" + unrecordedNote + ")"
 	}
 	fmt.Fprintf(out, "\n%s:\n", heading)
-	writeTable(out, holdHeadings, [][]string{holdRow(h, describePastHold(h))})
+	cli.WriteTable(out, holdHeadings, [][]string{holdRow(h, describePastHold(h))})
 }
 
 func describePastHold(h *api.Hold) string {
@@ -194,7 +194,7 @@ func describePastHold(h *api.Hold) string {
 }
 
 func holdRow(h *api.Hold, end string) []string {
-	return []string{formatLocalTime(h.AcquiredAt), longlease.FormatSpan(h.Duration()), h.Owner, formatNumber(h.Token), end}
+	return []string{formatLocalTime(h.AcquiredAt), longlease.FormatSpan(h.Duration()), h.Owner, cli.FormatNumber(h.Token), end}
 }
 
 func formatLocalTime(t api.Time) string { return t.Local().Format(time.DateTime) }

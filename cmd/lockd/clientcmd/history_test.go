@@ -27,7 +27,7 @@ func TestSilenceOfHolderFromAnotherGroup(t *testing.T) {
 		}
 	}))
 	defer node.Close()
-	c := &call{Call: &cli.Call{Stderr: t.Output()}, client: client.New(node.URL), callTimeout: time.Minute}
+	c := &call{Call: &cli.Call{Stderr: t.Output()}, Client: client.New(node.URL), CallTimeout: time.Minute}
 	silences := c.readFatalSilences(t.Context(), []api.Holder{
 		{LeaseID: "foreign", TTLMillis: 30_000},
 		{LeaseID: "alive", TTLMillis: 30_000, HeardMillis: new(int64(5))},
@@ -57,7 +57,7 @@ a plain release within its first second is not recorded
 		"a listed success": {
 			history: api.LockHistory{Holds: []api.Hold{failed, succeeded}, LastSuccessAt: succeeded.EndedAt}, want: `
 STARTED              HELD   OWNER  TOKEN  END
-2026-12-29 03:00:00  2h0m   web-2  29     failed with status 123: late
+2026-12-29 03:00:00  2h     web-2  29     failed with status 123: late
 2026-12-28 03:00:00  4m12s  web-1  28     succeeded
 `},
 		"a forgotten success, and a holder that has left since it was read": {
@@ -65,7 +65,7 @@ STARTED              HELD   OWNER  TOKEN  END
 			history: api.LockHistory{Holds: []api.Hold{failed}, LastSuccessAt: succeeded.EndedAt}, want: `
 STARTED              HELD  OWNER  TOKEN  END
 2026-12-30 03:00:00  1m5s  web-3  30     still held
-2026-12-29 03:00:00  2h0m  web-2  29     failed with status 123: late
+2026-12-29 03:00:00  2h    web-2  29     failed with status 123: late
 
 "lockd status NAME" shows 1 more current holder
 last success: 2026-12-28 03:04:12
@@ -113,8 +113,8 @@ func TestStatusAndTheHistoryRoute(t *testing.T) {
 			}))
 			defer node.Close()
 			var stdout, stderr strings.Builder
-			c := &call{Call: &cli.Call{Stdout: &stdout, Stderr: &stderr}, output: "json", callTimeout: time.Minute}
-			c.client = client.New(node.URL)
+			c := &call{Call: &cli.Call{Stdout: &stdout, Stderr: &stderr}, Output: "json", CallTimeout: time.Minute}
+			c.Client = client.New(node.URL)
 			if err := c.showLock(t.Context(), api.LockName{Namespace: "jobs", Lock: "x"}); err != nil {
 				t.Fatal(err)
 			}

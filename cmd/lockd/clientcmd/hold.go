@@ -16,6 +16,7 @@ import (
 
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/cmd/lockd/clientcmd/connect"
 	"lockd/cmd/lockd/supervisor"
 )
 
@@ -98,7 +99,7 @@ func holdCommand(f *pflag.FlagSet) cli.RunFunc {
 	f.DurationVar(&o.hold, "min-hold", 0,
 		"for a job that several hosts start: keep the lock for at least this `time` after it was acquired, "+
 			"even if you release it sooner. "+holdWaitHelp)
-	bindOutputFlag(f, &o.output)
+	connect.BindOutputFlag(f, &o.output)
 	return o.run
 }
 
@@ -131,10 +132,10 @@ func (o *holdOptions) run(ctx context.Context, line *cli.Call) error {
 	report := func(text string) { fmt.Fprintf(messages, "lockd hold: %s\n", cli.SanitizeText(text)) }
 
 	c, _ := o.newClient(fmt.Sprintf(": hold, process %d", os.Getppid()), report)
-	c.IgnoreLeaderHints = o.nodes.holderIgnoresHints()
+	c.IgnoreLeaderHints = o.nodes.HolderIgnoresHints()
 	c.Hold = o.hold
-	defer o.nodes.github.close()
-	if err := cmp.Or(o.nodes.checkClient(c), checkHoldInput()); err != nil {
+	defer o.nodes.Close()
+	if err := cmp.Or(o.nodes.CheckClient(c), checkHoldInput()); err != nil {
 		return failToStart(err)
 	}
 	ctx, stop := handleHoldSignals(ctx)
@@ -149,7 +150,7 @@ func (o *holdOptions) run(ctx context.Context, line *cli.Call) error {
 
 // check checks the options, and completes them.
 func (o *holdOptions) check(line *cli.Call) error {
-	err := cmp.Or(checkOutput(line), checkLimits(line, line.Args), o.checkMinHold(line.Flags, "min-hold", o.hold))
+	err := cmp.Or(connect.CheckOutput(line), checkLimits(line, line.Args), o.checkMinHold(line.Flags, "min-hold", o.hold))
 	if err != nil {
 		return err
 	}

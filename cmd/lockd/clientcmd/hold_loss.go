@@ -10,6 +10,7 @@ import (
 
 	"lockd/api"
 	"lockd/client"
+	"lockd/cmd/lockd/clientcmd/connect"
 )
 
 // keepRemainingLocks keeps what is left of a lost Lock until ctx is done. It returns the lease, or "" if nothing is
@@ -62,7 +63,7 @@ func (h *holder) releaseRemainingLocks(lease string, holdUntil time.Time, ended 
 }
 
 func (h *holder) post(ctx context.Context, r client.Request, response any) error {
-	ctx, cancel := context.WithTimeout(ctx, min(h.options.ttl/2, defaultCallTimeout))
+	ctx, cancel := context.WithTimeout(ctx, min(h.options.ttl/2, connect.DefaultCallTimeout))
 	defer cancel()
 	r.Method = http.MethodPost
 	return h.client.Do(ctx, r, response)

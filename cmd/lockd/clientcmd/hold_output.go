@@ -52,7 +52,7 @@ func newHeldLine(l *client.Lock, names []string) heldLine {
 func (l heldLine) String() string {
 	var tokens, names []string
 	for i, token := range l.Tokens {
-		tokens, names = append(tokens, formatNumber(token)), append(names, percentEncode(l.Names[i]))
+		tokens, names = append(tokens, cli.FormatNumber(token)), append(names, percentEncode(l.Names[i]))
 	}
 	return fmt.Sprintf("%s %s %d %s", l.Event, strings.Join(tokens, ","), l.RemainingMillis, strings.Join(names, ","))
 }

@@ -13,6 +13,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"lockd/api"
+	"lockd/cmd/lockd/cli"
+	"lockd/cmd/lockd/clientcmd/connect"
 	"lockd/cmd/lockd/cmdline"
 	"lockd/internal/printable"
 )
@@ -58,14 +60,14 @@ type jobsCall struct {
 // jobsCommand is lockd jobs: it shows how all jobs have fared, and retires them.
 func jobsCommand() *cobra.Command {
 	c := new(jobsCall)
-	cmd := c.verb("jobs [flags] [NAMESPACE[/PREFIX]]", "list jobs, and show which have failed or are overdue",
-		optionalArgOrHelp, c.showJobs)
+	cmd := c.Verb("jobs [flags] [NAMESPACE[/PREFIX]]", "list jobs, and show which have failed or are overdue",
+		cli.OptionalArgOrHelp, c.showJobs)
 	cmd.Long = jobsHelp
-	c.nodes.bindFlags(cmd.PersistentFlags())
-	bindOutputFlag(cmd.Flags(), &c.output)
+	c.Nodes.BindFlags(cmd.PersistentFlags())
+	connect.BindOutputFlag(cmd.Flags(), &c.Output)
 	cmd.Flags().BoolVar(&c.isCheck, "check", false,
 		"print only the monitored jobs that are in trouble; exit with 1 if there are any, or if that is unknown")
-	retire := c.verb("retire [flags] NAME", "stop monitoring a job", cobra.ExactArgs(1), c.retire)
+	retire := c.Verb("retire [flags] NAME", "stop monitoring a job", cobra.ExactArgs(1), c.retire)
 	retire.Long = retireHelp
 	retire.Flags().VarP(&c.wait, "wait", "w",
 		"maximum `time` to wait until the lock is free, such as 2h, or in seconds; 0: do not wait, which is the default")
@@ -88,7 +90,7 @@ func (c *jobsCall) showJobs(ctx context.Context) error {
 		return found, err
 	}
 	if c.isCheck {
-		defer c.followNodes()()
+		defer c.FollowNodes()()
 		monitored, err := list(url.Values{"monitored": {"true"}})
 		if err != nil {
 			return fmt.Errorf("cannot tell whether a job is in trouble: %w", err)
@@ -102,7 +104,7 @@ func (c *jobsCall) showJobs(ctx context.Context) error {
 		}
 		return err
 	}
-	if c.output == "json" {
+	if c.Output == "json" {
 		jobs, err := list(url.Values{})
 		if err != nil {
 			return err
@@ -110,7 +112,7 @@ func (c *jobsCall) showJobs(ctx context.Context) error {
 		if len(jobs.Jobs) == 0 {
 			c.pointToDefaultNamespace(ctx, "lockd jobs", c.hasJob)
 		}
-		return c.print(jobs, nil)
+		return c.Print(jobs, nil)
 	}
 	// The monitored jobs are printed before the others are read, of which there can be many pages.
 	monitored, err := list(url.Values{"monitored": {"true"}})
@@ -144,7 +146,7 @@ func (c *call) readJobs(ctx context.Context, query url.Values) (api.JobPage, err
 	all := api.JobPage{Jobs: []api.Job{}}
 	for {
 		var page api.JobPage
-		err := c.read(ctx, "/v1/jobs?"+query.Encode(), &page)
+		err := c.Read(ctx, "/v1/jobs?"+query.Encode(), &page)
 		if err != nil {
 			return api.JobPage{}, err
 		}

@@ -29,7 +29,7 @@ func (c *jobsCall) checkJobs(monitored api.JobPage, namespace, prefix string) er
 	if monitored.HasRecentEviction(now) {
 		problems = append(problems, errors.New(evictionText(&monitored, now)))
 	}
-	err := c.print(troubled, func(out io.Writer) {
+	err := c.Print(troubled, func(out io.Writer) {
 		if len(troubled.Jobs) > 0 {
 			writeJobs(out, troubled.Jobs, now)
 		}

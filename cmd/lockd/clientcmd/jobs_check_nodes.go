@@ -28,7 +28,7 @@ func (c *jobsCall) checkNodes(ctx context.Context) error {
 	var failures map[string]nodeFailure
 	for began := time.Now(); ; {
 		var cluster api.Cluster
-		err := c.read(ctx, "/v1/cluster", &cluster)
+		err := c.Read(ctx, "/v1/cluster", &cluster)
 		if problem, ok := errors.AsType[*client.Error](err); ok && problem.Status == http.StatusForbidden {
 			return nil
 		}

@@ -77,7 +77,7 @@ func (c *jobsCall) retire(ctx context.Context) error {
 func (c *call) needsRetirement(ctx context.Context, name api.LockName) (bool, error) {
 	// The holders are read first. Otherwise a run that ends between the two reads would be in neither.
 	var l api.LockState
-	if _, err := c.ask(ctx, client.Request{Lock: name}, &l); err != nil {
+	if _, err := c.Ask(ctx, client.Request{Lock: name}, &l); err != nil {
 		return false, err
 	}
 	job, err := c.readJob(ctx, name)
@@ -112,7 +112,7 @@ func (c *jobsCall) lockForRetirement(ctx context.Context, name string) (*client.
 	deadline := time.Now().Add(c.wait.Duration)
 	for isFirst := true; ; isFirst = false {
 		options.MaxOutage = max(time.Until(deadline), 0)
-		l, err := c.client.TryLockWith(ctx, options, client.Exclusive(name))
+		l, err := c.Client.TryLockWith(ctx, options, client.Exclusive(name))
 		refusal, isProblem := errors.AsType[*client.Error](err)
 		if !isProblem || refusal.Code != api.LockHeld && refusal.Code != api.ModeConflict {
 			return l, err

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"lockd/api"
+	"lockd/cmd/lockd/cli"
 	"lockd/internal/jobtext"
 	"lockd/internal/longlease"
 )
@@ -78,7 +79,7 @@ func writeJobs(out io.Writer, jobs []api.Job, now time.Time) {
 		}
 		rows = append(rows, []string{fullName(j.LockName), string(j.State), success, j.OverdueAfter, runsText(&j, now)})
 	}
-	writeTable(out, "JOB STATE LAST-SUCCESS OVERDUE-AFTER LAST-RUN", rows)
+	cli.WriteTable(out, "JOB STATE LAST-SUCCESS OVERDUE-AFTER LAST-RUN", rows)
 }
 
 func writeUnmonitoredJobs(out io.Writer, jobs []api.Job, now time.Time) {
@@ -117,7 +118,7 @@ func runsText(j *api.Job, now time.Time) string {
 			text += ", until " + longlease.FormatEnd(now, left) + " unless it is renewed"
 		}
 		if h.HoldMillis > 0 {
-			text += " (minimum hold " + formatMillis(h.HoldMillis) + ")"
+			text += " (minimum hold " + cli.FormatMillis(h.HoldMillis) + ")"
 		}
 		if j.HoldersCount > 1 {
 			text += fmt.Sprintf(", and by %d more", j.HoldersCount-1)

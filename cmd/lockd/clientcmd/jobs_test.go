@@ -39,11 +39,11 @@ func TestJobsTable(t *testing.T) {
 	var out strings.Builder
 	writeJobs(&out, jobs, now)
 	const want = `JOB  STATE      LAST-SUCCESS   OVERDUE-AFTER  LAST-RUN
-j/3  failed     25h ago        26h            60s ago: failed with status 3 on web-2, after 4m; a long story
+j/3  failed     25h ago        26h            1m ago: failed with status 3 on web-2, after 4m; a long story
 j/1  overdue    none recorded  26h            no status
-j/2  overdue    9d ago         26h            now held on web-1 for 3h, and by 1 more
-j/4  succeeded  9h ago         26h            now held for 60m, but probably dead
-j/0  succeeded  0s ago         26h            60s ago: succeeded on web-2, after 4m
+j/2  overdue    9d4h ago       26h            now held on web-1 for 3h, and by 1 more
+j/4  succeeded  9h ago         26h            now held for 1h, but probably dead
+j/0  succeeded  0s ago         26h            1m ago: succeeded on web-2, after 4m
 `
 	if out.String() != want {
 		t.Errorf("got\n%swant\n%s", &out, want)

@@ -21,6 +21,7 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/cmd/lockd/clientcmd/connect"
 	"lockd/cmd/lockd/cmdline"
 	"lockd/internal/longlease"
 )
@@ -62,12 +63,12 @@ type leasesCall struct {
 // leasesCommand is lockd leases: it shows and ends the leases of other clients.
 func leasesCommand() *cobra.Command {
 	c := new(leasesCall)
-	cmd := c.verb("leases [flags] [ID]", "list leases and what they hold, or show one", optionalArgOrHelp, c.showLeases)
+	cmd := c.Verb("leases [flags] [ID]", "list leases and what they hold, or show one", cli.OptionalArgOrHelp, c.showLeases)
 	cmd.Long = leasesHelp
 	cmd.Flags().StringVar(&c.owner, "owner", "", "list only leases whose owner contains this `text`")
 	cmdline.RecordUses(cmd.Flags(), "owner")
-	c.bindFlags(cmd.PersistentFlags())
-	end := c.verb("end {ID | --host NAME} --reason TEXT [--now]",
+	c.BindFlags(cmd.PersistentFlags())
+	end := c.Verb("end {ID | --host NAME} --reason TEXT [--now]",
 		"end a lease, or all leases of a host, and take their locks away", checkEndArgs, c.endLeases)
 	end.Long = endLeaseHelp
 	end.Flags().StringVar(&c.reason, "reason", "", "`text` for the audit log and the locks' events (required)")
@@ -113,7 +114,7 @@ func (c *leasesCall) showLeases(ctx context.Context) error {
 		return err
 	}
 	c.WarnUnused("ID already selects the lease", "owner")
-	return c.show(ctx, client.Request{Path: path}, writeLease)
+	return c.Show(ctx, client.Request{Path: path}, writeLease)
 }
 
 // listLeases prints all pages. The JSON also has the fields that api.Lease lacks.
@@ -129,7 +130,7 @@ func (c *leasesCall) listLeases(ctx context.Context) error {
 			Leases []json.RawMessage
 			Next   string
 		}
-		if err := c.read(ctx, "/v1/leases?"+query.Encode(), &page); err != nil {
+		if err := c.Read(ctx, "/v1/leases?"+query.Encode(), &page); err != nil {
 			return err
 		}
 		for _, text := range page.Leases {
@@ -144,12 +145,12 @@ func (c *leasesCall) listLeases(ctx context.Context) error {
 		}
 		query.Set("after", page.Next)
 	}
-	return c.print(texts, func(out io.Writer) {
+	return c.Print(texts, func(out io.Writer) {
 		if len(rows) == 0 {
 			fmt.Fprintln(out, "no leases")
 			return
 		}
-		writeTable(out, leaseHeadings, rows)
+		cli.WriteTable(out, leaseHeadings, rows)
 	})
 }
 
@@ -166,10 +167,10 @@ func leaseTimes(l *api.Lease) (heard, expires string) {
 	if longlease.IsLong(&l.LeaseState) {
 		heard = "(long lease)"
 	} else if l.HeardMillis != nil {
-		heard = formatMillis(*l.HeardMillis) + " ago"
+		heard = cli.FormatMillis(*l.HeardMillis) + " ago"
 	}
 	if l.ExpiresInMillis > 0 {
-		expires = formatMillis(l.ExpiresInMillis)
+		expires = cli.FormatMillis(l.ExpiresInMillis)
 	}
 	return heard, expires
 }
@@ -188,7 +189,7 @@ func summarizeLocks(locks []api.LeaseLock) string {
 
 func writeLease(out io.Writer, l *api.Lease) {
 	heard, expires := leaseTimes(l)
-	writeTable(out, "OWNER CALLER TTL LAST-HEARD EXPIRES-IN METADATA",
+	cli.WriteTable(out, "OWNER CALLER TTL LAST-HEARD EXPIRES-IN METADATA",
 		[][]string{{l.Owner, l.By, l.TTL, heard, expires, metadataText(l.Metadata)}})
 	if longlease.IsLong(&l.LeaseState) && len(l.Locks) > 0 {
 		fmt.Fprintf(out, "\nthis is %s\n", longlease.Describe(time.Now(), l.ExpiresInMillis))
@@ -196,7 +197,7 @@ func writeLease(out io.Writer, l *api.Lease) {
 	var held, awaited [][]string
 	for _, g := range l.Locks {
 		held = append(held, []string{
-			g.Namespace + "/" + g.Lock, string(g.Mode), elapsedSince(g.AcquiredAt), formatNumber(g.Token),
+			g.Namespace + "/" + g.Lock, string(g.Mode), elapsedSince(g.AcquiredAt), cli.FormatNumber(g.Token),
 			cmp.Or(g.Owner, l.Owner), slotsText(g.Slots, g.Resources),
 		})
 	}
@@ -205,8 +206,8 @@ func writeLease(out io.Writer, l *api.Lease) {
 			g.Namespace + "/" + g.Lock, string(g.Mode), elapsedSince(g.QueuedAt), cmp.Or(g.Owner, l.Owner),
 		})
 	}
-	writeSection(out, "HOLDS MODE SINCE TOKEN OWNER SLOTS", held)
-	writeSection(out, "WAITS-FOR MODE SINCE OWNER", awaited)
+	cli.WriteSection(out, "HOLDS MODE SINCE TOKEN OWNER SLOTS", held)
+	cli.WriteSection(out, "WAITS-FOR MODE SINCE OWNER", awaited)
 }
 
 // endedLease is the output of lockd leases end.
@@ -238,7 +239,7 @@ func (c *leasesCall) endLease(ctx context.Context) error {
 		return err
 	}
 	var l api.Lease
-	if err := c.read(ctx, path, &l); err != nil {
+	if err := c.Read(ctx, path, &l); err != nil {
 		return err
 	}
 	// Without a lock-delay, the lease's group computes it as it ends the lease. The delay that we have read is only
@@ -254,7 +255,7 @@ func (c *leasesCall) endLease(ctx context.Context) error {
 	request := client.Request{
 		Method: http.MethodPost, Path: path + "/force-release", IdempotencyKey: rand.Text(), Body: body,
 	}
-	if _, err := c.ask(ctx, request, &ended.Revocation); errors.Is(err, errOutcomeUnknown) {
+	if _, err := c.Ask(ctx, request, &ended.Revocation); errors.Is(err, connect.ErrOutcomeUnknown) {
 		return errors.Join(err, errors.New("it is safe to repeat this command"))
 	} else if err != nil {
 		return err
@@ -265,10 +266,10 @@ func (c *leasesCall) endLease(ctx context.Context) error {
 		lockDelay = c.appliedLockDelay(ctx, l.Locks[i].LockName, lockDelay)
 	}
 	ended.LockDelay = lockDelay.String()
-	return c.print(ended, func(out io.Writer) {
+	return c.Print(ended, func(out io.Writer) {
 		effect := describeTaken(ended.Count(), lockDelay)
 		if len(l.Waiting) > 0 {
-			effect += "; its wait for " + countedNoun(uint64(len(l.Waiting)), "lock", "locks") + " is refused"
+			effect += "; its wait for " + cli.CountedNoun(uint64(len(l.Waiting)), "lock", "locks") + " is refused"
 		}
 		fmt.Fprintf(out, "ended the lease of %q; %s\n", cli.SanitizeText(l.Owner), effect)
 	})
@@ -278,7 +279,7 @@ func describeTaken(locks int, lockDelay time.Duration) string {
 	if locks == 0 {
 		return "it held no lock"
 	}
-	text := "others can have its " + countedNoun(uint64(locks), "lock", "locks")
+	text := "others can have its " + cli.CountedNoun(uint64(locks), "lock", "locks")
 	if lockDelay == 0 {
 		return text + " now"
 	}

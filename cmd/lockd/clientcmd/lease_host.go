@@ -1,7 +1,6 @@
 package clientcmd
 
 import (
-	"bufio"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -71,7 +70,7 @@ func (c *leasesCall) endHostLeases(ctx context.Context) error {
 		request.LeaseIDs = append(request.LeaseIDs, l.LeaseID)
 	}
 	if c.dryRun || len(selection.Leases) == 0 {
-		return c.print(output, func(out io.Writer) { writeSelection(out, selection, &summary) })
+		return c.Print(output, func(out io.Writer) { writeSelection(out, selection, &summary) })
 	}
 	if err := c.confirmSelection(ctx, selection, &summary); err != nil {
 		return fmt.Errorf("nothing was ended: %w", err)
@@ -86,7 +85,7 @@ func (c *leasesCall) endHostLeases(ctx context.Context) error {
 	for i, result := range report.Results {
 		output.Leases[i].Outcome, output.Leases[i].Error = result.Outcome, failureText(&result)
 	}
-	err = c.print(output, func(out io.Writer) { writeReport(out, report) })
+	err = c.Print(output, func(out io.Writer) { writeReport(out, report) })
 	if report.Remaining() > 0 {
 		err = errors.Join(err, fmt.Errorf("%d of %s may remain; it is safe to repeat this command",
 			report.Remaining(), countedLeases(len(report.Results))))
@@ -98,7 +97,7 @@ func (c *leasesCall) endHostLeases(ctx context.Context) error {
 func (c *leasesCall) confirmSelection(ctx context.Context, s *hostleases.Selection, summary *hostleases.Summary) error {
 	prompts := !c.yes && cli.IsTerminal(os.Stdin)
 	out := c.Stdout
-	if c.output == "json" || prompts { // the list must be where the question is
+	if c.Output == "json" || prompts { // the list must be where the question is
 		out = c.Stderr
 	}
 	var list strings.Builder
@@ -113,26 +112,7 @@ func (c *leasesCall) confirmSelection(ctx context.Context, s *hostleases.Selecti
 		return errors.New("standard input is not a terminal; add --yes to end the leases without a prompt")
 	}
 	fmt.Fprintf(c.Stderr, "Type yes to end %s: ", countedLeases(len(s.Leases)))
-	return readYes(ctx, c.Stderr)
-}
-
-// readYes reads the response to a prompt, and returns an error unless it is yes.
-func readYes(ctx context.Context, stderr io.Writer) error {
-	// A read of the terminal cannot be cancelled. After Ctrl-C, the goroutine exits with the process.
-	confirmed := make(chan bool, 1)
-	go func() {
-		lines := bufio.NewScanner(os.Stdin)
-		confirmed <- lines.Scan() && strings.TrimSpace(lines.Text()) == "yes"
-	}()
-	select {
-	case isYes := <-confirmed:
-		if isYes {
-			return nil
-		}
-	case <-ctx.Done():
-		fmt.Fprintln(stderr)
-	}
-	return errors.New("you did not type yes")
+	return cli.ReadYes(ctx, c.Stderr)
 }
 
 // writeSelection has its summary last, where it stays on the screen after thousands of rows.
@@ -147,11 +127,11 @@ func writeSelection(out io.Writer, s *hostleases.Selection, summary *hostleases.
 		for i := range s.Leases {
 			rows = append(rows, leaseRow(&s.Leases[i]))
 		}
-		writeTable(out, leaseHeadings, rows)
+		cli.WriteTable(out, leaseHeadings, rows)
 		fmt.Fprintf(out, "\n%q has %s with %s and %s", host, countedLeases(len(s.Leases)),
-			countedNoun(uint64(summary.Locks), "lock", "locks"), countedNoun(uint64(summary.Waits), "wait", "waits"))
+			cli.CountedNoun(uint64(summary.Locks), "lock", "locks"), cli.CountedNoun(uint64(summary.Waits), "wait", "waits"))
 		if summary.HeardMillis != nil {
-			fmt.Fprintf(out, ", and was last heard from %s ago", formatMillis(*summary.HeardMillis))
+			fmt.Fprintf(out, ", and was last heard from %s ago", cli.FormatMillis(*summary.HeardMillis))
 		}
 		fmt.Fprintln(out)
 	}
@@ -185,9 +165,9 @@ func writeReport(out io.Writer, report *hostleases.Report) {
 			failed = append(failed, row)
 		}
 	}
-	writeSection(out, "LEASE OWNER OUTCOME ERROR", failed)
+	cli.WriteSection(out, "LEASE OWNER OUTCOME ERROR", failed)
 	fmt.Fprintf(out, "ended %s", countedLeases(report.Counts[hostleases.Ended]))
-	switch locks := countedNoun(uint64(report.Locks), "lock", "locks"); {
+	switch locks := cli.CountedNoun(uint64(report.Locks), "lock", "locks"); {
 	case report.Locks == 0:
 		fmt.Fprintln(out)
 	case report.LockDelay == 0:
@@ -215,7 +195,7 @@ func failureText(result *hostleases.Result) string {
 	return redact.Secrets(strings.TrimPrefix(cause, "lockd: "))
 }
 
-func countedLeases(n int) string { return countedNoun(uint64(n), "lease", "leases") }
+func countedLeases(n int) string { return cli.CountedNoun(uint64(n), "lease", "leases") }
 
 // leaseRoutes is the hostleases.Cluster of one run of a command.
 type leaseRoutes struct {
@@ -225,7 +205,7 @@ type leaseRoutes struct {
 
 // ListLeases implements hostleases.Cluster.
 func (r leaseRoutes) ListLeases(query url.Values) (page api.LeasePage, err error) {
-	err = r.call.read(r.ctx, "/v1/leases?"+query.Encode(), &page)
+	err = r.call.Read(r.ctx, "/v1/leases?"+query.Encode(), &page)
 	return page, err
 }
 
@@ -234,7 +214,7 @@ func (r leaseRoutes) EndLease(id string, body *api.ForceReleaseRequest) (api.Rev
 	var taken api.Revocation
 	path := "/v1/leases/" + url.PathEscape(id) + "/force-release"
 	request := client.Request{Method: http.MethodPost, Path: path, IdempotencyKey: rand.Text(), Body: body}
-	_, err := r.call.ask(r.ctx, request, &taken)
+	_, err := r.call.Ask(r.ctx, request, &taken)
 	if refusal, isRefused := errors.AsType[*client.Error](err); isRefused {
 		return taken, &refusal.Problem, err
 	}

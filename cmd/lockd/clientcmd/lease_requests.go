@@ -38,7 +38,7 @@ func (c *call) renewAlone(ctx context.Context, secret, ttl string) (api.Keepaliv
 		Method: http.MethodPost, Path: "/v1/multilock/keepalive",
 		Body: api.MultilockKeepaliveRequest{Lease: secret, TTL: ttl},
 	}
-	text, err := c.ask(ctx, renew, &result)
+	text, err := c.Ask(ctx, renew, &result)
 	if !hasCode(err, api.NotHolder) {
 		return result, text, err
 	}
@@ -57,7 +57,7 @@ func (c *call) renewInBatch(ctx context.Context, secret string) (api.KeepaliveRe
 	renew := client.Request{
 		Method: http.MethodPost, Path: "/v1/leases/keepalive", Body: api.KeepaliveRequest{Leases: []string{secret}},
 	}
-	if _, err := c.ask(ctx, renew, &batch); err != nil {
+	if _, err := c.Ask(ctx, renew, &batch); err != nil {
 		return result, nil, err
 	}
 	if len(batch.Results) != 1 {
@@ -71,5 +71,5 @@ func (c *call) renewInBatch(ctx context.Context, secret string) (api.KeepaliveRe
 func (c *call) revokeLease(ctx context.Context, secret string, to any) (json.RawMessage, error) {
 	body := api.RevokeRequest{Lease: secret}
 	revoke := client.Request{Method: http.MethodPost, Path: "/v1/leases/revoke", IdempotencyKey: rand.Text(), Body: body}
-	return c.ask(ctx, revoke, to)
+	return c.Ask(ctx, revoke, to)
 }

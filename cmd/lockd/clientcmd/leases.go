@@ -23,8 +23,8 @@ const leaseVariable = "LOCKD_LEASE"
 
 // withLease returns the function that runs a command for the lease in leaseVariable.
 func (c *call) withLease(run func(ctx context.Context, secret string) error) cli.RunFunc {
-	c.hasLease = true
-	return c.runnable(func(ctx context.Context) error {
+	c.HasLease = true
+	return c.Runnable(func(ctx context.Context) error {
 		secret := os.Getenv(leaseVariable)
 		if value, isSet := os.LookupEnv(leaseVariable); isSet && value == "" {
 			return cli.Usagef("%s is empty, so nothing was done: the lockd acquire that set it got no lock. "+
@@ -46,7 +46,7 @@ func (c *call) withLease(run func(ctx context.Context, secret string) error) cli
 // lease was taken away.
 func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 	c := new(call)
-	c.bindFlags(f)
+	c.BindFlags(f)
 	printLease := f.Bool("print-lease", false,
 		"print the lease instead of its TTL; use it to pick up the new lease after lockd access "+
 			"rotate-lease-key")
@@ -63,7 +63,7 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 			return cli.Usagef(`--ttl cannot change the lease of a "lockd run", which would stop its command in a ` +
 				`shorter TTL; give --ttl to that run`)
 		}
-		if c.output == "json" {
+		if c.Output == "json" {
 			c.WarnUnused(`the JSON has "lease" if the lease has changed`, "print-lease")
 		}
 		endsFreeze := *ttl != 0 && *ttl < api.MaxOrdinaryTTL && c.mayEndFreeze(ctx, secret)
@@ -78,7 +78,7 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 		if err := json.Unmarshal(text, &terms); err != nil {
 			return err
 		}
-		err = c.print(text, func(out io.Writer) {
+		err = c.Print(text, func(out io.Writer) {
 			if *printLease {
 				fmt.Fprintln(out, cmp.Or(renewed.Lease, secret))
 				return
@@ -159,7 +159,7 @@ func (c *call) writeLongRenewal(ctx context.Context, out io.Writer, secret strin
 func (c *call) readOwnLease(ctx context.Context, secret string) (l api.Lease, err error) {
 	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
 	defer cancel()
-	err = c.read(ctx, "/v1/leases/"+url.PathEscape(leaseID(secret)), &l)
+	err = c.Read(ctx, "/v1/leases/"+url.PathEscape(leaseID(secret)), &l)
 	return l, err
 }
 

@@ -9,6 +9,7 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/cmd/lockd/clientcmd/connect"
 	"lockd/cmd/lockd/cmdline"
 	"lockd/internal/longlease"
 )
@@ -16,7 +17,7 @@ import (
 // lockOptions are the flags of the commands that take locks: which locks, how, and for
 // how long to wait.
 type lockOptions struct {
-	nodes    nodeOptions
+	nodes    connect.Options
 	noWait   bool
 	maxWait  timeValue
 	shared   bool
@@ -82,7 +83,7 @@ func (o *lockOptions) bindFlags(f *pflag.FlagSet) {
 	cli.RefuseZero(f, "limit", "nobody could get a permit; leave the flag out for an exclusive lock")
 	cli.RefuseZero(f, "ttl", "a lease lasts from 1s to "+o.maxTTLText())
 	cmdline.RecordUses(f, "any", "shared", "limit", "permits", "pool", "ttl", "wait", "owner", "rank")
-	o.nodes.bindFlags(f)
+	o.nodes.BindFlags(f)
 }
 
 func (o *lockOptions) mode() client.Mode {

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"lockd/api"
 	"lockd/client"
@@ -21,8 +20,8 @@ import (
 // requests failed, or "". Unless there is an --owner, others see the user, the host and activity. It
 // reports if the access token ends soon.
 func (o *lockOptions) newClient(activity string, report func(string)) (*client.Client, func() string) {
-	o.nodes.ignoreEmptyAddr(report)
-	c := o.nodes.newClient(report)
+	o.nodes.IgnoreEmptyAddr(report)
+	c := o.nodes.NewClient(report)
 	c.TTL, c.MaxWait, c.Metadata = o.ttl, o.maxWait.Duration, o.markedMetadata()
 	if c.Owner = o.owner; o.owner == "" {
 		c.Owner = userAndHost() + activity
@@ -58,29 +57,12 @@ func userAndHost() string {
 	return name + "@" + host
 }
 
-// logIn starts the GitHub login, if there is one. The time that it takes counts towards --wait.
-func (o *lockOptions) logIn(ctx context.Context, c *client.Client) error {
-	if !o.nodes.github.isPending() {
-		return nil
-	}
-	if o.noWait {
-		return o.nodes.github.start(ctx, 0)
-	}
-	if c.MaxWait == 0 {
-		return o.nodes.github.start(ctx, endlessWait)
-	}
-	began := time.Now()
-	err := o.nodes.github.start(ctx, c.MaxWait)
-	c.MaxWait = max(c.MaxWait-time.Since(began), time.Millisecond) // 0 would be no limit
-	return err
-}
-
 // lock takes all locks. If it has to wait, it reports for whom.
 func (o *lockOptions) lock(ctx context.Context, c *client.Client, names []string, report func(string)) (*client.Lock, error) {
-	if err := o.nodes.checkClient(c); err != nil {
+	if err := o.nodes.CheckClient(c); err != nil {
 		return nil, err
 	}
-	if err := o.logIn(ctx, c); err != nil {
+	if err := o.nodes.LogIn(ctx, c, o.noWait); err != nil {
 		return nil, err
 	}
 	ctx = withInheritedLeases(ctx)
@@ -175,13 +157,13 @@ func (o *lockOptions) lockFunc(c *client.Client, onWait func(*client.Error)) loc
 		options.MaxOutage = o.maxOutage
 		return func(ctx context.Context, wants ...client.Want) (*client.Lock, error) {
 			l, err := c.TryLockWith(ctx, options, wants...)
-			return l, o.nodes.explainRefusal(err)
+			return l, o.nodes.ExplainRefusal(err)
 		}
 	}
 	options.OnWait = onWait
 	return func(ctx context.Context, wants ...client.Want) (*client.Lock, error) {
 		l, err := c.LockWith(ctx, options, wants...)
-		return l, o.nodes.explainRefusal(err)
+		return l, o.nodes.ExplainRefusal(err)
 	}
 }
 

@@ -18,6 +18,7 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/cmd/lockd/clientcmd/clustercmd"
 	"lockd/cmd/lockd/cmdline"
 	"lockd/internal/longlease"
 )
@@ -26,8 +27,8 @@ import (
 func locksCommand(f *pflag.FlagSet) cli.RunFunc {
 	c := new(call)
 	onlyWaiting := f.Bool("waiting", false, "list only locks that have waiters")
-	c.bindFlags(f)
-	return c.runnable(func(ctx context.Context) error {
+	c.BindFlags(f)
+	return c.Runnable(func(ctx context.Context) error {
 		namespace, prefix, _ := strings.Cut(c.Flags.Arg(0), "/")
 		namespaces := []string{namespace}
 		if namespace == "" {
@@ -55,7 +56,7 @@ func locksCommand(f *pflag.FlagSet) cli.RunFunc {
 				return err
 			}
 		}
-		return c.print(locks, func(out io.Writer) {
+		return c.Print(locks, func(out io.Writer) {
 			pause := c.readRestorePause(ctx)
 			writeRestorePause(out, pause)
 			if len(locks) == 0 {
@@ -110,7 +111,7 @@ func (c *call) readPages(ctx context.Context, path string, query url.Values) (al
 	query.Set("limit", strconv.Itoa(api.MaxPageItems))
 	for {
 		var page api.ListPage
-		if err := c.read(ctx, path+"?"+query.Encode(), &page); err != nil {
+		if err := c.Read(ctx, path+"?"+query.Encode(), &page); err != nil {
 			return all, err
 		}
 		all.Namespaces, all.Locks = append(all.Namespaces, page.Namespaces...), append(all.Locks, page.Locks...)
@@ -127,7 +128,7 @@ func (c *call) readRemainingHolders(ctx context.Context, l *api.LockState) (page
 	for l.HoldersNext != 0 {
 		var page api.LockState
 		next := client.Request{Lock: l.LockName, Path: "?holders_after=" + strconv.FormatUint(l.HoldersNext, 10)}
-		text, err := c.ask(ctx, next, &page)
+		text, err := c.Ask(ctx, next, &page)
 		if err != nil {
 			return nil, err
 		}
@@ -141,7 +142,7 @@ func (c *call) readRemainingHolders(ctx context.Context, l *api.LockState) (page
 func writeLocks(out io.Writer, locks []api.LockState, pause *api.Closure) {
 	var rows [][]string
 	for _, l := range locks {
-		row := []string{l.Namespace + "/" + l.Lock, lockSummaryDuring(pause, &l), "", "", formatNumber(uint64(l.QueueLength))}
+		row := []string{l.Namespace + "/" + l.Lock, lockSummaryDuring(pause, &l), "", "", cli.FormatNumber(uint64(l.QueueLength))}
 		if l.Rank != 0 {
 			row[1] += ", rank " + strconv.FormatUint(l.Rank, 10)
 		}
@@ -151,12 +152,12 @@ func writeLocks(out io.Writer, locks []api.LockState, pause *api.Closure) {
 		} else if len(l.Holders) > 0 {
 			row[2], row[3] = l.Holders[0].Owner, elapsedSince(l.Holders[0].AcquiredAt)
 			if hold := l.Holders[0].HoldMillis; hold > 0 {
-				row[1] += ", minimum hold " + formatMillis(hold)
+				row[1] += ", minimum hold " + cli.FormatMillis(hold)
 			}
 		}
 		rows = append(rows, row)
 	}
-	writeTable(out, "LOCK STATE OWNER SINCE WAITING", rows)
+	cli.WriteTable(out, "LOCK STATE OWNER SINCE WAITING", rows)
 }
 
 // lockSummary returns a text such as "exclusive", "shared by 3", "2 of 5 permits" or
@@ -170,9 +171,9 @@ func lockSummary(l *api.LockState) string {
 	case l.ClosedForMillis > 0 && l.Held: // only the share of a former holder is closed
 		rest := *l
 		rest.ClosedForMillis = 0
-		return lockSummary(&rest) + ", a lock-delay for " + formatMillis(l.ClosedForMillis)
+		return lockSummary(&rest) + ", a lock-delay for " + cli.FormatMillis(l.ClosedForMillis)
 	case l.ClosedForMillis > 0:
-		return "closed by a lock-delay for " + formatMillis(l.ClosedForMillis)
+		return "closed by a lock-delay for " + cli.FormatMillis(l.ClosedForMillis)
 	case l.Reserved && !l.Held:
 		return "reserved"
 	case !l.Held:
@@ -217,16 +218,16 @@ func writeLock(out io.Writer, l *api.LockState, pause *api.Closure) {
 	for _, h := range l.Holders {
 		expires := ""
 		if h.ExpiresInMillis > 0 {
-			expires = formatMillis(h.ExpiresInMillis)
+			expires = cli.FormatMillis(h.ExpiresInMillis)
 		}
 		row := []string{
-			h.Owner, elapsedSince(h.AcquiredAt), expires, formatNumber(h.Token), h.LeaseID, metadataText(h.Metadata),
+			h.Owner, elapsedSince(h.AcquiredAt), expires, cli.FormatNumber(h.Token), h.LeaseID, metadataText(h.Metadata),
 		}
 		if hasSlots {
 			row = append(row, slotsText(h.Slots, h.Resources))
 		}
 		if hasMinHold {
-			row = append(row, formatMillis(h.HoldMillis))
+			row = append(row, cli.FormatMillis(h.HoldMillis))
 		}
 		rows = append(rows, row)
 	}
@@ -237,8 +238,8 @@ func writeLock(out io.Writer, l *api.LockState, pause *api.Closure) {
 	if hasMinHold {
 		headings += " MIN-HOLD"
 	}
-	writeSection(out, headings, rows)
-	writeMore(out, l.HoldersCount-len(l.Holders))
+	cli.WriteSection(out, headings, rows)
+	cli.WriteMore(out, l.HoldersCount-len(l.Holders))
 	rows = nil
 	for _, w := range l.Queue {
 		mode := string(w.Mode)
@@ -250,11 +251,11 @@ func writeLock(out io.Writer, l *api.LockState, pause *api.Closure) {
 		if w.Any {
 			mode += ",any"
 		}
-		position := formatNumber(uint64(w.Position))
+		position := cli.FormatNumber(uint64(w.Position))
 		rows = append(rows, []string{w.Owner, position, mode, w.LeaseID, metadataText(w.Metadata)})
 	}
-	writeSection(out, "WAITING POSITION MODE LEASE METADATA", rows)
-	writeMore(out, l.QueueLength-len(l.Queue))
+	cli.WriteSection(out, "WAITING POSITION MODE LEASE METADATA", rows)
+	cli.WriteMore(out, l.QueueLength-len(l.Queue))
 }
 
 func metadataText(metadata map[string]string) string {
@@ -270,11 +271,11 @@ func metadataText(metadata map[string]string) string {
 func statusCommand(f *pflag.FlagSet) cli.RunFunc {
 	c := new(call)
 	limit := f.Int("limit", 20, "maximum `number` of waiters to show")
-	c.bindFlags(f)
-	return c.runnable(func(ctx context.Context) error {
+	c.BindFlags(f)
+	return c.Runnable(func(ctx context.Context) error {
 		if len(c.Args) == 0 {
 			waits := client.Request{Path: "/v1/waits?limit=" + strconv.Itoa(*limit)}
-			return c.show(ctx, waits, func(out io.Writer, v *api.Waits) {
+			return c.Show(ctx, waits, func(out io.Writer, v *api.Waits) {
 				c.writeClusterTroubles(ctx, out)
 				writeWaits(out, v)
 			})
@@ -305,7 +306,7 @@ func (c *call) warnIfNamespace(ctx context.Context, name string) {
 	defer cancel()
 	var page api.ListPage
 	// This fails if the word is no valid namespace, or the caller may not read it. The advice would fail too.
-	err := c.read(ctx, "/v1/namespaces/"+url.PathEscape(name)+"/locks?limit=1", &page)
+	err := c.Read(ctx, "/v1/namespaces/"+url.PathEscape(name)+"/locks?limit=1", &page)
 	if err == nil && len(page.Locks) > 0 {
 		cmdline.Warnf(c.Stderr, `that is the lock default/%[1]s; "lockd locks %[1]s" lists the namespace %[1]s`, name)
 	}
@@ -314,7 +315,7 @@ func (c *call) warnIfNamespace(ctx context.Context, name string) {
 // showLock prints a lock with all its holders and its last hold. The JSON also has the fields that api.LockState lacks.
 func (c *call) showLock(ctx context.Context, name api.LockName) error {
 	var l api.LockState
-	text, err := c.ask(ctx, client.Request{Lock: name}, &l)
+	text, err := c.Ask(ctx, client.Request{Lock: name}, &l)
 	if err != nil {
 		return err
 	}
@@ -335,7 +336,7 @@ func (c *call) showLock(ctx context.Context, name api.LockName) error {
 		}
 	}
 	if len(later) == 0 && lastHold == nil {
-		return c.print(text, table)
+		return c.Print(text, table)
 	}
 	whole, err := joinHolderPages(append([]json.RawMessage{text}, later...))
 	if err != nil {
@@ -344,7 +345,7 @@ func (c *call) showLock(ctx context.Context, name api.LockName) error {
 	if lastHold != nil {
 		whole["last_hold"] = lastHoldText
 	}
-	return c.print(whole, table)
+	return c.Print(whole, table)
 }
 
 // joinHolderPages returns the fields of the first page of a lock, with the holders of all pages.
@@ -392,24 +393,24 @@ func writeWaits(out io.Writer, v *api.Waits) {
 	}
 	var rows [][]string
 	for _, w := range v.Waits {
-		row := []string{w.Namespace + "/" + w.Lock, formatMillis(w.WaitedMillis), w.Owner, "", "", ""}
+		row := []string{w.Namespace + "/" + w.Lock, cli.FormatMillis(w.WaitedMillis), w.Owner, "", "", ""}
 		if w.Any {
 			row[0] += " (or another)"
 		}
 		switch {
 		case len(w.Behind) > 0:
 			h := w.Behind[max(slices.IndexFunc(w.Behind, hasLongLease), 0)]
-			row[3], row[4] = h.Owner, formatMillis(h.HeldMillis)
+			row[3], row[4] = h.Owner, cli.FormatMillis(h.HeldMillis)
 			if w.BehindCount > 1 {
 				row[3] += fmt.Sprintf(" and %d more", w.BehindCount-1)
 			}
 			if hasLongLease(h) {
 				row[4] += ", " + longlease.Describe(time.Now(), h.ExpiresInMillis)
 			} else if h.HeardMillis != nil {
-				row[5] = formatMillis(*h.HeardMillis) + " ago"
+				row[5] = cli.FormatMillis(*h.HeardMillis) + " ago"
 			}
 		case w.ClosedForMillis > 0:
-			row[3] = "a lock-delay of " + formatMillis(w.ClosedForMillis)
+			row[3] = "a lock-delay of " + cli.FormatMillis(w.ClosedForMillis)
 		case w.Reserved && w.Multilock == nil:
 			row[3] = "a multi-lock"
 		}
@@ -421,9 +422,9 @@ func writeWaits(out io.Writer, v *api.Waits) {
 		}
 		rows = append(rows, row)
 	}
-	writeTable(out, "LOCK WAITED WAITER HOLDER HELD LAST-HEARD", rows)
+	cli.WriteTable(out, "LOCK WAITED WAITER HOLDER HELD LAST-HEARD", rows)
 	if v.WaitsCount != nil {
-		writeMore(out, int(*v.WaitsCount)-len(v.Waits))
+		cli.WriteMore(out, int(*v.WaitsCount)-len(v.Waits))
 	}
 }
 
@@ -451,4 +452,16 @@ func deadlockText(circle []api.DeadlockedLease) string {
 		parts = append(parts, fmt.Sprintf("%s waits for %s, %s", name(l), lock, blocker))
 	}
 	return cli.SanitizeText(strings.Join(parts, "; "))
+}
+
+// writeClusterTroubles reads the cluster, and writes its troubles. A full group refuses waits, so without them
+// "nobody waits for a lock" would look like good news.
+func (c *call) writeClusterTroubles(ctx context.Context, out io.Writer) {
+	var cluster api.Cluster
+	if err := c.Read(ctx, "/v1/cluster", &cluster); err != nil {
+		cmdline.Warnf(c.Stderr, "cannot tell whether the cluster is full: %v", err)
+		return
+	}
+	clustercmd.WriteClosures(out, cluster.Closures)
+	clustercmd.WriteTroubles(out, cluster.Tables)
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"lockd/cmd/lockd/cli"
+	"lockd/cmd/lockd/clientcmd/connect"
 	"lockd/cmd/lockd/supervisor"
 	"lockd/internal/testing/manual"
 )
@@ -38,7 +39,7 @@ func TestClientFlagsNameTheirVariables(t *testing.T) {
 		if cmd.Name() != "run" {
 			continue
 		}
-		for _, flag := range nodeFlags {
+		for _, flag := range connect.FlagNames {
 			if variable := cli.EnvVariable(flag); !strings.Contains(cmd.Flag(flag).Usage, "("+variable+")") {
 				t.Errorf("the help of --%s does not name %s", flag, variable)
 			}
@@ -52,7 +53,7 @@ func TestRunHelpNamesItsVariables(t *testing.T) {
 	held := &heldLocks{tokens: []uint64{1}, slots: []int{0}, resources: []string{"a"}}
 	var o runOptions
 	for _, variable := range o.environment(held, []string{"nightly"}) {
-		if slices.Contains(o.nodes.environment(), variable) {
+		if slices.Contains(o.nodes.Environment(), variable) {
 			continue
 		}
 		name, _, _ := strings.Cut(variable, "=")

@@ -75,8 +75,8 @@ type clearRankCall struct {
 func clearRankCommand(f *pflag.FlagSet) cli.RunFunc {
 	c := new(clearRankCall)
 	f.StringVar(&c.reason, "reason", "", "`text` for the audit log (required)")
-	c.bindFlags(f)
-	return c.runnable(c.clearRank)
+	c.BindFlags(f)
+	return c.Runnable(c.clearRank)
 }
 
 func (c *clearRankCall) clearRank(ctx context.Context) error {
@@ -92,11 +92,11 @@ func (c *clearRankCall) clearRank(ctx context.Context) error {
 		Body: &api.ClearRankRequest{Reason: c.reason},
 	}
 	var response api.ClearedRank
-	if _, err := c.ask(ctx, request, &response); err != nil {
+	if _, err := c.Ask(ctx, request, &response); err != nil {
 		return err
 	}
 	if !response.Cleared { // its name may be misspelled
 		return errors.New("the lock has no rank; \"lockd locks\" lists those that have one")
 	}
-	return c.print(response, func(out io.Writer) { fmt.Fprintln(out, "the rank is cleared") })
+	return c.Print(response, func(out io.Writer) { fmt.Fprintln(out, "the rank is cleared") })
 }

@@ -24,7 +24,7 @@ const maxLockDelay = 24 * time.Hour
 // releaseCommand is lockd release: it ends the lease with all its locks.
 func releaseCommand(f *pflag.FlagSet) cli.RunFunc {
 	c := new(call)
-	c.bindFlags(f)
+	c.BindFlags(f)
 	delay := f.Duration("lock-delay", 0,
 		"after the release, give the locks to nobody else for this `time`, up to 24h; it replaces the minimum hold "+
 			"of a lease from the REST API, so 0 ends that")
@@ -46,7 +46,7 @@ func releaseCommand(f *pflag.FlagSet) cli.RunFunc {
 			cmdline.Warnf(c.Stderr,
 				"nothing was released: %s belongs to a lockd run, which releases it when its command exits",
 				leaseVariable)
-			return c.print(api.Revocation{Released: []api.GrantedLock{}}, func(io.Writer) {})
+			return c.Print(api.Revocation{Released: []api.GrantedLock{}}, func(io.Writer) {})
 		}
 		var givenDelay *time.Duration
 		if c.Flags.Changed("lock-delay") {
@@ -66,7 +66,7 @@ func releaseCommand(f *pflag.FlagSet) cli.RunFunc {
 		if err != nil {
 			return c.explainUnreleased(ctx, secret, err)
 		}
-		return c.print(text, func(io.Writer) {})
+		return c.Print(text, func(io.Writer) {})
 	})
 }
 
@@ -114,7 +114,7 @@ func (c *call) releaseAndRevoke(ctx context.Context, secret string, delay *time.
 		return err
 	case rest.Count() > 0 && delay != nil && *delay > 0:
 		return fmt.Errorf("released %s without the lock-delay: the lease did not list them",
-			countedNoun(uint64(rest.Count()), "lock", "locks"))
+			cli.CountedNoun(uint64(rest.Count()), "lock", "locks"))
 	case releaseErr != nil:
 		cmdline.Warnf(c.Stderr, "the locks are released, but their history may lack the exit status: %v", releaseErr)
 	}
@@ -123,7 +123,7 @@ func (c *call) releaseAndRevoke(ctx context.Context, secret string, delay *time.
 	if count > len(released.Released) {
 		released.ReleasedCount = count
 	}
-	return c.print(released, func(io.Writer) {})
+	return c.Print(released, func(io.Writer) {})
 }
 
 func (c *call) releaseAll(ctx context.Context, secret string, delay *time.Duration, ended *outcome) (
@@ -137,7 +137,7 @@ func (c *call) releaseAll(ctx context.Context, secret string, delay *time.Durati
 	request := client.Request{Method: http.MethodPost, Path: "/v1/multilock/release", IdempotencyKey: rand.Text()}
 	err := sendRelease(body, ended, func(body api.ReleaseRequest) error {
 		request.Body = body
-		_, err := c.ask(ctx, request, &released)
+		_, err := c.Ask(ctx, request, &released)
 		return err
 	})
 	if hasCode(err, api.NotHolder) { // the lease has no locks

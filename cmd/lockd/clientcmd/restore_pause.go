@@ -5,6 +5,8 @@ import (
 	"io"
 
 	"lockd/api"
+	"lockd/cmd/lockd/cli"
+	"lockd/cmd/lockd/clientcmd/clustercmd"
 	"lockd/cmd/lockd/cmdline"
 )
 
@@ -16,7 +18,7 @@ func (c *call) readRestorePause(ctx context.Context) *api.Closure {
 	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
 	defer cancel()
 	var cluster api.Cluster
-	if err := c.read(ctx, "/v1/cluster", &cluster); err != nil {
+	if err := c.Read(ctx, "/v1/cluster", &cluster); err != nil {
 		cmdline.Warnf(c.Stderr, "cannot tell whether the cluster is closed after a restore: %v", err)
 		return nil
 	}
@@ -31,13 +33,13 @@ func (c *call) readRestorePause(ctx context.Context) *api.Closure {
 // writeRestorePause writes nothing if pause is nil.
 func writeRestorePause(out io.Writer, pause *api.Closure) {
 	if pause != nil {
-		writeClosures(out, []api.Closure{*pause})
+		clustercmd.WriteClosures(out, []api.Closure{*pause})
 	}
 }
 
 // describePause completes a sentence such as "the lock is". pause must not be nil.
 func describePause(pause *api.Closure) string {
-	return "closed after a restore for " + formatMillis(pause.ClosedForMillis)
+	return "closed after a restore for " + cli.FormatMillis(pause.ClosedForMillis)
 }
 
 // lockSummaryDuring is lockSummary for a cluster that may be in the pause after a restore.

@@ -16,6 +16,7 @@ import (
 
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/cmd/lockd/clientcmd/connect"
 	"lockd/cmd/lockd/cmdline"
 	"lockd/cmd/lockd/supervisor"
 )
@@ -168,10 +169,10 @@ func (o *runOptions) check(names []string, flags *pflag.FlagSet) error {
 // of it.
 func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string, report func(string)) error {
 	c, lastFailure := o.newClient(fmt.Sprintf(": %s, process %d", filepath.Base(command[0]), s.UserProcess()), report)
-	c.IgnoreLeaderHints = o.nodes.holderIgnoresHints()
-	defer o.nodes.github.close()
+	c.IgnoreLeaderHints = o.nodes.HolderIgnoresHints()
+	defer o.nodes.Close()
 	defer c.Close()
-	defer o.nodes.followNodes(c, refreshInterval, report)()
+	defer o.nodes.FollowNodes(c, connect.RefreshInterval, report)()
 	c.Hold = o.hold
 	outerRuns, err := inheritedRuns()
 	if err != nil {

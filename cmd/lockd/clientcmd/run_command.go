@@ -71,8 +71,8 @@ func (o *runOptions) newCommand(s *supervisor.Supervisor, command, names []strin
 // outerRunsVariable.
 func (o *runOptions) copiedVariables() []string {
 	return []string{
-		"_LOCKD_RUN_ADDR=" + strings.Join(o.nodes.addrTexts(), ","),
-		"_LOCKD_RUN_TOKEN_FILE=" + o.nodes.credentials.AccessTokenFile,
+		"_LOCKD_RUN_ADDR=" + strings.Join(o.nodes.AddrTexts(), ","),
+		"_LOCKD_RUN_TOKEN_FILE=" + o.nodes.Credentials.AccessTokenFile,
 	}
 }
 
@@ -83,12 +83,12 @@ func (o *runOptions) environment(held *heldLocks, names []string) []string {
 	for _, token := range held.tokens {
 		tokens = append(tokens, strconv.FormatUint(token, 10))
 	}
-	variables := append(o.nodes.environment(),
+	variables := append(o.nodes.Environment(),
 		"LOCKD_LOCK="+strings.Join(fullNames(names), ","),
 		"LOCKD_FENCING_TOKEN="+strings.Join(tokens, ","),
 		"LOCKD_LEASE="+held.lease,
 	)
-	if o.nodes.credentials.AccessToken == "" { // else the command needs that one
+	if o.nodes.Credentials.AccessToken == "" { // else the command needs that one
 		variables = append(variables, "LOCKD_TOKEN="+strings.Join(tokens, ","))
 	}
 	if len(held.slots) > 0 {

@@ -31,7 +31,7 @@ type heldLocks struct {
 func (o *runOptions) takeLocks(
 	ctx context.Context, c *client.Client, runs []outerRun, names []string, report func(string),
 ) (*heldLocks, error) {
-	if err := o.logIn(ctx, c); err != nil { // borrowing needs the login too
+	if err := o.nodes.LogIn(ctx, c, o.noWait); err != nil { // borrowing needs the login too
 		return nil, err
 	}
 	if o.anyOne {

@@ -136,7 +136,7 @@ func (o *runOptions) findInherited(ctx context.Context, c *client.Client, runs [
 		}
 		// A lease can also be missing because it is another cluster's, or was inherited from a run that is long over.
 		// Acquiring the lock as usual is right then, and safe in any case.
-		if !slices.Equal(run.Nodes, o.nodes.addrTexts()) || state.HoldersNext != 0 {
+		if !slices.Equal(run.Nodes, o.nodes.AddrTexts()) || state.HoldersNext != 0 {
 			continue
 		}
 		if !run.canLend() {
@@ -306,7 +306,7 @@ func (o *runOptions) borrow(inherited []*inheritedLock) (_ *heldLocks, err error
 // outerRunsEnvironment returns outerRunsVariable for the command of this run. It lists only the locks of
 // held.lease for this run, so deeper runs borrow the others from the runs that have lent them to this one.
 func (o *runOptions) outerRunsEnvironment(runs []outerRun, s *supervisor.Supervisor, held *heldLocks) (string, error) {
-	own := outerRun{Lease: held.lease, Nodes: o.nodes.addrTexts(), Supervisor: new(s.Address())}
+	own := outerRun{Lease: held.lease, Nodes: o.nodes.AddrTexts(), Supervisor: new(s.Address())}
 	for _, text := range held.names {
 		name, _ := client.ParseName(text) // it was checked
 		if !slices.Contains(held.underOtherLeases, fullName(name)) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"lockd/client"
+	"lockd/cmd/lockd/clientcmd/connect"
 )
 
 // acquireOrShare takes shared locks of which outer runs hold some, but no single lease holds all.
@@ -53,7 +54,7 @@ func (o *lockOptions) tryBeforeWait(ctx context.Context, c *client.Client, names
 ) {
 	try := *o
 	if !o.noWait {
-		try.noWait, try.maxOutage = true, cmp.Or(c.MaxWait, endlessWait)
+		try.noWait, try.maxOutage = true, cmp.Or(c.MaxWait, connect.EndlessWait)
 	}
 	began := time.Now()
 	l, err := try.lock(ctx, c, names, report)

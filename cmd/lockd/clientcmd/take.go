@@ -46,8 +46,8 @@ func takeCommand(f *pflag.FlagSet) cli.RunFunc {
 	f.Uint64Var(&c.token, "token", 0, "take the lock only from the holder with this fencing `token`")
 	cli.RefuseZero(f, "token", "no holder has that token; leave the flag out to take the lock from all holders")
 	cmdline.RecordUses(f, "token")
-	c.bindFlags(f)
-	return c.runnable(c.takeLock)
+	c.BindFlags(f)
+	return c.Runnable(c.takeLock)
 }
 
 func (c *takeCall) takeLock(ctx context.Context) error {
@@ -62,7 +62,7 @@ func (c *takeCall) takeLock(ctx context.Context) error {
 	cmdline.WarnRepeated(c.Stderr, c.Flags, "token")
 	c.lock, c.pause = name, c.readRestorePause(ctx)
 	var l api.LockState
-	if _, err := c.ask(ctx, client.Request{Lock: name}, &l); err != nil {
+	if _, err := c.Ask(ctx, client.Request{Lock: name}, &l); err != nil {
 		return err
 	}
 	if _, err := c.readRemainingHolders(ctx, &l); err != nil {
@@ -130,7 +130,7 @@ func (c *takeCall) openLock(ctx context.Context, holders []api.Holder) error {
 		if c.pause != nil {
 			text = "the lock-delay is over, but the lock is " + describePause(c.pause)
 		}
-		return c.print(takenLock{LockDelay: "0s"}, func(out io.Writer) { fmt.Fprintln(out, text) })
+		return c.Print(takenLock{LockDelay: "0s"}, func(out io.Writer) { fmt.Fprintln(out, text) })
 	}
 	for _, h := range holders {
 		if err := c.printTaken(&h, 0); err != nil {
@@ -142,7 +142,7 @@ func (c *takeCall) openLock(ctx context.Context, holders []api.Holder) error {
 
 func (c *takeCall) printTaken(h *api.Holder, lockDelay time.Duration) error {
 	taken := takenLock{LeaseID: h.LeaseID, Owner: h.Owner, Token: h.Token, LockDelay: lockDelay.String()}
-	return c.print(taken, func(out io.Writer) {
+	return c.Print(taken, func(out io.Writer) {
 		fmt.Fprintf(out, "taken from %s; %s\n", describeHolder(h), c.describeOpening(lockDelay))
 	})
 }
@@ -150,7 +150,7 @@ func (c *takeCall) printTaken(h *api.Holder, lockDelay time.Duration) error {
 func describeHolder(h *api.Holder) string {
 	owner := cli.SanitizeText(h.Owner)
 	if strings.TrimSpace(owner) == "" {
-		return "the holder with token " + formatNumber(h.Token)
+		return "the holder with token " + cli.FormatNumber(h.Token)
 	}
 	return strconv.Quote(owner)
 }
@@ -184,7 +184,7 @@ func describeLockDelay(lockDelay time.Duration) string {
 func (c *takeCall) takeFrom(ctx context.Context, h *api.Holder) (lockDelay, left time.Duration, err error) {
 	if !c.now {
 		var lease api.LeaseState
-		if err := c.read(ctx, "/v1/leases/"+url.PathEscape(h.LeaseID), &lease); err != nil {
+		if err := c.Read(ctx, "/v1/leases/"+url.PathEscape(h.LeaseID), &lease); err != nil {
 			return 0, 0, err
 		}
 		if lockDelay, err = lease.SafeLockDelay(); err != nil {
@@ -204,7 +204,7 @@ func (c *call) appliedLockDelay(ctx context.Context, name api.LockName, expected
 	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
 	defer cancel()
 	var l api.LockState
-	if _, err := c.ask(ctx, client.Request{Lock: name}, &l); err != nil {
+	if _, err := c.Ask(ctx, client.Request{Lock: name}, &l); err != nil {
 		cmdline.Warnf(c.Stderr, "%s may stay closed for longer, but cannot be read: %v", fullName(name), err)
 		return expected
 	}
@@ -216,7 +216,7 @@ func (c *call) appliedLockDelay(ctx context.Context, name api.LockName, expected
 
 func (c *takeCall) forceRelease(ctx context.Context, token uint64, lockDelay time.Duration) error {
 	body := &api.ForceReleaseRequest{Reason: c.reason, Token: token, LockDelay: lockDelay.String()}
-	_, err := c.ask(ctx, client.Request{
+	_, err := c.Ask(ctx, client.Request{
 		Method: http.MethodPost, Lock: c.lock, Path: "/force-release", IdempotencyKey: rand.Text(), Body: body,
 	}, nil)
 	return err

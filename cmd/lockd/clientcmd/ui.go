@@ -56,8 +56,8 @@ func uiCommand() *cobra.Command {
 	bind := func(f *pflag.FlagSet) cli.RunFunc {
 		c := &uiCall{}
 		f.Uint16Var(&c.port, "port", 0, "listen on this `port` of 127.0.0.1; 0: any free one, which is the default")
-		c.nodes.bindFlags(f)
-		return c.runnable(c.serve)
+		c.Nodes.BindFlags(f)
+		return c.Runnable(c.serve)
 	}
 	cmd := cli.NewCommand("ui [flags]", "serve the cluster's web pages with your credentials", cli.NoArgs, bind)
 	cmd.Long = uiHelp
@@ -66,7 +66,7 @@ func uiCommand() *cobra.Command {
 
 func (c *uiCall) serve(ctx context.Context) error {
 	var caller api.AccessCaller
-	if err := c.read(ctx, "/v1/whoami", &caller); err != nil {
+	if err := c.Read(ctx, "/v1/whoami", &caller); err != nil {
 		return err
 	}
 	proxy, err := c.newProxy(ctx)
@@ -88,7 +88,7 @@ func (c *uiCall) serve(ctx context.Context) error {
 	failed := make(chan error, 1)
 	go func() { failed <- server.Serve(listener) }()
 	var socketChecks <-chan time.Time
-	if c.dataDir != "" {
+	if c.DataDir != "" {
 		socketChecks = time.Tick(socketPollInterval)
 	}
 	for {
@@ -98,7 +98,7 @@ func (c *uiCall) serve(ctx context.Context) error {
 		case err := <-failed:
 			return err
 		case <-socketChecks:
-			if !datadir.MayBeInUse(c.dataDir) {
+			if !datadir.MayBeInUse(c.DataDir) {
 				return errSocketNodeStopped
 			}
 		}
@@ -106,14 +106,14 @@ func (c *uiCall) serve(ctx context.Context) error {
 }
 
 func (c *uiCall) newProxy(ctx context.Context) (*pageproxy.Proxy, error) {
-	if c.dataDir == "" {
-		c.addNodes(c.otherNodes(ctx)...) // root on a node has named only that node
+	if c.DataDir == "" {
+		c.AddNodes(c.OtherNodes(ctx)...) // root on a node has named only that node
 		if _, err := c.readTLSConfig(); err != nil {
 			return nil, err
 		}
 	}
-	config := pageproxy.Config{Authorize: c.client.Authorize, Send: c.sendOnce}
-	for _, addr := range c.nodes.addrs {
+	config := pageproxy.Config{Authorize: c.Client.Authorize, Send: c.sendOnce}
+	for _, addr := range c.Nodes.Addrs {
 		node := addr.URL()
 		if !slices.ContainsFunc(config.Nodes, func(u *url.URL) bool { return u.String() == node.String() }) {
 			config.Nodes = append(config.Nodes, node)
@@ -125,9 +125,9 @@ func (c *uiCall) newProxy(ctx context.Context) (*pageproxy.Proxy, error) {
 // sendOnce takes the place of Client.SendTo, which sends only JSON. Each request has a new connection, so that a
 // frozen node fails in the handshake, and a replaced CA file counts.
 func (c *uiCall) sendOnce(r *http.Request) (*http.Response, error) {
-	if c.dataDir != "" {
+	if c.DataDir != "" {
 		r.Close = true
-		return c.client.HTTPClient.Transport.RoundTrip(r)
+		return c.Client.HTTPClient.Transport.RoundTrip(r)
 	}
 	config, err := c.readTLSConfig()
 	if err != nil {
@@ -143,7 +143,7 @@ func (c *uiCall) sendOnce(r *http.Request) (*http.Response, error) {
 // readTLSConfig reads the CA file. If that fails, the last configuration stays in use, as the last token does. On a
 // node, both files are in the data directory, which the operator moves away before a rejoin.
 func (c *uiCall) readTLSConfig() (*tls.Config, error) {
-	config, err := c.client.Credentials.TLSConfig()
+	config, err := c.Client.Credentials.TLSConfig()
 	if err == nil {
 		c.lastTLS.Store(config)
 		return config, nil
@@ -162,7 +162,7 @@ func (c *uiCall) explain(caller *api.AccessCaller, port int) {
 	rules := cmp.Or(strings.Join(caller.Rules, " "), "none")
 	fmt.Fprintf(c.Stderr, "Until Ctrl-C, whoever has the address uses the pages and their buttons as %s (rules: %s).\n",
 		cli.SanitizeText(caller.Name), cli.SanitizeText(rules))
-	if c.dataDir != "" {
+	if c.DataDir != "" {
 		fmt.Fprintln(c.Stderr, "This command uses the admin socket, so it stops when the node on this machine stops.")
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/cmd/lockd/clientcmd/connect"
 	"lockd/internal/printable"
 )
 
@@ -36,9 +37,9 @@ type eventWatch struct {
 func watchCommand(f *pflag.FlagSet) cli.RunFunc {
 	w := new(eventWatch)
 	past := f.Bool("past", false, "start with the events of the last few minutes")
-	w.bindFlags(f)
-	w.maxWait = endlessWait
-	return w.runnable(func(ctx context.Context) error {
+	w.BindFlags(f)
+	w.MaxWait = connect.EndlessWait
+	return w.Runnable(func(ctx context.Context) error {
 		namespace, prefix, hasSlash := strings.Cut(w.Args[0], "/")
 		if !hasSlash { // other commands take a single word for a lock, so silence would suggest that this lock is idle
 			w.greeting = fmt.Sprintf("watching the namespace %q; a lock of that name is default/%[1]s", namespace)
@@ -48,13 +49,13 @@ func watchCommand(f *pflag.FlagSet) cli.RunFunc {
 			w.lastID = "0"
 		}
 		for attempt := 0; ; attempt++ {
-			nodes := w.client.Nodes(ctx)
+			nodes := w.Client.Nodes(ctx)
 			node := nodes[attempt%len(nodes)]
 			err := w.readStream(ctx, node)
 			if ctx.Err() != nil {
 				return nil
 			}
-			if w.printErr != nil || !isRetryable(err) {
+			if w.printErr != nil || !connect.IsRetryable(err) {
 				return err
 			}
 			fmt.Fprintf(w.Stderr, "lockd watch: %s: %s; trying again\n", node, cli.SanitizeText(err.Error()))
@@ -87,7 +88,7 @@ func (w *eventWatch) readStream(ctx context.Context, node string) error {
 	defer cancel(nil)
 	silence := time.AfterFunc(maxStartSilence, func() { cancel(errSilentStream) })
 	defer silence.Stop()
-	resp, err := w.client.SendTo(ctx, node, client.Request{Path: w.path, Header: http.Header{"Last-Event-Id": {w.lastID}}})
+	resp, err := w.Client.SendTo(ctx, node, client.Request{Path: w.path, Header: http.Header{"Last-Event-Id": {w.lastID}}})
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
@@ -124,7 +125,7 @@ func (w *eventWatch) readStream(ctx context.Context, node string) error {
 }
 
 func (w *eventWatch) printEvent(data string) error {
-	if w.output == "json" {
+	if w.Output == "json" {
 		_, err := fmt.Fprintln(w.Stdout, printable.Escape(data))
 		return err
 	}

@@ -46,7 +46,7 @@ func TestWatchResumesOrSaysThatEventsAreMissing(t *testing.T) {
 			defer node.Close()
 			var out strings.Builder
 			w := &eventWatch{path: "/v1/namespaces/jobs/events"}
-			w.Call, w.client, w.output = &cli.Call{Stdout: &out}, client.New(node.URL), "json"
+			w.Call, w.Client, w.Output = &cli.Call{Stdout: &out}, client.New(node.URL), "json"
 			for range 2 {
 				if err := w.readStream(t.Context(), node.URL); !errors.Is(err, io.ErrUnexpectedEOF) {
 					t.Fatal(err)
