@@ -120,11 +120,11 @@ func TestNodeFollowsItsAccessFile(t *testing.T) {
 	path, auditPath := filepath.Join(settings, "access.yaml"), filepath.Join(t.TempDir(), "audit.json")
 	node := start(t, io.Discard, "--data-dir", dir, "--secure", "--access-file", path, "--audit-log", auditPath,
 		"--create-until", proc.CreateUntil())
-	defer node.stop()
-	node.authorities = filepath.Join(dir, datadir.Authorities)
+	defer node.Stop()
+	node.Authorities = filepath.Join(dir, datadir.Authorities)
 	as := func(token string) *client.Client {
-		c := client.New(node.url)
-		c.Credentials = client.Credentials{AccessToken: token, CACertFile: node.authorities}
+		c := client.New(node.URL)
+		c.Credentials = client.Credentials{AccessToken: token, CACertFile: node.Authorities}
 		t.Cleanup(func() { c.Close() })
 		return c
 	}
@@ -144,7 +144,7 @@ func TestNodeFollowsItsAccessFile(t *testing.T) {
 		}
 		proc.Eventually(t, hangTimeout, what, isDone)
 	}
-	admits := func(secret int) bool { return node.statusAs(t, testSecret(secret), "GET", "/metrics") == http.StatusOK }
+	admits := func(secret int) bool { return node.StatusAs(t, testSecret(secret), "GET", "/metrics") == http.StatusOK }
 
 	var grant struct{ Lease string }
 	if err := post(t.Context(), as(testSecret(1)), "acquire", map[string]any{"ttl": "10m"}, &grant); err != nil {
@@ -165,7 +165,7 @@ func TestNodeFollowsItsAccessFile(t *testing.T) {
 	change(map[string]string{"access.yaml": "allow:\n"}, "the node reports the mistake", func() bool {
 		return strings.Contains(asRoot("list"), "earlier version of its access file: line 1")
 	})
-	metrics, err := as(testSecret(1)).SendTo(t.Context(), node.url, client.Request{Path: "/metrics"})
+	metrics, err := as(testSecret(1)).SendTo(t.Context(), node.URL, client.Request{Path: "/metrics"})
 	if err != nil {
 		t.Fatal(err)
 	}

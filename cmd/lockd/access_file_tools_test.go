@@ -19,16 +19,16 @@ func TestAccessFilePage(t *testing.T) {
 	shell := manual.NewShell(t, os.Args[0], runMainVariable+"=1", "LOCKD_DATA_DIR="+dir)
 
 	node := start(t, io.Discard, "--data-dir", dir, "--secure")
-	shell.Script("export LOCKD_ADDR=" + node.url + "; lockd access allow anyone read:public")
+	shell.Script("export LOCKD_ADDR=" + node.URL + "; lockd access allow anyone read:public")
 	shell.Run(export, makeSecret)
-	node.stop()
+	node.Stop()
 
 	// The issuers of the page's example are on the internet, so only its token is added.
 	shell.Script("cat >example.yaml <<'END'\n" + blocks[0].Text() + "\nEND\n" +
 		"sed -n '/^tokens:/,$p' example.yaml >>access.yaml")
 	node = start(t, io.Discard, "--data-dir", dir, "--secure", "--access-file", filepath.Join(shell.Dir, "access.yaml"))
-	defer node.stop()
-	shell.Script("export LOCKD_ADDR=" + node.url + "; lockd access can anyone read public")
+	defer node.Stop()
+	shell.Script("export LOCKD_ADDR=" + node.URL + "; lockd access can anyone read public")
 	shell.Run(check)
 	whoami, _ := shell.Script(`LOCKD_CACERT=$LOCKD_DATA_DIR/ca.pem lockd access whoami --token-file tokens/prometheus`)
 	wantText(t, "whoami", whoami, "name:    prometheus", "expires: never", "rules:   metrics")

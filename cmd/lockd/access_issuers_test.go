@@ -83,7 +83,7 @@ func TestIssuersAreManagedAuditedAndRestored(t *testing.T) {
 	run(cli.ExitOK, "issuer", "remove", "twin")
 	requireTexts(t, run(cli.ExitFailed, "issuer", "remove", "twin"), "no issuer")
 
-	node.authorities = filepath.Join(path("old"), datadir.Authorities)
+	node.Authorities = filepath.Join(path("old"), datadir.Authorities)
 	c := accessClient{t, node, readAdminToken(t, path("old"))}
 	c.send(400, "", "PUT", "/issuers/x", `{"url":"https://me:5ec7e7@x.example","audience":"lockd"}`)
 	c.send(400, "", "PUT", "/issuers/x", `{"url":"https://x.example","audience":"lockd","jwks":{"keys":[{"k":"5ec7e7"}]}}`)
@@ -96,9 +96,9 @@ func TestIssuersAreManagedAuditedAndRestored(t *testing.T) {
 
 	// The path of an accessClient begins at /v1/access, so these requests need a client of their own.
 	send := func(jwt, method, path string, body, result any) error {
-		rest := client.New(c.node.url)
+		rest := client.New(c.node.URL)
 		defer rest.Close()
-		rest.Credentials = client.Credentials{CACertFile: c.node.authorities, AccessToken: jwt}
+		rest.Credentials = client.Credentials{CACertFile: c.node.Authorities, AccessToken: jwt}
 		return rest.Do(t.Context(), client.Request{Method: method, Path: path, Body: body}, result)
 	}
 	job := ci.Sign(testissuer.Claims{"email": "job@example.com", "jti": "run-7"})
@@ -111,7 +111,7 @@ func TestIssuersAreManagedAuditedAndRestored(t *testing.T) {
 		t.Error("the job may force a release")
 	}
 
-	mustRun(t, "cluster", "backup", path("old.zip"), "--addr", node.url, "--cacert", node.authorities,
+	mustRun(t, "cluster", "backup", path("old.zip"), "--addr", node.URL, "--cacert", node.Authorities,
 		"--token-file", filepath.Join(path("old"), datadir.AdminToken))
 	// Releases that read only formats 1 and 2 would give the issuers' grants to client certificates.
 	if got := archiveFormat(t, path("old.zip")); got != 3 {
@@ -123,7 +123,7 @@ func TestIssuersAreManagedAuditedAndRestored(t *testing.T) {
 	if len(p.Issuers) != 1 || len(p.Grants) != 1 || p.Grants[0].Name != "pods:web" {
 		t.Errorf("after the removal of ci: %+v", p)
 	}
-	node.stop()
+	node.Stop()
 
 	audit, err := os.ReadFile(path("audit.json"))
 	if err != nil || strings.Contains(string(audit), "5ec7e7") {
@@ -135,11 +135,11 @@ func TestIssuersAreManagedAuditedAndRestored(t *testing.T) {
 	requireTexts(t, mustRun(t, "restore", "--from", path("old.zip"), "--data-dir", path("new"), "--groups=1"),
 		"issuer ci: "+ci.URL, "issuer pods: ", "rules of ci:", "lockd access issuer remove NAME")
 	c.node = start(t, io.Discard, "--data-dir", path("new"), "--secure")
-	defer c.node.stop()
-	c.node.authorities = filepath.Join(path("new"), datadir.Authorities)
+	defer c.node.Stop()
+	c.node.Authorities = filepath.Join(path("new"), datadir.Authorities)
 	c = accessClient{t, c.node, readAdminToken(t, path("new"))}
 	// The command retries until the node has issued its certificate.
-	connect = []string{"--addr", c.node.url, "--cacert", c.node.authorities,
+	connect = []string{"--addr", c.node.URL, "--cacert", c.node.Authorities,
 		"--token-file", filepath.Join(path("new"), datadir.AdminToken)}
 	requireTexts(t, run(cli.ExitOK, "issuer", "list"), rows...)
 	fetch := regexp.MustCompile(`,"keys?_(fetch|count|fetched_at)":("[^"]*"|\d+)`) // is a matter of the node
@@ -156,10 +156,10 @@ func TestIssuersAreManagedAuditedAndRestored(t *testing.T) {
 func TestReleaseNeedsNoTokenFile(t *testing.T) {
 	dir, issuer := testenv.ShortTempDir(t), testissuer.New(t)
 	node := start(t, io.Discard, "--data-dir", dir, "--secure")
-	defer node.stop()
+	defer node.Stop()
 	mustRun(t, "access", "issuer", "add", "ci", "--url", issuer.URL, "--audience", "lockd", "--data-dir", dir)
 	mustRun(t, "access", "allow", "ci:job", "lock", "--data-dir", dir)
-	t.Setenv("LOCKD_ADDR", node.url)
+	t.Setenv("LOCKD_ADDR", node.URL)
 	t.Setenv("LOCKD_CACERT", filepath.Join(dir, datadir.Authorities))
 	t.Setenv("LOCKD_TOKEN", issuer.Sign(nil))
 	status, secret, stderr := lockd(t, "acquire", "--ttl=30s", "deploy/web")

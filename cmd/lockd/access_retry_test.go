@@ -13,20 +13,21 @@ import (
 	"lockd/api"
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
+	"lockd/internal/testing/clitest"
 	"lockd/internal/testing/testenv"
 )
 
 // accessClient sends requests under /v1/access to a secured node.
 type accessClient struct {
 	t     *testing.T
-	node  *served
+	node  *clitest.Node
 	token string
 }
 
 // send returns the body of the response, which must have the status want. key may be "".
 func (c accessClient) send(want int, key, method, path, body string) string {
 	c.t.Helper()
-	r, err := http.NewRequest(method, c.node.url+"/v1/access"+path, strings.NewReader(body))
+	r, err := http.NewRequest(method, c.node.URL+"/v1/access"+path, strings.NewReader(body))
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -34,7 +35,7 @@ func (c accessClient) send(want int, key, method, path, body string) string {
 	if key != "" {
 		r.Header.Set("Idempotency-Key", key)
 	}
-	resp, err := c.node.httpClient(c.t).Do(r)
+	resp, err := c.node.HTTPClient(c.t).Do(r)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -72,7 +73,7 @@ func TestAccessChangesTakeEffectOnce(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(testenv.ShortTempDir(t), "data")
 	node := start(t, io.Discard, "--data-dir", dir, "--secure")
-	node.authorities = filepath.Join(dir, datadir.Authorities)
+	node.Authorities = filepath.Join(dir, datadir.Authorities)
 	c := accessClient{t, node, readAdminToken(t, dir)}
 	newToken := decodeAccessResponse[api.NewAccessToken]
 
@@ -116,7 +117,7 @@ func TestAccessChangesTakeEffectOnce(t *testing.T) {
 	c.send(422, "k", "POST", "/rotate-lease-key", `{"grace":"2h"}`)
 	c.sendTwice(200, "k", "POST", "/secure", "")
 	c.send(200, "k", "POST", "/rotate-authority", "")
-	node.stop()
+	node.Stop()
 }
 
 func TestAccessCommandRetriesWithOneKey(t *testing.T) {

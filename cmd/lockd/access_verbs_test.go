@@ -25,6 +25,7 @@ import (
 	"lockd/api"
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/access"
+	"lockd/internal/testing/clitest"
 	"lockd/internal/testing/testenv"
 	"lockd/internal/testing/testissuer"
 )
@@ -145,8 +146,8 @@ type verbWalk struct {
 func newVerbWalk(t *testing.T) *verbWalk {
 	dir := filepath.Join(testenv.ShortTempDir(t), "data")
 	node := start(t, io.Discard, "--data-dir", dir, "--secure", "--groups", "1", "--election", "2s")
-	t.Cleanup(func() { node.stop() })
-	target, err := url.Parse(node.url)
+	t.Cleanup(func() { node.Stop() })
+	target, err := url.Parse(node.URL)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -280,7 +281,7 @@ func runToEnd(t *testing.T, args []string) (succeeded bool, stderr string) {
 			t.Fatal(err)
 		}
 		var lines bytes.Buffer // lockd hold reports a failure there
-		cmd.Stdout = cancelOnWrite{&lines, func() { input.Close() }}
+		cmd.Stdout = clitest.CancelOnWrite(&lines, func() { input.Close() })
 		succeeded = cmd.Run() == nil
 		return succeeded, errs.String() + lines.String()
 	case "watch":

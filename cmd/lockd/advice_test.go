@@ -124,8 +124,8 @@ func TestMessagesNameOnlyCommandsAndFlagsThatExist(t *testing.T) {
 
 // A command that cannot reach its node names only its own flags, and advises no command that needs the same node.
 func TestAdviceWithoutANodeCanBeFollowed(t *testing.T) {
-	secured := strings.TrimPrefix(start(t, io.Discard, "--data-dir", t.TempDir(), "--secure").url, "https://")
-	open := strings.TrimPrefix(start(t, io.Discard, "--data-dir", t.TempDir()).url, "http://")
+	secured := strings.TrimPrefix(start(t, io.Discard, "--data-dir", t.TempDir(), "--secure").URL, "https://")
+	open := strings.TrimPrefix(start(t, io.Discard, "--data-dir", t.TempDir()).URL, "http://")
 	t.Setenv("LOCKD_LEASE", markedLease)
 	root := completeProgram()
 	check := func(line, want string) {

@@ -66,10 +66,10 @@ func TestNodeServesTLS(t *testing.T) {
 	c := newCertificateTest(t)
 	consul := proc.FreeAddress(t)
 	node := start(t, io.Discard, "--data-dir", t.TempDir(), "--tls-cert", c.config.TLS.Cert, "--tls-key", c.config.TLS.Key, "--consul-listen", consul)
-	defer node.stop()
+	defer node.Stop()
 	client := c.httpClient()
 	defer client.CloseIdleConnections()
-	for _, url := range []string{node.url + "/readyz", "https://" + consul + "/v1/agent/self"} {
+	for _, url := range []string{node.URL + "/readyz", "https://" + consul + "/v1/agent/self"} {
 		resp, err := client.Get(url)
 		if err != nil {
 			t.Fatal(err)

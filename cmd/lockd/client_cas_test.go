@@ -59,16 +59,6 @@ func certificateFlags(t *testing.T, ca *testca.Authority, r testca.Request) []st
 	return []string{"--client-cert", files.Certificate, "--client-key", files.Key}
 }
 
-// wantExit runs a command, and checks its exit status and a part of its output.
-func wantExit(t *testing.T, want int, text string, args ...string) (stdout string) {
-	t.Helper()
-	status, stdout, stderr := lockd(t, args...)
-	if status != want || !strings.Contains(stdout+stderr, text) {
-		t.Errorf("lockd %v: exit status %d, want %d and %q: %s%s", args, status, want, text, stdout, stderr)
-	}
-	return strings.TrimSpace(stdout)
-}
-
 var ciCertificate = testca.Request{DNSNames: []string{"ci"}}
 
 func TestOpenClusterWithClientCARequiresCertificates(t *testing.T) {
@@ -76,12 +66,12 @@ func TestOpenClusterWithClientCARequiresCertificates(t *testing.T) {
 	files := c.config.TLS
 	node := start(t, io.Discard, "--data-dir", dir, "--consul-listen", consul,
 		"--tls-cert", files.Cert, "--tls-key", files.Key, "--client-ca", files.ClientCA)
-	defer node.stop()
+	defer node.Stop()
 	anonymous, known := clientWith(t, tls.Certificate{}), clientWith(t, c.authority.Issue(ciCertificate))
 	token := wantExit(t, cli.ExitOK, "lockd_", "access", "token", "monitor", "metrics", "--data-dir", dir)
 
 	for _, url := range []string{
-		node.url + "/v1/cluster/backup", node.url + "/v1/namespaces", node.url + "/metrics", node.url + "/ui/",
+		node.URL + "/v1/cluster/backup", node.URL + "/v1/namespaces", node.URL + "/metrics", node.URL + "/ui/",
 		"https://" + consul + "/v1/agent/self",
 	} {
 		wantStatus(t, http.StatusOK, known, "GET", url, "")
@@ -93,10 +83,10 @@ func TestOpenClusterWithClientCARequiresCertificates(t *testing.T) {
 		}
 	}
 	for _, path := range []string{"/healthz", "/readyz", "/openapi.yaml", "/clients/lockd.py"} {
-		wantStatus(t, http.StatusOK, anonymous, "GET", node.url+path, "")
+		wantStatus(t, http.StatusOK, anonymous, "GET", node.URL+path, "")
 	}
 
-	locks := []string{"locks", "jobs", "--addr", node.url, "--cacert", c.authority.File()}
+	locks := []string{"locks", "jobs", "--addr", node.URL, "--cacert", c.authority.File()}
 	expired := testca.Request{DNSNames: []string{"ci"}, Lifetime: -time.Hour}
 	const refused = "the node refuses the client certificate"
 	wantExit(t, cli.ExitOK, "", append(locks, certificateFlags(t, c.authority, ciCertificate)...)...)
@@ -107,18 +97,18 @@ func TestOpenClusterWithClientCARequiresCertificates(t *testing.T) {
 	// Securing the cluster does not admit the callers that were refused.
 	wantExit(t, cli.ExitOK, "", "access", "allow", "ci", "lock", "--data-dir", dir)
 	wantExit(t, cli.ExitOK, "with a certificate", "access", "enable", "--yes", "--data-dir", dir)
-	acquire := node.url + "/v1/namespaces/jobs/locks/a/acquire"
+	acquire := node.URL + "/v1/namespaces/jobs/locks/a/acquire"
 	wantStatus(t, http.StatusUnauthorized, anonymous, "POST", acquire, "")
 	wantStatus(t, http.StatusOK, known, "POST", acquire, "")
-	wantStatus(t, http.StatusOK, anonymous, "GET", node.url+"/metrics", token)
+	wantStatus(t, http.StatusOK, anonymous, "GET", node.URL+"/metrics", token)
 }
 
 func TestClientCertificateIsNotReplacedByTheAdminToken(t *testing.T) {
 	ca, dir := testca.New(t), t.TempDir()
 	node := start(t, io.Discard, "--data-dir", dir, "--secure", "--client-ca", ca.File())
-	defer node.stop()
+	defer node.Stop()
 	t.Setenv("LOCKD_DATA_DIR", dir)
-	list := []string{"access", "list", "--addr", node.url, "--cacert", filepath.Join(dir, datadir.Authorities)}
+	list := []string{"access", "list", "--addr", node.URL, "--cacert", filepath.Join(dir, datadir.Authorities)}
 	wantExit(t, cli.ExitOK, "admin", list...)
 	wantExit(t, cli.ExitFailed, "ci may not", append(list, certificateFlags(t, ca, ciCertificate)...)...)
 }
@@ -134,15 +124,15 @@ func TestRemovedClientCAEndsWaitsAndStreams(t *testing.T) {
 				args = append(args, "--tls-cert", files.Cert, "--tls-key", files.Key)
 			}
 			node := start(t, io.Discard, args...)
-			defer node.stop()
+			defer node.Stop()
 			wantExit(t, cli.ExitOK, "", "access", "allow", "ci", "lock", "--data-dir", dir)
 			removed, stays := clientWith(t, c.authority.Issue(ciCertificate)), clientWith(t, kept.Issue(ciCertificate))
-			lock := node.url + "/v1/namespaces/jobs/locks/a"
+			lock := node.URL + "/v1/namespaces/jobs/locks/a"
 			if status, err := post(stays, lock+"/acquire", `{"ttl":"1h"}`); status != http.StatusOK {
 				t.Fatal(status, err)
 			}
 			watch := func(client *http.Client) io.Reader {
-				resp, err := client.Get(node.url + "/v1/namespaces/jobs/events")
+				resp, err := client.Get(node.URL + "/v1/namespaces/jobs/events")
 				if err != nil {
 					t.Fatal(err)
 				}

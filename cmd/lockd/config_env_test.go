@@ -53,7 +53,7 @@ func TestNodeWarnsOfIgnoredVariables(t *testing.T) {
 	t.Setenv("LOCKD_PORT", "9000")
 	t.Setenv("LOCKD_PASSWORD", "top-secret")
 	logs := new(bytes.Buffer)
-	if status := start(t, logs, "--data-dir", t.TempDir()).stop(); status != cli.ExitOK {
+	if status := start(t, logs, "--data-dir", t.TempDir()).Stop(); status != cli.ExitOK {
 		t.Errorf("exit status %d", status)
 	}
 	warning, _, _ := strings.Cut(logs.String(), "\n")

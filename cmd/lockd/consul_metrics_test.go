@@ -13,7 +13,7 @@ func TestConsulRequestsCountInTheHTTPMetrics(t *testing.T) {
 	t.Parallel()
 	consul := proc.FreeAddress(t)
 	node := start(t, io.Discard, "--data-dir", t.TempDir(), "--consul-listen", consul)
-	defer node.stop()
+	defer node.Stop()
 	send := func(method, url, origin, content string) string {
 		t.Helper()
 		r, err := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader(content))
@@ -40,7 +40,7 @@ func TestConsulRequestsCountInTheHTTPMetrics(t *testing.T) {
 	send("GET", base+"kv/c?index=1&wait=1ms", "", "")
 	send("GET", base+"catalog/nodes", "", "")
 	send("GET", base+"kv/a", "null", "")
-	page := send("GET", node.url+"/metrics", "", "")
+	page := send("GET", node.URL+"/metrics", "", "")
 	for _, want := range []string{
 		`lockd_http_requests_total{code="200",method="PUT",route="/v1/session/create"} 1`,
 		`lockd_http_requests_total{code="404",method="GET",route="/v1/kv/{key}"} 2`,

@@ -28,6 +28,7 @@ import (
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
 	"lockd/internal/audit"
+	"lockd/internal/testing/clitest"
 	"lockd/internal/testing/testenv"
 )
 
@@ -103,21 +104,21 @@ func runUntilOutput(t *testing.T, args []string) string {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var out, errs bytes.Buffer
-	cli.Run(ctx, program(), args, cancelOnWrite{&out, cancel}, cancelOnWrite{&errs, cancel})
+	cli.Run(ctx, program(), args, clitest.CancelOnWrite(&out, cancel), clitest.CancelOnWrite(&errs, cancel))
 	return out.String() + errs.String()
 }
 
 func TestNoCommandPrintsControlCharacters(t *testing.T) {
 	dir := filepath.Join(testenv.ShortTempDir(t), "data")
 	node := start(t, io.Discard, "--data-dir", dir)
-	t.Cleanup(func() { node.stop() })
+	t.Cleanup(func() { node.Stop() })
 	t.Setenv("LOCKD_DATA_DIR", t.TempDir())
 	t.Setenv("LOCKD_LEASE", markedLease)
 	t.Setenv("LOCKD_IGNORE_LEADER_HINTS", "true")
 	t.Setenv("LOCKD_ADDR", startControlProxy(t, dir))
 	const lock = "jobs/nightly"
 	hold := func() {
-		status, body := node.acquire(t, `{"ttl":"1h","owner":"o","metadata":{"k":"v"}}`)
+		status, body := node.Acquire(t, `{"ttl":"1h","owner":"o","metadata":{"k":"v"}}`)
 		if status != http.StatusOK && status != http.StatusConflict {
 			t.Fatalf("acquire: %d %v", status, body)
 		}

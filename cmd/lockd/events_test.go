@@ -19,7 +19,7 @@ func TestEventStreamResumesBeforeItsFirstEvent(t *testing.T) {
 	defer cancel()
 	firstField := func(name, lastID string) string {
 		r := client.Request{Path: "/v1/namespaces/jobs/events", Header: http.Header{"Last-Event-Id": {lastID}}}
-		resp, err := patientClient(node).SendTo(ctx, "http://"+node.Addr(), r)
+		resp, err := node.Client().SendTo(ctx, "http://"+node.Addr(), r)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -114,7 +114,7 @@ func TestLogWarnsOnceOfEachGrantToAnyone(t *testing.T) {
 
 func TestNodeOnLoopbackDoesNotWarn(t *testing.T) {
 	logs := new(bytes.Buffer)
-	start(t, logs, "--data-dir", t.TempDir()).stop()
+	start(t, logs, "--data-dir", t.TempDir()).Stop()
 	if text := logs.String(); strings.Contains(text, "--insecure") || strings.Contains(text, "the cluster is open") {
 		t.Errorf("a node on loopback warns:\n%s", text)
 	}

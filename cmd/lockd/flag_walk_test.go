@@ -22,6 +22,7 @@ import (
 
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
+	"lockd/internal/testing/clitest"
 )
 
 // walkOperands complete the command lines. Other commands get a 1 for each argument that they require.
@@ -162,7 +163,7 @@ func (w *flagWalk) runHold(ctx context.Context, args []string, stdout, stderr io
 	}
 	var lines bytes.Buffer
 	process.Env, process.Stderr = append(os.Environ(), runMainVariable+"=1"), stderr
-	process.Stdout = cancelOnWrite{&lines, func() { in.Close() }}
+	process.Stdout = clitest.CancelOnWrite(&lines, func() { in.Close() })
 	if err := process.Run(); err != nil && !errors.As(err, new(*exec.ExitError)) {
 		w.t.Fatal(err)
 	}

@@ -5,15 +5,11 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
-	"os/signal"
 	"slices"
 	"strings"
-	"syscall"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
@@ -25,26 +21,7 @@ import (
 	"lockd/internal/platform"
 )
 
-// privateUmask makes all files of the process private to its user. The stored data
-// contains the key that proves the ownership of leases.
-const privateUmask = 0o077
-
-// repeatedSignalWindow is the time after a signal to stop in which further ones are ignored. GNU timeout sends each
-// signal twice, to its child and to its process group, and the second must not cut the cleanup short.
-const repeatedSignalWindow = time.Second
-
-func main() {
-	root, args := program(), withCommand(os.Args[1:])
-	ctx := context.Background()
-	if args[0] != "run" { // the command of lockd run inherits the umask and the signals
-		platform.SetUmask(privateUmask)
-		var stop func()
-		ctx, stop = signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
-		// After stop, another signal kills the process.
-		context.AfterFunc(ctx, func() { time.AfterFunc(repeatedSignalWindow, stop) })
-	}
-	os.Exit(cli.Run(ctx, root, args, os.Stdout, os.Stderr))
-}
+func main() { os.Exit(cli.Main(program(), withCommand(os.Args[1:]))) }
 
 // withCommand returns a command line that begins with its command. The default is serve.
 func withCommand(args []string) []string {

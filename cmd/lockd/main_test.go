@@ -10,18 +10,38 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spf13/cobra"
+
 	"lockd/client/lockdtest"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/testing/clitest"
 	"lockd/internal/testing/proc"
 )
 
-// lockd runs a command line and returns its exit status and its output.
-func lockd(t *testing.T, args ...string) (status int, stdout, stderr string) {
-	t.Helper()
-	var out, errs bytes.Buffer
-	status = cli.Run(t.Context(), program(), withCommand(args), &out, &errs)
-	return status, out.String(), errs.String()
+func TestMain(m *testing.M) {
+	// The process of a stopped node does not exit here, so its store must be closed before the next node opens it.
+	closeTimeout = hangTimeout
+	clitest.Main(m, func(args []string) (*cobra.Command, []string) { return program(), withCommand(args) })
 }
+
+// Short names for what most tests of this package use.
+const (
+	hangTimeout     = clitest.HangTimeout
+	runMainVariable = clitest.RunMainVariable
+)
+
+var (
+	lockd                 = clitest.Run
+	mustRun               = clitest.MustRun
+	mustRunAccess         = clitest.MustRunAccess
+	start                 = clitest.Start
+	requireTexts          = clitest.RequireTexts
+	wantText              = clitest.WantText
+	wantExit              = clitest.WantExit
+	startLocalSecuredNode = clitest.StartLocalSecured
+	readSaved             = clitest.ReadSaved
+	readAdminToken        = clitest.ReadAdminToken
+)
 
 func TestCommandLine(t *testing.T) {
 	for name, tt := range map[string]struct {
@@ -40,6 +60,7 @@ func TestCommandLine(t *testing.T) {
 		"help of an unknown command":   {[]string{"help", "serv"}, cli.ExitUsage, "", "serve"},
 		"version":                      {[]string{"version"}, cli.ExitOK, "lockd ", ""},
 		"--version":                    {[]string{"--version"}, cli.ExitOK, "go1.", ""},
+		"--version with a long dash":   {[]string{"\u2014version"}, cli.ExitUsage, "", "did you mean --version?"},
 		"version with an unknown flag": {[]string{"version", "--long"}, cli.ExitUsage, "", "unknown flag --long"},
 		"unknown command":              {[]string{"sevre"}, cli.ExitUsage, "", "lockd: unknown command sevre; the nearest known is lockd serve"},
 		"an argument of serve":         {[]string{"serve", "now"}, cli.ExitUsage, "", `unexpected argument "now"`},

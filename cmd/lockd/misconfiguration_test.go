@@ -18,8 +18,8 @@ func TestOnlyAWrongConfigurationHasItsExitStatus(t *testing.T) {
 	const wrong, mayPass = 78, cli.ExitFailed
 	// A node that finds its cluster open leaves the store to the exit of the process, so it gets its own directory.
 	used, open, file := t.TempDir(), t.TempDir(), writeFile(t, "no PEM")
-	start(t, io.Discard, "--data-dir", used).stop()
-	start(t, io.Discard, "--data-dir", open).stop()
+	start(t, io.Discard, "--data-dir", used).Stop()
+	start(t, io.Discard, "--data-dir", open).Stop()
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

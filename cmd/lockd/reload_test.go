@@ -27,14 +27,14 @@ func TestHangupReloadsCertificates(t *testing.T) {
 	client := c.httpClient()
 	proc.Eventually(t, time.Minute, "the node serves the new certificate", func() bool {
 		defer client.CloseIdleConnections()
-		resp, err := client.Head(node.url + "/healthz")
+		resp, err := client.Head(node.URL + "/healthz")
 		if err != nil {
 			t.Fatal(err)
 		}
 		resp.Body.Close()
 		return resp.TLS.PeerCertificates[0].DNSNames[0] == "second"
 	})
-	if status := node.stop(); status != cli.ExitOK {
+	if status := node.Stop(); status != cli.ExitOK {
 		t.Errorf("exit status %d", status)
 	}
 }
@@ -42,14 +42,14 @@ func TestHangupReloadsCertificates(t *testing.T) {
 func TestHangupReloadsClientCABesideAnIssuedCertificate(t *testing.T) {
 	c, next := newCertificateTest(t), testca.New(t)
 	node := start(t, io.Discard, "--data-dir", t.TempDir(), "--secure", "--client-ca", c.config.TLS.ClientCA)
-	defer node.stop()
+	defer node.Stop()
 	own := next.Issue(testca.Request{DNSNames: []string{"ci"}})
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{
 		InsecureSkipVerify:   true,
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &own, nil },
 	}}}
 	isAccepted := func() bool {
-		resp, err := client.Head(node.url + "/healthz")
+		resp, err := client.Head(node.URL + "/healthz")
 		return err == nil && resp.Body.Close() == nil
 	}
 	if isAccepted() {

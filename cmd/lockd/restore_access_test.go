@@ -7,31 +7,15 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
+	"lockd/internal/access"
 	"lockd/internal/testing/proc"
 	"lockd/internal/testing/testenv"
+	"lockd/sharding"
 )
-
-// mustRun returns the output of a command that must succeed.
-func mustRun(t *testing.T, args ...string) string {
-	t.Helper()
-	status, stdout, stderr := lockd(t, args...)
-	if status != cli.ExitOK {
-		t.Fatalf("%v: %d, %s%s", args, status, stdout, stderr)
-	}
-	return stdout
-}
-
-func requireTexts(t *testing.T, output string, texts ...string) {
-	t.Helper()
-	for _, text := range texts {
-		if !strings.Contains(output, text) {
-			t.Errorf("%q is not in\n%s", text, output)
-		}
-	}
-}
 
 func TestRestoreOfASecuredCluster(t *testing.T) {
 	t.Parallel()
@@ -40,14 +24,14 @@ func TestRestoreOfASecuredCluster(t *testing.T) {
 	node := start(t, io.Discard, "--data-dir", path("old"), "--secure")
 	oldCA, token := path("old", datadir.Authorities), path("old", datadir.AdminToken)
 	ask := func(ca string, args ...string) (int, string) {
-		status, _, stderr := lockd(t, append(args, "--addr", node.url, "--cacert", ca, "--token-file", token)...)
+		status, _, stderr := lockd(t, append(args, "--addr", node.URL, "--cacert", ca, "--token-file", token)...)
 		return status, stderr
 	}
 	mustRun(t, "access", "allow", "spiffe://ci", "lock:jobs", "--data-dir", path("old"))
 	if status, stderr := ask(oldCA, "cluster", "backup", path("old.zip")); status != cli.ExitOK {
 		t.Fatal(stderr)
 	}
-	node.stop()
+	node.Stop()
 
 	for _, c := range []struct {
 		name, from, says string
@@ -76,7 +60,7 @@ func TestRestoreOfASecuredCluster(t *testing.T) {
 		if status, stderr := ask(oldCA, "cluster", "status"); (status == cli.ExitOK) != c.keepsTrust {
 			t.Errorf("%s, with the old CA: %d, %s", c.name, status, stderr)
 		}
-		node.stop()
+		node.Stop()
 	}
 
 	logs, err := os.Create(path("log"))
@@ -85,8 +69,8 @@ func TestRestoreOfASecuredCluster(t *testing.T) {
 	}
 	defer logs.Close()
 	node = start(t, logs, "--data-dir", path("backup"))
-	defer node.stop()
-	if got := node.statusAs(t, "", "GET", "/v1/cluster"); got != http.StatusUnauthorized {
+	defer node.Stop()
+	if got := node.StatusAs(t, "", "GET", "/v1/cluster"); got != http.StatusUnauthorized {
 		t.Errorf("without --secure and a token: %d", got)
 	}
 	proc.Eventually(t, proc.Patience, "a warning of plain HTTP", func() bool {
@@ -108,9 +92,9 @@ func TestRestoreDropsAllPrivilegedTokens(t *testing.T) {
 	worker, scraper := newToken("worker", "lock:jobs"), newToken("scraper", "metrics")
 	forcer, operator := newToken("forcer", "force:jobs/a"), newToken("operator", "operate")
 	backupJob := newToken("backup-host", "backup", "lock:jobs/lockd-backup")
-	mustRun(t, "cluster", "backup", backup, "--addr", node.url, "--cacert", filepath.Join(old, datadir.Authorities),
+	mustRun(t, "cluster", "backup", backup, "--addr", node.URL, "--cacert", filepath.Join(old, datadir.Authorities),
 		"--token-file", filepath.Join(old, datadir.AdminToken))
-	node.stop()
+	node.Stop()
 	if status, _, _ := lockd(t, "restore", "--from", backup, "--data-dir", old); status != cli.ExitFailed {
 		t.Errorf("a restore over a cluster exits with %d", status)
 	}
@@ -133,7 +117,7 @@ func TestRestoreDropsAllPrivilegedTokens(t *testing.T) {
 			t.Errorf("%s lists a dropped token as valid, or shows the new one:\n%s", from, out)
 		}
 		node = start(t, io.Discard, "--data-dir", dir, "--secure")
-		node.authorities = filepath.Join(dir, datadir.Authorities)
+		node.Authorities = filepath.Join(dir, datadir.Authorities)
 		if _, err := os.Stat(filepath.Join(dir, datadir.AdminSocket)); err == nil {
 			t.Error("the node has a socket")
 		}
@@ -147,13 +131,45 @@ func TestRestoreDropsAllPrivilegedTokens(t *testing.T) {
 			{"forcer's", forcer, http.StatusUnauthorized}, {"operator's", operator, http.StatusUnauthorized},
 			{"backup job's", backupJob, http.StatusUnauthorized},
 		} {
-			if got := node.statusAs(t, c.token, "GET", "/v1/access"); got != c.want {
+			if got := node.StatusAs(t, c.token, "GET", "/v1/access"); got != c.want {
 				t.Errorf("%s: the %s token gets %d, want %d", from, c.name, got, c.want)
 			}
 		}
-		node.stop()
+		node.Stop()
 		if readAdminToken(t, dir) != admin {
 			t.Errorf("%s: the node has not kept the new token", from)
 		}
+	}
+}
+
+func TestRestoreListsAllAccessWithOneAdvice(t *testing.T) {
+	var out strings.Builder
+	rules := access.Rules{{Verb: access.Lock, Namespace: "jobs"}}
+	new(restoreOptions).printRestoredAccess(&out, sharding.RestoreSummary{
+		Tokens: []access.Token{
+			{ID: "expired0", ExpiresAt: time.Unix(1, 0)},
+			{ID: "valid000", Name: "ci\u202e", Rules: rules, ExpiresAt: time.Now().Add(time.Hour)},
+			{ID: "valid001", Name: "two\nlines", Rules: rules, ExpiresAt: time.Now().Add(time.Hour)},
+		},
+		Grants: []access.Grant{{Name: access.Anyone, Rules: rules}, {Name: "spiffe://ci", Rules: rules}},
+	})
+	got := out.String()
+	requireTexts(t, got, `valid000 of ci\u202e: lock:jobs`, "valid001", "anyone: lock:jobs", "spiffe://ci: lock:jobs")
+	if strings.Contains(got, "expired0") || strings.Contains(got, "\nlines") ||
+		strings.Count(got, "access revoke") != 1 {
+		t.Errorf("want only valid tokens, each on one line, and one piece of advice:\n%s", got)
+	}
+}
+
+func TestRestoreNamesTheAccessFileOnceInPlaceOfTheStoredRules(t *testing.T) {
+	var out strings.Builder
+	r := restoreOptions{config: Config{AccessFile: "access.yaml"}}
+	r.printRestoredAccess(&out, sharding.RestoreSummary{
+		Tokens: []access.Token{{ID: "valid000", ExpiresAt: time.Now().Add(time.Hour)}},
+		Grants: []access.Grant{{Name: "spiffe://ci"}},
+	})
+	got := out.String()
+	if strings.Count(got, "access.yaml") != 1 || !strings.Contains(got, "valid000") || strings.Contains(got, "spiffe") {
+		t.Errorf("want the file once, and the stored tokens without the stored rules:\n%s", got)
 	}
 }

@@ -24,11 +24,11 @@ func TestRestoreKeepsTheClusterFlag(t *testing.T) {
 		return cli.Run(t.Context(), program(), withCommand(args), io.Discard, &output), output.String()
 	}
 	old := start(t, io.Discard, "--data-dir", filepath.Join(dir, "old"), "--groups=2", "--replicas=5")
-	old.acquire(t, `{"ttl":"5m"}`)
-	if status, output := command("cluster", "backup", backup, "--addr", old.url); status != cli.ExitOK {
+	old.Acquire(t, `{"ttl":"5m"}`)
+	if status, output := command("cluster", "backup", backup, "--addr", old.URL); status != cli.ExitOK {
 		t.Fatalf("backup: %d, %s", status, output)
 	}
-	old.stop()
+	old.Stop()
 
 	addrs := map[string]string{"n1": proc.FreeAddress(t), "n2": proc.FreeAddress(t), "n3": proc.FreeAddress(t)}
 	flags := func(name string) []string {
@@ -49,9 +49,9 @@ func TestRestoreKeepsTheClusterFlag(t *testing.T) {
 	}
 	for _, name := range []string{"n1", "n2"} {
 		node := start(t, io.Discard, flags(name)...)
-		defer node.stop()
+		defer node.Stop()
 		proc.Eventually(t, time.Minute, name+" knows the restored lock", func() bool {
-			status, _ := node.acquire(t, `{}`)
+			status, _ := node.Acquire(t, `{}`)
 			return status == http.StatusConflict
 		})
 	}
@@ -69,22 +69,22 @@ func TestStatusSaysUntilWhenARestoredClusterIsClosed(t *testing.T) {
 		return output.String()
 	}
 	old := start(t, io.Discard, "--data-dir", filepath.Join(dir, "old"))
-	if status := command("cluster", "status", "--addr", old.url); strings.Contains(status, "CLOSED") {
+	if status := command("cluster", "status", "--addr", old.URL); strings.Contains(status, "CLOSED") {
 		t.Errorf("an open cluster looks closed:\n%s", status)
 	}
-	command("cluster", "backup", backup, "--addr", old.url)
-	old.stop()
+	command("cluster", "backup", backup, "--addr", old.URL)
+	old.Stop()
 	command("restore", "--from", backup, "--data-dir", data)
 	earliest := time.Now().Add(2 * time.Hour).Truncate(time.Second)
 	node := start(t, io.Discard, "--data-dir", data)
-	defer node.stop()
+	defer node.Stop()
 
 	const sentence = "After a restore, no lock is granted until about 20"
-	if status := command("cluster", "status", "--addr", node.url); !strings.Contains(status, sentence) {
+	if status := command("cluster", "status", "--addr", node.URL); !strings.Contains(status, sentence) {
 		t.Errorf("the status lacks the closure:\n%s", status)
 	}
 	var view api.Cluster
-	output := command("cluster", "status", "--output=json", "--addr", node.url)
+	output := command("cluster", "status", "--output=json", "--addr", node.URL)
 	if err := json.Unmarshal([]byte(output), &view); err != nil {
 		t.Fatal(err)
 	}

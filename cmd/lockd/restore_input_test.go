@@ -33,9 +33,9 @@ func pipeWith(t *testing.T, text string) string {
 func TestBackupThroughAPipe(t *testing.T) {
 	t.Parallel()
 	node := start(t, io.Discard, "--data-dir", t.TempDir())
-	node.acquire(t, `{"ttl":"5m"}`)
-	status, archive, stderr := lockd(t, "cluster", "backup", "-", "--addr", node.url, "--output", "json")
-	node.stop()
+	node.Acquire(t, `{"ttl":"5m"}`)
+	status, archive, stderr := lockd(t, "cluster", "backup", "-", "--addr", node.URL, "--output", "json")
+	node.Stop()
 	if status != cli.ExitOK || stderr != "lockd: warning: --output has no effect: standard output has the archive\n" {
 		t.Fatalf("%d, %s", status, stderr)
 	}

@@ -13,8 +13,8 @@ func TestRestoreWarnsThatJobsAreSetBack(t *testing.T) {
 	dir := testenv.ShortTempDir(t)
 	data, backup := filepath.Join(dir, "old"), filepath.Join(dir, "old.zip")
 	node := start(t, io.Discard, "--data-dir", data)
-	mustRun(t, "cluster", "backup", backup, "--addr", node.url)
-	node.stop()
+	mustRun(t, "cluster", "backup", backup, "--addr", node.URL)
+	node.Stop()
 	for from, want := range map[string]string{
 		"--from=" + backup:        "runs after the backup are missing",
 		"--from-data-dir=" + data: "runs that the directories lack are missing",

@@ -18,9 +18,9 @@ import (
 func servedLayout(t *testing.T, dir string) (groups, replicas int) {
 	t.Helper()
 	node := start(t, io.Discard, "--data-dir", dir)
-	defer node.stop()
+	defer node.Stop()
 	backup := filepath.Join(t.TempDir(), "backup.zip")
-	mustRun(t, "cluster", "backup", backup, "--addr", node.url)
+	mustRun(t, "cluster", "backup", backup, "--addr", node.URL)
 	editManifest(t, backup, func(manifest map[string]any) {
 		groups, replicas = len(manifest["groups"].([]any)), int(manifest["replicas"].(float64))
 	})
@@ -68,9 +68,9 @@ func TestRestoreInheritsTheLayout(t *testing.T) {
 		t.Fatal(err)
 	}
 	node := start(t, io.Discard, "--data-dir", old, "--groups=6", "--replicas=5")
-	node.acquire(t, `{"ttl":"5m"}`)
-	mustRun(t, "cluster", "backup", file, "--addr", node.url)
-	node.stop()
+	node.Acquire(t, `{"ttl":"5m"}`)
+	mustRun(t, "cluster", "backup", file, "--addr", node.URL)
+	node.Stop()
 	backup, dirs := "--from="+file, "--from-data-dir="+old
 	older := "--from=" + editManifest(t, file, func(manifest map[string]any) { delete(manifest, "replicas") })
 

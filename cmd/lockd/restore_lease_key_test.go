@@ -90,8 +90,8 @@ func TestSecretsAfterRestores(t *testing.T) {
 	}
 	node := start(t, io.Discard, "--data-dir", path("0"), "--consul-listen", consul)
 	session := create("PUT", "http://"+consul+"/v1/session/create", `{"TTL":"5m"}`, "ID")
-	secrets := []string{create("POST", node.url+"/v1/leases", `{"ttl":"10m"}`, "lease")}
-	run("cluster", "backup", path("0.zip"), "--addr", node.url)
+	secrets := []string{create("POST", node.URL+"/v1/leases", `{"ttl":"10m"}`, "lease")}
+	run("cluster", "backup", path("0.zip"), "--addr", node.URL)
 	if got := secretFromBackup(t, path("0.zip"), secrets[0][:32]); got != secrets[0] {
 		t.Fatalf("the test derives the secret %s, not %s", got, secrets[0])
 	}
@@ -99,15 +99,15 @@ func TestSecretsAfterRestores(t *testing.T) {
 	for _, step := range []struct{ name, from string }{
 		{"1", "--from=" + path("0.zip")}, {"2", "--from=" + path("1.zip")}, {"3", "--from-data-dir=" + path("2")},
 	} {
-		node.stop()
+		node.Stop()
 		said := run("restore", step.from, "--data-dir", path(step.name), "--keep-leases", "--closed-for=1s")
 		if !strings.Contains(said, "while that lease lives") {
 			t.Errorf("restore %s says:\n%s", step.name, said)
 		}
 		node = start(t, io.Discard, "--data-dir", path(step.name), "--consul-listen", consul)
-		secrets = append(secrets, create("POST", node.url+"/v1/leases", `{"ttl":"10m"}`, "lease"))
+		secrets = append(secrets, create("POST", node.URL+"/v1/leases", `{"ttl":"10m"}`, "lease"))
 		renew := func(secret string) int {
-			status, _ := sendUntilServed(t, "POST", node.url+"/v1/leases/"+secret+"/keepalive", "")
+			status, _ := sendUntilServed(t, "POST", node.URL+"/v1/leases/"+secret+"/keepalive", "")
 			return status
 		}
 		for i, secret := range secrets {
@@ -121,9 +121,9 @@ func TestSecretsAfterRestores(t *testing.T) {
 		if status, body := sendUntilServed(t, "PUT", "http://"+consul+"/v1/session/renew/"+session, ""); status != http.StatusOK {
 			t.Errorf("after restore %s, the session gets %d: %s", step.name, status, body)
 		}
-		run("cluster", "backup", path(step.name+".zip"), "--addr", node.url)
+		run("cluster", "backup", path(step.name+".zip"), "--addr", node.URL)
 	}
-	node.stop()
+	node.Stop()
 
 	said := run("restore", "--from", path("3.zip"), "--data-dir", path("4"), "--grace=0")
 	if !strings.Contains(said, "accepts the earlier one for 10m0s") {

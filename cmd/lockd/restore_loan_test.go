@@ -42,15 +42,15 @@ func newDeclaredNodes(t *testing.T, count int) (nodes []*declaredNode) {
 func backupWithALock(t *testing.T) string {
 	t.Helper()
 	old := start(t, io.Discard, "--data-dir", t.TempDir(), "--groups=1")
-	defer old.stop()
+	defer old.Stop()
 	proc.Eventually(t, proc.Patience, "the lock is held", func() bool {
-		status, _ := old.acquire(t, `{"ttl":"1h"}`)
+		status, _ := old.Acquire(t, `{"ttl":"1h"}`)
 		return status == http.StatusOK || status == http.StatusConflict
 	})
 	var archive string
 	proc.Eventually(t, proc.Patience, "a backup succeeds", func() bool {
 		var status int
-		status, archive, _ = lockd(t, "cluster", "backup", "-", "--addr", old.url)
+		status, archive, _ = lockd(t, "cluster", "backup", "-", "--addr", old.URL)
 		return status == cli.ExitOK
 	})
 	return archive

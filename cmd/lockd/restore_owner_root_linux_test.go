@@ -53,10 +53,10 @@ func filesOfOthers(t *testing.T, dir string) (paths []string) {
 func TestRestoredFilesBelongToTheOwnerOfTheDirectory(t *testing.T) {
 	node := start(t, io.Discard, "--data-dir", t.TempDir())
 	backup, dir := filepath.Join(t.TempDir(), "backup.zip"), newServiceDir(t)
-	if status, _, stderr := lockd(t, "cluster", "backup", backup, "--addr", node.url); status != cli.ExitOK {
+	if status, _, stderr := lockd(t, "cluster", "backup", backup, "--addr", node.URL); status != cli.ExitOK {
 		t.Fatal(stderr)
 	}
-	node.stop()
+	node.Stop()
 	earlier := filepath.Join(dir, "notes")
 	if err := os.WriteFile(earlier, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -92,7 +92,7 @@ func openAsService(dir string) error {
 
 func TestUnreadableFileIsReportedAsSuch(t *testing.T) {
 	dir := newServiceDir(t)
-	start(t, io.Discard, "--data-dir", dir).stop()
+	start(t, io.Discard, "--data-dir", dir).Stop()
 	err := openAsService(dir)
 	if err == nil || !strings.Contains(err.Error(), "permission denied; all files in the directory must belong") {
 		t.Errorf("the error is %v", err)

@@ -14,21 +14,22 @@ import (
 	"time"
 
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/testing/clitest"
 	"lockd/internal/testing/proc"
 )
 
 // useTwoTTLs leaves a lease of 5 minutes, and a bound of 20 minutes from a lease that no longer exists.
-func useTwoTTLs(t *testing.T, node *served) {
+func useTwoTTLs(t *testing.T, node *clitest.Node) {
 	t.Helper()
 	var grant map[string]any
 	proc.Eventually(t, time.Minute, "a grant", func() bool {
 		var status int
-		status, grant = node.acquire(t, `{"ttl":"15m"}`)
+		status, grant = node.Acquire(t, `{"ttl":"15m"}`)
 		return status == http.StatusOK
 	})
 	release := map[string]any{"lease": grant["lease"]}
-	proc.PostJSON(node.url, "/v1/namespaces/jobs/locks/nightly/release", release).RequireStatus(t, http.StatusOK)
-	if status, body := node.acquire(t, `{"ttl":"5m"}`); status != http.StatusOK {
+	proc.PostJSON(node.URL, "/v1/namespaces/jobs/locks/nightly/release", release).RequireStatus(t, http.StatusOK)
+	if status, body := node.Acquire(t, `{"ttl":"5m"}`); status != http.StatusOK {
 		t.Fatal(status, body)
 	}
 }
@@ -38,7 +39,7 @@ func makeRestoreSources(t *testing.T) map[string][]string {
 	dir := t.TempDir()
 	path := func(name string) string { return filepath.Join(dir, name) }
 	addrs := []string{proc.FreeAddress(t), proc.FreeAddress(t), proc.FreeAddress(t)}
-	nodes := make([]*served, len(addrs))
+	nodes := make([]*clitest.Node, len(addrs))
 	var started sync.WaitGroup
 	for i, name := range []string{"n1", "n2", "n3"} {
 		started.Go(func() { // each node has the only replica of one data group
@@ -52,11 +53,11 @@ func makeRestoreSources(t *testing.T) map[string][]string {
 	}
 	useTwoTTLs(t, nodes[0])
 	proc.Eventually(t, time.Minute, "a backup, which needs every group", func() bool {
-		status, _, _ := lockd(t, "cluster", "backup", path("open.zip"), "--addr", nodes[0].url)
+		status, _, _ := lockd(t, "cluster", "backup", path("open.zip"), "--addr", nodes[0].URL)
 		return status == cli.ExitOK
 	})
 	for _, node := range nodes {
-		node.stop()
+		node.Stop()
 	}
 	dirs := []string{"--from-data-dir=" + path("n1"), "--from-data-dir=" + path("n2"), "--from-data-dir=" + path("n3")}
 	// The partial sources must include the node that has the lease.
@@ -71,14 +72,14 @@ func makeRestoreSources(t *testing.T) map[string][]string {
 	for name, pause := range map[string]string{"short": "3m", "long": "3h"} {
 		mustRun(t, "restore", "--from", path("open.zip"), "--data-dir", path(name), "--closed-for", pause)
 		node := start(t, io.Discard, "--data-dir", path(name))
-		mustRun(t, "cluster", "backup", path(name+".zip"), "--addr", node.url)
-		node.stop()
+		mustRun(t, "cluster", "backup", path(name+".zip"), "--addr", node.URL)
+		node.Stop()
 	}
 	for _, ttl := range []string{"7h", "14d"} {
 		node := start(t, io.Discard, "--data-dir", path(ttl))
-		mustRun(t, "acquire", "--ttl", ttl, "--addr", node.url, "jobs/nightly")
-		mustRun(t, "cluster", "backup", path(ttl+".zip"), "--addr", node.url)
-		node.stop()
+		mustRun(t, "acquire", "--ttl", ttl, "--addr", node.URL, "jobs/nightly")
+		mustRun(t, "cluster", "backup", path(ttl+".zip"), "--addr", node.URL)
+		node.Stop()
 	}
 	return map[string][]string{
 		"backup after 7h":          {"--from=" + path("7h.zip")},

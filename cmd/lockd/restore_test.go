@@ -17,6 +17,7 @@ import (
 
 	"lockd/cmd/lockd/cli"
 	"lockd/consensus/storage"
+	"lockd/internal/testing/clitest"
 	"lockd/internal/testing/proc"
 	"lockd/lease"
 )
@@ -27,7 +28,7 @@ func TestBackupAndRestore(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	node := start(t, io.Discard, "--data-dir", filepath.Join(dir, "old"))
-	_, grant := node.acquire(t, `{"ttl":"5m"}`)
+	_, grant := node.Acquire(t, `{"ttl":"5m"}`)
 	file := filepath.Join(dir, "backup.zip")
 	var stdout, stderr bytes.Buffer
 	command := func(args ...string) int {
@@ -35,13 +36,13 @@ func TestBackupAndRestore(t *testing.T) {
 		stderr.Reset()
 		return cli.Run(t.Context(), program(), withCommand(args), &stdout, &stderr)
 	}
-	if status := command("cluster", "backup", file, "--addr", node.url); status != cli.ExitOK {
+	if status := command("cluster", "backup", file, "--addr", node.URL); status != cli.ExitOK {
 		t.Fatalf("backup: %d, %s", status, &stderr)
 	}
-	if status := command("cluster", "backup", file, "--addr", node.url); status != cli.ExitFailed || !strings.Contains(stderr.String(), "exists already") {
+	if status := command("cluster", "backup", file, "--addr", node.URL); status != cli.ExitFailed || !strings.Contains(stderr.String(), "exists already") {
 		t.Errorf("a backup was written over another: %d, %s", status, &stderr)
 	}
-	node.stop()
+	node.Stop()
 
 	data := filepath.Join(dir, "new")
 	restore := func(from string) int {
@@ -59,25 +60,25 @@ func TestBackupAndRestore(t *testing.T) {
 	var status int
 	var answer map[string]any
 	proc.Eventually(t, time.Minute, "the end of the time without grants", func() bool {
-		status, answer = node.acquire(t, `{}`)
+		status, answer = node.Acquire(t, `{}`)
 		return status != http.StatusServiceUnavailable
 	})
 	if status != http.StatusConflict {
 		t.Errorf("S1: a second acquire was granted: %v", answer)
 	}
-	status, again := node.acquire(t, `{"lease":"`+grant["lease"].(string)+`"}`)
+	status, again := node.Acquire(t, `{"lease":"`+grant["lease"].(string)+`"}`)
 	if status != http.StatusOK || again["token"] != grant["token"] {
 		t.Errorf("%d: %v, granted before: %v", status, again, grant)
 	}
-	released, err := http.Post(node.url+"/v1/namespaces/jobs/locks/nightly/release", "application/json", strings.NewReader(`{"lease":"`+grant["lease"].(string)+`"}`))
+	released, err := http.Post(node.URL+"/v1/namespaces/jobs/locks/nightly/release", "application/json", strings.NewReader(`{"lease":"`+grant["lease"].(string)+`"}`))
 	if err != nil || released.StatusCode != http.StatusOK {
 		t.Fatalf("release: %v, %v", released, err)
 	}
 	released.Body.Close()
-	if _, next := node.acquire(t, `{}`); next["token"].(float64) < 1<<40 {
+	if _, next := node.Acquire(t, `{}`); next["token"].(float64) < 1<<40 {
 		t.Errorf("S2: token %v after a restore", next["token"])
 	}
-	node.stop()
+	node.Stop()
 
 	archive, err := os.ReadFile(file)
 	if err != nil {
@@ -108,10 +109,10 @@ func TestRestoreFencesLeases(t *testing.T) {
 		return stdout.String()
 	}
 	node := start(t, io.Discard, "--data-dir", filepath.Join(dir, "old"))
-	_, grant := node.acquire(t, `{"ttl":"5m"}`)
+	_, grant := node.Acquire(t, `{"ttl":"5m"}`)
 	secret := grant["lease"].(string)
-	command("cluster", "backup", filepath.Join(dir, "old.zip"), "--addr", node.url)
-	node.stop()
+	command("cluster", "backup", filepath.Join(dir, "old.zip"), "--addr", node.URL)
+	node.Stop()
 
 	for _, c := range []struct {
 		name, from string
@@ -131,11 +132,11 @@ func TestRestoreFencesLeases(t *testing.T) {
 		if warns == c.isFenced || tells != c.isFenced {
 			t.Errorf("%s: %s", c.name, out)
 		}
-		start(t, io.Discard, "--data-dir", data).stop()
+		start(t, io.Discard, "--data-dir", data).Stop()
 		node = start(t, io.Discard, "--data-dir", data)
 		checkRestoredLease(t, node, secret, c.isFenced)
-		command("cluster", "backup", data+".zip", "--addr", node.url)
-		node.stop()
+		command("cluster", "backup", data+".zip", "--addr", node.URL)
+		node.Stop()
 	}
 }
 
@@ -145,8 +146,8 @@ func TestRestoreFencesTheLeasesOfCopies(t *testing.T) {
 	dir := t.TempDir()
 	path := func(name string) string { return filepath.Join(dir, name) }
 	node := start(t, io.Discard, "--data-dir", path("old"))
-	_, grant := node.acquire(t, `{"ttl":"5m"}`)
-	node.stop()
+	_, grant := node.Acquire(t, `{"ttl":"5m"}`)
+	node.Stop()
 	fromCopy := "--from-data-dir=" + path("old")
 
 	requireTexts(t, mustRun(t, "restore", fromCopy, "--data-dir", path("kept"), "--keep-leases"),
@@ -155,15 +156,15 @@ func TestRestoreFencesTheLeasesOfCopies(t *testing.T) {
 	requireTexts(t, out, "1 restored leases can neither be renewed nor acquire")
 	node = start(t, io.Discard, "--data-dir", path("fenced"))
 	checkRestoredLease(t, node, grant["lease"].(string), true)
-	node.stop()
+	node.Stop()
 }
 
 // checkRestoredLease uses a restored lease that holds jobs/nightly in all ways that prove it alive.
-func checkRestoredLease(t *testing.T, node *served, secret string, isFenced bool) {
+func checkRestoredLease(t *testing.T, node *clitest.Node, secret string, isFenced bool) {
 	t.Helper()
 	var status int
 	proc.Eventually(t, time.Minute, "the end of the time without grants", func() bool {
-		status, _ = node.acquire(t, `{}`)
+		status, _ = node.Acquire(t, `{}`)
 		return status != http.StatusServiceUnavailable
 	})
 	if status != http.StatusConflict {
@@ -180,13 +181,13 @@ func checkRestoredLease(t *testing.T, node *served, secret string, isFenced bool
 		{"/v1/namespaces/jobs/locks/nightly/acquire", object{"lease": secret}},
 		{"/v1/multilock/acquire", object{"lease": secret, "locks": locks}},
 	} {
-		got := proc.PostJSON(node.url, request.path, request.body)
+		got := proc.PostJSON(node.URL, request.path, request.body)
 		isGone := got.StatusCode == http.StatusNotFound && got.Body["code"] == "lease_not_found"
 		if isFenced && !isGone || !isFenced && got.StatusCode != http.StatusOK {
 			t.Errorf("%s with %v: %d, %v", request.path, request.body, got.StatusCode, got.Body)
 		}
 	}
-	batch := proc.PostJSON(node.url, "/v1/leases/keepalive", object{"leases": []string{secret}}).RequireStatus(t, 200)
+	batch := proc.PostJSON(node.URL, "/v1/leases/keepalive", object{"leases": []string{secret}}).RequireStatus(t, 200)
 	if result := batch.Body["results"].([]any)[0].(object); (result["code"] == "lease_not_found") != isFenced {
 		t.Errorf("a batch of keepalives: %v", result)
 	}
@@ -210,13 +211,13 @@ func TestTokensGrowOverRestores(t *testing.T) {
 	serve := func(name string) {
 		t.Helper()
 		node := start(t, io.Discard, "--data-dir", path(name))
-		defer node.stop()
-		if status, out := command("cluster", "backup", path(name+".zip"), "--addr", node.url); status != cli.ExitOK {
+		defer node.Stop()
+		if status, out := command("cluster", "backup", path(name+".zip"), "--addr", node.URL); status != cli.ExitOK {
 			t.Fatal(out)
 		}
 		var grant map[string]any
 		proc.Eventually(t, time.Minute, "a grant", func() (isGranted bool) {
-			status, answer := node.acquire(t, `{"ttl":"5m"}`)
+			status, answer := node.Acquire(t, `{"ttl":"5m"}`)
 			grant = answer
 			return status == http.StatusOK
 		})
@@ -225,7 +226,7 @@ func TestTokensGrowOverRestores(t *testing.T) {
 		}
 		last = grant["token"].(float64)
 		release := map[string]any{"lease": grant["lease"]}
-		proc.PostJSON(node.url, "/v1/namespaces/jobs/locks/nightly/release", release).RequireStatus(t, http.StatusOK)
+		proc.PostJSON(node.URL, "/v1/namespaces/jobs/locks/nightly/release", release).RequireStatus(t, http.StatusOK)
 	}
 	serve("first")
 	for _, step := range [][]string{
@@ -268,19 +269,19 @@ func TestRestoreFromADamagedDirectory(t *testing.T) {
 	dir := t.TempDir()
 	data, damaged := filepath.Join(dir, "data"), filepath.Join(dir, "damaged")
 	node := start(t, io.Discard, "--data-dir", data)
-	_, first := node.acquire(t, `{"ttl":"5m"}`)
-	node.stop()
+	_, first := node.Acquire(t, `{"ttl":"5m"}`)
+	node.Stop()
 	if err := os.CopyFS(damaged, os.DirFS(data)); err != nil {
 		t.Fatal(err)
 	}
 	node = start(t, io.Discard, "--data-dir", data)
 	body := `{"lease":"` + first["lease"].(string) + `"}`
-	second, err := http.Post(node.url+"/v1/namespaces/jobs/locks/second/acquire", "application/json", strings.NewReader(body))
+	second, err := http.Post(node.URL+"/v1/namespaces/jobs/locks/second/acquire", "application/json", strings.NewReader(body))
 	if err != nil || second.StatusCode != http.StatusOK {
 		t.Fatalf("%v, %v", second, err)
 	}
 	second.Body.Close()
-	node.stop()
+	node.Stop()
 
 	restore := func(from string) string {
 		var stdout, stderr bytes.Buffer
@@ -311,11 +312,11 @@ func TestRestoreFromDataDirRefusals(t *testing.T) {
 	data := func(name string) string { return filepath.Join(dir, name) }
 	for _, name := range []string{"one", "other"} {
 		node := start(t, io.Discard, "--data-dir", data(name))
-		node.acquire(t, `{"ttl":"5m"}`)
-		node.stop()
+		node.Acquire(t, `{"ttl":"5m"}`)
+		node.Stop()
 	}
 	running := start(t, io.Discard, "--data-dir", data("running"))
-	defer running.stop()
+	defer running.Stop()
 	if err := os.Mkdir(data("empty"), 0o700); err != nil {
 		t.Fatal(err)
 	}

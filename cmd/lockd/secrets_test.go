@@ -20,6 +20,7 @@ import (
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/clientcmd"
 	"lockd/cmd/lockd/datadir"
+	"lockd/internal/testing/clitest"
 )
 
 // Each of these secrets contains secretMark.
@@ -58,22 +59,11 @@ func clientCommandLines(t *testing.T) (lines [][]string) {
 	return lines
 }
 
-// cancelOnWrite stops a command at its first message, because some commands retry for ever.
-type cancelOnWrite struct {
-	io.Writer
-	cancel func()
-}
-
-func (w cancelOnWrite) Write(b []byte) (int, error) {
-	defer w.cancel()
-	return w.Writer.Write(b)
-}
-
 func runUntilFirstMessage(t *testing.T, args []string) (status int, output string) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var out, errs bytes.Buffer
-	status = cli.Run(ctx, program(), args, &out, cancelOnWrite{&errs, cancel})
+	status = cli.Run(ctx, program(), args, &out, clitest.CancelOnWrite(&errs, cancel))
 	return status, out.String() + errs.String()
 }
 

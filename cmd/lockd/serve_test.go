@@ -22,87 +22,33 @@ import (
 	"lockd/api"
 	"lockd/cmd/lockd/cli"
 	"lockd/consensus/storage"
+	"lockd/internal/testing/clitest"
 	"lockd/internal/testing/proc"
 	"lockd/internal/testing/testenv"
 	"lockd/lease"
 )
 
-// served is a node in this process.
-type served struct {
-	authorities string // file with the authority of its certificate, or ""
-	url         string
-	cancel      context.CancelFunc
-	status      chan int
-}
-
-// start runs "lockd serve" on free ports and returns when the node is ready.
-func start(t *testing.T, stderr io.Writer, args ...string) *served {
-	t.Helper()
-	ctx, cancel := context.WithCancel(context.Background())
-	s := &served{cancel: cancel, status: make(chan int, 1)}
-	read, stdout := io.Pipe()
-	go func() {
-		args := append([]string{"serve", "--listen=127.0.0.1:0", "--peer-listen=127.0.0.1:0", "--heartbeat=20ms", "--election=100ms"}, args...)
-		s.status <- cli.Run(ctx, program(), withCommand(args), stdout, stderr)
-		stdout.Close()
-	}()
-	t.Cleanup(func() { s.cancel() })
-	in := bufio.NewReader(read)
-	line, err := in.ReadString('\n')
-	if err != nil {
-		t.Fatalf("no start line: %v, status %d", err, <-s.status)
-	}
-	_, s.url, _ = strings.Cut(strings.TrimSpace(line), " serves ")
-	line, err = in.ReadString('\n')
-	want := `-d '{"ttl":"5m","owner":"me"}' ` + s.url + "/v1/namespaces/demo/locks/hello/acquire\n"
-	if err != nil || !strings.HasPrefix(line, "try: ") || !strings.HasSuffix(line, want) {
-		t.Fatalf("%q, %v, want %q", line, err, want)
-	}
-	return s
-}
-
-// stop stops the node as SIGTERM does, and returns its exit status.
-func (s *served) stop() int {
-	s.cancel()
-	return <-s.status
-}
-
-// acquire acquires a lock and returns the status and the decoded response.
-func (s *served) acquire(t *testing.T, body string) (int, map[string]any) {
-	t.Helper()
-	resp, err := http.Post(s.url+"/v1/namespaces/jobs/locks/nightly/acquire", "application/json", strings.NewReader(body))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	var answer map[string]any
-	if err := json.NewDecoder(resp.Body).Decode(&answer); err != nil {
-		t.Fatal(err)
-	}
-	return resp.StatusCode, answer
-}
-
 func TestNodeKeepsItsLocksOverARestart(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
 	node := start(t, io.Discard, "--data-dir", dir)
-	status, grant := node.acquire(t, `{"ttl":"5m"}`)
+	status, grant := node.Acquire(t, `{"ttl":"5m"}`)
 	if status != http.StatusOK {
 		t.Fatalf("status %d: %v", status, grant)
 	}
-	if status := node.stop(); status != cli.ExitOK {
+	if status := node.Stop(); status != cli.ExitOK {
 		t.Fatalf("exit status %d", status)
 	}
 
 	node = start(t, io.Discard, "--data-dir", dir)
-	if status, answer := node.acquire(t, `{}`); status != http.StatusConflict {
+	if status, answer := node.Acquire(t, `{}`); status != http.StatusConflict {
 		t.Errorf("a second acquire was granted: %v", answer)
 	}
-	status, again := node.acquire(t, `{"lease":"`+grant["lease"].(string)+`"}`)
+	status, again := node.Acquire(t, `{"lease":"`+grant["lease"].(string)+`"}`)
 	if status != http.StatusOK || again["token"] != grant["token"] {
 		t.Errorf("status %d: %v, granted before: %v", status, again, grant)
 	}
-	if status := node.stop(); status != cli.ExitOK {
+	if status := node.Stop(); status != cli.ExitOK {
 		t.Errorf("exit status %d", status)
 	}
 }
@@ -138,7 +84,7 @@ func TestFirstNodeWritesItsFilesBeforeItIsReady(t *testing.T) {
 	var systemd sync.WaitGroup
 	systemd.Go(func() { checkFiles(next()) })
 	node := start(t, io.Discard, "--data-dir", dir, "--secure")
-	defer node.stop()
+	defer node.Stop()
 	checkFiles("the example request")
 	systemd.Wait()
 }
@@ -149,7 +95,7 @@ func TestNodeTellsSystemdItsState(t *testing.T) {
 	if got := next(); got != "READY=1" {
 		t.Errorf("a node that serves says %q", got)
 	}
-	node.stop()
+	node.Stop()
 	if got := next(); got != "STOPPING=1" {
 		t.Errorf("a node that stops says %q", got)
 	}
@@ -178,9 +124,9 @@ func TestNodeThatCannotJoinStops(t *testing.T) {
 }
 
 // metricsPage returns GET /metrics.
-func (s *served) metricsPage(t *testing.T) string {
+func metricsPage(t *testing.T, node *clitest.Node) string {
 	t.Helper()
-	resp, err := http.Get(s.url + "/metrics")
+	resp, err := http.Get(node.URL + "/metrics")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -195,8 +141,8 @@ func (s *served) metricsPage(t *testing.T) string {
 func TestNodeShowsItsMetrics(t *testing.T) {
 	dir := t.TempDir()
 	node := start(t, io.Discard, "--data-dir", dir, "--metrics-namespaces", "jobs")
-	defer func() { node.stop() }()
-	status, answer := node.acquire(t, `{}`)
+	defer func() { node.Stop() }()
+	status, answer := node.Acquire(t, `{}`)
 	if status != http.StatusOK {
 		t.Fatalf("status %d: %v", status, answer)
 	}
@@ -206,13 +152,13 @@ func TestNodeShowsItsMetrics(t *testing.T) {
 		if path == "/v1/leases/keepalive" {
 			body = `{"leases":["` + lease + `"]}`
 		}
-		resp, err := http.Post(node.url+path, "", strings.NewReader(body))
+		resp, err := http.Post(node.URL+path, "", strings.NewReader(body))
 		if err != nil {
 			t.Fatal(err)
 		}
 		resp.Body.Close()
 	}
-	page := node.metricsPage(t)
+	page := metricsPage(t, node)
 	for _, line := range []string{
 		`lockd_node_info{node="n1"} 1`, `lockd_acquires_total{namespace="jobs",outcome="granted"} 1`, `lockd_group_leading{group="4"} 1`,
 		`lockd_ring_epoch 1`, `lockd_http_requests_total{code="200",method="POST",`, `lockd_fsync_duration_seconds_count`, `go_goroutines`,
@@ -232,9 +178,9 @@ func TestTimeOfTheLastBackupOutlivesTheProcess(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	node := start(t, io.Discard, "--data-dir", dir)
-	defer func() { node.stop() }()
+	defer func() { node.Stop() }()
 	before := time.Now().Truncate(time.Second)
-	resp, err := http.Get(node.url + "/v1/cluster/backup")
+	resp, err := http.Get(node.URL + "/v1/cluster/backup")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -242,9 +188,9 @@ func TestTimeOfTheLastBackupOutlivesTheProcess(t *testing.T) {
 	if _, err := io.Copy(io.Discard, resp.Body); err != nil {
 		t.Fatal(err)
 	}
-	node.stop()
+	node.Stop()
 	node = start(t, io.Discard, "--data-dir", dir)
-	_, line, _ := strings.Cut(node.metricsPage(t), "\nlockd_last_backup_timestamp_seconds ")
+	_, line, _ := strings.Cut(metricsPage(t, node), "\nlockd_last_backup_timestamp_seconds ")
 	value, _, _ := strings.Cut(line, "\n")
 	if at, err := strconv.ParseFloat(value, 64); err != nil || at < float64(before.Unix()) || at > float64(time.Now().Unix()+1) {
 		t.Errorf("the last backup was at %q, %v; want a time since %v", value, err, before.Unix())
@@ -270,10 +216,10 @@ func TestNodeServesClientsOfConsul(t *testing.T) {
 			t.Errorf("Host %s: %s", host, resp.Status)
 		}
 	}
-	if resp, err := http.Get(node.url + "/v1/agent/self"); err != nil || resp.StatusCode != http.StatusNotFound {
+	if resp, err := http.Get(node.URL + "/v1/agent/self"); err != nil || resp.StatusCode != http.StatusNotFound {
 		t.Errorf("the REST listener serves Consul's API: %v, %v", resp, err)
 	}
-	if status := node.stop(); status != cli.ExitOK {
+	if status := node.Stop(); status != cli.ExitOK {
 		t.Errorf("exit status %d", status)
 	}
 }
@@ -285,10 +231,10 @@ func TestNodeWritesItsAuditLog(t *testing.T) {
 	node := start(t, io.Discard, "--data-dir", t.TempDir(), "--audit-log", file)
 	// The command reads the whole archive. A download that stops after the status may be recorded as interrupted.
 	archive := filepath.Join(t.TempDir(), "backup.zip")
-	if status, _, stderr := lockd(t, "cluster", "backup", "--addr", node.url, archive); status != cli.ExitOK {
+	if status, _, stderr := lockd(t, "cluster", "backup", "--addr", node.URL, archive); status != cli.ExitOK {
 		t.Fatalf("the backup ended with %d: %s", status, stderr)
 	}
-	resp, err := http.Get(node.url + "/v1/cluster")
+	resp, err := http.Get(node.URL + "/v1/cluster")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -300,7 +246,7 @@ func TestNodeWritesItsAuditLog(t *testing.T) {
 	if status, _, stderr := lockd(t, "serve", "--listen=127.0.0.1:0", "--peer-listen=127.0.0.1:0", "--data-dir", t.TempDir(), "--join", cluster.Nodes[0].PeerListen); status != cli.ExitFailed {
 		t.Errorf("another node n1 ended with %d: %s", status, stderr)
 	}
-	if status := node.stop(); status != cli.ExitOK {
+	if status := node.Stop(); status != cli.ExitOK {
 		t.Errorf("exit status %d", status)
 	}
 	text, err := os.ReadFile(file)
@@ -316,8 +262,8 @@ func TestNodeWritesItsAuditLog(t *testing.T) {
 
 func TestNodeShowsItsCluster(t *testing.T) {
 	node := start(t, io.Discard, "--data-dir", t.TempDir())
-	defer node.stop()
-	t.Setenv("LOCKD_ADDR", node.url)
+	defer node.Stop()
+	t.Setenv("LOCKD_ADDR", node.URL)
 	status, stdout, stderr := lockd(t, "cluster", "status")
 	if status != cli.ExitOK || !strings.Contains(stdout, "\n0 (system)  n1 ") || !strings.Contains(stdout, "\n4           n1 ") {
 		t.Errorf("status %d\n%s%s", status, stdout, stderr)
@@ -350,7 +296,7 @@ func TestServeErrorsSayWhatToDo(t *testing.T) {
 	refused("a directory in use", "in use by another lockd", "--data-dir", data)
 	refused("a file as the directory", file, "--data-dir", file)
 	refused("an audit log in no directory", "audit-log: open "+file, "--audit-log", filepath.Join(file, "audit.json"))
-	node.stop()
+	node.Stop()
 	refused("another node's data", "start the node under its own name", "--data-dir", data, "--name", "n2")
 	writeNewerFormat(t, data)
 	refused("a newer version's data", "start lockd v9.9.9, or a newer one", "--data-dir", data)
@@ -384,10 +330,10 @@ func TestNodeWorksWithABlockedOutput(t *testing.T) {
 	blocked := stuck{make(chan struct{})}
 	defer close(blocked.released)
 	node := start(t, blocked, "--data-dir", t.TempDir(), "--log-level=debug")
-	if status, answer := node.acquire(t, `{}`); status != http.StatusOK {
+	if status, answer := node.Acquire(t, `{}`); status != http.StatusOK {
 		t.Errorf("status %d: %v", status, answer)
 	}
-	if status := node.stop(); status != cli.ExitOK {
+	if status := node.Stop(); status != cli.ExitOK {
 		t.Errorf("exit status %d", status)
 	}
 

@@ -47,11 +47,11 @@ func TestNodeSignsItsCertificate(t *testing.T) {
 	certificates := testca.PEM(root, ca)
 	file, dir := writeFile(t, ca.KeyPEM(t)+certificates), filepath.Join(testenv.ShortTempDir(t), "data")
 	node := start(t, io.Discard, append(sharedCAFlags(file), "--data-dir", dir)...)
-	defer node.stop()
-	node.authorities = filepath.Join(dir, datadir.Authorities)
-	wantFile(t, node.authorities, certificates)
+	defer node.Stop()
+	node.Authorities = filepath.Join(dir, datadir.Authorities)
+	wantFile(t, node.Authorities, certificates)
 
-	addr := strings.TrimPrefix(node.url, "https://")
+	addr := strings.TrimPrefix(node.URL, "https://")
 	proc.Eventually(t, hangTimeout, "the node is ready", func() bool {
 		status, _, _ := lockd(t, append([]string{"health", "--listen", addr}, sharedCAFlags(file)[:5]...)...)
 		return status == cli.ExitOK
@@ -64,7 +64,7 @@ func TestNodeSignsItsCertificate(t *testing.T) {
 	wantExit(t, cli.ExitFailed, "--peer-ca", "access", "rotate-authority")
 
 	mustRunAccess(t, "allow", "anyone", "metrics")
-	resp, err := node.httpClient(t).Get(node.url + "/metrics")
+	resp, err := node.HTTPClient(t).Get(node.URL + "/metrics")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -80,7 +80,7 @@ func TestNodeSignsItsCertificate(t *testing.T) {
 	backup, saved := filepath.Join(t.TempDir(), "backup.zip"), filepath.Join(t.TempDir(), "client")
 	wantExit(t, cli.ExitOK, "", "cluster", "backup", backup)
 	wantNoKeyInBackup(t, backup, ca)
-	t.Setenv("LOCKD_ADDR", node.url)
+	t.Setenv("LOCKD_ADDR", node.URL)
 	t.Setenv("LOCKD_CACERT", file)
 	mustRunAccess(t, "token", "job", "lock", "--save", saved)
 	wantFile(t, filepath.Join(saved, datadir.Authorities), certificates)
@@ -113,10 +113,10 @@ func TestTLSCertReplacesTheSignedOneForClients(t *testing.T) {
 	c, ca, dir := newCertificateTest(t), testca.NewCA(t, testca.CARequest{Name: "lockd"}), t.TempDir()
 	node := start(t, io.Discard, append(sharedCAFlags(writeFile(t, testca.PEM(ca)+ca.KeyPEM(t))),
 		"--data-dir", dir, "--tls-cert", c.config.TLS.Cert, "--tls-key", c.config.TLS.Key)...)
-	defer node.stop()
+	defer node.Stop()
 	client := c.httpClient()
 	defer client.CloseIdleConnections()
-	resp, err := client.Head(node.url + "/healthz")
+	resp, err := client.Head(node.URL + "/healthz")
 	if err != nil {
 		t.Fatal(err)
 	}

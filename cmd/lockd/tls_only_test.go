@@ -14,8 +14,8 @@ import (
 func TestWrongPortsNameTheirCure(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(testenv.ShortTempDir(t), "data")
-	secured := strings.TrimPrefix(start(t, io.Discard, "--data-dir", dir, "--secure").url, "https://")
-	open := strings.TrimPrefix(start(t, io.Discard, "--data-dir", t.TempDir()).url, "http://")
+	secured := strings.TrimPrefix(start(t, io.Discard, "--data-dir", dir, "--secure").URL, "https://")
+	open := strings.TrimPrefix(start(t, io.Discard, "--data-dir", t.TempDir()).URL, "http://")
 
 	for _, method := range []string{"GET", "POST", "PATCH", "DELETE"} {
 		r := client.Request{Method: method, Path: "/v1/leases", Body: strings.Repeat("x", 100_000)}

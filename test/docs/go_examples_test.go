@@ -17,7 +17,7 @@ func withoutIndent(text string) string {
 }
 
 // The Go code in the guide and in the clients' reference is a part of examples and tests that run. The guide's whole
-// programs are the exception, because test/e2e and the tests of leaders in cmd/lockd run them.
+// programs are the exception, because test/e2e and the tests of leaders in cmd/lockd/clientcmd run them.
 func TestGoClientPageShowsCodeThatRuns(t *testing.T) {
 	var tested strings.Builder
 	for _, name := range []string{

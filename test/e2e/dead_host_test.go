@@ -63,7 +63,7 @@ func TestEndTheLeasesOfAllClientsOnAHost(t *testing.T) {
 	}
 	lockd(t, "acquire", "--addr", n.URL, "--ttl", "10m", "--owner", "ci@"+host+"8", "jobs/neighbour")
 	output := lockd(t, "leases", "end", "--addr", n.URL, "--host", host, "--reason", "dead", "--yes")
-	if !strings.Contains(output, "ended 5 leases; others can have 5 locks within 10m0s") {
+	if !strings.Contains(output, "ended 5 leases; others can have 5 locks within 10m") {
 		t.Error(output)
 	}
 	job.finish(124)

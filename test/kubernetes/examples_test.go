@@ -20,7 +20,7 @@ func decodeExample(t *testing.T, page, heading string, to any) {
 	decodeStrictly(t, match[1], to)
 }
 
-// A pod that starts after the hold runs the job again. cmd/lockd tests the pod's command.
+// A pod that starts after the hold runs the job again. cmd/lockd/clientcmd tests the pod's command.
 func TestCronJobStartsNoLatePod(t *testing.T) {
 	var cronJob batch.CronJob
 	decodeExample(t, "jobs-more.md", "A Kubernetes CronJob", &cronJob)

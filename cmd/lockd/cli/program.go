@@ -6,13 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"os/signal"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"lockd/internal/platform"
 	"lockd/internal/redact"
 )
 
@@ -76,6 +81,34 @@ func (e StatusError) Unwrap() error { return e.Err }
 
 // UsageStatus is the annotation with the exit status of a command after a UsageError, if that is not ExitUsage.
 const UsageStatus = "usage-status"
+
+// privateUmask makes all files of the process private to its user. The stored data
+// contains the key that proves the ownership of leases.
+const privateUmask = 0o077
+
+// repeatedSignalWindow is the time after a signal to stop in which further ones are ignored. GNU timeout sends each
+// signal twice, to its child and to its process group, and the second must not cut the cleanup short.
+const repeatedSignalWindow = time.Second
+
+// KeepsProcess is the annotation of a command whose child inherits the umask and the signals, so that Main must leave
+// both alone.
+const KeepsProcess = "keeps-process"
+
+// Main is Run for the whole process. The line must begin with its command.
+func Main(root *cobra.Command, args []string) int {
+	keepsProcess := slices.ContainsFunc(root.Commands(), func(cmd *cobra.Command) bool {
+		return cmd.Name() == args[0] && cmd.Annotations[KeepsProcess] != ""
+	})
+	ctx := context.Background()
+	if !keepsProcess {
+		platform.SetUmask(privateUmask)
+		var stop func()
+		ctx, stop = signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
+		// After stop, another signal kills the process.
+		context.AfterFunc(ctx, func() { time.AfterFunc(repeatedSignalWindow, stop) })
+	}
+	return Run(ctx, root, args, os.Stdout, os.Stderr)
+}
 
 // Run runs a command line, and returns the exit status.
 func Run(ctx context.Context, root *cobra.Command, args []string, stdout, stderr io.Writer) int {

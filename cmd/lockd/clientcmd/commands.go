@@ -25,7 +25,7 @@ func Commands() []*cobra.Command {
 	run := cli.NewCommand("run [flags] NAME... -- COMMAND [ARG...]", "hold a lock while a command runs",
 		cobra.ArbitraryArgs, runCommand)
 	run.SetFlagErrorFunc(explainRunFlagError)
-	run.Annotations = map[string]string{cli.UsageStatus: strconv.Itoa(exitRunFailed)}
+	run.Annotations = map[string]string{cli.UsageStatus: strconv.Itoa(exitRunFailed), cli.KeepsProcess: "true"}
 	run.Long = runHelp()
 	acquire := cli.NewCommand("acquire --ttl TIME [flags] NAME [NAME...]",
 		"acquire a lock and print its lease, for scripts", cobra.MinimumNArgs(1), acquireCommand)

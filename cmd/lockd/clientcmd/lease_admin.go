@@ -283,5 +283,5 @@ func describeTaken(locks int, lockDelay time.Duration) string {
 	if lockDelay == 0 {
 		return text + " now"
 	}
-	return fmt.Sprintf("%s in %v", text, lockDelay.Round(time.Second))
+	return fmt.Sprintf("%s in %s", text, longlease.FormatSpan(lockDelay))
 }

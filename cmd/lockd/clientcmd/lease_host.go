@@ -152,8 +152,8 @@ func writeSelection(out io.Writer, s *hostleases.Selection, summary *hostleases.
 	case summary.LockDelay == 0:
 		fmt.Fprintln(out, "--now frees the locks immediately: a job that still runs overlaps with the next holder")
 	default:
-		fmt.Fprintf(out, "the locks will stay closed for up to %v; --now cannot be added later\n",
-			summary.LockDelay.Round(time.Second))
+		fmt.Fprintf(out, "the locks will stay closed for up to %s; --now cannot be added later\n",
+			longlease.FormatSpan(summary.LockDelay))
 	}
 }
 
@@ -173,7 +173,7 @@ func writeReport(out io.Writer, report *hostleases.Report) {
 	case report.LockDelay == 0:
 		fmt.Fprintf(out, "; others can have %s now\n", locks)
 	default:
-		fmt.Fprintf(out, "; others can have %s within %v\n", locks, report.LockDelay.Round(time.Second))
+		fmt.Fprintf(out, "; others can have %s within %s\n", locks, longlease.FormatSpan(report.LockDelay))
 	}
 	if n := report.Counts[hostleases.Gone]; n > 0 {
 		fmt.Fprintf(out, "%s had already ended\n", countedLeases(n))

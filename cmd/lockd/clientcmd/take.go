@@ -176,7 +176,7 @@ func describeLockDelay(lockDelay time.Duration) string {
 	if lockDelay == 0 {
 		return "others can have the lock now"
 	}
-	return fmt.Sprintf("others can have the lock in %v", lockDelay.Round(time.Second))
+	return fmt.Sprintf("others can have the lock in %s", longlease.FormatSpan(lockDelay))
 }
 
 // takeFrom takes the lock from one holder. It returns the lock-delay that it has requested, and the time that the

@@ -147,6 +147,7 @@ func writeSilentNodes(out io.Writer, nodes []api.Node) {
 	}
 }
 
+// WriteNodes writes the table of the nodes.
 func WriteNodes(out io.Writer, v *api.Cluster) {
 	leads, has := map[string]uint64{}, map[string]uint64{}
 	for _, g := range v.Groups {
