@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -17,15 +18,33 @@ import (
 // The examples talk to a process of lockd. Package lockdtest would be simpler, but then
 // every module that imports package client would have the server's modules in its go.sum.
 
-// TestMain sets LOCKD_ADDR to a node that is ready. It is built before the tests, because with a cold cache that
-// takes longer than the examples wait for a response.
+// TestMain sets LOCKD_ADDR to a node that is ready, if an example will run. No other test needs one. The node cannot
+// wait for the first request, because with a cold cache its build takes longer than the examples wait for a response.
 func TestMain(m *testing.M) {
 	testenv.UnsetLockdVariables()
 	// The parallel tests wait for timers, so the number of cores is too low a default.
 	if err := flag.Set("test.parallel", "8"); err != nil {
 		panic(err)
 	}
-	os.Exit(runWithNode(m))
+	flag.Parse()
+	if willRunExample() {
+		os.Exit(runWithNode(m))
+	}
+	m.Run()
+}
+
+// willRunExample lets this binary list the names that -run selects.
+func willRunExample() bool {
+	if flag.Lookup("test.list").Value.String() != "" {
+		return false
+	}
+	pattern := flag.Lookup("test.run").Value.String()
+	if pattern == "" {
+		return true
+	}
+	pattern, _, _ = strings.Cut(pattern, "/") // the rest selects subtests
+	names, err := exec.Command(os.Args[0], "-test.list", cmp.Or(pattern, ".")).Output()
+	return err != nil || strings.Contains("\n"+string(names), "\nExample") // m.Run reports a bad pattern
 }
 
 func runWithNode(m *testing.M) int {
