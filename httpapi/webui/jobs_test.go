@@ -162,19 +162,21 @@ func TestJobsInTroubleArePaged(t *testing.T) {
 }
 
 func TestJobRow(t *testing.T) {
-	f := newFakeREST(t)
-	j, now := f.addJob("billing", api.JobFailed, "26h"), time.Now()
-	run := runEndedAt(now.Add(-3*time.Hour), 3)
-	run.Owner, run.Reason = "ann@web-2: report, process 7", "no disk"
-	j.LastRun, j.LastSuccessAt = &run, api.Time{Time: now.Add(-25 * time.Hour)}
-	j.Holders, j.HoldersCount = f.lock.Holders, 2
-	j.Holders[0].Owner = "run-job 12 on web-3"
-	for _, path := range []string{"/ui/", "/ui/jobs", "/ui/locks?search=bill"} {
-		_, row, _ := strings.Cut(pageAt(t, f, path), `<tr class="trouble">`)
-		mustBeInOrder(t, row, "Newest first: failed 3h ago", ">26h<", ">25h ago<", ">3h ago<",
-			"held for 26m<bdi> on web-3<", "(1 of 2)", "failed with status 3 on web-2, after 4m; no disk")
-		mustLack(t, row, "process 7")
-	}
+	synctest.Test(t, func(t *testing.T) { // the ages are exact to the second
+		f := newFakeREST(t)
+		j, now := f.addJob("billing", api.JobFailed, "26h"), time.Now()
+		run := runEndedAt(now.Add(-3*time.Hour), 3)
+		run.Owner, run.Reason = "ann@web-2: report, process 7", "no disk"
+		j.LastRun, j.LastSuccessAt = &run, api.Time{Time: now.Add(-25 * time.Hour)}
+		j.Holders, j.HoldersCount = f.lock.Holders, 2
+		j.Holders[0].Owner = "run-job 12 on web-3"
+		for _, path := range []string{"/ui/", "/ui/jobs", "/ui/locks?search=bill"} {
+			_, row, _ := strings.Cut(pageAt(t, f, path), `<tr class="trouble">`)
+			mustBeInOrder(t, row, "Newest first: failed 3h ago", ">26h<", ">25h ago<", ">3h ago<",
+				"held for 26m<bdi> on web-3<", "(1 of 2)", "failed with status 3 on web-2, after 4m; no disk")
+			mustLack(t, row, "process 7")
+		}
+	})
 }
 
 func TestFirstRunIsInTroubleOnlyOnceItIsOverdue(t *testing.T) {

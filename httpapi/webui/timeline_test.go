@@ -68,7 +68,7 @@ func TestTimeline(t *testing.T) {
 			t.Errorf("%s: got %q, want %q, in %+v", name, got, tt.want, line)
 		}
 	}
-	for limit, want := range map[string]string{"": "7h", "soon": "7h", "1ns": "1s", "2000000h": "36499d"} {
+	for limit, want := range map[string]string{"": "7h4m", "soon": "7h4m", "1ns": "1s", "2000000h": "36500d"} {
 		if got := newTimeline(&api.Job{OverdueAfter: limit}, []api.Hold{run(7, 0)}, nil, now).Span; got != want {
 			t.Errorf("with the limit %q, the line has %s, want %s", limit, got, want)
 		}

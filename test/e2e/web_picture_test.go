@@ -31,7 +31,8 @@ func TestPictureOfJobs(t *testing.T) {
 	tab := browser.OpenTab(t)
 	tab.SetScreen(1080, 600, "light")
 	tab.Open(url + "/ui/jobs")
-	for _, text := range []string{"2 of 4 monitored jobs in trouble", "failed with status 3", "held for 10m", "on db-1"} {
+	texts := []string{"2 of 4 monitored jobs in trouble", "failed with status 3", "held for 10m", "on db-1"}
+	for _, text := range texts {
 		tab.AwaitText(text)
 	}
 	if *picturePath != "" {
