@@ -39,7 +39,7 @@ services:
     ports: ["127.0.0.1:8083:8080"]
     volumes: ["n3:/data"]
   prometheus:
-    image: prom/prometheus:v3.13.5
+    image: prom/prometheus:v3.17.1
     command:
       - --config.file=/etc/prometheus/prometheus.yml
       - --storage.tsdb.path=/prometheus
@@ -52,7 +52,7 @@ services:
       - ./docs:/docs:ro
       - prometheus:/prometheus
   grafana:
-    image: grafana/grafana:13.2.6
+    image: grafana/grafana:13.3.2
     profiles: [grafana]
     environment: # everybody on this machine may look, and there is no user who could log in
       GF_AUTH_ANONYMOUS_ENABLED: "true"

@@ -31,7 +31,7 @@ var builtImages = map[string]bool{}
 
 const (
 	lockdImage      = "lockd:latest"
-	prometheusImage = "prom/prometheus:v3.13.5"
+	prometheusImage = "prom/prometheus:v3.17.1"
 )
 
 // run runs a command in the root of the repository and returns its output.
