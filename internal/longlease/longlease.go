@@ -33,8 +33,8 @@ func FormatTTL(ttl time.Duration) string {
 }
 
 // FormatSpan rounds a time for people to at most two units, as in 350ms, 4m12s, 2h or 13d4h. It counts hours for three
-// days, so that the age of a daily job can be compared with a limit such as 26h. A negative time is the age of something
-// that a faster clock has dated, and counts as zero.
+// days, so that the age of a daily job can be compared with a limit such as 26h. A negative time is the age of
+// something that a faster clock has dated, and counts as zero.
 func FormatSpan(d time.Duration) string {
 	if millis := max(d, 0).Round(time.Millisecond); millis < time.Second {
 		return millis.String()

@@ -38,8 +38,8 @@ func benchCommand(f *pflag.FlagSet) cli.RunFunc {
 	f.IntSliceVar(&b.ServerPIDs, "server-pids", nil,
 		"`ids` of local processes whose CPU time and written bytes to report")
 	return c.Runnable(func(ctx context.Context) error {
-		b.Addrs, b.Credentials, b.IgnoreLeaderHints = c.Nodes.AddrTexts(), c.Nodes.Credentials, c.Nodes.IgnoreLeaderHints
-		b.ClusterID = c.Nodes.ClusterID
+		b.Addrs, b.Credentials = c.Nodes.AddrTexts(), c.Nodes.Credentials
+		b.ClusterID, b.IgnoreLeaderHints = c.Nodes.ClusterID, c.Nodes.IgnoreLeaderHints
 		if err := b.Validate(); err != nil {
 			return cli.UsageError{Err: err}
 		}

@@ -194,7 +194,8 @@ func describePastHold(h *api.Hold) string {
 }
 
 func holdRow(h *api.Hold, end string) []string {
-	return []string{formatLocalTime(h.AcquiredAt), longlease.FormatSpan(h.Duration()), h.Owner, cli.FormatNumber(h.Token), end}
+	held := longlease.FormatSpan(h.Duration())
+	return []string{formatLocalTime(h.AcquiredAt), held, h.Owner, cli.FormatNumber(h.Token), end}
 }
 
 func formatLocalTime(t api.Time) string { return t.Local().Format(time.DateTime) }

@@ -83,7 +83,8 @@ func TestWatchSaysThatAPlainNameIsANamespace(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 		var stderr strings.Builder
 		args := []string{"watch", "--past", "--addr", node.Addr(), name}
-		clitest.Prepare(t, args...)(ctx, clitest.CancelOnWrite(io.Discard, cancel), clitest.CancelOnWrite(&stderr, cancel))
+		command := clitest.Prepare(t, args...)
+		command(ctx, clitest.CancelOnWrite(io.Discard, cancel), clitest.CancelOnWrite(&stderr, cancel))
 		cancel()
 		if stderr.String() != want {
 			t.Errorf("%s: %q, want %q", name, &stderr, want)

@@ -150,7 +150,8 @@ func (o *holdOptions) run(ctx context.Context, line *cli.Call) error {
 
 // check checks the options, and completes them.
 func (o *holdOptions) check(line *cli.Call) error {
-	err := cmp.Or(connect.CheckOutput(line), checkLimits(line, line.Args), o.checkMinHold(line.Flags, "min-hold", o.hold))
+	err := cmp.Or(connect.CheckOutput(line), checkLimits(line, line.Args),
+		o.checkMinHold(line.Flags, "min-hold", o.hold))
 	if err != nil {
 		return err
 	}

@@ -52,7 +52,8 @@ func TestJobsRetireWaitsOutsideTheQueue(t *testing.T) {
 	defer cancel()
 	var stderr strings.Builder
 	args := []string{"jobs", "retire", "jobs/a", "-w", "1h", "--addr", node.Addr()}
-	if status := clitest.Prepare(t, args...)(ctx, io.Discard, clitest.CancelOnWrite(&stderr, whileWaiting)); status != cli.ExitOK {
+	command := clitest.Prepare(t, args...)
+	if status := command(ctx, io.Discard, clitest.CancelOnWrite(&stderr, whileWaiting)); status != cli.ExitOK {
 		t.Fatalf("status %d: %s", status, &stderr)
 	}
 	wantOutput(t, node.Addr(), "jobs", cli.ExitOK, `^no monitored jobs.*\n\nnot monitored:\n.*\njobs/a `)

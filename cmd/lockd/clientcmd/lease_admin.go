@@ -63,7 +63,8 @@ type leasesCall struct {
 // leasesCommand is lockd leases: it shows and ends the leases of other clients.
 func leasesCommand() *cobra.Command {
 	c := new(leasesCall)
-	cmd := c.Verb("leases [flags] [ID]", "list leases and what they hold, or show one", cli.OptionalArgOrHelp, c.showLeases)
+	cmd := c.Verb("leases [flags] [ID]", "list leases and what they hold, or show one",
+		cli.OptionalArgOrHelp, c.showLeases)
 	cmd.Long = leasesHelp
 	cmd.Flags().StringVar(&c.owner, "owner", "", "list only leases whose owner contains this `text`")
 	cmdline.RecordUses(cmd.Flags(), "owner")

@@ -129,7 +129,8 @@ func writeSelection(out io.Writer, s *hostleases.Selection, summary *hostleases.
 		}
 		cli.WriteTable(out, leaseHeadings, rows)
 		fmt.Fprintf(out, "\n%q has %s with %s and %s", host, countedLeases(len(s.Leases)),
-			cli.CountedNoun(uint64(summary.Locks), "lock", "locks"), cli.CountedNoun(uint64(summary.Waits), "wait", "waits"))
+			cli.CountedNoun(uint64(summary.Locks), "lock", "locks"),
+			cli.CountedNoun(uint64(summary.Waits), "wait", "waits"))
 		if summary.HeardMillis != nil {
 			fmt.Fprintf(out, ", and was last heard from %s ago", cli.FormatMillis(*summary.HeardMillis))
 		}
@@ -186,7 +187,7 @@ func writeReport(out io.Writer, report *hostleases.Report) {
 	}
 }
 
-// failureText returns the cause of a failure without the advice that call.ask adds in further lines, or "".
+// failureText returns the cause of a failure without the advice that Command.Ask adds in further lines, or "".
 func failureText(result *hostleases.Result) string {
 	if result.Err == nil {
 		return ""

@@ -67,7 +67,7 @@ func (c *call) renewInBatch(ctx context.Context, secret string) (api.KeepaliveRe
 	return result, batch.Results[0], err
 }
 
-// revokeLease ends a lease with all its locks. It returns the response as ask does.
+// revokeLease ends a lease with all its locks. It returns the response as Ask does.
 func (c *call) revokeLease(ctx context.Context, secret string, to any) (json.RawMessage, error) {
 	body := api.RevokeRequest{Lease: secret}
 	revoke := client.Request{Method: http.MethodPost, Path: "/v1/leases/revoke", IdempotencyKey: rand.Text(), Body: body}

@@ -221,7 +221,8 @@ func writeLock(out io.Writer, l *api.LockState, pause *api.Closure) {
 			expires = cli.FormatMillis(h.ExpiresInMillis)
 		}
 		row := []string{
-			h.Owner, elapsedSince(h.AcquiredAt), expires, cli.FormatNumber(h.Token), h.LeaseID, metadataText(h.Metadata),
+			h.Owner, elapsedSince(h.AcquiredAt), expires, cli.FormatNumber(h.Token), h.LeaseID,
+			metadataText(h.Metadata),
 		}
 		if hasSlots {
 			row = append(row, slotsText(h.Slots, h.Resources))

@@ -245,7 +245,8 @@ func writePlan(out io.Writer, p *api.Plan) {
 	fmt.Fprintf(out, "%d of %s would move\n", p.Namespaces.Moved, cli.CountedNoun(p.Namespaces.Total, "namespace", "namespaces"))
 	var moves, replicas, leaders [][]string
 	for _, m := range p.Moves {
-		moves = append(moves, []string{cli.FormatNumber(m.From), cli.FormatNumber(m.To), cli.FormatNumber(m.Namespaces)})
+		row := []string{cli.FormatNumber(m.From), cli.FormatNumber(m.To), cli.FormatNumber(m.Namespaces)}
+		moves = append(moves, row)
 	}
 	cli.WriteSection(out, "FROM TO NAMESPACES", moves)
 	for _, r := range p.Replicas {

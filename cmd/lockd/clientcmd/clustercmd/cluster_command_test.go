@@ -375,7 +375,8 @@ func TestClusterStopsWaiting(t *testing.T) {
 	}))
 	defer server.Close()
 	stderr.Reset()
-	status = clitest.Prepare(t, "cluster", "remove", "n3", "--wait=false", "--addr", server.URL)(unanswered, &stdout, &stderr)
+	remove := clitest.Prepare(t, "cluster", "remove", "n3", "--wait=false", "--addr", server.URL)
+	status = remove(unanswered, &stdout, &stderr)
 	if status != cli.ExitFailed {
 		t.Errorf("status %d", status)
 	}

@@ -11,8 +11,8 @@ import (
 	"lockd/client"
 )
 
-// Address is the REST address of a node or a proxy: host:port, or a URL. It keeps the user's spelling, because a CA file
-// selects HTTPS only for an address without a scheme, and nested commands compare their addresses as text.
+// Address is the REST address of a node or a proxy: host:port, or a URL. It keeps the user's spelling, because a CA
+// file selects HTTPS only for an address without a scheme, and nested commands compare their addresses as text.
 type Address struct {
 	scheme string  // as written, with "://"; "" if it was left out
 	rest   string  // all that follows the scheme

@@ -86,7 +86,8 @@ func (c *Command) Runnable(run func(context.Context) error) cli.RunFunc {
 			c.Nodes.githubAudience, c.Nodes.clientDir = "", ""
 		}
 		c.Call, c.CallTimeout = line, DefaultCallTimeout
-		c.Client = c.Nodes.NewClient(func(text string) { fmt.Fprintf(line.Stderr, "lockd: %s\n", text) }) // may complete c.nodes
+		report := func(text string) { fmt.Fprintf(line.Stderr, "lockd: %s\n", text) }
+		c.Client = c.Nodes.NewClient(report) // may complete c.Nodes
 		c.Client.HTTPClient, c.Client.ObserveCall = httpClient, c.countResponse
 		if c.DataDir != "" {
 			c.Client.Credentials = client.Credentials{} // a broken token must not prevent its own recovery
@@ -129,7 +130,9 @@ func (c *Command) dropBrokenTokenFile(cause error) bool {
 }
 
 // Verb returns a subcommand that has the flags of its parent.
-func (c *Command) Verb(usage, summary string, args cobra.PositionalArgs, run func(context.Context) error) *cobra.Command {
+func (c *Command) Verb(
+	usage, summary string, args cobra.PositionalArgs, run func(context.Context) error,
+) *cobra.Command {
 	return cli.NewCommand(usage, summary, args, func(*pflag.FlagSet) cli.RunFunc { return c.Runnable(run) })
 }
 

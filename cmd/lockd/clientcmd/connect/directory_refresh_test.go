@@ -75,7 +75,8 @@ func TestRefreshTakesOnlyAUsableList(t *testing.T) {
 			}
 			refresh()
 			if tt.takenFrom != "" {
-				want = stamped(node.URL+"\nhttp://b:1\n", nodesAt(tt.takenFrom, 2, node.Listener.Addr().String()+" b:1"))
+				nodes := nodesAt(tt.takenFrom, 2, node.Listener.Addr().String()+" b:1")
+				want = stamped(node.URL+"\nhttp://b:1\n", nodes)
 			}
 			wantFile(t, path, want)
 			if queries.Load() != tt.wantQueries {

@@ -29,8 +29,8 @@ type Options struct {
 	addrErr           error
 	hasAddrFlag       bool   // --addr names an address
 	clientDir         string // from LOCKD_CLIENT_DIR
-	addrsFile         string // in clientDir, if addrs are from there
-	localDir          string // data directory of the node that addrs mean, unless the user has named credentials
+	addrsFile         string // in clientDir, if Addrs are from there
+	localDir          string // data directory of the node that Addrs mean, unless the user has named credentials
 	Credentials       client.Credentials
 	githubAudience    string
 	github            *githubLogin // nil unless NewClient has chosen it
@@ -107,7 +107,8 @@ func (o *Options) NewClient(report func(string)) *client.Client {
 	var once sync.Once
 	c.ObserveTokenExpiry = func(expiry time.Time) {
 		once.Do(func() {
-			report("the access token ends at " + expiry.Format(cli.ExpiryFormat) + "; \"lockd access rotate\" replaces it")
+			report("the access token ends at " + expiry.Format(cli.ExpiryFormat) +
+				"; \"lockd access rotate\" replaces it")
 		})
 	}
 	return c
