@@ -100,7 +100,7 @@ func TestResetSaysThatItForgetsJobs(t *testing.T) {
 func TestJobsWarnOfAnEvictionForADay(t *testing.T) {
 	t.Parallel()
 	for age, want := range map[time.Duration]string{
-		23 * time.Hour: `forgot monitored jobs .* 23h ago`,
+		23 * time.Hour: `forgot monitored jobs .* 23h(\d+m)? ago`,
 		25 * time.Hour: `^no monitored jobs, among those that you may read; .* is in trouble\n$`,
 	} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -27,7 +27,7 @@ func TestCommandsWithLongLeases(t *testing.T) {
 		useOne = `lockd run -qn --pool x,y $a -- true; echo $?`
 	)
 	runScripts(t, map[string]scriptCase{
-		"in hours":     {`l=$(lockd acquire --ttl 36h $a $b)` + try, "75", "(in 36h)"},
+		"in hours":     {`l=$(lockd acquire --ttl 108h $a $b)` + try, "75", "(in 4d12h)"},
 		"no unit":      {`lockd acquire --ttl 300000 $a; echo $?`, "2", "unit"},
 		"too long":     {`lockd acquire --ttl 91d $a; echo $?`, "2", "91d is more than 90d"},
 		"run":          {`lockd run --ttl 25h $a -- echo ran; echo $?`, "125", `use "lockd acquire"`},
@@ -58,9 +58,9 @@ func TestCommandsWithLongLeases(t *testing.T) {
 		"lease":   {freeze + `lockd leases $l` + hasEnd, "1", ""},
 		"leases":  {freeze + `lockd leases | grep -Ec "@$a +\(long lease\) +14d"`, "1", ""},
 		"jobs":    {`lockd run --meta overdue_after=1h $a -- true; ` + freeze + `lockd jobs` + hasEnd, "1", ""},
-		"waiter": {freeze + `lockd acquire --ttl 3d $a >/dev/null &
+		"waiter": {freeze + `lockd acquire --ttl 4d $a >/dev/null &
 			until lockd status | grep "/$a " >row; do sleep 0.05; done
-			cat row` + hasEnd + `; LOCKD_LEASE=$l lockd release; wait` + try, "1 75", "(in 3d)"},
+			cat row` + hasEnd + `; LOCKD_LEASE=$l lockd release; wait` + try, "1 75", "(in 4d)"},
 	})
 }
 

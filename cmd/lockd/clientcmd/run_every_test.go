@@ -12,7 +12,6 @@ import (
 
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/literal"
-	"lockd/internal/longlease"
 	"lockd/internal/testing/manual"
 )
 
@@ -36,6 +35,7 @@ func checkRunFlags(t *testing.T, flags string, isAtTerminal bool) (o *runOptions
 }
 
 func TestEverySetsTheFlagsThatAreLeftOut(t *testing.T) {
+	exactly := func(d time.Duration) string { return strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(d.String()) }
 	for flags, want := range map[string]string{ // the hold, overdue_after, the time limit, and what has set that
 		"--every 1s":                           "500ms 5m 5m --every",
 		"--every 1m":                           "30s 5m 5m --every",
@@ -43,8 +43,8 @@ func TestEverySetsTheFlagsThatAreLeftOut(t *testing.T) {
 		"--every 1h":                           "30m 2h 2h --every",
 		"--every 3h":                           "1h30m 5h 2h --every",
 		"--every 24h":                          "2h 26h 22h --every",
-		"--every 168h":                         "2h 170h 6d22h --every",
-		"--every 672h --overdue-after 746h":    "2h 746h 27d22h --every",
+		"--every 168h":                         "2h 170h 166h --every",
+		"--every 672h --overdue-after 746h":    "2h 746h 670h --every",
 		"--every 24h --overdue-after never":    "2h never 22h --every",
 		"--every 24h --meta overdue_after=74h": "2h 74h 22h --every",
 		"--every 24h --meta overdue-after=74h": "2h 74h 22h --every",
@@ -59,8 +59,7 @@ func TestEverySetsTheFlagsThatAreLeftOut(t *testing.T) {
 			continue
 		}
 		limit, _ := overdueAfterOf(o.metadata)
-		got := fmt.Sprintf("%s %s %s %s",
-			longlease.FormatSpan(o.hold), limit, longlease.FormatSpan(o.maxTime.Duration), o.maxTimeSetBy)
+		got := fmt.Sprintf("%s %s %s %s", exactly(o.hold), limit, exactly(o.maxTime.Duration), o.maxTimeSetBy)
 		if got != want || !o.noWait || !o.isJob || o.ttl != 30*time.Second {
 			t.Errorf("%s: got %q, want %q, in %+v", flags, got, want, o)
 		}
