@@ -52,7 +52,7 @@ services:
       - ./docs:/docs:ro
       - prometheus:/prometheus
   grafana:
-    image: grafana/grafana:13.3.2
+    image: grafana/grafana:13.4.1
     profiles: [grafana]
     environment: # everybody on this machine may look, and there is no user who could log in
       GF_AUTH_ANONYMOUS_ENABLED: "true"
