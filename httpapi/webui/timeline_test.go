@@ -76,19 +76,21 @@ func TestTimeline(t *testing.T) {
 }
 
 func TestPagesDrawTheHistoryOfAJob(t *testing.T) {
-	f := newFakeREST(t)
-	f.addJob("nightly", api.JobOverdue, "26h").Namespace = "jobs"
-	now := time.Now()
-	freeze := api.Hold{EndedAt: api.Time{Time: now}, End: api.HoldForced, NoRun: true}
-	f.history.Holds = []api.Hold{freeze, runEndedAt(now.Add(-30*time.Hour), 0), runEndedAt(now.Add(-54*time.Hour), 1)}
-	for _, path := range []string{"/ui/", "/ui/jobs", "/ui/locks?search=night", lockPage} {
-		mustContain(t, pageAt(t, f, path), "Newest first: succeeded 30h ago, failed 54h ago.", "held without a run")
-	}
-	mustContain(t, pageAt(t, f, lockPage), "1 without a run", "no run; taken away")
-	mustLack(t, pageAt(t, f, lockPage), "outcome forced")
+	synctest.Test(t, func(t *testing.T) { // the ages are exact to the minute
+		f := newFakeREST(t)
+		f.addJob("nightly", api.JobOverdue, "26h").Namespace = "jobs"
+		now := time.Now()
+		freeze := api.Hold{EndedAt: api.Time{Time: now}, End: api.HoldForced, NoRun: true}
+		f.history.Holds = []api.Hold{freeze, runEndedAt(now.Add(-30*time.Hour), 0), runEndedAt(now.Add(-54*time.Hour), 1)}
+		for _, path := range []string{"/ui/", "/ui/jobs", "/ui/locks?search=night", lockPage} {
+			mustContain(t, pageAt(t, f, path), "Newest first: succeeded 30h ago, failed 54h ago.", "held without a run")
+		}
+		mustContain(t, pageAt(t, f, lockPage), "1 without a run", "no run; taken away")
+		mustLack(t, pageAt(t, f, lockPage), "outcome forced")
 
-	f.historyError = &api.Problem{Status: http.StatusServiceUnavailable, Detail: "no leader"}
-	mustContain(t, pageAt(t, f, "/ui/jobs"), "Earlier runs cannot be read: no leader.", `class="unknown" x2="100%"`)
+		f.historyError = &api.Problem{Status: http.StatusServiceUnavailable, Detail: "no leader"}
+		mustContain(t, pageAt(t, f, "/ui/jobs"), "Earlier runs cannot be read: no leader.", `class="unknown" x2="100%"`)
+	})
 }
 
 func TestSlowHistoriesDoNotHoldUpTheList(t *testing.T) {
