@@ -41,7 +41,7 @@ func directoryReread(s *scene) {
 	addrs := s.proxy.addrs
 	dir := s.newDirectory(files{"addresses": addrs[0] + "\n" + addrs[1]})
 	c := s.startClientAt(nil, shortTTL, inDirectory(dir))
-	call := s.acquire(c, 0, s.lock)
+	call := s.acquire(c, adapter.Forever, s.lock) // on a busy machine, a JVM's first handshake takes seconds
 	s.replaceAddresses(dir, addrs[1]+"\n"+addrs[2]+"\n# a comment\n")
 	s.failNodes(0, 1)
 	s.requireKept(call, s.lock)
@@ -74,7 +74,7 @@ func directoryRereadKeeps(s *scene) {
 	own, other := s.proxy.addrs[0], s.proxy.addrs[1]
 	dir := s.newDirectory(files{"addresses": own})
 	c := s.startClientAt(nil, longTTL, inDirectory(dir))
-	s.release(s.acquire(c, 0, s.lock), s.lock) // it has read the file by now
+	s.release(s.acquire(c, adapter.Forever, s.lock), s.lock) // it has read the file by now
 	exposed := strings.Replace(other, "https://127.0.0.1", "http://0.0.0.0", 1)
 	for _, text := range []string{"# none\n", other + "\nhttps://not an address\n", exposed} {
 		s.replaceAddresses(dir, text)
