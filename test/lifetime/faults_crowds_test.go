@@ -41,17 +41,24 @@ func crowdClients(w *world) (end func()) {
 	ctx, cancel := context.WithCancel(w.ctx)
 	var calling sync.WaitGroup
 	served := make([]atomic.Int64, len(programs))
+	awaitProgress := func(i int) {
+		before := served[i].Load()
+		hasMoved := func() bool { return served[i].Load() > before+permits }
+		w.await("the crowd of "+programs[i].user().name()+" moves", hasMoved)
+	}
 	for i, p := range programs {
 		command := adapter.Acquire(adapter.Forever, namespace+"/crowd-"+rand.Text())
 		command.Limit = permits
 		for range callers {
 			calling.Go(func() { w.callInCrowd(ctx, p, command, &served[i]) })
 		}
+		// Real programs have machines of their own. If all began together here, they would starve nginx for seconds.
+		awaitProgress(i)
 	}
 	w.background.Go(calling.Wait)
 	return func() {
-		for i, p := range programs {
-			w.await("the crowd of "+p.user().name()+" moves", func() bool { return served[i].Load() > permits })
+		for i := range programs {
+			awaitProgress(i)
 		}
 		removeBystanders()
 		cancel()
