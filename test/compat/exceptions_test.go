@@ -10,4 +10,9 @@ var exceptions = []exception{
 		differences: []string{"blocking .0.?Index: * -> *", "held .0.?Index: * -> *"},
 		reason:      "Indexes follow the fencing tokens, which start from the clock so that no new cluster repeats one.",
 	},
+	{
+		subjects:    []string{"flags"},
+		differences: []string{"lockd restore --fence-leases: a switch -> removed"},
+		reason:      "The flag only named the default, and the release's manual does not show it.",
+	},
 }
