@@ -179,13 +179,13 @@ func TestUpgradeLeavesThePoolAndTheBestConnection(t *testing.T) {
 			w.Header().Set("Connection", "Upgrade")
 			w.Header().Set("Upgrade", "echo")
 			w.WriteHeader(http.StatusSwitchingProtocols)
-			conn, _, err := http.NewResponseController(w).Hijack()
+			conn, buffered, err := http.NewResponseController(w).Hijack()
 			if err != nil {
 				t.Error(err)
 				return true
 			}
 			defer conn.Close()
-			if _, err := io.CopyN(conn, conn, 1); err != nil {
+			if _, err := io.CopyN(conn, buffered, 1); err != nil { // the server may have read the byte already
 				t.Error(err)
 			}
 			return true
