@@ -52,7 +52,7 @@ func (w *worker) balanceLeaders(groups []ledGroup) {
 	}
 	var transfers []leaderTransfer
 	if gathers {
-		transfers = w.gatherLeaders(groups, isEligible, isAllowed)
+		transfers = w.gatherLeaders(groups, isAllowed)
 	} else {
 		transfers = planTransfers(groups, isAllowed)
 	}

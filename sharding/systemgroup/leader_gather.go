@@ -33,11 +33,17 @@ func (s *StateMachine) canGather() bool {
 }
 
 // gatherLeaders returns the transfers to one node, or none while it is not certain which node, or that it has room.
-func (ctl *clusterController) gatherLeaders(
-	groups []ledGroup, isEligible map[uint64]bool, isAllowed func(leaderTransfer) bool,
-) []leaderTransfer {
+//
+// Broken links only postpone the transfers, through isAllowed, and never select another node. Each node has its own
+// memory of them, so the next controller could move all leaders back. A leader that lacks links hands over by itself
+// (R39).
+func (ctl *clusterController) gatherLeaders(groups []ledGroup, isAllowed func(leaderTransfer) bool) []leaderTransfer {
 	if len(groups) <= len(ctl.system.State.Groups) {
 		return nil // the groups that have not responded may be led by another node
+	}
+	isEligible := make(map[uint64]bool)
+	for _, n := range ctl.system.State.Nodes {
+		isEligible[n.Id] = IsLeaderEligible(n)
 	}
 	to := gatheringNode(groups, isEligible)
 	if !canTakeAll(ctl.nodeLoads(), to) {

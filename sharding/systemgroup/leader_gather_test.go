@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"lockd/consensus"
+	"lockd/consensus/links"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
@@ -168,6 +169,28 @@ func TestLeadersDoNotGatherOnADrainedNode(t *testing.T) {
 	c.moveAllLeaders(2) // as after elections
 	c.sys.findNode(2).Draining = true
 	c.await(20*time.Second, "the leaders gather elsewhere", func() bool { return c.isGathered() && c.ledBy(2) == 0 })
+}
+
+// Two nodes can each remember a broken link of their own that the other has not noticed. If that moved the leaders, the
+// controller would follow them, and the next one would move them back.
+func TestRememberedBrokenLinkMovesNoLeader(t *testing.T) {
+	c := newLoadedRealm(t, 3)
+	c.moveAllLeaders(1)
+	c.nodes[4].Leader = 2
+	observe := func(times int, view links.View) {
+		for range times {
+			c.sys.requests.Links.Observe(links.Observation{Self: 1, View: view})
+		}
+	}
+	broken, healed := links.View{2: 2}, links.View{2: 2, 3: 2}
+	observe(10, broken)
+	observe(1, healed)
+	c.mustRest(30 * time.Second)
+
+	observe(int(time.Minute/links.Interval), healed)
+	if node := c.awaitGathering(time.Minute); node != 1 {
+		t.Errorf("the leaders gather on node %d", node)
+	}
 }
 
 func TestChosenLeadersAndGathering(t *testing.T) {
