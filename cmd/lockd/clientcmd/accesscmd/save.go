@@ -18,6 +18,7 @@ import (
 	"lockd/cmd/lockd/clientcmd/connect"
 	"lockd/cmd/lockd/cmdline"
 	"lockd/internal/access"
+	"lockd/internal/platform"
 )
 
 const saveHelp = `
@@ -126,7 +127,13 @@ func (c *accessCall) saveClientDir(token string) error {
 }
 
 func (c *accessCall) saveFile(name string, content []byte) error {
-	return c.writeFile(name, content, (*connect.Replacement).Commit)
+	if err := c.writeFile(name, content, (*connect.Replacement).Commit); err != nil {
+		return err
+	}
+	if err := platform.SyncDir(c.saveDir); err != nil { // a crash must not bring back a token that expires
+		return fmt.Errorf("--save: %w", err)
+	}
+	return nil
 }
 
 // writeFile writes the next version of a file in the directory of --save, and passes it to finish.

@@ -94,7 +94,7 @@ func (r *Replacement) Commit() error {
 	if err != nil {
 		return errors.Join(err, r.dir.Remove(r.name+partSuffix))
 	}
-	return platform.SyncDir(r.dir.Name())
+	return nil
 }
 
 // Discard deletes the part.
