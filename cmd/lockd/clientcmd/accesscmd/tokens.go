@@ -139,6 +139,7 @@ func (c *accessCall) recoverAdminToken(ctx context.Context) error {
 	if found, _ := connect.FindDataDir(); c.DataDir != found {
 		fmt.Fprintln(c.Stderr, "other commands use the new token only if LOCKD_DATA_DIR names its directory")
 	}
-	_, err := fmt.Fprintf(c.Stdout, "%s has a new admin token, until %s\n", filepath.Join(c.DataDir, datadir.AdminToken), t.ExpiresAt.Format(cli.ExpiryFormat))
+	_, err := fmt.Fprintf(c.Stdout, "%s has a new admin token, until %s\n",
+		filepath.Join(c.DataDir, datadir.AdminToken), t.ExpiresAt.Format(cli.ExpiryFormat))
 	return err
 }

@@ -110,7 +110,8 @@ func (c *clusterCall) withGroup(run func(ctx context.Context, group uint64) erro
 
 func (c *clusterCall) transferLeadership(ctx context.Context, group uint64) error {
 	node := c.Args[1]
-	r := client.Request{Method: http.MethodPost, Path: "/v1/cluster/groups/" + cli.FormatNumber(group) + "/leader", Body: map[string]string{"node": node}}
+	path := "/v1/cluster/groups/" + cli.FormatNumber(group) + "/leader"
+	r := client.Request{Method: http.MethodPost, Path: path, Body: map[string]string{"node": node}}
 	return c.Show(ctx, r, func(out io.Writer, _ *api.GroupLeader) { fmt.Fprintf(out, "%s leads group %d\n", node, group) })
 }
 

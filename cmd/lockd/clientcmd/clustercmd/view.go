@@ -186,7 +186,10 @@ func writeGroups(out io.Writer, groups []api.Group) {
 		if g.ID == 0 {
 			id, namespaces = "0 (system)", ""
 		}
-		rows = append(rows, []string{id, cmp.Or(g.Leader, "none known"), strings.Join(g.Replicas, ","), strings.Join(g.Learners, ","), namespaces, cli.FormatNumber(g.Applied)})
+		rows = append(rows, []string{
+			id, cmp.Or(g.Leader, "none known"), strings.Join(g.Replicas, ","), strings.Join(g.Learners, ","),
+			namespaces, cli.FormatNumber(g.Applied),
+		})
 	}
 	cli.WriteTable(out, "GROUP LEADER REPLICAS LEARNERS NAMESPACES APPLIED", rows)
 }
@@ -217,14 +220,19 @@ func (c *clusterCall) showMoves(ctx context.Context) error {
 func writeMoves(out io.Writer, moves []api.Move) {
 	var rows [][]string
 	for _, m := range moves {
-		rows = append(rows, []string{cli.FormatNumber(m.Number), cli.FormatNumber(m.From), cli.FormatNumber(m.To), string(m.State), strconv.Itoa(m.Ranges), progressText(m.Progress), m.Change})
+		rows = append(rows, []string{
+			cli.FormatNumber(m.Number), cli.FormatNumber(m.From), cli.FormatNumber(m.To), string(m.State),
+			strconv.Itoa(m.Ranges), progressText(m.Progress), m.Change,
+		})
 	}
 	cli.WriteTable(out, "MOVE FROM TO STATE RANGES PROGRESS CHANGE", rows)
 }
 
 func (c *clusterCall) showChanges(ctx context.Context) error {
 	if len(c.Args) == 1 {
-		return c.Show(ctx, client.Request{Path: changeURLPath(c.Args[0])}, func(out io.Writer, v *api.Change) { writeChanges(out, []api.Change{*v}) })
+		return c.Show(ctx, client.Request{Path: changeURLPath(c.Args[0])}, func(out io.Writer, v *api.Change) {
+			writeChanges(out, []api.Change{*v})
+		})
 	}
 	return c.Show(ctx, client.Request{Path: "/v1/cluster/changes"}, func(out io.Writer, v *api.ChangeList) {
 		if len(v.Changes) == 0 {

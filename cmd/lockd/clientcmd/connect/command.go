@@ -237,7 +237,8 @@ func (c *Command) Read(ctx context.Context, path string, to any) error {
 // call.
 func IsRetryable(err error) bool {
 	problem, isProblem := errors.AsType[*client.Error](err)
-	return !isProblem || problem.Status == http.StatusBadGateway || problem.Status == http.StatusServiceUnavailable || problem.Status == http.StatusGatewayTimeout
+	return !isProblem || problem.Status == http.StatusBadGateway ||
+		problem.Status == http.StatusServiceUnavailable || problem.Status == http.StatusGatewayTimeout
 }
 
 // Show sends a request and prints the answer: see Print.
