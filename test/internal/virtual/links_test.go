@@ -183,7 +183,12 @@ func TestR39OtherFailuresCloseNothing(t *testing.T) {
 				n.disk.hangSyncs()
 			}
 		},
-		"one broken link": func(c *virtualCluster, leader, entry, _ *virtualNode) { c.breakLink(leader, entry) },
+		"one broken link": func(c *virtualCluster, leader, entry, _ *virtualNode) {
+			// The entry must notice first. Otherwise the leader hands over in time for the first write to succeed.
+			c.network.SetCondition(leader.name, entry.name, virtualnet.RouteCondition{IsCut: true})
+			time.Sleep(time.Second / 2)
+			c.breakLink(leader, entry)
+		},
 		"one group without a leader": func(_ *virtualCluster, leader, _, third *virtualNode) {
 			leader.crashProcess(false)
 			third.crashProcess(false)
