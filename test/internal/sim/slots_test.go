@@ -23,6 +23,7 @@ func checkViolation(t *testing.T, s *Sim, want string) {
 func runUntilExercised(t *testing.T, cfg Config, counters ...string) {
 	t.Helper()
 	const spareSeeds = 20
+	counters = slices.Clone(counters) // the caller may share its list with other tests
 	total := make(history.Counts)
 	for i := uint64(0); i < seedCount(60) || len(counters) > 0 && i < spareSeeds; i++ {
 		r, err := simulate(t, cfg)
