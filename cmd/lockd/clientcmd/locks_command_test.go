@@ -171,7 +171,7 @@ func TestLocksAndStatus(t *testing.T) {
 		"locks --waiting":           {"LOCK    STATE      OWNER  SINCE  WAITING\njobs/a  exclusive  alice  "},
 		"locks nothing":             {"no locks in the namespace"},
 		"locks --output json":       {`"namespace": "apis"`},
-		"status":                    {"LOCK    WAITED  WAITER  HOLDER  HELD  LAST-HEARD\njobs/a  "},
+		"status":                    {"LOCK    WAITED  WAITER  HOLDER  HELD  ", "  LAST-HEARD\njobs/a  "},
 		"status --output json":      {`"waits_count": 1`, `"behind": [`},
 		"status jobs/a":             {"jobs/a: exclusive, last token ", "HOLDER", "WAITING", "1         exclusive"},
 		"status free":               {"default/free: free, last token "},
