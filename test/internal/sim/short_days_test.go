@@ -22,6 +22,9 @@ var shortDays = map[string][]string{
 	"api/long_lease.go":                    {"= 24 * time.Hour\n", "= 3 * time.Second\n", "= time.Hour\n", "= time.Second\n"},
 	"test/internal/history/long_leases.go": {"= 24 * time.Hour\n", "= 3 * time.Second\n", "= time.Hour\n", "= time.Second\n"},
 	"lease/lease_long.go":                  {"= 24 * 60 * 60 * 1000\n", "= 3000\n", "= 60 * 60 * 1000\n", "= 1000\n"},
+
+	// A minimum hold is at most a day.
+	"test/internal/sim/client_minimum_holds.go": {"= 5 * time.Second\n", "= 3 * time.Second\n"},
 }
 
 // Random users draw TTLs of one to four seconds. With short days, a third of their leases are thus long, and expire
