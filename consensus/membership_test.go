@@ -218,9 +218,14 @@ func TestR21RemovedLeaderStepsDown(t *testing.T) {
 func TestR21NoTransferToARemovedVoter(t *testing.T) {
 	n := newTestNet(t, 3)
 	n.elect(1)
+	canTakeOver := func(id NodeID) bool { return n.progressOf(1, id).CanTakeOver }
+	n.settle(func() bool { return canTakeOver(2) && canTakeOver(3) }, "both followers can take over")
 	n.drop = func(m raftpb.Message) bool { return m.To == 1 }
 	c := n.change(1, remove(2))
 	n.deliver()
+	if !canTakeOver(3) {
+		t.Error("node 3 cannot take over, although it stays")
+	}
 	n.turn(1, func(r *Replica) { r.TransferLeader(n.now, 2) })
 	if to := n.nodes[1].r.rawNode.BasicStatus().LeadTransferee; to != 0 {
 		t.Errorf("it is handed to node %d", to)
