@@ -231,3 +231,15 @@ func TestRestoredLeasesStartInFull(t *testing.T) {
 		}
 	}
 }
+
+// If no group has survived, nothing brings a format or ranges along. The new cluster must still not follow the rules of
+// the first releases, or let a group claim its ranges once more.
+func TestCombineWithoutSurvivors(t *testing.T) {
+	combined, err := CombineSurvivors(nil, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if s := combined.State; !s.IsInitialized() || s.Format() != OldestFormat {
+		t.Errorf("initialized: %v, with format %d, want true and %d", s.IsInitialized(), s.Format(), OldestFormat)
+	}
+}
