@@ -140,6 +140,15 @@ var goldenChecksums = map[string]string{
 	"sharding/systemgroup/testdata/formats/15.tests.json.gz": "950744740d67254d329385851faf4383",
 
 	"lease/testdata/formats/15.holds.json.gz": "4038d7ef3a40092363de77086c60462b",
+
+	"lease/testdata/formats/16.history.log":                  "51bb01ef7330dad77566e70363722b50",
+	"lease/testdata/formats/16.history.snapshot":             "227bd89a6da602711e011e07bc8976a6",
+	"lease/testdata/formats/16.log":                          "9f9429e67a0f03cbf3fcafe89c9665ba",
+	"lease/testdata/formats/16.snapshot":                     "10720646b7895ec32df7513cbdda3b10",
+	"lease/testdata/formats/16.tests.json.gz":                "057ab9f515c7377191fcf0987f6c745d",
+	"sharding/systemgroup/testdata/formats/16.log":           "d69ede9103b4bb9abc15f46b65d7d08c",
+	"sharding/systemgroup/testdata/formats/16.snapshot":      "1dbc961328d2e4b80c55aecfd2247fd8",
+	"sharding/systemgroup/testdata/formats/16.tests.json.gz": "b83c80c08e5084d8b24dd8e1a1e2270e",
 }
 
 func TestGoldenFilesAreUnchanged(t *testing.T) {
