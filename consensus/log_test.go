@@ -221,3 +221,17 @@ func TestTermReportsAFailedRead(t *testing.T) {
 		t.Errorf("term %d, error %v, want %v", term, err, failure)
 	}
 }
+
+// Without an error, raft would take the missing entries for an empty range.
+func TestEntriesThatTheStoreLacksAreUnavailable(t *testing.T) {
+	store := memstore.New()
+	st, err := CreateInitialState(1, []NodeID{1}, (&listMachine{}).Snapshot(), store)
+	if err != nil {
+		t.Fatal(err)
+	}
+	st.LastIndex++ // an entry that is neither in memory nor in the store
+	l := newReplicaLog(store, st, defaultCachedLogBytes)
+	if ents, err := l.Entries(st.LastIndex, st.LastIndex+1, 1); !errors.Is(err, raft.ErrUnavailable) {
+		t.Errorf("entries %v, error %v, want %v", ents, err, raft.ErrUnavailable)
+	}
+}
