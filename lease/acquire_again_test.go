@@ -23,6 +23,7 @@ func TestR50RepeatOfAFailedRun(t *testing.T) {
 		"within the hold":    {[]string{firstRun, failedRun}, ""},
 		"after the hold":     {[]string{firstRun, failedAndOpen}, ""},
 		"after a pause":      {[]string{firstRun, failedAndOpen, pauseOfJob, "expire p"}, ""},
+		"a remembered rank":  {[]string{firstRun + " rank=6", failedAndOpen}, ""},
 		"an unknown job":     {nil, "knows no run"},
 		"only a plain hold":  {[]string{firstRun, "release far/x a delay=2h"}, "knows no run"},
 		"a success":          {[]string{firstRun, "release far/x a status=0 delay=2h"}, "has succeeded"},

@@ -3,6 +3,7 @@ package lease
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
@@ -63,6 +64,19 @@ func TestLargePoolsStayWithinBounds(t *testing.T) {
 	}
 	if stats := s.Stats(); stats.Bytes != empty || stats.KeyBytes > lockEntryBytes*locks {
 		t.Errorf("after the release: %+v", stats)
+	}
+}
+
+// The view shows the pool only once, so the waiters' copies of it must not use up the room for the queue.
+func TestLargePoolDoesNotShortenTheListOfWaiters(t *testing.T) {
+	pool := strings.Join(numberedNames(MaxSlotsPerHolder, MaxResourceBytes), "+")
+	acquireAll := fmt.Sprintf("acquire jobs/p:pool:%d/%s", MaxSlotsPerHolder, pool)
+	lines := []string{acquireAll + " holder oneshot"}
+	for i := range MaxListed {
+		lines = append(lines, fmt.Sprintf("%s w%d oneshot wait=1m attempt=1/%d", acquireAll, i, i+1))
+	}
+	if v := runLines(t, lines...).state.Lock("jobs", "p"); len(v.Queue) != MaxListed {
+		t.Errorf("the view lists %d of %d waiters, want %d", len(v.Queue), v.QueueLength, MaxListed)
 	}
 }
 
