@@ -120,6 +120,7 @@ _DNS_MAX_AGE = 30  # after which a name is resolved again, even if its nodes wor
 _DNS_RETRY_INTERVAL = 1  # the same after a failure
 _DNS_PATIENCE = 0.1  # how long a request waits for the resolver if it has an earlier result
 _TICK = 1  # how often a thread looks at the clock, and how long an idle one stays
+_MAX_WAKEUPS_PER_TICK: int = 32  # of all threads that wait for a lock: see _wakeup_interval
 _RECOVERY_PAUSE = 0.05  # after an error on a _Loop, such as a lack of memory
 _RESERVE_BYTES = 2 << 20  # for reporting a loss: more than the arena in which Python allocates small objects
 _MAX_TURN = 0.25  # a turn of a _Loop that takes longer was paused
@@ -706,7 +707,7 @@ class Client:
             self._changed.wait(0.01)  # a signal handler has interrupted this thread, and the job needs the mutex
         while True:
             try:
-                outcome = outcomes.get(timeout=_TICK)  # Windows delivers Ctrl-C only between waits
+                outcome = outcomes.get(timeout=_wakeup_interval())
             except queue.Empty:
                 continue
             if isinstance(outcome, Exception):
@@ -1139,7 +1140,7 @@ class Lock:
                     text = "lock %s: another thread is using this Lock" % self._description
                     holder = {"owner": self._want.owner, "token": self.token}
                     raise LockHeld(text, {"code": "lock_held", "holders": [holder]}, 409)
-                self._client._changed.wait(min(time_left, _TICK))
+                self._client._changed.wait(min(time_left, _wakeup_interval()))
 
     def _end_turn(self, thread: threading.Thread) -> None:
         with self._client._changed:
@@ -2060,6 +2061,18 @@ class _Thread(threading.Thread):
 def _is_io_thread() -> bool:
     thread = threading.current_thread()
     return isinstance(thread, _Thread) and thread.does_io
+
+
+def _wakeup_interval() -> float:
+    """Return how long the current thread may sleep in a wait that another thread will end.
+
+    A sleeping thread gets no Ctrl-C on Windows, and no exception that a task queue raises in it at a time limit, so it
+    has to wake. But each thread that wakes needs the GIL. If hundreds do that every second on a busy machine, they
+    never catch up, and the renewals starve behind them.
+    """
+    if threading.current_thread() is threading.main_thread():
+        return _TICK
+    return _TICK * max(1, threading.active_count() / _MAX_WAKEUPS_PER_TICK)
 
 
 class _StartSignal(threading.Event):

@@ -30,6 +30,38 @@ for thread in threads:
     thread.join()
 say(len(files), max(files) < 100)
 `, []string{"1000 True"}},
+		{"many waiting threads wake rarely, and the main thread each second", `
+import ctypes, queue
+timeouts, ended = {}, []
+def spy_on(wait):
+    def spy(self, timeout=None):
+        timeouts[threading.current_thread()] = timeout
+        return wait(self, timeout=timeout)
+    return spy
+queue.SimpleQueue = type("SimpleQueue", (queue.SimpleQueue,), {"get": spy_on(queue.SimpleQueue.get)})
+lockd._Condition.wait = spy_on(lockd._Condition.wait)
+entered = client.lock("crowd/asleep").__enter__()
+
+def wait_alone():
+    try:
+        client.lock("crowd/asleep")
+    except TimeoutError:
+        ended.append(True)
+alone = start(wait_alone)
+queued("crowd/asleep")
+ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(alone.ident), ctypes.py_object(TimeoutError))
+alone.join()
+say(timeouts[alone], ended)
+
+all_started = threading.Event()
+waits = [lambda: client.lock("crowd/asleep"), entered.__enter__] * 100
+threads = [start(lambda wait=wait: all_started.wait() and wait()) for wait in waits]
+all_started.set()
+until(lambda: all(thread in timeouts for thread in threads))
+held("crowd/asleep")
+say(sum(1 / timeouts[thread] for thread in threads) <= 32, timeouts[threading.main_thread()])
+os._exit(0)
+`, []string{"1 [True]", "True 1"}},
 		{"a client for each call leaves few files and threads", `
 for _ in range(300):
     lockd.Client().lock("crowd/brief").release()

@@ -37,7 +37,8 @@ from .scheduled import _call_job, _job_want
 from .settings import _CLEANUP_TIMEOUT, _MAX_FOREIGN_STREAK, _RELEASE_TIMEOUT, _TICK
 from .state import _Read, _warn_if_cut
 from .threads import (
-    _Condition, _Thread, _is_io_thread, _launch, _process_mutex, _start_thread, _warn_of_uwsgi_without_threads,
+    _Condition, _Thread, _is_io_thread, _launch, _process_mutex, _start_thread, _wakeup_interval,
+    _warn_of_uwsgi_without_threads,
 )
 from .tls import _TLSFiles
 from .verdict import _RefusalCheck
@@ -511,7 +512,7 @@ class Client:
             self._changed.wait(0.01)  # a signal handler has interrupted this thread, and the job needs the mutex
         while True:
             try:
-                outcome = outcomes.get(timeout=_TICK)  # Windows delivers Ctrl-C only between waits
+                outcome = outcomes.get(timeout=_wakeup_interval())
             except queue.Empty:
                 continue
             if isinstance(outcome, Exception):

@@ -17,7 +17,7 @@ from .errors import LockdError, LockHeld, LockLost
 from .holding import _Holding
 from .misuse import _ASYNC_ADVICE, _refuse_lazy_function
 from .nested import _new_wait
-from .settings import _TICK
+from .threads import _wakeup_interval
 from .want import _Want, _check_seconds
 
 if TYPE_CHECKING:
@@ -226,7 +226,7 @@ class Lock:
                     text = "lock %s: another thread is using this Lock" % self._description
                     holder = {"owner": self._want.owner, "token": self.token}
                     raise LockHeld(text, {"code": "lock_held", "holders": [holder]}, 409)
-                self._client._changed.wait(min(time_left, _TICK))
+                self._client._changed.wait(min(time_left, _wakeup_interval()))
 
     def _end_turn(self, thread: threading.Thread) -> None:
         with self._client._changed:

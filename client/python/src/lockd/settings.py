@@ -51,6 +51,7 @@ _DNS_MAX_AGE = 30  # after which a name is resolved again, even if its nodes wor
 _DNS_RETRY_INTERVAL = 1  # the same after a failure
 _DNS_PATIENCE = 0.1  # how long a request waits for the resolver if it has an earlier result
 _TICK = 1  # how often a thread looks at the clock, and how long an idle one stays
+_MAX_WAKEUPS_PER_TICK: int = 32  # of all threads that wait for a lock: see _wakeup_interval
 _RECOVERY_PAUSE = 0.05  # after an error on a _Loop, such as a lack of memory
 _RESERVE_BYTES = 2 << 20  # for reporting a loss: more than the arena in which Python allocates small objects
 _MAX_TURN = 0.25  # a turn of a _Loop that takes longer was paused

@@ -8,7 +8,7 @@ import sys
 import threading
 from typing import Any
 
-from .settings import _TICK
+from .settings import _MAX_WAKEUPS_PER_TICK, _TICK
 
 
 class _Condition(threading.Condition):
@@ -35,6 +35,18 @@ class _Thread(threading.Thread):
 def _is_io_thread() -> bool:
     thread = threading.current_thread()
     return isinstance(thread, _Thread) and thread.does_io
+
+
+def _wakeup_interval() -> float:
+    """Return how long the current thread may sleep in a wait that another thread will end.
+
+    A sleeping thread gets no Ctrl-C on Windows, and no exception that a task queue raises in it at a time limit, so it
+    has to wake. But each thread that wakes needs the GIL. If hundreds do that every second on a busy machine, they
+    never catch up, and the renewals starve behind them.
+    """
+    if threading.current_thread() is threading.main_thread():
+        return _TICK
+    return _TICK * max(1, threading.active_count() / _MAX_WAKEUPS_PER_TICK)
 
 
 class _StartSignal(threading.Event):
